@@ -1,3 +1,4 @@
+import { executionAsyncResource } from "node:async_hooks";
 import { readdirSync, readFileSync } from "node:fs";
 import { constants, getPriority, setPriority } from "node:os";
 import { setFlagsFromString } from "node:v8";
@@ -9,21 +10,26 @@ import { setFlagsFromString } from "node:v8";
  * - Collect the old generation after 120 % growth. With a smaller value, collections run several
  *   times per second under load, and answers wait for them. By default, V8 lets the heap grow more
  *   when collections are slow, so the memory of a node would depend on how busy the machine is.
- * - Optimize a function after 500 calls instead of 3,000, and skip the intermediate compilers.
- *   Otherwise partly optimized code reduces the writes per second by a tenth in the first minutes.
+ * - Use the slowest compiler, TurboFan, after 8,000 calls of a function instead of 3,000. Until
+ *   then, the function runs as code of Maglev, which compiles many times faster. After a start or a
+ *   change of the cluster, compiling would otherwise take processor time from requests.
  * - Allocate no new objects in the old generation. V8 does this for code whose objects have once
  *   survived, for example while many batches arrived. Such objects keep the younger objects alive
  *   that they refer to, until the next collection of the old generation. Collections would then
  *   take up to a quarter of the processor time of a write.
  * - Collect the young generation on the main thread alone. Few objects survive there, so starting
  *   other threads and waiting for them takes longer than they save.
+ * - Count buffers as a part of the heap when deciding on a full collection. V8 then collects half
+ *   as often under load. Older versions of V8 do not have this option.
  */
 export const engineFlags = [
   "--heap-growing-percent=120",
-  "--no-maglev",
-  "--invocation-count-for-turbofan=500",
+  "--invocation-count-for-turbofan=8000",
   "--no-allocation-site-pretenuring",
   "--no-parallel-scavenge",
+  ...(Number.parseFloat(process.versions.v8) >= 13.6
+    ? ["--external-memory-accounted-in-global-limit"]
+    : []),
 ] as const;
 
 /**
@@ -48,6 +54,18 @@ export function tuneEngine(): void {
   engineFlags.forEach((flag) => setFlagsFromString(flag));
   process.env["UV_THREADPOOL_SIZE"] ??= threads;
   lowerBackgroundPriority();
+  keepTickShape();
+}
+
+const keptObjects: object[] = [];
+
+/**
+ * Keeps one of the objects that `process.nextTick` creates. If none of them exists during a full
+ * collection, V8 forgets their shape, and from then on creates them several times more slowly.
+ * Node's streams create about seven of them for each request.
+ */
+function keepTickShape(): void {
+  process.nextTick(() => keptObjects.push(executionAsyncResource()));
 }
 
 /**
