@@ -71,9 +71,13 @@ export class Attempts {
   }
 
   /** Sends a write to the given node, which may be this one. */
-  async write(journey: Journey, to: NodeId, write: Write): Promise<Attempt<AppliedResult>> {
+  write(
+    journey: Journey,
+    to: NodeId,
+    write: Write,
+  ): Promise<Attempt<AppliedResult>> | Attempt<never> {
     if (to !== this.#options.nodeId) {
-      return await this.#forwardWrite(journey, to, write.forwardedBytes());
+      return this.#forwardWrite(journey, to, write.forwardedBytes());
     }
     if (!this.#options.rights.allows(journey.context.principal, write.command)) {
       return this.#refused(journey, rightLost());
@@ -82,7 +86,7 @@ export class Attempts {
     const weight = bytes.length + this.#options.storedBytesOf(journey.shard, write.command);
     const refusal = journey.context.hold(bytesHeldFor(weight));
     return refusal === null
-      ? await this.#propose(journey, bytes, weight)
+      ? this.#propose(journey, bytes, weight)
       : this.#refused(journey, refusal);
   }
 

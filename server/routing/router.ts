@@ -240,7 +240,7 @@ export class Router {
    */
   async #travel<T>(
     journey: Journey,
-    attempt: (target: NodeId) => Promise<Attempt<T>>,
+    attempt: (target: NodeId) => Promise<Attempt<T>> | Attempt<T>,
   ): Promise<{ value: T; servedBy: NodeId }> {
     const { context, shard } = journey;
     for (;;) {

@@ -71,6 +71,7 @@ export class Write {
   }
 
   #encode(request: RequestId | null): Uint8Array {
-    return encodeCommandEnvelope({ ...this.#envelope, request });
+    const { level, idempotency, command } = this.#envelope;
+    return encodeCommandEnvelope({ level, request, idempotency, command });
   }
 }

@@ -32,19 +32,20 @@ const oneWriteBytesMax = 8 * 1024;
 
 /**
  * Sends a complete answer. It bypasses Fastify's reply functions, which take more time than all the
- * rest of sending. `body` is null for HEAD requests and for 304.
+ * rest of sending. `body` is null for HEAD requests and for 304. Text is sent as UTF-8, and
+ * requires headers of ASCII characters.
  */
 export function sendRaw(
   reply: FastifyReply,
   status: number,
   headers: HeaderList,
-  body: Uint8Array | null,
+  body: Uint8Array | string | null,
 ): void {
   reply.hijack();
   reply.raw.writeHead(status, headers);
   if (body === null) {
     reply.raw.end();
-  } else if (body.length > oneWriteBytesMax) {
+  } else if (typeof body === "string" || body.length > oneWriteBytesMax) {
     reply.raw.end(body);
   } else {
     const buffer = Buffer.from(body.buffer, body.byteOffset, body.byteLength);

@@ -73,9 +73,14 @@ export function sendChange(
     readonly body: string;
   },
 ): void {
-  const body = Buffer.from(change.body);
+  const { body } = change;
   const headers = servedHeaders(request, served);
-  headers.push("Content-Type", "application/json", "Content-Length", String(body.length));
+  headers.push(
+    "Content-Type",
+    "application/json",
+    "Content-Length",
+    String(Buffer.byteLength(body)),
+  );
   if (change.etag !== null) {
     headers.push("ETag", `"${change.etag}"`, "Flotilla-Revision", String(change.etag));
   }
