@@ -234,12 +234,13 @@ function createFastify(
       querystringParser: () => noQuery,
     },
     frameworkErrors: (error, request, reply) => answerProblem(error, request, reply, log),
-    clientErrorHandler: (error, socket) => {
-      const code = connections.isOver(socket) ? null : brokenRequests.answer(error, socket);
-      if (code !== null) {
-        observer?.onRefused(code);
-      }
-    },
+    clientErrorHandler: (error, socket) =>
+      connections.malformed(socket, () => {
+        const code = brokenRequests.answer(error, socket);
+        if (code !== null) {
+          observer?.onRefused(code);
+        }
+      }),
   });
 }
 

@@ -12,6 +12,7 @@ import { listPages } from "./cases/list-pages.ts";
 import { lockQueue } from "./cases/lock-queue.ts";
 import { longPolls } from "./cases/long-polls.ts";
 import { manyConnections } from "./cases/many-connections.ts";
+import { manyUploads } from "./cases/many-uploads.ts";
 import { missingRoutes } from "./cases/missing-routes.ts";
 import { queueTakers } from "./cases/queue-takers.ts";
 import { slowBodies } from "./cases/slow-bodies.ts";
@@ -32,6 +33,7 @@ export const hostileCases: readonly HostileCase[] = [
   unfinishedBatches,
   listPages,
   largePuts,
+  manyUploads,
   falsePeers,
   grownValues,
   pipelinedAppends,

@@ -75,7 +75,7 @@ function connectionTests(isSecure: boolean): void {
     const socket = connect(port);
     socket.write(get("/livez").repeat(2000));
     const answers = [...(await readToEnd(socket)).matchAll(/HTTP\/1\.1 200/g)];
-    assert.equal(answers.length, 1 + 112);
+    assert.equal(answers.length, 128);
     assert.equal(await cut.promise, "pipelining");
     await server.close();
   });

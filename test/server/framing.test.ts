@@ -162,6 +162,14 @@ describe("a request that is followed by malformed bytes", () => {
     });
   }
 
+  test("is refused, and not stored, even if it still waits behind other requests", async () => {
+    const earlier = "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(20);
+    const answer = await exchange(port, `${earlier}${head}Content-Length: 1\r\n\r\nv!!!`);
+    const statuses = [...answer.matchAll(/HTTP\/1\.1 (\d+) /g)].map(([, status]) => status);
+    assert.deepEqual(statuses, [...Array.from({ length: 20 }, () => "200"), "400"]);
+    assert.equal((await server.request({ url: "/v1/kv/a" })).statusCode, 404);
+  });
+
   const next = "PUT /v1/kv/b HTTP/1.1\r\nHost: localhost\r\n";
   for (const [what, bytes, status] of [
     ["bytes that are no request", "!!!\r\n", 400],

@@ -47,9 +47,9 @@ test("many waiting connections cost little, and each of them has its turn", asyn
   const planned = context.mock.method(globalThis, "setImmediate");
   let begun = 0;
   for (let count = 0; count < 2000; count++) {
-    turns.add({ account, beginNext: () => (begun += 1) < 0 });
+    turns.add({ account, isShort: true, beginNext: () => (begun += 1) < 0 });
   }
-  assert.equal(planned.mock.callCount(), 256);
+  assert.equal(planned.mock.callCount(), 1);
   while (begun < 2000) {
     await new Promise(setImmediate);
   }

@@ -13,6 +13,8 @@ const freeBytes = 8 * 1024;
 const formsOfBody = 4;
 /** Minimum size of a part whose memory is freed at once. */
 const largePartBytes = 16 * 1024;
+/** Number of bytes of a large body that are read in one turn. */
+const turnBytes = 512 * 1024;
 
 /** Maximum size of a body, and the error for a larger body. */
 export interface BodyLimit {
@@ -26,7 +28,8 @@ export interface BodyLimit {
  *
  * Each part of the body counts for the memory limit of the client when it arrives. A client
  * therefore uses its limit only for bytes that it has sent, not for the length that it has
- * announced.
+ * announced. Large bodies take turns with other requests. Otherwise one iteration of the event loop
+ * would read all bodies that have arrived.
  */
 export function readBody(
   { raw, headers, exchange }: FastifyRequest,
@@ -39,8 +42,15 @@ export function readBody(
     return;
   }
   const isFree = announced <= freeBytes;
+  if (isFree && raw.complete) {
+    // The request can still be refused until the next tick; see `BrokenRequests`.
+    process.nextTick(done, null, raw.read() ?? Buffer.alloc(0));
+    return;
+  }
   const parts: Buffer[] = [];
+  const memory = exchange.part();
   let length = 0;
+  let turnEnd = largePartBytes;
   let isOver = false;
   const end = (error: Error | null): void => {
     if (!isOver) {
@@ -59,11 +69,16 @@ export function readBody(
     }
     length += part.length;
     const error =
-      length > bytesMax ? refusal() : isFree ? null : exchange.hold(formsOfBody * part.length);
-    if (error === null) {
-      parts.push(part);
-    } else {
+      length > bytesMax ? refusal() : isFree ? null : memory.hold(formsOfBody * part.length);
+    if (error !== null) {
+      memory.release();
       end(error);
+      return;
+    }
+    parts.push(part);
+    if (length > turnEnd && length !== announced) {
+      turnEnd = length + turnBytes;
+      exchange.pauseBody();
     }
   });
   raw.on("end", () => {

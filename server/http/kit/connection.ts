@@ -5,8 +5,14 @@ import type { RequestTurns } from "./request-turns.ts";
 
 /** Maximum number of requests of one connection that are processed at the same time. */
 const underWayMax = 16;
-/** Maximum number of pipelined requests that wait on one connection. */
-const waitingMax = 112;
+/** Maximum number of requests of one connection that wait or are processed. */
+const openMax = 128;
+/** Maximum size of a body that certainly takes little time, even if it is a batch. */
+const shortBodyBytesMax = 1024;
+/** Number of bytes of a body that Node reads at most before the request has begun. */
+const bufferedBytesMax = 128 * 1024;
+/** Estimated time for reading these bytes, in milliseconds. */
+const bufferingMs = 0.5;
 /** Estimated memory of an open connection without requests: its socket and its parser. */
 export const connectionBytes = 16 * 1024;
 /** Estimated memory of a pipelined request that waits. */
@@ -30,6 +36,9 @@ export class Connection {
   readonly #waiting: WaitingRequest[] = [];
   /** Responses of the requests that are processed. */
   readonly #underWay: ServerResponse[] = [];
+  #afterWaiting: (() => void) | null = null;
+  /** Whether the socket is paused until the pipelined requests have begun. */
+  #isPaused = false;
   #isOver = false;
   #takenBytes = 0;
   #takenMs = performance.now();
@@ -48,27 +57,34 @@ export class Connection {
     return this.#isOver;
   }
 
-  /**
-   * Begins a request at once if the connection has no other request, and the node is not busy with
-   * requests. Otherwise the request waits for its turn.
-   */
+  /** Whether the oldest waiting request has a small body, or none. */
+  get isShort(): boolean {
+    const [oldest] = this.#waiting;
+    return oldest === undefined || bufferedBytesOf(oldest.response) === 0;
+  }
+
+  /** Makes a request wait for its turn, in which `begin` is called. */
   received(response: ServerResponse, begin: () => void): void {
-    if (this.#underWay.length === 0 && this.#waiting.length === 0) {
-      if (this.#turns.mayBegin()) {
-        this.#begin(response, begin);
-      } else {
-        this.#waiting.push({ response, begin, heldBytes: 0 });
+    const open = this.#underWay.length + this.#waiting.length;
+    if (open === 0) {
+      const heldBytes = bufferedBytesOf(response);
+      if (heldBytes === 0 || this.account.hold(heldBytes) === null) {
+        this.#waiting.push({ response, begin, heldBytes });
         this.#turns.add(this);
+      } else {
+        // The body has no room to wait. The request is refused as soon as its parts do not fit.
+        this.#begin(response, begin);
       }
       return;
     }
-    if (this.#waiting.length >= waitingMax || this.account.hold(headBytes) !== null) {
+    if (open >= openMax || this.account.hold(headBytes) !== null) {
       this.#isOver = true;
       return;
     }
     this.#waiting.push({ response, begin, heldBytes: headBytes });
     // Stop reading from the socket, so that the client's next requests stay in the kernel.
     this.#socket.pause();
+    this.#isPaused = true;
     if (this.#mayBegin) {
       this.#turns.add(this);
     }
@@ -81,10 +97,35 @@ export class Connection {
       this.account.release(next.heldBytes);
       this.#begin(next.response, next.begin);
     }
-    if (this.#waiting.length === 0 && !this.#isOver) {
-      this.#socket.resume();
+    if (this.#waiting.length === 0) {
+      this.#afterWaiting?.();
+      this.#afterWaiting = null;
+      if (this.#isPaused && !this.#isOver) {
+        this.#isPaused = false;
+        this.#socket.resume();
+      }
     }
     return this.#mayBegin;
+  }
+
+  /** Stops reading from the socket until this connection has its turn. */
+  pauseUntilTurn(): void {
+    if (!this.#socket.isPaused()) {
+      this.#socket.pause();
+      this.#turns.inTurn(this.account, bufferingMs, () => this.#isPaused || this.#socket.resume());
+    }
+  }
+
+  /**
+   * Calls `run` as soon as all received requests have begun, before the body of the last one is
+   * read. Ignores further calls until then.
+   */
+  afterWaiting(run: () => void): void {
+    if (this.#waiting.length === 0) {
+      run();
+    } else {
+      this.#afterWaiting ??= run;
+    }
   }
 
   /**
@@ -142,4 +183,11 @@ export class Connection {
       this.#socket.destroySoon();
     }
   }
+}
+
+/** Returns how much of a request's body can arrive while the request waits, or 0 if it is short. */
+export function bufferedBytesOf({ req: { headers } }: ServerResponse): number {
+  const isChunked = headers["transfer-encoding"] !== undefined;
+  const bytes = isChunked ? Infinity : Number(headers["content-length"] ?? 0);
+  return bytes <= shortBodyBytesMax ? 0 : Math.min(bytes, bufferedBytesMax);
 }

@@ -11,10 +11,10 @@ import type { LiveCertificate } from "../../../cluster/transport/certificate.ts"
 import { clientOf } from "../../api/client-name.ts";
 import type { ErrorCode } from "../../api/errors.ts";
 import type { Account, Budget } from "../../budget/budget.ts";
-import { systemTimers, type Timer } from "../../runtime/timers.ts";
+import { soon, systemTimers, type Timer } from "../../runtime/timers.ts";
 import type { CutReason } from "../../telemetry/request-observer.ts";
 import { closeWith } from "./broken-requests.ts";
-import { Connection, connectionBytes } from "./connection.ts";
+import { bufferedBytesOf, Connection, connectionBytes } from "./connection.ts";
 import { stopParsingWhen } from "./parser-stop.ts";
 import { RequestTurns } from "./request-turns.ts";
 
@@ -33,6 +33,12 @@ export interface ConnectionsOptions {
 const tlsBytes = 32 * 1024;
 /** Interval at which the server looks for clients that do not read their answers. */
 const lookMs = 1000;
+/** Estimated time for reading the part of a large body that one turn allows; see body-reader.ts. */
+const bodyTurnMs = 2;
+/** Size above which a body counts for `uploadsMax`. */
+const uploadBytes = 16 * 1024;
+/** Maximum number of large bodies of one client that an iteration of the event loop reads from. */
+const uploadsMax = 48;
 
 /**
  * The client connections of a server. Each connection counts toward the memory limit of its
@@ -46,6 +52,8 @@ export class Connections {
   readonly #options: ConnectionsOptions;
   readonly #connections = new Map<Socket, Connection>();
   readonly #turns = new RequestTurns();
+  /** Number of large bodies from which this iteration of the event loop has read, by client. */
+  readonly #uploads = new Map<Account, number>();
   /** Memory account of the requests that tests inject without a connection. */
   readonly #injected: Account;
   #look: Timer | null = null;
@@ -63,6 +71,9 @@ export class Connections {
     const onRequest: RequestListener = (request, response) => {
       const connection = this.#connections.get(request.socket);
       connection?.received(response, () => handler(request, response));
+      if (connection !== undefined && bufferedBytesOf(response) > uploadBytes) {
+        this.#countUpload(connection.account);
+      }
     };
     const { certificate } = this.#options;
     if (certificate === null) {
@@ -91,12 +102,44 @@ export class Connections {
     return this.#turns.next(account);
   }
 
+  /** Pauses a large body until the next turn of its client. */
+  pauseBody(request: IncomingMessage): void {
+    const account = this.accountOf(request);
+    request.pause();
+    this.#turns.inTurn(account, bodyTurnMs, () => request.resume());
+    this.#countUpload(account);
+  }
+
   /**
-   * Returns whether the client has sent too many requests on this connection. The connection will
-   * then close by itself, and further input must be ignored.
+   * Pauses all connections of a client that sends many large bodies at once. The event loop would
+   * otherwise read from thousands of sockets before it does anything else.
    */
-  isOver(socket: Socket): boolean {
-    return this.#connections.get(socket)?.isOver ?? false;
+  #countUpload(account: Account): void {
+    if (this.#uploads.size === 0) {
+      soon(() => this.#uploads.clear());
+    }
+    const count = (this.#uploads.get(account) ?? 0) + 1;
+    this.#uploads.set(account, count);
+    if (count === uploadsMax) {
+      for (const connection of this.#connections.values()) {
+        if (connection.account === account) {
+          connection.pauseUntilTurn();
+        }
+      }
+    }
+  }
+
+  /**
+   * Calls `answer` for malformed input as soon as the requests before that input have begun. Does
+   * nothing if the client has sent too many requests, because that connection closes by itself.
+   */
+  malformed(socket: Socket, answer: () => void): void {
+    const connection = this.#connections.get(socket);
+    if (connection === undefined) {
+      answer();
+    } else if (!connection.isOver) {
+      connection.afterWaiting(answer);
+    }
   }
 
   /** Counts the memory that TLS needs for a connection, from the handshake to the end. */

@@ -3,6 +3,14 @@ import { systemTimers } from "../../runtime/timers.ts";
 
 /** Maximum time for which the rest of a body is read after the answer. */
 const restMs = 5000;
+/** Speed at which a process reads all refused bodies together: about 32 MB per second. */
+const bytesPerMs = 32 * 1024;
+/** Maximum number of refused bodies that wait to be read. Each has up to 128 KiB in memory. */
+const pausedMax = 128;
+
+let paused = 0;
+/** Time until which the refused bodies that were already read have used up `bytesPerMs`. */
+let busyUntilMs = 0;
 
 /** An answer that is complete before the request is. */
 interface EarlyAnswer {
@@ -32,5 +40,28 @@ export function answerEarly(
   const timer = systemTimers.after(restMs, () => response.end());
   response.once("close", () => timer.cancel());
   request.once("end", () => response.end());
+  request.on("data", ({ length }: Buffer) => discard(request, response, length));
   request.resume();
+}
+
+/**
+ * Pauses a refused body after a part of it, so that such bodies take little time from accepted
+ * requests. Closes the connection if too many bodies are paused.
+ */
+function discard(request: IncomingMessage, response: ServerResponse, bytes: number): void {
+  if (paused >= pausedMax) {
+    request.pause();
+    response.end();
+    return;
+  }
+  const nowMs = performance.now();
+  busyUntilMs = Math.max(busyUntilMs, nowMs) + bytes / bytesPerMs;
+  if (busyUntilMs - nowMs >= 1) {
+    paused += 1;
+    request.pause();
+    systemTimers.after(busyUntilMs - nowMs, () => {
+      paused -= 1;
+      request.resume();
+    });
+  }
 }

@@ -121,10 +121,15 @@ export class Exchange {
 
   /**
    * Must be called and awaited before each part of an answer that needs much processor time, such
-   * as a stream. Returns null if the next part may be sent at once; see `RequestTurns`.
+   * as a stream. Returns null if the next part may be sent at once; see `RequestTurns.next`.
    */
   nextTurn(): Promise<void> | null {
     return this.#options.connections.nextTurn(this.#account);
+  }
+
+  /** Pauses the body of the request until the next turn of its client. */
+  pauseBody(): void {
+    this.#options.connections.pauseBody(this.#request);
   }
 
   /** Runs the writes of the client's batches; see `Account.batchWrites`. */
@@ -254,9 +259,9 @@ export class Exchange {
     }
     let stages = "";
     for (const [stage, ms] of this.timings) {
-      stages += `${stage};dur=${ms.toFixed(3)}, `;
+      stages += `${stage};dur=${durationText(ms)}, `;
     }
-    return `${stages}total;dur=${(performance.now() - this.startedMs).toFixed(3)}`;
+    return `${stages}total;dur=${durationText(performance.now() - this.startedMs)}`;
   }
 
   #leave(): void {
@@ -300,6 +305,14 @@ export class Exchange {
       timings: this.timings,
     });
   }
+}
+
+const fractions = Array.from({ length: 1000 }, (_, at) => `.${String(at).padStart(3, "0")}`);
+
+/** Returns milliseconds with three decimals. It is several times faster than `toFixed`. */
+function durationText(ms: number): string {
+  const microseconds = Math.max(0, Math.round(ms * 1000));
+  return `${Math.floor(microseconds / 1000)}${fractions[microseconds % 1000]}`;
 }
 
 const acceptedId = /^[A-Za-z0-9._:/+=-]{1,128}$/;

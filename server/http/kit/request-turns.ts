@@ -4,118 +4,142 @@ import { soon } from "../../runtime/timers.ts";
 /** Work of a client that waits for its turn, such as the requests of a connection. */
 interface Waiting {
   readonly account: Account;
-  /** Begins the oldest waiting request. Returns whether the next one can begin, too. */
+  /** Whether the next piece of work is so short that others can begin together with it. */
+  readonly isShort: boolean;
+  /** Begins the next piece of work. Returns whether another piece can begin, too. */
   beginNext(): boolean;
 }
 
 /** Time that each iteration of the event loop may spend on requests before others have to wait. */
 const roundMs = 5;
-/**
- * Maximum number of waiting requests that an iteration of the event loop tries to begin. More would
- * hardly fit into `roundMs`, and planning them again and again would take time from the others.
- */
-const plannedMax = 256;
+/** Maximum number of requests that begin together. */
+const groupMax = 64;
 
 /**
  * Decides when requests begin, and when streams continue. If there is much to do, each iteration of
  * the event loop does only a part of it, so messages of other nodes are handled in time. Clients
  * take turns, so a client with many connections does not delay the others.
+ *
+ * Requests begin in groups, after the event loop has read all its sockets. Each step then runs for
+ * the whole group while its code is in the processor's caches. This saves a fifth of the processor
+ * time of a write.
  */
 export class RequestTurns {
-  /** Connections whose next request can begin. The client whose turn is next comes first. */
+  /** Work that can begin. The client whose turn is next comes first. */
   readonly #waiting = new Map<Account, Set<Waiting>>();
-  /** Number of planned calls of `#beginOne`. */
-  #planned = 0;
-  /** Number of further calls that are planned when earlier ones have run. */
-  #unplanned = 0;
-  #roundStartMs: number | null = null;
+  /** Whether a round is planned or running. */
+  #hasRound = false;
+  #roundEndMs = 0;
+  /** When the first stream has continued without waiting in this iteration of the event loop. */
+  #streamsStartMs: number | null = null;
 
   /**
    * Returns null if a stream may continue at once. Otherwise returns a promise that resolves when
    * its client has the next turn.
    */
   next(account: Account): Promise<void> | null {
-    if (this.mayBegin()) {
-      return null;
-    }
-    return new Promise((resolve) => {
-      const beginNext = (): boolean => {
-        resolve();
-        return false;
-      };
-      this.add({ account, beginNext });
-    });
-  }
-
-  /** Returns whether a new request can begin at once. Otherwise it must wait for its turn. */
-  mayBegin(): boolean {
-    return this.#waiting.size === 0 && this.#hasTime();
-  }
-
-  /** Returns whether this iteration of the event loop has time for another request. */
-  #hasTime(): boolean {
-    const nowMs = performance.now();
-    if (this.#roundStartMs === null) {
-      this.#roundStartMs = nowMs;
-      soon(() => (this.#roundStartMs = null));
-    }
-    return nowMs - this.#roundStartMs < roundMs;
-  }
-
-  /** Adds a connection whose next request can begin. Its `beginNext` is called later. */
-  add(connection: Waiting): void {
-    const ofClient = this.#waiting.get(connection.account);
-    if (ofClient === undefined) {
-      this.#waiting.set(connection.account, new Set([connection]));
-    } else {
-      ofClient.add(connection);
-    }
-    this.#unplanned += 1;
-    this.#plan();
+    return this.#waiting.size === 0 && this.#haveStreamsTime()
+      ? null
+      : new Promise((resolve) => this.inTurn(account, 0, resolve));
   }
 
   /**
-   * Plans the next call of `#beginOne`. Each call begins only one request. The request does its
-   * work before the next call, so `#hasTime` can measure how long that work takes.
+   * Calls `run` in a later turn of the client.
+   *
+   * @param laterMs estimated time of the work that `run` causes in the next iteration of the event
+   *   loop, such as reading from a socket
    */
-  #plan(): void {
-    if (this.#unplanned > 0 && this.#planned < plannedMax) {
-      this.#unplanned -= 1;
-      this.#planned += 1;
-      soon(this.#beginOne);
-    }
+  inTurn(account: Account, laterMs: number, run: () => void): void {
+    const beginNext = (): boolean => {
+      this.#roundEndMs -= laterMs;
+      run();
+      return false;
+    };
+    this.add({ account, isShort: false, beginNext });
   }
 
-  /** Removes a connection that has closed. */
-  delete(connection: Waiting): void {
-    const ofClient = this.#waiting.get(connection.account);
-    ofClient?.delete(connection);
+  #haveStreamsTime(): boolean {
+    const nowMs = performance.now();
+    if (this.#streamsStartMs === null) {
+      this.#streamsStartMs = nowMs;
+      soon(() => (this.#streamsStartMs = null));
+    }
+    return nowMs - this.#streamsStartMs < roundMs;
+  }
+
+  /** Adds work that can begin. Its `beginNext` is called later. */
+  add(work: Waiting): void {
+    const ofClient = this.#waiting.get(work.account);
+    if (ofClient === undefined) {
+      this.#waiting.set(work.account, new Set([work]));
+    } else {
+      ofClient.add(work);
+    }
+    this.#planRound();
+  }
+
+  /** Removes work, for example of a connection that has closed. */
+  delete(work: Waiting): void {
+    const ofClient = this.#waiting.get(work.account);
+    ofClient?.delete(work);
     if (ofClient?.size === 0) {
-      this.#waiting.delete(connection.account);
+      this.#waiting.delete(work.account);
     }
   }
 
-  readonly #beginOne = (): void => {
-    const [next] = this.#waiting;
-    if (next !== undefined && !this.#hasTime()) {
-      soon(this.#beginOne);
-      return;
+  #planRound(): void {
+    if (!this.#hasRound && this.#waiting.size > 0) {
+      this.#hasRound = true;
+      soon(() => void this.#runRound());
     }
-    this.#planned -= 1;
-    this.#plan();
-    if (next === undefined) {
-      return;
-    }
-    const [client, connections] = next;
-    // Move the client to the end, because it has its turn now.
-    this.#waiting.delete(client);
-    this.#waiting.set(client, connections);
-    const [connection] = connections;
-    if (connection !== undefined) {
-      this.delete(connection);
-      if (connection.beginNext()) {
-        this.add(connection);
+  }
+
+  async #runRound(): Promise<void> {
+    this.#roundEndMs = performance.now() + roundMs;
+    this.#beginGroup();
+    while (this.#mayContinue) {
+      // Let the group do its asynchronous work first, so that its time counts for this round.
+      await new Promise((resolve) => process.nextTick(resolve));
+      if (this.#mayContinue) {
+        this.#beginGroup();
       }
     }
-  };
+    this.#hasRound = false;
+    this.#planRound();
+  }
+
+  get #mayContinue(): boolean {
+    return this.#waiting.size > 0 && performance.now() < this.#roundEndMs;
+  }
+
+  /** Begins short pieces of work, and at most one long piece. */
+  #beginGroup(): void {
+    for (let count = 0; count < groupMax; count += 1) {
+      const work = this.#takeNext();
+      if (work === undefined) {
+        return;
+      }
+      const { isShort } = work;
+      if (work.beginNext()) {
+        this.add(work);
+      }
+      if (!isShort || !this.#mayContinue) {
+        return;
+      }
+    }
+  }
+
+  /** Removes and returns the oldest work of the next client, and moves that client to the end. */
+  #takeNext(): Waiting | undefined {
+    const ofClient = this.#waiting.values().next().value;
+    const work = ofClient?.values().next().value;
+    if (ofClient !== undefined && work !== undefined) {
+      if (this.#waiting.size > 1) {
+        this.#waiting.delete(work.account);
+        this.#waiting.set(work.account, ofClient);
+      }
+      this.delete(work);
+    }
+    return work;
+  }
 }
