@@ -47,39 +47,49 @@ interface Proposer {
   readonly isStopped: boolean;
 }
 
-/** Heavy commands that a replica has proposed in one turn, and the last entry with them. */
+/** The commands that a replica has proposed in one turn. */
 interface Proposed {
   readonly replica: Proposer;
+  /** Term and index of the last entry with these commands. */
   readonly term: Term;
   readonly index: LogIndex;
+  /** Total weight of the heavy ones. */
   readonly bytes: number;
+  /** Start of the turn. */
+  readonly atMs: number;
 }
 
-/** A turn with heavy commands that takes this much longer than others delays light commands. */
+/** Heavy commands that take this much longer than light ones delay the light ones noticeably. */
 const delayMinMs = 20;
-/** Pause after such a turn, relative to the delay. */
+/** Pause after such commands, relative to the delay. */
 const restRatio = 4;
 const restMaxMs = 1000;
+/** Time after a light command in which further ones are expected. */
+const lightExpectedMs = 1000;
+/** Part of a turn's room that heavy commands must fill to count as the cause of a delay. */
+const delayingShare = 0.25;
 
 /**
  * Decides how many heavy commands a node proposes in each turn, so that light commands wait for a
  * few megabytes at most, and only rarely:
  *
- * - If light commands wait after a turn with heavy commands, the next turn takes no heavy ones. If
- *   the turn took much longer than one with light commands, the following turns take none either,
- *   for four times the difference.
  * - A node proposes no more heavy commands while those of two turns are not committed. Otherwise
- *   they would queue up before the light commands, on the connections to the followers and on their
- *   disks.
+ *   they would queue up on the connections to the followers and on their disks. While light
+ *   commands arrive, too, the limit is one turn.
+ * - If light commands wait after a turn with heavy commands, the next turn takes no heavy ones.
+ * - If committing heavy commands took much longer than usual while light commands arrive, the next
+ *   heavy ones wait for four times the difference.
  */
 export class HeavyCommands {
   readonly #turnBytesMax: number;
   readonly #clock: () => number;
   #uncommitted: Proposed[] = [];
   #isInLastTurn = false;
-  /** Duration of the last turn with heavy commands, and of the last one without. */
-  #heavyTurnMs = 0;
-  #lightTurnMs = Infinity;
+  #turnStartMs = 0;
+  /** When light commands were last proposed. */
+  #lightAtMs = -Infinity;
+  /** Usual time from the start of a turn to the commit. It rises slowly, and falls at once. */
+  #usualMs: number | null = null;
   #restEndMs = -Infinity;
 
   /** @param turnBytesMax maximum total weight of the heavy commands of one turn */
@@ -92,48 +102,61 @@ export class HeavyCommands {
    * Returns the milliseconds until the next heavy commands may be proposed. Returns null if earlier
    * ones must be committed first.
    */
-  get waitMs(): number | null {
-    const restMs = this.#restEndMs - this.#clock();
+  waitMs(): number | null {
+    const nowMs = this.#clock();
+    this.#removeCommitted(nowMs);
+    const restMs = this.#restEndMs - nowMs;
     return restMs > 0 ? restMs : this.#room > 0 ? 0 : null;
-  }
-
-  get #room(): number {
-    this.#uncommitted = this.#uncommitted.filter(isUncommitted);
-    return this.#uncommitted.reduce((room, { bytes }) => room - bytes, 2 * this.#turnBytesMax);
   }
 
   /** Starts a turn that proposes commands of these replicas. Returns its room for heavy ones. */
   nextTurn(replicas: readonly Proposer[]): TurnShare {
-    const isForLight = this.#isInLastTurn && replicas.some(({ proposals }) => proposals.hasLight);
-    this.#isInLastTurn = false;
-    if (isForLight) {
-      this.#rest();
+    this.#turnStartMs = this.#clock();
+    const hasLight = replicas.some(({ proposals }) => proposals.hasLight);
+    if (hasLight) {
+      this.#lightAtMs = this.#turnStartMs;
     }
-    this.#heavyTurnMs = 0;
-    const mayPropose = !isForLight && this.waitMs === 0;
+    const mayPropose = this.waitMs() === 0 && !(this.#isInLastTurn && hasLight);
+    this.#isInLastTurn = false;
     return new TurnShare(mayPropose ? Math.min(this.#turnBytesMax, this.#room) : 0);
   }
 
-  /** Records that a replica has proposed heavy commands with this total weight in this turn. */
+  /** Records that a replica has proposed commands. `bytes` is the weight of the heavy ones. */
   proposed(replica: Proposer, bytes: number): void {
-    const { term, lastIndex: index } = replica.raft;
-    this.#isInLastTurn = true;
-    this.#uncommitted.push({ replica, term, index, bytes });
-  }
-
-  /** Records the time from the start of the last turn until its changes were on disk. */
-  turnEnded(tookMs: number): void {
-    if (this.#isInLastTurn) {
-      this.#heavyTurnMs = tookMs;
-    } else {
-      this.#lightTurnMs = tookMs;
+    this.#isInLastTurn ||= bytes > 0;
+    // Light commands only serve to measure the usual time, so one of them at a time is enough.
+    if (bytes > 0 || this.#uncommitted.length === 0) {
+      const { term, lastIndex: index } = replica.raft;
+      this.#uncommitted.push({ replica, term, index, bytes, atMs: this.#turnStartMs });
     }
   }
 
-  #rest(): void {
-    const delayMs = this.#heavyTurnMs - this.#lightTurnMs;
-    if (delayMs > delayMinMs) {
-      this.#restEndMs = this.#clock() + Math.min(restRatio * delayMs, restMaxMs);
+  get #expectsLight(): boolean {
+    return this.#turnStartMs - this.#lightAtMs < lightExpectedMs;
+  }
+
+  get #uncommittedBytes(): number {
+    return this.#uncommitted.reduce((sum, { bytes }) => sum + bytes, 0);
+  }
+
+  get #room(): number {
+    return (this.#expectsLight ? 1 : 2) * this.#turnBytesMax - this.#uncommittedBytes;
+  }
+
+  /** Forgets the commands that are no longer uncommitted, and evaluates how long they took. */
+  #removeCommitted(nowMs: number): void {
+    const oldest = this.#uncommitted.find((each) => !isUncommitted(each));
+    if (oldest === undefined) {
+      return;
+    }
+    const wasDelaying = this.#uncommittedBytes >= delayingShare * this.#turnBytesMax;
+    this.#uncommitted = this.#uncommitted.filter(isUncommitted);
+    const tookMs = nowMs - oldest.atMs;
+    const delayMs = tookMs - (this.#usualMs ?? 0);
+    if (!wasDelaying) {
+      this.#usualMs = Math.min(tookMs, (this.#usualMs ?? tookMs) + 1);
+    } else if (this.#expectsLight && delayMs > delayMinMs) {
+      this.#restEndMs = nowMs + Math.min(restRatio * delayMs, restMaxMs);
     }
   }
 }

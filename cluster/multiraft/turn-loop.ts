@@ -188,7 +188,6 @@ export class TurnLoop {
   }
 
   #run(): void {
-    const startedMs = this.#host.options.clock();
     const mayWrite = this.#writeStartedMs === null;
     const replicas = mayWrite
       ? [...new Set([...this.#postponed, ...this.#dirty])]
@@ -202,7 +201,7 @@ export class TurnLoop {
     // Messages are sent before the local write starts, so that followers write at the same time.
     this.flush();
     if (mayWrite) {
-      this.#write(replicas, startedMs);
+      this.#write(replicas);
       this.#postpone(replicas, served);
     } else {
       for (const replica of replicas) {
@@ -220,9 +219,12 @@ export class TurnLoop {
     let served: Replica | null = null;
     for (const replica of replicas) {
       const { bytesLeft } = share;
+      const { lastIndex } = replica.raft;
       replica.proposeQueued(this.#floor, share);
-      if (share.bytesLeft < bytesLeft) {
+      if (replica.raft.lastIndex > lastIndex) {
         this.#heavy.proposed(replica, bytesLeft - share.bytesLeft);
+      }
+      if (share.bytesLeft < bytesLeft) {
         served = replica;
       }
     }
@@ -249,7 +251,7 @@ export class TurnLoop {
       return;
     }
     // If earlier commands must be committed first, the turn after that commit continues.
-    const { waitMs } = this.#heavy;
+    const waitMs = this.#heavy.waitMs();
     if (waitMs === 0) {
       this.schedule();
     } else if (waitMs !== null) {
@@ -279,8 +281,8 @@ export class TurnLoop {
     }
   }
 
-  /** Writes the changes of the turn that started at `turnStartedMs`. */
-  #write(candidates: readonly Replica[], turnStartedMs: number): void {
+  /** Writes the changes of this turn. */
+  #write(candidates: readonly Replica[]): void {
     for (const replica of candidates) {
       if (replica.hasWrite && !this.#flushing.has(replica)) {
         this.#unhurried.add(replica);
@@ -323,7 +325,6 @@ export class TurnLoop {
     batch.write().then(
       () => {
         events.onWrite(clock() - startedMs, batch.entryCount);
-        this.#heavy.turnEnded(clock() - turnStartedMs);
         this.#written(replicas, created);
       },
       (error: unknown) => this.fail(error),

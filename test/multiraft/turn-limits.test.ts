@@ -44,16 +44,22 @@ class FakeLeader {
   readonly isStopped = false;
   readonly heavy = new HeavyCommands(MiB, () => this.nowMs);
 
-  /** Runs a turn that takes `tookMs`. Returns whether it proposes a heavy command. */
-  turn(tookMs: number, hasHeavy = true): boolean {
+  /** Runs a turn. Returns whether it proposes a heavy command. */
+  turn(hasHeavy = true): boolean {
     const share = this.heavy.nextTurn([this]);
     const isHeavy = hasHeavy && share.takes(MiB);
-    if (isHeavy) {
+    if (isHeavy || this.proposals.hasLight) {
       this.raft.lastIndex = LogIndex(this.raft.lastIndex + 1);
-      this.heavy.proposed(this, MiB);
+      this.heavy.proposed(this, isHeavy ? MiB : 0);
     }
+    return isHeavy;
+  }
+
+  /** Runs a turn whose commands are committed after `tookMs`. Returns the same as `turn`. */
+  commit(tookMs: number, hasHeavy = true): boolean {
+    const isHeavy = this.turn(hasHeavy);
     this.nowMs += tookMs;
-    this.heavy.turnEnded(tookMs);
+    this.raft.commitIndex = this.raft.lastIndex;
     return isHeavy;
   }
 }
@@ -61,31 +67,38 @@ class FakeLeader {
 describe("Heavy commands", () => {
   test("wait while those of two turns are not committed", () => {
     const leader = new FakeLeader();
-    assert.deepEqual([leader.turn(300), leader.turn(300), leader.turn(300)], [true, true, false]);
-    assert.equal(leader.heavy.waitMs, null);
-    leader.raft.commitIndex = leader.raft.lastIndex;
-    assert.ok(leader.turn(300));
+    assert.deepEqual([leader.turn(), leader.turn(), leader.turn()], [true, true, false]);
+    assert.equal(leader.heavy.waitMs(), null);
+    leader.commit(300);
+    assert.ok(leader.turn());
+  });
+
+  test("wait for those of one turn if light commands have arrived recently", () => {
+    const leader = new FakeLeader();
+    leader.proposals.hasLight = true;
+    leader.commit(10, false);
+    leader.proposals.hasLight = false;
+    assert.deepEqual([leader.turn(), leader.turn()], [true, false]);
+    leader.nowMs += 1000;
+    assert.ok(leader.turn());
   });
 
   test("wait for four times the time for which they have delayed light commands", () => {
     const leader = new FakeLeader();
     leader.proposals.hasLight = true;
-    leader.turn(10, false);
-    assert.ok(leader.turn(110));
-    assert.deepEqual([leader.turn(10), leader.turn(10)], [false, false]);
-    assert.equal(leader.heavy.waitMs, 4 * 100 - 20);
+    leader.commit(10, false);
+    assert.ok(leader.commit(110));
+    assert.deepEqual([leader.commit(10), leader.commit(10)], [false, false]);
+    assert.equal(leader.heavy.waitMs(), 4 * 100 - 20);
     leader.nowMs += 4 * 100 - 20;
-    assert.ok(leader.turn(110));
+    assert.ok(leader.commit(110));
   });
 
-  test("only leave out one turn if turns with light commands take as long", () => {
+  test("only leave out one turn if light commands take as long, as with distant nodes", () => {
     const leader = new FakeLeader();
     leader.proposals.hasLight = true;
-    leader.turn(90, false);
-    const turns = Array.from({ length: 4 }, () => {
-      leader.raft.commitIndex = leader.raft.lastIndex;
-      return leader.turn(90);
-    });
+    leader.commit(90, false);
+    const turns = Array.from({ length: 4 }, () => leader.commit(90));
     assert.deepEqual(turns, [true, false, true, false]);
   });
 });
