@@ -45,7 +45,7 @@ export class Janitor {
 }
 
 /** Number of keys per slice. Deleting a slice occupies LevelDB's writer for a few milliseconds. */
-const sliceKeys = 2_000;
+const sliceKeys = 250;
 
 /**
  * Deletes a range. Each slice starts after the last deleted key, so that LevelDB need not search

@@ -24,7 +24,7 @@ export const preambleBytes = 12;
 /** Size of the header of a frame: type, length and checksum. */
 export const frameHeaderBytes = 9;
 /** Size at which a block is finished. Blocks contain whole records, so they can be larger. */
-export const blockBytesTarget = 256 * 1024;
+export const blockBytesTarget = 64 * 1024;
 /** Maximum size of a frame that a receiver accepts. No valid record is larger. */
 export const frameBytesMax = 256 * 1024 * 1024;
 
@@ -104,7 +104,7 @@ export function decodeTrailer(body: Uint8Array): SnapshotTrailer {
  * length u32][key][value]`. The key consists of table and key, without shard and generation.
  */
 export class BlockBuilder {
-  #buffer = Buffer.allocUnsafe(frameHeaderBytes + blockBytesTarget + 64 * 1024);
+  #buffer = Buffer.allocUnsafe(frameHeaderBytes + blockBytesTarget + 16 * 1024);
   #length = frameHeaderBytes;
 
   get isEmpty(): boolean {
@@ -138,7 +138,7 @@ export class BlockBuilder {
   finish(previousCrc: number): { readonly frame: Uint8Array; readonly crc: number } {
     const frame = this.#buffer.subarray(0, this.#length);
     const crc = sealFrame(frame, frameType.block, previousCrc);
-    this.#buffer = Buffer.allocUnsafe(frameHeaderBytes + blockBytesTarget + 64 * 1024);
+    this.#buffer = Buffer.allocUnsafe(frameHeaderBytes + blockBytesTarget + 16 * 1024);
     this.#length = frameHeaderBytes;
     return { frame, crc };
   }

@@ -123,4 +123,4 @@ class StateSnapshot implements SnapshotReader {
 }
 
 /** Number of records per read. They occupy the event loop for about a millisecond. */
-const pairsPerStep = 1_000;
+const pairsPerStep = 250;
