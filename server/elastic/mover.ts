@@ -130,7 +130,7 @@ export class Mover {
   #report({ job }: JobCommand): void {
     const { id, kind, node, state, waiting, moves } = job;
     const done = moves.filter((move) => move.state === "done").length;
-    const fields = { job: id, kind, node, state, waiting, moves: moves.length, done };
+    const fields = { job: id, kind, of: node, state, waiting, moves: moves.length, done };
     this.#options.log[isActive(job) ? "debug" : "info"](fields, "a job has progressed");
   }
 }
