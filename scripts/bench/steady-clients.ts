@@ -20,8 +20,10 @@ export interface Period {
   readonly requests: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
+  /** 99th percentile of the time between two acknowledged writes, for the worst shard. */
+  readonly pauseP99Ms: number;
   /** Longest time in which one shard acknowledged no write. */
-  readonly pauseMs: number;
+  readonly pauseMaxMs: number;
 }
 
 interface Answer {
@@ -58,20 +60,18 @@ export class SteadyClients {
   between(fromMs: number, toMs: number): Period {
     const answers = this.#answers.filter(({ endMs }) => endMs >= fromMs && endMs < toMs);
     const times = answers.map(({ tookMs }) => tookMs).toSorted((a, b) => a - b);
-    const lastMs = this.#options.prefixes.map(() => fromMs);
-    let pauseMs = 0;
-    for (const { endMs, written } of answers) {
-      if (written !== null) {
-        pauseMs = Math.max(pauseMs, endMs - (lastMs[written] ?? endMs));
-        lastMs[written] = endMs;
-      }
-    }
-    pauseMs = Math.max(pauseMs, ...lastMs.map((last) => toMs - last));
+    const pauses = this.#options.prefixes.map((_, shard) => {
+      const ends = answers.filter(({ written }) => written === shard).map(({ endMs }) => endMs);
+      return [...ends, toMs]
+        .map((endMs, at) => endMs - (ends[at - 1] ?? fromMs))
+        .sort((a, b) => a - b);
+    });
     return {
       requests: times.length,
       p50Ms: quantile(times, 0.5),
       p99Ms: quantile(times, 0.99),
-      pauseMs,
+      pauseP99Ms: Math.max(...pauses.map((ofShard) => quantile(ofShard, 0.99))),
+      pauseMaxMs: Math.max(...pauses.map((ofShard) => ofShard.at(-1) ?? 0)),
     };
   }
 

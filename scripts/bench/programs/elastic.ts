@@ -10,7 +10,8 @@ import { ms } from "../table.ts";
 
 /**
  * Adds, removes and kills nodes of a cluster under load. Compares the requests during each change
- * with the requests of a calm period before it.
+ * with the requests of a calm period before it. Each client sends its next request as soon as it
+ * has an answer, unless `--rate` limits the requests per second of all clients.
  */
 
 interface Job {
@@ -34,7 +35,7 @@ const { values } = parseArgs({
   options: {
     clients: { type: "string", default: "64" },
     keys: { type: "string", default: "200000" },
-    rate: { type: "string", default: "1000" },
+    rate: { type: "string", default: "0" },
     shards: { type: "string", default: "8" },
     calm: { type: "string", default: "15" },
     only: { type: "string", default: "five,leave,die,one" },
@@ -72,7 +73,7 @@ for (const name of values.only.split(",")) {
   await scene();
 }
 console.log(
-  "\n| change | took | requests | failed | p50 | p99 | longest pause of a shard | result |",
+  "\n| change | took | requests | failed | p50 | p99 | pause of a shard, p99 / longest | result |",
 );
 console.log("| --- | --- | --- | --- | --- | --- | --- | --- |");
 console.log(rows.join("\n"));
@@ -90,6 +91,7 @@ async function grow(scene: Scene, nodes: number): Promise<void> {
     return "ready";
   });
   await during(scene, `${before} -> ${nodes} nodes`, () => spread(nodes));
+  await calm(scene);
 }
 
 async function leave(scene: Scene): Promise<void> {
@@ -197,15 +199,28 @@ async function during({ clients }: Scene, name: string, run: () => Promise<strin
   const failed = clients.failures.length;
   const result = await run();
   const endMs = performance.now();
+  if (values.verbose) {
+    printSeconds(clients, startMs, endMs);
+  }
   const failures = String(clients.failures.length - failed);
   row(name, clients.between(startMs, endMs), endMs - startMs, [failures, result]);
 }
 
+/** Prints the median and the 99th percentile of each second of a period. */
+function printSeconds(clients: SteadyClients, startMs: number, endMs: number): void {
+  const seconds = Array.from({ length: Math.floor((endMs - startMs) / 1000) }, (_, at) => {
+    const { p50Ms, p99Ms } = clients.between(startMs + 1000 * at, startMs + 1000 * (at + 1));
+    return `${p50Ms.toFixed(0)}/${p99Ms.toFixed(0)}`;
+  });
+  console.log(`p50/p99 of each second in ms: ${seconds.join(" ")}`);
+}
+
 function row(what: string, period: Period, tookMs: number, rest: readonly string[]): void {
-  const { requests, p50Ms, p99Ms, pauseMs } = period;
+  const { requests, p50Ms, p99Ms } = period;
+  const pauses = `${ms(period.pauseP99Ms)} / ${ms(period.pauseMaxMs)}`;
   const seconds = `${(tookMs / 1000).toFixed(1)} s`;
   const [failures = "", outcome = ""] = rest;
-  const cells = [what, seconds, requests, failures, ms(p50Ms), ms(p99Ms), ms(pauseMs), outcome];
+  const cells = [what, seconds, requests, failures, ms(p50Ms), ms(p99Ms), pauses, outcome];
   rows.push(`| ${cells.join(" | ")} |`);
   console.log(rows.at(-1));
 }
@@ -257,7 +272,8 @@ async function votersByNode(): Promise<ReadonlyMap<string, number>> {
 
 async function votersText(): Promise<string> {
   const counts = [...(await votersByNode())].map(([id, count]) => `${id} ${count}`);
-  return `replicas ${counts.join(", ")}`;
+  const { shards: all } = await ask<ClusterBody>("GET", "/v1/cluster");
+  return `replicas ${counts.join(", ")}; leaders ${all.map(({ leader }) => leader).join(" ")}`;
 }
 
 async function until<T>(find: () => Promise<T | null>): Promise<T> {
