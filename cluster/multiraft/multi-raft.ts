@@ -13,7 +13,7 @@ import { Peers } from "./peers.ts";
 import type { ProposalDone, ProposalLogged } from "./proposals.ts";
 import type { ReadDone } from "./reads.ts";
 import { Replica } from "./replica.ts";
-import { Snapshots } from "./snapshots.ts";
+import { Snapshots } from "./snapshots/transfers.ts";
 import type { RecoveredShard } from "./store.ts";
 import type { ForwardRequest, ForwardResponse, Frame, SnapshotHeader } from "./transport.ts";
 import { TurnLoop } from "./turn-loop.ts";
@@ -361,6 +361,7 @@ export class MultiRaft {
     }
     this.#digests.tick(elapsedTicks);
     this.#housekeeping.tick(elapsedTicks);
+    this.#snapshots.holds.check();
     this.#turn.flushState();
     this.#heartbeats.tick(elapsedTicks);
   }

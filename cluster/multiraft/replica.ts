@@ -73,12 +73,12 @@ export class Replica {
   readonly proposals: Proposals;
   readonly reads: Reads;
   readonly comparison: StateComparison;
+  readonly retention: LogRetention;
   readonly #onComparable: ReplicaOptions["onComparable"];
   readonly #onInstalled: ReplicaOptions["onInstalled"];
   readonly #onFailed: (error: unknown) => void;
   readonly #isWatched: ReplicaOptions["isWatched"];
   readonly #encodePayload: ReplicaOptions["encodePayload"];
-  readonly #retention: LogRetention;
   #configuration: Configuration;
   /**
    * Index of the last applied entry whose effects are on disk. The log can be compacted up to it.
@@ -128,13 +128,13 @@ export class Replica {
     this.#onFailed = options.onFailed;
     this.#isWatched = options.isWatched;
     this.#encodePayload = options.encodePayload;
-    this.#retention = new LogRetention({
+    this.retention = new LogRetention({
       retainedBytes: options.retainedBytes,
       retainedEntries: options.limits.retainedEntries,
     });
     for (const entry of recovered.entries) {
       if (entry.index <= recovered.appliedIndex) {
-        this.#retention.applied(entry);
+        this.retention.applied(entry);
       }
     }
     this.#limits = options.limits;
@@ -280,7 +280,7 @@ export class Replica {
       this.#unstagedBytes = Infinity;
     }
     const results = this.machine.apply(entry, this.#configuration);
-    this.#retention.applied(entry);
+    this.retention.applied(entry);
     this.#unstagedBytes += entry.payload.length;
     this.proposals.applied(entry, results);
     if (entry.index === this.comparison.wantedIndex) {
@@ -376,7 +376,7 @@ export class Replica {
       this.#durableApplied = write.snapshot.index;
       this.#stagingApplied = write.snapshot.index;
       this.#unstagedBytes = 0;
-      this.#retention.reset();
+      this.retention.reset();
       this.comparison.clear();
       this.proposals.skippedTo(write.snapshot.index);
       this.#onInstalled();
@@ -389,7 +389,7 @@ export class Replica {
    * are old enough, and their effects are on disk.
    */
   #compactionIndex(): LogIndex | null {
-    const index = this.#retention.compactableIndex;
+    const index = this.retention.compactableIndex;
     const isUseful = index > this.raft.compactedIndex && index <= this.#durableApplied;
     return isUseful ? index : null;
   }

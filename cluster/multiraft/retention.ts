@@ -10,6 +10,17 @@ export interface RetentionLimits {
   readonly retainedEntries: number;
 }
 
+/** Prevents the compaction of a log. */
+export interface LogHold {
+  /** Returns the estimated memory of the entries that were applied since the hold began. */
+  bytes(): number;
+  /** Ends the hold. Must be called once. */
+  release(): void;
+}
+
+/** Estimated memory of an entry without its payload. */
+const entryBytes = 160;
+
 /**
  * Decides how many applied log entries a replica keeps, so that a follower that is slightly behind
  * does not need a snapshot. The log is divided into segments. When a segment is full, a new one
@@ -20,6 +31,9 @@ export class LogRetention {
   readonly #limits: RetentionLimits;
   #bytes = 0;
   #entries = 0;
+  /** Estimated memory of all entries that were ever applied. */
+  #totalBytes = 0;
+  #holds = 0;
   #segmentEnd = LogIndex(0);
   #compactable = LogIndex(0);
 
@@ -29,12 +43,25 @@ export class LogRetention {
 
   /** Index up to which entries can be compacted when their effects are on disk. 0 for none. */
   get compactableIndex(): LogIndex {
-    return this.#compactable;
+    return this.#holds > 0 ? LogIndex(0) : this.#compactable;
+  }
+
+  /** Last index of the newest full segment. Later entries are kept for at least another segment. */
+  get segmentEnd(): LogIndex {
+    return this.#segmentEnd;
+  }
+
+  /** Keeps all entries until the returned hold is released. */
+  hold(): LogHold {
+    const startBytes = this.#totalBytes;
+    this.#holds += 1;
+    return { bytes: () => this.#totalBytes - startBytes, release: () => (this.#holds -= 1) };
   }
 
   applied(entry: Entry): void {
     this.#bytes += entry.payload.length;
     this.#entries += 1;
+    this.#totalBytes += entry.payload.length + entryBytes;
     const isFull =
       this.#bytes >= this.#limits.retainedBytes() || this.#entries >= this.#limits.retainedEntries;
     if (isFull) {

@@ -21,7 +21,8 @@ export interface MemoryPlan {
   readonly watchHistoryBytes: number;
   /**
    * Size of the applied log entries that all shards together keep for followers that lag. The log
-   * may grow to twice this size before it is cut.
+   * may grow to twice this size before it is cut. Transfers of snapshots may hold eight times
+   * this size in addition; see `LogHolds`.
    */
   readonly logRetainedBytes: number;
   /**

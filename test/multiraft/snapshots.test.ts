@@ -2,9 +2,12 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { MultiRaftEvents, MultiRaftLimits } from "../../cluster/multiraft/options.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
-import { pauseAfterChunk, Snapshots } from "../../cluster/multiraft/snapshots.ts";
+import { pauseAfterChunk, transferShare } from "../../cluster/multiraft/snapshots/pace.ts";
+import { Snapshots } from "../../cluster/multiraft/snapshots/transfers.ts";
 import type { Transport } from "../../cluster/multiraft/transport.ts";
+import type { ProgressStatus } from "../../cluster/raft/status.ts";
 import { metaShard, NodeId, ShardId, Term } from "../../cluster/types.ts";
+import { n1, n2, n3, votersOf } from "../server/lone-groups.ts";
 
 test("the snapshot of the cluster map does not wait for other transfers", () => {
   const sent: ShardId[] = [];
@@ -32,6 +35,7 @@ test("the snapshot of the cluster map does not wait for other transfers", () => 
     const replica = {
       shard,
       raft: { term: Term(1), reportSnapshot: () => failed.push(shard) },
+      retention: { hold: () => {} },
       machine: { snapshot: () => ({ metadata: {}, chunks: () => [] }) },
     };
     snapshots.send(replica as unknown as Replica, NodeId("b"));
@@ -45,11 +49,26 @@ test("copying pauses while one of the two nodes is busy, but never for long", ()
   const half = { ...calm, eventLoop: 0.675 };
   const busy = { ...calm, eventLoop: 0.9 };
   const crowded = { ...calm, idleProcessors: 0 };
-  assert.equal(pauseAfterChunk(10, [calm, calm], 1), 0);
-  assert.equal(pauseAfterChunk(10, [null, null], 1), 0);
-  assert.equal(Math.round(pauseAfterChunk(10, [half, calm], 1)), 20);
-  assert.equal(pauseAfterChunk(10, [calm, busy], 1), 40);
-  assert.equal(pauseAfterChunk(10, [crowded, null], 1), 40);
-  assert.equal(pauseAfterChunk(10, [busy, busy], 4), 190);
-  assert.equal(pauseAfterChunk(10_000, [busy, busy], 1), 250);
+  assert.equal(pauseAfterChunk(10, [calm, calm], 0.2), 0);
+  assert.equal(pauseAfterChunk(10, [null, null], 0.2), 0);
+  assert.equal(Math.round(pauseAfterChunk(10, [half, calm], 0.2)), 20);
+  assert.equal(pauseAfterChunk(10, [calm, busy], 0.2), 40);
+  assert.equal(pauseAfterChunk(10, [crowded, null], 0.2), 40);
+  assert.equal(pauseAfterChunk(10, [busy, busy], 0.1), 90);
+  assert.equal(pauseAfterChunk(10_000, [busy, busy], 0.2), 150);
+});
+
+test("copying is faster if the group lacks a replica, or if its log grows", () => {
+  const n4 = NodeId("n4");
+  const group = (isRecentlyActive: boolean, ...voters: NodeId[]) => ({
+    configuration: votersOf(...voters),
+    progress: new Map([[n2, { isRecentlyActive } as ProgressStatus]]),
+  });
+  const complete = group(true, n1, n2, n3);
+  assert.equal(transferShare(complete, n4, 0), 0.05);
+  assert.equal(transferShare(complete, n3, 0), 0.2);
+  assert.equal(transferShare(group(false, n1, n2, n3), n4, 0), 0.2);
+  assert.equal(transferShare(group(true, n1, n2), n3, 0), 0.2);
+  assert.equal(transferShare(complete, n4, 0.25), 0.25);
+  assert.equal(transferShare(complete, n4, 0.6), 1);
 });

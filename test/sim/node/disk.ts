@@ -69,8 +69,9 @@ export class Disk {
   isFull = false;
   /** Maximum additional duration of a write while the disk is slow. */
   slowMs = 0;
-  /** Whether the disk hangs: writes that begin now never complete. */
+  /** Whether the disk hangs: writes that begin now do not complete until `recover`. */
   isHanging = false;
+  readonly #hung: (() => void)[] = [];
 
   constructor(options: DiskOptions) {
     this.#options = options;
@@ -250,6 +251,7 @@ export class Disk {
     const tookMs = 0.05 + random.next() * (writeMsMax + (isSlow ? this.slowMs : 0));
     this.#inFlight.add(changes);
     if (this.isHanging) {
+      this.#hung.push(() => this.write(loop, changes, sync, done));
       return;
     }
     time.after(tookMs, () => {
@@ -272,6 +274,12 @@ export class Disk {
       }
       loop.enter("io", () => done(null));
     });
+  }
+
+  /** Ends the hanging, and continues the writes that have waited. */
+  recover(): void {
+    this.isHanging = false;
+    this.#hung.splice(0).forEach((write) => write());
   }
 
   /** Content of the identity file, or null if there is none. */

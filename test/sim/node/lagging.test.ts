@@ -16,11 +16,14 @@ const writes = 200;
  * install a snapshot because its disk hangs. Also returns the number of entries that the other
  * nodes have committed.
  */
-async function withLaggard(): Promise<{ cluster: ScriptedCluster; committed: number }> {
+async function withLaggard(
+  logRetainedBytes = 1_000_000,
+): Promise<{ cluster: ScriptedCluster; committed: number }> {
   const cluster = await ScriptedCluster.start(3, {
     shards: 1,
     replicationFactor: 3,
     logRetainedEntries: 10,
+    logRetainedBytes,
   });
   const { network } = cluster;
   const laggard = cluster.machine("n3");
@@ -29,13 +32,7 @@ async function withLaggard(): Promise<{ cluster: ScriptedCluster; committed: num
     network.cut(id, laggard.id);
     network.cut(laggard.id, id);
   }
-  for (let value = 1; value <= writes; value++) {
-    await cluster.run(
-      "n1",
-      ({ router }) => router.execute(key, make.put("k", `${value}`), cluster.context("n1"), null),
-      timeoutMs,
-    );
-  }
+  await writeAll(cluster);
   const shard = cluster.node("n1").router.shardOf(key);
   const { multiRaft } = cluster.node("n3");
   const replica = multiRaft.replica(shard);
@@ -53,6 +50,16 @@ async function withLaggard(): Promise<{ cluster: ScriptedCluster; committed: num
   await cluster.until(() => replica?.raft.leader !== null, timeoutMs);
   assert.ok((replica?.machine.appliedIndex ?? 0) < writes / 2);
   return { cluster, committed: cluster.node("n1").multiRaft.replica(shard)?.raft.commitIndex ?? 0 };
+}
+
+async function writeAll(cluster: ScriptedCluster): Promise<void> {
+  for (let value = 1; value <= writes; value++) {
+    await cluster.run(
+      "n1",
+      ({ router }) => router.execute(key, make.put("k", `${value}`), cluster.context("n1"), null),
+      timeoutMs,
+    );
+  }
 }
 
 function isCompacted(node: ClusterNode | undefined, shard: ShardId, index: number): boolean {
@@ -87,4 +94,29 @@ test("a replica that needs a snapshot knows how many entries it lacks", async ()
   const raft = multiRaft.replica(router.shardOf(key))?.raft;
   assert.ok((raft?.commitIndex ?? Infinity) < committed);
   assert.equal(raft?.groupCommitIndex, committed);
+});
+
+/** Writes while the snapshot for n3 is under way. Returns the leader's replica, too. */
+async function writtenDuringTransfer(logRetainedBytes: number) {
+  const { cluster, committed } = await withLaggard(logRetainedBytes);
+  const shard = cluster.node("n1").router.shardOf(key);
+  await cluster.until(() => cluster.node("n3").multiRaft.isReceivingSnapshot(shard), timeoutMs);
+  await writeAll(cluster);
+  await cluster.pass(2000);
+  const raft = cluster.node("n1").multiRaft.replica(shard)?.raft;
+  assert.ok(raft?.isLeader);
+  return { cluster, committed, raft };
+}
+
+test("a leader keeps the entries after a snapshot until the receiver has them", async () => {
+  const { cluster, committed, raft } = await writtenDuringTransfer(1_000_000);
+  assert.ok(raft.compactedIndex <= committed, `compacted up to ${raft.compactedIndex}`);
+  cluster.machine("n3").disk.recover();
+  await cluster.until(() => raft.compactedIndex > committed + writes / 2, timeoutMs);
+  assert.equal(raft.status().progress.get(cluster.machine("n3").id)?.matchIndex, raft.lastIndex);
+});
+
+test("a snapshot that does not progress cannot make the leader's log grow without limit", async () => {
+  const { committed, raft } = await writtenDuringTransfer(1000);
+  assert.ok(raft.compactedIndex > committed + writes / 2, `compacted up to ${raft.compactedIndex}`);
 });

@@ -1,9 +1,11 @@
-import type { NodeId, ShardId } from "../types.ts";
-import { metaShard, Term } from "../types.ts";
-import type { NodeLoad } from "./leadership.ts";
-import type { MultiRaftEvents, MultiRaftLimits, SnapshotTransfer, SpaceState } from "./options.ts";
-import type { Replica } from "./replica.ts";
-import type { SnapshotHeader, Transport } from "./transport.ts";
+import type { NodeId, ShardId } from "../../types.ts";
+import { metaShard, Term } from "../../types.ts";
+import type { NodeLoad } from "../leadership.ts";
+import { LogHolds } from "./log-holds.ts";
+import type { MultiRaftEvents, MultiRaftLimits, SnapshotTransfer, SpaceState } from "../options.ts";
+import type { Replica } from "../replica.ts";
+import { pauseAfterChunk, transferShare } from "./pace.ts";
+import type { SnapshotHeader, Transport } from "../transport.ts";
 
 /** Dependencies of `Snapshots`. */
 export interface SnapshotHost {
@@ -25,50 +27,19 @@ export interface SnapshotHost {
   replica(shard: ShardId): Replica | null;
 }
 
-/** Utilization of the event loop from which transfers slow down. */
-const calmLoop = 0.5;
-/** Utilization of the event loop from which transfers are slowest. */
-const busyLoop = 0.85;
-/** Number of idle processors of the machine below which transfers are slowest. */
-const idleProcessorsMin = 0.1;
-/** Part of the time that the transfers of a busy node may use together. */
-const busyShare = 0.2;
-/** Longest pause after a chunk, so that copying always ends. */
-const pauseMaxMs = 250;
-
-/**
- * Returns for how long a transfer pauses after a chunk that took `tookMs`. While both nodes have
- * time to spare, it does not pause. While one of them is busy with clients, the `transfers` that
- * this node takes part in use at most a fifth of the time together. A load that is not known causes
- * no pause.
- */
-export function pauseAfterChunk(
-  tookMs: number,
-  loads: readonly (NodeLoad | null)[],
-  transfers: number,
-): number {
-  const strains = loads.map((load) => {
-    if (load === null) {
-      return 0;
-    }
-    const { eventLoop, idleProcessors } = load;
-    return idleProcessors < idleProcessorsMin ? 1 : (eventLoop - calmLoop) / (busyLoop - calmLoop);
-  });
-  const strain = Math.min(1, Math.max(0, ...strains));
-  return Math.min(pauseMaxMs, (transfers / busyShare - 1) * strain * tookMs);
-}
-
 /**
  * Transfers snapshots between replicas, separately from frames. Raft is only informed when a
  * transfer has ended.
  */
 export class Snapshots {
+  readonly holds: LogHolds;
   readonly #host: SnapshotHost;
   readonly #sending = new Map<string, AbortController>();
   readonly #receiving = new Map<ShardId, AbortController>();
 
   constructor(host: SnapshotHost) {
     this.#host = host;
+    this.holds = new LogHolds(host);
   }
 
   get sendingCount(): number {
@@ -105,8 +76,10 @@ export class Snapshots {
     const abort = new AbortController();
     this.#sending.set(key, abort);
     const meter = new Meter(this.#host.clock);
+    const ended = this.holds.begin(replica, to);
     void this.#transfer(replica, to, abort.signal, meter).then((error) => {
       this.#sending.delete(key);
+      ended(error === null);
       // The replica may have been deleted and created again during the transfer.
       const present = this.#host.replica(replica.shard);
       present?.raft.reportSnapshot(to, error === null ? "sent" : "failed");
@@ -134,7 +107,7 @@ export class Snapshots {
         epoch: this.#host.epoch,
       };
       const chunks = reader.chunks(this.#host.limits.snapshotChunkBytes);
-      const paced = this.#paced(to, chunks, meter);
+      const paced = this.#paced(replica, to, chunks, meter);
       await this.#host.transport.sendSnapshot(to, header, meter.counted(paced), signal);
       return null;
     } catch (error) {
@@ -146,6 +119,7 @@ export class Snapshots {
 
   /** Pauses between the chunks while this node or the receiver is busy with clients. */
   async *#paced(
+    replica: Replica,
     to: NodeId,
     chunks: AsyncIterable<Uint8Array>,
     meter: Meter,
@@ -156,7 +130,8 @@ export class Snapshots {
       yield chunk;
       const loads = [loadOf(nodeId), loadOf(to)];
       const transfers = this.#sending.size + this.#receiving.size;
-      const pauseMs = pauseAfterChunk(clock() - startedMs, loads, transfers);
+      const share = transferShare(replica.raft.status(), to, this.holds.usedShare);
+      const pauseMs = pauseAfterChunk(clock() - startedMs, loads, share / transfers);
       if (pauseMs >= 1) {
         await new Promise<void>((resolve) => void after(pauseMs, resolve));
         meter.pausedMs += pauseMs;

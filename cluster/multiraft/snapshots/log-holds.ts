@@ -1,0 +1,91 @@
+import type { NodeId, ShardId } from "../../types.ts";
+import type { Replica } from "../replica.ts";
+import type { LogHold } from "../retention.ts";
+
+/** Maximum size of all held entries of a node, relative to the size that it always keeps. */
+const heldRatio = 8;
+/** Maximum time for which entries are held after a transfer. */
+const catchUpMs = 30_000;
+
+/** A member that receives a snapshot, or the entries after it. */
+interface Receiver {
+  readonly replica: Replica;
+  readonly id: NodeId;
+  readonly hold: LogHold;
+  /** When the hold ends at the latest. Null during the transfer. */
+  endMs: number | null;
+}
+
+/** Dependencies of `LogHolds`. */
+interface LogHoldsHost {
+  readonly limits: { readonly retainedBytes: number };
+  readonly clock: () => number;
+  /** Makes a turn handle this shard soon. */
+  wake(shard: ShardId): void;
+}
+
+/**
+ * Keeps the log entries that follow a snapshot until its receiver has them. Otherwise a busy shard
+ * would compact them during the transfer, and the receiver would need one snapshot after another.
+ */
+export class LogHolds {
+  readonly #host: LogHoldsHost;
+  readonly #bytesMax: number;
+  /** The oldest receiver comes first. */
+  readonly #receivers = new Set<Receiver>();
+
+  constructor(host: LogHoldsHost) {
+    this.#host = host;
+    this.#bytesMax = heldRatio * host.limits.retainedBytes;
+  }
+
+  /** Size of the held entries, relative to their maximum. */
+  get usedShare(): number {
+    return this.#bytes / this.#bytesMax;
+  }
+
+  get #bytes(): number {
+    return [...this.#receivers].reduce((sum, { hold }) => sum + hold.bytes(), 0);
+  }
+
+  /** Holds the log for a transfer that begins now. Returns the function to call at its end. */
+  begin(replica: Replica, id: NodeId): (isSent: boolean) => void {
+    const receiver: Receiver = { replica, id, hold: replica.retention.hold(), endMs: null };
+    this.#receivers.add(receiver);
+    return (isSent) => {
+      receiver.endMs = this.#host.clock() + catchUpMs;
+      if (!isSent) {
+        this.#release(receiver);
+      }
+    };
+  }
+
+  /**
+   * Ends the holds that are no longer needed. While too much is held, also ends the newest ones, so
+   * that the oldest transfer can succeed. Call this at every tick.
+   */
+  check(): void {
+    for (const receiver of [...this.#receivers].reverse()) {
+      if (this.usedShare > 1 || !this.#isNeeded(receiver)) {
+        this.#release(receiver);
+      }
+    }
+  }
+
+  #isNeeded({ replica, id, endMs }: Receiver): boolean {
+    const progress = replica.raft.status().progress.get(id);
+    if (replica.isStopped || progress === undefined) {
+      return false;
+    }
+    const hasCaughtUp =
+      progress.state === "replicate" && progress.matchIndex >= replica.retention.segmentEnd;
+    return endMs === null || (!hasCaughtUp && this.#host.clock() < endMs);
+  }
+
+  #release(receiver: Receiver): void {
+    if (this.#receivers.delete(receiver)) {
+      receiver.hold.release();
+      this.#host.wake(receiver.replica.shard);
+    }
+  }
+}
