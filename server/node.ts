@@ -25,7 +25,7 @@ import { Observation } from "./telemetry/observation.ts";
 import { Service } from "./member/node-service.ts";
 import { OutageLog } from "./telemetry/outage-log.ts";
 import { ShardObserver } from "./telemetry/shard-observer.ts";
-import { returnMemory } from "./runtime/engine.ts";
+import { fitHeapInto, returnMemory } from "./runtime/engine.ts";
 import { SpaceWatch } from "./runtime/space-watch.ts";
 import { idleMsOfProcessors, SpareMemory, unsharedBytes } from "./runtime/spare-memory.ts";
 import { soon, systemTimers as timers } from "./runtime/timers.ts";
@@ -432,6 +432,7 @@ export class Node {
     this.#observation.ticked(nowMs);
     this.#spaceWatch.tick();
     this.#spareMemory.tick();
+    fitHeapInto(this.#config.memoryBudget);
     if (this.#ticks % diskMeasureTicks === 0) {
       this.#measureCertificates();
       this.#observation

@@ -1,7 +1,12 @@
 import { executionAsyncResource } from "node:async_hooks";
 import { readdirSync, readFileSync } from "node:fs";
 import { constants, getPriority, setPriority } from "node:os";
-import { setFlagsFromString } from "node:v8";
+import { getHeapStatistics, setFlagsFromString } from "node:v8";
+
+/** Range of the growth of the heap between two full collections, in percent. */
+const growthMin = 20;
+const growthMax = 120;
+let growth = growthMax;
 
 /**
  * V8 options of a node. package.json sets the size of the young generation on the command line,
@@ -23,7 +28,7 @@ import { setFlagsFromString } from "node:v8";
  *   as often under load. Older versions of V8 do not have this option.
  */
 export const engineFlags = [
-  "--heap-growing-percent=120",
+  `--heap-growing-percent=${growthMax}`,
   "--invocation-count-for-turbofan=8000",
   "--no-allocation-site-pretenuring",
   "--no-parallel-scavenge",
@@ -66,6 +71,25 @@ const keptObjects: object[] = [];
  */
 function keepTickShape(): void {
   process.nextTick(() => keptObjects.push(executionAsyncResource()));
+}
+
+/**
+ * Returns by how many percent a heap of `usedBytes` may grow until the next full collection, so
+ * that it stays near half of the memory budget. The result changes in steps.
+ */
+export function heapGrowth(usedBytes: number, budgetBytes: number): number {
+  const steps = Math.floor((100 * (budgetBytes / 2 / usedBytes - 1)) / growthMin);
+  return Math.max(growthMin, Math.min(growthMax, steps * growthMin));
+}
+
+/** Makes V8 collect earlier while the heap and the buffers are large. Call this periodically. */
+export function fitHeapInto(budgetBytes: number): void {
+  const { used_heap_size: heapBytes, external_memory: bufferBytes } = getHeapStatistics();
+  const wanted = heapGrowth(heapBytes + bufferBytes, budgetBytes);
+  if (wanted !== growth) {
+    growth = wanted;
+    setFlagsFromString(`--heap-growing-percent=${growth}`);
+  }
 }
 
 /**

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import { engineFlags } from "../../server/runtime/engine.ts";
+import { engineFlags, heapGrowth } from "../../server/runtime/engine.ts";
 
 /** Address of the module for programs that run in a process of their own. */
 const engine = import.meta.resolve("../../server/runtime/engine.ts");
@@ -15,6 +15,11 @@ test("V8 knows every flag that a node sets: it only prints a line about one that
     const name = flag.replace(/^--(no-)?/, "--").replace(/=.*$/, "");
     assert.match(known, new RegExp(`^ +${name} \\(`, "m"), flag);
   }
+});
+
+test("a heap may grow less when it nears half of the memory budget", () => {
+  const growths = [50, 200, 300, 400, 900].map((used) => heapGrowth(used, 1000));
+  assert.deepEqual(growths, [120, 120, 60, 20, 20]);
 });
 
 test("V8's background threads have a lower priority than the main thread", () => {
