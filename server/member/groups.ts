@@ -13,6 +13,7 @@ import { metaShard, type ShardId } from "../../cluster/types.ts";
 import type { Database } from "../../storage/disk/database.ts";
 import type { AccessState } from "../../storage/commands/access.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
+import type { Command } from "../../storage/commands/commands.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { DatabaseLogStore, type Witness } from "../../storage/log/database-log-store.ts";
 import type { KnownDamage } from "../../storage/log/known-damage.ts";
@@ -56,6 +57,9 @@ export interface GroupsOptions {
  * journal that are not deleted yet.
  */
 const journalPerRetainedLog = 6;
+
+/** Part of `deadlineBytesMax` that keys may fill. The rest is for locks, claims and TTL groups. */
+const keyDeadlineShare = 0.9;
 
 const noJobs: readonly Job[] = [];
 
@@ -115,6 +119,19 @@ export class Groups {
     const machine = replica?.machine;
     return machine instanceof KvStateMachine ? machine : null;
   }
+
+  /** Returns whether a command could add a deadline for which this node has no memory. */
+  readonly exceedsDeadlines = (shard: ShardId, command: Command): boolean => {
+    if (this.machine(shard)?.mayAddDeadline(command) !== true) {
+      return false;
+    }
+    let bytes = 0;
+    for (const { machine } of this.multiRaft.replicas()) {
+      bytes += machine instanceof KvStateMachine ? machine.deadlineBytes : 0;
+    }
+    const mayUseAll = ["lock_acquire", "take", "group_keep"].includes(command.type);
+    return bytes >= (mayUseAll ? 1 : keyDeadlineShare) * this.#options.config.deadlineBytesMax;
+  };
 
   /**
    * The newest cluster map that this node has applied. Null before the founding, and on a node

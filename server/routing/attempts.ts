@@ -7,7 +7,7 @@ import type { RequestContext } from "../api/service.ts";
 import type { WorkObserver } from "../api/work-observer.ts";
 import type { EntryTracing } from "../tracing/entry-tracing.ts";
 import { type ClientRights, rightLost } from "./client-rights.ts";
-import { outcomeUnknown, tooMuchQueued } from "./failures.ts";
+import { outcomeUnknown, overloadOf, tooManyDeadlines, tooMuchQueued } from "./failures.ts";
 import type { Forwarder } from "./forwarder.ts";
 import type { FreeKeys } from "./free-keys.ts";
 import type { LeaderTable } from "./leader-table.ts";
@@ -29,6 +29,8 @@ export interface AttemptsOptions {
   readonly epoch: () => number;
   /** Returns the size in bytes of the stored values that a command reads and rewrites. */
   readonly storedBytesOf: (shard: ShardId, command: Command) => number;
+  /** Returns whether a command could add a deadline for which this node has no memory. */
+  readonly exceedsDeadlines: (shard: ShardId, command: Command) => boolean;
   readonly clock: () => number;
   readonly work: WorkObserver | null;
   /** Traces log entries. Null while tracing is off. */
@@ -81,6 +83,9 @@ export class Attempts {
     }
     if (!this.#options.rights.allows(journey.context.principal, write.command)) {
       return this.#refused(journey, rightLost());
+    }
+    if (this.#options.exceedsDeadlines(journey.shard, write.command)) {
+      return this.#refused(journey, tooManyDeadlines(journey.shard));
     }
     const bytes = write.localBytes();
     const weight = bytes.length + this.#options.storedBytesOf(journey.shard, write.command);
@@ -211,7 +216,7 @@ export class Attempts {
       case "unknown":
         return { type: "uncertain" };
       case "overloaded":
-        return this.#refused(journey);
+        return this.#refused(journey, overloadOf(shard, response.payload));
       case "forbidden":
         return this.#refused(journey, rightLost());
       case "not_leader":

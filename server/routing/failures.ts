@@ -72,6 +72,23 @@ export function tooMuchQueued(shard: ShardId): ServiceError {
   );
 }
 
+/** Returns the error for a command that was refused because its deadline would need memory. */
+export function tooManyDeadlines(shard: ShardId): ServiceError {
+  return new ServiceError(
+    "overloaded",
+    `the leader of shard ${shard} has no memory for more keys and locks that expire; nothing was done: wait until some expire, delete some, or raise --memory-budget`,
+    { shard, retryAfterMs },
+  );
+}
+
+/** Payload of a response `overloaded` that stands for `tooManyDeadlines`. */
+export const deadlinesReason = Buffer.from("deadlines");
+
+/** Returns the error for a response `overloaded` of another node. */
+export function overloadOf(shard: ShardId, reason: Uint8Array): ServiceError {
+  return deadlinesReason.equals(reason) ? tooManyDeadlines(shard) : tooMuchQueued(shard);
+}
+
 /** Returns the error for a read that was refused because the queue of its shard is full. */
 export function tooManyReads(shard: ShardId): ServiceError {
   const detail = `too many reads wait on shard ${shard}`;

@@ -9,6 +9,7 @@ import { encodeQueryResult } from "../../storage/commands/query-codec.ts";
 import { type ErrorCode, ServiceError } from "../api/errors.ts";
 import { encodeLoad, type NodeLoad } from "../api/node-load.ts";
 import { type Account, type Budget, Holding } from "../budget/budget.ts";
+import { deadlinesReason } from "./failures.ts";
 import { decodeForwardedQuery } from "./forwarded-query.ts";
 import { propose, type Proposed } from "./propose.ts";
 import type { EntryTracing } from "../tracing/entry-tracing.ts";
@@ -37,6 +38,8 @@ export interface RequestServerOptions {
   readonly rights: ClientRights;
   /** Returns the size in bytes of the stored values that a command reads and rewrites. */
   readonly storedBytesOf: (shard: ShardId, command: Command) => number;
+  /** Returns whether a command could add a deadline for which this node has no memory. */
+  readonly exceedsDeadlines: (shard: ShardId, command: Command) => boolean;
   readonly budget: Budget;
   readonly leaders: LeaderTable;
   readonly watches: PollAnswerer;
@@ -126,48 +129,43 @@ export class RequestServer {
   }
 
   #write(from: NodeId, request: ForwardRequest, holding: Holding): void {
-    const { payload } = request;
-    const stored = this.#storedBytesOf(request);
-    if (stored === null) {
+    const { shard, payload } = request;
+    const { majorities, exceedsDeadlines } = this.#options;
+    const examined = this.#examine(request);
+    if (examined === null) {
       this.#respond(from, request, "not_ready", nothing);
       return;
     }
-    if (this.#wouldFillDisks(request)) {
+    const { command, storedBytes } = examined;
+    const weight = payload.length + storedBytes;
+    const wouldFillDisks = command !== null && majorities.isDiskLow(shard) && mayGrow(command);
+    if (command !== null && exceedsDeadlines(shard, command)) {
+      this.#respond(from, request, "overloaded", deadlinesReason);
+    } else if (wouldFillDisks || holding.hold(bytesHeldFor(weight)) !== null) {
       this.#respond(from, request, "overloaded", nothing);
-      return;
-    }
-    const weight = payload.length + stored;
-    if (holding.hold(bytesHeldFor(weight)) === null) {
-      this.#propose(from, request, weight, holding);
     } else {
-      this.#respond(from, request, "overloaded", nothing);
+      this.#propose(from, request, weight, holding);
     }
   }
 
   /**
-   * Returns the size in bytes of the stored values that a command reads and rewrites. Returns null
-   * if this node cannot decode the command, which may come from a newer release. Such a command
-   * must not enter the log, because every replica must be able to read it.
+   * Returns the command of a write, which is null for the meta shard, and the size of the stored
+   * values that it reads and rewrites. Returns null if this node cannot decode the command, which
+   * may come from a newer release. Such a command must not enter the log, because every replica
+   * must be able to read it.
    */
-  #storedBytesOf({ shard, payload }: ForwardRequest): number | null {
+  #examine(request: ForwardRequest): { command: Command | null; storedBytes: number } | null {
+    const { shard, payload } = request;
     try {
       if (shard === metaShard) {
         decodeMetaCommand(payload);
-        return 0;
+        return { command: null, storedBytes: 0 };
       }
-      return this.#options.storedBytesOf(shard, decodeCommandEnvelope(payload).command);
+      const { command } = decodeCommandEnvelope(payload);
+      return { command, storedBytes: this.#options.storedBytesOf(shard, command) };
     } catch {
       return null;
     }
-  }
-
-  /** Returns whether most disks are nearly full and the command could store more data. */
-  #wouldFillDisks({ shard, payload }: ForwardRequest): boolean {
-    return (
-      shard !== metaShard &&
-      this.#options.majorities.isDiskLow(shard) &&
-      mayGrow(decodeCommandEnvelope(payload).command)
-    );
   }
 
   #propose(from: NodeId, request: ForwardRequest, weight: number, holding: Holding): void {

@@ -212,6 +212,11 @@ function declareReplicas(declare: Declarations) {
       "Disk space of the answers that are kept for idempotency keys.",
       ["shard"],
     ),
+    deadlineBytes: declare.gauge(
+      "deadline_bytes",
+      "Memory of the deadlines of keys, locks and TTL groups.",
+      ["shard"],
+    ),
     followerLagEntries: declare.gauge(
       "raft_follower_lag_entries",
       "Log entries that a member is missing, according to its leader.",

@@ -106,6 +106,7 @@ function shardInstruments(into: Instruments): readonly { reset(): void }[] {
     into.lastLogIndex,
     into.logEntries,
     into.keptAnswerBytes,
+    into.deadlineBytes,
     into.proposalsPending,
     into.followerLagEntries,
     into.followerLagSeconds,
@@ -126,6 +127,7 @@ function collectReplica(into: Instruments, replica: ShardSnapshot): void {
   into.logEntries.set(label, replica.logEntries);
   into.proposalsPending.set(label, replica.pendingProposals);
   into.keptAnswerBytes.set(label, replica.keptAnswerBytes);
+  into.deadlineBytes.set(label, replica.deadlineBytes);
   if (replica.leaderSilenceMs !== null) {
     into.leaderLastContactSeconds.set(label, replica.leaderSilenceMs / 1000);
   }

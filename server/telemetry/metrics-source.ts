@@ -59,6 +59,8 @@ export interface ShardSnapshot {
   readonly pendingProposals: number;
   /** Size in bytes of the answers that the shard keeps for idempotency keys. */
   readonly keptAnswerBytes: number;
+  /** Estimated memory of the deadlines of keys, locks and TTL groups. */
+  readonly deadlineBytes: number;
   /**
    * Number of milliseconds since the replica last received a message from its leader. Null if it
    * has no leader or its group is idle.

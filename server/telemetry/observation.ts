@@ -267,6 +267,7 @@ export class Observation implements MetricsSource, HealthSource {
       logEntries: status.lastIndex - status.compactedIndex,
       pendingProposals: proposals.queuedCount + proposals.waitingCount,
       keptAnswerBytes: machine instanceof KvStateMachine ? machine.keptAnswerBytes : 0,
+      deadlineBytes: machine instanceof KvStateMachine ? machine.deadlineBytes : 0,
       leaderSilenceMs: isFollowing ? this.silenceMs(leader) : null,
       matchIndexes: new Map(
         [...status.progress].map(([member, { matchIndex }]) => [member, matchIndex]),

@@ -1,7 +1,7 @@
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../commands/command-codec.ts";
-import type { Command } from "../commands/commands.ts";
+import type { Command, TransactionOperation, TtlChange } from "../commands/commands.ts";
 import type { ExpireCommand, TtlCheckpointCommand } from "../commands/time-commands.ts";
 import { DeadlineHeap, type Timed } from "./deadline-heap.ts";
 
@@ -81,6 +81,7 @@ export class Deadlines {
   /** The deadlines of locks and TTL groups. */
   readonly #others = new Map<string, Deadline>();
   readonly #heap = new DeadlineHeap<Deadline>();
+  #bytes = 0;
   #askedMs = -Infinity;
   #graceEndMs = -Infinity;
 
@@ -90,6 +91,36 @@ export class Deadlines {
 
   get size(): number {
     return this.#heap.size;
+  }
+
+  /** Estimated memory of all deadlines. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  /** Returns whether applying a command now could add a deadline. Renewals add none. */
+  mayGrowBy(command: Command | TransactionOperation): boolean {
+    const lacks = (kind: DeadlineKind, key: Uint8Array, owner = ""): boolean =>
+      this.#find({ kind, key, owner }) === undefined;
+    switch (command.type) {
+      case "put":
+      case "increment":
+      case "append":
+      case "touch":
+        return isOwnTtl(command.ttlMs) && lacks("key", command.key);
+      case "transaction":
+        return [...command.success, ...command.failure].some((each) => this.mayGrowBy(each));
+      case "lock_acquire": {
+        const { lock, owner } = command;
+        return lacks("lock_holder", lock, owner) && lacks("lock_waiter", lock, owner);
+      }
+      case "take":
+        return true;
+      case "group_keep":
+        return lacks("group", command.group);
+      default:
+        return false;
+    }
   }
 
   /** Starts the time to live now, even if there is a deadline already. */
@@ -112,6 +143,7 @@ export class Deadlines {
     if (deadline !== undefined) {
       this.#mapOf(deadline.kind).delete(idOf(deadline));
       this.#heap.remove(deadline);
+      this.#bytes -= memoryOf(deadline);
     }
   }
 
@@ -152,6 +184,7 @@ export class Deadlines {
     this.#keys.clear();
     this.#others.clear();
     this.#heap.clear();
+    this.#bytes = 0;
   }
 
   /**
@@ -210,6 +243,7 @@ export class Deadlines {
     deadline.wakeMs = this.#wakeMs(deadline);
     this.#mapOf(kind).set(idOf(deadline), deadline);
     this.#heap.add(deadline);
+    this.#bytes += memoryOf(deadline);
   }
 
   #find({ kind, key, owner }: DeadlineId): Deadline | undefined {
@@ -249,6 +283,19 @@ function encode(command: Command): Uint8Array {
 }
 
 type StoredId = Pick<Deadline, "kind" | "name" | "owner">;
+
+/** Returns whether a change can give a key a deadline of its own. */
+function isOwnTtl(ttl: TtlChange): boolean {
+  return typeof ttl === "number" || (ttl !== null && ttl !== "keep" && "initialMs" in ttl);
+}
+
+/** Memory of a deadline without its texts. */
+const deadlineBytes = 180;
+
+function memoryOf({ kind, name, owner }: StoredId): number {
+  // Other kinds repeat their texts in their id, and a character of these can need two bytes.
+  return deadlineBytes + (kind === "key" ? 1 : 4) * (name.length + owner.length);
+}
 
 function publicId({ kind, name, owner }: StoredId): DeadlineId {
   return { kind, key: Buffer.from(name, "latin1"), owner };

@@ -171,6 +171,16 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return this.#deadlines.size;
   }
 
+  /** Estimated memory of these deadlines. */
+  get deadlineBytes(): number {
+    return this.#deadlines.bytes;
+  }
+
+  /** Returns whether applying a command now could add a deadline. */
+  mayAddDeadline(command: Command): boolean {
+    return this.#deadlines.mayGrowBy(command);
+  }
+
   apply(entry: Entry, configuration: Configuration): readonly AppliedOutcome[] {
     this.#state.advance(entry, configuration);
     const results =

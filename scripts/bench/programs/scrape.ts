@@ -25,6 +25,7 @@ function snapshotOf(shard: ShardId): ShardSnapshot {
     lastIndex: 1000,
     logEntries: 100,
     pendingProposals: 0,
+    deadlineBytes: 0,
     keptAnswerBytes: 0,
     leaderSilenceMs: isLeader ? null : 20,
     matchIndexes: new Map(isLeader ? [[NodeId("n2"), 1000]] : []),

@@ -18,6 +18,7 @@ export function replicaSnapshot(changes: Partial<ShardSnapshot>): ShardSnapshot 
     lastIndex: 1000,
     logEntries: 100,
     pendingProposals: 0,
+    deadlineBytes: 0,
     keptAnswerBytes: 0,
     leaderSilenceMs: 20,
     matchIndexes: new Map(),

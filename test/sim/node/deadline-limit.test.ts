@@ -1,0 +1,40 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { Command } from "../../../storage/commands/commands.ts";
+import { make } from "../../support/shard-harness.ts";
+import { ScriptedCluster } from "./scripted-cluster.ts";
+
+const ttlMs = 60_000;
+const put = (key: string) => make.put(key, "v", { ttlMs });
+const lock = (name: string) => make.acquire(name, "a", { ttlMs });
+
+for (const [node, role] of [
+  ["n1", "the leader"],
+  ["n2", "a follower"],
+] as const) {
+  test(`new deadlines are refused while their memory is full, through ${role}`, async () => {
+    const settings = { shards: 1, replicationFactor: 3, deadlineBytesMax: 2000 };
+    const cluster = await ScriptedCluster.start(3, settings);
+    const execute = (command: Command) =>
+      cluster.node(node).router.execute(Buffer.from("k"), command, cluster.context(node), null);
+    const run = (command: Command) => cluster.run(node, () => execute(command), 10_000);
+    const refusal = { code: "overloaded", message: /--memory-budget/ };
+    const refused = (command: Command) =>
+      cluster.run(node, () => assert.rejects(execute(command), refusal), 10_000);
+    for (let count = 0; count < 10; count++) {
+      await run(put(`k${count}`));
+    }
+    await refused(put("new"));
+    await refused({ ...put("new"), ttlMs: { initialMs: ttlMs } });
+    await refused({ type: "transaction", compares: [], success: [], failure: [put("new")] });
+    // Renewals and keys that never expire need no further memory, and locks have a reserve.
+    await run(put("k0"));
+    await run(make.put("forever", "v"));
+    await run(lock("first"));
+    await run(lock("first"));
+    await refused(lock("second"));
+    await refused({ type: "group_keep", group: Buffer.from("g"), ttlMs });
+    await cluster.pass(ttlMs + 2000);
+    await run(put("new"));
+  });
+}
