@@ -65,7 +65,7 @@ const delayMinMs = 20;
 const restRatio = 4;
 const restMaxMs = 1000;
 /** Time after a light command in which further ones are expected. */
-const lightExpectedMs = 1000;
+const lightExpectedMs = 250;
 /** Part of a turn's room that heavy commands must fill to count as the cause of a delay. */
 const delayingShare = 0.25;
 
@@ -77,8 +77,8 @@ const delayingShare = 0.25;
  *   they would queue up on the connections to the followers and on their disks. While light
  *   commands arrive, too, the limit is one turn.
  * - If light commands wait after a turn with heavy commands, the next turn takes no heavy ones.
- * - If committing heavy commands took much longer than usual while light commands arrive, the next
- *   heavy ones wait for four times the difference.
+ * - If committing heavy commands took much longer than usual and light ones arrived meanwhile, the
+ *   next heavy ones wait for four times the difference.
  */
 export class HeavyCommands {
   readonly #turnBytesMax: number;
@@ -143,7 +143,7 @@ export class HeavyCommands {
     return (this.#expectsLight ? 1 : 2) * this.#turnBytesMax - this.#uncommittedBytes;
   }
 
-  /** Forgets the commands that are no longer uncommitted, and evaluates how long they took. */
+  /** Forgets the commands that are committed or lost, and evaluates how long they took. */
   #removeCommitted(nowMs: number): void {
     const oldest = this.#uncommitted.find((each) => !isUncommitted(each));
     if (oldest === undefined) {
@@ -155,7 +155,7 @@ export class HeavyCommands {
     const delayMs = tookMs - (this.#usualMs ?? 0);
     if (!wasDelaying) {
       this.#usualMs = Math.min(tookMs, (this.#usualMs ?? tookMs) + 1);
-    } else if (this.#expectsLight && delayMs > delayMinMs) {
+    } else if (this.#lightAtMs >= oldest.atMs && delayMs > delayMinMs) {
       this.#restEndMs = nowMs + Math.min(restRatio * delayMs, restMaxMs);
     }
   }

@@ -94,6 +94,14 @@ describe("Heavy commands", () => {
     assert.ok(leader.commit(110));
   });
 
+  test("do not pause if they have delayed no light command", () => {
+    const leader = new FakeLeader();
+    leader.proposals.hasLight = true;
+    leader.commit(10, false);
+    leader.proposals.hasLight = false;
+    assert.deepEqual([leader.commit(110), leader.commit(110)], [true, true]);
+  });
+
   test("only leave out one turn if light commands take as long, as with distant nodes", () => {
     const leader = new FakeLeader();
     leader.proposals.hasLight = true;
