@@ -10,11 +10,12 @@ export interface RetentionLimits {
   readonly retainedEntries: number;
 }
 
-/** Prevents the compaction of a log. */
+/** Prevents the compaction of the entries after `index`. */
 export interface LogHold {
+  readonly index: LogIndex;
   /** Returns the estimated memory of the entries that were applied since the hold began. */
   bytes(): number;
-  /** Ends the hold. Must be called once. */
+  /** Ends the hold. */
   release(): void;
 }
 
@@ -33,7 +34,7 @@ export class LogRetention {
   #entries = 0;
   /** Estimated memory of all entries that were ever applied. */
   #totalBytes = 0;
-  #holds = 0;
+  #holds: readonly LogHold[] = [];
   #segmentEnd = LogIndex(0);
   #compactable = LogIndex(0);
 
@@ -43,7 +44,10 @@ export class LogRetention {
 
   /** Index up to which entries can be compacted when their effects are on disk. 0 for none. */
   get compactableIndex(): LogIndex {
-    return this.#holds > 0 ? LogIndex(0) : this.#compactable;
+    return this.#holds.reduce(
+      (lowest, { index }) => (index < lowest ? index : lowest),
+      this.#compactable,
+    );
   }
 
   /** Last index of the newest full segment. Later entries are kept for at least another segment. */
@@ -51,11 +55,16 @@ export class LogRetention {
     return this.#segmentEnd;
   }
 
-  /** Keeps all entries until the returned hold is released. */
-  hold(): LogHold {
+  /** Keeps the entries after `index` until the returned hold is released. */
+  hold(index: LogIndex): LogHold {
     const startBytes = this.#totalBytes;
-    this.#holds += 1;
-    return { bytes: () => this.#totalBytes - startBytes, release: () => (this.#holds -= 1) };
+    const hold: LogHold = {
+      index,
+      bytes: () => this.#totalBytes - startBytes,
+      release: () => (this.#holds = this.#holds.filter((other) => other !== hold)),
+    };
+    this.#holds = [...this.#holds, hold];
+    return hold;
   }
 
   applied(entry: Entry): void {

@@ -2,11 +2,13 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { MultiRaftEvents, MultiRaftLimits } from "../../cluster/multiraft/options.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
+import { LogRetention } from "../../cluster/multiraft/retention.ts";
+import { LogHolds } from "../../cluster/multiraft/snapshots/log-holds.ts";
 import { pauseAfterChunk, transferShare } from "../../cluster/multiraft/snapshots/pace.ts";
 import { Snapshots } from "../../cluster/multiraft/snapshots/transfers.ts";
 import type { Transport } from "../../cluster/multiraft/transport.ts";
 import type { ProgressStatus } from "../../cluster/raft/status.ts";
-import { metaShard, NodeId, ShardId, Term } from "../../cluster/types.ts";
+import { LogIndex, metaShard, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import { n1, n2, n3, votersOf } from "../server/lone-groups.ts";
 
 test("the snapshot of the cluster map does not wait for other transfers", () => {
@@ -71,4 +73,30 @@ test("copying is faster if the group lacks a replica, or if its log grows", () =
   assert.equal(transferShare(group(true, n1, n2), n3, 0), 0.2);
   assert.equal(transferShare(complete, n4, 0.25), 0.25);
   assert.equal(transferShare(complete, n4, 0.6), 1);
+});
+
+test("overlapping transfers hold only their own entries, and hurry after holding too many", () => {
+  const retention = new LogRetention({ retainedBytes: () => 1, retainedEntries: 1 });
+  const progress = new Map([n2, n3].map((id) => [id, { state: "snapshot" }]));
+  const replica = { retention, raft: { status: () => ({ progress }) } } as unknown as Replica;
+  const holds = new LogHolds({ limits: { retainedBytes: 1000 }, clock: () => 0, wake: () => {} });
+  let index = LogIndex(0);
+  /** Applies entries that need a tenth of the limit each. */
+  const apply = (count: number): void => {
+    for (let at = 0; at < count; at++) {
+      index = LogIndex(index + 1);
+      retention.applied({ index, term: Term(1), type: "command", payload: new Uint8Array(640) });
+    }
+    holds.check();
+  };
+  const state = (): number[] => [retention.compactableIndex, holds.urgencyOf(replica)];
+  const firstEnded = holds.begin(replica, n2, index);
+  apply(3);
+  holds.begin(replica, n3, index);
+  apply(2);
+  assert.deepEqual(state(), [0, 0.5]);
+  firstEnded(false);
+  assert.deepEqual(state(), [3, 0.2]);
+  apply(9);
+  assert.deepEqual(state(), [13, 1]);
 });

@@ -1,4 +1,4 @@
-import type { NodeId, ShardId } from "../../types.ts";
+import type { LogIndex, NodeId, ShardId } from "../../types.ts";
 import type { Replica } from "../replica.ts";
 import type { LogHold } from "../retention.ts";
 
@@ -33,24 +33,34 @@ export class LogHolds {
   readonly #bytesMax: number;
   /** The oldest receiver comes first. */
   readonly #receivers = new Set<Receiver>();
+  /** Replicas whose last hold has ended because too much was held. */
+  readonly #tooSlow = new WeakSet<Replica>();
 
   constructor(host: LogHoldsHost) {
     this.#host = host;
     this.#bytesMax = heldRatio * host.limits.retainedBytes;
   }
 
-  /** Size of the held entries, relative to their maximum. */
-  get usedShare(): number {
-    return this.#bytes / this.#bytesMax;
+  /**
+   * Returns how urgent the transfers of a replica are: the size of all held entries relative to
+   * their maximum, or 1 if an earlier transfer was too slow.
+   */
+  urgencyOf(replica: Replica): number {
+    return this.#tooSlow.has(replica) ? 1 : this.#bytes / this.#bytesMax;
   }
 
   get #bytes(): number {
-    return [...this.#receivers].reduce((sum, { hold }) => sum + hold.bytes(), 0);
+    // The oldest hold of a replica includes the entries of its newer ones.
+    const byReplica = Map.groupBy(this.#receivers, ({ replica }) => replica);
+    return [...byReplica.values()].reduce((sum, [oldest]) => sum + (oldest?.hold.bytes() ?? 0), 0);
   }
 
-  /** Holds the log for a transfer that begins now. Returns the function to call at its end. */
-  begin(replica: Replica, id: NodeId): (isSent: boolean) => void {
-    const receiver: Receiver = { replica, id, hold: replica.retention.hold(), endMs: null };
+  /**
+   * Holds the entries after the snapshot at `index`, whose transfer begins now. Returns the
+   * function to call at the end of the transfer.
+   */
+  begin(replica: Replica, id: NodeId, index: LogIndex): (isSent: boolean) => void {
+    const receiver: Receiver = { replica, id, hold: replica.retention.hold(index), endMs: null };
     this.#receivers.add(receiver);
     return (isSent) => {
       receiver.endMs = this.#host.clock() + catchUpMs;
@@ -61,12 +71,16 @@ export class LogHolds {
   }
 
   /**
-   * Ends the holds that are no longer needed. While too much is held, also ends the newest ones, so
-   * that the oldest transfer can succeed. Call this at every tick.
+   * Ends the holds that are no longer needed. If too much is held, also ends the largest ones. Call
+   * this at every tick.
    */
   check(): void {
-    for (const receiver of [...this.#receivers].reverse()) {
-      if (this.usedShare > 1 || !this.#isNeeded(receiver)) {
+    for (const receiver of [...this.#receivers].sort((a, b) => b.hold.bytes() - a.hold.bytes())) {
+      if (!this.#isNeeded(receiver)) {
+        this.#tooSlow.delete(receiver.replica);
+        this.#release(receiver);
+      } else if (this.#bytes > this.#bytesMax) {
+        this.#tooSlow.add(receiver.replica);
         this.#release(receiver);
       }
     }

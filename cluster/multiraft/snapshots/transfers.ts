@@ -76,10 +76,8 @@ export class Snapshots {
     const abort = new AbortController();
     this.#sending.set(key, abort);
     const meter = new Meter(this.#host.clock);
-    const ended = this.holds.begin(replica, to);
     void this.#transfer(replica, to, abort.signal, meter).then((error) => {
       this.#sending.delete(key);
-      ended(error === null);
       // The replica may have been deleted and created again during the transfer.
       const present = this.#host.replica(replica.shard);
       present?.raft.reportSnapshot(to, error === null ? "sent" : "failed");
@@ -99,6 +97,7 @@ export class Snapshots {
     meter: Meter,
   ): Promise<Error | null> {
     const reader = replica.machine.snapshot();
+    const ended = this.holds.begin(replica, to, reader.metadata.index);
     try {
       const header: SnapshotHeader = {
         shard: replica.shard,
@@ -109,8 +108,10 @@ export class Snapshots {
       const chunks = reader.chunks(this.#host.limits.snapshotChunkBytes);
       const paced = this.#paced(replica, to, chunks, meter);
       await this.#host.transport.sendSnapshot(to, header, meter.counted(paced), signal);
+      ended(true);
       return null;
     } catch (error) {
+      ended(false);
       return asError(error);
     } finally {
       await reader.close();
@@ -130,7 +131,7 @@ export class Snapshots {
       yield chunk;
       const loads = [loadOf(nodeId), loadOf(to)];
       const transfers = this.#sending.size + this.#receiving.size;
-      const share = transferShare(replica.raft.status(), to, this.holds.usedShare);
+      const share = transferShare(replica.raft.status(), to, this.holds.urgencyOf(replica));
       const pauseMs = pauseAfterChunk(clock() - startedMs, loads, share / transfers);
       if (pauseMs >= 1) {
         await new Promise<void>((resolve) => void after(pauseMs, resolve));
