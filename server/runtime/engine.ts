@@ -15,7 +15,8 @@ let growth = growthMax;
  * - Collect the old generation after 120 % growth. With a smaller value, collections run several
  *   times per second under load, and answers wait for them. By default, V8 lets the heap grow more
  *   when collections are slow, so the memory of a node would depend on how busy the machine is.
- * - Use the slowest compiler, TurboFan, after 8,000 calls of a function instead of 3,000. Until
+ *   `fitHeapInto` lowers the value for large heaps.
+ * - Optimize a function with the compiler TurboFan after 8,000 calls instead of 3,000. Until
  *   then, the function runs as code of Maglev, which compiles many times faster. After a start or a
  *   change of the cluster, compiling would otherwise take processor time from requests.
  * - Allocate no new objects in the old generation. V8 does this for code whose objects have once

@@ -44,7 +44,7 @@ export class Janitor {
   }
 }
 
-/** Number of keys per slice. Deleting a slice occupies LevelDB's writer for a few milliseconds. */
+/** Number of keys per slice. Deleting a slice occupies LevelDB's writer for about a millisecond. */
 const sliceKeys = 250;
 
 /**

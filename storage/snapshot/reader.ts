@@ -122,5 +122,5 @@ class StateSnapshot implements SnapshotReader {
   }
 }
 
-/** Number of records per read. They occupy the event loop for about a millisecond. */
+/** Number of records per read. Requests wait while the event loop handles them. */
 const pairsPerStep = 250;

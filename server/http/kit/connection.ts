@@ -7,7 +7,7 @@ import type { RequestTurns } from "./request-turns.ts";
 const underWayMax = 16;
 /** Maximum number of requests of one connection that wait or are processed. */
 const openMax = 128;
-/** Maximum size of a body that certainly takes little time, even if it is a batch. */
+/** Maximum size of a body that the node processes quickly, even if it is a batch. */
 const shortBodyBytesMax = 1024;
 /** Number of bytes of a body that Node reads at most before the request has begun. */
 const bufferedBytesMax = 128 * 1024;
@@ -72,7 +72,7 @@ export class Connection {
         this.#waiting.push({ response, begin, heldBytes });
         this.#turns.add(this);
       } else {
-        // The body has no room to wait. The request is refused as soon as its parts do not fit.
+        // The client has reached its memory limit. Begin at once, so that the body is counted.
         this.#begin(response, begin);
       }
       return;
