@@ -13,7 +13,7 @@ import { metaShard, type ShardId } from "../../cluster/types.ts";
 import type { Database } from "../../storage/disk/database.ts";
 import type { AccessState } from "../../storage/commands/access.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
-import type { Command } from "../../storage/commands/commands.ts";
+import type { CommandEnvelope } from "../../storage/commands/commands.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { DatabaseLogStore, type Witness } from "../../storage/log/database-log-store.ts";
 import type { KnownDamage } from "../../storage/log/known-damage.ts";
@@ -120,16 +120,20 @@ export class Groups {
     return machine instanceof KvStateMachine ? machine : null;
   }
 
-  /** Returns whether a command could add a deadline for which this node has no memory. */
-  readonly exceedsDeadlines = (shard: ShardId, command: Command): boolean => {
-    if (this.machine(shard)?.mayAddDeadline(command) !== true) {
+  /** Returns whether a command could add a deadline for which this leader has no memory. */
+  readonly exceedsDeadlines = (
+    shard: ShardId,
+    envelope: Omit<CommandEnvelope, "request">,
+  ): boolean => {
+    const isLeader = this.multiRaft.replica(shard)?.raft.isLeader === true;
+    if (!isLeader || this.machine(shard)?.mayAddDeadline(envelope) !== true) {
       return false;
     }
     let bytes = 0;
     for (const { machine } of this.multiRaft.replicas()) {
       bytes += machine instanceof KvStateMachine ? machine.deadlineBytes : 0;
     }
-    const mayUseAll = ["lock_acquire", "take", "group_keep"].includes(command.type);
+    const mayUseAll = ["lock_acquire", "take", "group_keep"].includes(envelope.command.type);
     return bytes >= (mayUseAll ? 1 : keyDeadlineShare) * this.#options.config.deadlineBytesMax;
   };
 

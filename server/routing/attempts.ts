@@ -1,7 +1,7 @@
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { AppliedResult } from "../../cluster/multiraft/state-machine.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
-import type { Command } from "../../storage/commands/commands.ts";
+import type { Command, CommandEnvelope } from "../../storage/commands/commands.ts";
 import { decodeQueryResult } from "../../storage/commands/query-codec.ts";
 import type { RequestContext } from "../api/service.ts";
 import type { WorkObserver } from "../api/work-observer.ts";
@@ -30,7 +30,10 @@ export interface AttemptsOptions {
   /** Returns the size in bytes of the stored values that a command reads and rewrites. */
   readonly storedBytesOf: (shard: ShardId, command: Command) => number;
   /** Returns whether a command could add a deadline for which this node has no memory. */
-  readonly exceedsDeadlines: (shard: ShardId, command: Command) => boolean;
+  readonly exceedsDeadlines: (
+    shard: ShardId,
+    envelope: Omit<CommandEnvelope, "request">,
+  ) => boolean;
   readonly clock: () => number;
   readonly work: WorkObserver | null;
   /** Traces log entries. Null while tracing is off. */
@@ -84,7 +87,7 @@ export class Attempts {
     if (!this.#options.rights.allows(journey.context.principal, write.command)) {
       return this.#refused(journey, rightLost());
     }
-    if (this.#options.exceedsDeadlines(journey.shard, write.command)) {
+    if (this.#options.exceedsDeadlines(journey.shard, write.envelope)) {
       return this.#refused(journey, tooManyDeadlines(journey.shard));
     }
     const bytes = write.localBytes();

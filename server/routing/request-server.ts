@@ -2,7 +2,7 @@ import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { ForwardRequest, ForwardResponse } from "../../cluster/multiraft/transport.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { decodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
-import type { Command } from "../../storage/commands/commands.ts";
+import type { Command, CommandEnvelope } from "../../storage/commands/commands.ts";
 import { mayGrow } from "../../storage/commands/growth.ts";
 import { decodeMetaCommand } from "../../storage/commands/meta-commands.ts";
 import { encodeQueryResult } from "../../storage/commands/query-codec.ts";
@@ -39,7 +39,10 @@ export interface RequestServerOptions {
   /** Returns the size in bytes of the stored values that a command reads and rewrites. */
   readonly storedBytesOf: (shard: ShardId, command: Command) => number;
   /** Returns whether a command could add a deadline for which this node has no memory. */
-  readonly exceedsDeadlines: (shard: ShardId, command: Command) => boolean;
+  readonly exceedsDeadlines: (
+    shard: ShardId,
+    envelope: Omit<CommandEnvelope, "request">,
+  ) => boolean;
   readonly budget: Budget;
   readonly leaders: LeaderTable;
   readonly watches: PollAnswerer;
@@ -136,10 +139,11 @@ export class RequestServer {
       this.#respond(from, request, "not_ready", nothing);
       return;
     }
-    const { command, storedBytes } = examined;
+    const { envelope, storedBytes } = examined;
     const weight = payload.length + storedBytes;
-    const wouldFillDisks = command !== null && majorities.isDiskLow(shard) && mayGrow(command);
-    if (command !== null && exceedsDeadlines(shard, command)) {
+    const wouldFillDisks =
+      envelope !== null && majorities.isDiskLow(shard) && mayGrow(envelope.command);
+    if (envelope !== null && exceedsDeadlines(shard, envelope)) {
       this.#respond(from, request, "overloaded", deadlinesReason);
     } else if (wouldFillDisks || holding.hold(bytesHeldFor(weight)) !== null) {
       this.#respond(from, request, "overloaded", nothing);
@@ -154,15 +158,17 @@ export class RequestServer {
    * may come from a newer release. Such a command must not enter the log, because every replica
    * must be able to read it.
    */
-  #examine(request: ForwardRequest): { command: Command | null; storedBytes: number } | null {
+  #examine(
+    request: ForwardRequest,
+  ): { envelope: CommandEnvelope | null; storedBytes: number } | null {
     const { shard, payload } = request;
     try {
       if (shard === metaShard) {
         decodeMetaCommand(payload);
-        return { command: null, storedBytes: 0 };
+        return { envelope: null, storedBytes: 0 };
       }
-      const { command } = decodeCommandEnvelope(payload);
-      return { command, storedBytes: this.#options.storedBytesOf(shard, command) };
+      const envelope = decodeCommandEnvelope(payload);
+      return { envelope, storedBytes: this.#options.storedBytesOf(shard, envelope.command) };
     } catch {
       return null;
     }

@@ -36,18 +36,18 @@ export function bytesHeldFor(weight: number): number {
 export class Write {
   readonly #window: RequestWindow;
   readonly #shard: ShardId;
-  readonly #envelope: Omit<CommandEnvelope, "request">;
+  readonly envelope: Omit<CommandEnvelope, "request">;
   #request: RequestId | null = null;
   #bytes: Uint8Array | null = null;
 
   constructor(window: RequestWindow, shard: ShardId, envelope: Omit<CommandEnvelope, "request">) {
     this.#window = window;
     this.#shard = shard;
-    this.#envelope = envelope;
+    this.envelope = envelope;
   }
 
   get command(): Command {
-    return this.#envelope.command;
+    return this.envelope.command;
   }
 
   /**
@@ -71,7 +71,7 @@ export class Write {
   }
 
   #encode(request: RequestId | null): Uint8Array {
-    const { level, idempotency, command } = this.#envelope;
+    const { level, idempotency, command } = this.envelope;
     return encodeCommandEnvelope({ level, request, idempotency, command });
   }
 }

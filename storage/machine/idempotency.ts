@@ -87,6 +87,14 @@ export class Idempotency {
     return outcome;
   }
 
+  /** Returns whether `once` would not run this command, because its key has an answer. */
+  isAnswered(idempotency: IdempotencyKey, command: Command): boolean {
+    return (
+      this.#answers.has(resourceOf(command), idempotency) ||
+      this.#remembered.find(idempotency).type !== "new"
+    );
+  }
+
   /** Removes an answer that the client has received. */
   acknowledge({ key, idempotencyKey }: AcknowledgeCommand): void {
     this.#answers.remove(key, idempotencyKey);

@@ -152,6 +152,11 @@ export class KeptAnswers {
       : { type: "refused", retryAfterMs: Math.max(1000, this.isEmpty ? 0 : this.#leftMs()) };
   }
 
+  /** Returns whether an answer is kept for this key. Changes nothing. */
+  has(resource: Uint8Array, { key }: IdempotencyKey): boolean {
+    return this.#store.lengthOf(stateTable.answers, nameOf(resource, key)) > 0;
+  }
+
   /** Keeps the outcome of a key for which `find` returned `new`. */
   record(
     { name, row }: AnswerPlace,

@@ -177,8 +177,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   }
 
   /** Returns whether applying a command now could add a deadline. */
-  mayAddDeadline(command: Command): boolean {
-    return this.#deadlines.mayGrowBy(command);
+  mayAddDeadline({ command, idempotency }: Omit<CommandEnvelope, "request">): boolean {
+    return (
+      this.#deadlines.mayGrowBy(command) &&
+      (command.type !== "touch" || this.storedBytesOf(command) > 0) &&
+      (idempotency === null || !this.#idempotency.isAnswered(idempotency, command))
+    );
   }
 
   apply(entry: Entry, configuration: Configuration): readonly AppliedOutcome[] {

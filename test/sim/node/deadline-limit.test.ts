@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Command } from "../../../storage/commands/commands.ts";
+import type { Command, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { make } from "../../support/shard-harness.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
 
@@ -15,18 +15,24 @@ for (const [node, role] of [
   test(`new deadlines are refused while their memory is full, through ${role}`, async () => {
     const settings = { shards: 1, replicationFactor: 3, deadlineBytesMax: 2000 };
     const cluster = await ScriptedCluster.start(3, settings);
-    const execute = (command: Command) =>
-      cluster.node(node).router.execute(Buffer.from("k"), command, cluster.context(node), null);
+    const execute = (command: Command, key: IdempotencyKey | null = null) =>
+      cluster.node(node).router.execute(Buffer.from("k"), command, cluster.context(node), key);
     const run = (command: Command) => cluster.run(node, () => execute(command), 10_000);
     const refusal = { code: "overloaded", message: /--memory-budget/ };
     const refused = (command: Command) =>
       cluster.run(node, () => assert.rejects(execute(command), refusal), 10_000);
+    const key = { key: "once", fingerprint: "f", client: "c" };
+    const putOnce = () => cluster.run(node, () => execute(put("once"), key), 10_000);
+    await putOnce();
+    await run(make.delete("once"));
     for (let count = 0; count < 10; count++) {
       await run(put(`k${count}`));
     }
     await refused(put("new"));
     await refused({ ...put("new"), ttlMs: { initialMs: ttlMs } });
     await refused({ type: "transaction", compares: [], success: [], failure: [put("new")] });
+    assert.ok((await putOnce()).value.replayed);
+    await run(make.touch("missing", ttlMs));
     // Renewals and keys that never expire need no further memory, and locks have a reserve.
     await run(put("k0"));
     await run(make.put("forever", "v"));
