@@ -25,17 +25,15 @@ let growth = growthMax;
  *   take up to a quarter of the processor time of a write.
  * - Collect the young generation on the main thread alone. Few objects survive there, so starting
  *   other threads and waiting for them takes longer than they save.
- * - Count buffers as a part of the heap when deciding on a full collection. V8 then collects half
- *   as often under load. Older versions of V8 do not have this option.
+ *
+ * Do not add `--external-memory-accounted-in-global-limit`. It halves the number of full
+ * collections, but the buffers of large answers then pile up beyond the memory budget.
  */
 export const engineFlags = [
   `--heap-growing-percent=${growthMax}`,
   "--invocation-count-for-turbofan=8000",
   "--no-allocation-site-pretenuring",
   "--no-parallel-scavenge",
-  ...(Number.parseFloat(process.versions.v8) >= 13.6
-    ? ["--external-memory-accounted-in-global-limit"]
-    : []),
 ] as const;
 
 /**
