@@ -123,11 +123,13 @@ async function attack(
     const transfers = after.transfers - before.transfers;
     const memory = { peakMiB: guard.peakMiB, afterMiB: guard.currentMiB };
     await Promise.all([throughOther.stop(), throughTarget.stop()]);
+    // A lost node cannot answer, and the verdict reports it anyway.
+    const readers = lostNodes.length === 0 ? [throughOther, throughTarget] : [];
     return {
       ...experience,
       ...memory,
       lostNodes,
-      lostKeys: [...(await throughOther.lostKeys()), ...(await throughTarget.lostKeys())],
+      lostKeys: (await Promise.all(readers.map((client) => client.lostKeys()))).flat(),
       elections: Math.max(0, after.won - before.won - transfers),
       transfers,
       answers,
