@@ -12,6 +12,7 @@ import type {
 } from "./database.ts";
 import type { StoreFailure } from "./failure.ts";
 import { storeFailure } from "./failure.ts";
+import { reportNativeGarbage } from "./native-memory.ts";
 import { LogSpace } from "./log-space.ts";
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>;
@@ -200,6 +201,8 @@ export class LevelDatabase implements Database {
  * thread pool.
  */
 const iteratorBytes = 1024 * 1024;
+/** Memory that the binding reserves for each row that a step asks for. */
+const rowSlotBytes = 64;
 
 const noBytes = new Uint8Array(0);
 const firstKey = new Uint8Array(1);
@@ -237,6 +240,8 @@ class LevelDatabaseIterator implements DatabaseIterator {
   readonly #iterator: LevelIterator<Level, Uint8Array, Uint8Array>;
   readonly #keysOnly: boolean;
   readonly #poison: (error: unknown) => StoreFailure;
+  /** Maximum size of the binding's copy of the last rows. `close` does not free this copy. */
+  #copiedBytes = 0;
 
   constructor(
     iterator: LevelIterator<Level, Uint8Array, Uint8Array>,
@@ -250,9 +255,12 @@ class LevelDatabaseIterator implements DatabaseIterator {
 
   async next(count: number): Promise<readonly DatabasePair[]> {
     try {
-      const pairs = await this.#iterator.nextv(count);
+      const read = await this.#iterator.nextv(count);
       // LevelDB's binding leaves omitted values undefined.
-      return this.#keysOnly ? pairs.map(([key]) => [key, noBytes]) : pairs;
+      const pairs: DatabasePair[] = this.#keysOnly ? read.map(([key]) => [key, noBytes]) : read;
+      const bytes = pairs.reduce((sum, [key, value]) => sum + key.length + value.length, 0);
+      this.#copiedBytes = Math.max(this.#copiedBytes, bytes + count * rowSlotBytes);
+      return pairs;
     } catch (error) {
       throw this.#poison(error);
     }
@@ -260,6 +268,7 @@ class LevelDatabaseIterator implements DatabaseIterator {
 
   async close(): Promise<void> {
     await this.#iterator.close();
+    reportNativeGarbage(this.#copiedBytes);
   }
 }
 
