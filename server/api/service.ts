@@ -229,9 +229,10 @@ export interface WatchRequest {
   readonly wantPrevious: boolean;
   readonly signal: AbortSignal;
   /**
-   * Counts the memory of items that wait for the reader. Watches by the node itself leave it out.
+   * Returns a counter for the memory of items that wait for the reader. Watches by the node itself
+   * leave it out.
    */
-  readonly held?: HeldPart;
+  readonly part?: () => HeldPart;
 }
 
 /**
@@ -249,6 +250,11 @@ export type WatchStream = AsyncIterable<WatchItem>;
 export type WatchItem =
   /** A change of a key. Before `synced`, each existing key also arrives as a put. */
   | { readonly type: "change"; readonly event: ChangeEvent; readonly positions: WatchPositions }
+  /**
+   * Means nothing. It follows large changes if the request counts memory, because a waiting loop
+   * or generator keeps its last item alive.
+   */
+  | { readonly type: "filler"; readonly positions: WatchPositions }
   /** The reader has received the whole current state. */
   | { readonly type: "synced"; readonly positions: WatchPositions }
   /** No watched key has changed, but the positions have advanced. */

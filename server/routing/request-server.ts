@@ -26,7 +26,11 @@ import { backlogBytesMax, bytesHeldFor } from "./write.ts";
  * to their watchers. `watch/codec.ts` defines the format of request and answer.
  */
 export interface PollAnswerer {
-  answer(shard: ShardId, poll: Uint8Array): Promise<Uint8Array | null>;
+  answer(
+    shard: ShardId,
+    poll: Uint8Array,
+    hasRoom: (bytes: number) => boolean,
+  ): Promise<Uint8Array | null>;
 }
 
 /** The dependencies of the request server. */
@@ -68,6 +72,8 @@ export interface RequestServerOptions {
 export class RequestServer {
   readonly #options: RequestServerOptions;
   readonly #accounts = new Map<NodeId, Account>();
+  /** Size of the large answers to polls that are not passed to their connections yet. */
+  #pollAnswerBytes = 0;
 
   constructor(options: RequestServerOptions) {
     this.#options = options;
@@ -225,7 +231,18 @@ export class RequestServer {
   }
 
   async #watch(from: NodeId, request: ForwardRequest): Promise<void> {
-    const answer = await this.#options.watches.answer(request.shard, request.payload);
+    const { watches, multiRaft } = this.#options;
+    let ownBytes = 0;
+    // One change can answer thousands of polls before the first answer reaches the connection.
+    const hasRoom = (bytes: number): boolean => {
+      const fits = multiRaft.backlogBytes(from) + this.#pollAnswerBytes < backlogBytesMax;
+      ownBytes = fits ? bytes : 0;
+      this.#pollAnswerBytes += ownBytes;
+      return fits;
+    };
+    const answer = await watches
+      .answer(request.shard, request.payload, hasRoom)
+      .finally(() => (this.#pollAnswerBytes -= ownBytes));
     if (answer === null) {
       this.#respond(from, request, "not_ready", nothing);
     } else {

@@ -3,7 +3,7 @@ import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { QueryResult, ScanQuery } from "../../storage/commands/queries.ts";
 import { ServiceError } from "../api/errors.ts";
 import { nodeItself } from "../api/principal.ts";
-import { holdFreely, type WatchRequest } from "../api/service.ts";
+import type { RequestContext } from "../api/service.ts";
 import type { Forwarder } from "../routing/forwarder.ts";
 import type { LeaderTable } from "../routing/leader-table.ts";
 import type { LocalReads } from "../routing/local-reads.ts";
@@ -13,8 +13,8 @@ import type { ChangeSource } from "./changes.ts";
 /** A page of keys, with the log index at which it was read. */
 export type ScanPage = Extract<QueryResult, { type: "scan" }>;
 
-/** The signal of the watch that needs a page, and the memory that its client holds. */
-export type PageReader = Pick<WatchRequest, "signal" | "held">;
+/** The signal of the watch that needs a page, and the function that reserves memory for it. */
+export type PageReader = Pick<RequestContext, "signal" | "hold">;
 
 /** The parts of a node that watches use. Tests replace them. */
 export interface WatchAccess {
@@ -99,7 +99,7 @@ export class NodeWatchAccess implements WatchAccess {
   }
 
   async scan(shard: ShardId, query: ScanQuery, reader: PageReader): Promise<ScanPage | null> {
-    const { signal, held } = reader;
+    const { signal, hold } = reader;
     const { router, clock } = this.#options;
     const served = await unlessRefused(
       router.queryShard(
@@ -115,7 +115,7 @@ export class NodeWatchAccess implements WatchAccess {
           signal,
           trace: "",
           timings: new Map(),
-          hold: held?.hold ?? holdFreely,
+          hold,
         },
       ),
     );

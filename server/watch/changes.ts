@@ -81,6 +81,14 @@ export function readChanges(
   return { changes, position: positionAt(source.appliedIndex) };
 }
 
+/** Size up to which the changes that one watch holds do not count toward memory limits. */
+export const uncountedBytesMax = 8 * 1024;
+
+/** Returns the estimated memory of a chunk in bytes. */
+export function chunkBytes({ changes }: ChangeChunk): number {
+  return changes.reduce((sum, { event }) => sum + eventBytes(event), 0);
+}
+
 /** Estimated memory of an event in addition to its key and values. */
 const eventOverhead = 200;
 

@@ -3,16 +3,18 @@ import { metaShard, type ShardId } from "../../cluster/types.ts";
 import type { ChangeEvent } from "../../storage/commands/commands.ts";
 import type { ScanItem } from "../../storage/commands/queries.ts";
 import { keyAfter } from "../../storage/disk/key-ranges.ts";
-import type {
-  WatchItem,
-  WatchPosition,
-  WatchPositions,
-  WatchRequest,
-  WatchStream,
+import {
+  type HeldPart,
+  holdFreely,
+  type WatchItem,
+  type WatchPosition,
+  type WatchPositions,
+  type WatchRequest,
+  type WatchStream,
 } from "../api/service.ts";
-import type { ScanPage, WatchAccess } from "./access.ts";
+import type { PageReader, ScanPage, WatchAccess } from "./access.ts";
 import { chunkBytesMax, ShardFeed } from "./shard-feed.ts";
-import { positionAfter, type Wanted } from "./changes.ts";
+import { eventBytes, positionAfter, uncountedBytesMax, type Wanted } from "./changes.ts";
 import { type KeyRange, rangesOf, selectorsOf } from "./filter.ts";
 import type { ChangeSink } from "./hub.ts";
 import { comparePositions, positionAt } from "./positions.ts";
@@ -42,6 +44,7 @@ export interface WatchCounts {
 type Interruption = "reset" | "ended";
 
 const pageItemsMax = 1000;
+const uncounted: HeldPart = { hold: holdFreely, release: () => {} };
 const nowhere: WatchPositions = new Map();
 
 /**
@@ -68,6 +71,9 @@ export class MergedStream implements ChangeSink, WatchStream {
   #mustTellState = false;
   #isProgressDue = false;
   #isRead = false;
+  readonly #parts = new Map<ShardId | "page", HeldPart>();
+  /** Size of the changes that were sent since the last filler. */
+  #toldBytes = 0;
   /** The position of the reader within the chunk that is being sent. Null between two chunks. */
   #within: { readonly feed: ShardFeed; readonly position: WatchPosition } | null = null;
   #lastTold: WatchPositions = nowhere;
@@ -216,31 +222,44 @@ export class MergedStream implements ChangeSink, WatchStream {
    */
   async *#tellShard(feed: ShardFeed, finished: readonly ShardFeed[]): AsyncGenerator<WatchItem> {
     const ranges = [...rangesOf(this.#wanted.filter)];
-    for (let isFirst = true; ; isFirst = false) {
-      const [range] = ranges;
-      const page = range && (await this.#page(feed.shard, range));
-      if (range === undefined || page === undefined || page === null) {
-        return;
-      }
-      if (!isFirst) {
-        yield* this.#tellChangesUpTo(feed, page.appliedIndex, range.start);
-      }
-      yield* this.#tellPage(page.items);
-      // The reader has received the page.
-      this.#options.request.held?.release();
-      if (this.#interruption !== null) {
-        return;
-      }
-      feed.seek(positionAt(page.appliedIndex));
-      const last = page.items.at(-1);
-      if (page.more && last !== undefined) {
-        ranges[0] = { ...range, start: keyAfter(last.key) };
-      } else {
-        ranges.shift();
-      }
+    for (let isFirst = true; ranges.length > 0 && this.#interruption === null; isFirst = false) {
+      yield* this.#tellNextPage(feed, ranges, isFirst);
       if (ranges.length > 0) {
         yield* this.#tellChanges(finished);
       }
+    }
+  }
+
+  /**
+   * Sends the first page of `ranges`, and removes its keys from them. Each page has a generator of
+   * its own, because a waiting generator keeps its variables alive.
+   */
+  async *#tellNextPage(
+    feed: ShardFeed,
+    ranges: KeyRange[],
+    isFirst: boolean,
+  ): AsyncGenerator<WatchItem> {
+    const [range] = ranges;
+    const page = range && (await this.#page(feed.shard, range));
+    if (range === undefined || page === undefined || page === null) {
+      return;
+    }
+    if (!isFirst) {
+      yield* this.#tellChangesUpTo(feed, page.appliedIndex, range.start);
+    }
+    yield* this.#tellPage(page.items);
+    yield* this.#tellFiller();
+    // The reader has received the page.
+    this.#held("page").release();
+    if (this.#interruption !== null) {
+      return;
+    }
+    feed.seek(positionAt(page.appliedIndex));
+    const last = page.items.at(-1);
+    if (page.more && last !== undefined) {
+      ranges[0] = { ...range, start: keyAfter(last.key) };
+    } else {
+      ranges.shift();
     }
   }
 
@@ -248,16 +267,25 @@ export class MergedStream implements ChangeSink, WatchStream {
   async #page(shard: ShardId, { start, end }: KeyRange): Promise<ScanPage | null> {
     const { access, request } = this.#options;
     const limits = { limit: pageItemsMax, bytesMax: chunkBytesMax, keysOnly: false };
+    // Reserve the expected size of the page first. Otherwise thousands of watches of a client that
+    // has reached its limit would read pages again and again, only to discard them.
+    let expectedBytes = chunkBytesMax;
+    const { hold: reserve, release } = this.#held("page");
+    const hold: PageReader["hold"] = (bytes) => {
+      const missingBytes = Math.max(0, bytes - expectedBytes);
+      expectedBytes += missingBytes;
+      return missingBytes === 0 ? null : reserve(missingBytes);
+    };
+    const reader = { signal: request.signal, hold };
     while (this.#interruption === null) {
       const query = { type: "scan", start, end, ...limits } as const;
-      // Reserve the usual size of a page first. Otherwise thousands of watches of a client that has
-      // reached its limit would read pages again and again, only to discard them.
-      const hasRoom = (request.held?.hold(chunkBytesMax) ?? null) === null;
-      const page = hasRoom ? await access.scan(shard, query, request) : null;
+      const page = reserve(expectedBytes) === null ? await access.scan(shard, query, reader) : null;
       if (page !== null) {
         return page;
       }
-      request.held?.release();
+      // Hold nothing while waiting, so that the watches of a client cannot block each other.
+      release();
+      this.#feeds.forEach((feed) => feed.dropChunk());
       await access.pause(shard);
     }
     return null;
@@ -324,7 +352,22 @@ export class MergedStream implements ChangeSink, WatchStream {
         this.#within = null;
       }
     }
+    yield* this.#tellFiller();
     return hasTold;
+  }
+
+  *#tellFiller(): Generator<WatchItem> {
+    if (this.#options.request.part !== undefined && this.#toldBytes > uncountedBytesMax) {
+      this.#toldBytes = 0;
+      yield { type: "filler", positions: nowhere };
+    }
+  }
+
+  /** Returns the counter of the memory for the current page, or for the changes of a shard. */
+  #held(of: ShardId | "page"): HeldPart {
+    const held = this.#parts.get(of) ?? this.#options.request.part?.() ?? uncounted;
+    this.#parts.set(of, held);
+    return held;
   }
 
   *#tellProgress(): Generator<WatchItem> {
@@ -344,6 +387,7 @@ export class MergedStream implements ChangeSink, WatchStream {
 
   #change(event: ChangeEvent, positions: WatchPositions): WatchItem {
     this.#options.counts.events += 1;
+    this.#toldBytes += eventBytes(event);
     return { type: "change", event, positions };
   }
 
@@ -380,7 +424,7 @@ export class MergedStream implements ChangeSink, WatchStream {
     return new Map(
       this.#shards().map((shard) => [
         shard,
-        new ShardFeed({ shard, wanted: this.#wanted, access, wake }),
+        new ShardFeed({ shard, wanted: this.#wanted, access, wake, held: () => this.#held(shard) }),
       ]),
     );
   }

@@ -1,7 +1,7 @@
 import type { ShardId } from "../../cluster/types.ts";
 import type { Timers } from "../runtime/timers.ts";
 import type { WatchAccess } from "./access.ts";
-import { type ChangeSource, readChanges } from "./changes.ts";
+import { type ChangeSource, chunkBytes, readChanges, uncountedBytesMax } from "./changes.ts";
 import { decodePoll, encodeAnswer, type WatchAnswer, type WatchPoll } from "./codec.ts";
 import type { WatchFilter } from "../api/service.ts";
 import type { WatchHub } from "./hub.ts";
@@ -38,13 +38,20 @@ export class WatchPolls {
 
   /**
    * Answers a poll. Resolves to null if this node cannot serve it: it has no replica of the shard,
-   * no quorum confirms the state of the replica, or too many polls wait. Rejects with a CodecError
-   * if the poll is malformed.
+   * no quorum confirms the state of the replica, too many polls wait, or `hasRoom` refuses the size
+   * of a large answer. Rejects with a CodecError if the poll is malformed.
    */
-  async answer(shard: ShardId, bytes: Uint8Array): Promise<Uint8Array | null> {
+  async answer(
+    shard: ShardId,
+    bytes: Uint8Array,
+    hasRoom: (bytes: number) => boolean,
+  ): Promise<Uint8Array | null> {
     const poll = decodePoll(bytes);
     const answer = await this.#answer(shard, poll);
-    return answer === null ? null : encodeAnswer(answer);
+    const size = answer?.type === "changes" ? chunkBytes(answer.chunk) : 0;
+    return answer === null || (size > uncountedBytesMax && !hasRoom(size))
+      ? null
+      : encodeAnswer(answer);
   }
 
   /** Answers all waiting polls. */

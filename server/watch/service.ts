@@ -84,8 +84,14 @@ export class WatchService {
    * Answers a poll from another node for changes (see `WatchPolls`) or for a lock (see
    * `LockTurns`).
    */
-  answer(shard: ShardId, poll: Uint8Array): Promise<Uint8Array | null> {
-    return isTurnPoll(poll) ? this.turns.answer(shard, poll) : this.#polls.answer(shard, poll);
+  answer(
+    shard: ShardId,
+    poll: Uint8Array,
+    hasRoom: (bytes: number) => boolean,
+  ): Promise<Uint8Array | null> {
+    return isTurnPoll(poll)
+      ? this.turns.answer(shard, poll)
+      : this.#polls.answer(shard, poll, hasRoom);
   }
 
   /** Handles a new cluster map, after which this node may have other replicas. */

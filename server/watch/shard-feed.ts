@@ -1,8 +1,15 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { CodecError } from "../../storage/codec/wire-codec.ts";
-import type { WatchPosition } from "../api/service.ts";
+import type { HeldPart, WatchPosition } from "../api/service.ts";
 import type { WatchAccess } from "./access.ts";
-import { type ChangeChunk, type ChangeSource, readChanges, type Wanted } from "./changes.ts";
+import {
+  type ChangeChunk,
+  type ChangeSource,
+  chunkBytes,
+  readChanges,
+  uncountedBytesMax,
+  type Wanted,
+} from "./changes.ts";
 import { decodeAnswer, encodePoll, type WatchAnswer } from "./codec.ts";
 import { firstPosition, indexNeeded, positionAt } from "./positions.ts";
 
@@ -13,6 +20,8 @@ export interface ShardFeedOptions {
   readonly access: WatchAccess;
   /** Called when the next call of `take` may return something new. */
   readonly wake: () => void;
+  /** Returns the counter of the memory for changes from other nodes. */
+  readonly held: () => HeldPart;
 }
 
 /**
@@ -55,6 +64,8 @@ export class ShardFeed {
    */
   #current: ChangeSource | null = null;
   #fetched: ChangeChunk | null = null;
+  /** Counts the last fetched chunk until the reader asks for the next one. Otherwise null. */
+  #held: HeldPart | null = null;
   #isBusy = false;
   #isGone = false;
   #isClosed = false;
@@ -75,7 +86,14 @@ export class ShardFeed {
   seek(position: WatchPosition): void {
     this.#leave(position);
     this.#isGone = false;
+    this.dropChunk();
+  }
+
+  /** Frees the changes that were fetched but not taken. They are fetched again when needed. */
+  dropChunk(): void {
     this.#fetched = null;
+    this.#held?.release();
+    this.#held = null;
   }
 
   /**
@@ -109,6 +127,9 @@ export class ShardFeed {
    *   position without any changes
    */
   take({ hurries }: { readonly hurries: boolean } = tail): ChangeChunk | "gone" | null {
+    if (this.#fetched === null) {
+      this.dropChunk();
+    }
     if (this.#current !== null) {
       return null;
     }
@@ -162,7 +183,7 @@ export class ShardFeed {
 
   close(): void {
     this.#isClosed = true;
-    this.#fetched = null;
+    this.dropChunk();
   }
 
   #leave(position: WatchPosition): void {
@@ -180,7 +201,7 @@ export class ShardFeed {
     if (chunk === null) {
       return null;
     }
-    this.#fetched = null;
+    this.dropChunk();
     this.#position = chunk.position;
     if (chunk.position.index === source.appliedIndex) {
       this.#current = source;
@@ -249,7 +270,13 @@ export class ShardFeed {
           this.#next += 1;
           await access.pause(this.shard);
         }
-        this.#fetched = this.#position === after ? answer.chunk : null;
+        if (
+          this.#position === after &&
+          !this.#isClosed &&
+          !this.#keep(answer.chunk, waitMs === 0)
+        ) {
+          await access.pause(this.shard);
+        }
         return;
       }
       if (answer?.type === "gone") {
@@ -258,6 +285,22 @@ export class ShardFeed {
         await access.pause(this.shard);
       }
     }
+  }
+
+  /**
+   * Keeps a chunk for the reader. Returns false if the client has no room for it. A reader that
+   * `hurries` holds a page until it has the chunk, so a refusal could block it forever.
+   */
+  #keep(chunk: ChangeChunk, hurries: boolean): boolean {
+    const bytes = chunkBytes(chunk);
+    if (bytes > uncountedBytesMax) {
+      this.#held = this.#options.held();
+      if (this.#held.hold(bytes) !== null && !hurries) {
+        return false;
+      }
+    }
+    this.#fetched = chunk;
+    return true;
   }
 
   /**

@@ -193,7 +193,7 @@ export class ChangeHistory {
     block.start += length;
     if (block.start === block.end) {
       this.#blocks.shift();
-      this.#spare = block.bytes.length > blockBytesMax ? null : block.bytes;
+      this.#spare = isReused(block) ? block.bytes : null;
     }
     const [fresh] = this.#fresh;
     if (fresh?.changes.index === index) {
@@ -216,9 +216,14 @@ function bytesOf(events: readonly ChangeEvent[]): number {
 const head = new ByteWriter();
 const body = new ByteWriter();
 
+/** Returns whether the buffer of a block may be overwritten after the block was removed. */
+function isReused({ bytes }: Block): boolean {
+  return bytes.length <= blockBytesMax;
+}
+
 /**
- * Returns the log entries of a block with `after < index < before`. Copies their bytes, because the
- * memory of the block will be reused.
+ * Returns the log entries of a block with `after < index < before`. Copies their bytes if the
+ * memory of the block will be reused. So all readers share the bytes of a large entry.
  */
 function* readBlock(block: Block, after: number, before: number): Generator<EntryChanges> {
   const reader = new ByteReader(block.bytes.subarray(block.start, block.end));
@@ -229,7 +234,7 @@ function* readBlock(block: Block, after: number, before: number): Generator<Entr
       return;
     }
     if (index > after) {
-      const own = new ByteReader(Buffer.from(entry.raw(entry.remaining)));
+      const own = isReused(block) ? new ByteReader(Buffer.from(entry.raw(entry.remaining))) : entry;
       yield { index, events: readList(own, eventBytesMin, readEvent) };
     }
   }

@@ -5,7 +5,7 @@ import type { Configuration, Entry } from "../../cluster/types.ts";
 import { LogIndex, NodeId, Revision, ShardId, Term } from "../../cluster/types.ts";
 import type { WatchRequest } from "../../server/api/service.ts";
 import { systemTimers, type Timers } from "../../server/runtime/timers.ts";
-import type { ScanPage, WatchAccess } from "../../server/watch/access.ts";
+import type { PageReader, ScanPage, WatchAccess } from "../../server/watch/access.ts";
 import type { ChangeSource } from "../../server/watch/changes.ts";
 import { WatchHub } from "../../server/watch/hub.ts";
 import { WatchService } from "../../server/watch/service.ts";
@@ -251,13 +251,17 @@ export class WatchNode implements WatchAccess {
     return false;
   }
 
-  async scan(shard: ShardId, query: ScanQuery): Promise<ScanPage | null> {
+  async scan(shard: ShardId, query: ScanQuery, { hold }: PageReader): Promise<ScanPage | null> {
     const holder = this.source(shard) === null ? this.#holders(shard)[0] : this;
     if (holder === undefined || this.isIsolated || !(await holder.confirm(shard))) {
       return null;
     }
     const page = await holder.machine(shard).query(query);
-    return page.type === "scan" ? page : null;
+    if (page.type !== "scan") {
+      return null;
+    }
+    const bytes = page.items.reduce((sum, { record }) => sum + record.value.length, 0);
+    return hold(bytes) === null ? page : null;
   }
 
   members(shard: ShardId): readonly NodeId[] {
@@ -271,7 +275,7 @@ export class WatchNode implements WatchAccess {
 
   async ask(to: NodeId, shard: ShardId, poll: Uint8Array): Promise<Uint8Array | null> {
     const other = this.#all.nodes.find(({ id }) => id === to);
-    const answer = await (other?.service.answer(shard, poll) ?? null);
+    const answer = await (other?.service.answer(shard, poll, () => true) ?? null);
     await turn();
     return this.isReachable(to) ? answer : null;
   }

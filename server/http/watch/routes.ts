@@ -99,7 +99,7 @@ function watchRequestOf(
     initial,
     wantPrevious: previous,
     signal: streamSignal(kit, request, timeout),
-    held: request.exchange.part(),
+    part: () => request.exchange.part(),
   };
 }
 
@@ -156,9 +156,7 @@ async function sendEvents(
       if (watch.signal.aborted) {
         break;
       }
-      const name = item.type === "change" ? item.event.kind : item.type;
-      const data = await dataOf(item, watch.wantPrevious);
-      await stream.send(name, encodePositions(item.positions), data);
+      await sendItem(stream, item, watch.wantPrevious);
     }
   } catch (error) {
     if (!watch.signal.aborted) {
@@ -167,6 +165,18 @@ async function sendEvents(
   } finally {
     heartbeats.remove(stream);
     stream.end();
+  }
+}
+
+/** This is not part of the loop above, which would keep the data alive while it waits. */
+async function sendItem(
+  stream: EventStream,
+  item: WatchItem,
+  wantPrevious: boolean,
+): Promise<void> {
+  if (item.type !== "filler") {
+    const name = item.type === "change" ? item.event.kind : item.type;
+    await stream.send(name, encodePositions(item.positions), await dataOf(item, wantPrevious));
   }
 }
 
