@@ -8,7 +8,7 @@ import { hugeScans } from "./cases/huge-scans.ts";
 import { hugeTransactions } from "./cases/huge-transactions.ts";
 import { largePuts } from "./cases/large-puts.ts";
 import { largeReads } from "./cases/large-reads.ts";
-import { listPages } from "./cases/list-pages.ts";
+import { listPages, listsAmongReads } from "./cases/list-pages.ts";
 import { lockQueue } from "./cases/lock-queue.ts";
 import { longPolls } from "./cases/long-polls.ts";
 import { manyConnections } from "./cases/many-connections.ts";
@@ -16,8 +16,8 @@ import { manyUploads } from "./cases/many-uploads.ts";
 import { missingRoutes } from "./cases/missing-routes.ts";
 import { queueTakers } from "./cases/queue-takers.ts";
 import { slowBodies } from "./cases/slow-bodies.ts";
-import { slowWatchers } from "./cases/slow-watchers.ts";
-import { smallValues } from "./cases/small-values.ts";
+import { resumedWatches, slowWatchers } from "./cases/slow-watchers.ts";
+import { expiringValues, smallValues } from "./cases/small-values.ts";
 import { touchedValues } from "./cases/touched-values.ts";
 import { unfinishedBatches } from "./cases/unfinished-batches.ts";
 import { unreadAnswers } from "./cases/unread-answers.ts";
@@ -32,6 +32,7 @@ export const hostileCases: readonly HostileCase[] = [
   lockQueue,
   unfinishedBatches,
   listPages,
+  listsAmongReads,
   largePuts,
   manyUploads,
   falsePeers,
@@ -40,12 +41,14 @@ export const hostileCases: readonly HostileCase[] = [
   largeReads,
   slowBodies,
   slowWatchers,
+  resumedWatches,
   unreadStates,
   unreadScans,
   unreadPages,
   hugeScans,
   hugeTransactions,
   smallValues,
+  expiringValues,
   longPolls,
   queueTakers,
   manyConnections,

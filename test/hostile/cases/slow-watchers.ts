@@ -18,3 +18,16 @@ export const slowWatchers: HostileCase = {
     await Promise.all([watching, writing]);
   },
 };
+
+export const resumedWatches: HostileCase = {
+  name: "resumed-watches",
+  does: "resumes 2,000 watches before a change of 1 MiB, reads it, and stays connected",
+  stored: "nothing",
+  async attack(target) {
+    const path = "/v1/watch?key=large-0";
+    const events = await fetch(`http://${target.host}:${target.port}${path}&timeout=300ms`);
+    const id = /^id: (.+)$/m.exec(await events.text())?.[1] ?? "";
+    await send(target, { method: "PUT", path: largePath(0), body: Buffer.alloc(largeBytes, "x") });
+    await crowd(target, 2000, () => send(target, { path, headers: { "last-event-id": id } }));
+  },
+};
