@@ -280,6 +280,7 @@ export class ClusterNode {
       timers,
       progressMs: watchProgressMs,
       pollsMax: watchPollsPerWatcher * config.watchersMax,
+      reserveBytes: config.watchReserveBytes,
     });
   }
 

@@ -159,7 +159,7 @@ export class RequestServer {
   }
 
   /**
-   * Returns the command of a write, which is null for the meta shard, and the size of the stored
+   * Returns the envelope of a write, which is null for the meta shard, and the size of the stored
    * values that it reads and rewrites. Returns null if this node cannot decode the command, which
    * may come from a newer release. Such a command must not enter the log, because every replica
    * must be able to read it.

@@ -18,11 +18,13 @@ import { eventBytes, positionAfter, uncountedBytesMax, type Wanted } from "./cha
 import { type KeyRange, rangesOf, selectorsOf } from "./filter.ts";
 import type { ChangeSink } from "./hub.ts";
 import { comparePositions, positionAt } from "./positions.ts";
+import type { WatchReserve } from "./reserve.ts";
 
 /** The dependencies and limits of one watch. */
 export interface MergedStreamOptions {
   readonly request: WatchRequest;
   readonly access: WatchAccess;
+  readonly reserve: WatchReserve;
   /** Counts that all watches of a node share. */
   readonly counts: WatchCounts;
   /** Called once when the watch has ended for any reason. */
@@ -153,6 +155,7 @@ export class MergedStream implements ChangeSink, WatchStream {
       }
     } finally {
       this.end();
+      this.#parts.forEach((part) => part.release());
     }
   }
 
@@ -365,7 +368,8 @@ export class MergedStream implements ChangeSink, WatchStream {
 
   /** Returns the counter of the memory for the current page, or for the changes of a shard. */
   #held(of: ShardId | "page"): HeldPart {
-    const held = this.#parts.get(of) ?? this.#options.request.part?.() ?? uncounted;
+    const { request, reserve } = this.#options;
+    const held = this.#parts.get(of) ?? reserve.extend(request.part?.() ?? uncounted);
     this.#parts.set(of, held);
     return held;
   }

@@ -38,8 +38,9 @@ export class WatchPolls {
 
   /**
    * Answers a poll. Resolves to null if this node cannot serve it: it has no replica of the shard,
-   * no quorum confirms the state of the replica, too many polls wait, or `hasRoom` refuses the size
-   * of a large answer. Rejects with a CodecError if the poll is malformed.
+   * no quorum confirms the state of the replica, or too many polls wait. Rejects with a CodecError
+   * if the poll is malformed. If `hasRoom` refuses the size of a large answer, the poll gets an
+   * answer without changes after a pause, so the other node asks again.
    */
   async answer(
     shard: ShardId,
@@ -49,9 +50,12 @@ export class WatchPolls {
     const poll = decodePoll(bytes);
     const answer = await this.#answer(shard, poll);
     const size = answer?.type === "changes" ? chunkBytes(answer.chunk) : 0;
-    return answer === null || (size > uncountedBytesMax && !hasRoom(size))
-      ? null
-      : encodeAnswer(answer);
+    if (poll.after !== null && size > uncountedBytesMax && !hasRoom(size)) {
+      const empty = encodeAnswer({ type: "changes", chunk: { changes: [], position: poll.after } });
+      // `await` would keep the large answer alive.
+      return this.#options.access.pause(shard).then(() => empty);
+    }
+    return answer === null ? null : encodeAnswer(answer);
   }
 
   /** Answers all waiting polls. */

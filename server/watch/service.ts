@@ -5,6 +5,7 @@ import type { WatchAccess } from "./access.ts";
 import type { WatchHub } from "./hub.ts";
 import { isTurnPoll, LockTurns } from "./lock-turns.ts";
 import { WatchPolls } from "./polls.ts";
+import { WatchReserve } from "./reserve.ts";
 import { MergedStream, type WatchCounts } from "./merged-stream.ts";
 
 /** The dependencies and limits of the watches. */
@@ -16,6 +17,8 @@ export interface WatchServiceOptions {
   readonly progressMs: number;
   /** Maximum number of waiting polls from other nodes, separately for changes and for locks. */
   readonly pollsMax: number;
+  /** Size of the `WatchReserve`. */
+  readonly reserveBytes: number;
 }
 
 /**
@@ -25,6 +28,7 @@ export interface WatchServiceOptions {
 export class WatchService {
   readonly #options: WatchServiceOptions;
   readonly #polls: WatchPolls;
+  readonly #reserve: WatchReserve;
   /** Wakes the requests that wait for a lock. */
   readonly turns: LockTurns;
   readonly #counts: WatchCounts = { events: 0, resets: 0 };
@@ -36,6 +40,7 @@ export class WatchService {
     this.#options = options;
     const { access, hub, timers, pollsMax } = options;
     this.#polls = new WatchPolls({ access, hub, timers, waitingMax: pollsMax });
+    this.#reserve = new WatchReserve(options.reserveBytes);
     this.turns = new LockTurns({ access, hub, timers, pollsMax });
   }
 
@@ -64,6 +69,7 @@ export class WatchService {
     const stream = new MergedStream({
       request,
       access,
+      reserve: this.#reserve,
       counts: this.#counts,
       onEnd: () => {
         leave();

@@ -64,8 +64,10 @@ export class ShardFeed {
    */
   #current: ChangeSource | null = null;
   #fetched: ChangeChunk | null = null;
-  /** Counts the last fetched chunk until the reader asks for the next one. Otherwise null. */
+  /** Counts a fetched chunk until the reader asks for the next one. Null if none is counted. */
   #held: HeldPart | null = null;
+  /** Size of the chunk for which the client had no room. The next poll reserves it first. */
+  #refusedBytes = 0;
   #isBusy = false;
   #isGone = false;
   #isClosed = false;
@@ -89,7 +91,7 @@ export class ShardFeed {
     this.dropChunk();
   }
 
-  /** Frees the changes that were fetched but not taken. They are fetched again when needed. */
+  /** Stops counting the last fetched chunk. If it was not taken, it is fetched again later. */
   dropChunk(): void {
     this.#fetched = null;
     this.#held?.release();
@@ -127,7 +129,7 @@ export class ShardFeed {
    *   position without any changes
    */
   take({ hurries }: { readonly hurries: boolean } = tail): ChangeChunk | "gone" | null {
-    if (this.#fetched === null) {
+    if (this.#fetched === null && !this.#isBusy) {
       this.dropChunk();
     }
     if (this.#current !== null) {
@@ -148,7 +150,11 @@ export class ShardFeed {
         return fetched;
       }
     }
-    this.#inBackground(() => this.#fetch(hurries ? 0 : pollWaitMs));
+    this.#inBackground(() =>
+      hurries || this.#hold(this.#refusedBytes)
+        ? this.#fetch(hurries ? 0 : pollWaitMs)
+        : this.#options.access.pause(this.shard),
+    );
     return null;
   }
 
@@ -270,12 +276,8 @@ export class ShardFeed {
           this.#next += 1;
           await access.pause(this.shard);
         }
-        if (
-          this.#position === after &&
-          !this.#isClosed &&
-          !this.#keep(answer.chunk, waitMs === 0)
-        ) {
-          await access.pause(this.shard);
+        if (this.#position === after && !this.#isClosed) {
+          this.#keep(answer.chunk, waitMs === 0);
         }
         return;
       }
@@ -288,19 +290,21 @@ export class ShardFeed {
   }
 
   /**
-   * Keeps a chunk for the reader. Returns false if the client has no room for it. A reader that
-   * `hurries` holds a page until it has the chunk, so a refusal could block it forever.
+   * Keeps a chunk for the reader if the client has room for it. A reader that `hurries` gets the
+   * chunk even without room, because it cannot release its page before.
    */
-  #keep(chunk: ChangeChunk, hurries: boolean): boolean {
+  #keep(chunk: ChangeChunk, hurries: boolean): void {
     const bytes = chunkBytes(chunk);
-    if (bytes > uncountedBytesMax) {
-      this.#held = this.#options.held();
-      if (this.#held.hold(bytes) !== null && !hurries) {
-        return false;
-      }
-    }
-    this.#fetched = chunk;
-    return true;
+    const isKept = this.#hold(bytes) || hurries;
+    this.#fetched = isKept ? chunk : null;
+    this.#refusedBytes = isKept ? 0 : bytes;
+  }
+
+  /** Counts `bytes` instead of the previous chunk. Returns false if the client has no room. */
+  #hold(bytes: number): boolean {
+    this.dropChunk();
+    this.#held = bytes > uncountedBytesMax ? this.#options.held() : null;
+    return (this.#held?.hold(bytes) ?? null) === null;
   }
 
   /**

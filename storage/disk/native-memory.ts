@@ -1,4 +1,4 @@
-/** Smaller amounts are added up, so that few buffers are needed. */
+/** Minimum size of one report. Smaller amounts are added up, so that few buffers are needed. */
 const reportBytesMin = 256 * 1024;
 
 /** V8 frees the objects in such a registry only in a full collection. */

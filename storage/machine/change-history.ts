@@ -223,7 +223,7 @@ function isReused({ bytes }: Block): boolean {
 
 /**
  * Returns the log entries of a block with `after < index < before`. Copies their bytes if the
- * memory of the block will be reused. So all readers share the bytes of a large entry.
+ * memory of the block will be reused. Large blocks are never reused, so readers share their bytes.
  */
 function* readBlock(block: Block, after: number, before: number): Generator<EntryChanges> {
   const reader = new ByteReader(block.bytes.subarray(block.start, block.end));

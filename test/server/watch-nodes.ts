@@ -42,6 +42,7 @@ export interface WatchNodesOptions {
   readonly holders: (shard: ShardId) => readonly number[];
   readonly historyBytes?: number;
   readonly progressMs?: number;
+  readonly reserveBytes?: number;
   /** Maximum time of a delayed call. Longer delays are shortened to it. */
   readonly waitMsMax?: number;
 }
@@ -299,14 +300,21 @@ export class WatchNode implements WatchAccess {
   }
 
   #newService(): WatchService {
-    const { progressMs = 10_000, waitMsMax = usualWaitMsMax } = this.#all.options;
+    const { progressMs = 10_000, waitMsMax = usualWaitMsMax, reserveBytes = 0 } = this.#all.options;
     const { hub } = this;
     // Use short delays. A node that polls another node for changes learns the new position only
     // when the poll ends, so long polls would slow down this test.
     const timers: Timers = {
       after: (delayMs, run) => systemTimers.after(Math.min(delayMs, waitMsMax), run),
     };
-    return new WatchService({ access: this, hub, timers, progressMs, pollsMax: 1000 });
+    return new WatchService({
+      access: this,
+      hub,
+      timers,
+      progressMs,
+      pollsMax: 1000,
+      reserveBytes,
+    });
   }
 
   #open(database: MemoryDatabase, shard: ShardId): Promise<KvStateMachine> {

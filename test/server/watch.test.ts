@@ -114,44 +114,6 @@ describe("A watch", () => {
     assert.deepEqual(await reader.take(3), ["put b=1", "synced", "put a=3"]);
   });
 
-  test("does not read a large page again before its client has room for it", async (t) => {
-    const all = await nodes(t);
-    all.write(make.put("a", "v".repeat(600_000)));
-    const scan = t.mock.method(all.node(0), "scan");
-    let heldBytes = 0;
-    let refusals = 0;
-    const hold = (more: number): ServiceError | null => {
-      if (heldBytes + more > 500_000 && refusals++ < 10) {
-        return new ServiceError("client_limit", "no room");
-      }
-      heldBytes += more;
-      return null;
-    };
-    const held = { hold, release: () => (heldBytes = 0) };
-    await new Reader(all.node(0), { initial: true, part: () => held }).next();
-    assert.equal(scan.mock.callCount(), 2);
-    assert.equal(heldBytes, 600_000);
-  });
-
-  test("counts a large change from another node until the reader has it", async (t) => {
-    const all = await nodes(t, { nodes: 2, holders: () => [1] });
-    let heldBytes = 0;
-    let refusals = 0;
-    const hold = (more: number): ServiceError | null => {
-      heldBytes += refusals < 3 ? 0 : more;
-      return refusals++ < 3 ? new ServiceError("client_limit", "no room") : null;
-    };
-    const reader = new Reader(all.node(0), {
-      part: () => ({ hold, release: () => (heldBytes = 0) }),
-    });
-    await reader.next();
-    all.write(make.put("a", "v".repeat(600_000)), make.put("b", "1"));
-    assert.equal((await reader.next())?.type, "change");
-    assert.ok(heldBytes >= 600_000);
-    assert.deepEqual(await reader.take(2), ["filler", "put b=1"]);
-    assert.equal(heldBytes, 0);
-  });
-
   test(
     "sends a state of many pages from another node without waiting for new changes",
     {

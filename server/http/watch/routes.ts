@@ -168,7 +168,7 @@ async function sendEvents(
   }
 }
 
-/** This is not part of the loop above, which would keep the data alive while it waits. */
+/** Sends one item. As a part of the loop above, it would keep the data alive until the next one. */
 async function sendItem(
   stream: EventStream,
   item: WatchItem,

@@ -27,7 +27,7 @@ export const smallValues: HostileCase = {
   attack: (target) => fill(target, {}),
 };
 
-/** The keys expire during the trial, because a deadline needs memory for as long as its key lives. */
+/** The keys expire during the trial, because a deadline needs memory while its key lives. */
 export const expiringValues: HostileCase = {
   name: "expiring-values",
   does: "fills one prefix of one shard with small values that expire after 2 seconds",
