@@ -112,7 +112,8 @@ export class FreeKeys {
     try {
       const isCurrent = await localReads.confirm(shard, deadlineMs);
       const from = machine(shard);
-      if (!isCurrent || from === null) {
+      // A former leader must reserve nothing: it would skip these keys if it soon leads again.
+      if (!isCurrent || from === null || !this.#options.leads(shard)) {
         return null;
       }
       this.#forgetOld();

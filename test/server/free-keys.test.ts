@@ -74,3 +74,12 @@ test("a node that no longer leads sends takers elsewhere, and errors reach them"
   state.leads = false;
   assert.equal(await choose(), "not the leader");
 });
+
+test("a node that loses its leadership during a choice reserves no key", async () => {
+  const { state, choose } = await leader();
+  const choosing = choose();
+  state.leads = false;
+  assert.equal(await choosing, "not the leader");
+  state.leads = true;
+  assert.equal(await choose(), "q/1");
+});

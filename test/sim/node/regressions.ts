@@ -52,6 +52,11 @@ export const regressions: readonly {
     what: "a late snapshot does not replace the one that Raft is about to install",
     test: "test/multiraft/offer-snapshot.test.ts",
   },
+  {
+    seed: 3491,
+    what: "a former leader reserves no key of a queue",
+    test: "test/server/free-keys.test.ts",
+  },
 ];
 
 /** Seeds that have found a bug in runs with `--odd`, in which one replica is changed on purpose. */
