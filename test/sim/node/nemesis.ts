@@ -437,8 +437,13 @@ export class Nemesis {
     const replica = random.pick(led);
     const others = replica.otherMembers();
     if (others.length > 0) {
-      // The messages of the transfer are sent at the group's next tick.
-      process.loop.enter("io", () => replica.raft.transferLeader(random.pick(others)));
+      process.loop.enter("io", () => {
+        // The transfer begins at the group's next tick. A read makes an idle group tick again.
+        if (replica.raft.isQuiesced) {
+          process.node.multiRaft.read(replica.shard, () => {});
+        }
+        replica.raft.transferLeader(random.pick(others));
+      });
     }
   }
 
