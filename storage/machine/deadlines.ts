@@ -179,6 +179,11 @@ export class Deadlines {
     return deadline === undefined ? null : this.#remaining(deadline);
   }
 
+  /** Returns the whole time to live, or null if this replica has no such deadline. */
+  ttlMs(of: DeadlineId): number | null {
+    return this.#find(of)?.ttlMs ?? null;
+  }
+
   /** Removes all deadlines, because a snapshot has replaced the state that they belong to. */
   clear(): void {
     this.#keys.clear();

@@ -24,6 +24,9 @@ const chainMax = 16;
 const rowPart = 8;
 /** Estimated size of a row with its header. It determines the number of buckets. */
 const rowBytesExpected = 256;
+/** Size from which the length of a record is remembered for longer than the record. */
+const largeBytesMin = 64 * 1024;
+const largeLengthsMax = 4096;
 
 /**
  * Cache of recently read and written rows of the database. It also remembers which rows do not
@@ -47,6 +50,11 @@ export class RowCache {
   readonly #places: Float64Array;
   readonly #buckets: Float64Array;
   readonly #bucketMask: number;
+  /**
+   * The lengths of large records, by the hash of their key. Without them, a node would read many
+   * megabytes only to find out that a request is too large.
+   */
+  readonly #largeLengths = new Map<number, { readonly key: Uint8Array; readonly length: number }>();
   /**
    * Position of the next row. Starts at the size of the buffer, so that position 0 can mean "no
    * row".
@@ -84,7 +92,12 @@ export class RowCache {
    * is not cached.
    */
   lengthOf(key: Uint8Array): number | undefined {
-    const at = this.#find(key, crc32c(key));
+    const hash = crc32c(key);
+    const large = this.#largeLengths.get(hash);
+    if (large !== undefined && Buffer.compare(large.key, key) === 0) {
+      return large.length;
+    }
+    const at = this.#find(key, hash);
     const length = at === null ? undefined : this.#words[at / 4 + 4];
     return length === absent ? 0 : length;
   }
@@ -95,6 +108,7 @@ export class RowCache {
     const total = aligned(headerBytes + key.length + length);
     const hash = crc32c(key);
     const bucket = hash & this.#bucketMask;
+    this.#setLength(key, hash, length);
     if (total > this.#size / rowPart) {
       // The new record is too large to cache. Emptying the bucket removes the outdated record.
       this.#buckets[bucket] = 0;
@@ -114,6 +128,18 @@ export class RowCache {
     this.#words[at / 4 + 4] = record === null ? absent : length;
     if (record !== null) {
       this.#bytes.set(record, at + headerBytes + key.length);
+    }
+  }
+
+  #setLength(key: Uint8Array, hash: number, length: number): void {
+    const lengths = this.#largeLengths;
+    lengths.delete(hash);
+    if (length >= largeBytesMin) {
+      lengths.set(hash, { key: new Uint8Array(key), length });
+      if (lengths.size > largeLengthsMax) {
+        const [oldest = hash] = lengths.keys();
+        lengths.delete(oldest);
+      }
     }
   }
 

@@ -88,3 +88,12 @@ test("a look-up is fast even if all keys are in one bucket", () => {
   const found = keys.filter((key) => textOf(cache.get(Buffer.from(key))) === key);
   assert.deepEqual(found, keys.slice(-16));
 });
+
+test("the cache knows the length of a record that is too large for it, until the row changes", () => {
+  const cache = new RowCache(1024);
+  const key = Buffer.from("a");
+  cache.set(key, Buffer.alloc(100_000));
+  assert.deepEqual([cache.get(key), cache.lengthOf(key)], [undefined, 100_000]);
+  cache.set(key, null);
+  assert.equal(cache.lengthOf(key), 0);
+});
