@@ -251,8 +251,8 @@ export type WatchItem =
   /** A change of a key. Before `synced`, each existing key also arrives as a put. */
   | { readonly type: "change"; readonly event: ChangeEvent; readonly positions: WatchPositions }
   /**
-   * An empty item that readers ignore. It follows large changes if the request counts memory,
-   * because a waiting loop or generator keeps its last item alive.
+   * An empty item that readers ignore. It follows large changes, because a waiting loop or
+   * generator keeps its last item alive.
    */
   | { readonly type: "filler"; readonly positions: WatchPositions }
   /** The reader has received the whole current state. */

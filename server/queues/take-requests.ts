@@ -184,7 +184,7 @@ export class TakeRequests {
       for await (const item of node.watches.watch(request)) {
         // The first item is `progress`. It also wakes a request, because a key may have been
         // written before the watch began.
-        if (item.type !== "change" || item.event.record !== null) {
+        if (item.type === "change" ? item.event.record !== null : item.type !== "filler") {
           line.wake(1);
         }
       }

@@ -69,7 +69,7 @@ export function readChanges(
       if (event === undefined || !matches(wanted.filter, event.key)) {
         continue;
       }
-      const told = wanted.wantPrevious ? event : withoutPrevious(event);
+      const told = detached(wanted.wantPrevious ? event : withoutPrevious(event));
       const change = { index, ordinal, isLast: ordinal === events.length - 1, event: told };
       changes.push(change);
       bytes += eventBytes(told);
@@ -114,4 +114,32 @@ function withoutPrevious(event: ChangeEvent): ChangeEvent {
   const made = { ...event, previous: null };
   bare.set(event, made);
   return made;
+}
+
+/** Maximum number of unrelated bytes that a small event may keep alive. */
+const unrelatedBytesMax = 64 * 1024;
+const copies = new WeakMap<ChangeEvent, ChangeEvent>();
+
+/**
+ * Returns a copy of a small event whose key or values are parts of a large log entry. A watch would
+ * otherwise keep the whole entry alive. Returns the same object for each call with the same event.
+ */
+function detached(event: ChangeEvent): ChangeEvent {
+  const { key, record, previous } = event;
+  const keptBytes = Math.max(
+    key.buffer.byteLength,
+    record?.value.buffer.byteLength ?? 0,
+    previous?.value.buffer.byteLength ?? 0,
+  );
+  if (keptBytes <= unrelatedBytesMax || eventBytes(event) > unrelatedBytesMax) {
+    return event;
+  }
+  const copy = copies.get(event) ?? {
+    ...event,
+    key: Buffer.from(key),
+    record: record && { ...record, value: Buffer.from(record.value) },
+    previous: previous && { ...previous, value: Buffer.from(previous.value) },
+  };
+  copies.set(event, copy);
+  return copy;
 }

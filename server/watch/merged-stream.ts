@@ -360,7 +360,7 @@ export class MergedStream implements ChangeSink, WatchStream {
   }
 
   *#tellFiller(): Generator<WatchItem> {
-    if (this.#options.request.part !== undefined && this.#toldBytes > uncountedBytesMax) {
+    if (this.#toldBytes > uncountedBytesMax) {
       this.#toldBytes = 0;
       yield { type: "filler", positions: nowhere };
     }

@@ -74,6 +74,17 @@ describe("the memory of a watch", { timeout: 60_000 }, () => {
     assert.deepEqual([await next(), await next(), await next()], ["change", "filler", "change"]);
   });
 
+  test("a small change does not keep its large log entry alive", async (t) => {
+    const { all } = await remoteWatch(t);
+    all.write(make.put("a", "1"), make.put("b", large));
+    const after = new Map([[ShardId(1), firstPosition]]);
+    const stream = all.node(1).watch({ after, signal: t.signal });
+    const first = await stream[Symbol.asyncIterator]().next();
+    assert.ok(first.done !== true && first.value.type === "change");
+    const { key, record } = first.value.event;
+    assert.ok(key.buffer.byteLength + (record?.value.buffer.byteLength ?? 0) < largeBytes);
+  });
+
   test("a node with a full connection answers a poll without changes", async (t) => {
     const { all } = await remoteWatch(t);
     all.write(make.put("a", large));

@@ -59,7 +59,8 @@ class Reader {
   /** Returns the next item, or null at the end of the watch. */
   async next(): Promise<WatchItem | null> {
     const result = await this.#items.next();
-    return result.done === true ? null : result.value;
+    const item = result.done === true ? null : result.value;
+    return item?.type === "filler" ? this.next() : item;
   }
 
   /** Returns the next `count` items in a short form, such as `put a=1`, `delete a` or `synced`. */

@@ -84,7 +84,8 @@ export class EventStream {
    */
   #payForWaiting(): void {
     if (this.#held.hold(this.#response.writableLength) !== null) {
-      this.#response.destroy();
+      // A pipelined response has no socket of its own yet.
+      this.#response.req.socket.destroy();
     }
   }
 

@@ -115,6 +115,9 @@ export class Watcher {
   async #read(process: Process, request: WatchRequest): Promise<void> {
     const { time, random } = this.#options;
     for await (const item of process.node.watches.watch(request)) {
+      if (item.type === "filler") {
+        continue;
+      }
       if (this.#current !== request || process.loop.isDead || this.#isStopped) {
         return;
       }
