@@ -14,6 +14,11 @@ export interface BudgetLimits {
  */
 const smallBytesMax = 64 * 1024;
 const largePart = 0.75;
+/**
+ * Part of a limit that finished answers may use. It is more than the whole, so that new requests
+ * are refused before finished work is discarded.
+ */
+const answerPart = 1.25;
 const retryAfterMs = 1000;
 /** Maximum number of writes of one owner's batches that are executed at the same time. */
 const batchWritesMax = 256;
@@ -50,7 +55,7 @@ export class Budget {
     let account = this.#accounts.get(owner);
     if (account === undefined) {
       account = new Account(this.#limits.ownerBytesMax, {
-        hold: (bytes) => this.#hold(bytes),
+        hold: (bytes, share) => this.#hold(bytes, share),
         release: (bytes) => (this.#heldBytes -= bytes),
         unused: (unused) => {
           if (this.#accounts.get(owner) === unused) {
@@ -64,8 +69,8 @@ export class Budget {
     return account;
   }
 
-  #hold(bytes: number): boolean {
-    const fits = hasRoom(this.#heldBytes, bytes, this.#limits.heldBytesMax);
+  #hold(bytes: number, share: number): boolean {
+    const fits = this.#heldBytes + bytes <= share * this.#limits.heldBytesMax;
     this.#heldBytes += fits ? bytes : 0;
     return fits;
   }
@@ -73,7 +78,7 @@ export class Budget {
 
 /** The functions of the budget that its accounts call. */
 interface Pool {
-  hold(bytes: number): boolean;
+  hold(bytes: number, share: number): boolean;
   release(bytes: number): void;
   /** Called when nobody uses the account and it holds nothing. May be called again later. */
   unused(account: Account): void;
@@ -103,23 +108,25 @@ export class Account {
     return this.#heldBytes;
   }
 
-  /** Counts `bytes`. Returns an error, and counts nothing, when a limit would be exceeded. */
-  hold(bytes: number): ServiceError | null {
-    const largestBytes = largePart * this.#bytesMax;
+  /**
+   * Counts `bytes`. Returns an error, and counts nothing, when `share` of a limit would be exceeded.
+   */
+  hold(bytes: number, share = bytes > smallBytesMax ? largePart : 1): ServiceError | null {
+    const largestBytes = (share > 1 ? share : largePart) * this.#bytesMax;
     if (bytes > largestBytes) {
       return new ServiceError(
         "body_too_large",
         `the request needs ${bytes} bytes of memory, including the stored values that it rewrites; one request may use ${largestBytes}`,
       );
     }
-    if (!hasRoom(this.#heldBytes, bytes, this.#bytesMax)) {
+    if (this.#heldBytes + bytes > share * this.#bytesMax) {
       return new ServiceError(
         "client_limit",
         "this client has reached its memory limit on this node: read the answers to earlier requests, and send fewer or smaller requests at a time",
         { retryAfterMs },
       );
     }
-    if (!this.#pool.hold(bytes)) {
+    if (!this.#pool.hold(bytes, share)) {
       return new ServiceError("overloaded", "this node has reached its memory limit for requests", {
         retryAfterMs,
       });
@@ -171,13 +178,19 @@ export class Holding {
     return refusal;
   }
 
+  /**
+   * Raises the count to the size of a finished answer, which replaces what the request has held so
+   * far. Returns an error if even `answerPart` of a limit would be exceeded.
+   */
+  holdAnswer(bytes: number): ServiceError | null {
+    const missingBytes = Math.max(0, bytes - this.#bytes);
+    const refusal = this.#account.hold(missingBytes, answerPart);
+    this.#bytes += refusal === null ? missingBytes : 0;
+    return refusal;
+  }
+
   release(): void {
     this.#account.release(this.#bytes);
     this.#bytes = 0;
   }
-}
-
-function hasRoom(held: number, bytes: number, bytesMax: number): boolean {
-  const usable = bytes > smallBytesMax ? largePart * bytesMax : bytesMax;
-  return held + bytes <= usable;
 }

@@ -39,6 +39,7 @@ import { referenceRoutes } from "./node/reference-routes.ts";
 import { BrokenRequests } from "./kit/broken-requests.ts";
 import { Connections } from "./kit/connections.ts";
 import { answerProblem } from "./kit/problems.ts";
+import { holdPayload } from "./kit/responses.ts";
 import { probeRoutes } from "./node/probe-routes.ts";
 import { requireAccessRules } from "./kit/route-access.ts";
 import type { RouteKit, Routes } from "./kit/route-kit.ts";
@@ -115,6 +116,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
   };
   const guards = { browsers: guardAgainstPages(app, config, onRefused), gate };
   const silent = silentConnections(app.server);
+  app.addHook("onSend", holdPayload);
   app.addHook("preClose", (done) => {
     closing.abort();
     silent.forEach((socket) => socket.destroy());

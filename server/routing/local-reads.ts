@@ -2,7 +2,12 @@ import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
-import type { Query, QueryResult, ScanItem } from "../../storage/commands/queries.ts";
+import {
+  locksBytes,
+  metadataBytes,
+  type Query,
+  type QueryResult,
+} from "../../storage/commands/queries.ts";
 import type { Consistency, RequestContext } from "../api/service.ts";
 import { runWork } from "../runtime/long-work.ts";
 import { Slots } from "../runtime/slots.ts";
@@ -104,7 +109,7 @@ export class LocalReads {
     query: Query,
     terms: ReadTerms,
   ): QueryResult | Promise<QueryResult> {
-    if (query.type !== "scan") {
+    if (query.type !== "scan" && query.type !== "locks") {
       const bytes = machine.answerBytesOf(query);
       pay(terms, bytes);
       // A quorum confirms many reads together. `runWork` runs the large ones one after the other,
@@ -118,7 +123,7 @@ export class LocalReads {
         throw tooManyReads(machine.shard);
       }
       const result = await machine.query(query);
-      pay(terms, result.type === "scan" ? bytesOf(result.items) : 0);
+      pay(terms, bytesOfList(result));
       return result;
     });
   }
@@ -184,6 +189,12 @@ function pay({ hold }: ReadTerms, bytes: number): void {
   }
 }
 
-function bytesOf(items: readonly ScanItem[]): number {
-  return items.reduce((sum, { key, record }) => sum + key.length + record.value.length, 0);
+function bytesOfList(result: QueryResult): number {
+  if (result.type !== "scan") {
+    return result.type === "locks" ? locksBytes(result.locks) : 0;
+  }
+  return result.items.reduce(
+    (sum, item) => sum + item.key.length + item.record.value.length + metadataBytes(item),
+    0,
+  );
 }

@@ -37,6 +37,9 @@ export interface ScanQuery {
 /**
  * Reads the locks whose names begin with `prefix`, in byte order, from the name `start` on. If
  * `start` is null, begins with the first one.
+ *
+ * With a `start`, the list also ends one lock after it has reached `lockListBytes`. Nodes that send
+ * no `start` cannot continue a list.
  */
 export interface LocksQuery {
   readonly type: "locks";
@@ -90,3 +93,32 @@ export type QueryResult = AsOf &
         readonly locks: readonly { readonly name: Uint8Array; readonly lock: LockView }[];
       }
   );
+
+/** Estimated memory of the objects of one key in a list, or of one client of a lock. */
+const objectBytes = 400;
+
+/** Returns the estimated memory of an item in addition to its key and its value. */
+export function metadataBytes({ record }: ScanItem): number {
+  return objectBytes + record.contentType.length;
+}
+
+/** A lock in a list. */
+export interface NamedLock {
+  readonly name: Uint8Array;
+  readonly lock: LockView;
+}
+
+/** Size at which a shard ends a list of locks. All nodes must agree on it, and on `locksBytes`. */
+export const lockListBytes = 512 * 1024;
+
+/** Returns the estimated memory of some locks. */
+export function locksBytes(locks: readonly NamedLock[]): number {
+  let bytes = 0;
+  for (const { name, lock } of locks) {
+    bytes += name.length;
+    for (const party of [lock.holder, ...lock.waiters]) {
+      bytes += party === null ? 0 : objectBytes + party.owner.length + party.value.length;
+    }
+  }
+  return bytes;
+}

@@ -1,19 +1,21 @@
 import { unreachable } from "../../cluster/assert.ts";
-import type { LockView } from "../commands/lock-commands.ts";
 import { groupTtlMs } from "../commands/commands.ts";
 import { decodeStoredRecord, type KeyTable, type StoredRecord } from "./key-table.ts";
 import { endOfPrefix } from "../disk/key-ranges.ts";
 import { decodeStoredLock } from "./lock-row.ts";
 import { lockView, type LockTable } from "./lock-table.ts";
-import type {
-  AsOf,
-  GetManyQuery,
-  LiveRecord,
-  LocksQuery,
-  Query,
-  QueryResult,
-  ScanItem,
-  ScanQuery,
+import {
+  type AsOf,
+  type GetManyQuery,
+  type LiveRecord,
+  lockListBytes,
+  locksBytes,
+  type LocksQuery,
+  type NamedLock,
+  type Query,
+  type QueryResult,
+  type ScanItem,
+  type ScanQuery,
 } from "../commands/queries.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
@@ -103,11 +105,13 @@ export class KeyQueries {
   async #listLocks({ prefix, start, limit }: LocksQuery): Promise<QueryResult> {
     const asOf = this.#asOf();
     this.#locks.flush();
-    const locks: { readonly name: Uint8Array; readonly lock: LockView }[] = [];
+    const locks: NamedLock[] = [];
+    let bytesBeforeLast = 0;
     const end = endOfPrefix(prefix);
     await this.#eachRow({ table: stateTable.locks, start: start ?? prefix, end, limit }, (row) => {
-      const fits = locks.length < limit;
+      const fits = locks.length < limit && (start === null || bytesBeforeLast < lockListBytes);
       if (fits) {
+        bytesBeforeLast += locksBytes(locks.slice(-1));
         locks.push({ name: row.key, lock: lockView(decodeStoredLock(row.body)) });
       }
       return fits;

@@ -85,11 +85,16 @@ export function answerBytesOf(query: Query, store: StateStore): number {
     case "get":
       return store.lengthOf(stateTable.keys, query.key);
     case "get_many": {
-      const bytes = query.keys.reduce((sum, key) => sum + store.lengthOf(stateTable.keys, key), 0);
+      // Stop at the limit, because finding a length can read the whole value.
+      const bytes = query.keys.reduce(
+        (sum, key) => (sum < query.bytesMax ? sum + store.lengthOf(stateTable.keys, key) : sum),
+        0,
+      );
       return Math.min(bytes, query.bytesMax);
     }
-    case "scan":
     case "lock":
+      return store.lengthOf(stateTable.locks, query.lock);
+    case "scan":
     case "locks":
       return 0;
   }

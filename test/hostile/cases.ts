@@ -20,6 +20,7 @@ import { resumedWatches, slowWatchers } from "./cases/slow-watchers.ts";
 import { expiringValues, smallValues } from "./cases/small-values.ts";
 import { touchedValues } from "./cases/touched-values.ts";
 import { unfinishedBatches } from "./cases/unfinished-batches.ts";
+import { escapedAnswers, lockLists } from "./cases/grown-answers.ts";
 import { unreadAnswers } from "./cases/unread-answers.ts";
 import { unreadPages } from "./cases/unread-pages.ts";
 import { unreadScans, unreadStates } from "./cases/unread-streams.ts";
@@ -45,6 +46,8 @@ export const hostileCases: readonly HostileCase[] = [
   unreadStates,
   unreadScans,
   unreadPages,
+  escapedAnswers,
+  lockLists,
   hugeScans,
   hugeTransactions,
   smallValues,

@@ -195,6 +195,25 @@ describe("locks over HTTP", () => {
     assert.equal(foreign.statusCode, 400);
   });
 
+  test("large locks are listed on shorter pages, and none is skipped", async () => {
+    const names = Array.from({ length: 600 }, (_, at) => `big-${1000 + at}{${at % 7 === 0}}`);
+    for (const name of names) {
+      await acquire(encodeURIComponent(name), "me", "", { value: "v".repeat(4096), ttl: "1h" });
+    }
+    const listed: string[] = [];
+    for (let cursor: string | null = ""; cursor !== null;) {
+      const url: string = `/v1/locks?prefix=big-&limit=1000${cursor}`;
+      const page = (await server.request({ url })).json<{
+        items: { key: string }[];
+        next_cursor?: string;
+      }>();
+      assert.ok(page.items.length < 200, `${page.items.length} locks on one page`);
+      listed.push(...page.items.map(({ key }) => key));
+      cursor = page.next_cursor === undefined ? null : `&cursor=${page.next_cursor}`;
+    }
+    assert.deepEqual(listed, names);
+  });
+
   test("a client that sends a JSON content type with every request can release a lock", async () => {
     await acquire("typed", "a");
     const released = await server.request({

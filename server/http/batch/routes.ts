@@ -58,6 +58,7 @@ export const manyRoutes: Routes = (app, kit) => {
         );
       }
       const results = await runner.run(batch.map((each) => fenced(each, fence)));
+      request.exchange.holdAnswer(runner.answerBytes);
       await runWork(runner.answerBytes, () => sendJson(reply, request.exchange, 200, { results }));
     },
   );

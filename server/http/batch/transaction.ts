@@ -112,6 +112,7 @@ export async function runTransaction({
   // `fencedBranch` may have added an operation at the end. Its result is not part of the answer.
   const asked = results.slice(0, ran.length);
   const bytes = asked.reduce((sum, each) => sum + valueBytesOf(each), 0);
+  request.exchange.holdAnswer(bytes);
   const answer = await runWork(bytes, () =>
     JSON.stringify({
       succeeded,

@@ -92,6 +92,15 @@ export class Admission {
     return refusal;
   }
 
+  /** Counts a finished answer; see `Holding.holdAnswer`. */
+  holdAnswer(holding: Holding, bytes: number): ServiceError | null {
+    const refusal = bytes > requestBytes ? holding.holdAnswer(bytes) : null;
+    if (refusal !== null) {
+      this.#onRefused(refusal.code);
+    }
+    return refusal;
+  }
+
   /**
    * Counts a watcher: a watch, a long poll, or a wait for a lock or for a key of a queue. Throws
    * when the node has reached its limit of watchers.

@@ -1,5 +1,5 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { type ErrorCode, problemOf, type ServiceError } from "../../api/errors.ts";
+import { type ErrorCode, problemOf, ServiceError } from "../../api/errors.ts";
 import { anyone, type Principal } from "../../api/principal.ts";
 import { parseTraceparent } from "../../tracing/trace-context.ts";
 import type { Span, Tracer } from "../../tracing/tracing.ts";
@@ -104,6 +104,26 @@ export class Exchange {
    */
   readonly hold = (bytes: number): ServiceError | null =>
     this.#options.admission.hold(this.#holdings[0], bytes);
+
+  /**
+   * Makes sure that at least `bytes` are counted for the answer, which can be several times larger
+   * as JSON than its values. Throws if the answer must be discarded.
+   */
+  holdAnswer(bytes: number): void {
+    const { admission } = this.#options;
+    const hasLeft = this.#isClosed && this.#isHandled;
+    const refusal = hasLeft ? null : admission.holdAnswer(this.#holdings[0], bytes);
+    if (refusal === null) {
+      return;
+    }
+    const { method } = this.#request;
+    throw method === "GET" || method === "HEAD"
+      ? refusal
+      : new ServiceError(
+          "outcome_unknown",
+          `the request was executed, but its answer was discarded: ${refusal.message}`,
+        );
+  }
 
   /**
    * Begins a part of the request. The memory of the part can be released before the request is

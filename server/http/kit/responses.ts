@@ -1,4 +1,4 @@
-import type { FastifyReply } from "fastify";
+import type { FastifyReply, onSendHookHandler } from "fastify";
 import type { Exchange } from "./exchange.ts";
 
 /**
@@ -33,7 +33,7 @@ const oneWriteBytesMax = 8 * 1024;
 /**
  * Sends a complete answer. It bypasses Fastify's reply functions, which take more time than all the
  * rest of sending. `body` is null for HEAD requests and for 304. Text is sent as UTF-8, and
- * requires headers of ASCII characters.
+ * requires headers of ASCII characters. Throws if there is no memory for a large body.
  */
 export function sendRaw(
   reply: FastifyReply,
@@ -41,6 +41,7 @@ export function sendRaw(
   headers: HeaderList,
   body: Uint8Array | string | null,
 ): void {
+  reply.request.exchange.holdAnswer(body?.length ?? 0);
   reply.hijack();
   reply.raw.writeHead(status, headers);
   if (body === null) {
@@ -66,3 +67,12 @@ export function sendJson(
   headers.push("Content-Type", "application/json", "Content-Length", String(body.length), ...more);
   sendRaw(reply, status, headers, body);
 }
+
+/** Counts the large answers that Fastify sends, as `sendRaw` does for the others. */
+export const holdPayload: onSendHookHandler = (request, _reply, payload, next) => {
+  const bytes = typeof payload === "string" || payload instanceof Buffer ? payload.length : 0;
+  if (bytes > oneWriteBytesMax) {
+    request.exchange.holdAnswer(bytes);
+  }
+  next();
+};

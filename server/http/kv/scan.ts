@@ -1,7 +1,11 @@
 import { Readable } from "node:stream";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { problemOf } from "../../api/errors.ts";
-import type { LiveRecord, ScanItem } from "../../../storage/commands/queries.ts";
+import {
+  type LiveRecord,
+  metadataBytes,
+  type ScanItem,
+} from "../../../storage/commands/queries.ts";
 import { endOfPrefix, keyAfter } from "../../../storage/disk/key-ranges.ts";
 import { jsonKey, jsonLiveRecord } from "../forms/json-values.ts";
 import { MergedScan } from "./merged-scan.ts";
@@ -82,7 +86,7 @@ export async function scan(
       const itemBytes = listed.key.length + listed.record.value.length;
       bytes += itemBytes;
       // If the client has reached its memory limit, end the page early instead of failing.
-      hasRoom = request.exchange.hold(formsOfItem * itemBytes) === null;
+      hasRoom = request.exchange.hold(formsOfItem * itemBytes + metadataBytes(listed)) === null;
     } else {
       prefixes.push(jsonKey(listed.prefix));
       bytes += listed.prefix.length;
@@ -105,6 +109,8 @@ export async function scan(
  * in the JSON document, and in the bytes of the answer.
  */
 const formsOfItem = 3;
+/** Number of lines that a stream and its socket keep while the client does not read. */
+const bufferedLines = 4;
 
 /** Number of results that a scan lists before it lets other requests continue. */
 const resultsPerTurn = 16;
@@ -213,11 +219,11 @@ function sendLines(
   reply.hijack();
   reply.raw.writeHead(200, headers);
   // If the client disconnects, nothing reads this stream any more, so the scan stops.
-  Readable.from(lines(request.id, listing, options)).pipe(reply.raw);
+  Readable.from(lines(request.exchange, listing, options)).pipe(reply.raw);
 }
 
 async function* lines(
-  requestId: string,
+  exchange: Exchange,
   listing: Listing,
   { limit, withValues }: LineOptions,
 ): AsyncGenerator<string> {
@@ -227,14 +233,22 @@ async function* lines(
       if (listed === null) {
         return;
       }
-      const line =
-        listed.type === "item" ? jsonItem(listed, withValues) : { prefix: jsonKey(listed.prefix) };
-      yield `${JSON.stringify(line)}\n`;
+      const bytes = listed.type === "item" ? listed.record.value.length : 0;
+      exchange.holdAnswer(bytes);
+      const line = await runWork(bytes, () => lineOf(listed, withValues));
+      exchange.holdAnswer(bufferedLines * line.length);
+      yield line;
     }
   } catch (error) {
     // The status has already been sent, so report the error in the last line.
-    yield `${JSON.stringify({ error: problemOf(asServiceError(error), requestId) })}\n`;
+    yield `${JSON.stringify({ error: problemOf(asServiceError(error), exchange.id) })}\n`;
   }
+}
+
+function lineOf(listed: Listed, withValue: boolean): string {
+  const line =
+    listed.type === "item" ? jsonItem(listed, withValue) : { prefix: jsonKey(listed.prefix) };
+  return `${JSON.stringify(line)}\n`;
 }
 
 function jsonItem(item: ScanItem, withValue: boolean): object {

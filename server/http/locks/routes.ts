@@ -1,6 +1,8 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 import type { Static } from "typebox";
 import { lockValueBytesMax, type LockView } from "../../../storage/commands/lock-commands.ts";
+import { lockListBytes, locksBytes, type NamedLock } from "../../../storage/commands/queries.ts";
+import { runWork } from "../../runtime/long-work.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { jsonKey } from "../forms/json-values.ts";
 import { keyOfRequest, namesKey } from "../forms/keys.ts";
@@ -176,24 +178,28 @@ async function onList(
   reply: FastifyReply,
 ): Promise<void> {
   const query = forms.list.parse(splitTarget(request.raw.url ?? "").query);
-  const locks = await listLocks(kit, request, query);
-  const next = locks[query.limit];
+  const { locks, next } = pageOf(await listLocks(kit, request, query), query.limit);
   // Nodes of the previous release cannot continue a list from a cursor, so send none.
   const cursor =
     next === undefined || !kit.service.hasFeature("lock_pages") ? null : writeCursor(next.name);
-  sendJson(
-    reply,
-    request.exchange,
-    200,
-    {
-      items: locks
-        .slice(0, query.limit)
-        .map(({ name, lock }) => ({ ...jsonKey(name), ...jsonLock(lock) })),
-      more: next !== undefined,
-      ...(cursor === null ? {} : { next_cursor: cursor }),
-    },
-    cursor === null ? [] : [...nextLink(request.raw.url ?? "", cursor)],
-  );
+  const links = cursor === null ? [] : [...nextLink(request.raw.url ?? "", cursor)];
+  await runWork(locksBytes(locks), () => {
+    const items = locks.map(({ name, lock }) => ({ ...jsonKey(name), ...jsonLock(lock) }));
+    const rest = { more: next !== undefined, ...(cursor === null ? {} : { next_cursor: cursor }) };
+    sendJson(reply, request.exchange, 200, { items, ...rest }, links);
+  });
+}
+
+/**
+ * Merges the lists of all shards into a page, and returns the first lock after it. If a shard has
+ * ended its list early, the page ends before the last lock of that list.
+ */
+function pageOf(lists: readonly (readonly NamedLock[])[], limit: number) {
+  const shortened = lists.filter((list) => locksBytes(list.slice(0, -1)) >= lockListBytes);
+  const ends = new Set(shortened.map((list) => list.at(-1)));
+  const all = lists.flat().sort((a, b) => Buffer.compare(a.name, b.name));
+  const count = all.findIndex((lock, at) => at === limit || ends.has(lock));
+  return { locks: count < 0 ? all : all.slice(0, count), next: all[count] };
 }
 
 function named<Query extends { readonly key64: string | null }>(
@@ -212,8 +218,9 @@ async function listLocks(
   query: ReturnType<LockForms["list"]["parse"]>,
 ) {
   const prefix = query.prefix ?? new Uint8Array(0);
+  const first = kit.service.hasFeature("lock_pages") ? prefix : null;
   const start =
-    query.cursor === null ? null : readCursor(query.cursor, prefix, endOfPrefix(prefix));
+    query.cursor === null ? first : readCursor(query.cursor, prefix, endOfPrefix(prefix));
   const consistency = consistencyOf(query.consistency, request.headers);
   const answers = await Promise.all(
     kit.service
@@ -223,13 +230,11 @@ async function listLocks(
           shard,
           { type: "locks", prefix, start, limit: query.limit + 1 },
           consistency,
-          contextOf(kit, request, query.timeout),
+          contextOf(kit, request, query.timeout, request.exchange.gone),
         ),
       ),
   );
-  return answers
-    .flatMap(({ value }) => (value.type === "locks" ? value.locks : []))
-    .sort((a, b) => Buffer.compare(a.name, b.name));
+  return answers.map(({ value }) => (value.type === "locks" ? value.locks : []));
 }
 
 function answer(
