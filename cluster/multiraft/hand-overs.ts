@@ -1,4 +1,4 @@
-import type { NodeId, ShardId } from "../types.ts";
+import type { NodeId, ShardId, Term } from "../types.ts";
 import { type LeadershipPlan, type LeadershipView, planLeaderships } from "./leadership.ts";
 import type { DesiredReplicas, HandOverReason, MultiRaftOptions } from "./options.ts";
 import type { Peers } from "./peers.ts";
@@ -17,6 +17,18 @@ export interface HandOversHost {
 /** Each check multiplies the request counts by this factor, so that recent requests count most. */
 const remembered = 0.9;
 
+/** A leader that an operator has chosen, and the terms in which this node handed over to it. */
+interface Choice {
+  readonly leader: NodeId;
+  readonly terms: Set<Term>;
+}
+
+/**
+ * Number of times that a node hands a group to the chosen leader. That leader may not know the
+ * choice, for example after a restart. It then gives the group back each time.
+ */
+const chosenHandOversMax = 3;
+
 /**
  * Hands leaderships of this node to other nodes: when the loads of the nodes require it, when this
  * node is being drained, when it stops, and when its disk hangs.
@@ -25,7 +37,7 @@ export class HandOvers {
   readonly #host: HandOversHost;
   readonly #wake: (replica: Replica) => void;
   /** Leaders that an operator has chosen. Loads do not move these groups. */
-  readonly #chosen = new Map<ShardId, NodeId>();
+  readonly #chosen = new Map<ShardId, Choice>();
   #reason: LeadershipPlan["reason"] | null = null;
   #reasonSince = 0;
 
@@ -37,7 +49,7 @@ export class HandOvers {
 
   /**
    * Compares two cluster maps. If only the order of a group's voters has changed, an operator has
-   * chosen the first voter as the leader. The choice holds until this process ends.
+   * chosen the first voter as the leader. The choice holds at most until this process ends.
    */
   follow(
     before: ReadonlyMap<ShardId, DesiredReplicas>,
@@ -47,7 +59,7 @@ export class HandOvers {
       const known = before.get(shard)?.voters ?? [];
       const [leader] = voters;
       if (leader !== undefined && leader !== known[0] && sameMembers(voters, known)) {
-        this.#chosen.set(shard, leader);
+        this.#chosen.set(shard, { leader, terms: new Set() });
       }
     }
   }
@@ -120,10 +132,15 @@ export class HandOvers {
   }
 
   #followChoices(): void {
-    for (const [shard, leader] of this.#chosen) {
+    for (const [shard, { leader, terms }] of this.#chosen) {
       const replica = this.#led().find((led) => led.shard === shard);
       if (replica !== undefined && this.#successors(replica).includes(leader)) {
-        this.start(replica, leader, "chosen");
+        terms.add(replica.raft.term);
+        if (terms.size > chosenHandOversMax) {
+          this.#chosen.delete(shard);
+        } else {
+          this.start(replica, leader, "chosen");
+        }
       }
     }
   }

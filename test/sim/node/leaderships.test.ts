@@ -74,4 +74,12 @@ test("a leader that an operator has chosen keeps its leadership", async () => {
   await cluster.until(() => ledBy(cluster).join() === "8,0,1", 5000);
   await cluster.pass(settleMs);
   assert.deepEqual(ledBy(cluster), [8, 0, 1]);
+  // After a restart, the chosen node does not know the choice. The leadership must still settle.
+  cluster.machine("n3").end("killed");
+  await cluster.machine("n3").start();
+  await cluster.pass(2 * settleMs);
+  const { raft } = cluster.node("n1").multiRaft.replica(id) ?? assert.fail();
+  const { term } = raft;
+  await cluster.pass(settleMs);
+  assert.equal(raft.term, term);
 });
