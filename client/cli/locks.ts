@@ -40,9 +40,16 @@ export async function elect(input: Input, { client }: Connection): Promise<void>
 
 /** Lists the locks that are held. */
 export async function locks(input: Input, { caller }: Connection): Promise<void> {
-  const path = pathWith(paths.locks, { prefix: input.args[0] });
-  const { body } = await caller.call({ method: "GET", path, kind: "repeatable" });
-  const held = listOf(parseDocument(body)["items"]).map((item) => ({
+  const items = [];
+  let cursor: string | undefined;
+  do {
+    const path = pathWith(paths.locks, { prefix: input.args[0], cursor });
+    const { body } = await caller.call({ method: "GET", path, kind: "repeatable" });
+    const { items: page, next_cursor: next } = parseDocument(body);
+    items.push(...listOf(page));
+    cursor = typeof next === "string" ? next : undefined;
+  } while (cursor !== undefined);
+  const held = items.map((item) => ({
     name: textOf(keyOf(item)),
     holder: holderOf(item),
     waiting: listOf(item["waiters"]).length,
