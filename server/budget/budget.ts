@@ -109,7 +109,7 @@ export class Account {
   }
 
   /**
-   * Counts `bytes`. Returns an error, and counts nothing, when `share` of a limit would be exceeded.
+   * Counts `bytes`. Returns an error, and counts nothing, if `share` of a limit would be exceeded.
    */
   hold(bytes: number, share = bytes > smallBytesMax ? largePart : 1): ServiceError | null {
     const largestBytes = (share > 1 ? share : largePart) * this.#bytesMax;

@@ -116,7 +116,6 @@ export async function buildApp(options: AppOptions): Promise<App> {
   };
   const guards = { browsers: guardAgainstPages(app, config, onRefused), gate };
   const silent = silentConnections(app.server);
-  app.addHook("onSend", holdPayload);
   app.addHook("preClose", (done) => {
     closing.abort();
     silent.forEach((socket) => socket.destroy());
@@ -276,6 +275,7 @@ async function addRoutes(
         proceed(refusal);
       }
     });
+    scope.addHook("onSend", holdPayload);
     scope.addHook("onRoute", (route) => {
       const { handler, config } = route;
       const isForAdministrators = config?.access === "admin";

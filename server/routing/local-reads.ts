@@ -123,7 +123,9 @@ export class LocalReads {
         throw tooManyReads(machine.shard);
       }
       const result = await machine.query(query);
-      pay(terms, bytesOfList(result));
+      // Finish large scans one at a time, so that other requests can run between them.
+      const bytes = bytesOfList(result);
+      await runWork(bytes, () => pay(terms, bytes));
       return result;
     });
   }

@@ -271,9 +271,10 @@ export class ShardFeed {
       const answer = await this.#askAnyone(after, waitMs, unasked);
       if (answer?.type === "changes") {
         const { changes, position } = answer.chunk;
-        if (waitMs === 0 && changes.length === 0 && position.index <= after.index) {
-          // The polled node has not reached the position yet. Poll another node after a pause.
-          this.#next += 1;
+        // Without progress, the polled node may be behind or busy, so the next poll asks another.
+        const hasProgress = changes.length > 0 || position.index > after.index;
+        this.#next += hasProgress ? 0 : 1;
+        if (waitMs === 0 && !hasProgress) {
           await access.pause(this.shard);
         }
         if (this.#position === after && !this.#isClosed) {
@@ -291,7 +292,7 @@ export class ShardFeed {
 
   /**
    * Keeps a chunk for the reader if the client has room for it. A reader that `hurries` gets the
-   * chunk even without room, because it cannot release its page before.
+   * chunk even without room, because it cannot release its page until it has the chunk.
    */
   #keep(chunk: ChangeChunk, hurries: boolean): void {
     const bytes = chunkBytes(chunk);

@@ -39,3 +39,16 @@ test("an answer counts with its size as JSON", async (context) => {
     );
   }
 });
+
+test("a query that ends after its request leaves no bytes counted", async (context) => {
+  const server = await startServer();
+  context.after(() => server.close());
+  const queries = context.mock.method(server.service, "queryShard");
+  await server.request({ url: "/v1/locks" });
+  await server.request({ url: "/v1/kv" });
+  await new Promise(setImmediate);
+  const { heldBytes } = server.app.admission.load;
+  assert.ok(queries.mock.callCount() > 0);
+  queries.mock.calls.forEach((call) => call.arguments[3]?.hold(100 * KiB));
+  assert.equal(server.app.admission.load.heldBytes, heldBytes);
+});

@@ -102,8 +102,19 @@ export class Exchange {
    * Counts `bytes` as memory that the node holds until the request is over. Returns an error when a
    * limit is reached.
    */
-  readonly hold = (bytes: number): ServiceError | null =>
-    this.#options.admission.hold(this.#holdings[0], bytes);
+  readonly hold = (bytes: number): ServiceError | null => this.#hold(this.#holdings[0], bytes);
+
+  #hold(holding: Holding, bytes: number): ServiceError | null {
+    return this.#hasEnded ? null : this.#options.admission.hold(holding, bytes);
+  }
+
+  /**
+   * Whether the memory of the request has been released. Queries to other shards can still finish
+   * afterwards. Their bytes must not be counted, because nothing would release them.
+   */
+  get #hasEnded(): boolean {
+    return this.#isClosed && this.#isHandled;
+  }
 
   /**
    * Makes sure that at least `bytes` are counted for the answer, which can be several times larger
@@ -111,8 +122,7 @@ export class Exchange {
    */
   holdAnswer(bytes: number): void {
     const { admission } = this.#options;
-    const hasLeft = this.#isClosed && this.#isHandled;
-    const refusal = hasLeft ? null : admission.holdAnswer(this.#holdings[0], bytes);
+    const refusal = this.#hasEnded ? null : admission.holdAnswer(this.#holdings[0], bytes);
     if (refusal === null) {
       return;
     }
@@ -130,11 +140,10 @@ export class Exchange {
    * over.
    */
   part(): HeldPart {
-    const { admission } = this.#options;
     const holding = new Holding(this.#account);
     this.#holdings.push(holding);
     return {
-      hold: (bytes) => admission.hold(holding, bytes),
+      hold: (bytes) => this.#hold(holding, bytes),
       release: () => holding.release(),
     };
   }

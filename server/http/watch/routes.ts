@@ -168,7 +168,7 @@ async function sendEvents(
   }
 }
 
-/** Sends one item. As a part of the loop above, it would keep the data alive until the next one. */
+/** Sends one item. This is a separate function, because a waiting loop keeps its data alive. */
 async function sendItem(
   stream: EventStream,
   item: WatchItem,
