@@ -98,6 +98,8 @@ export class Account {
   readonly #pool: Pool;
   #heldBytes = 0;
   #users = 0;
+  /** When the owner last reached its limit. */
+  #fullAtMs = -Infinity;
 
   constructor(bytesMax: number, pool: Pool) {
     this.#bytesMax = bytesMax;
@@ -106,6 +108,18 @@ export class Account {
 
   get heldBytes(): number {
     return this.#heldBytes;
+  }
+
+  /**
+   * Returns whether a body of this size would probably be refused after it was read: it is large,
+   * and the owner has just reached its limit and still uses more than half of it.
+   */
+  isTooBusyFor(bodyBytes: number): boolean {
+    return (
+      bodyBytes > smallBytesMax &&
+      2 * this.#heldBytes > this.#bytesMax &&
+      performance.now() - this.#fullAtMs < retryAfterMs
+    );
   }
 
   /**
@@ -120,6 +134,7 @@ export class Account {
       );
     }
     if (this.#heldBytes + bytes > share * this.#bytesMax) {
+      this.#fullAtMs = performance.now();
       return new ServiceError(
         "client_limit",
         "this client has reached its memory limit on this node: read the answers to earlier requests, and send fewer or smaller requests at a time",

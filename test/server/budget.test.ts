@@ -15,6 +15,17 @@ describe("A budget", () => {
     assert.equal(budget.largestAccountBytes, 1500 * KiB);
   });
 
+  test("expects no room for large bodies after a refusal, until half of the share is free", (t) => {
+    t.mock.method(performance, "now", () => 0);
+    const account = new Budget(limits).open("a");
+    account.hold(1400 * KiB);
+    assert.equal(account.isTooBusyFor(100 * KiB), false);
+    account.hold(200 * KiB);
+    assert.deepEqual([account.isTooBusyFor(100 * KiB), account.isTooBusyFor(KiB)], [true, false]);
+    account.release(400 * KiB);
+    assert.equal(account.isTooBusyFor(100 * KiB), false);
+  });
+
   test("keeps a quarter for small amounts", () => {
     const account = new Budget(limits).open("a");
     assert.equal(account.hold(1499 * KiB), null);

@@ -70,6 +70,12 @@ export class Admission {
         `${own} requests of this client are in progress on this node`,
       );
     }
+    if (account.isTooBusyFor(announcedBytes)) {
+      return this.#refusal(
+        "client_limit",
+        "this client has just reached its memory limit on this node: send fewer large requests at a time",
+      );
+    }
     const refusal = this.hold(holding, requestBytes);
     if (refusal === null) {
       this.#requests += 1;

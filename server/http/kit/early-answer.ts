@@ -7,8 +7,12 @@ const restMs = 5000;
 const bytesPerMs = 32 * 1024;
 /** Maximum number of refused bodies that wait to be read. Each has up to 128 KiB in memory. */
 const pausedMax = 128;
+/** Delay of the answer to a client at its limit. It slows down clients that try again at once. */
+const limitDelayMs = 500;
 
 let paused = 0;
+/** Number of answers that wait for `limitDelayMs`. It has the same limit as `paused`. */
+let delayed = 0;
 /** Time until which the refused bodies that were already read have used up `bytesPerMs`. */
 let busyUntilMs = 0;
 
@@ -35,6 +39,21 @@ export function answerEarly(
     response.setHeader(name, value ?? "");
   }
   response.writeHead(status, { "content-length": body.length, connection: "close" });
+  if (status !== 429 || delayed >= pausedMax) {
+    finish(request, response, body);
+    return;
+  }
+  delayed += 1;
+  request.pause();
+  systemTimers.after(limitDelayMs, () => {
+    delayed -= 1;
+    if (!response.destroyed) {
+      finish(request, response, body);
+    }
+  });
+}
+
+function finish(request: IncomingMessage, response: ServerResponse, body: Buffer): void {
   // The client has the whole answer now. `end` would close the connection.
   response.write(body);
   const timer = systemTimers.after(restMs, () => response.end());

@@ -10,19 +10,23 @@ export const hugeTransactions: HostileCase = {
   stored: "nothing",
   attack(target) {
     const value = "x".repeat(valueBytes);
-    return crowd(target, 50, (place) => {
+    // Encode each body once. The attacker would otherwise use a fifth of the machine.
+    const bodies = Array.from({ length: 50 }, (_unused, place) => {
       const success = Array.from({ length: operations }, (_, at) => ({
         op: "put",
         key: `{${place}}${at}`,
         value,
         previous: true,
       }));
-      return send(target, {
+      return Buffer.from(JSON.stringify({ success }));
+    });
+    return crowd(target, bodies.length, (place) =>
+      send(target, {
         method: "POST",
         path: "/v1/txn",
         headers: { "content-type": "application/json" },
-        body: JSON.stringify({ success }),
-      });
-    });
+        body: bodies[place] ?? "",
+      }),
+    );
   },
 };
