@@ -18,6 +18,8 @@ const blockBytesMin = 1024;
 const blocksPerHistory = 8;
 /** Maximum size of the newest changes that are also kept as objects. */
 const freshBytesMax = 32 * 1024;
+/** These objects may keep this many times their size of log entries alive. */
+const entryBytesPerFreshByte = 32;
 
 /**
  * A buffer with some log entries, one after the other. Each entry is encoded as length, index and
@@ -97,8 +99,11 @@ export class ChangeHistory {
     const bytes = this.#write(changes);
     this.#entries += 1;
     this.#bytes += bytes;
-    this.#fresh.push({ changes, bytes });
-    this.#freshBytes += bytes;
+    // Keys and values are parts of their log entry, which can be much larger than its changes.
+    const entryBytes = events.reduce((most, { key }) => Math.max(most, key.buffer.byteLength), 0);
+    const freshBytes = Math.max(bytes, Math.floor(entryBytes / entryBytesPerFreshByte));
+    this.#fresh.push({ changes, bytes: freshBytes });
+    this.#freshBytes += freshBytes;
     while (this.#freshBytes > freshBytesMax && this.#fresh.length > 1) {
       this.#freshBytes -= this.#fresh.shift()?.bytes ?? 0;
     }

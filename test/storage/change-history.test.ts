@@ -54,6 +54,16 @@ describe("the history of changes", () => {
     assert.deepEqual(indexes(history, 99), []);
   });
 
+  it("keeps no large log entries alive for their small changes", () => {
+    const history = new ChangeHistory(() => 100_000, LogIndex(0));
+    for (let index = 1; index <= 20; index++) {
+      history.add(LogIndex(index), [{ ...event("a"), key: new Uint8Array(1e6).subarray(0, 1) }]);
+    }
+    const events = [...(history.since(LogIndex(0)) ?? [])].flatMap((entry) => entry.events);
+    assert.equal(events.length, 20);
+    assert.equal(events.filter(({ key }) => key.buffer.byteLength === 1e6).length, 1);
+  });
+
   it("removes whole entries, the oldest first", () => {
     let bytesMax = Infinity;
     const history = new ChangeHistory(() => bytesMax, LogIndex(0));

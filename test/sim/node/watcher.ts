@@ -115,9 +115,6 @@ export class Watcher {
   async #read(process: Process, request: WatchRequest): Promise<void> {
     const { time, random } = this.#options;
     for await (const item of process.node.watches.watch(request)) {
-      if (item.type === "filler") {
-        continue;
-      }
       if (this.#current !== request || process.loop.isDead || this.#isStopped) {
         return;
       }
@@ -132,6 +129,8 @@ export class Watcher {
   #take(process: Process, item: WatchItem): void {
     const { note, name } = this.#options;
     switch (item.type) {
+      case "filler":
+        return;
       case "reset":
         note(`${name} starts again`);
         this.#closeSpans();
