@@ -16,9 +16,8 @@ let growth = growthMax;
  *   times per second under load, and answers wait for them. By default, V8 lets the heap grow more
  *   when collections are slow, so the memory of a node would depend on how busy the machine is.
  *   `fitHeapInto` lowers the value for large heaps.
- * - Optimize a function with the compiler TurboFan after 8,000 calls instead of 3,000. Until
- *   then, the function runs as code of Maglev, which compiles many times faster. After a start or a
- *   change of the cluster, compiling would otherwise take processor time from requests.
+ * - Optimize a function with the compiler TurboFan after 500 calls instead of 3,000, and skip the
+ *   compiler Maglev. Much code runs only once per turn. It would otherwise stay slow for minutes.
  * - Allocate no new objects in the old generation. V8 does this for code whose objects have once
  *   survived, for example while many batches arrived. Such objects keep the younger objects alive
  *   that they refer to, until the next collection of the old generation. Collections would then
@@ -31,7 +30,8 @@ let growth = growthMax;
  */
 export const engineFlags = [
   `--heap-growing-percent=${growthMax}`,
-  "--invocation-count-for-turbofan=8000",
+  "--no-maglev",
+  "--invocation-count-for-turbofan=500",
   "--no-allocation-site-pretenuring",
   "--no-parallel-scavenge",
 ] as const;
