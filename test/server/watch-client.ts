@@ -58,6 +58,8 @@ export class WatchClient {
 
   take(item: WatchItem): void {
     switch (item.type) {
+      case "filler":
+        return;
       case "reset":
         this.resets += 1;
         this.#telling = new Map();

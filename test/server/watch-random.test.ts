@@ -109,9 +109,6 @@ async function watch(world: World, client: WatchClient): Promise<void> {
     totals.connections += 1;
     const pause = random.range(0, 4);
     for await (const item of node.watch({ ...client.request, signal: abort.signal })) {
-      if (item.type === "filler") {
-        continue;
-      }
       client.take(item);
       items -= 1;
       if (items <= 0 || (world.isOver && client.isComplete)) {
