@@ -38,8 +38,8 @@ export interface ScanQuery {
  * Reads the locks whose names begin with `prefix`, in byte order, from the name `start` on. If
  * `start` is null, begins with the first one.
  *
- * With a `start`, the list also ends one lock after it has reached `lockListBytes`. Nodes that send
- * no `start` cannot continue a list.
+ * With a `start`, the list also ends one lock after it has reached `lockListBytes`. Nodes that
+ * send no `start` cannot continue a list.
  */
 export interface LocksQuery {
   readonly type: "locks";
@@ -90,7 +90,7 @@ export type QueryResult = AsOf &
     | { readonly type: "lock"; readonly lock: LockView }
     | {
         readonly type: "locks";
-        readonly locks: readonly { readonly name: Uint8Array; readonly lock: LockView }[];
+        readonly locks: readonly NamedLock[];
       }
   );
 

@@ -9,8 +9,7 @@ import {
   type ByteReader,
   type ByteWriter,
 } from "../codec/wire-codec.ts";
-import type { LockView } from "./lock-commands.ts";
-import type { Query, QueryResult, ScanItem } from "./queries.ts";
+import type { NamedLock, Query, QueryResult, ScanItem } from "./queries.ts";
 import {
   readAsOf,
   readLiveRecord,
@@ -188,11 +187,6 @@ function writeItem(writer: ByteWriter, item: ScanItem): void {
 
 function readItem(reader: ByteReader): ScanItem {
   return { key: reader.bytes(), record: readLiveRecord(reader) };
-}
-
-interface NamedLock {
-  readonly name: Uint8Array;
-  readonly lock: LockView;
 }
 
 function writeNamedLock(writer: ByteWriter, named: NamedLock): void {

@@ -151,7 +151,7 @@ export class TtlGroups {
   timeOf(id: Revision): { readonly ttlMs: number; readonly expiresInMs: number } {
     const { deadlines } = this.#options;
     const name = this.#nameOf(id) ?? new Uint8Array(0);
-    // Avoid the row of the group, which lists up to a thousand keys. Only an ending group needs it.
+    // Avoid the row of the group, which lists up to 1,000 keys. Only an ending group needs it.
     const knownMs = deadlines.ttlMs(deadlineOf(name)) ?? 0;
     const ttlMs = knownMs > 0 ? knownMs : (this.#find(name).group ?? noGroup).ttlMs;
     return { ttlMs, expiresInMs: deadlines.remainingMs(deadlineOf(name)) ?? ttlMs };
