@@ -230,7 +230,7 @@ export interface WatchRequest {
   readonly signal: AbortSignal;
   /**
    * Returns a counter for the memory of items that wait for the reader. Watches by the node itself
-   * leave it out.
+   * and long polls leave it out.
    */
   readonly part?: () => HeldPart;
 }

@@ -187,8 +187,8 @@ export class Holding {
   }
 
   /** Counts `bytes`. Returns an error, and counts nothing, when a limit would be exceeded. */
-  hold(bytes: number): ServiceError | null {
-    const refusal = this.#account.hold(bytes);
+  hold(bytes: number, share?: number): ServiceError | null {
+    const refusal = this.#account.hold(bytes, share);
     this.#bytes += refusal === null ? bytes : 0;
     return refusal;
   }
@@ -198,10 +198,7 @@ export class Holding {
    * far. Returns an error if even `answerPart` of a limit would be exceeded.
    */
   holdAnswer(bytes: number): ServiceError | null {
-    const missingBytes = Math.max(0, bytes - this.#bytes);
-    const refusal = this.#account.hold(missingBytes, answerPart);
-    this.#bytes += refusal === null ? missingBytes : 0;
-    return refusal;
+    return this.hold(Math.max(0, bytes - this.#bytes), answerPart);
   }
 
   release(): void {

@@ -121,8 +121,8 @@ const unrelatedBytesMax = 64 * 1024;
 const copies = new WeakMap<ChangeEvent, ChangeEvent>();
 
 /**
- * Returns a copy of a small event whose key or values are parts of a large log entry. A watch would
- * otherwise keep the whole entry alive. Returns the same object for each call with the same event.
+ * Returns a copy of a small event whose key or values are parts of a large log entry. A watch
+ * would otherwise keep the whole entry alive. Each call with the same event returns the same copy.
  */
 function detached(event: ChangeEvent): ChangeEvent {
   const { key, record, previous } = event;

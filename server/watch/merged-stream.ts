@@ -273,21 +273,22 @@ export class MergedStream implements ChangeSink, WatchStream {
     // Reserve the expected size of the page first. Otherwise thousands of watches of a client that
     // has reached its limit would read pages again and again, only to discard them.
     let expectedBytes = chunkBytesMax;
-    const { hold: reserve, release } = this.#held("page");
+    const held = this.#held("page");
     const hold: PageReader["hold"] = (bytes) => {
       const missingBytes = Math.max(0, bytes - expectedBytes);
       expectedBytes += missingBytes;
-      return missingBytes === 0 ? null : reserve(missingBytes);
+      return missingBytes === 0 ? null : held.hold(missingBytes);
     };
     const reader = { signal: request.signal, hold };
     while (this.#interruption === null) {
       const query = { type: "scan", start, end, ...limits } as const;
-      const page = reserve(expectedBytes) === null ? await access.scan(shard, query, reader) : null;
+      const page =
+        held.hold(expectedBytes) === null ? await access.scan(shard, query, reader) : null;
       if (page !== null) {
         return page;
       }
       // Hold nothing while waiting, so that the watches of a client cannot block each other.
-      release();
+      held.release();
       this.#feeds.forEach((feed) => feed.dropChunk());
       await access.pause(shard);
     }

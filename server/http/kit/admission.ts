@@ -91,16 +91,15 @@ export class Admission {
 
   /** Counts `bytes` as memory of a request. Returns an error when a limit is reached. */
   hold(holding: Holding, bytes: number): ServiceError | null {
-    const refusal = holding.hold(bytes);
-    if (refusal !== null) {
-      this.#onRefused(refusal.code);
-    }
-    return refusal;
+    return this.#reported(holding.hold(bytes));
   }
 
   /** Counts a finished answer; see `Holding.holdAnswer`. */
   holdAnswer(holding: Holding, bytes: number): ServiceError | null {
-    const refusal = bytes > requestBytes ? holding.holdAnswer(bytes) : null;
+    return bytes > requestBytes ? this.#reported(holding.holdAnswer(bytes)) : null;
+  }
+
+  #reported(refusal: ServiceError | null): ServiceError | null {
     if (refusal !== null) {
       this.#onRefused(refusal.code);
     }
