@@ -96,6 +96,15 @@ export async function crowd(
   await Promise.all(members);
 }
 
+/** Sends the same requests on several connections, and reads nothing until the attack ends. */
+export function sendUnread(target: Target, connections: number, requests: string): Promise<void> {
+  return crowd(target, connections, async () => {
+    const socket = await openSocket(target, { reads: false });
+    socket?.write(requests);
+    await untilOver(target);
+  });
+}
+
 /** Resolves when the attack ends. */
 export async function untilOver({ signal }: Target): Promise<void> {
   if (!signal.aborted) {

@@ -1,15 +1,8 @@
-import { type HostileCase, largeBytes, type Target } from "../hostile-case.ts";
-import { crowd, head, openSocket, send, untilOver } from "../sockets.ts";
+import { type HostileCase, largeBytes } from "../hostile-case.ts";
+import { head, send, sendUnread } from "../sockets.ts";
 
 /** JSON needs six bytes for this character. */
 const escaped = "\u0001";
-
-function sendUnread(target: Target, connections: number, requests: string): Promise<void> {
-  return crowd(target, connections, async () => {
-    (await openSocket(target, { reads: false }))?.write(requests);
-    await untilOver(target);
-  });
-}
 
 export const escapedAnswers: HostileCase = {
   name: "escaped-answers",

@@ -1,5 +1,5 @@
 import { type HostileCase, largeBytes, largePath } from "../hostile-case.ts";
-import { crowd, head, openSocket, pause, send, untilOver } from "../sockets.ts";
+import { crowd, head, pause, send, sendUnread } from "../sockets.ts";
 
 export const longPolls: HostileCase = {
   name: "long-polls",
@@ -10,11 +10,7 @@ export const longPolls: HostileCase = {
     const body = Buffer.alloc(largeBytes, "y");
     const { etag } = await send(target, { method: "HEAD", path });
     const poll = head("GET", `${path}?wait=60s`, [`If-None-Match: ${etag}`]);
-    const waiting = crowd(target, 2000, async () => {
-      const socket = await openSocket(target, { reads: false });
-      socket?.write(poll);
-      await untilOver(target);
-    });
+    const waiting = sendUnread(target, 2000, poll);
     const changing = crowd(target, 1, async () => {
       await pause(target, 2000);
       await send(target, { method: "PUT", path, body });

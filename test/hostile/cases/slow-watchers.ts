@@ -1,5 +1,5 @@
 import { type HostileCase, largeBytes, largePath } from "../hostile-case.ts";
-import { crowd, head, openSocket, send, untilOver } from "../sockets.ts";
+import { crowd, head, send, sendUnread } from "../sockets.ts";
 
 export const slowWatchers: HostileCase = {
   name: "slow-watchers",
@@ -7,11 +7,7 @@ export const slowWatchers: HostileCase = {
   stored: "nothing",
   async attack(target) {
     const body = Buffer.alloc(largeBytes / 4, "x");
-    const watching = crowd(target, 300, async () => {
-      const socket = await openSocket(target, { reads: false });
-      socket?.write(head("GET", "/v1/watch?previous=1"));
-      await untilOver(target);
-    });
+    const watching = sendUnread(target, 300, head("GET", "/v1/watch?previous=1"));
     const writing = crowd(target, 4, (place) =>
       send(target, { method: "PUT", path: largePath(place), body }),
     );

@@ -1,5 +1,5 @@
 import { type HostileCase, largePath } from "../hostile-case.ts";
-import { crowd, head, openSocket, untilOver } from "../sockets.ts";
+import { head, sendUnread } from "../sockets.ts";
 
 const pipelined = 1900;
 
@@ -9,10 +9,6 @@ export const unreadAnswers: HostileCase = {
   stored: "large",
   async attack(target) {
     const requests = Array.from({ length: pipelined }, (_, at) => head("GET", largePath(at)));
-    await crowd(target, 3, async () => {
-      const socket = await openSocket(target, { reads: false });
-      socket?.write(requests.join(""));
-      await untilOver(target);
-    });
+    await sendUnread(target, 3, requests.join(""));
   },
 };

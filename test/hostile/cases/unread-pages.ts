@@ -1,5 +1,5 @@
 import type { HostileCase } from "../hostile-case.ts";
-import { crowd, head, openSocket, untilOver } from "../sockets.ts";
+import { head, sendUnread } from "../sockets.ts";
 
 const pipelined = 1500;
 
@@ -9,10 +9,6 @@ export const unreadPages: HostileCase = {
   stored: "nothing",
   attack(target) {
     const pair = head("GET", "/openapi.json") + head("GET", "/metrics");
-    return crowd(target, 50, async () => {
-      const socket = await openSocket(target, { reads: false });
-      socket?.write(pair.repeat(pipelined / 2));
-      await untilOver(target);
-    });
+    return sendUnread(target, 50, pair.repeat(pipelined / 2));
   },
 };
