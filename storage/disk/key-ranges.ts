@@ -26,3 +26,8 @@ export function startsWith(key: Uint8Array, prefix: Uint8Array): boolean {
   }
   return true;
 }
+
+/** Returns a string with one character per byte, which can be the key of a map. */
+export function textOf(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
+}
