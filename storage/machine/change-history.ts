@@ -20,6 +20,11 @@ const blocksPerHistory = 8;
 const freshBytesMax = 32 * 1024;
 /** These objects may keep this many times their size of log entries alive. */
 const entryBytesPerFreshByte = 32;
+/** Readers share a decoded entry, and therefore its JSON, if it has a change of this size. */
+const sharedBytesMin = 4 * 1024;
+/** The history asks for its maximum size again after changes of this part of that size. */
+const askShare = 1 / 64;
+const askBytesMax = 4 * 1024;
 
 /**
  * A buffer with some log entries, one after the other. Each entry is encoded as length, index and
@@ -32,6 +37,8 @@ interface Block {
   /** Offset for the next new entry. */
   end: number;
   lastIndex: number;
+  /** Large entries that a reader has decoded, by index. Other readers get the same objects. */
+  decoded: Map<number, WeakRef<EntryChanges>> | null;
 }
 
 /**
@@ -40,11 +47,14 @@ interface Block {
  * this process, or before an installed snapshot, are not available.
  *
  * Changes are kept as encoded bytes in large blocks, because tens of thousands of objects would
- * slow down the garbage collector. The newest changes are also kept as objects: every active
- * watcher reads them, so they should not be decoded for each watcher.
+ * slow down the garbage collector. While the node has watches, the newest changes are also kept as
+ * objects: every active watcher reads them, so they should not be decoded for each watcher.
  */
 export class ChangeHistory {
   readonly #bytesMax: () => number;
+  readonly #isWatched: () => boolean;
+  /** The last result of `#bytesMax`, and the size of the changes for which it remains valid. */
+  #limit = { bytesMax: 0, validBytes: 0 };
   #blocks: Block[] = [];
   /** Buffer of the last removed block, which the next block reuses. */
   #spare: Buffer | null = null;
@@ -63,11 +73,13 @@ export class ChangeHistory {
   /**
    * Creates an empty history.
    *
-   * @param bytesMax returns the maximum size of the encoded changes. Called for each log entry,
+   * @param bytesMax returns the maximum size of the encoded changes. Called again and again,
    *   because the shards of a node share this memory
    * @param index applied index at which the history begins
+   * @param isWatched returns whether the node has watches
    */
-  constructor(bytesMax: () => number, index: LogIndex) {
+  constructor(bytesMax: () => number, index: LogIndex, isWatched = (): boolean => true) {
+    this.#isWatched = isWatched;
     this.#bytesMax = bytesMax;
     this.#goneIndex = index;
   }
@@ -87,11 +99,12 @@ export class ChangeHistory {
    */
   add(index: LogIndex, events: readonly ChangeEvent[]): void {
     const changes = { index, events };
-    const bytesMax = this.#bytesMax();
+    const contentBytes = bytesOf(events);
+    const bytesMax = this.#bytesMaxFor(contentBytes);
     if (this.#huge !== null) {
       this.reset(this.#huge.index);
     }
-    if (bytesOf(events) > bytesMax) {
+    if (contentBytes > bytesMax) {
       this.reset(LogIndex(this.#blocks.at(-1)?.lastIndex ?? this.#goneIndex));
       this.#huge = changes;
       return;
@@ -99,6 +112,29 @@ export class ChangeHistory {
     const bytes = this.#write(changes);
     this.#entries += 1;
     this.#bytes += bytes;
+    this.#keepFresh(changes, bytes);
+    while (this.#bytes > bytesMax && this.#entries > 1) {
+      this.#dropFirst();
+    }
+  }
+
+  /** Returns the maximum size. Asks for it only now and then, because that involves all shards. */
+  #bytesMaxFor(addedBytes: number): number {
+    this.#limit.validBytes -= addedBytes + eventBytesMin;
+    if (this.#limit.validBytes < 0) {
+      const bytesMax = this.#bytesMax();
+      this.#limit = { bytesMax, validBytes: Math.min(askBytesMax, askShare * bytesMax) };
+    }
+    return this.#limit.bytesMax;
+  }
+
+  #keepFresh(changes: EntryChanges, bytes: number): void {
+    if (!this.#isWatched()) {
+      this.#fresh.length = 0;
+      this.#freshBytes = 0;
+      return;
+    }
+    const { events } = changes;
     // Keys and values are parts of their log entry, which can be much larger than its changes.
     const entryBytes = events.reduce((most, { key }) => Math.max(most, key.buffer.byteLength), 0);
     const freshBytes = Math.max(bytes, Math.floor(entryBytes / entryBytesPerFreshByte));
@@ -106,9 +142,6 @@ export class ChangeHistory {
     this.#freshBytes += freshBytes;
     while (this.#freshBytes > freshBytesMax && this.#fresh.length > 1) {
       this.#freshBytes -= this.#fresh.shift()?.bytes ?? 0;
-    }
-    while (this.#bytes > bytesMax && this.#entries > 1) {
-      this.#dropFirst();
     }
   }
 
@@ -177,7 +210,7 @@ export class ChangeHistory {
     const size = Math.max(length, Math.min(blockBytesMax, Math.max(blockBytesMin, part)));
     const bytes = this.#spare?.length === size ? this.#spare : Buffer.allocUnsafeSlow(size);
     this.#spare = null;
-    const block = { bytes, start: 0, end: 0, lastIndex: 0 };
+    const block = { bytes, start: 0, end: 0, lastIndex: 0, decoded: null };
     this.#blocks.push(block);
     return block;
   }
@@ -226,10 +259,7 @@ function isReused({ bytes }: Block): boolean {
   return bytes.length <= blockBytesMax;
 }
 
-/**
- * Returns the log entries of a block with `after < index < before`. Copies their bytes if the
- * memory of the block will be reused. Large blocks are never reused, so readers share their bytes.
- */
+/** Returns the log entries of a block with `after < index < before`. */
 function* readBlock(block: Block, after: number, before: number): Generator<EntryChanges> {
   const reader = new ByteReader(block.bytes.subarray(block.start, block.end));
   while (reader.remaining > 0) {
@@ -239,8 +269,17 @@ function* readBlock(block: Block, after: number, before: number): Generator<Entr
       return;
     }
     if (index > after) {
-      const own = isReused(block) ? new ByteReader(Buffer.from(entry.raw(entry.remaining))) : entry;
-      yield { index, events: readList(own, eventBytesMin, readEvent) };
+      yield block.decoded?.get(index)?.deref() ?? decodeEntry(block, index, entry);
     }
   }
+}
+
+/** Decodes the changes of an entry. Copies their bytes if the block's memory will be reused. */
+function decodeEntry(block: Block, index: LogIndex, entry: ByteReader): EntryChanges {
+  const own = isReused(block) ? new ByteReader(Buffer.from(entry.raw(entry.remaining))) : entry;
+  const changes = { index, events: readList(own, eventBytesMin, readEvent) };
+  if (changes.events.some((event) => bytesOf([event]) >= sharedBytesMin)) {
+    (block.decoded ??= new Map()).set(index, new WeakRef(changes));
+  }
+  return changes;
 }

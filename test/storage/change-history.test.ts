@@ -65,7 +65,7 @@ describe("the history of changes", () => {
   });
 
   it("removes whole entries, the oldest first", () => {
-    let bytesMax = Infinity;
+    let bytesMax = 200;
     const history = new ChangeHistory(() => bytesMax, LogIndex(0));
     for (let index = 1; index <= 50; index++) {
       history.add(LogIndex(index), [event("a"), event("b")]);
@@ -141,5 +141,33 @@ describe("the history of changes", () => {
     await source.restart();
     assert.equal(indexes(source.machine.history, 2), null);
     assert.deepEqual(indexes(source.machine.history, 3), []);
+  });
+});
+
+describe("the history of a node whose watches come and go", () => {
+  it("returns every change once", () => {
+    let isWatched = true;
+    const history = new ChangeHistory(
+      () => 100_000,
+      LogIndex(0),
+      () => isWatched,
+    );
+    for (let index = 1; index <= 6; index += 1) {
+      isWatched = index % 3 !== 0;
+      history.add(LogIndex(index), [event("a")]);
+      assert.deepEqual(indexes(history, 0), [1, 2, 3, 4, 5, 6].slice(0, index));
+    }
+  });
+
+  it("gives all readers the same object for a large old change", () => {
+    const history = new ChangeHistory(
+      () => 100_000,
+      LogIndex(0),
+      () => false,
+    );
+    history.add(LogIndex(1), [event("a".repeat(10_000))]);
+    const [first] = history.since(LogIndex(0)) ?? [];
+    const [second] = history.since(LogIndex(0)) ?? [];
+    assert.ok(first !== undefined && first === second);
   });
 });
