@@ -1,7 +1,8 @@
 import type { Revision } from "../../cluster/types.ts";
 import type { ChangeEvent, CommandResult } from "../commands/commands.ts";
 import type { TakeCommand } from "../commands/queue-commands.ts";
-import { endOfPrefix } from "../disk/key-ranges.ts";
+import { endOfPrefix, textOf } from "../disk/key-ranges.ts";
+import { PrefixTree } from "../disk/prefix-tree.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { decodeStoredRecord, type KeyTable } from "./key-table.ts";
@@ -56,7 +57,9 @@ const rowsMax = 1000;
  */
 export class Queues {
   readonly #options: QueuesOptions;
-  readonly #starts = new Map<string, QueueStart>();
+  #starts = new PrefixTree<QueueStart>();
+  /** The prefixes in `#starts`. The queue that was searched last comes last. */
+  readonly #names = new Set<string>();
 
   constructor(options: QueuesOptions) {
     this.#options = options;
@@ -125,35 +128,36 @@ export class Queues {
 
   /** Updates the remembered starts of the queues. Must be called for every change of keys. */
   changed(events: readonly ChangeEvent[]): void {
-    if (this.#starts.size === 0) {
+    if (this.#names.size === 0) {
       return;
     }
     for (const { kind, key } of events) {
-      const text = kind === "put" ? textOf(key) : "";
-      for (const [name, start] of kind === "put" ? this.#starts : []) {
-        if (text.startsWith(name)) {
+      if (kind === "put") {
+        this.#starts.forPrefixesOf(textOf(key), (start) => {
           start.key = smaller(start.key, key);
           for (const search of start.searches) {
             search.written = Buffer.from(smaller(key, search.written));
           }
-        }
+        });
       }
     }
   }
 
   /** Forgets where the queues begin, because a snapshot has replaced the state. */
   reload(): void {
-    this.#starts.clear();
+    this.#starts = new PrefixTree();
+    this.#names.clear();
   }
 
   #startOf(prefix: Uint8Array): QueueStart {
     const name = textOf(prefix);
     const start = this.#starts.get(name) ?? { key: prefix, searches: new Set() };
-    // The queue that was searched last is the last one in the map.
-    this.#starts.delete(name);
     this.#starts.set(name, start);
-    const [oldest] = this.#starts.keys();
-    if (this.#starts.size > startsMax && oldest !== undefined) {
+    this.#names.delete(name);
+    this.#names.add(name);
+    const [oldest] = this.#names;
+    if (this.#names.size > startsMax && oldest !== undefined) {
+      this.#names.delete(oldest);
       this.#starts.delete(oldest);
     }
     return start;
@@ -163,9 +167,4 @@ export class Queues {
 /** Returns the smaller key, or the first one if the second one is null. */
 function smaller(a: Uint8Array, b: Uint8Array | null): Uint8Array {
   return b !== null && Buffer.compare(b, a) < 0 ? Buffer.from(b) : a;
-}
-
-/** Returns a string with one character per byte. */
-function textOf(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
 }
