@@ -10,6 +10,7 @@ import type {
   TransactionOperation,
   TransactionOperationResult,
 } from "../commands/commands.ts";
+import { textOf } from "../disk/key-ranges.ts";
 import {
   changeOf,
   type KeyCommandsOptions,
@@ -72,9 +73,14 @@ export class Transactions {
 
   #preconditionRefusal(operations: readonly TransactionOperation[]): CommandResult | null {
     const { keys } = this.#options;
+    // Check each fence only once, because the row of a lock can be large.
+    const checked = new Set<string | null>();
     for (const operation of operations) {
       if (operation.type !== "get" && isGuarded(operation)) {
-        const refusal = refusalOf(operation, keys.find(operation.key).record, this.#options);
+        const fence = operation.fence && `${operation.fence.token} ${textOf(operation.fence.lock)}`;
+        const guarded = checked.has(fence) ? { ...operation, fence: null } : operation;
+        checked.add(fence);
+        const refusal = refusalOf(guarded, keys.find(operation.key).record, this.#options);
         if (refusal !== null) {
           return refusal;
         }
@@ -93,7 +99,7 @@ export class Transactions {
     let bytes = 0;
     for (const operation of operations) {
       const { key } = operation;
-      const name = Buffer.from(key).toString("latin1");
+      const name = textOf(key);
       const valueOf = (): Uint8Array | null =>
         written.get(name) ?? (written.has(name) ? null : (keys.find(key).record?.value ?? null));
       if (operation.type === "increment" || operation.type === "append") {
@@ -121,10 +127,12 @@ export class Transactions {
    * fence.
    */
   #endClaims(operations: readonly TransactionOperation[]): void {
-    const deleted = operations.filter(({ type }) => type === "delete");
+    const deletions = operations.filter(({ type }) => type === "delete");
+    const deleted = new Set(deletions.map(({ key }) => textOf(key)));
     for (const operation of operations) {
-      if (operation.type !== "get" && operation.fence !== null) {
-        deleted.forEach(({ key }) => this.#options.locks.endClaim(key, operation.fence));
+      const fence = operation.type === "get" ? null : operation.fence;
+      if (fence !== null && deleted.delete(textOf(fence.lock))) {
+        this.#options.locks.endClaim(fence.lock, fence);
       }
     }
   }
