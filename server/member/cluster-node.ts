@@ -3,6 +3,7 @@ import type { MultiRaftEvents } from "../../cluster/multiraft/options.ts";
 import type { TransportHandlers } from "../../cluster/multiraft/transport.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { Command } from "../../storage/commands/commands.ts";
+import { type Estimate, noEstimate } from "../../storage/machine/stored-bytes.ts";
 import type { AccessControl } from "../access/access-control.ts";
 import { Budget } from "../budget/budget.ts";
 import { ClientRights } from "../routing/client-rights.ts";
@@ -193,7 +194,7 @@ export class ClusterNode {
       localReads,
       freeKeys,
       rights,
-      storedBytesOf: this.#storedBytesOf,
+      estimate: this.#estimate,
       exceedsDeadlines: this.groups.exceedsDeadlines,
       clock,
       isReachable: (peer) => this.multiRaft.isReachable(peer),
@@ -260,8 +261,8 @@ export class ClusterNode {
     });
   }
 
-  readonly #storedBytesOf = (shard: ShardId, command: Command): number =>
-    this.groups.machine(shard)?.storedBytesOf(command) ?? 0;
+  readonly #estimate = (shard: ShardId, command: Command): Estimate =>
+    this.groups.machine(shard)?.storedBytes.estimate(command) ?? noEstimate;
 
   #makeWatches(localReads: LocalReads): WatchService {
     const { config, clock, timers } = this.#options;
@@ -296,7 +297,7 @@ export class ClusterNode {
       localReads,
       freeKeys,
       rights,
-      storedBytesOf: this.#storedBytesOf,
+      estimate: this.#estimate,
       exceedsDeadlines: this.groups.exceedsDeadlines,
       budget: this.budget,
       leaders: this.leaders,

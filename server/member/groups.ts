@@ -198,6 +198,7 @@ export class Groups {
         graceMs: 500,
       },
       historyBytes: () => this.#historyBytes(shard),
+      isWatched: () => hub.sinkCount > 0,
       clusterLevel: () => this.map?.featureLevel ?? firstFeatureLevel,
       onChanges: (index, events) => hub.publish({ shard, index, events }),
       onReplaced: (index) => hub.replaced(shard, index),

@@ -3,6 +3,7 @@ import type { AppliedResult } from "../../cluster/multiraft/state-machine.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { Command, CommandEnvelope } from "../../storage/commands/commands.ts";
 import { decodeQueryResult } from "../../storage/commands/query-codec.ts";
+import { type Estimate, noEstimate } from "../../storage/machine/stored-bytes.ts";
 import type { RequestContext } from "../api/service.ts";
 import type { WorkObserver } from "../api/work-observer.ts";
 import type { EntryTracing } from "../tracing/entry-tracing.ts";
@@ -27,8 +28,8 @@ export interface AttemptsOptions {
   readonly rights: ClientRights;
   /** Returns the epoch of the current cluster map. */
   readonly epoch: () => number;
-  /** Returns the size in bytes of the stored values that a command reads and rewrites. */
-  readonly storedBytesOf: (shard: ShardId, command: Command) => number;
+  /** Estimates the size of the stored values that a command reads and rewrites. */
+  readonly estimate: (shard: ShardId, command: Command) => Estimate;
   /** Returns whether a command could add a deadline for which this node has no memory. */
   readonly exceedsDeadlines: (
     shard: ShardId,
@@ -91,21 +92,27 @@ export class Attempts {
       return this.#refused(journey, tooManyDeadlines(journey.shard));
     }
     const bytes = write.localBytes();
-    const weight = bytes.length + this.#options.storedBytesOf(journey.shard, write.command);
-    const refusal = journey.context.hold(bytesHeldFor(weight));
-    return refusal === null
-      ? this.#propose(journey, bytes, weight)
-      : this.#refused(journey, refusal);
+    const estimate = this.#options.estimate(journey.shard, write.command);
+    const refusal = journey.context.hold(bytesHeldFor(bytes.length + estimate.storedBytes));
+    if (refusal !== null) {
+      estimate.end();
+      return this.#refused(journey, refusal);
+    }
+    return this.#propose(journey, bytes, estimate);
   }
 
   /** Sends an encoded command without a request id to the given node, which may be this one. */
   writeBytes(journey: Journey, to: NodeId, bytes: Uint8Array): Promise<Attempt<AppliedResult>> {
     return to === this.#options.nodeId
-      ? this.#propose(journey, bytes, bytes.length)
+      ? this.#propose(journey, bytes, noEstimate)
       : this.#forwardWrite(journey, to, bytes);
   }
 
-  #propose(journey: Journey, bytes: Uint8Array, weight: number): Promise<Attempt<AppliedResult>> {
+  #propose(
+    journey: Journey,
+    bytes: Uint8Array,
+    estimate: Estimate,
+  ): Promise<Attempt<AppliedResult>> {
     const { nodeId, clock, majorities, leaders } = this.#options;
     const { shard, context } = journey;
     const startedMs = clock();
@@ -115,11 +122,12 @@ export class Attempts {
       const command = {
         shard,
         command: bytes,
-        weight,
+        weight: bytes.length + estimate.storedBytes,
         span: "internal",
         trace: context.trace,
       } as const;
       propose(this.#options, command, (proposed) => {
+        estimate.end();
         timer.cancel();
         spend(context, "raft", clock() - startedMs);
         switch (proposed.type) {

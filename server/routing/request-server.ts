@@ -6,6 +6,7 @@ import type { Command, CommandEnvelope } from "../../storage/commands/commands.t
 import { mayGrow } from "../../storage/commands/growth.ts";
 import { decodeMetaCommand } from "../../storage/commands/meta-commands.ts";
 import { encodeQueryResult } from "../../storage/commands/query-codec.ts";
+import { type Estimate, noEstimate } from "../../storage/machine/stored-bytes.ts";
 import { type ErrorCode, ServiceError } from "../api/errors.ts";
 import { encodeLoad, type NodeLoad } from "../api/node-load.ts";
 import { type Account, type Budget, Holding } from "../budget/budget.ts";
@@ -40,8 +41,8 @@ export interface RequestServerOptions {
   readonly localReads: LocalReads;
   readonly freeKeys: FreeKeys;
   readonly rights: ClientRights;
-  /** Returns the size in bytes of the stored values that a command reads and rewrites. */
-  readonly storedBytesOf: (shard: ShardId, command: Command) => number;
+  /** Estimates the size of the stored values that a command reads and rewrites. */
+  readonly estimate: (shard: ShardId, command: Command) => Estimate;
   /** Returns whether a command could add a deadline for which this node has no memory. */
   readonly exceedsDeadlines: (
     shard: ShardId,
@@ -138,24 +139,30 @@ export class RequestServer {
   }
 
   #write(from: NodeId, request: ForwardRequest, holding: Holding): void {
-    const { shard, payload } = request;
+    const { shard, payload, trace } = request;
     const { majorities, exceedsDeadlines } = this.#options;
     const examined = this.#examine(request);
     if (examined === null) {
       this.#respond(from, request, "not_ready", nothing);
       return;
     }
-    const { envelope, storedBytes } = examined;
-    const weight = payload.length + storedBytes;
+    const { envelope, estimate } = examined;
+    const weight = payload.length + estimate.storedBytes;
     const wouldFillDisks =
       envelope !== null && majorities.isDiskLow(shard) && mayGrow(envelope.command);
-    if (envelope !== null && exceedsDeadlines(shard, envelope)) {
-      this.#respond(from, request, "overloaded", deadlinesReason);
-    } else if (wouldFillDisks || holding.hold(bytesHeldFor(weight)) !== null) {
-      this.#respond(from, request, "overloaded", nothing);
-    } else {
-      this.#propose(from, request, weight, holding);
+    const lacksDeadline = envelope !== null && exceedsDeadlines(shard, envelope);
+    if (lacksDeadline || wouldFillDisks || holding.hold(bytesHeldFor(weight)) !== null) {
+      estimate.end();
+      this.#respond(from, request, "overloaded", lacksDeadline ? deadlinesReason : nothing);
+      return;
     }
+    const proposal = { shard, command: payload, weight, span: "server", trace } as const;
+    propose(this.#options, proposal, (proposed) => {
+      estimate.end();
+      holding.release();
+      const result = proposed.type === "applied" ? proposed.result.encode() : nothing;
+      this.#respond(from, request, statusOf[proposed.type], result);
+    });
   }
 
   /**
@@ -166,27 +173,18 @@ export class RequestServer {
    */
   #examine(
     request: ForwardRequest,
-  ): { envelope: CommandEnvelope | null; storedBytes: number } | null {
+  ): { envelope: CommandEnvelope | null; estimate: Estimate } | null {
     const { shard, payload } = request;
     try {
       if (shard === metaShard) {
         decodeMetaCommand(payload);
-        return { envelope: null, storedBytes: 0 };
+        return { envelope: null, estimate: noEstimate };
       }
       const envelope = decodeCommandEnvelope(payload);
-      return { envelope, storedBytes: this.#options.storedBytesOf(shard, envelope.command) };
+      return { envelope, estimate: this.#options.estimate(shard, envelope.command) };
     } catch {
       return null;
     }
-  }
-
-  #propose(from: NodeId, request: ForwardRequest, weight: number, holding: Holding): void {
-    const { shard, payload: command, trace } = request;
-    propose(this.#options, { shard, command, weight, span: "server", trace }, (proposed) => {
-      holding.release();
-      const result = proposed.type === "applied" ? proposed.result.encode() : nothing;
-      this.#respond(from, request, statusOf[proposed.type], result);
-    });
   }
 
   #answer(from: NodeId, request: ForwardRequest, holding: Holding): Promise<void> {

@@ -30,6 +30,8 @@ const initialBytes = 16 * 1024;
  * buffer with a small one.
  */
 const keptBytesMax = 4 * 1024 * 1024;
+/** A writer also drops a grown buffer if it has not needed it this many times in a row. */
+const smallUsesMax = 1000;
 
 /**
  * Writes fields into a buffer that is reused. `take` returns a copy of the fields, so a message
@@ -41,6 +43,7 @@ const keptBytesMax = 4 * 1024 * 1024;
 export class ByteWriter {
   #buffer = Buffer.allocUnsafeSlow(initialBytes);
   #length = 0;
+  #smallUses = 0;
 
   get length(): number {
     return this.#length;
@@ -122,8 +125,9 @@ export class ByteWriter {
 
   /** Discards the written bytes. */
   clear(): void {
+    this.#smallUses = this.#length > initialBytes ? 0 : Math.min(smallUsesMax, this.#smallUses + 1);
     this.#length = 0;
-    if (this.#buffer.length > keptBytesMax) {
+    if (this.#buffer.length > (this.#smallUses < smallUsesMax ? keptBytesMax : initialBytes)) {
       this.#buffer = Buffer.allocUnsafeSlow(initialBytes);
     }
   }
@@ -241,13 +245,13 @@ export class ByteReader {
 
   /** Returns the next `length` bytes. */
   raw(length: number): Uint8Array {
-    const start = this.#take(length);
+    const start = this.skip(length);
     return this.#bytes.subarray(start, start + length);
   }
 
   string(): string {
     const length = this.varuint();
-    const start = this.#take(length);
+    const start = this.skip(length);
     return this.#bytes.toString("utf8", start, start + length);
   }
 
@@ -258,7 +262,8 @@ export class ByteReader {
     }
   }
 
-  #take(length: number): number {
+  /** Skips `length` bytes, and returns the offset of the first one. */
+  skip(length: number): number {
     const start = this.#offset;
     if (length > this.#bytes.length - start) {
       throw new CodecError(

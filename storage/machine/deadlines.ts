@@ -3,6 +3,7 @@ import type { Revision } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../commands/command-codec.ts";
 import type { Command, TransactionOperation, TtlChange } from "../commands/commands.ts";
 import type { ExpireCommand, TtlCheckpointCommand } from "../commands/time-commands.ts";
+import { textOf } from "../disk/key-ranges.ts";
 import { DeadlineHeap, type Timed } from "./deadline-heap.ts";
 
 /** Things that can expire: a key, the holder of a lock, or a place in the queue of a lock. */
@@ -66,6 +67,15 @@ const checkpointStepMinMs = 1000;
 const wakesMax = 16_384;
 /** Maximum size of the records that the expirations of one call of `due` change. */
 const dueBytesMax = 4 * 1024 * 1024;
+/** Rate at which checkpoints may rewrite rows of locks and groups, and the size of a burst. */
+const checkpointBytesPerMs = 256;
+const checkpointBytesMax = 1024 * 1024;
+
+/** Returns the size of the records that a command for a deadline changes. */
+export interface DeadlineCosts {
+  readonly expiration: (of: DeadlineId) => number;
+  readonly checkpoint: (of: DeadlineId) => number;
+}
 
 /**
  * The deadlines of all records of a shard that can expire. They are not part of the state: each
@@ -82,6 +92,9 @@ export class Deadlines {
   readonly #others = new Map<string, Deadline>();
   readonly #heap = new DeadlineHeap<Deadline>();
   #bytes = 0;
+  #groups = 0;
+  /** Bytes that checkpoints of locks and groups may rewrite now. Negative after a large row. */
+  #checkpointBytes = 0;
   #askedMs = -Infinity;
   #graceEndMs = -Infinity;
 
@@ -96,6 +109,10 @@ export class Deadlines {
   /** Estimated memory of all deadlines. */
   get bytes(): number {
     return this.#bytes;
+  }
+
+  get hasGroups(): boolean {
+    return this.#groups > 0;
   }
 
   /** Returns whether applying a command now could add a deadline. Renewals add none. */
@@ -144,6 +161,7 @@ export class Deadlines {
       this.#mapOf(deadline.kind).delete(idOf(deadline));
       this.#heap.remove(deadline);
       this.#bytes -= memoryOf(deadline);
+      this.#groups -= Number(of.kind === "group");
     }
   }
 
@@ -190,19 +208,21 @@ export class Deadlines {
     this.#others.clear();
     this.#heap.clear();
     this.#bytes = 0;
+    this.#groups = 0;
   }
 
   /**
    * Returns the encoded commands that the leader should propose now: expirations, and at most one
-   * checkpoint. Returns at most `limit` commands. `bytesOf` returns the size of the records that an
-   * expiration changes: one log entry must not change too much at once.
+   * checkpoint. Returns at most `limit` commands, and fewer if they change large records.
    */
-  due(limit: number, bytesOf: (of: DeadlineId) => number): readonly Uint8Array[] {
+  due(limit: number, costs: DeadlineCosts): readonly Uint8Array[] {
     const { clock, graceMs, reofferMs, checkpointRecordsMax } = this.#options;
     const now = clock();
     if (now - this.#askedMs > leadGapMs) {
       this.#graceEndMs = now + graceMs;
     }
+    const earnedBytes = (now - this.#askedMs) * checkpointBytesPerMs;
+    this.#checkpointBytes = Math.min(checkpointBytesMax, this.#checkpointBytes + earnedBytes);
     this.#askedMs = now;
     const commands: Uint8Array[] = [];
     const remaining: TtlCheckpointCommand["remaining"][number][] = [];
@@ -213,7 +233,8 @@ export class Deadlines {
         break;
       }
       if (now < first.atMs) {
-        if (remaining.length < checkpointRecordsMax && commands.length + 1 < limit) {
+        const hasRoom = remaining.length < checkpointRecordsMax && commands.length + 1 < limit;
+        if (hasRoom && this.#affordsCheckpoint(first, costs)) {
           remaining.push(this.#checkpoint(first));
         }
         this.#heap.move(first, this.#wakeMs(first));
@@ -222,7 +243,7 @@ export class Deadlines {
       } else {
         const of = publicId(first);
         commands.push(encode({ type: "expire", ...of, deadlineRevision: first.revision }));
-        bytesLeft -= bytesOf(of);
+        bytesLeft -= costs.expiration(of);
         this.#heap.move(first, Math.ceil(now + reofferMs));
       }
     }
@@ -230,6 +251,20 @@ export class Deadlines {
       commands.push(encode({ type: "ttl_checkpoint", remaining }));
     }
     return commands;
+  }
+
+  /**
+   * Checks whether the rate allows a checkpoint, and counts it. Places in the queues of locks leave
+   * half of a burst for holders and groups, because there can be many of them.
+   */
+  #affordsCheckpoint(deadline: Deadline, costs: DeadlineCosts): boolean {
+    if (deadline.kind === "key") {
+      return true;
+    }
+    const reservedBytes = deadline.kind === "lock_waiter" ? checkpointBytesMax / 2 : 0;
+    const isAllowed = this.#checkpointBytes > reservedBytes;
+    this.#checkpointBytes -= isAllowed ? costs.checkpoint(publicId(deadline)) : 0;
+    return isAllowed;
   }
 
   #put(of: DeadlineId, ttlMs: number, remainingMs: number, revision: Revision): void {
@@ -243,16 +278,17 @@ export class Deadlines {
       return;
     }
     const { kind, owner } = of;
-    const name = nameOf(of.key);
+    const name = textOf(of.key);
     const deadline: Deadline = { kind, name, owner, revision, ttlMs, atMs, wakeMs: 0, place: -1 };
     deadline.wakeMs = this.#wakeMs(deadline);
     this.#mapOf(kind).set(idOf(deadline), deadline);
     this.#heap.add(deadline);
     this.#bytes += memoryOf(deadline);
+    this.#groups += Number(kind === "group");
   }
 
   #find({ kind, key, owner }: DeadlineId): Deadline | undefined {
-    return this.#mapOf(kind).get(idOf({ kind, name: nameOf(key), owner }));
+    return this.#mapOf(kind).get(idOf({ kind, name: textOf(key), owner }));
   }
 
   #mapOf(kind: DeadlineKind): Map<string, Deadline> {
@@ -311,8 +347,4 @@ function idOf({ kind, name, owner }: StoredId): string {
   // The length shows where the name of the lock ends and the owner begins, so that no two ids are
   // equal.
   return kind === "key" ? name : `${kind}${name.length}:${name}${owner}`;
-}
-
-function nameOf(key: Uint8Array): string {
-  return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString("latin1");
 }

@@ -9,7 +9,7 @@ import type { ChangeEvent, Command, CommandEnvelope, CommandResult } from "../co
 import type { LockParty } from "../commands/lock-commands.ts";
 import type { TtlCheckpointCommand } from "../commands/time-commands.ts";
 import type { Database } from "../disk/database.ts";
-import { type DeadlineId, type DeadlineOptions, Deadlines } from "./deadlines.ts";
+import { type DeadlineOptions, Deadlines } from "./deadlines.ts";
 import { decodeEntryPayload } from "../commands/entry-payload.ts";
 import { Idempotency } from "./idempotency.ts";
 import { KeyCommands } from "./key-commands.ts";
@@ -29,7 +29,8 @@ import { createSnapshotReader } from "../snapshot/reader.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
 import type { StateLimits } from "../state/state-limits.ts";
 import { StateStore } from "../state/state-store.ts";
-import { answerBytesOf, bytesEndedWith, storedBytesOf } from "./stored-bytes.ts";
+import { stateTable } from "../state/state-tables.ts";
+import { answerBytesOf, bytesEndedWith, checkpointBytesOf, StoredBytes } from "./stored-bytes.ts";
 import { TtlGroups } from "./ttl-groups.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import { Transactions } from "./transactions.ts";
@@ -48,6 +49,8 @@ export interface KvStateMachineOptions {
   readonly deadlines: DeadlineOptions;
   /** Returns the maximum size of the change history in bytes; see `ChangeHistory`. */
   readonly historyBytes: () => number;
+  /** Returns whether the node has watches. Without this function, it counts as watched. */
+  readonly isWatched?: () => boolean;
   /** Returns the feature level of the newest cluster map on this node. */
   readonly clusterLevel: () => FeatureLevel;
   /** Called after a log entry that changed keys was applied. Must not throw. */
@@ -74,6 +77,7 @@ export interface KvStateMachineOptions {
 export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotReceiver> {
   readonly shard: ShardId;
   readonly history: ChangeHistory;
+  readonly storedBytes: StoredBytes;
   readonly #options: KvStateMachineOptions;
   readonly #state: StateStore;
   readonly #features: ShardFeatures;
@@ -124,6 +128,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     const { transactionAnswerBytesMax } = limits;
     const groups = new TtlGroups({ store, deadlines, keys, nextRevision });
     this.#groups = groups;
+    this.storedBytes = new StoredBytes(store, groups);
     const parts = { keys, locks, groups, nextRevision, revision };
     this.#keyCommands = new KeyCommands(parts);
     this.#transactions = new Transactions({ ...parts, transactionAnswerBytesMax });
@@ -132,7 +137,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     this.#retryWindows = new RetryWindows(store, limits);
     const { clock, reofferMs } = options.deadlines;
     this.#idempotency = new Idempotency({ store, features, limits, clock, reofferMs });
-    this.history = new ChangeHistory(options.historyBytes, store.appliedIndex);
+    this.history = new ChangeHistory(options.historyBytes, store.appliedIndex, options.isWatched);
     this.#restoreDeadlines();
   }
 
@@ -180,7 +185,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   mayAddDeadline({ command, idempotency }: Omit<CommandEnvelope, "request">): boolean {
     return (
       this.#deadlines.mayGrowBy(command) &&
-      (command.type !== "touch" || this.storedBytesOf(command) > 0) &&
+      (command.type !== "touch" || this.#state.lengthOf(stateTable.keys, command.key) > 0) &&
       (idempotency === null || !this.#idempotency.isAnswered(idempotency, command))
     );
   }
@@ -192,6 +197,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
         ? applyReadable(this.shard, entry.index, () => this.#applyPayload(entry))
         : [];
     this.#idempotency.endEntry(entry.index);
+    this.#groups.endEntry();
     const events = this.#keys.takeEvents();
     if (events.length > 0) {
       this.history.add(entry.index, events);
@@ -226,8 +232,11 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       throw this.#restoreFailure;
     }
     const first = [...this.#dueRaise(), ...this.#dueTime()];
-    const bytesOf = (of: DeadlineId): number => bytesEndedWith(of, this.#state);
-    return [...first, ...this.#deadlines.due(limit - first.length, bytesOf)];
+    const due = this.#deadlines.due(limit - first.length, {
+      expiration: (of) => bytesEndedWith(of, this.#state),
+      checkpoint: (of) => checkpointBytesOf(of, this.#state),
+    });
+    return [...first, ...due];
   }
 
   /**
@@ -274,13 +283,6 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   /** Resolves to the approximate size of the shard on this node's disk in bytes. */
   sizeOnDisk(): Promise<number> {
     return this.#state.sizeOnDisk();
-  }
-
-  /**
-   * Estimates the bytes that a command reads and rewrites; see `storedBytesOf`. Takes microseconds.
-   */
-  storedBytesOf(command: Command): number {
-    return storedBytesOf(command, this.#state);
   }
 
   /** Estimates the size of a query's result; see `answerBytesOf`. Takes microseconds. */

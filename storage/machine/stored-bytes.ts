@@ -1,50 +1,141 @@
-import type { Command, Compare, TransactionOperation } from "../commands/commands.ts";
+import type { Command, TransactionOperation } from "../commands/commands.ts";
 import type { Query } from "../commands/queries.ts";
+import { textOf } from "../disk/key-ranges.ts";
+import { type Growth, growthStepBytes, PendingGrowth } from "../state/pending-growth.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { DeadlineId } from "./deadlines.ts";
-import { decodeStoredGroup, sweepBytesMax } from "./ttl-groups.ts";
+import { isGroup } from "./key-commands.ts";
+import { decodeStoredGroup, groupBytesMax, sweepBytesMax, type TtlGroups } from "./ttl-groups.ts";
+
+/** The estimate for a command that waits to be applied. */
+export interface Estimate {
+  /** Size of the stored records that the command reads, and usually writes again. */
+  readonly storedBytes: number;
+  /** Must be called once, when the command was applied or will not be applied. */
+  readonly end: () => void;
+}
+
+/** The estimate for a command that reads no stored records. */
+export const noEstimate: Estimate = { storedBytes: 0, end: () => {} };
+
+type KeyOperation = TransactionOperation | Extract<Command, { type: "touch" }>;
 
 /**
- * Returns the size of the stored records that a command reads, and usually writes again. This can
- * be much more than the size of the request: a `touch` of a few bytes rewrites the whole value.
+ * Estimates the size of the records that commands read. This can be much more than the size of the
+ * request: a `touch` of a few bytes rewrites the whole value. An estimate takes into account that
+ * earlier commands, which are not applied yet, can make the records larger.
  */
-export function storedBytesOf(command: Command, store: StateStore): number {
-  switch (command.type) {
-    case "put":
-    case "delete":
-    case "increment":
-    case "append":
-    case "touch":
-    case "take":
-      return store.lengthOf(stateTable.keys, command.key);
-    case "transaction":
-      return (
-        bytesOfKeys(command.compares, store) +
-        Math.max(bytesOfKeys(command.success, store), bytesOfKeys(command.failure, store))
-      );
-    case "lock_acquire":
-    case "lock_keep_alive":
-      return store.lengthOf(stateTable.locks, command.lock);
-    case "lock_release":
-      return bytesEndedWith({ kind: "lock_holder", key: command.lock }, store);
-    case "group_keep":
-      return store.lengthOf(stateTable.groups, command.group);
-    case "group_end":
-      return bytesEndedWith({ kind: "group", key: command.group }, store);
-    case "expire":
-    case "ttl_checkpoint":
-    case "acknowledge":
-    case "time_passed":
-      return 0;
+export class StoredBytes {
+  readonly #store: StateStore;
+  readonly #groups: TtlGroups;
+  readonly #pending = new PendingGrowth();
+
+  constructor(store: StateStore, groups: TtlGroups) {
+    this.#store = store;
+    this.#groups = groups;
+  }
+
+  estimate(command: Command): Estimate {
+    const growths: Growth[] = [];
+    const storedBytes = this.#ofCommand(command, growths);
+    return { storedBytes, end: () => growths.forEach((growth) => this.#pending.remove(growth)) };
+  }
+
+  #ofCommand(command: Command, growths: Growth[]): number {
+    switch (command.type) {
+      case "put":
+      case "delete":
+      case "increment":
+      case "append":
+      case "touch":
+        return this.#ofOperations([command], growths);
+      case "take":
+        return this.#lengthOf(stateTable.keys, command.key);
+      case "transaction": {
+        const { compares, success, failure } = command;
+        return (
+          compares.reduce((sum, { key }) => sum + this.#lengthOf(stateTable.keys, key), 0) +
+          Math.max(this.#ofOperations(success, growths), this.#ofOperations(failure, growths))
+        );
+      }
+      case "lock_acquire":
+      case "lock_keep_alive":
+        return this.#store.lengthOf(stateTable.locks, command.lock);
+      case "lock_release":
+        return bytesEndedWith({ kind: "lock_holder", key: command.lock }, this.#store);
+      case "group_keep":
+        return this.#ofGroup(command.group);
+      case "group_end":
+        return bytesEndedWith({ kind: "group", key: command.group }, this.#store);
+      case "expire":
+      case "ttl_checkpoint":
+      case "acknowledge":
+      case "time_passed":
+        return 0;
+    }
+  }
+
+  #ofOperations(operations: readonly KeyOperation[], growths: Growth[]): number {
+    let bytes = 0;
+    let locks: Map<string, Uint8Array> | undefined;
+    for (const operation of operations) {
+      const keyBytes = this.#lengthOf(stateTable.keys, operation.key);
+      bytes += keyBytes;
+      if (operation.type === "get") {
+        continue;
+      }
+      // A write rewrites the TTL group that its key joins or leaves. Finding the second one reads
+      // the value, which is not worthwhile if the value is larger than any group.
+      const left = keyBytes < groupBytesMax ? this.#groups.groupOf(operation.key) : null;
+      bytes += Math.max(this.#ofGroup(left), this.#ofGroup(groupJoinedBy(operation)));
+      if (operation.fence !== null) {
+        (locks ??= new Map()).set(textOf(operation.fence.lock), operation.fence.lock);
+      }
+      for (const growth of growthsOf(operation)) {
+        this.#pending.add(growth);
+        growths.push(growth);
+      }
+    }
+    locks?.forEach((lock) => (bytes += this.#store.lengthOf(stateTable.locks, lock)));
+    return bytes;
+  }
+
+  #ofGroup(name: Uint8Array | null): number {
+    return name === null ? 0 : Math.min(groupBytesMax, this.#lengthOf(stateTable.groups, name));
+  }
+
+  #lengthOf(table: number, key: Uint8Array): number {
+    const bytes = this.#store.lengthOf(table, key);
+    return this.#pending.isEmpty ? bytes : this.#pending.lengthOf(rowOf(table, key), bytes);
   }
 }
 
-function bytesOfKeys(
-  parts: readonly (Compare | TransactionOperation)[],
-  store: StateStore,
-): number {
-  return parts.reduce((sum, { key }) => sum + store.lengthOf(stateTable.keys, key), 0);
+function rowOf(table: number, key: Uint8Array): string {
+  return `${table} ${textOf(key)}`;
+}
+
+function groupJoinedBy(operation: KeyOperation): Uint8Array | null {
+  return "ttlMs" in operation && isGroup(operation.ttlMs) ? operation.ttlMs.group : null;
+}
+
+/** Returns how an operation can make its value and its TTL group larger. */
+function growthsOf(operation: KeyOperation): readonly Growth[] {
+  const { type, key } = operation;
+  const growths: Growth[] = [];
+  if (type === "append" || (type === "put" && operation.value.length >= growthStepBytes)) {
+    const row = rowOf(stateTable.keys, key);
+    growths.push({
+      row,
+      type: type === "put" ? "replaces" : "adds",
+      bytes: operation.value.length,
+    });
+  }
+  const group = groupJoinedBy(operation);
+  if (group !== null) {
+    growths.push({ row: rowOf(stateTable.groups, group), type: "adds", bytes: key.length });
+  }
+  return growths;
 }
 
 /** Estimated cost of deleting a key in bytes, in addition to the size of its value. */
@@ -74,6 +165,11 @@ export function bytesEndedWith(
     bytes += deletionBytes + store.lengthOf(stateTable.keys, member);
   }
   return bytes;
+}
+
+/** Returns the size of the row that a checkpoint of a lock or a TTL group rewrites. */
+export function checkpointBytesOf({ kind, key }: DeadlineId, store: StateStore): number {
+  return store.lengthOf(kind === "group" ? stateTable.groups : stateTable.locks, key);
 }
 
 /**

@@ -1,14 +1,14 @@
 import { Revision } from "../../cluster/types.ts";
+import { KeyList } from "../codec/key-list.ts";
 import {
   type ByteReader,
   type ByteWriter,
   decodeWith,
   expectVersion,
-  readList,
-  writeList,
 } from "../codec/wire-codec.ts";
 import { type CommandResult, groupTtlMs } from "../commands/commands.ts";
 import type { GroupEndCommand, GroupKeepCommand } from "../commands/group-commands.ts";
+import { textOf } from "../disk/key-ranges.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { DeadlineId, Deadlines } from "./deadlines.ts";
@@ -41,7 +41,7 @@ export interface StoredGroup {
   /** Whether the group has ended, and only waits until its last keys are deleted. */
   readonly isEnding: boolean;
   /** The keys of the group, in the order in which they have joined. */
-  readonly keys: readonly Uint8Array[];
+  readonly keys: KeyList;
 }
 
 /** The parts of a shard's state machine that TTL groups use. */
@@ -57,6 +57,7 @@ interface FoundGroup {
   readonly name: Uint8Array;
   readonly row: FoundRow;
   readonly group: StoredGroup | null;
+  readonly isChanged: boolean;
 }
 
 /**
@@ -65,6 +66,8 @@ interface FoundGroup {
  */
 export class TtlGroups {
   readonly #options: TtlGroupsOptions;
+  /** Groups that the current log entry has used. It reads and writes each row only once. */
+  readonly #used = new Map<string, FoundGroup>();
 
   constructor(options: TtlGroupsOptions) {
     this.#options = options;
@@ -78,7 +81,7 @@ export class TtlGroups {
     }
     const revision = this.#options.nextRevision();
     const id = group?.id ?? revision;
-    const { keys } = group ?? { keys: [] };
+    const { keys } = group ?? noGroup;
     const time = { ttlMs, remainingMs: ttlMs, deadlineRevision: revision };
     this.#put(found, { id, ...time, isEnding: false, keys });
     this.#options.deadlines.set(deadlineOf(name), ttlMs, revision);
@@ -131,8 +134,9 @@ export class TtlGroups {
   join(name: Uint8Array, key: Uint8Array): Revision {
     const found = this.#find(name);
     const group = found.group ?? noGroup;
-    if (!group.keys.some((known) => Buffer.compare(known, key) === 0)) {
-      this.#put(found, { ...group, keys: [...group.keys, key] });
+    const keys = group.keys.with(key);
+    if (keys !== group.keys) {
+      this.#put(found, { ...group, keys });
     }
     return group.id;
   }
@@ -142,9 +146,19 @@ export class TtlGroups {
     const name = this.#nameOf(id);
     const found = name === null ? null : this.#find(name);
     if (found !== null && found.group !== null) {
-      const keys = found.group.keys.filter((known) => Buffer.compare(known, key) !== 0);
+      const keys = found.group.keys.without(key);
       this.#put(found, { ...found.group, keys });
     }
+  }
+
+  /**
+   * Returns the name of the group with which a key expires, or null. Must only be used for
+   * estimates, because it also returns null until this replica has read its deadlines.
+   */
+  groupOf(key: Uint8Array): Uint8Array | null {
+    const { deadlines, keys } = this.#options;
+    const record = deadlines.hasGroups ? keys.find(key).record : null;
+    return record?.ttlMs === groupTtlMs ? this.#nameOf(record.deadlineRevision) : null;
   }
 
   /** Returns the time to live of the group with this id, and its remaining milliseconds. */
@@ -153,8 +167,21 @@ export class TtlGroups {
     const name = this.#nameOf(id) ?? new Uint8Array(0);
     // Avoid the row of the group, which lists up to 1,000 keys. Only an ending group needs it.
     const knownMs = deadlines.ttlMs(deadlineOf(name)) ?? 0;
-    const ttlMs = knownMs > 0 ? knownMs : (this.#find(name).group ?? noGroup).ttlMs;
+    const ttlMs = knownMs > 0 ? knownMs : (this.#read(name).group ?? noGroup).ttlMs;
     return { ttlMs, expiresInMs: deadlines.remainingMs(deadlineOf(name)) ?? ttlMs };
+  }
+
+  /** Writes the rows of the changed groups. Must be called at the end of each log entry. */
+  endEntry(): void {
+    const { store } = this.#options;
+    for (const [name, { row, group, isChanged }] of this.#used) {
+      this.#used.delete(name);
+      if (isChanged && group === null) {
+        store.delete(row);
+      } else if (isChanged && group !== null) {
+        store.put(row, writeStoredGroup, group);
+      }
+    }
   }
 
   /**
@@ -163,23 +190,28 @@ export class TtlGroups {
    */
   #sweep(found: FoundGroup, group: StoredGroup, kind: "delete" | "expire"): void {
     const { keys, deadlines, nextRevision, store } = this.#options;
-    const left = [...group.keys];
+    let left = group.keys;
+    let bytes = 0;
     // Without these rows, `left` does nothing for the keys that are deleted here.
-    store.delete(found.row);
+    this.#put(found, null);
     store.delete(store.find(stateTable.groupNames, keyOfId(group.id)));
-    for (let bytes = 0; left.length > 0 && bytes < sweepBytesMax;) {
-      const member = keys.find(left.shift() ?? new Uint8Array(0));
+    for (const key of group.keys) {
+      if (bytes >= sweepBytesMax) {
+        break;
+      }
+      left = left.without(key);
+      const member = keys.find(key);
       bytes += member.record?.value.length ?? 0;
       keys.delete(member, kind, nextRevision());
     }
     const id = deadlineOf(found.name);
-    if (left.length === 0) {
+    if (left.count === 0) {
       deadlines.remove(id);
       return;
     }
     const deadlineRevision = nextRevision();
     this.#putName(group.id, found.name);
-    this.#put(this.#find(found.name), {
+    this.#put(found, {
       ...group,
       remainingMs: 0,
       deadlineRevision,
@@ -199,15 +231,24 @@ export class TtlGroups {
     store.put(store.find(stateTable.groupNames, keyOfId(id)), writeName, name);
   }
 
+  /** Returns a group for a command of the current log entry. */
   #find(name: Uint8Array): FoundGroup {
+    const text = textOf(name);
+    const found = this.#used.get(text) ?? this.#read(name);
+    this.#used.set(text, found);
+    return found;
+  }
+
+  #read(name: Uint8Array): FoundGroup {
     const { store } = this.#options;
     const row = store.find(stateTable.groups, name);
     const body = store.body(row);
-    return { name, row, group: body === null ? null : decodeStoredGroup(body) };
+    return { name, row, group: body === null ? null : decodeStoredGroup(body), isChanged: false };
   }
 
-  #put({ row }: FoundGroup, group: StoredGroup): void {
-    this.#options.store.put(row, writeStoredGroup, group);
+  /** Changes a group. Null deletes it. */
+  #put(found: FoundGroup, group: StoredGroup | null): void {
+    this.#used.set(textOf(found.name), { ...found, group, isChanged: true });
   }
 }
 
@@ -217,12 +258,11 @@ const noGroup: StoredGroup = {
   deadlineRevision: Revision(0),
   remainingMs: 0,
   isEnding: true,
-  keys: [],
+  keys: KeyList.empty,
 };
 
 function hasRoom({ keys }: StoredGroup): boolean {
-  const bytes = keys.reduce((sum, key) => sum + key.length, 0);
-  return keys.length < groupKeysMax && bytes < groupBytesMax;
+  return keys.count < groupKeysMax && keys.isShorterThan(groupBytesMax);
 }
 
 function deadlineOf(name: Uint8Array): DeadlineId {
@@ -248,7 +288,7 @@ function writeStoredGroup(writer: ByteWriter, group: StoredGroup): void {
   writer.varuint(group.deadlineRevision);
   writer.varuint(group.remainingMs);
   writer.bool(group.isEnding);
-  writeList(writer, group.keys, (to, key) => to.bytes(key));
+  group.keys.write(writer);
 }
 
 /** Decodes a row of the table of TTL groups. Keys are views of `body`. */
@@ -264,7 +304,7 @@ function readStoredGroup(reader: ByteReader): StoredGroup {
     deadlineRevision: Revision(reader.varuint()),
     remainingMs: reader.varuint(),
     isEnding: reader.bool(),
-    keys: readList(reader, 1, (from) => from.bytes()),
+    keys: KeyList.read(reader),
   };
 }
 

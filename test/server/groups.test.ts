@@ -23,6 +23,7 @@ import { noMembership } from "../../storage/directory/identity-file.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { noEstimate } from "../../storage/machine/stored-bytes.ts";
 import { change, found } from "../support/maps.ts";
 import { make, plain } from "../support/shard-harness.ts";
 import { snapshotMetadata } from "../support/frames.ts";
@@ -99,7 +100,7 @@ function routerOf(
     localReads: readsOf(lone),
     freeKeys: freeKeysOf(lone),
     rights: new ClientRights(access.control),
-    storedBytesOf: () => 0,
+    estimate: () => noEstimate,
     exceedsDeadlines: () => false,
     majorities,
     clock,
@@ -340,7 +341,7 @@ function requestsOf(lone: LoneGroups): RequestServer {
     localReads: readsOf(lone),
     freeKeys: freeKeysOf(lone),
     rights: new ClientRights(new MemoryAccess().control),
-    storedBytesOf: () => 0,
+    estimate: () => noEstimate,
     exceedsDeadlines: () => false,
     budget: new Budget({ heldBytesMax: 1e9, ownerBytesMax: 1e9 }),
     leaders: new LeaderTable(systemTimers, clock),

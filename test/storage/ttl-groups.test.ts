@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { groupKeysMax } from "../../storage/machine/ttl-groups.ts";
-import { bytes, make, ShardHarness } from "../support/shard-harness.ts";
+import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 
 const group = bytes("g");
 const ttlMs = { group };
@@ -97,4 +97,22 @@ describe("A TTL group", () => {
       assert.equal(keysOf(each, "a", "b"), "");
     }
   });
+});
+
+it("changes of a TTL group give the same state in one log entry as in several", async () => {
+  const end = { type: "group_end", group } as const;
+  const commands = [
+    make.delete("a"),
+    end,
+    keep(5000),
+    make.put("c", "3", { ttlMs }),
+    make.put("a", "4", { ttlMs }),
+    make.put("c", "own"),
+    keep(6000),
+  ];
+  const [together, apart] = [await withGroup(), await withGroup()];
+  together.apply(commands.map((command) => plain(command)));
+  apart.run(...commands);
+  assert.equal(together.machine.digest, apart.machine.digest);
+  assert.equal(await together.machine.recomputeDigest(), apart.machine.digest);
 });
