@@ -1,6 +1,7 @@
 import type { ShardId } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { FreeKey } from "../../storage/machine/queues.ts";
+import { textOf } from "../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../api/errors.ts";
 import { Slots } from "../runtime/slots.ts";
 import type { LocalReads } from "./local-reads.ts";
@@ -19,6 +20,7 @@ type Choice = Uint8Array | "none";
 
 /** A request for a key. `choose` gets null if no quorum confirms that this node leads. */
 interface Taker {
+  readonly deadlineMs: number;
   readonly choose: (choice: Choice | null) => void;
   readonly fail: (error: unknown) => void;
 }
@@ -72,25 +74,21 @@ export class FreeKeys {
       const name = `${shard} ${textOf(prefix)}`;
       const waiting = this.#takers.get(name);
       if (waiting === undefined) {
-        this.#takers.set(name, [{ choose, fail }]);
-        void this.#serve(name, shard, prefix, deadlineMs);
+        this.#takers.set(name, [{ deadlineMs, choose, fail }]);
+        void this.#serve(name, shard, prefix);
       } else {
-        waiting.push({ choose, fail });
+        waiting.push({ deadlineMs, choose, fail });
       }
     });
     return choice === null || !this.#options.leads(shard) ? null : encodeChoice(choice);
   }
 
   /** Searches until all takers have a choice, including takers that arrive during a search. */
-  async #serve(
-    name: string,
-    shard: ShardId,
-    prefix: Uint8Array,
-    deadlineMs: number,
-  ): Promise<void> {
+  async #serve(name: string, shard: ShardId, prefix: Uint8Array): Promise<void> {
     const takers = this.#takers.get(name) ?? [];
     while (takers.length > 0) {
       const served = takers.splice(0, takersPerSearch);
+      const deadlineMs = Math.min(...served.map((taker) => taker.deadlineMs));
       try {
         const keys = await this.#search(shard, prefix, served.length, deadlineMs);
         served.forEach(({ choose }, at) => choose(keys && (keys[at] ?? "none")));
@@ -139,10 +137,6 @@ export class FreeKeys {
       this.#reserved.delete(name);
     }
   }
-}
-
-function textOf(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
 }
 
 /** Encodes a choice as one byte, followed by the key if there is one. */

@@ -83,3 +83,18 @@ test("a node that loses its leadership during a choice reserves no key", async (
   state.leads = true;
   assert.equal(await choose(), "q/1");
 });
+
+test("a later search has the deadline of its own takers", async () => {
+  const { machine } = await ShardHarness.create();
+  const deadlines: number[] = [];
+  const freeKeys = new FreeKeys({
+    leads: () => true,
+    localReads: { confirm: async (_shard, deadlineMs) => deadlines.push(deadlineMs) > 0 },
+    machine: () => machine,
+    clock: () => 0,
+  });
+  await Promise.all(
+    [100, 200].map((deadlineMs) => freeKeys.choose(shard, bytes("q/"), deadlineMs)),
+  );
+  assert.deepEqual(deadlines, [100, 200]);
+});
