@@ -13,7 +13,8 @@ export class EventLog {
   readonly #events: RecordedEvent[] = [];
   /** Number of events that are no longer kept. */
   #dropped = 0;
-  #added = Promise.withResolvers<void>();
+  /** Functions that wake the readers which wait for the next event. */
+  readonly #waiting = new Set<() => void>();
 
   /**
    * Creates an empty list.
@@ -32,8 +33,7 @@ export class EventLog {
       this.#events.shift();
       this.#dropped += 1;
     }
-    this.#added.resolve();
-    this.#added = Promise.withResolvers();
+    this.#waiting.forEach((wake) => wake());
   }
 
   /**
@@ -42,19 +42,30 @@ export class EventLog {
    * `signal` is aborted.
    */
   async *follow(after: string | null, signal: AbortSignal): AsyncGenerator<RecordedEvent> {
-    const aborted = Promise.withResolvers<void>();
-    signal.addEventListener("abort", () => aborted.resolve(), { once: true });
     let next = this.#numberAfter(after);
     while (!signal.aborted) {
       next = Math.max(next, this.#dropped);
       const event = this.#events[next - this.#dropped];
       if (event === undefined) {
-        await Promise.race([this.#added.promise, aborted.promise]);
+        await this.#added(signal);
       } else {
         next += 1;
         yield event;
       }
     }
+  }
+
+  /** Resolves after the next event, or when `signal` is aborted. */
+  #added(signal: AbortSignal): Promise<void> {
+    return new Promise((resolve) => {
+      const wake = (): void => {
+        this.#waiting.delete(wake);
+        signal.removeEventListener("abort", wake);
+        resolve();
+      };
+      this.#waiting.add(wake);
+      signal.addEventListener("abort", wake);
+    });
   }
 
   #numberAfter(id: string | null): number {

@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
+import { get } from "node:http";
 import { test } from "node:test";
+import { queryObjects } from "node:v8";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import { EventLog } from "../../server/telemetry/event-log.ts";
 import { startServer } from "./support.ts";
@@ -60,4 +62,24 @@ test("GET /v1/events sends events as they happen", async () => {
   });
   abort.abort();
   await server.close();
+});
+
+test("a stream that has ended leaves no signals or promises behind", async (context) => {
+  const server = await startServer();
+  context.after(() => server.close());
+  const { url } = await server.listen();
+  const streams = 200;
+  const objectsAfterStreams = async (): Promise<number> => {
+    for (let count = 0; count < streams; count += 1) {
+      await new Promise((resolve) => {
+        get(`${url}/v1/events?timeout=1ms`, (answer) => answer.resume().once("close", resolve));
+      });
+    }
+    return (
+      queryObjects(AbortSignal, { format: "count" }) + queryObjects(Promise, { format: "count" })
+    );
+  };
+  const before = await objectsAfterStreams();
+  const added = (await objectsAfterStreams()) - before;
+  assert.ok(added < streams / 2, `${added} more objects`);
 });

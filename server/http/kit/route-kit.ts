@@ -12,6 +12,7 @@ import type { AnyQueryForm, Parameter } from "../forms/query.ts";
 import { durationParameter, textParameter, wordParameter } from "../forms/query.ts";
 import { parseSession } from "../forms/session-token.ts";
 import type { Consistency, KeyValueService, RequestContext } from "../../api/service.ts";
+import { systemTimers } from "../../runtime/timers.ts";
 
 const dayMs = 86_400_000;
 
@@ -122,8 +123,14 @@ export function streamSignal(
   request: FastifyRequest,
   timeoutMs: number | null,
 ): AbortSignal {
-  const ends = [request.exchange.gone, kit.closing];
-  return AbortSignal.any(timeoutMs === null ? ends : [...ends, AbortSignal.timeout(timeoutMs)]);
+  const { gone } = request.exchange;
+  // Avoid `AbortSignal.timeout`: Node never frees it if combined signals are combined again.
+  const timeout = new AbortController();
+  if (timeoutMs !== null && !gone.aborted) {
+    const timer = systemTimers.after(timeoutMs, () => timeout.abort());
+    gone.addEventListener("abort", () => timer.cancel(), { once: true });
+  }
+  return AbortSignal.any([gone, kit.closing, timeout.signal]);
 }
 
 /** Returns the query parameters of routes that read. */
