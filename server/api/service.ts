@@ -233,6 +233,11 @@ export interface WatchRequest {
    * and long polls leave it out.
    */
   readonly part?: () => HeldPart;
+  /**
+   * Resolves when the client's watch may search for further changes. Returns null if it may do so
+   * at once. Watches by the node itself leave it out.
+   */
+  readonly nextTurn?: () => Promise<void> | null;
 }
 
 /**

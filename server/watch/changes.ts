@@ -45,10 +45,13 @@ export function positionAfter({ index, ordinal, isLast }: ShardChange): WatchPos
   return isLast ? positionAt(index) : { index: index - 1, events: ordinal + 1 };
 }
 
+/** Number of changes after which a read stops at the end of a log entry, even if none matches. */
+const examinedMax = 2048;
+
 /**
- * Returns the changes after a position that match a watch. It stops after `bytesMax` bytes, but
- * returns at least one change if there is any. Returns null if the source no longer has all changes
- * after this position. The source must have applied the entry of the position.
+ * Returns the changes after a position that match a watch. It stops when it has found `bytesMax`
+ * bytes, or has examined `examinedMax` changes. Returns null if the source no longer has all
+ * changes after this position. The source must have applied the entry of the position.
  */
 export function readChanges(
   source: ChangeSource,
@@ -62,6 +65,7 @@ export function readChanges(
   }
   const changes: ShardChange[] = [];
   let bytes = 0;
+  let examined = 0;
   for (const { index, events } of entries) {
     const first = index === after.index + 1 ? after.events : 0;
     for (let ordinal = first; ordinal < events.length; ordinal++) {
@@ -76,6 +80,10 @@ export function readChanges(
       if (bytes >= bytesMax) {
         return { changes, position: positionAfter(change) };
       }
+    }
+    examined += events.length;
+    if (examined >= examinedMax) {
+      return { changes, position: positionAt(index) };
     }
   }
   return { changes, position: positionAt(source.appliedIndex) };

@@ -39,9 +39,26 @@ export function matches(filter: WatchFilter, key: Uint8Array): boolean {
       return filter.key.length === key.length && startsWith(key, filter.key);
     case "prefix":
       return startsWith(key, filter.prefix);
-    case "any_of":
-      return filter.selectors.some((selector) => matches(selector, key));
+    case "any_of": {
+      const selector = lastUpTo(filter.selectors, key);
+      return selector !== undefined && matches(selector, key);
+    }
   }
+}
+
+/** Returns the last of the sorted selectors that does not begin after `key`. */
+function lastUpTo(selectors: readonly KeySelector[], key: Uint8Array): KeySelector | undefined {
+  let low = 0;
+  for (let high = selectors.length; low < high;) {
+    const middle = (low + high) >>> 1;
+    const selector = selectors[middle];
+    if (selector !== undefined && Buffer.compare(nameOf(selector), key) <= 0) {
+      low = middle + 1;
+    } else {
+      high = middle;
+    }
+  }
+  return selectors[low - 1];
 }
 
 /** Returns the ranges of the keys that belong to the filter, in ascending order. */

@@ -1,5 +1,7 @@
 import type { ShardId } from "../../cluster/types.ts";
 import type { ChangeEvent } from "../../storage/commands/commands.ts";
+import { textOf } from "../../storage/disk/key-ranges.ts";
+import { PrefixTree } from "../../storage/disk/prefix-tree.ts";
 import type { KeySelector, WatchFilter } from "../api/service.ts";
 import { nameOf, selectorsOf } from "./filter.ts";
 
@@ -15,8 +17,8 @@ export interface ShardChanges {
  * the methods must be fast and must not throw.
  */
 export interface ChangeSink {
-  /** Called for each change of a key that belongs to the subscriber's filter. */
-  onChange(shard: ShardId, index: number, event: ChangeEvent): void;
+  /** Called at least once for each log entry that changes keys of the subscriber's filter. */
+  onChange(shard: ShardId, index: number): void;
   /**
    * Called when a snapshot has replaced the state of a replica. The hub did not report the changes
    * between `index` and the snapshot.
@@ -37,20 +39,17 @@ export interface LockWaiter {
   onReplaced(shard: ShardId): void;
 }
 
-type SinksByText = Map<string, Set<ChangeSink>>;
-
 /**
  * Reports changes to the watches on this node when a replica on this node applies them. Each watch
  * receives the changes in the order of the log. The cost of a change does not grow with the number
- * of watches. The hub looks up the changed key once among the watched keys, and once for each
- * different length of a watched prefix.
+ * of watches. The hub looks up the changed key once among the watched keys, and once among the
+ * watched prefixes.
  */
 export class WatchHub {
   readonly #listeners = new Set<(changes: ShardChanges) => void>();
   readonly #sinks = new Set<ChangeSink>();
-  readonly #keys: SinksByText = new Map();
-  /** Subscribers to prefixes, by the length of the prefix and then by its text. */
-  readonly #prefixes = new Map<number, SinksByText>();
+  readonly #keys = new Map<string, Set<ChangeSink>>();
+  readonly #prefixes = new PrefixTree<Set<ChangeSink>>();
   /** Requests that wait for a lock. The key combines shard, lock and owner. */
   readonly #waiters = new Map<string, Set<LockWaiter>>();
 
@@ -93,14 +92,14 @@ export class WatchHub {
     if (this.#sinks.size === 0) {
       return;
     }
+    const affected = new Set<ReadonlySet<ChangeSink> | undefined>();
     for (const event of events) {
       const key = textOf(event.key);
-      tell(this.#keys.get(key), shard, index, event);
-      for (const [length, byText] of this.#prefixes) {
-        if (length <= key.length) {
-          tell(byText.get(key.slice(0, length)), shard, index, event);
-        }
-      }
+      affected.add(this.#keys.get(key));
+      this.#prefixes.forPrefixesOf(key, (sinks) => affected.add(sinks));
+    }
+    for (const sinks of affected) {
+      sinks?.forEach((sink) => sink.onChange(shard, index));
     }
   }
 
@@ -139,49 +138,17 @@ export class WatchHub {
 
   #select(selector: KeySelector, sink: ChangeSink): () => void {
     const text = textOf(nameOf(selector));
-    const byText = selector.type === "key" ? this.#keys : this.#prefixesOf(text.length);
+    const byText = selector.type === "key" ? this.#keys : this.#prefixes;
     const sinks = byText.get(text) ?? new Set();
     byText.set(text, sinks);
     sinks.add(sink);
     return () => {
       sinks.delete(sink);
-      if (sinks.size > 0) {
-        return;
-      }
-      byText.delete(text);
-      if (selector.type === "prefix" && byText.size === 0) {
-        this.#prefixes.delete(text.length);
+      if (sinks.size === 0) {
+        byText.delete(text);
       }
     };
   }
-
-  #prefixesOf(length: number): SinksByText {
-    const known = this.#prefixes.get(length);
-    if (known !== undefined) {
-      return known;
-    }
-    const made: SinksByText = new Map();
-    this.#prefixes.set(length, made);
-    return made;
-  }
-}
-
-function tell(
-  sinks: ReadonlySet<ChangeSink> | undefined,
-  shard: ShardId,
-  index: number,
-  event: ChangeEvent,
-): void {
-  if (sinks !== undefined) {
-    for (const sink of sinks) {
-      sink.onChange(shard, index, event);
-    }
-  }
-}
-
-/** Returns a string with one character per byte, which can be the key of a map. */
-function textOf(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
 }
 
 function placeOf(shard: ShardId, lock: Uint8Array, owner: string): string {

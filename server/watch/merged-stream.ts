@@ -316,6 +316,10 @@ export class MergedStream implements ChangeSink, WatchStream {
     end: Uint8Array,
   ): AsyncGenerator<WatchItem> {
     while (this.#interruption === null && feed.position.index < index) {
+      const turn = this.#turnFor(feed);
+      if (turn !== null) {
+        await turn;
+      }
       const chunk = feed.take({ hurries: true });
       if (chunk === "gone") {
         this.#interrupt("reset");
@@ -336,6 +340,10 @@ export class MergedStream implements ChangeSink, WatchStream {
   async *#tellChanges(feeds: Iterable<ShardFeed>): AsyncGenerator<WatchItem, boolean> {
     let hasTold = false;
     for (const feed of feeds) {
+      const turn = this.#turnFor(feed);
+      if (turn !== null) {
+        await turn;
+      }
       if (this.#interruption !== null) {
         return true;
       }
@@ -358,6 +366,14 @@ export class MergedStream implements ChangeSink, WatchStream {
     }
     yield* this.#tellFiller();
     return hasTold;
+  }
+
+  /**
+   * Returns the turn for reading from a feed, or null if it may be read at once. Do not await null:
+   * all watches of a change would then get their turn before the first one has used any time.
+   */
+  #turnFor(feed: ShardFeed): Promise<void> | null {
+    return feed.readsHere ? (this.#options.request.nextTurn?.() ?? null) : null;
   }
 
   *#tellFiller(): Generator<WatchItem> {

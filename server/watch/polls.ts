@@ -76,8 +76,11 @@ export class WatchPolls {
       return (await access.confirm(shard)) ? answerFrom(source, poll) : null;
     }
     const answer = answerFrom(source, poll);
-    const isEmpty = answer.type === "changes" && answer.chunk.changes.length === 0;
-    if (!isEmpty || waitMs === 0) {
+    const isAtEnd =
+      answer.type === "changes" &&
+      answer.chunk.changes.length === 0 &&
+      answer.chunk.position.index === source.appliedIndex;
+    if (!isAtEnd || waitMs === 0) {
       return answer;
     }
     if (this.#waiting.size >= waitingMax) {

@@ -84,6 +84,11 @@ export class ShardFeed {
     return this.#current === null ? this.#position : positionAt(this.#current.appliedIndex);
   }
 
+  /** Whether `take` may search the changes of the replica on this node, which takes time. */
+  get readsHere(): boolean {
+    return this.#current === null && this.#options.access.source(this.shard) !== null;
+  }
+
   /** Continues reading at another position. */
   seek(position: WatchPosition): void {
     this.#leave(position);
@@ -211,6 +216,8 @@ export class ShardFeed {
     this.#position = chunk.position;
     if (chunk.position.index === source.appliedIndex) {
       this.#current = source;
+    } else {
+      this.#options.wake();
     }
     return chunk.changes.length > 0 ? chunk : null;
   }

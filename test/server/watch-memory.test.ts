@@ -95,3 +95,30 @@ describe("the memory of a watch", { timeout: 60_000 }, () => {
     assert.deepEqual(answer && decodeAnswer(answer), { type: "changes", chunk });
   });
 });
+
+describe("a watch that skips many changes", { timeout: 60_000 }, () => {
+  for (const [where, node] of [
+    ["on its own node", 1],
+    ["on another node", 0],
+  ] as const) {
+    test(`searches them in several steps ${where}`, async (t) => {
+      const all = await WatchNodes.create({ nodes: 2, shards: 1, holders: () => [1] });
+      t.after(() => all.stop());
+      for (let count = 0; count < 7000; count += 1) {
+        all.write(make.put("other", ""));
+      }
+      all.write(make.put("a", "1"));
+      const nextTurn = t.mock.fn(() => Promise.resolve());
+      const ask = t.mock.method(all.node(node), "ask");
+      const filter = { type: "key", key: bytes("a") } as const;
+      const after = new Map([[ShardId(1), firstPosition]]);
+      const stream = all.node(node).watch({ filter, after, nextTurn, signal: t.signal });
+      for await (const item of stream) {
+        if (item.type === "change") {
+          break;
+        }
+      }
+      assert.equal((node === 1 ? nextTurn : ask).mock.callCount(), 4);
+    });
+  }
+});

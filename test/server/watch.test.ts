@@ -389,33 +389,32 @@ test("the hub notifies each sink of the changes that its filter selects", (t) =>
   const hub = new WatchHub();
   const key = (): Uint8Array =>
     Uint8Array.from({ length: random.range(0, 4) }, () => random.range(0, 2) * 255);
-  const heard = new Map<WatchFilter, ChangeEvent[]>();
+  const heard = new Map<WatchFilter, number[]>();
   const leaving: (() => void)[] = [];
   for (let i = 0; i < 100; i++) {
     const filter = combine(
       Array.from({ length: random.range(1, 4) }, () => randomSelector(random, key)),
     );
-    const events: ChangeEvent[] = [];
-    heard.set(filter, events);
-    const onChange = (_shard: ShardId, _index: number, event: ChangeEvent): void =>
-      void events.push(event);
+    const indexes: number[] = [];
+    heard.set(filter, indexes);
+    const onChange = (_shard: ShardId, index: number): void => void indexes.push(index);
     leaving.push(hub.add(filter, { onChange, onReplaced: () => {} }));
   }
   const events = Array.from({ length: 200 }, (): ChangeEvent => {
     return { kind: "delete", key: key(), record: null, previous: null, revision: Revision(1) };
   });
-  hub.publish({ shard, index: 1, events });
+  events.forEach((event, index) => hub.publish({ shard, index, events: [event, event] }));
   for (const [filter, told] of heard) {
     assert.deepEqual(
       told,
-      events.filter((event) => matches(filter, event.key)),
+      events.flatMap((event, index) => (matches(filter, event.key) ? [index] : [])),
     );
   }
   leaving.forEach((leave) => leave());
   leaving.forEach((leave) => leave());
   assert.equal(hub.sinkCount, 0);
-  hub.publish({ shard, index: 2, events });
-  assert.ok([...heard.values()].every((told) => told.length <= events.length));
+  hub.publish({ shard, index: events.length, events });
+  assert.ok([...heard.values()].every((told) => !told.includes(events.length)));
 });
 
 test("the ranges of a filter contain the keys that match it, and do not overlap", (t) => {

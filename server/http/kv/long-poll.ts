@@ -16,6 +16,8 @@ export interface LongPoll {
   readonly context: RequestContext;
   /** Ends the wait when it is aborted. */
   readonly signal: AbortSignal;
+  /** See `WatchRequest.nextTurn`. */
+  readonly nextTurn: () => Promise<void> | null;
 }
 
 /**
@@ -27,11 +29,11 @@ export interface LongPoll {
  * differs from the last read.
  */
 export async function untilChanged(poll: LongPoll): Promise<Served<GetResult>> {
-  const { kit, key, signal } = poll;
+  const { kit, key, signal, nextTurn } = poll;
   let latest = poll.present;
   const filter = { type: "key", key } as const;
   const stream = kit.service.watch(
-    { filter, after: null, initial: true, wantPrevious: false, signal },
+    { filter, after: null, initial: true, wantPrevious: false, signal, nextTurn },
     poll.context,
   );
   /** The revision of the key according to the watch. Null if the key does not exist. */

@@ -16,6 +16,7 @@ import {
   key64Parameter,
   readParameters,
   type RouteKit,
+  streamSignal,
 } from "../kit/route-kit.ts";
 import type { Served } from "../../api/service.ts";
 
@@ -66,7 +67,8 @@ export async function get(kit: RouteKit, read: ReadRequest): Promise<void> {
       hasChanged: (result) => isAwaited(condition, result),
       read: () => readKey(kit, read),
       context: contextOf(kit, request, form.timeout),
-      signal: AbortSignal.any([AbortSignal.timeout(form.wait), request.exchange.gone, kit.closing]),
+      signal: streamSignal(kit, request, form.wait),
+      nextTurn: () => request.exchange.nextTurn(),
     });
   }
   if (condition === null || isMet(condition, served.value.record)) {

@@ -100,6 +100,7 @@ function watchRequestOf(
     wantPrevious: previous,
     signal: streamSignal(kit, request, timeout),
     part: () => request.exchange.part(),
+    nextTurn: () => request.exchange.nextTurn(),
   };
 }
 

@@ -35,15 +35,15 @@ test("a follower applies entries with the next tick, or when somebody reads its 
 
 test("a follower applies entries at once while a client watches through it", async () => {
   const cluster = await ScriptedCluster.start(3, { shards: 1, replicationFactor: 3 });
-  const seen: string[] = [];
+  let changes = 0;
   cluster.node("n2").hub.add(
     { type: "key", key },
     {
-      onChange: (_shard, _index, event) => seen.push(event.kind),
+      onChange: () => void (changes += 1),
       onReplaced: () => {},
     },
   );
   await writeUntilCommitted(cluster);
   await cluster.pass(1);
-  assert.deepEqual(seen, ["put"]);
+  assert.equal(changes, 1);
 });
