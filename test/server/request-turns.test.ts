@@ -72,3 +72,17 @@ test("a stream continues at once, but waits for its turn if there is much to do"
   await Promise.all(waiting);
   assert.deepEqual(begun, ["busy", "calm", "busy", "busy"]);
 });
+
+test("a round waits while connections arrive, but not for ever", async (context) => {
+  let nowMs = 0;
+  context.mock.method(performance, "now", () => nowMs);
+  const account = new Budget({ heldBytesMax: 1, ownerBytesMax: 1 }).open("a");
+  const turns = new RequestTurns();
+  const begunMs: number[] = [];
+  turns.inTurn(account, 0, () => begunMs.push(nowMs));
+  for (; nowMs < 10; nowMs += 1) {
+    turns.accepted();
+    await new Promise(setImmediate);
+  }
+  assert.deepEqual(begunMs, [5]);
+});

@@ -144,6 +144,7 @@ export class Connections {
 
   /** Counts the memory that TLS needs for a connection, from the handshake to the end. */
   #beganTls(socket: Socket): void {
+    this.#turns.accepted();
     const account = this.#options.budget.open(clientOf(socket));
     const refusal = account.hold(tlsBytes);
     socket.once("close", () => {
@@ -159,6 +160,7 @@ export class Connections {
   }
 
   #opened(socket: Socket): void {
+    this.#turns.accepted();
     const { budget, onRefused, onCut } = this.#options;
     const account = budget.open(clientOf(socket));
     const refusal = account.hold(connectionBytes);

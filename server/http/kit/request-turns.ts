@@ -30,6 +30,8 @@ export class RequestTurns {
   /** Whether a round is planned or running. */
   #hasRound = false;
   #roundEndMs = 0;
+  /** Whether a connection has arrived since the last attempt to start a round. */
+  #hasAccepted = false;
   /** When the first stream has continued without waiting in this iteration of the event loop. */
   #streamsStartMs: number | null = null;
 
@@ -67,6 +69,15 @@ export class RequestTurns {
     return nowMs - this.#streamsStartMs < roundMs;
   }
 
+  /**
+   * Must be called for each new connection. Node accepts only one connection per iteration of the
+   * event loop. So the next round waits while further ones arrive, but at most for `roundMs`.
+   * Otherwise, a new client would wait a whole round for each connection that came before its own.
+   */
+  accepted(): void {
+    this.#hasAccepted = true;
+  }
+
   /** Adds work that can begin. Its `beginNext` is called later. */
   add(work: Waiting): void {
     const ofClient = this.#waiting.get(work.account);
@@ -90,7 +101,17 @@ export class RequestTurns {
   #planRound(): void {
     if (!this.#hasRound && this.#waiting.size > 0) {
       this.#hasRound = true;
-      soon(() => void this.#runRound());
+      soon(() => this.#startRound(performance.now() + roundMs));
+    }
+  }
+
+  #startRound(latestMs: number): void {
+    const waits = this.#hasAccepted && performance.now() < latestMs;
+    this.#hasAccepted = false;
+    if (waits) {
+      soon(() => this.#startRound(latestMs));
+    } else {
+      void this.#runRound();
     }
   }
 
