@@ -21,6 +21,11 @@ export interface LogHold {
 
 /** Estimated memory of an entry without its payload. */
 const entryBytes = 160;
+/**
+ * A large entry can make a segment several times as large as its limit. Such a segment is only kept
+ * for this number of further entries.
+ */
+const entriesAfterOversized = 256;
 
 /**
  * Decides how many applied log entries a replica keeps, so that a follower that is slightly behind
@@ -34,6 +39,8 @@ export class LogRetention {
   #entries = 0;
   /** Estimated memory of all entries that were ever applied. */
   #totalBytes = 0;
+  /** Whether the newest full segment has more than twice the size of its limit. */
+  #isOversized = false;
   #holds: readonly LogHold[] = [];
   #segmentEnd = LogIndex(0);
   #compactable = LogIndex(0);
@@ -71,13 +78,15 @@ export class LogRetention {
     this.#bytes += entry.payload.length;
     this.#entries += 1;
     this.#totalBytes += entry.payload.length + entryBytes;
-    const isFull =
-      this.#bytes >= this.#limits.retainedBytes() || this.#entries >= this.#limits.retainedEntries;
-    if (isFull) {
+    const bytesMax = this.#limits.retainedBytes();
+    if (this.#bytes >= bytesMax || this.#entries >= this.#limits.retainedEntries) {
+      this.#isOversized = this.#bytes > 2 * bytesMax;
       this.#compactable = this.#segmentEnd;
       this.#segmentEnd = entry.index;
       this.#bytes = 0;
       this.#entries = 0;
+    } else if (this.#isOversized && this.#entries >= entriesAfterOversized) {
+      this.#compactable = this.#segmentEnd;
     }
   }
 

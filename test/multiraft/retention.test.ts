@@ -27,3 +27,12 @@ test("large entries are counted in bytes", () => {
   retention.reset();
   assert.equal(retention.compactableIndex, 0);
 });
+
+test("a huge entry is not kept until small entries have filled a segment", () => {
+  const retention = new LogRetention({ retainedBytes: () => 1000, retainedEntries: 1e9 });
+  apply(retention, 1, 100_000);
+  for (let index = 2; index <= 300; index += 1) {
+    apply(retention, index, 1);
+    assert.equal(retention.compactableIndex, index > 256 ? 1 : 0);
+  }
+});
