@@ -18,6 +18,8 @@ let growth = growthMax;
  *   `fitHeapInto` lowers the value for large heaps.
  * - Optimize a function with the compiler TurboFan after 500 calls instead of 3,000, and skip the
  *   compiler Maglev. Much code runs only once per turn. It would otherwise stay slow for minutes.
+ * - Optimize on one thread instead of four. In the first seconds under load, four threads would
+ *   take as much processor time as the requests do.
  * - Allocate no new objects in the old generation. V8 does this for code whose objects have once
  *   survived, for example while many batches arrived. Such objects keep the younger objects alive
  *   that they refer to, until the next collection of the old generation. Collections would then
@@ -32,6 +34,7 @@ export const engineFlags = [
   `--heap-growing-percent=${growthMax}`,
   "--no-maglev",
   "--invocation-count-for-turbofan=500",
+  "--concurrent-turbofan-max-threads=1",
   "--no-allocation-site-pretenuring",
   "--no-parallel-scavenge",
 ] as const;
