@@ -1,16 +1,17 @@
-import { grownValues, pipelinedAppends } from "./cases/appends.ts";
+import { earlyAppends, grownValues, pipelinedAppends } from "./cases/appends.ts";
 import { compressedBodies } from "./cases/compressed-bodies.ts";
 import { connectionChurn } from "./cases/connection-churn.ts";
 import { deepJson } from "./cases/deep-json.ts";
 import { endlessHeads } from "./cases/endless-heads.ts";
 import { falsePeers } from "./cases/false-peers.ts";
 import { hugeScans } from "./cases/huge-scans.ts";
-import { hugeTransactions } from "./cases/huge-transactions.ts";
+import { groupChanges, hugeTransactions } from "./cases/huge-transactions.ts";
 import { largePuts } from "./cases/large-puts.ts";
 import { largeReads } from "./cases/large-reads.ts";
 import { listPages, listsAmongReads } from "./cases/list-pages.ts";
 import { lockQueue } from "./cases/lock-queue.ts";
-import { longPolls } from "./cases/long-polls.ts";
+import { longPolls, shortStreams } from "./cases/long-polls.ts";
+import { costlyFilters, manyQueues } from "./cases/long-prefixes.ts";
 import { manyConnections } from "./cases/many-connections.ts";
 import { manyUploads } from "./cases/many-uploads.ts";
 import { missingRoutes } from "./cases/missing-routes.ts";
@@ -39,6 +40,7 @@ export const hostileCases: readonly HostileCase[] = [
   falsePeers,
   grownValues,
   pipelinedAppends,
+  earlyAppends,
   largeReads,
   slowBodies,
   slowWatchers,
@@ -50,9 +52,13 @@ export const hostileCases: readonly HostileCase[] = [
   lockLists,
   hugeScans,
   hugeTransactions,
+  groupChanges,
   smallValues,
   expiringValues,
   longPolls,
+  shortStreams,
+  costlyFilters,
+  manyQueues,
   queueTakers,
   manyConnections,
   endlessHeads,

@@ -121,3 +121,8 @@ export async function pause({ signal }: Target, ms: number): Promise<void> {
 export function head(method: string, path: string, headers: readonly string[] = []): string {
   return [`${method} ${path} HTTP/1.1`, "Host: localhost", ...headers, "", ""].join("\r\n");
 }
+
+/** Returns the request for a transaction without comparisons. */
+export function transaction(success: readonly object[]): HostileRequest {
+  return { method: "POST", path: "/v1/txn", body: JSON.stringify({ success }) };
+}

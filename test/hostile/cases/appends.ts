@@ -27,3 +27,20 @@ export const pipelinedAppends: HostileCase = {
       await untilOver(target);
     }),
 };
+
+export const earlyAppends: HostileCase = {
+  name: "early-appends",
+  does: "sends batches that write a new value of 1 MB and append to it 127 times",
+  stored: "nothing",
+  attack: (target) =>
+    crowd(target, 8, (place, round) => {
+      const key = `early-${place}-${round}`;
+      const appends = Array.from({ length: 127 }, () => ({ op: "append", key, value: "y" }));
+      const operations = [{ op: "put", key, value: "x".repeat(1_000_000) }, ...appends];
+      return send(target, {
+        method: "POST",
+        path: "/v1/batch",
+        body: JSON.stringify({ operations }),
+      });
+    }),
+};

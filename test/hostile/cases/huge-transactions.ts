@@ -1,5 +1,5 @@
 import type { HostileCase } from "../hostile-case.ts";
-import { crowd, send } from "../sockets.ts";
+import { crowd, send, transaction } from "../sockets.ts";
 
 const operations = 128;
 const valueBytes = 15 * 1024;
@@ -28,5 +28,22 @@ export const hugeTransactions: HostileCase = {
         body: bodies[place] ?? "",
       }),
     );
+  },
+};
+
+export const groupChanges: HostileCase = {
+  name: "group-changes",
+  does: "runs 200 small transactions at a time, which join and leave a large TTL group 64 times",
+  stored: "nothing",
+  async attack(target) {
+    await send(target, { method: "PUT", path: "/v1/ttl-groups/{t}g?ttl=1h" });
+    const join = (key: string): object => ({ op: "put", key, value: "", ttl: "group:{t}g" });
+    for (let round = 0; round < 10; round += 1) {
+      const keys = Array.from({ length: 99 }, (_, at) => `{t}${round}-${at}`.padEnd(60, "x"));
+      await send(target, transaction(keys.map(join)));
+    }
+    const pair = [join("{t}x"), { op: "delete", key: "{t}x" }];
+    const request = transaction(Array.from({ length: operations / 2 }, () => pair).flat());
+    await crowd(target, 200, () => send(target, request));
   },
 };

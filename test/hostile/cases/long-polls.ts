@@ -18,3 +18,10 @@ export const longPolls: HostileCase = {
     await Promise.all([waiting, changing]);
   },
 };
+
+export const shortStreams: HostileCase = {
+  name: "short-streams",
+  does: "opens streams of events that end after a millisecond, 100 at a time",
+  stored: "nothing",
+  attack: (target) => crowd(target, 100, () => send(target, { path: "/v1/events?timeout=1ms" })),
+};
