@@ -1,3 +1,4 @@
+import { join } from "node:path";
 import { type Load, measure, type Sample, warmUp } from "./measure.ts";
 import type { BenchOptions } from "./options.ts";
 import { preload } from "./preload.ts";
@@ -13,21 +14,55 @@ interface Step {
   readonly reads: readonly Sample[];
 }
 
-/** Measures the same load with 1, 8 and 64 shards. Each measurement uses a new cluster. */
+/**
+ * Measures the same load with 1, 8 and 64 shards. The three clusters get the load in alternating
+ * rounds, because the speed of a machine changes over time.
+ */
 export async function shards(options: BenchOptions): Promise<Report> {
-  const { directory } = options;
-  const steps: Step[] = [];
-  for (const count of [1, 8, 64]) {
-    const label = `${count} shard${count === 1 ? "" : "s"}`;
-    const load = loadOf(options);
-    const step = await withFlotilla({ directory, shards: count }, async (store) => {
-      await preload(store, { ...load, from: 1, to: load.keys });
-      await warmUp(store, load, options.warmupSeconds);
-      return writesAndReads(store, load, { label, rounds: options.rounds });
-    });
-    steps.push(step);
-  }
+  const steps = await withShardCounts(options, [1, 8, 64], []);
   return reportOf("shards", `Number of shards, ${connections} connections`, steps);
+}
+
+/** A running cluster and its measurements so far. */
+interface RunningStep extends Step {
+  readonly store: Store;
+  readonly writes: Sample[];
+  readonly reads: Sample[];
+}
+
+/** Starts a cluster for each of `counts`, and then measures them together with `running`. */
+async function withShardCounts(
+  options: BenchOptions,
+  [count, ...others]: readonly number[],
+  running: readonly RunningStep[],
+): Promise<readonly Step[]> {
+  if (count === undefined) {
+    return alternate(running, options);
+  }
+  const label = `${count} shard${count === 1 ? "" : "s"}`;
+  const directory = join(options.directory, String(count));
+  return withFlotilla(
+    { directory, shards: count, portOffset: 10 * running.length },
+    async (store) => {
+      await warm(store, options, options.keys);
+      return withShardCounts(options, others, [
+        ...running,
+        { label, store, writes: [], reads: [] },
+      ]);
+    },
+  );
+}
+
+async function alternate(steps: readonly RunningStep[], options: BenchOptions): Promise<Step[]> {
+  for (let round = 0; round < options.rounds; round += 1) {
+    for (const { store, writes } of steps) {
+      writes.push(await measure(store, loadOf(options)));
+    }
+    for (const { store, reads } of steps) {
+      reads.push(await measure(store, { ...loadOf(options), workload: "read" }));
+    }
+  }
+  return steps.map(({ label, writes, reads }) => ({ label, writes, reads }));
 }
 
 /**

@@ -28,6 +28,8 @@ export interface FlotillaOptions {
    * TLS can run at the same time.
    */
   readonly isSecure?: boolean;
+  /** Added to all ports, so that several clusters can run at the same time. Less than 90. */
+  readonly portOffset?: number;
 }
 
 /** Debugger port of the first node. */
@@ -44,15 +46,23 @@ export function pin(store: Store): void {
  * Starts a new cluster and calls `use`. Afterwards, stops the cluster, even if `use` has failed.
  */
 export async function withFlotilla<T>(
-  { directory, nodes = 3, shards, flags, isInspected, isSecure = false }: FlotillaOptions,
+  {
+    directory,
+    nodes = 3,
+    shards,
+    flags,
+    isInspected,
+    isSecure = false,
+    portOffset = 0,
+  }: FlotillaOptions,
   use: (store: Store) => Promise<T>,
 ): Promise<T> {
   const cluster = new LocalCluster({
     nodes,
     shards,
     replicationFactor: nodes,
-    basePort: isSecure ? 18_291 : 18_091,
-    peerBasePort: isSecure ? 17_291 : 17_091,
+    basePort: portOffset + (isSecure ? 18_291 : 18_091),
+    peerBasePort: portOffset + (isSecure ? 17_291 : 17_091),
     ...(isSecure ? { certificates: await trustedCertificates(directory) } : {}),
     dataDirectory: join(directory, "flotilla"),
     fresh: true,
