@@ -80,6 +80,39 @@ function connectionTests(isSecure: boolean): void {
     await server.close();
   });
 
+  for (const [what, request, status] of [
+    ["without Host", "GET /livez HTTP/1.1\r\n", 400],
+    ["with an unknown Expect", "GET /livez HTTP/1.1\r\nHost: localhost\r\nExpect: x\r\n", 417],
+    ["for a probe", "GET /livez HTTP/1.1\r\nHost: localhost\r\n", 200],
+  ] as const) {
+    test(
+      `pipelined requests ${what} count until they are answered`,
+      { timeout: 20_000 },
+      async (t) => {
+        const server = await startServer({}, { certificate: await certificate });
+        const socket = connect((await server.listen()).port);
+        const blocked = Promise.withResolvers<void>();
+        t.after(() => {
+          blocked.resolve();
+          socket.destroy();
+          return server.close();
+        });
+        const heldUntil = async (isReached: (bytes: number) => boolean): Promise<void> => {
+          while (!isReached(server.app.admission.load.heldBytes) && !t.signal.aborted) {
+            await new Promise(setImmediate);
+          }
+        };
+        server.service.intercept = () => blocked.promise;
+        const large = `${request}X: ${"x".repeat(15_000)}\r\n\r\n`;
+        socket.write(`${get("/v1/kv/a")}${large.repeat(14)}${request}Connection: close\r\n\r\n`);
+        await heldUntil((bytes) => bytes > 14 * 23_000);
+        blocked.resolve();
+        assert.match(await readToEnd(socket), new RegExp(`HTTP/1.1 ${status} `));
+        await heldUntil((bytes) => bytes === 0);
+      },
+    );
+  }
+
   test("a client that does not read its answers is disconnected", async () => {
     const cut = Promise.withResolvers<string>();
     const observer = observing(cut.resolve);

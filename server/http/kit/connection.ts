@@ -15,14 +15,19 @@ const bufferedBytesMax = 128 * 1024;
 const bufferingMs = 0.5;
 /** Estimated memory of an open connection without requests: its socket and its parser. */
 export const connectionBytes = 16 * 1024;
-/** Estimated memory of a pipelined request that waits. */
-const headBytes = 8 * 1024;
+/** Estimated memory of a pipelined request without its URL and its headers. */
+const pipelinedBytes = 8 * 1024;
+/** Estimated memory of the name or the value of a header, in addition to its characters. */
+const headerPartBytes = 64;
 
-/** A request that has not begun yet. `heldBytes` is the memory that is counted for it. */
+/** A request that has not begun yet. */
 interface WaitingRequest {
   readonly response: ServerResponse;
   readonly begin: () => void;
-  readonly heldBytes: number;
+  /** Memory of the body, which is counted until the request begins. */
+  readonly bodyBytes: number;
+  /** Memory of the head of a pipelined request, which is counted until it is answered. */
+  readonly headBytes: number;
 }
 
 /**
@@ -67,21 +72,23 @@ export class Connection {
   received(response: ServerResponse, begin: () => void): void {
     const open = this.#underWay.length + this.#waiting.length;
     if (open === 0) {
-      const heldBytes = bufferedBytesOf(response);
-      if (heldBytes === 0 || this.account.hold(heldBytes) === null) {
-        this.#waiting.push({ response, begin, heldBytes });
+      const bodyBytes = bufferedBytesOf(response);
+      const request = { response, begin, bodyBytes, headBytes: 0 };
+      if (bodyBytes === 0 || this.account.hold(bodyBytes) === null) {
+        this.#waiting.push(request);
         this.#turns.add(this);
       } else {
         // The client has reached its memory limit. Begin at once, so that the body is counted.
-        this.#begin(response, begin);
+        this.#begin(request);
       }
       return;
     }
+    const headBytes = headBytesOf(response);
     if (open >= openMax || this.account.hold(headBytes) !== null) {
       this.#isOver = true;
       return;
     }
-    this.#waiting.push({ response, begin, heldBytes: headBytes });
+    this.#waiting.push({ response, begin, bodyBytes: 0, headBytes });
     // Stop reading from the socket, so that the client's next requests stay in the kernel.
     this.#socket.pause();
     this.#isPaused = true;
@@ -94,8 +101,8 @@ export class Connection {
   beginNext(): boolean {
     const next = this.#waiting.shift();
     if (next !== undefined) {
-      this.account.release(next.heldBytes);
-      this.#begin(next.response, next.begin);
+      this.account.release(next.bodyBytes);
+      this.#begin(next);
     }
     if (this.#waiting.length === 0) {
       this.#afterWaiting?.();
@@ -146,7 +153,10 @@ export class Connection {
    * closed.
    */
   closed(): void {
-    const waitingBytes = this.#waiting.reduce((sum, { heldBytes }) => sum + heldBytes, 0);
+    const waitingBytes = this.#waiting.reduce(
+      (sum, each) => sum + each.headBytes + each.bodyBytes,
+      0,
+    );
     this.account.release(connectionBytes + waitingBytes);
     this.#waiting.length = 0;
     for (const response of [...this.#underWay]) {
@@ -164,25 +174,31 @@ export class Connection {
     return this.#waiting.length > 0 && this.#underWay.length < underWayMax;
   }
 
-  #begin(response: ServerResponse, begin: () => void): void {
+  #begin({ response, begin, headBytes }: WaitingRequest): void {
     this.#underWay.push(response);
-    response.on("close", () => this.#answered(response));
+    response.on("close", () => this.#answered(response, headBytes));
     begin();
   }
 
-  #answered(response: ServerResponse): void {
+  #answered(response: ServerResponse, headBytes: number): void {
     const at = this.#underWay.indexOf(response);
     if (at < 0) {
       // The event has come twice; see `closed`.
       return;
     }
     this.#underWay.splice(at, 1);
+    this.account.release(headBytes);
     if (this.#mayBegin) {
       this.#turns.add(this);
     } else if (this.#isOver && this.#underWay.length === 0) {
       this.#socket.destroySoon();
     }
   }
+}
+
+function headBytesOf({ req: { url = "", rawHeaders } }: ServerResponse): number {
+  const headerBytes = rawHeaders.reduce((sum, { length }) => sum + headerPartBytes + length, 0);
+  return pipelinedBytes + url.length + headerBytes;
 }
 
 /** Returns how much of a request's body can arrive while the request waits, or 0 if it is short. */

@@ -4,6 +4,7 @@ import {
   type RequestListener,
   type Server,
   type ServerOptions,
+  type ServerResponse,
 } from "node:http";
 import { createServer as createTlsServer, type Server as TlsServer } from "node:https";
 import type { Socket } from "node:net";
@@ -68,21 +69,34 @@ export class Connections {
    * allow.
    */
   createServer(options: ServerOptions, handler: RequestListener): Server | TlsServer {
+    // Node would refuse a missing Host and an unknown Expect by itself, outside of all limits.
+    const server = this.#newServer({ ...options, requireHostHeader: false });
     const onRequest: RequestListener = (request, response) => {
-      const connection = this.#connections.get(request.socket);
-      connection?.received(response, () => handler(request, response));
-      if (connection !== undefined && bufferedBytesOf(response) > uploadBytes) {
-        this.#countUpload(connection.account);
-      }
+      const lacksHost = request.headers.host === undefined && request.httpVersion === "1.1";
+      this.#received(response, lacksHost ? refusing(400) : handler);
     };
+    const onExpectation: RequestListener = (_request, response) =>
+      this.#received(response, refusing(417));
+    return server.on("request", onRequest).on("checkExpectation", onExpectation);
+  }
+
+  #received(response: ServerResponse, handler: RequestListener): void {
+    const connection = this.#connections.get(response.req.socket);
+    connection?.received(response, () => handler(response.req, response));
+    if (connection !== undefined && bufferedBytesOf(response) > uploadBytes) {
+      this.#countUpload(connection.account);
+    }
+  }
+
+  #newServer(options: ServerOptions): Server | TlsServer {
     const { certificate } = this.#options;
     if (certificate === null) {
-      const server = createServer(options, onRequest);
+      const server = createServer(options);
       return server.on("connection", (socket: Socket) => this.#opened(socket));
     }
     const handshakeTimeout = options.headersTimeout;
     const tls = { ...certificate.current.context, handshakeTimeout, ALPNProtocols: ["http/1.1"] };
-    const server = createTlsServer({ ...options, ...tls }, onRequest);
+    const server = createTlsServer({ ...options, ...tls });
     certificate.onChange(({ context }) => server.setSecureContext(context));
     server.on("connection", (socket: Socket) => this.#beganTls(socket));
     // Close the connection after a failed TLS handshake. Node would treat the handshake as a
@@ -200,4 +214,9 @@ export class Connections {
       }
     });
   }
+}
+
+/** Returns a handler that answers with a status alone, and closes the connection. */
+function refusing(status: number): RequestListener {
+  return (_request, response) => void response.writeHead(status, { connection: "close" }).end();
 }
