@@ -110,7 +110,7 @@ export class JobRequests implements ClusterOperations {
     const objections = (ids: readonly NodeId[]) => objectionsToStop(map, survey, new Set(ids));
     return {
       objections: objections(nodes),
-      alone: nodes.filter((id) => objections([id]).length === 0),
+      alone: [...new Set(nodes)].filter((id) => objections([id]).length === 0),
     };
   }
 

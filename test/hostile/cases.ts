@@ -2,7 +2,7 @@ import { earlyAppends, grownValues, pipelinedAppends } from "./cases/appends.ts"
 import { compressedBodies } from "./cases/compressed-bodies.ts";
 import { connectionChurn } from "./cases/connection-churn.ts";
 import { deepJson } from "./cases/deep-json.ts";
-import { endlessHeads } from "./cases/endless-heads.ts";
+import { endlessHeads, parkedHeads } from "./cases/endless-heads.ts";
 import { falsePeers } from "./cases/false-peers.ts";
 import { hugeScans } from "./cases/huge-scans.ts";
 import { groupChanges, hugeTransactions } from "./cases/huge-transactions.ts";
@@ -21,7 +21,7 @@ import { resumedWatches, slowWatchers } from "./cases/slow-watchers.ts";
 import { expiringValues, smallValues } from "./cases/small-values.ts";
 import { touchedValues } from "./cases/touched-values.ts";
 import { unfinishedBatches } from "./cases/unfinished-batches.ts";
-import { escapedAnswers, lockLists } from "./cases/grown-answers.ts";
+import { escapedAnswers, lockLists, lockReads } from "./cases/grown-answers.ts";
 import { unreadAnswers } from "./cases/unread-answers.ts";
 import { unreadPages } from "./cases/unread-pages.ts";
 import { unreadScans, unreadStates } from "./cases/unread-streams.ts";
@@ -50,6 +50,7 @@ export const hostileCases: readonly HostileCase[] = [
   unreadPages,
   escapedAnswers,
   lockLists,
+  lockReads,
   hugeScans,
   hugeTransactions,
   groupChanges,
@@ -62,6 +63,7 @@ export const hostileCases: readonly HostileCase[] = [
   queueTakers,
   manyConnections,
   endlessHeads,
+  parkedHeads,
   compressedBodies,
   deepJson,
   missingRoutes,

@@ -90,6 +90,7 @@ export async function scan(
     } else {
       prefixes.push(jsonKey(listed.prefix));
       bytes += listed.prefix.length;
+      hasRoom = request.exchange.hold(formsOfItem * listed.prefix.length) === null;
     }
   }
   const more = await listing.hasMore();

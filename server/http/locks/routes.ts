@@ -159,6 +159,9 @@ async function onRelease(
   answer(request, reply, lock, { released: true });
 }
 
+/** Factor by which a value can be larger as JSON. */
+const jsonGrowthMax = 6;
+
 async function onLook(
   kit: RouteKit,
   forms: LockForms,
@@ -168,7 +171,9 @@ async function onLook(
   const { lock, query } = named(kit, forms.look, request);
   const consistency = consistencyOf(query.consistency, request.headers);
   const context = contextOf(kit, request, query.timeout);
-  answer(request, reply, lock, jsonLock(await readLock(kit, lock, consistency, context)));
+  const view = await readLock(kit, lock, consistency, context);
+  const bytes = jsonGrowthMax * locksBytes([{ name: lock, lock: view }]);
+  await runWork(bytes, () => answer(request, reply, lock, jsonLock(view)));
 }
 
 async function onList(

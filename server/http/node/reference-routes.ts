@@ -34,8 +34,14 @@ export function referenceRoutes(describe: () => OpenApiObject): Routes {
       });
     }
     for (const [url, file, type] of viewerFiles) {
+      // All answers share one copy. A read that has failed is repeated for the next request.
+      let reading: Promise<Buffer> | null = null;
       app.get(url, { config }, async (_request, reply) => {
-        const content = await readFile(require.resolve(file));
+        reading ??= readFile(require.resolve(file)).catch((error: unknown) => {
+          reading = null;
+          throw error;
+        });
+        const content = await reading;
         return reply
           .header("content-type", type)
           .header("cache-control", "public, max-age=3600")

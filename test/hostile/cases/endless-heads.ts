@@ -1,5 +1,5 @@
 import type { HostileCase } from "../hostile-case.ts";
-import { crowd, openSocket, pause } from "../sockets.ts";
+import { crowd, head, openSocket, pause, sendUnread } from "../sockets.ts";
 
 export const endlessHeads: HostileCase = {
   name: "endless-heads",
@@ -14,4 +14,19 @@ export const endlessHeads: HostileCase = {
         socket.write(`X-A: ${"a".repeat(1000)}\r\n`);
       }
     }),
+};
+
+export const parkedHeads: HostileCase = {
+  name: "parked-heads",
+  does: "pipelines requests behind a stream: without Host, with Expect, or with 990 headers",
+  stored: "nothing",
+  async attack(target) {
+    const stream = head("GET", "/v1/events");
+    const headers = Array.from({ length: 990 }, (_, at) => `Ab${at}: cd${at}`);
+    await Promise.all([
+      sendUnread(target, 300, stream + "GET / HTTP/1.1\r\n\r\n".repeat(3600)),
+      sendUnread(target, 300, stream + head("GET", "/", ["Expect: x"]).repeat(1000)),
+      sendUnread(target, 300, stream + head("GET", "/livez", headers).repeat(15)),
+    ]);
+  },
 };

@@ -1,5 +1,5 @@
 import { type HostileCase, largeBytes } from "../hostile-case.ts";
-import { head, send, sendUnread } from "../sockets.ts";
+import { crowd, head, send, sendUnread } from "../sockets.ts";
 
 /** JSON needs six bytes for this character. */
 const escaped = "\u0001";
@@ -32,5 +32,22 @@ export const lockLists: HostileCase = {
       await Promise.all(paths.map((path) => send(target, { method: "POST", path, body })));
     }
     await sendUnread(target, 500, head("GET", "/v1/locks?limit=1000"));
+  },
+};
+
+export const lockReads: HostileCase = {
+  name: "lock-reads",
+  does: "reads a lock whose queue has 1.5 MB as JSON, 500 requests at a time",
+  stored: "nothing",
+  async attack(target) {
+    const bodies = Array.from({ length: 61 }, (_, at) =>
+      JSON.stringify({ owner: `o${at}`, ttl: "1h", value: escaped.repeat(4096) }),
+    );
+    await Promise.all(
+      bodies.map((body) =>
+        send(target, { method: "POST", path: "/v1/locks/large?stay=true", body }),
+      ),
+    );
+    await crowd(target, 500, () => send(target, { path: "/v1/locks/large" }));
   },
 };
