@@ -131,6 +131,10 @@ export class Replica {
     this.retention = new LogRetention({
       retainedBytes: options.retainedBytes,
       retainedEntries: options.limits.retainedEntries,
+      isNeeded: (index) =>
+        [...this.raft.status().progress.values()].some(
+          (to) => to.isRecentlyActive && to.matchIndex < index,
+        ),
     });
     for (const entry of recovered.entries) {
       if (entry.index <= recovered.appliedIndex) {

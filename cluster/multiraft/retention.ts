@@ -8,6 +8,8 @@ import { LogIndex } from "../types.ts";
 export interface RetentionLimits {
   readonly retainedBytes: () => number;
   readonly retainedEntries: number;
+  /** Returns whether an active follower still lacks this entry. By default, none does. */
+  readonly isNeeded?: (index: LogIndex) => boolean;
 }
 
 /** Prevents the compaction of the entries after `index`. */
@@ -23,7 +25,7 @@ export interface LogHold {
 const entryBytes = 160;
 /**
  * A large entry can make a segment several times as large as its limit. Such a segment is only kept
- * for this number of further entries.
+ * for this number of further entries, or until all active followers have it.
  */
 const entriesAfterOversized = 256;
 
@@ -31,7 +33,7 @@ const entriesAfterOversized = 256;
  * Decides how many applied log entries a replica keeps, so that a follower that is slightly behind
  * does not need a snapshot. The log is divided into segments. When a segment is full, a new one
  * begins, and everything before the full segment can be compacted (deleted). So between one and two
- * segments are kept.
+ * segments are kept, unless the full segment is much too large.
  */
 export class LogRetention {
   readonly #limits: RetentionLimits;
@@ -85,8 +87,9 @@ export class LogRetention {
       this.#segmentEnd = entry.index;
       this.#bytes = 0;
       this.#entries = 0;
-    } else if (this.#isOversized && this.#entries >= entriesAfterOversized) {
-      this.#compactable = this.#segmentEnd;
+    } else if (this.#isOversized && this.#entries % entriesAfterOversized === 0) {
+      const isNeeded = this.#limits.isNeeded?.(this.#segmentEnd) === true;
+      this.#compactable = isNeeded ? this.#compactable : this.#segmentEnd;
     }
   }
 

@@ -36,3 +36,13 @@ test("a huge entry is not kept until small entries have filled a segment", () =>
     assert.equal(retention.compactableIndex, index > 256 ? 1 : 0);
   }
 });
+
+test("a huge entry is kept while a follower lacks it", () => {
+  let index = 1;
+  const isNeeded = (): boolean => index < 300;
+  const retention = new LogRetention({ retainedBytes: () => 1000, retainedEntries: 1e9, isNeeded });
+  for (; index <= 600; index += 1) {
+    apply(retention, index, index === 1 ? 100_000 : 1);
+    assert.equal(retention.compactableIndex, index > 512 ? 1 : 0);
+  }
+});
