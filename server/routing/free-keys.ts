@@ -88,7 +88,7 @@ export class FreeKeys {
     const takers = this.#takers.get(name) ?? [];
     while (takers.length > 0) {
       const served = takers.splice(0, takersPerSearch);
-      const deadlineMs = Math.min(...served.map((taker) => taker.deadlineMs));
+      const deadlineMs = Math.max(...served.map((taker) => taker.deadlineMs));
       try {
         const keys = await this.#search(shard, prefix, served.length, deadlineMs);
         served.forEach(({ choose }, at) => choose(keys && (keys[at] ?? "none")));

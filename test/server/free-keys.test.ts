@@ -84,7 +84,7 @@ test("a node that loses its leadership during a choice reserves no key", async (
   assert.equal(await choose(), "q/1");
 });
 
-test("a later search has the deadline of its own takers", async () => {
+test("a later search has the latest deadline of its own takers", async () => {
   const { machine } = await ShardHarness.create();
   const deadlines: number[] = [];
   const freeKeys = new FreeKeys({
@@ -94,7 +94,7 @@ test("a later search has the deadline of its own takers", async () => {
     clock: () => 0,
   });
   await Promise.all(
-    [100, 200].map((deadlineMs) => freeKeys.choose(shard, bytes("q/"), deadlineMs)),
+    [100, 200, 1].map((deadlineMs) => freeKeys.choose(shard, bytes("q/"), deadlineMs)),
   );
   assert.deepEqual(deadlines, [100, 200]);
 });
