@@ -122,7 +122,7 @@ export class Attempts {
       const command = {
         shard,
         command: bytes,
-        weight: bytes.length + estimate.storedBytes,
+        weight: bytes.length + estimate.storedBytes + estimate.sharedBytes,
         span: "internal",
         trace: context.trace,
       } as const;

@@ -147,15 +147,16 @@ export class RequestServer {
       return;
     }
     const { envelope, estimate } = examined;
-    const weight = payload.length + estimate.storedBytes;
+    const ownBytes = payload.length + estimate.storedBytes;
     const wouldFillDisks =
       envelope !== null && majorities.isDiskLow(shard) && mayGrow(envelope.command);
     const lacksDeadline = envelope !== null && exceedsDeadlines(shard, envelope);
-    if (lacksDeadline || wouldFillDisks || holding.hold(bytesHeldFor(weight)) !== null) {
+    if (lacksDeadline || wouldFillDisks || holding.hold(bytesHeldFor(ownBytes)) !== null) {
       estimate.end();
       this.#respond(from, request, "overloaded", lacksDeadline ? deadlinesReason : nothing);
       return;
     }
+    const weight = ownBytes + estimate.sharedBytes;
     const proposal = { shard, command: payload, weight, span: "server", trace } as const;
     propose(this.#options, proposal, (proposed) => {
       estimate.end();
@@ -166,8 +167,8 @@ export class RequestServer {
   }
 
   /**
-   * Returns the envelope of a write, which is null for the meta shard, and the size of the stored
-   * values that it reads and rewrites. Returns null if this node cannot decode the command, which
+   * Returns the envelope of a write, which is null for the meta shard, and its estimate,
+   * which the caller must end. Returns null if this node cannot decode the command, which
    * may come from a newer release. Such a command must not enter the log, because every replica
    * must be able to read it.
    */

@@ -369,8 +369,8 @@ export class MergedStream implements ChangeSink, WatchStream {
   }
 
   /**
-   * Returns the turn for reading from a feed, or null if it may be read at once. Do not await null:
-   * all watches of a change would then get their turn before the first one has used any time.
+   * Resolves when a feed may be read. Returns null if it may be read at once. Do not await null:
+   * all watches of a change would then continue before the first one has used any time.
    */
   #turnFor(feed: ShardFeed): Promise<void> | null {
     return feed.readsHere ? (this.#options.request.nextTurn?.() ?? null) : null;

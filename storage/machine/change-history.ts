@@ -22,7 +22,7 @@ const freshBytesMax = 32 * 1024;
 const entryBytesPerFreshByte = 32;
 /** Readers share a decoded entry, and therefore its JSON, if it has a change of this size. */
 const sharedBytesMin = 4 * 1024;
-/** The history asks for its maximum size again after changes of this part of that size. */
+/** Fraction of the maximum size that may be added before the limit is read again. */
 const askShare = 1 / 64;
 const askBytesMax = 4 * 1024;
 
@@ -73,7 +73,7 @@ export class ChangeHistory {
   /**
    * Creates an empty history.
    *
-   * @param bytesMax returns the maximum size of the encoded changes. Called again and again,
+   * @param bytesMax returns the maximum size of the encoded changes. Called periodically,
    *   because the shards of a node share this memory
    * @param index applied index at which the history begins
    * @param isWatched returns whether the node has watches
@@ -118,7 +118,7 @@ export class ChangeHistory {
     }
   }
 
-  /** Returns the maximum size. Asks for it only now and then, because that involves all shards. */
+  /** Returns the maximum size. Asks for it only periodically, because that involves all shards. */
   #bytesMaxFor(addedBytes: number): number {
     this.#limit.validBytes -= addedBytes + eventBytesMin;
     if (this.#limit.validBytes < 0) {

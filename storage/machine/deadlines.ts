@@ -70,6 +70,8 @@ const dueBytesMax = 4 * 1024 * 1024;
 /** Rate at which checkpoints may rewrite rows of locks and groups, and the size of a burst. */
 const checkpointBytesPerMs = 256;
 const checkpointBytesMax = 1024 * 1024;
+/** Records that the rate has excluded come earlier next time, so others are excluded then. */
+const skippedStepShare = 0.8;
 
 /** Returns the size of the records that a command for a deadline changes. */
 export interface DeadlineCosts {
@@ -234,10 +236,11 @@ export class Deadlines {
       }
       if (now < first.atMs) {
         const hasRoom = remaining.length < checkpointRecordsMax && commands.length + 1 < limit;
-        if (hasRoom && this.#affordsCheckpoint(first, costs)) {
+        const isAffordable = !hasRoom || this.#affordsCheckpoint(first, costs);
+        if (hasRoom && isAffordable) {
           remaining.push(this.#checkpoint(first));
         }
-        this.#heap.move(first, this.#wakeMs(first));
+        this.#heap.move(first, this.#wakeMs(first, isAffordable ? 1 : skippedStepShare));
       } else if (now < this.#graceEndMs) {
         this.#heap.move(first, Math.ceil(this.#graceEndMs));
       } else {
@@ -296,12 +299,12 @@ export class Deadlines {
   }
 
   /** Returns the time of the next action for this deadline: a checkpoint or the expiration. */
-  #wakeMs(deadline: Deadline): number {
+  #wakeMs(deadline: Deadline, stepShare = 1): number {
     const step = Math.max(
       checkpointStepMinMs,
       Math.min(deadline.ttlMs / 4, this.#options.checkpointIntervalMs),
     );
-    return Math.min(deadline.atMs, Math.ceil(this.#options.clock() + step));
+    return Math.min(deadline.atMs, Math.ceil(this.#options.clock() + stepShare * step));
   }
 
   #checkpoint(deadline: Deadline): TtlCheckpointCommand["remaining"][number] {

@@ -12,12 +12,28 @@ import { decodeStoredGroup, groupBytesMax, sweepBytesMax, type TtlGroups } from 
 export interface Estimate {
   /** Size of the stored records that the command reads, and usually writes again. */
   readonly storedBytes: number;
+  /**
+   * Cost of the TTL groups and fences of its keys, in bytes. They take time, but hardly any memory,
+   * because commands share these rows or only read them.
+   */
+  readonly sharedBytes: number;
   /** Must be called once, when the command was applied or will not be applied. */
   readonly end: () => void;
 }
 
 /** The estimate for a command that reads no stored records. */
-export const noEstimate: Estimate = { storedBytes: 0, end: () => {} };
+export const noEstimate: Estimate = { storedBytes: 0, sharedBytes: 0, end: () => {} };
+
+/** Cost of searching a row, relative to writing it. */
+const searchShare = 1 / 4;
+
+/** The parts of an estimate that the operations of a command add to. */
+interface Tally {
+  readonly growths: Growth[];
+  /** The groups and locks that are already counted. Null if there are none. */
+  rows: Set<string> | null;
+  sharedBytes: number;
+}
 
 type KeyOperation = TransactionOperation | Extract<Command, { type: "touch" }>;
 
@@ -37,26 +53,27 @@ export class StoredBytes {
   }
 
   estimate(command: Command): Estimate {
-    const growths: Growth[] = [];
-    const storedBytes = this.#ofCommand(command, growths);
-    return { storedBytes, end: () => growths.forEach((growth) => this.#pending.remove(growth)) };
+    const tally: Tally = { growths: [], rows: null, sharedBytes: 0 };
+    const storedBytes = this.#ofCommand(command, tally);
+    const end = (): void => tally.growths.forEach((growth) => this.#pending.remove(growth));
+    return { storedBytes, sharedBytes: tally.sharedBytes, end };
   }
 
-  #ofCommand(command: Command, growths: Growth[]): number {
+  #ofCommand(command: Command, tally: Tally): number {
     switch (command.type) {
       case "put":
       case "delete":
       case "increment":
       case "append":
       case "touch":
-        return this.#ofOperations([command], growths);
+        return this.#ofOperations([command], tally);
       case "take":
         return this.#lengthOf(stateTable.keys, command.key);
       case "transaction": {
         const { compares, success, failure } = command;
         return (
           compares.reduce((sum, { key }) => sum + this.#lengthOf(stateTable.keys, key), 0) +
-          Math.max(this.#ofOperations(success, growths), this.#ofOperations(failure, growths))
+          Math.max(this.#ofOperations(success, tally), this.#ofOperations(failure, tally))
         );
       }
       case "lock_acquire":
@@ -76,33 +93,40 @@ export class StoredBytes {
     }
   }
 
-  #ofOperations(operations: readonly KeyOperation[], growths: Growth[]): number {
+  #ofOperations(operations: readonly KeyOperation[], tally: Tally): number {
     let bytes = 0;
-    let locks: Map<string, Uint8Array> | undefined;
     for (const operation of operations) {
       const keyBytes = this.#lengthOf(stateTable.keys, operation.key);
       bytes += keyBytes;
       if (operation.type === "get") {
         continue;
       }
-      // A write rewrites the TTL group that its key joins or leaves. Finding the second one reads
-      // the value, which is not worthwhile if the value is larger than any group.
-      const left = keyBytes < groupBytesMax ? this.#groups.groupOf(operation.key) : null;
-      bytes += Math.max(this.#ofGroup(left), this.#ofGroup(groupJoinedBy(operation)));
-      if (operation.fence !== null) {
-        (locks ??= new Map()).set(textOf(operation.fence.lock), operation.fence.lock);
+      const { key, fence } = operation;
+      this.#countGroup(groupJoinedBy(operation), tally);
+      // Finding the group that a key leaves reads its value. Skip values larger than any group.
+      if (keyBytes < groupBytesMax && (operation.type === "delete" || operation.ttlMs !== "keep")) {
+        this.#countGroup(this.#groups.groupOf(key), tally);
+      }
+      if (fence !== null && isFirstUse(rowOf(stateTable.locks, fence.lock), tally)) {
+        tally.sharedBytes += searchShare * this.#store.lengthOf(stateTable.locks, fence.lock);
       }
       for (const growth of growthsOf(operation)) {
         this.#pending.add(growth);
-        growths.push(growth);
+        tally.growths.push(growth);
       }
     }
-    locks?.forEach((lock) => (bytes += this.#store.lengthOf(stateTable.locks, lock)));
     return bytes;
   }
 
-  #ofGroup(name: Uint8Array | null): number {
-    return name === null ? 0 : Math.min(groupBytesMax, this.#lengthOf(stateTable.groups, name));
+  #countGroup(name: Uint8Array | null, tally: Tally): void {
+    if (name !== null) {
+      const share = isFirstUse(rowOf(stateTable.groups, name), tally) ? 1 : searchShare;
+      tally.sharedBytes += share * this.#ofGroup(name);
+    }
+  }
+
+  #ofGroup(name: Uint8Array): number {
+    return Math.min(groupBytesMax, this.#lengthOf(stateTable.groups, name));
   }
 
   #lengthOf(table: number, key: Uint8Array): number {
@@ -113,6 +137,14 @@ export class StoredBytes {
 
 function rowOf(table: number, key: Uint8Array): string {
   return `${table} ${textOf(key)}`;
+}
+
+/** Records that a command uses a row. Returns false if it has used the row before. */
+function isFirstUse(row: string, tally: Tally): boolean {
+  tally.rows ??= new Set();
+  const isFirst = !tally.rows.has(row);
+  tally.rows.add(row);
+  return isFirst;
 }
 
 function groupJoinedBy(operation: KeyOperation): Uint8Array | null {

@@ -8,9 +8,9 @@ const KiB = 1024;
 
 /** Returns the estimate for a command in whole KiB. */
 function estimatedKiB({ machine }: ShardHarness, command: Command): number {
-  const { storedBytes, end } = machine.storedBytes.estimate(command);
+  const { storedBytes, sharedBytes, end } = machine.storedBytes.estimate(command);
   end();
-  return Math.floor(storedBytes / KiB);
+  return Math.floor((storedBytes + sharedBytes) / KiB);
 }
 
 /** Returns a shard with locks `0`, `1`, ... Each has a row of more than 200 KiB. */
@@ -56,16 +56,22 @@ test("an estimate includes the TTL group that a key joins or leaves", async () =
   for (let at = 0; at < 30; at += 1) {
     harness.run(make.put(String(at).padEnd(KiB), "", { ttlMs }));
   }
-  const commands = [make.put("new", "", { ttlMs }), make.delete("member"), make.delete("other")];
+  const commands = [
+    make.put("new", "", { ttlMs }),
+    make.delete("member"),
+    make.append("member", ""),
+  ];
   assert.deepEqual(
     commands.map((command) => estimatedKiB(harness, command)),
     [30, 30, 0],
   );
 });
 
-test("an estimate includes the lock of a fence", async () => {
+test("an estimate includes the lock of a fence, but not as memory", async () => {
   const fence = { lock: bytes("0"), token: Revision(1) };
-  assert.ok(estimatedKiB(await withLargeLocks(1), make.put("a", "", { fence })) >= 200);
+  const { machine } = await withLargeLocks(1);
+  const { storedBytes, sharedBytes } = machine.storedBytes.estimate(make.put("a", "", { fence }));
+  assert.deepEqual([storedBytes, Math.floor(sharedBytes / KiB)], [0, 50]);
 });
 
 test("checkpoints rewrite only a few large locks at a time", async () => {
