@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { enableCompileCache } from "node:module";
 import { NodeId } from "../cluster/types.ts";
 import { readConfig } from "./config/config.ts";
-import { tuneEngine } from "./runtime/engine.ts";
+import { tuneEngine, warmUpQuickly } from "./runtime/engine.ts";
 import { createLog } from "./runtime/log.ts";
 import { systemTimers } from "./runtime/timers.ts";
 
@@ -32,6 +32,9 @@ async function main(): Promise<void> {
   }
   const { config: settings } = reading;
   const { isNamed, join, logLevel: level, logFormat: format } = settings;
+  if (join.length > 0) {
+    warmUpQuickly(systemTimers);
+  }
   // A node that joins might not know its id yet.
   const name = isNamed || join.length === 0 ? settings.nodeId : NodeId("new");
   let log = createLog({ node: name, level, format });

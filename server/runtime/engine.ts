@@ -2,11 +2,14 @@ import { executionAsyncResource } from "node:async_hooks";
 import { readdirSync, readFileSync } from "node:fs";
 import { constants, getPriority, setPriority } from "node:os";
 import { getHeapStatistics, setFlagsFromString } from "node:v8";
+import type { Timers } from "./timers.ts";
 
 /** Range of the growth of the heap between two full collections, in percent. */
 const growthMin = 20;
 const growthMax = 120;
 let growth = growthMax;
+
+const earlyTurbofan = "--invocation-count-for-turbofan=500";
 
 /**
  * V8 options of a node. package.json sets the size of the young generation on the command line,
@@ -33,7 +36,7 @@ let growth = growthMax;
 export const engineFlags = [
   `--heap-growing-percent=${growthMax}`,
   "--no-maglev",
-  "--invocation-count-for-turbofan=500",
+  earlyTurbofan,
   "--concurrent-turbofan-max-threads=1",
   "--no-allocation-site-pretenuring",
   "--no-parallel-scavenge",
@@ -62,6 +65,24 @@ export function tuneEngine(): void {
   process.env["UV_THREADPOOL_SIZE"] ??= threads;
   lowerBackgroundPriority();
   keepTickShape();
+}
+
+/** V8 options for `warmUpQuickly`. */
+export const warmUpFlags = [
+  "--maglev",
+  "--invocation-count-for-maglev=100",
+  "--invocation-count-for-turbofan=10000",
+] as const;
+const warmUpMs = 60_000;
+
+/**
+ * Prefers the fast compiler Maglev to TurboFan for a minute. This suits a node that joins a running
+ * cluster: it gets its full load at once, and its slow first answers delay the other nodes, too.
+ * The price is that the node reaches its highest speed later.
+ */
+export function warmUpQuickly(timers: Timers): void {
+  warmUpFlags.forEach((flag) => setFlagsFromString(flag));
+  timers.after(warmUpMs, () => setFlagsFromString(earlyTurbofan));
 }
 
 const keptObjects: object[] = [];

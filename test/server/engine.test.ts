@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import { engineFlags, heapGrowth } from "../../server/runtime/engine.ts";
+import { engineFlags, heapGrowth, warmUpFlags } from "../../server/runtime/engine.ts";
 
 /** Address of the module for programs that run in a process of their own. */
 const engine = import.meta.resolve("../../server/runtime/engine.ts");
@@ -11,7 +11,7 @@ test("V8 knows every flag that a node sets: it only prints a line about one that
     encoding: "utf8",
     maxBuffer: 1e7,
   });
-  for (const flag of engineFlags) {
+  for (const flag of [...engineFlags, ...warmUpFlags]) {
     const name = flag.replace(/^--(no-)?/, "--").replace(/=.*$/, "");
     assert.match(known, new RegExp(`^ +${name} \\(`, "m"), flag);
   }
