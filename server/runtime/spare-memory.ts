@@ -27,6 +27,8 @@ const idleShareMin = 0.3;
  * so it is not worthwhile between two bursts.
  */
 const calmMinMs = 5000;
+/** Busy time cancels this many times as much calm time, so a short disturbance cancels little. */
+const busyFactor = 2;
 /** Growth since the last return that makes another one worthwhile. */
 const growthMinBytes = 32 * 1024 * 1024;
 /** Duration of a return. V8 looks every 8 s whether it should begin, and then needs about 1 s. */
@@ -53,8 +55,8 @@ export class SpareMemory {
   #settledBytes: number;
   #settledMs: number;
   readonly #firstBytes: number;
-  /** When the node was last busy. */
-  #busyAtMs: number;
+  /** Recent calm time, up to `calmMinMs`. */
+  #calmMs = 0;
   /** When the current return ends, or null if V8 does not return memory now. */
   #endMs: number | null = null;
 
@@ -63,7 +65,6 @@ export class SpareMemory {
     this.#lookedMs = options.clock();
     this.#busyMs = options.busyMs();
     this.#idleMs = options.idleMs();
-    this.#busyAtMs = this.#lookedMs;
     this.#settledMs = this.#lookedMs;
     this.#firstBytes = options.residentBytes();
     this.#settledBytes = this.#firstBytes;
@@ -86,11 +87,12 @@ export class SpareMemory {
     this.#lookedMs = nowMs;
     this.#busyMs = busyMs;
     this.#idleMs = idleMs;
+    const gainedMs = isCalm ? elapsedMs : -busyFactor * elapsedMs;
+    this.#calmMs = Math.max(0, Math.min(calmMinMs, this.#calmMs + gainedMs));
     if (!isCalm) {
-      this.#busyAtMs = nowMs;
       this.#end();
     } else if (this.#endMs === null) {
-      if (nowMs - this.#busyAtMs < calmMinMs) {
+      if (this.#calmMs < calmMinMs) {
         return;
       }
       const isOld = nowMs - this.#settledMs > repeatMs;

@@ -85,3 +85,13 @@ test("a node stops returning memory when load comes back, and continues afterwar
   node.run(7);
   assert.ok(node.isReturning);
 });
+
+test("a node returns memory although its machine is busy for one second in five", () => {
+  const node = new FakeProcess();
+  node.residentMiB = 400;
+  for (let second = 1; second <= 10; second += 1) {
+    node.idleShare = second % 5 === 0 ? 0.1 : 0.6;
+    node.run(1);
+  }
+  assert.equal(node.returns, 1);
+});
