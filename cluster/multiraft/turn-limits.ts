@@ -63,6 +63,8 @@ interface Proposed {
 const delayMinMs = 20;
 /** Pause after such commands, relative to the delay. */
 const restRatio = 4;
+/** Above this delay, the ratio grows in proportion to the delay. */
+const longDelayMs = 40;
 const restMaxMs = 1000;
 /** Time after a light command in which further ones are expected. */
 const lightExpectedMs = 250;
@@ -78,7 +80,7 @@ const delayingShare = 0.25;
  *   commands arrive, too, the limit is one turn.
  * - If light commands wait after a turn with heavy commands, the next turn takes no heavy ones.
  * - If committing heavy commands took much longer than usual and light ones arrived meanwhile, the
- *   next heavy ones wait for four times the difference.
+ *   next heavy ones wait for at least four times the difference.
  */
 export class HeavyCommands {
   readonly #turnBytesMax: number;
@@ -156,7 +158,8 @@ export class HeavyCommands {
     if (!wasDelaying) {
       this.#usualMs = Math.min(tookMs, (this.#usualMs ?? tookMs) + 1);
     } else if (this.#lightAtMs >= oldest.atMs && delayMs > delayMinMs) {
-      this.#restEndMs = nowMs + Math.min(restRatio * delayMs, restMaxMs);
+      const ratio = restRatio * Math.max(1, delayMs / longDelayMs);
+      this.#restEndMs = nowMs + Math.min(ratio * delayMs, restMaxMs);
     }
   }
 }

@@ -83,14 +83,19 @@ describe("Heavy commands", () => {
     assert.ok(leader.turn());
   });
 
-  test("wait for four times the time for which they have delayed light commands", () => {
+  test("wait for a multiple of the time for which they have delayed light commands", () => {
     const leader = new FakeLeader();
     leader.proposals.hasLight = true;
     leader.commit(10, false);
-    assert.ok(leader.commit(110));
-    assert.deepEqual([leader.commit(10), leader.commit(10)], [false, false]);
-    assert.equal(leader.heavy.waitMs(), 4 * 100 - 20);
-    leader.nowMs += 4 * 100 - 20;
+    for (const [delayMs, factor] of [
+      [30, 4],
+      [80, 8],
+    ] as const) {
+      assert.ok(leader.commit(10 + delayMs));
+      assert.deepEqual([leader.commit(10), leader.commit(10)], [false, false]);
+      assert.equal(leader.heavy.waitMs(), factor * delayMs - 20);
+      leader.nowMs += factor * delayMs - 20;
+    }
     assert.ok(leader.commit(110));
   });
 
