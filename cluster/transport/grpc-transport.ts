@@ -22,6 +22,7 @@ import type {
 import type { NodeId } from "../types.ts";
 import { peerCredentials, type PeerCredentials } from "./credentials.ts";
 import { obstacle, openClient, reasonOf } from "./dial.ts";
+import { setFrameWindow } from "./flow-window.ts";
 import type { Close } from "./frame-codec.ts";
 import { openMetadata, readOpen, refusal } from "./handshake.ts";
 import { channelOptions, defaultLimits, type TransportLimits } from "./limits.ts";
@@ -130,6 +131,7 @@ export class GrpcTransport implements Transport {
     });
     const { listenAddress, own } = this.#options;
     const injector = server.createConnectionInjector(this.#credentials.server);
+    setFrameWindow(server, this.#limits.windowBytes);
     this.#listener = new PeerListener({
       secretPolicy: this.#credentials.secretPolicy,
       tlsPolicy: this.#credentials.tlsPolicy,
