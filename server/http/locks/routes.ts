@@ -188,7 +188,7 @@ async function onList(
   const cursor =
     next === undefined || !kit.service.hasFeature("lock_pages") ? null : writeCursor(next.name);
   const links = cursor === null ? [] : [...nextLink(request.raw.url ?? "", cursor)];
-  await runWork(locksBytes(locks), () => {
+  await runWork(jsonGrowthMax * locksBytes(locks), () => {
     const items = locks.map(({ name, lock }) => ({ ...jsonKey(name), ...jsonLock(lock) }));
     const rest = { more: next !== undefined, ...(cursor === null ? {} : { next_cursor: cursor }) };
     sendJson(reply, request.exchange, 200, { items, ...rest }, links);
