@@ -25,7 +25,7 @@ export interface LogHold {
 const entryBytes = 160;
 /**
  * A large entry can make a segment several times as large as its limit. Such a segment is only kept
- * for this number of further entries, or until all active followers have it.
+ * for this number of further entries. This wait repeats while an active follower lacks it.
  */
 const entriesAfterOversized = 256;
 

@@ -12,7 +12,7 @@ export interface TransportLimits {
   /** Maximum number of bytes that wait to be sent to one peer. Further frames are dropped. */
   readonly queueBytesMax: number;
   /**
-   * HTTP/2 flow-control window of each stream of frames: the number of bytes that can be
+   * HTTP/2 flow-control window of each connection for frames: the number of bytes that can be
    * in flight before the receiver has read any of them.
    */
   readonly windowBytes: number;

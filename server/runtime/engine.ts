@@ -79,6 +79,8 @@ const warmUpMs = 60_000;
  * Prefers the fast compiler Maglev to TurboFan for a minute. This suits a node that joins a running
  * cluster: it gets its full load at once, and its slow first answers delay the other nodes, too.
  * The price is that the node reaches its highest speed later.
+ *
+ * Afterwards, TurboFan optimizes early again. Maglev stays on, because it may still have jobs.
  */
 export function warmUpQuickly(timers: Timers): void {
   warmUpFlags.forEach((flag) => setFlagsFromString(flag));
