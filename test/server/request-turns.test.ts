@@ -73,16 +73,17 @@ test("a stream continues at once, but waits for its turn if there is much to do"
   assert.deepEqual(begun, ["busy", "calm", "busy", "busy"]);
 });
 
-test("a round waits while connections arrive, but not for ever", async (context) => {
+test("only a round after a full one waits for new connections, and not for ever", async (context) => {
   let nowMs = 0;
   context.mock.method(performance, "now", () => nowMs);
   const account = new Budget({ heldBytesMax: 1, ownerBytesMax: 1 }).open("a");
   const turns = new RequestTurns();
   const begunMs: number[] = [];
+  turns.inTurn(account, workMs, () => begunMs.push(nowMs));
   turns.inTurn(account, 0, () => begunMs.push(nowMs));
   for (; nowMs < 10; nowMs += 1) {
     turns.accepted();
     await new Promise(setImmediate);
   }
-  assert.deepEqual(begunMs, [5]);
+  assert.deepEqual(begunMs, [0, 6]);
 });

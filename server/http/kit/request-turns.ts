@@ -71,7 +71,8 @@ export class RequestTurns {
 
   /**
    * Must be called for each new connection. Node accepts only one connection per iteration of the
-   * event loop. So the next round waits while further ones arrive, but at most for `roundMs`.
+   * event loop. So if a round has left work undone, the next one waits while further connections
+   * arrive, but at most for `roundMs`.
    * Otherwise, a new client would wait a whole round for each connection that came before its own.
    */
   accepted(): void {
@@ -98,10 +99,11 @@ export class RequestTurns {
     }
   }
 
-  #planRound(): void {
+  /** @param acceptMs how long the round may wait for new connections; see `accepted` */
+  #planRound(acceptMs = 0): void {
     if (!this.#hasRound && this.#waiting.size > 0) {
       this.#hasRound = true;
-      soon(() => this.#startRound(performance.now() + roundMs));
+      soon(() => this.#startRound(performance.now() + acceptMs));
     }
   }
 
@@ -126,7 +128,7 @@ export class RequestTurns {
       }
     }
     this.#hasRound = false;
-    this.#planRound();
+    this.#planRound(roundMs);
   }
 
   get #mayContinue(): boolean {
