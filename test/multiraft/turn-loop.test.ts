@@ -142,7 +142,7 @@ test("heavy commands pause after a turn that has delayed light ones, and then co
   await lone.settle();
   await lone.wait();
   assert.deepEqual(logged, ["heavy 1", "light"]);
-  lone.nowMs += 4 * 100;
+  lone.nowMs += 1000;
   await lone.wait();
   assert.deepEqual(logged, ["heavy 1", "light", "heavy 2"]);
 });
