@@ -24,7 +24,7 @@ export interface LogHold {
 /** Estimated memory of an entry without its payload. */
 const entryBytes = 160;
 /**
- * A large entry can make a segment several times as large as its limit. Such a segment is only kept
+ * A large entry can make a segment several times as large as its limit. That segment is only kept
  * for this number of further entries. This wait repeats while an active follower lacks it.
  */
 const entriesAfterOversized = 256;

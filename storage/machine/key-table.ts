@@ -180,7 +180,7 @@ export function hasOwnDeadline(record: StoredRecord | null): boolean {
 }
 
 /** Returns the id of the TTL group with which a key expires, or null. */
-function groupOf(record: StoredRecord | null): Revision | null {
+export function groupOf(record: StoredRecord | null): Revision | null {
   return record?.ttlMs === groupTtlMs ? record.deadlineRevision : null;
 }
 

@@ -8,6 +8,7 @@ import {
   type LockReleaseCommand,
   type LockView,
 } from "../commands/lock-commands.ts";
+import { textOf } from "../disk/key-ranges.ts";
 import type { Deadlines } from "./deadlines.ts";
 import {
   decodeHolder,
@@ -460,9 +461,4 @@ export function lockView(lock: StoredLock | null): LockView {
   return lock === null
     ? { holder: null, waiters: [] }
     : { holder: viewOf(lock.holder), waiters: lock.waiters.map(viewOf) };
-}
-
-/** Converts a name to a string with one character per byte, because a Map cannot compare bytes. */
-function textOf(name: Uint8Array): string {
-  return Buffer.from(name.buffer, name.byteOffset, name.byteLength).toString("latin1");
 }

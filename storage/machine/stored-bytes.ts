@@ -13,7 +13,7 @@ export interface Estimate {
   /** Size of the stored records that the command reads, and usually writes again. */
   readonly storedBytes: number;
   /**
-   * Cost of the TTL groups and fences of its keys, in bytes. They take time, but hardly any memory,
+   * Cost of the TTL groups and fences of its keys, in bytes. They take time, but little memory,
    * because commands share these rows or only read them.
    */
   readonly sharedBytes: number;

@@ -6,13 +6,13 @@ import {
   decodeWith,
   expectVersion,
 } from "../codec/wire-codec.ts";
-import { type CommandResult, groupTtlMs } from "../commands/commands.ts";
+import type { CommandResult } from "../commands/commands.ts";
 import type { GroupEndCommand, GroupKeepCommand } from "../commands/group-commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { DeadlineId, Deadlines } from "./deadlines.ts";
-import type { KeyTable, StoredRecord } from "./key-table.ts";
+import { groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
 
 /** Maximum number of keys in a TTL group. Must be equal on every replica. */
 export const groupKeysMax = 1000;
@@ -126,7 +126,7 @@ export class TtlGroups {
     if (group === null || group.isEnding) {
       return { type: "no_group" };
     }
-    const isMember = record?.ttlMs === groupTtlMs && record.deadlineRevision === group.id;
+    const isMember = groupOf(record) === group.id;
     return isMember || hasRoom(group) ? null : { type: "group_full" };
   }
 
@@ -157,8 +157,8 @@ export class TtlGroups {
    */
   groupOf(key: Uint8Array): Uint8Array | null {
     const { deadlines, keys } = this.#options;
-    const record = deadlines.hasGroups ? keys.find(key).record : null;
-    return record?.ttlMs === groupTtlMs ? this.#nameOf(record.deadlineRevision) : null;
+    const id = deadlines.hasGroups ? groupOf(keys.find(key).record) : null;
+    return id === null ? null : this.#nameOf(id);
   }
 
   /** Returns the time to live of the group with this id, and its remaining milliseconds. */
