@@ -53,8 +53,10 @@ interface Block {
 export class ChangeHistory {
   readonly #bytesMax: () => number;
   readonly #isWatched: () => boolean;
-  /** The last result of `#bytesMax`, and the size of the changes for which it remains valid. */
-  #limit = { bytesMax: 0, validBytes: 0 };
+  /** The last result of `#bytesMax`. */
+  #lastBytesMax = 0;
+  /** Size of the further changes for which that result remains valid. */
+  #validBytes = 0;
   #blocks: Block[] = [];
   /** Buffer of the last removed block, which the next block reuses. */
   #spare: Buffer | null = null;
@@ -120,12 +122,12 @@ export class ChangeHistory {
 
   /** Returns the maximum size. Asks for it only periodically, because that involves all shards. */
   #bytesMaxFor(addedBytes: number): number {
-    this.#limit.validBytes -= addedBytes + eventBytesMin;
-    if (this.#limit.validBytes < 0) {
-      const bytesMax = this.#bytesMax();
-      this.#limit = { bytesMax, validBytes: Math.min(askBytesMax, askShare * bytesMax) };
+    this.#validBytes -= addedBytes + eventBytesMin;
+    if (this.#validBytes < 0) {
+      this.#lastBytesMax = this.#bytesMax();
+      this.#validBytes = Math.min(askBytesMax, askShare * this.#lastBytesMax);
     }
-    return this.#limit.bytesMax;
+    return this.#lastBytesMax;
   }
 
   #keepFresh(changes: EntryChanges, bytes: number): void {
