@@ -48,9 +48,9 @@ export class LevelDatabase implements Database {
   /** Number of writes in progress. */
   #writing = 0;
 
-  private constructor(level: Level, writeBufferBytes: number) {
+  private constructor(level: Level) {
     this.#level = level;
-    this.#logSpace = new LogSpace(level.location, writeBufferBytes, () => this.#writing === 0);
+    this.#logSpace = new LogSpace(level.location, () => this.#writing === 0);
   }
 
   /**
@@ -58,12 +58,11 @@ export class LevelDatabase implements Database {
    * distinguishes a locked directory, a damaged directory and a full disk.
    */
   static async open(path: string, options: LevelDatabaseOptions): Promise<LevelDatabase> {
-    const writeBufferSize = options.writeBufferBytes ?? 16 * 1024 * 1024;
     const level: Level = new ClassicLevel<Uint8Array, Uint8Array>(path, {
       keyEncoding: "view",
       valueEncoding: "view",
       createIfMissing: options.createIfMissing,
-      writeBufferSize,
+      writeBufferSize: options.writeBufferBytes ?? 16 * 1024 * 1024,
       cacheSize: options.cacheBytes ?? 4 * 1024 * 1024,
       compression: true,
     });
@@ -72,7 +71,7 @@ export class LevelDatabase implements Database {
     } catch (error) {
       throw storeFailure(`opening the store in ${path}`, error);
     }
-    return new LevelDatabase(level, writeBufferSize);
+    return new LevelDatabase(level);
   }
 
   /**
@@ -167,9 +166,9 @@ export class LevelDatabase implements Database {
 
   /**
    * Runs a write, unless the database has failed before. Also rejects if the database failed while
-   * the write was running.
+   * the write was running. `bytes` is the approximate size of the write in LevelDB's log.
    */
-  readonly #writer = async (write: () => Promise<void>): Promise<void> => {
+  readonly #writer = async (write: () => Promise<void>, bytes = 0): Promise<void> => {
     this.#checkUsable();
     this.#writing += 1;
     try {
@@ -180,7 +179,7 @@ export class LevelDatabase implements Database {
       this.#writing -= 1;
     }
     this.#checkUsable();
-    this.#logSpace.wrote();
+    this.#logSpace.wrote(bytes);
   };
 
   #checkUsable(): void {
@@ -208,11 +207,15 @@ const noBytes = new Uint8Array(0);
 const firstKey = new Uint8Array(1);
 const lastKey = new Uint8Array(64).fill(0xff);
 
-type Writer = (write: () => Promise<void>) => Promise<void>;
+/** Bytes that LevelDB's log needs for a batch and for each of its operations, besides the data. */
+const overheadBytes = { batch: 19, operation: 4 };
+
+type Writer = (write: () => Promise<void>, bytes: number) => Promise<void>;
 
 class LevelDatabaseBatch implements DatabaseBatch {
   readonly #chained: ChainedBatch<Level, Uint8Array, Uint8Array>;
   readonly #writer: Writer;
+  #bytes = overheadBytes.batch;
 
   constructor(chained: ChainedBatch<Level, Uint8Array, Uint8Array>, writer: Writer) {
     this.#chained = chained;
@@ -225,14 +228,16 @@ class LevelDatabaseBatch implements DatabaseBatch {
 
   put(key: Uint8Array, value: Uint8Array): void {
     this.#chained.put(key, value);
+    this.#bytes += overheadBytes.operation + key.length + value.length;
   }
 
   del(key: Uint8Array): void {
     this.#chained.del(key);
+    this.#bytes += overheadBytes.operation + key.length;
   }
 
   async write(sync: boolean): Promise<void> {
-    await this.#writer(() => this.#chained.write({ sync }));
+    await this.#writer(() => this.#chained.write({ sync }), this.#bytes);
   }
 }
 

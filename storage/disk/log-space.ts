@@ -1,76 +1,79 @@
-import { closeSync, fstatSync, ftruncateSync, openSync } from "node:fs";
+import { closeSync, constants, openSync, writeSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 
 /** Number of writes after which the directory is searched for a new log file. */
 const writesPerLook = 64;
+/** The bytes that are appended to a log at a time. */
+const zeros = new Uint8Array(256 * 1024);
+/** Maximum size of a write that gains from the zeros. Larger ones mostly wait for their data. */
+const smallBytesMax = zeros.length / 4;
 
 /**
- * Extends each new log file of LevelDB to its expected size.
+ * Keeps zeros ahead of the position at which LevelDB writes its log.
  *
- * LevelDB appends to its log, and each sync of a growing file must also write the new size. A sync
- * of a file that does not grow needs 40 % less processor time. LevelDB writes at positions that it
- * counts itself, so it fills the extended file from the start. It ignores the zeros at the end of a
- * log.
+ * Each sync of a growing file must allocate blocks and write the new size, too. A sync that only
+ * overwrites blocks takes half as long. LevelDB writes at positions that it counts itself, so it
+ * overwrites the zeros. It ignores zeros at the end of a log.
+ *
+ * The zeros are appended to the end of the file, so they never replace anything.
  */
 export class LogSpace {
   readonly #directory: string;
-  readonly #bytes: number;
   readonly #isIdle: () => boolean;
   #writes = 0;
-  #newest = 0;
-  /** Name of a new log that waits to be extended. */
-  #found: string | null = null;
+  /** Name of the newest log, or null if none was found yet. */
+  #log: string | null = null;
+  /** Estimated number of zeros that LevelDB has not overwritten yet. */
+  #spareBytes = 0;
 
   /**
    * Creates the helper of one database.
    *
-   * @param bufferBytes size of LevelDB's write buffer. LevelDB starts a new log when the buffer is
-   *   full.
    * @param isIdle returns whether no write is in progress
    */
-  constructor(directory: string, bufferBytes: number, isIdle: () => boolean) {
-    this.#isIdle = isIdle;
+  constructor(directory: string, isIdle: () => boolean) {
     this.#directory = directory;
-    this.#bytes = 1.5 * bufferBytes;
+    this.#isIdle = isIdle;
   }
 
-  /** Call after each write. Never fails: without the additional space, LevelDB is only slower. */
-  wrote(): void {
+  /**
+   * Call after each write, with its size. Never fails: without the additional space, LevelDB is
+   * only slower.
+   */
+  wrote(bytes: number): void {
     this.#writes += 1;
-    this.#extend();
+    this.#spareBytes = Math.max(0, this.#spareBytes - bytes);
+    // Append only between writes, because some network file systems do not append atomically.
+    if (bytes <= smallBytesMax && this.#spareBytes < smallBytesMax && this.#isIdle()) {
+      this.#extend();
+    }
     if (this.#writes % writesPerLook === 1) {
       this.#look().catch(() => {});
     }
   }
 
   async #look(): Promise<void> {
-    const names = await readdir(this.#directory);
-    const newest = Math.max(0, ...names.map((name) => Number(/^(\d+)\.log$/.exec(name)?.[1] ?? 0)));
-    if (newest > this.#newest) {
-      this.#newest = newest;
-      const isNewest = (name: string): boolean => Number.parseInt(name, 10) === newest;
-      this.#found = names.find((name) => name.endsWith(".log") && isNewest(name)) ?? null;
-      this.#extend();
+    const logs = (await readdir(this.#directory)).filter((name) => /^\d+\.log$/.test(name));
+    const [newest = null] = logs.sort((a, b) => Number.parseInt(b, 10) - Number.parseInt(a, 10));
+    if (newest !== this.#log) {
+      this.#log = newest;
+      this.#spareBytes = 0;
     }
   }
 
-  /**
-   * Extends the new log, unless a write is in progress. A write could extend the file after its
-   * size was read here, and the end of the file would then be cut off.
-   */
   #extend(): void {
-    if (this.#found === null || !this.#isIdle()) {
+    if (this.#log === null) {
       return;
     }
-    const path = join(this.#directory, this.#found);
-    this.#found = null;
+    this.#spareBytes += zeros.length;
     try {
-      const file = openSync(path, "r+");
+      const file = openSync(
+        join(this.#directory, this.#log),
+        constants.O_WRONLY | constants.O_APPEND,
+      );
       try {
-        if (fstatSync(file).size < this.#bytes) {
-          ftruncateSync(file, this.#bytes);
-        }
+        writeSync(file, zeros);
       } finally {
         closeSync(file);
       }

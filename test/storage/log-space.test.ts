@@ -1,40 +1,64 @@
 import assert from "node:assert/strict";
-import { mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { test } from "node:test";
-import { setTimeout as delay } from "node:timers/promises";
+import { test, type TestContext } from "node:test";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
 
-const bufferBytes = 256 * 1024;
-const value = Buffer.alloc(3000, 7);
-
-async function write(database: LevelDatabase, from: number, to: number): Promise<void> {
-  for (let at = from; at < to; at += 1) {
-    const batch = database.batch();
-    batch.put(Buffer.from(`key-${at}`), value);
-    await batch.write(false);
-  }
+function temporaryDirectory(t: TestContext): string {
+  const path = mkdtempSync(join(tmpdir(), "log-space-"));
+  t.after(() => rmSync(path, { recursive: true, force: true }));
+  return path;
 }
 
-test("new logs are extended at once, and recovery reads all their entries", async () => {
-  const path = mkdtempSync(join(tmpdir(), "log-space-"));
-  const options = { createIfMissing: true, writeBufferBytes: bufferBytes };
-  try {
-    const database = await LevelDatabase.open(path, options);
-    await write(database, 0, 1);
-    const [log = ""] = readdirSync(path).filter((name) => name.endsWith(".log"));
-    while (statSync(join(path, log)).size < bufferBytes) {
-      await delay(1);
+async function put(database: LevelDatabase, at: number, value: Buffer): Promise<void> {
+  const batch = database.batch();
+  batch.put(Buffer.from(`key-${at}`), value);
+  await batch.write(false);
+}
+
+/** Returns the number of zeros at the end of the only log. */
+function zerosAtEnd(path: string): number {
+  const [log = ""] = readdirSync(path).filter((name) => name.endsWith(".log"));
+  const bytes = readFileSync(join(path, log));
+  return bytes.length - 1 - bytes.findLastIndex((byte) => byte !== 0);
+}
+
+test("small writes keep a limited number of zeros ahead of them", async (t) => {
+  const path = temporaryDirectory(t);
+  const database = await LevelDatabase.open(path, { createIfMissing: true });
+  for (let at = 0; at < 1000; at += 1) {
+    await put(database, at, Buffer.alloc(3000, 7));
+    if (at >= 500 && at % 20 === 0) {
+      const zeros = zerosAtEnd(path);
+      assert.ok(zeros > 3000 && zeros < 512 * 1024, `${zeros} zeros after write ${at}`);
     }
-    await write(database, 1, 400);
-    await database.close();
-    const reopened = await LevelDatabase.open(path, options);
-    for (let at = 0; at < 400; at += 1) {
-      assert.deepEqual(reopened.getSync(Buffer.from(`key-${at}`)), value, `key ${at}`);
-    }
-    await reopened.close();
-  } finally {
-    rmSync(path, { recursive: true, force: true });
   }
+  await database.close();
+});
+
+test("large writes add no zeros", async (t) => {
+  const path = temporaryDirectory(t);
+  const database = await LevelDatabase.open(path, { createIfMissing: true });
+  for (let at = 0; at < 50; at += 1) {
+    await put(database, at, Buffer.alloc(100_000, 7));
+    assert.equal(zerosAtEnd(path), 0);
+  }
+  await database.close();
+});
+
+test("recovery reads all writes, whether they fit into the zeros or not", async (t) => {
+  const path = temporaryDirectory(t);
+  const options = { createIfMissing: true, writeBufferBytes: 4 * 1024 * 1024 };
+  const valueOf = (at: number) => Buffer.alloc(at % 100 === 70 ? 400_000 : 3000, 1 + (at % 255));
+  const database = await LevelDatabase.open(path, options);
+  for (let at = 0; at < 1000; at += 2) {
+    await Promise.all([at, at + 1].map((each) => put(database, each, valueOf(each))));
+  }
+  await database.close();
+  const reopened = await LevelDatabase.open(path, options);
+  for (let at = 0; at < 1000; at += 1) {
+    assert.deepEqual(reopened.getSync(Buffer.from(`key-${at}`)), valueOf(at), `key ${at}`);
+  }
+  await reopened.close();
 });
