@@ -64,7 +64,7 @@ export function planMemory(budgetBytes: number): MemoryPlan {
     watchersMax: part(10_000),
     watchReserveBytes: part(8 * MiB),
     deadlineBytesMax: part(128 * MiB),
-    rowCacheBytes: part(20 * MiB),
+    rowCacheBytes: part(32 * MiB),
     watchHistoryBytes: part(32 * MiB),
     logRetainedBytes: part(6 * MiB),
     uncommittedBytesMax: part(16 * MiB, 9 * MiB),

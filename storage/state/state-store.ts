@@ -154,7 +154,7 @@ export class StateStore {
       return known;
     }
     const record = this.#database.getSync(key) ?? null;
-    this.#cache?.set(key, record);
+    this.#cache?.loaded(key, record);
     return record;
   }
 
@@ -213,7 +213,7 @@ export class StateStore {
     const installed = this.#installing;
     if (installed === null) {
       for (const { key, record } of this.#overlay.staged()) {
-        this.#cache?.set(key, record);
+        this.#cache?.written(key, record);
       }
       return false;
     }

@@ -100,7 +100,7 @@ export class ShardHarness {
     return new KvStateMachine({
       database: this.database,
       store: this.#store,
-      rowCache: new RowCache(4096),
+      rowCache: new RowCache(8192),
       shard,
       limits: { ...stateLimits, ...this.#options.limits },
       deadlines: {
