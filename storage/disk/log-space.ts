@@ -6,17 +6,25 @@ import { join } from "node:path";
 const writesPerLook = 64;
 /** The bytes that are appended to a log at a time. */
 const zeros = new Uint8Array(256 * 1024);
-/** Maximum size of a write that gains from the zeros. Larger ones mostly wait for their data. */
-const smallBytesMax = zeros.length / 4;
+/** More zeros are appended when fewer than these are left. */
+const spareBytesMin = 64 * 1024;
+/**
+ * Maximum average size of the writes for which zeros are appended. The sync of a larger write
+ * mostly transfers data, and the zeros would double that work.
+ */
+const averageBytesMax = 16 * 1024;
+/** Weight of the newest write in the average. */
+const newestShare = 1 / 8;
 
 /**
  * Keeps zeros ahead of the position at which LevelDB writes its log.
  *
- * Each sync of a growing file must allocate blocks and write the new size, too. A sync that only
- * overwrites blocks takes half as long. LevelDB writes at positions that it counts itself, so it
- * overwrites the zeros. It ignores zeros at the end of a log.
+ * A sync of a growing file must also write its new size and the places of its new blocks. A sync
+ * that only overwrites blocks takes half as long. LevelDB writes at positions that it counts
+ * itself, so it overwrites the zeros. It ignores zeros at the end of a log.
  *
- * The zeros are appended to the end of the file, so they never replace anything.
+ * The zeros never replace data, because they are appended to the file while no write is in
+ * progress.
  */
 export class LogSpace {
   readonly #directory: string;
@@ -26,6 +34,7 @@ export class LogSpace {
   #log: string | null = null;
   /** Estimated number of zeros that LevelDB has not overwritten yet. */
   #spareBytes = 0;
+  #averageBytes = 0;
 
   /**
    * Creates the helper of one database.
@@ -44,8 +53,10 @@ export class LogSpace {
   wrote(bytes: number): void {
     this.#writes += 1;
     this.#spareBytes = Math.max(0, this.#spareBytes - bytes);
+    this.#averageBytes += newestShare * (bytes - this.#averageBytes);
+    const isWanted = this.#averageBytes <= averageBytesMax && this.#spareBytes < spareBytesMin;
     // Append only between writes, because some network file systems do not append atomically.
-    if (bytes <= smallBytesMax && this.#spareBytes < smallBytesMax && this.#isIdle()) {
+    if (isWanted && this.#isIdle()) {
       this.#extend();
     }
     if (this.#writes % writesPerLook === 1) {

@@ -1,15 +1,10 @@
 import assert from "node:assert/strict";
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { test, type TestContext } from "node:test";
+import { test } from "node:test";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
-
-function temporaryDirectory(t: TestContext): string {
-  const path = mkdtempSync(join(tmpdir(), "log-space-"));
-  t.after(() => rmSync(path, { recursive: true, force: true }));
-  return path;
-}
+import { usedLength } from "../support/bit-flip.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 
 async function put(database: LevelDatabase, at: number, value: Buffer): Promise<void> {
   const batch = database.batch();
@@ -21,11 +16,11 @@ async function put(database: LevelDatabase, at: number, value: Buffer): Promise<
 function zerosAtEnd(path: string): number {
   const [log = ""] = readdirSync(path).filter((name) => name.endsWith(".log"));
   const bytes = readFileSync(join(path, log));
-  return bytes.length - 1 - bytes.findLastIndex((byte) => byte !== 0);
+  return bytes.length - usedLength(bytes);
 }
 
 test("small writes keep a limited number of zeros ahead of them", async (t) => {
-  const path = temporaryDirectory(t);
+  const path = await temporaryDirectory(t);
   const database = await LevelDatabase.open(path, { createIfMissing: true });
   for (let at = 0; at < 1000; at += 1) {
     await put(database, at, Buffer.alloc(3000, 7));
@@ -37,18 +32,18 @@ test("small writes keep a limited number of zeros ahead of them", async (t) => {
   await database.close();
 });
 
-test("large writes add no zeros", async (t) => {
-  const path = temporaryDirectory(t);
+test("no zeros are added while most bytes come in large writes", async (t) => {
+  const path = await temporaryDirectory(t);
   const database = await LevelDatabase.open(path, { createIfMissing: true });
   for (let at = 0; at < 50; at += 1) {
-    await put(database, at, Buffer.alloc(100_000, 7));
+    await put(database, at, Buffer.alloc(at % 2 === 0 ? 200_000 : 100, 7));
     assert.equal(zerosAtEnd(path), 0);
   }
   await database.close();
 });
 
 test("recovery reads all writes, whether they fit into the zeros or not", async (t) => {
-  const path = temporaryDirectory(t);
+  const path = await temporaryDirectory(t);
   const options = { createIfMissing: true, writeBufferBytes: 4 * 1024 * 1024 };
   const valueOf = (at: number) => Buffer.alloc(at % 100 === 70 ? 400_000 : 3000, 1 + (at % 255));
   const database = await LevelDatabase.open(path, options);

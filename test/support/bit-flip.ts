@@ -11,17 +11,21 @@ export const fileKinds = {
 } as const;
 export type FileKind = keyof typeof fileKinds;
 
+/** Returns the length of a file without the zeros at its end, which the store appends to logs. */
+export function usedLength(file: Uint8Array): number {
+  return file.findLastIndex((byte) => byte !== 0) + 1;
+}
+
 /**
- * Flips one random bit in the files of this kind. Ignores the zeros at the end of a file, because
- * the store reserves space for its log. No process may be using the store. Returns a description of
- * the bit's place, or null if the files are empty.
+ * Flips one random bit in the used part of the files of this kind. No process may be using the
+ * store. Returns a description of the bit's place, or null if the files are empty.
  */
 export async function flipBit(store: string, kind: FileKind, random: Prng): Promise<string | null> {
   const names = (await readdir(store)).filter((name) => fileKinds[kind].test(name)).sort();
   const files = await Promise.all(
     names.map(async (name) => {
       const bytes = await readFile(join(store, name));
-      return { name, bytes, length: bytes.findLastIndex((byte) => byte !== 0) + 1 };
+      return { name, bytes, length: usedLength(bytes) };
     }),
   );
   let at = random.range(
