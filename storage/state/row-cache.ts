@@ -16,14 +16,15 @@ const largeLengthsMax = 4096;
  * exist. The cache does not notice changes in the database, so code that writes a row must call
  * `written`.
  *
- * Most of its memory is for small rows that had to be read from the database, because they gain
- * most per byte. All other rows share a small ring. So a flood of new keys, missing keys or large
- * values neither displaces the rows of other clients nor makes the node grow much.
+ * A large ring keeps the small rows that had to be read from the database, because caching them
+ * saves most time per byte. All other rows share a small ring. So writing new keys, asking for
+ * missing keys and using large values displace nothing from the large ring. Reading, changing or
+ * deleting many stored small rows does.
  *
- * At most one of the two rings has a row.
+ * A key is in at most one of the two rings.
  */
 export class RowCache {
-  readonly #reused: RowRing;
+  readonly #main: RowRing;
   readonly #recent: RowRing;
   /**
    * The lengths of large records, by the hash of their key. Without them, a node would read many
@@ -38,7 +39,7 @@ export class RowCache {
    */
   constructor(bytesMax: number) {
     const recentBytes = recentShare * bytesMax;
-    this.#reused = new RowRing(bytesMax - recentBytes, smallBytesMax);
+    this.#main = new RowRing(bytesMax - recentBytes, smallBytesMax);
     this.#recent = new RowRing(recentBytes, recentRowShare * recentBytes);
   }
 
@@ -48,7 +49,7 @@ export class RowCache {
    */
   get(key: Uint8Array): Uint8Array | null | undefined {
     const hash = crc32c(key);
-    const record = this.#reused.get(key, hash);
+    const record = this.#main.get(key, hash);
     return record === undefined ? this.#recent.get(key, hash) : record;
   }
 
@@ -62,7 +63,7 @@ export class RowCache {
     if (large !== undefined && Buffer.compare(large.key, key) === 0) {
       return large.length;
     }
-    return this.#reused.lengthOf(key, hash) ?? this.#recent.lengthOf(key, hash);
+    return this.#main.lengthOf(key, hash) ?? this.#recent.lengthOf(key, hash);
   }
 
   /**
@@ -76,12 +77,12 @@ export class RowCache {
   /** Caches a record that was written to the database, or null if the row was deleted. */
   written(key: Uint8Array, record: Uint8Array | null): void {
     const hash = crc32c(key);
-    this.#set(key, hash, record, this.#reused.lengthOf(key, hash) !== undefined);
+    this.#set(key, hash, record, this.#main.lengthOf(key, hash) !== undefined);
   }
 
-  #set(key: Uint8Array, hash: number, record: Uint8Array | null, isReused: boolean): void {
+  #set(key: Uint8Array, hash: number, record: Uint8Array | null, isForMain: boolean): void {
     this.#setLength(key, hash, record?.length ?? 0);
-    if (!isReused || !this.#reused.set(key, hash, record)) {
+    if (!isForMain || !this.#main.set(key, hash, record)) {
       this.#recent.set(key, hash, record);
     }
   }
