@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { cp, open, readdir, readFile, rm, stat, truncate, writeFile } from "node:fs/promises";
+import { cp, open, readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
@@ -8,6 +8,7 @@ import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { Actor, dump } from "./actor.ts";
+import { usedLength } from "../support/bit-flip.ts";
 import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -31,24 +32,24 @@ const fileKinds = {
 const damages = {
   "flipped bit": async (path: string, random: Prng): Promise<void> => {
     const bytes = await readFile(path);
-    const at = random.range(0, bytes.length);
+    const at = random.range(0, usedLength(bytes));
     bytes[at] = (bytes[at] ?? 0) ^ (1 << random.range(0, 8));
     await writeFile(path, bytes);
   },
   "zeroed page": async (path: string, random: Prng): Promise<void> => {
     const bytes = await readFile(path);
-    const page = 4096 * random.range(0, Math.ceil(bytes.length / 4096));
+    const page = 4096 * random.range(0, Math.ceil(usedLength(bytes) / 4096));
     bytes.subarray(page, page + 4096).fill(0);
     await writeFile(path, bytes);
   },
   "garbage page": async (path: string, random: Prng): Promise<void> => {
     const file = await open(path, "r+");
-    const page = 4096 * random.range(0, Math.ceil((await file.stat()).size / 4096));
+    const page = 4096 * random.range(0, Math.ceil(usedLength(await readFile(path)) / 4096));
     await file.write(random.bytes(64), 0, 64, page);
     await file.close();
   },
   truncated: async (path: string, random: Prng): Promise<void> => {
-    await truncate(path, random.range(0, (await stat(path)).size));
+    await truncate(path, random.range(0, usedLength(await readFile(path))));
   },
   emptied: async (path: string): Promise<void> => truncate(path, 0),
   deleted: async (path: string): Promise<void> => rm(path),
@@ -91,7 +92,7 @@ for (const [world, isAlone] of [
           const files = (await readdir(join(path, "store"))).filter((file) => pattern.test(file));
           const victim = files[random.range(0, files.length)];
           assert.ok(victim !== undefined, `there is a file of kind ${kind}`);
-          if ((await stat(join(path, "store", victim))).size > 0 || name === "deleted") {
+          if (usedLength(await readFile(join(path, "store", victim))) > 0 || name === "deleted") {
             await damage(join(path, "store", victim), random);
           }
           const first = await outcome(optionsFor(path), expected, isAlone);

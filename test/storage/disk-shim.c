@@ -1,9 +1,9 @@
 /*
  * Simulates disk failures for a test process that preloads this library (LD_PRELOAD). Test only.
  *
- * SHIM_LEDGER=file  After each successful sync, appends a line "<size> <path>" to this file: the
- *                   synced size of the file at this path. To simulate a power failure, a test
- *                   truncates each file to its last size in the ledger.
+ * SHIM_LEDGER=file  After each successful sync, appends a line "<size> <position> <path>" to this
+ *                   file: the synced size of the file at this path, and how far the caller has
+ *                   written it. To simulate a power failure, a test removes later bytes.
  * SHIM_FAIL=file    While this file exists, fsync and fdatasync of all files fail with EIO.
  */
 #define _GNU_SOURCE
@@ -26,7 +26,8 @@ static void note(int fd) {
   ssize_t length = readlink(link, path, sizeof path - 1);
   if (length < 0) return;
   path[length] = '\0';
-  int count = snprintf(line, sizeof line, "%lld %s\n", (long long)status.st_size, path);
+  long long size = status.st_size, position = lseek(fd, 0, SEEK_CUR);
+  int count = snprintf(line, sizeof line, "%lld %lld %s\n", size, position, path);
   int out = open(ledger, O_WRONLY | O_CREAT | O_APPEND, 0600);
   if (out < 0) return;
   if (write(out, line, (size_t)count) != count) abort();
