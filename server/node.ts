@@ -82,6 +82,7 @@ export class Node {
     busyMs: () => performance.eventLoopUtilization().active,
     idleMs: idleMsOfProcessors,
     residentBytes: unsharedBytes,
+    heldBytes: () => this.#cluster.budget.heldBytes,
     returnMemory,
   });
   readonly #certificates: Certificates;

@@ -117,13 +117,21 @@ export function fitHeapInto(budgetBytes: number): void {
   }
 }
 
+/** V8 starts a full collection when the buffers have grown by 64 MiB. */
+const collectionTriggerBytes = 80 * 1024 * 1024;
+
 /**
  * Sets whether V8 returns memory to the operating system although the program allocates more. V8
  * then collects garbage in small steps, and combines the remaining objects on fewer pages. Requests
- * take up to a third longer while this is set.
+ * take up to a third longer while this is set. Each call with `true` starts a collection.
  */
 export function returnMemory(isWanted: boolean): void {
   setFlagsFromString(isWanted ? "--optimize-for-size" : "--no-optimize-for-size");
+  if (isWanted) {
+    // The function `gc` would stop the process for the whole collection, but a large buffer makes
+    // V8 collect in steps. The buffer needs no memory, because nothing is written to it.
+    Buffer.allocUnsafeSlow(collectionTriggerBytes);
+  }
 }
 
 /**

@@ -9,6 +9,8 @@ export interface SpareMemoryOptions {
   readonly idleMs: () => number;
   /** Returns the resident memory of the process, without mapped files, in bytes. */
   readonly residentBytes: () => number;
+  /** Returns the bytes that the node holds for clients and other nodes. */
+  readonly heldBytes: () => number;
   /** Sets whether V8 returns memory although requests arrive. */
   readonly returnMemory: (isWanted: boolean) => void;
 }
@@ -29,9 +31,13 @@ const idleShareMin = 0.3;
 const calmMinMs = 5000;
 /** Busy time cancels this many times as much calm time, so a short disturbance cancels little. */
 const busyFactor = 2;
-/** Growth since the last return that makes another one worthwhile. */
-const growthMinBytes = 32 * 1024 * 1024;
-/** Duration of a return. V8 looks every 8 s whether it should begin, and then needs about 1 s. */
+/** A return keeps the event loop busy, too. So it ends early only above this share. */
+const returningBusyShareMax = 0.8;
+/** Growth since the last return that makes another one worthwhile. Ordinary garbage is less. */
+const growthMinBytes = 64 * 1024 * 1024;
+/** Decrease of the held bytes since the last return that makes another one worthwhile. */
+const releasedMinBytes = 8 * 1024 * 1024;
+/** Duration of a return. V8 collects at its start, and may collect again after 8 s. */
 const returnMs = 10_000;
 /**
  * After this time without a return, memory that the last return could not free counts as growth,
@@ -54,6 +60,8 @@ export class SpareMemory {
   /** Resident memory after the last return. */
   #settledBytes: number;
   #settledMs: number;
+  /** Bytes that the node held for clients when the last return began. */
+  #heldBytes = 0;
   readonly #firstBytes: number;
   /** Recent calm time, up to `calmMinMs`. */
   #calmMs = 0;
@@ -80,10 +88,13 @@ export class SpareMemory {
     }
     const busyMs = this.#options.busyMs();
     const idleMs = this.#options.idleMs();
+    const busyShare = (busyMs - this.#busyMs) / elapsedMs;
+    const idleShare = (idleMs - this.#idleMs) / elapsedMs;
     // A return itself keeps the processors busy, so it does not end when they are.
     const isCalm =
-      busyMs - this.#busyMs < busyShareMax * elapsedMs &&
-      (this.#endMs !== null || idleMs - this.#idleMs > idleShareMin * elapsedMs);
+      this.#endMs === null
+        ? busyShare < busyShareMax && idleShare > idleShareMin
+        : busyShare < returningBusyShareMax;
     this.#lookedMs = nowMs;
     this.#busyMs = busyMs;
     this.#idleMs = idleMs;
@@ -96,9 +107,12 @@ export class SpareMemory {
         return;
       }
       const isOld = nowMs - this.#settledMs > repeatMs;
-      const base = isOld ? this.#firstBytes : this.#settledBytes;
+      const heldBytes = this.#options.heldBytes();
+      const isReleased = this.#heldBytes - heldBytes >= releasedMinBytes;
+      const base = isOld || isReleased ? this.#firstBytes : this.#settledBytes;
       if (residentBytes() > base + growthMinBytes) {
         this.#endMs = nowMs + returnMs;
+        this.#heldBytes = heldBytes;
         this.#options.returnMemory(true);
       }
     } else if (nowMs >= this.#endMs) {

@@ -74,3 +74,20 @@ test("V8 returns memory although the process continues to allocate", () => {
   const output = execFileSync(process.execPath, args, { encoding: "utf8", timeout: 60_000 });
   assert.equal(output.trim(), "returned");
 });
+
+test("a return begins with a collection in steps, although V8 has planned none", () => {
+  const program = `
+    import { setTimeout as delay } from "node:timers/promises";
+    import { returnMemory, tuneEngine } from ${JSON.stringify(engine)};
+    tuneEngine();
+    let isFreed = false;
+    globalThis.registry = new FinalizationRegistry(() => (isFreed = true));
+    registry.register({}, null);
+    returnMemory(true);
+    while (!isFreed) {
+      await delay(10);
+    }`;
+  const args = ["--trace-gc", "--no-memory-reducer", "--input-type=module", "--eval", program];
+  const output = execFileSync(process.execPath, args, { encoding: "utf8", timeout: 60_000 });
+  assert.match(output, /Mark-Compact \(reduce\).*finalize incremental marking/);
+});

@@ -10,6 +10,7 @@ class FakeProcess {
   busyShare = 0.1;
   idleShare = 0.6;
   residentMiB = 150;
+  heldMiB = 0;
   isReturning = false;
   /** Number of times V8 was told to return memory. */
   returns = 0;
@@ -20,6 +21,7 @@ class FakeProcess {
     busyMs: () => this.#busyMs,
     idleMs: () => this.#idleMs,
     residentBytes: () => this.residentMiB * MiB,
+    heldBytes: () => this.heldMiB * MiB,
     returnMemory: (isWanted) => {
       this.isReturning = isWanted;
       this.returns += isWanted ? 1 : 0;
@@ -69,6 +71,34 @@ test("a node tries again after a quarter of an hour if much memory was still in 
   assert.equal(node.returns, 1);
   node.run(6 * 60);
   assert.equal(node.returns, 2);
+});
+
+test("a node tries again as soon as clients release the memory that they held", () => {
+  const node = new FakeProcess();
+  node.residentMiB = 400;
+  node.heldMiB = 90;
+  node.run(60);
+  assert.equal(node.returns, 1);
+  node.heldMiB = 0;
+  node.run(2);
+  assert.equal(node.returns, 2);
+  node.run(60);
+  assert.equal(node.returns, 2);
+});
+
+test("neither the work of a return nor the garbage after it starts another return", () => {
+  const node = new FakeProcess();
+  node.residentMiB = 400;
+  node.run(6);
+  node.busyShare = 0.65;
+  node.residentMiB = 170;
+  node.run(2);
+  assert.ok(node.isReturning);
+  node.busyShare = 0.1;
+  node.run(20);
+  node.residentMiB = 220;
+  node.run(60);
+  assert.equal(node.returns, 1);
 });
 
 test("a node stops returning memory when load comes back, and continues afterwards", () => {
