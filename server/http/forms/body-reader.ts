@@ -56,10 +56,7 @@ export function readBody(
     if (!isOver) {
       isOver = true;
       done(error, error === null ? Buffer.concat(parts, length) : undefined);
-      // Requests that tests inject do not own their parts.
-      if (raw instanceof IncomingMessage) {
-        parts.forEach(free);
-      }
+      parts.forEach((part) => freePart(raw, part));
       parts.length = 0;
     }
   };
@@ -93,12 +90,15 @@ export function readBody(
 }
 
 /**
- * Frees the memory of a large part. The garbage collector would free it later. Until then,
- * thousands of parts can come together, and the allocator does not return memory in such small
- * pieces to the system.
+ * Frees the memory of a large part of a request's body. The part is empty afterwards.
+ *
+ * The garbage collector would free it later. Until then, thousands of parts can come together. They
+ * cause full collections, and the allocator does not return such small pieces to the system.
  */
-function free({ buffer, byteLength }: Buffer): void {
-  if (byteLength >= largePartBytes && byteLength === buffer.byteLength) {
+export function freePart(request: object, { buffer, byteLength }: Buffer): void {
+  // Requests that tests inject do not own their parts.
+  const isOwned = request instanceof IncomingMessage && byteLength === buffer.byteLength;
+  if (isOwned && byteLength >= largePartBytes) {
     (buffer as ArrayBuffer).transfer(0);
   }
 }

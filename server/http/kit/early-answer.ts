@@ -1,5 +1,6 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { systemTimers } from "../../runtime/timers.ts";
+import { freePart } from "../forms/body-reader.ts";
 
 /** Maximum time for which the rest of a body is read after the answer. */
 const restMs = 5000;
@@ -59,7 +60,10 @@ function finish(request: IncomingMessage, response: ServerResponse, body: Buffer
   const timer = systemTimers.after(restMs, () => response.end());
   response.once("close", () => timer.cancel());
   request.once("end", () => response.end());
-  request.on("data", ({ length }: Buffer) => discard(request, response, length));
+  request.on("data", (part: Buffer) => {
+    discard(request, response, part.length);
+    freePart(request, part);
+  });
   request.resume();
 }
 
