@@ -47,15 +47,19 @@ await runProgram(async () => {
 });
 
 async function sweep(cases: readonly HostileCase[]): Promise<void> {
-  const controls = new Map<HostileCase["stored"], TrialResult>();
+  const controls = new Map<string, TrialResult>();
   const runs: Judged[] = [];
   for (const each of cases) {
-    const control = controls.get(each.stored) ?? (await runTrial(each.stored, [], options));
-    controls.set(each.stored, control);
-    const run = { name: each.name, control, result: await runTrial(each.stored, [each], options) };
+    const { name, stored, lingerSeconds = 0 } = each;
+    // The control run lasts as long as the case, because caches and logs fill in both.
+    const own = { ...options, settleSeconds: options.settleSeconds + lingerSeconds };
+    const kind = `${stored} ${lingerSeconds}`;
+    const control = controls.get(kind) ?? (await runTrial(stored, [], own));
+    controls.set(kind, control);
+    const run = { name, control, result: await runTrial(stored, [each], own) };
     runs.push(run);
     const broken = brokenPromises(run, { isAlone: true });
-    console.log(`${each.name}: ${broken.length === 0 ? "kept" : broken.join("; ")}`);
+    console.log(`${name}: ${broken.length === 0 ? "kept" : broken.join("; ")}`);
   }
   console.log(`\n${verdictTable(runs)}`);
   if (runs.some((run) => brokenPromises(run, { isAlone: true }).length > 0)) {

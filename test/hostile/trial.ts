@@ -118,8 +118,7 @@ async function attack(
       await delay(options.attackSeconds * 1000);
     }
     const experience = { throughOther: throughOther.take(), throughTarget: throughTarget.take() };
-    const lingerSeconds = attacks.at(-1)?.lingerSeconds ?? 0;
-    await delay((lingerSeconds + options.settleSeconds) * 1000);
+    await delay(options.settleSeconds * 1000);
     const after = await leadership(cluster);
     const transfers = after.transfers - before.transfers;
     const memory = { peakMiB: guard.peakMiB, afterMiB: guard.currentMiB };
