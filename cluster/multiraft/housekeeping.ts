@@ -195,6 +195,7 @@ export class Housekeeping {
     const { limits, clock } = this.#host.options;
     replica.catchUp();
     raft.tick(elapsedTicks);
+    replica.proposals.refuseOverdue(clock(), limits.heavyPatienceMs);
     reads.release();
     reads.retryLost(clock(), limits.readRetryMs);
     if (!raft.isLeader) {

@@ -76,6 +76,8 @@ export interface MultiRaftLimits {
    * read must see. After that, the leader must serve the read.
    */
   readonly readPatienceMs: number;
+  /** Maximum time that a heavy command waits for a turn with room. It is refused afterwards. */
+  readonly heavyPatienceMs: number;
   /**
    * Limits for the applied log entries that are kept for followers that are slightly behind:
    * `retainedBytes` for the whole node, `retainedEntries` for each shard.

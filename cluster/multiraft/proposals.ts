@@ -35,6 +35,8 @@ interface Queued {
   readonly done: ProposalDone;
   /** Cost of applying the command, in bytes. See `TurnShare`. */
   readonly weight: number;
+  /** When `refuseOverdue` first found the command in the queue, or null. */
+  sinceMs: number | null;
 }
 
 /** The commands of one log entry, and the callbacks of their callers. */
@@ -106,7 +108,7 @@ export class Proposals {
     if (isFull) {
       return false;
     }
-    this.#queue.push({ command, done, weight });
+    this.#queue.push({ command, done, weight, sinceMs: null });
     this.#queuedBytes += command.length;
     if (logged !== null) {
       this.#logged.set(done, logged);
@@ -143,6 +145,26 @@ export class Proposals {
     }
     this.#queue = postponed;
     return groups;
+  }
+
+  /**
+   * Refuses the heavy commands that have waited in the queue for `patienceMs`. Otherwise a shard
+   * would work for minutes on commands whose clients have given up. Call this periodically.
+   */
+  refuseOverdue(nowMs: number, patienceMs: number): void {
+    if (this.#queue.length === 0) {
+      return;
+    }
+    const { overdue = [], waiting = [] } = Object.groupBy(this.#queue, (queued) => {
+      queued.sinceMs ??= nowMs;
+      return isHeavy(queued.weight) && nowMs - queued.sinceMs >= patienceMs ? "overdue" : "waiting";
+    });
+    this.#queue = waiting;
+    this.#queuedBytes -= overdue.reduce((sum, { command }) => sum + command.length, 0);
+    this.refuse(
+      "overloaded",
+      overdue.map(({ done }) => done),
+    );
   }
 
   /**

@@ -61,11 +61,9 @@ interface Proposed {
 
 /** Heavy commands that take this much longer than light ones delay the light ones noticeably. */
 const delayMinMs = 20;
-/** Pause after such commands, relative to the delay. */
+/** Pause after the shortest such delay, relative to it. The ratio grows with the delay. */
 const restRatio = 4;
-/** Above this delay, the ratio grows in proportion to the delay. */
-const longDelayMs = 40;
-const restMaxMs = 1000;
+const restMaxMs = 1500;
 /** Time after a light command in which further ones are expected. */
 const lightExpectedMs = 250;
 /** Part of a turn's room that heavy commands must fill to count as the cause of a delay. */
@@ -158,7 +156,7 @@ export class HeavyCommands {
     if (!wasDelaying) {
       this.#usualMs = Math.min(tookMs, (this.#usualMs ?? tookMs) + 1);
     } else if (this.#lightAtMs >= oldest.atMs && delayMs > delayMinMs) {
-      const ratio = restRatio * Math.max(1, delayMs / longDelayMs);
+      const ratio = (restRatio * delayMs) / delayMinMs;
       this.#restEndMs = nowMs + Math.min(ratio * delayMs, restMaxMs);
     }
   }

@@ -219,6 +219,8 @@ function groupLimits(config: Config): MultiRaftLimits {
     queuedReadsMax: config.inflightRequestsMax,
     readRetryMs: electionMs,
     readPatienceMs: 2 * config.tickMs,
+    // A node repeats a forwarded write after half of its time. The refusal must arrive earlier.
+    heavyPatienceMs: 0.4 * config.requestTimeoutMs,
     retainedBytes: config.logRetainedBytes,
     retainedEntries: config.logRetainedEntries,
     heldBytesMax: 16 * 1024,

@@ -48,6 +48,27 @@ describe("Proposals", () => {
     );
   });
 
+  test("heavy commands are refused after a long wait, and leave room in the queue", () => {
+    const proposals = new Proposals(limits);
+    const outcomes: [string, ProposalOutcome][] = [];
+    const enqueue = (name: string, length: number, weight: number): boolean =>
+      proposals.enqueue(bytes(length), (outcome) => outcomes.push([name, outcome]), null, weight);
+    enqueue("old", 80, 100_000);
+    enqueue("light", 1, 1);
+    proposals.refuseOverdue(1000, 4000);
+    enqueue("young", 2, 100_000);
+    proposals.refuseOverdue(4999, 4000);
+    assert.equal(outcomes.length, 0);
+    proposals.refuseOverdue(5000, 4000);
+    assert.deepEqual(outcomes, [["old", { type: "refused", reason: "overloaded" }]]);
+    assert.ok(enqueue("new", 80, 80));
+    const commands = proposals.takeGroups(new TurnShare(1000)).flatMap((group) => group.commands);
+    assert.deepEqual(
+      commands.map(({ length }) => length),
+      [1, 2, 80],
+    );
+  });
+
   test("groups keep the order and respect both bounds of an entry", () => {
     const proposals = new Proposals({ ...limits, queuedCommandsMax: 100, queuedBytesMax: 1000 });
     for (const length of [10, 20, 20, 1, 1, 1, 1, 60, 5]) {

@@ -88,8 +88,8 @@ describe("Heavy commands", () => {
     leader.proposals.hasLight = true;
     leader.commit(10, false);
     for (const [delayMs, factor] of [
-      [30, 4],
-      [80, 8],
+      [30, 6],
+      [80, 16],
     ] as const) {
       assert.ok(leader.commit(10 + delayMs));
       assert.deepEqual([leader.commit(10), leader.commit(10)], [false, false]);

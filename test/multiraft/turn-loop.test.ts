@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { ProposalOutcome } from "../../cluster/multiraft/proposals.ts";
 import { ShardId } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { make, plain } from "../support/shard-harness.ts";
@@ -142,9 +143,26 @@ test("heavy commands pause after a turn that has delayed light ones, and then co
   await lone.settle();
   await lone.wait();
   assert.deepEqual(logged, ["heavy 1", "light"]);
-  lone.nowMs += 1000;
+  lone.nowMs += 1500;
   await lone.wait();
   assert.deepEqual(logged, ["heavy 1", "light", "heavy 2"]);
+});
+
+test("a heavy command that gets no turn for seconds is refused, and never enters the log", async () => {
+  const lone = await LoneGroups.open(shard, votersOf(n1, n2));
+  await lone.lead(shard);
+  const events: string[] = [];
+  for (const name of ["first", "second"]) {
+    const done = ({ type }: ProposalOutcome) => events.push(`${name} ${type}`);
+    lone.groups.multiRaft.propose(shard, command, done, () => events.push(`${name} logged`), heavy);
+  }
+  await lone.tick(1);
+  lone.nowMs += 3000;
+  await lone.tick(1);
+  assert.deepEqual(events, ["first logged"]);
+  lone.nowMs += 2000;
+  await lone.tick(1);
+  assert.deepEqual(events, ["first logged", "second refused"]);
 });
 
 test("heavy commands wait while earlier ones are not committed, and light commands do not", async () => {
