@@ -31,9 +31,12 @@ const idleShareMin = 0.3;
 const calmMinMs = 5000;
 /** Busy time cancels this many times as much calm time, so a short disturbance cancels little. */
 const busyFactor = 2;
-/** A return keeps the event loop busy, too. So it ends early only above this share. */
+/** Busy share of the event loop that ends a return early. The return itself causes some work. */
 const returningBusyShareMax = 0.8;
-/** Growth since the last return that makes another one worthwhile. Ordinary garbage is less. */
+/**
+ * Growth since the last return that makes another one worthwhile. It is more than the garbage that
+ * accumulates between two ordinary collections.
+ */
 const growthMinBytes = 64 * 1024 * 1024;
 /** Decrease of the held bytes since the last return that makes another one worthwhile. */
 const releasedMinBytes = 8 * 1024 * 1024;
@@ -60,8 +63,10 @@ export class SpareMemory {
   /** Resident memory after the last return. */
   #settledBytes: number;
   #settledMs: number;
-  /** Bytes that the node held for clients when the last return began. */
-  #heldBytes = 0;
+  /** Bytes held for clients at the start or end of the last complete return, whichever is more. */
+  #settledHeldBytes = 0;
+  /** Bytes that the node held for clients when the current return began. */
+  #startHeldBytes = 0;
   readonly #firstBytes: number;
   /** Recent calm time, up to `calmMinMs`. */
   #calmMs = 0;
@@ -101,6 +106,8 @@ export class SpareMemory {
     const gainedMs = isCalm ? elapsedMs : -busyFactor * elapsedMs;
     this.#calmMs = Math.max(0, Math.min(calmMinMs, this.#calmMs + gainedMs));
     if (!isCalm) {
+      // After an interrupted return, the next one needs the whole calm time again.
+      this.#calmMs = this.#endMs === null ? this.#calmMs : 0;
       this.#end();
     } else if (this.#endMs === null) {
       if (this.#calmMs < calmMinMs) {
@@ -108,15 +115,16 @@ export class SpareMemory {
       }
       const isOld = nowMs - this.#settledMs > repeatMs;
       const heldBytes = this.#options.heldBytes();
-      const isReleased = this.#heldBytes - heldBytes >= releasedMinBytes;
+      const isReleased = this.#settledHeldBytes - heldBytes >= releasedMinBytes;
       const base = isOld || isReleased ? this.#firstBytes : this.#settledBytes;
       if (residentBytes() > base + growthMinBytes) {
         this.#endMs = nowMs + returnMs;
-        this.#heldBytes = heldBytes;
+        this.#startHeldBytes = heldBytes;
         this.#options.returnMemory(true);
       }
     } else if (nowMs >= this.#endMs) {
       this.#settledBytes = residentBytes();
+      this.#settledHeldBytes = Math.max(this.#startHeldBytes, this.#options.heldBytes());
       this.#settledMs = nowMs;
       this.#end();
     }

@@ -82,8 +82,14 @@ test("a node tries again as soon as clients release the memory that they held", 
   node.heldMiB = 0;
   node.run(2);
   assert.equal(node.returns, 2);
+
+  node.busyShare = 0.9;
+  node.run(1);
+  node.busyShare = 0.1;
+  node.run(4);
+  assert.equal(node.returns, 2, "an interrupted return is not repeated at once");
   node.run(60);
-  assert.equal(node.returns, 2);
+  assert.equal(node.returns, 3);
 });
 
 test("neither the work of a return nor the garbage after it starts another return", () => {
