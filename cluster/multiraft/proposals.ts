@@ -150,14 +150,17 @@ export class Proposals {
   /**
    * Refuses the heavy commands that have waited in the queue for `patienceMs`. Otherwise a shard
    * would work for minutes on commands whose clients have given up. Call this periodically.
+   *
+   * The oldest command stays, so that its shard keeps its place among those that wait for a turn.
    */
   refuseOverdue(nowMs: number, patienceMs: number): void {
     if (this.#queue.length === 0) {
       return;
     }
-    const { overdue = [], waiting = [] } = Object.groupBy(this.#queue, (queued) => {
+    const { overdue = [], waiting = [] } = Object.groupBy(this.#queue, (queued, at) => {
       queued.sinceMs ??= nowMs;
-      return isHeavy(queued.weight) && nowMs - queued.sinceMs >= patienceMs ? "overdue" : "waiting";
+      const isLate = nowMs - queued.sinceMs >= patienceMs;
+      return at > 0 && isLate && isHeavy(queued.weight) ? "overdue" : "waiting";
     });
     this.#queue = waiting;
     this.#queuedBytes -= overdue.reduce((sum, { command }) => sum + command.length, 0);

@@ -61,7 +61,7 @@ interface Proposed {
 
 /** Heavy commands that take this much longer than light ones delay the light ones noticeably. */
 const delayMinMs = 20;
-/** Pause after the shortest such delay, relative to it. The ratio grows with the delay. */
+/** Ratio of the pause to a delay of `delayMinMs`. The ratio grows in proportion to the delay. */
 const restRatio = 4;
 const restMaxMs = 1500;
 /** Time after a light command in which further ones are expected. */

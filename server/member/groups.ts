@@ -219,8 +219,8 @@ function groupLimits(config: Config): MultiRaftLimits {
     queuedReadsMax: config.inflightRequestsMax,
     readRetryMs: electionMs,
     readPatienceMs: 2 * config.tickMs,
-    // A node repeats a forwarded write after half of its time. The refusal must arrive earlier.
-    heavyPatienceMs: 0.4 * config.requestTimeoutMs,
+    // By default, a node repeats a forwarded write after 5 s. The refusal should arrive earlier.
+    heavyPatienceMs: 4000,
     retainedBytes: config.logRetainedBytes,
     retainedEntries: config.logRetainedEntries,
     heldBytesMax: 16 * 1024,

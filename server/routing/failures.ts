@@ -63,7 +63,7 @@ export function diskFull(shard: ShardId): ServiceError {
   );
 }
 
-/** Returns the error for a command that was refused because the queue of its shard is full. */
+/** Returns the error for a command that found its queue full, or has waited there too long. */
 export function tooMuchQueued(shard: ShardId): ServiceError {
   return new ServiceError(
     "overloaded",

@@ -40,7 +40,7 @@ export type Proposed =
 
 /**
  * Proposes a command on this node, and records its span and its metrics. Calls `done` exactly once,
- * synchronously if the command is refused. Refuses commands for a shard that has lost its majority,
+ * synchronously if the command is not queued. Refuses commands for a shard without a majority,
  * because they would only enter this node's log, and their outcome would be unknown.
  */
 export function propose(

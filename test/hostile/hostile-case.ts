@@ -23,7 +23,7 @@ export interface HostileCase {
    * uses the same data.
    */
   readonly stored: Stored;
-  /** Time for which the attack causes further work after its end. The trial waits for it. */
+  /** Time for which the attack causes further work after its end. `cli.ts` waits for it. */
   readonly lingerSeconds?: number;
   /** Attacks until the signal is aborted, or until nothing is left to do. */
   readonly attack: (target: Target) => Promise<void>;

@@ -48,11 +48,12 @@ describe("Proposals", () => {
     );
   });
 
-  test("heavy commands are refused after a long wait, and leave room in the queue", () => {
+  test("heavy commands are refused after a long wait, except the oldest one", () => {
     const proposals = new Proposals(limits);
     const outcomes: [string, ProposalOutcome][] = [];
     const enqueue = (name: string, length: number, weight: number): boolean =>
       proposals.enqueue(bytes(length), (outcome) => outcomes.push([name, outcome]), null, weight);
+    enqueue("oldest", 3, 100_000);
     enqueue("old", 80, 100_000);
     enqueue("light", 1, 1);
     proposals.refuseOverdue(1000, 4000);
@@ -62,10 +63,12 @@ describe("Proposals", () => {
     proposals.refuseOverdue(5000, 4000);
     assert.deepEqual(outcomes, [["old", { type: "refused", reason: "overloaded" }]]);
     assert.ok(enqueue("new", 80, 80));
-    const commands = proposals.takeGroups(new TurnShare(1000)).flatMap((group) => group.commands);
+    const commands = proposals
+      .takeGroups(new TurnShare(Infinity))
+      .flatMap((group) => group.commands);
     assert.deepEqual(
       commands.map(({ length }) => length),
-      [1, 2, 80],
+      [3, 1, 2, 80],
     );
   });
 

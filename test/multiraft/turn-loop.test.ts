@@ -152,7 +152,7 @@ test("a heavy command that gets no turn for seconds is refused, and never enters
   const lone = await LoneGroups.open(shard, votersOf(n1, n2));
   await lone.lead(shard);
   const events: string[] = [];
-  for (const name of ["first", "second"]) {
+  for (const name of ["first", "second", "third"]) {
     const done = ({ type }: ProposalOutcome) => events.push(`${name} ${type}`);
     lone.groups.multiRaft.propose(shard, command, done, () => events.push(`${name} logged`), heavy);
   }
@@ -162,7 +162,7 @@ test("a heavy command that gets no turn for seconds is refused, and never enters
   assert.deepEqual(events, ["first logged"]);
   lone.nowMs += 2000;
   await lone.tick(1);
-  assert.deepEqual(events, ["first logged", "second refused"]);
+  assert.deepEqual(events, ["first logged", "third refused"]);
 });
 
 test("heavy commands wait while earlier ones are not committed, and light commands do not", async () => {

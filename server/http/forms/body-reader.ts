@@ -92,7 +92,7 @@ export function readBody(
 /**
  * Frees the memory of a large part of a request's body. The part is empty afterwards.
  *
- * The garbage collector would free it later. Until then, thousands of parts can come together. They
+ * The garbage collector would free it later. Until then, thousands of parts can accumulate. They
  * cause full collections, and the allocator does not return such small pieces to the system.
  */
 export function freePart(request: object, { buffer, byteLength }: Buffer): void {
