@@ -31,17 +31,15 @@ const idleShareMin = 0.3;
 const calmMinMs = 5000;
 /** Busy time cancels this many times as much calm time, so a short disturbance cancels little. */
 const busyFactor = 2;
-/** Busy share of the event loop that ends a return early. The return itself causes some work. */
-const returningBusyShareMax = 0.8;
 /**
  * Growth since the last return that makes another one worthwhile. It is more than the garbage that
  * accumulates between two ordinary collections.
  */
-const growthMinBytes = 64 * 1024 * 1024;
+const growthMinBytes = 80 * 1024 * 1024;
 /** Decrease of the held bytes since the last return that makes another one worthwhile. */
 const releasedMinBytes = 8 * 1024 * 1024;
-/** Duration of a return. V8 collects at its start, and may collect again after 8 s. */
-const returnMs = 10_000;
+/** Minimum time between two returns. The allocator passes freed memory on only after 5 s. */
+const pauseMs = 7000;
 /**
  * After this time without a return, memory that the last return could not free counts as growth,
  * too. Clients may have released it in the meantime.
@@ -60,81 +58,69 @@ export class SpareMemory {
   #lookedMs: number;
   #busyMs: number;
   #idleMs: number;
-  /** Resident memory after the last return. */
+  /** Least resident memory since the last return. */
   #settledBytes: number;
-  #settledMs: number;
-  /** Bytes held for clients at the start or end of the last complete return, whichever is more. */
-  #settledHeldBytes = 0;
-  /** Bytes that the node held for clients when the current return began. */
-  #startHeldBytes = 0;
+  /** Time of the last return, or of the start. */
+  #returnedMs: number;
+  /** Bytes that the node held for clients at the last return. */
+  #heldBytes = 0;
   readonly #firstBytes: number;
   /** Recent calm time, up to `calmMinMs`. */
   #calmMs = 0;
-  /** When the current return ends, or null if V8 does not return memory now. */
-  #endMs: number | null = null;
+  #isReturning = false;
 
   constructor(options: SpareMemoryOptions) {
     this.#options = options;
     this.#lookedMs = options.clock();
     this.#busyMs = options.busyMs();
     this.#idleMs = options.idleMs();
-    this.#settledMs = this.#lookedMs;
+    this.#returnedMs = this.#lookedMs;
     this.#firstBytes = options.residentBytes();
     this.#settledBytes = this.#firstBytes;
   }
 
   /** Call this at every tick. */
   tick(): void {
-    const { clock, residentBytes } = this.#options;
+    const { clock, residentBytes, heldBytes, returnMemory } = this.#options;
     const nowMs = clock();
-    const elapsedMs = nowMs - this.#lookedMs;
-    if (elapsedMs < lookMs) {
+    if (nowMs - this.#lookedMs < lookMs) {
       return;
     }
+    this.#measureCalm(nowMs);
+    const resident = residentBytes();
+    this.#settledBytes = Math.min(this.#settledBytes, resident);
+    if (this.#isReturning) {
+      // One collection is enough. Requests would be much slower if V8 went on.
+      this.#isReturning = false;
+      returnMemory(false);
+    } else if (this.#isWorthwhile(nowMs, resident)) {
+      this.#isReturning = true;
+      this.#returnedMs = nowMs;
+      this.#settledBytes = resident;
+      this.#heldBytes = heldBytes();
+      returnMemory(true);
+    }
+  }
+
+  #measureCalm(nowMs: number): void {
+    const elapsedMs = nowMs - this.#lookedMs;
     const busyMs = this.#options.busyMs();
     const idleMs = this.#options.idleMs();
-    const busyShare = (busyMs - this.#busyMs) / elapsedMs;
-    const idleShare = (idleMs - this.#idleMs) / elapsedMs;
-    // A return itself keeps the processors busy, so it does not end when they are.
     const isCalm =
-      this.#endMs === null
-        ? busyShare < busyShareMax && idleShare > idleShareMin
-        : busyShare < returningBusyShareMax;
+      busyMs - this.#busyMs < busyShareMax * elapsedMs &&
+      idleMs - this.#idleMs > idleShareMin * elapsedMs;
     this.#lookedMs = nowMs;
     this.#busyMs = busyMs;
     this.#idleMs = idleMs;
     const gainedMs = isCalm ? elapsedMs : -busyFactor * elapsedMs;
     this.#calmMs = Math.max(0, Math.min(calmMinMs, this.#calmMs + gainedMs));
-    if (!isCalm) {
-      // After an interrupted return, the next one needs the whole calm time again.
-      this.#calmMs = this.#endMs === null ? this.#calmMs : 0;
-      this.#end();
-    } else if (this.#endMs === null) {
-      if (this.#calmMs < calmMinMs) {
-        return;
-      }
-      const isOld = nowMs - this.#settledMs > repeatMs;
-      const heldBytes = this.#options.heldBytes();
-      const isReleased = this.#settledHeldBytes - heldBytes >= releasedMinBytes;
-      const base = isOld || isReleased ? this.#firstBytes : this.#settledBytes;
-      if (residentBytes() > base + growthMinBytes) {
-        this.#endMs = nowMs + returnMs;
-        this.#startHeldBytes = heldBytes;
-        this.#options.returnMemory(true);
-      }
-    } else if (nowMs >= this.#endMs) {
-      this.#settledBytes = residentBytes();
-      this.#settledHeldBytes = Math.max(this.#startHeldBytes, this.#options.heldBytes());
-      this.#settledMs = nowMs;
-      this.#end();
-    }
   }
 
-  #end(): void {
-    if (this.#endMs !== null) {
-      this.#endMs = null;
-      this.#options.returnMemory(false);
-    }
+  #isWorthwhile(nowMs: number, residentBytes: number): boolean {
+    const sinceMs = nowMs - this.#returnedMs;
+    const isReleased = this.#heldBytes - this.#options.heldBytes() >= releasedMinBytes;
+    const base = isReleased || sinceMs > repeatMs ? this.#firstBytes : this.#settledBytes;
+    return this.#calmMs >= calmMinMs && sinceMs >= pauseMs && residentBytes > base + growthMinBytes;
   }
 }
 

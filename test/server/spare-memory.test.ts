@@ -56,11 +56,12 @@ test("a node returns memory once after a burst, when it has little to do", () =>
   node.idleShare = 0.6;
   node.run(4);
   assert.ok(!node.isReturning);
-  node.run(3);
+  node.run(1);
   assert.ok(node.isReturning);
+  node.run(1);
+  assert.ok(!node.isReturning);
   node.residentMiB = 220;
   node.run(60);
-  assert.ok(!node.isReturning);
   assert.equal(node.returns, 1);
 });
 
@@ -82,44 +83,22 @@ test("a node tries again as soon as clients release the memory that they held", 
   node.heldMiB = 0;
   node.run(2);
   assert.equal(node.returns, 2);
-
-  node.busyShare = 0.9;
-  node.run(1);
-  node.busyShare = 0.1;
-  node.run(4);
-  assert.equal(node.returns, 2, "an interrupted return is not repeated at once");
   node.run(60);
-  assert.equal(node.returns, 3);
+  assert.equal(node.returns, 2);
 });
 
-test("neither the work of a return nor the garbage after it starts another return", () => {
+test("ordinary garbage after a return starts no further return, but the next burst does", () => {
   const node = new FakeProcess();
   node.residentMiB = 400;
-  node.run(6);
-  node.busyShare = 0.65;
+  node.run(10);
   node.residentMiB = 170;
-  node.run(2);
-  assert.ok(node.isReturning);
-  node.busyShare = 0.1;
-  node.run(20);
-  node.residentMiB = 220;
+  node.run(5);
+  node.residentMiB = 230;
   node.run(60);
   assert.equal(node.returns, 1);
-});
-
-test("a node stops returning memory when load comes back, and continues afterwards", () => {
-  const node = new FakeProcess();
-  node.residentMiB = 400;
-  node.run(7);
-  assert.ok(node.isReturning);
-
-  node.busyShare = 0.9;
+  node.residentMiB = 300;
   node.run(2);
-  assert.ok(!node.isReturning);
-
-  node.busyShare = 0.1;
-  node.run(7);
-  assert.ok(node.isReturning);
+  assert.equal(node.returns, 2);
 });
 
 test("a node returns memory although its machine is busy for one second in five", () => {
