@@ -233,7 +233,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     }
     const first = [...this.#dueRaise(), ...this.#dueTime()];
     const due = this.#deadlines.due(limit - first.length, {
-      expiration: (of) => bytesEndedWith(of, this.#state),
+      expiration: (of) => this.#state.ending(() => bytesEndedWith(of, this.#state)),
       checkpoint: (of) => checkpointBytesOf(of, this.#state),
     });
     return [...first, ...due];
@@ -421,7 +421,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       case "group_end":
         return this.#groups.end(command);
       case "expire":
-        this.#expire(command);
+        this.#state.ending(() => this.#expire(command));
         return { type: "done" };
       case "ttl_checkpoint":
         command.remaining.forEach((remaining) => this.#checkpoint(remaining));

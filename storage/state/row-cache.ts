@@ -17,9 +17,9 @@ const largeLengthsMax = 4096;
  * `written`.
  *
  * A large ring keeps the small rows that had to be read from the database, because caching them
- * saves most time per byte. All other rows share a small ring. So writing new keys, asking for
- * missing keys and using large values displace nothing from the large ring. Reading, changing or
- * deleting many stored small rows does.
+ * saves most time per byte. All other rows share a small ring. So new keys, missing keys, keys
+ * that expire and large values displace nothing from the large ring. Reading, changing or deleting
+ * many stored small rows does.
  *
  * A key is in at most one of the two rings.
  */
@@ -69,9 +69,11 @@ export class RowCache {
   /**
    * Caches a record that was read from the database, or null if there is none. Call this only if
    * `get` has just returned undefined for the key.
+   *
+   * @param isEnding whether the row is about to be deleted
    */
-  loaded(key: Uint8Array, record: Uint8Array | null): void {
-    this.#set(key, crc32c(key), record, record !== null);
+  loaded(key: Uint8Array, record: Uint8Array | null, isEnding = false): void {
+    this.#set(key, crc32c(key), record, record !== null && !isEnding);
   }
 
   /** Caches a record that was written to the database, or null if the row was deleted. */

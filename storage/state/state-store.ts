@@ -56,6 +56,7 @@ export class StateStore {
   #digest: StateDigest;
   #stagedIndex: LogIndex;
   #installing: AppliedRecord | null = null;
+  #isEnding = false;
 
   /**
    * Opens a shard's state. Throws a StoreFailure when its applied record is missing or damaged.
@@ -148,13 +149,23 @@ export class StateStore {
     return record ?? this.#cache?.lengthOf(rowKey) ?? this.#stored(rowKey)?.length ?? 0;
   }
 
+  /** Runs code that reads rows about to be deleted. The cache keeps such rows only briefly. */
+  ending<T>(run: () => T): T {
+    this.#isEnding = true;
+    try {
+      return run();
+    } finally {
+      this.#isEnding = false;
+    }
+  }
+
   #stored(key: Uint8Array): Uint8Array | null {
     const known = this.#cache?.get(key);
     if (known !== undefined) {
       return known;
     }
     const record = this.#database.getSync(key) ?? null;
-    this.#cache?.loaded(key, record);
+    this.#cache?.loaded(key, record, this.#isEnding);
     return record;
   }
 

@@ -135,7 +135,7 @@ test(`the cache returns the latest value of rows that grow, shrink and vanish (s
   assert.ok(known > 10_000, `only ${known} lookups found a row`);
 });
 
-test("new keys, missing keys and large values do not displace a small row that was read", () => {
+test("new, missing, expiring and large rows do not displace a small row that was read", () => {
   const cache = new RowCache(1024 * 1024);
   const key = Buffer.from("a");
   cache.loaded(key, Buffer.from("read"));
@@ -144,6 +144,7 @@ test("new keys, missing keys and large values do not displace a small row that w
   for (let at = 0; at < 30_000; at++) {
     cache.loaded(Buffer.from(`new ${at}`), null);
     cache.written(Buffer.from(`new ${at}`), Buffer.alloc(100));
+    cache.loaded(Buffer.from(`expiring ${at}`), Buffer.alloc(100), true);
     cache.loaded(Buffer.from(`large ${at}`), large);
   }
   assert.equal(textOf(cache.get(key)), "changed");
