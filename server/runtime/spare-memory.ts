@@ -41,6 +41,11 @@ const releasedMinBytes = 8 * 1024 * 1024;
 /** Minimum time between two returns. The allocator passes freed memory on only after 5 s. */
 const pauseMs = 7000;
 /**
+ * Time after a return in which a second one follows if the node is still large. One collection
+ * combines only a part of the pages that are nearly empty.
+ */
+const secondReturnMs = 20_000;
+/**
  * After this time without a return, memory that the last return could not free counts as growth,
  * too. Clients may have released it in the meantime.
  */
@@ -68,6 +73,8 @@ export class SpareMemory {
   /** Recent calm time, up to `calmMinMs`. */
   #calmMs = 0;
   #isReturning = false;
+  /** Until when a second return may follow the last one. */
+  #secondUntilMs = 0;
 
   constructor(options: SpareMemoryOptions) {
     this.#options = options;
@@ -90,12 +97,13 @@ export class SpareMemory {
     const resident = residentBytes();
     this.#settledBytes = Math.min(this.#settledBytes, resident);
     if (this.#isReturning) {
-      // One collection is enough. Requests would be much slower if V8 went on.
+      // The collection has begun. Requests would be much slower if V8 went on saving memory.
       this.#isReturning = false;
       returnMemory(false);
     } else if (this.#isWorthwhile(nowMs, resident)) {
       this.#isReturning = true;
       this.#returnedMs = nowMs;
+      this.#secondUntilMs = nowMs < this.#secondUntilMs ? 0 : nowMs + secondReturnMs;
       this.#settledBytes = resident;
       this.#heldBytes = heldBytes();
       returnMemory(true);
@@ -119,7 +127,8 @@ export class SpareMemory {
   #isWorthwhile(nowMs: number, residentBytes: number): boolean {
     const sinceMs = nowMs - this.#returnedMs;
     const isReleased = this.#heldBytes - this.#options.heldBytes() >= releasedMinBytes;
-    const base = isReleased || sinceMs > repeatMs ? this.#firstBytes : this.#settledBytes;
+    const mayFreeMore = isReleased || nowMs < this.#secondUntilMs || sinceMs > repeatMs;
+    const base = mayFreeMore ? this.#firstBytes : this.#settledBytes;
     return this.#calmMs >= calmMinMs && sinceMs >= pauseMs && residentBytes > base + growthMinBytes;
   }
 }

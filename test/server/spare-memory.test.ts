@@ -65,13 +65,15 @@ test("a node returns memory once after a burst, when it has little to do", () =>
   assert.equal(node.returns, 1);
 });
 
-test("a node tries again after a quarter of an hour if much memory was still in use", () => {
+test("a node that stays large tries a second time, and again after a quarter of an hour", () => {
   const node = new FakeProcess();
   node.residentMiB = 400;
-  node.run(10 * 60);
-  assert.equal(node.returns, 1);
-  node.run(6 * 60);
+  node.run(20);
   assert.equal(node.returns, 2);
+  node.run(10 * 60);
+  assert.equal(node.returns, 2);
+  node.run(6 * 60);
+  assert.equal(node.returns, 4);
 });
 
 test("a node tries again as soon as clients release the memory that they held", () => {
@@ -79,12 +81,13 @@ test("a node tries again as soon as clients release the memory that they held", 
   node.residentMiB = 400;
   node.heldMiB = 90;
   node.run(60);
-  assert.equal(node.returns, 1);
+  assert.equal(node.returns, 2);
   node.heldMiB = 0;
   node.run(2);
-  assert.equal(node.returns, 2);
+  assert.equal(node.returns, 3);
+  node.residentMiB = 170;
   node.run(60);
-  assert.equal(node.returns, 2);
+  assert.equal(node.returns, 3);
 });
 
 test("ordinary garbage after a return starts no further return, but the next burst does", () => {
@@ -92,8 +95,8 @@ test("ordinary garbage after a return starts no further return, but the next bur
   node.residentMiB = 400;
   node.run(10);
   node.residentMiB = 170;
-  node.run(5);
-  node.residentMiB = 230;
+  node.run(20);
+  node.residentMiB = 240;
   node.run(60);
   assert.equal(node.returns, 1);
   node.residentMiB = 300;
