@@ -255,8 +255,11 @@ function stepHeartbeatResponse(core: Core, leader: Leader, message: HeartbeatRes
   progress.isQuarantined = false;
   resumeAfterSnapshot(core, progress);
   progress.isPaused = false;
-  if (progress.state === "probe" || progress.matchIndex < core.log.lastIndex) {
+  // Under load, reads start many rounds per tick, and some entries are always in flight.
+  const mayHaveLost = progress.matchIndex < core.log.lastIndex && progress.probedAt !== core.clock;
+  if (progress.state === "probe" || mayHaveLost) {
     progress.mustProbe = true;
+    progress.probedAt = core.clock;
     leader.isDirty = true;
   }
   if (message.round > progress.ackedRound) {

@@ -34,6 +34,8 @@ export class Progress {
    * lost.
    */
   mustProbe = false;
+  /** Time on the leader's clock at which `mustProbe` was last set, or -1. */
+  probedAt = -1;
   /** Number of the latest heartbeat round that the member has answered. */
   ackedRound = 0;
   /** In `replicate`: the latest commit index that was sent to the member. */
