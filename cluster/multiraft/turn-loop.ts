@@ -68,6 +68,8 @@ export class TurnLoop {
   readonly #heavy: HeavyCommands;
   /** Starts a turn when heavy commands may be proposed again. Null if none wait for that. */
   #restTimer: { cancel(): void } | null = null;
+  /** Ends the time in which turns wait for the write in flight. Null if they do not wait. */
+  #writeWait: { cancel(): void } | null = null;
   #idle: (() => void)[] = [];
 
   constructor(host: TurnHost) {
@@ -119,11 +121,11 @@ export class TurnLoop {
 
   /**
    * Makes a turn run soon: when the event loop has no new input, but after `looksMax` iterations or
-   * `lookMsMax` milliseconds at the latest.
+   * `lookMsMax` milliseconds at the latest. See also `#waitForWrite`.
    */
   schedule(): void {
     this.#hasNews = true;
-    if (this.#isScheduled || this.#isStopped) {
+    if (this.#isScheduled || this.#isStopped || this.#writeWait !== null) {
       return;
     }
     this.#isScheduled = true;
@@ -167,13 +169,18 @@ export class TurnLoop {
 
   /** Stops running turns. Resolves when the write in flight has ended. */
   stop(): Promise<void> {
-    this.#isStopped = true;
-    this.#restTimer?.cancel();
-    this.#notices.stop();
+    this.#stopTurns();
     if (this.#writeStartedMs === null) {
       return Promise.resolve();
     }
     return new Promise((resolve) => this.#idle.push(resolve));
+  }
+
+  #stopTurns(): void {
+    this.#isStopped = true;
+    this.#restTimer?.cancel();
+    this.#writeWait?.cancel();
+    this.#notices.stop();
   }
 
   #runGuarded(): void {
@@ -329,6 +336,23 @@ export class TurnLoop {
       },
       (error: unknown) => this.fail(error),
     );
+    this.#waitForWrite();
+  }
+
+  /**
+   * If the machine has no idle processor, makes new input wait for the end of the write that has
+   * just begun, but at most for `writeWaitMsMax`. A turn follows each write anyway, so the input
+   * then needs no turn and no frames of its own. With an idle processor, waiting would only delay
+   * reads.
+   */
+  #waitForWrite(): void {
+    const { loadOf, nodeId, after } = this.#host.options;
+    if ((loadOf(nodeId)?.idleProcessors ?? Infinity) < idleProcessorsMin) {
+      this.#writeWait = after(writeWaitMsMax, () => {
+        this.#writeWait = null;
+        this.schedule();
+      });
+    }
   }
 
   /**
@@ -337,6 +361,8 @@ export class TurnLoop {
    */
   #written(replicas: readonly Replica[], created: readonly NewReplica[]): void {
     this.#writeStartedMs = null;
+    this.#writeWait?.cancel();
+    this.#writeWait = null;
     try {
       for (const replica of replicas) {
         if (replica.isStopped) {
@@ -386,9 +412,7 @@ export class TurnLoop {
    */
   fail(error: unknown): void {
     const isFirst = !this.#isStopped;
-    this.#isStopped = true;
-    this.#restTimer?.cancel();
-    this.#notices.stop();
+    this.#stopTurns();
     this.#writeStartedMs = null;
     this.#settle();
     if (isFirst) {
@@ -417,6 +441,12 @@ const looksMax = 10;
  * work, such as refusing hundreds of requests.
  */
 const lookMsMax = 10;
+
+/** A machine with fewer idle processors is saturated. */
+const idleProcessorsMin = 0.2;
+
+/** Maximum time in milliseconds for which the turns of a saturated machine wait for a write. */
+const writeWaitMsMax = 10;
 
 /** Number of ticks over which the writes of waiting state are spread. */
 const flushTicks = 10;

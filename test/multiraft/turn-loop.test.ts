@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setImmediate as turnOfLoop } from "node:timers/promises";
 import type { ProposalOutcome } from "../../cluster/multiraft/proposals.ts";
 import { ShardId } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
@@ -7,6 +8,11 @@ import { make, plain } from "../support/shard-harness.ts";
 import { LoneGroups, n1, n2, votersOf } from "../server/lone-groups.ts";
 
 const shard = ShardId(1);
+
+function forwardRead(lone: LoneGroups, id: number): void {
+  const call = { shard, kind: "read", epoch: 1, timeoutMs: 1000, trace: "", client: "" } as const;
+  lone.groups.multiRaft.request(n2, { id, ...call, payload: new Uint8Array(0) });
+}
 
 /**
  * Sends one request to n2 in each iteration of the event loop, until a turn sends a frame. Returns
@@ -18,15 +24,7 @@ async function requestsOfFrame(requestsMax: number, lookMs = 0): Promise<number>
   for (let looks = 0; looks < 100 && lone.sent.length === 0; looks++) {
     if (requests < requestsMax) {
       requests += 1;
-      const call = {
-        shard,
-        kind: "read",
-        epoch: 1,
-        timeoutMs: 1000,
-        trace: "",
-        client: "",
-      } as const;
-      lone.groups.multiRaft.request(n2, { id: requests, ...call, payload: new Uint8Array(0) });
+      forwardRead(lone, requests);
     }
     lone.nowMs += lookMs;
     lone.step();
@@ -63,6 +61,48 @@ async function leaderOf(...shards: readonly ShardId[]): Promise<LoneGroups> {
   }
   return lone;
 }
+
+/**
+ * Makes a leader begin a write and then receive a request for n2. Calls `check` while the write is
+ * in flight.
+ */
+async function duringWrite(idleProcessors: number, check: (lone: LoneGroups) => void) {
+  const lone = await leaderOf(shard);
+  lone.load = { eventLoop: 0.9, idleProcessors, leaderships: 1 };
+  let isLogged = false;
+  const onLogged = (): void => void (isLogged = true);
+  lone.groups.multiRaft.propose(shard, command, () => {}, onLogged, 1);
+  while (!isLogged) {
+    lone.step();
+  }
+  forwardRead(lone, 1);
+  lone.runTurns();
+  check(lone);
+  return lone;
+}
+
+function sentRequests({ sent }: LoneGroups): number {
+  return sent.flatMap(({ frame }) => frame.requests).length;
+}
+
+test("with an idle processor, a request is sent while a write is in flight", async () => {
+  await duringWrite(1, (lone) => assert.equal(sentRequests(lone), 1));
+});
+
+test("without an idle processor, a request waits for the end of the write", async () => {
+  const lone = await duringWrite(0, (writing) => assert.equal(sentRequests(writing), 0));
+  await turnOfLoop();
+  await lone.settle();
+  assert.equal(sentRequests(lone), 1);
+});
+
+test("a request waits for a slow write only until a timer ends", async () => {
+  await duringWrite(0, (lone) => {
+    lone.runDelayed();
+    lone.runTurns();
+    assert.equal(sentRequests(lone), 1);
+  });
+});
 
 test("a light command waits for one turn with heavy commands, and heavy ones for one without", async () => {
   const lone = await leaderOf(shard);

@@ -1,3 +1,4 @@
+import type { NodeLoad } from "../../cluster/multiraft/leadership.ts";
 import type { HandOverReason } from "../../cluster/multiraft/options.ts";
 import type { Frame, Transport } from "../../cluster/multiraft/transport.ts";
 import type { Message } from "../../cluster/raft/message.ts";
@@ -48,6 +49,8 @@ export class LoneGroups {
   readonly hub = new WatchHub();
   /** The current time in milliseconds. Tests set it. */
   nowMs = 0;
+  /** The load of every node. Tests set it. */
+  load: NodeLoad | null = null;
   readonly sent: { readonly to: NodeId; readonly frame: Frame }[] = [];
   readonly fatal: Error[] = [];
   readonly handOvers: HandOverReason[] = [];
@@ -88,7 +91,7 @@ export class LoneGroups {
       },
       space: () => "ok",
       random: () => 0,
-      loadOf: () => null,
+      loadOf: () => this.load,
     });
   }
 
@@ -125,10 +128,15 @@ export class LoneGroups {
 
   /** Runs the delayed calls and all turns that follow, without a tick. */
   async wait(): Promise<void> {
+    this.runDelayed();
+    await this.settle();
+  }
+
+  /** Runs the delayed calls, but not the turns that they schedule. */
+  runDelayed(): void {
     const due = this.#planned;
     this.#planned = new Set();
     due.forEach((run) => run());
-    await this.settle();
   }
 
   /**
@@ -166,6 +174,13 @@ export class LoneGroups {
    */
   step(): void {
     this.#turns.splice(0).forEach((run) => run());
+  }
+
+  /** Like `settle`, but no write to the database ends meanwhile. */
+  runTurns(): void {
+    while (this.#turns.length > 0) {
+      this.step();
+    }
   }
 
   /** Runs scheduled functions until there are no more. */
