@@ -15,6 +15,8 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 state=${FLOTILLA_ENGINE_STATE:-${TMPDIR:-/tmp}/flotilla-container-engine}
 start_seconds=30
+# Other tests may install packages at the same time.
+wait_for_lock=(-o DPkg::Lock::Timeout=300)
 
 say() { echo "container engine: $*" >&2; }
 cannot() {
@@ -39,7 +41,7 @@ install_packages() {
   say "installing ${missing[*]}"
   {
     apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" iptables
+    DEBIAN_FRONTEND=noninteractive apt-get "${wait_for_lock[@]}" install -y -qq --no-install-recommends "${missing[@]}" iptables
   } >"$state/install.log" 2>&1 || cannot "Debian's packages cannot be installed, see $state/install.log"
 }
 
@@ -83,7 +85,7 @@ stand_in() {
   say "$name cannot be pulled; building a stand-in from Debian's packages"
   if ! command -v debootstrap >/dev/null; then
     [[ ${FLOTILLA_TEST_INSTALL:-1} != 0 && $(id -u) -eq 0 ]] || cannot "debootstrap is missing"
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq debootstrap >>"$state/install.log" 2>&1 ||
+    DEBIAN_FRONTEND=noninteractive apt-get "${wait_for_lock[@]}" install -y -qq debootstrap >>"$state/install.log" 2>&1 ||
       cannot "debootstrap cannot be installed"
   fi
   mirror=$(apt-get indextargets --format '$(SITE)' | head -n 1)
