@@ -1,6 +1,6 @@
 import { compare, single } from "./compare.ts";
 import { idle, memory } from "./cost-suites.ts";
-import { floor } from "./floor-suite.ts";
+import { floor, singleFloor } from "./floor/suite.ts";
 import type { BenchOptions } from "./options.ts";
 import { overload } from "./overload.ts";
 import { keys, shards, values } from "./scaling-suites.ts";
@@ -30,6 +30,7 @@ export const suites: Readonly<Record<string, Suite>> = {
   memory: { about: "memory under load", run: memory },
   overload: { about: "more load than the cluster can serve", run: overload },
   tls: { about: "requests with and without TLS", run: tls },
+  "single-floor": { about: "like floor, each with one node on one processor", run: singleFloor },
   floor: { about: "writes compared with a minimal pipeline of the same libraries", run: floor },
   failover: {
     about: "outage of each shard when its leader dies [--kills N --pause --tls]",

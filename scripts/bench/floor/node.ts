@@ -1,12 +1,12 @@
 import { setTimeout as delay } from "node:timers/promises";
 import * as grpc from "@grpc/grpc-js";
 import { ClassicLevel } from "classic-level";
-import { fastify, type FastifyInstance } from "fastify";
-import { tuneEngine } from "../../server/runtime/engine.ts";
-import { FloorPipeline } from "./floor-pipeline.ts";
+import { tuneEngine } from "../../../server/runtime/engine.ts";
+import { listenToClients } from "./http.ts";
+import { FloorPipeline } from "./pipeline.ts";
 
 /**
- * One node of the minimal pipeline that floor-pipeline.ts describes. Run it as `node floor-node.ts
+ * One node of the minimal pipeline that pipeline.ts describes. Run it as `node node.ts
  * NODE HTTP-BASE-PORT PEER-BASE-PORT DIRECTORY`. It prints `ready` when it is connected to the two
  * other nodes.
  */
@@ -54,7 +54,7 @@ await listenToPeers();
 for (let peer = 0; peer < node; peer += 1) {
   await dial(peer);
 }
-await listenToClients();
+await listenToClients(httpPort + node, (key, value, done) => pipeline.put(key, value, done));
 const startedMs = performance.now();
 while (streams.size < 2) {
   if (performance.now() - startedMs > connectTimeoutMs) {
@@ -106,24 +106,4 @@ async function dial(peer: number): Promise<void> {
   endWith(stream);
   stream.write(Buffer.of(node));
   adopt(peer, stream);
-}
-
-async function listenToClients(): Promise<void> {
-  const app: FastifyInstance = fastify();
-  app.removeAllContentTypeParsers();
-  app.addContentTypeParser("*", { parseAs: "buffer" }, (_request, body, done) => done(null, body));
-  app.put<{ Params: { key: string }; Body: Buffer }>("/v1/kv/:key", (request, reply) => {
-    pipeline.put(Buffer.from(request.params.key), request.body, () => {
-      reply.hijack();
-      const body = '{"revision":"1"}\n';
-      reply.raw.writeHead(200, [
-        "Content-Type",
-        "application/json",
-        "Content-Length",
-        String(body.length),
-      ]);
-      reply.raw.end(body, "latin1");
-    });
-  });
-  await app.listen({ host, port: httpPort + node });
 }

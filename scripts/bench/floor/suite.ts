@@ -3,18 +3,18 @@ import { once } from "node:events";
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { endChild } from "../lib/end-child.ts";
-import { nodeFlags } from "../lib/local-cluster.ts";
-import { hasEtcd } from "./etcd-cluster.ts";
-import { type Load, measure, type Sample } from "./measure.ts";
-import type { BenchOptions } from "./options.ts";
-import { preload } from "./preload.ts";
-import { type Store, withEtcd, withFlotilla } from "./store.ts";
-import { connectionsText, median, ms, rate, type Report } from "./table.ts";
+import { allocatorEnvironment } from "../../lib/allocator.ts";
+import { endChild } from "../../lib/end-child.ts";
+import { nodeFlags } from "../../lib/local-cluster.ts";
+import { hasEtcd } from "../etcd-cluster.ts";
+import { type Load, measure, type Sample } from "../measure.ts";
+import type { BenchOptions } from "../options.ts";
+import { preload } from "../preload.ts";
+import { pin, type Store, withEtcd, withFlotilla } from "../store.ts";
+import { connectionsText, median, ms, rate, type Report } from "../table.ts";
 
 const httpPort = 18_291;
 const peerPort = 17_291;
-const program = fileURLToPath(new URL("floor-node.ts", import.meta.url));
 
 interface Named {
   readonly name: string;
@@ -26,25 +26,39 @@ interface Measured {
   readonly sample: Sample;
 }
 
-/** Measures writes of Flotilla, etcd and the minimal pipeline of floor-pipeline.ts. */
+/** Measures writes of Flotilla, etcd and the minimal pipeline of pipeline.ts. */
 export async function floor(options: BenchOptions): Promise<Report> {
+  return reportOf(await measureBeside(3, options), options, "three nodes");
+}
+
+/** Like `floor`, for one node that has one processor; see lone-node.ts. Needs `taskset`. */
+export async function singleFloor(options: BenchOptions): Promise<Report> {
+  return reportOf(await measureBeside(1, options), options, "one node on one processor");
+}
+
+function measureBeside(nodes: 1 | 3, options: BenchOptions): Promise<Measured[]> {
   const { directory, shards } = options;
-  const samples = await withFloor(directory, (bare) =>
-    withFlotilla({ directory, shards }, (flotilla) => {
+  const run = (bare: Store, stores: readonly Named[]): Promise<Measured[]> => {
+    if (nodes === 1) {
+      [bare, ...stores.map(({ store }) => store)].forEach(pin);
+    }
+    return measureAll(bare, stores, options);
+  };
+  return withFloor(directory, nodes, (bare) =>
+    withFlotilla({ directory, shards, nodes }, (flotilla) => {
       const stores = [{ name: "Flotilla", store: flotilla }];
       return hasEtcd() && options.withEtcd
-        ? withEtcd({ directory }, (etcd) =>
-            measureAll(bare, [...stores, { name: "etcd", store: etcd }], options),
+        ? withEtcd({ directory, nodes }, (etcd) =>
+            run(bare, [...stores, { name: "etcd", store: etcd }]),
           )
-        : measureAll(bare, stores, options);
+        : run(bare, stores);
     }),
   );
-  return reportOf(samples, options);
 }
 
 /**
  * Measures all stores in turn. Flotilla and etcd first get all keys, as in `compare`. The minimal
- * pipeline gets none, because it has no batch requests and never reads old values.
+ * pipeline gets its keys only from the load, because it has no batch requests.
  */
 async function measureAll(
   bare: Store,
@@ -75,7 +89,7 @@ async function measureAll(
   return samples;
 }
 
-function reportOf(samples: readonly Measured[], options: BenchOptions): Report {
+function reportOf(samples: readonly Measured[], options: BenchOptions, what: string): Report {
   const rows = options.connections.flatMap((connections) => {
     const group = samples.filter(({ sample }) => sample.connections === connections);
     return [...Map.groupBy(group, ({ name }) => name)].map(([name, measured]) => {
@@ -89,8 +103,8 @@ function reportOf(samples: readonly Measured[], options: BenchOptions): Report {
   });
   return {
     name: "floor",
-    title: `Writes compared with a minimal pipeline of the same libraries, ${options.valueBytes} B values, median of ${options.rounds}`,
-    columns: ["connections", "", "writes", "p50", "p99", "processor time per write, three nodes"],
+    title: `Writes compared with a minimal pipeline of the same libraries, ${what}, ${options.valueBytes} B values, median of ${options.rounds}`,
+    columns: ["connections", "", "writes", "p50", "p99", "processor time per write"],
     rows: rows.map(({ connections, name, perSecond, p50Ms, p99Ms, cpuUs }) => [
       String(connections),
       name,
@@ -113,18 +127,26 @@ function cpuUsOf({ cores, requestsPerSecond }: Sample): number {
   return (cores.reduce((a, b) => a + b, 0) / requestsPerSecond) * 1e6;
 }
 
-/** Starts three processes of the minimal pipeline, calls `use`, and ends the processes. */
-async function withFloor<T>(directory: string, use: (store: Store) => Promise<T>): Promise<T> {
+/** Starts the processes of the minimal pipeline, calls `use`, and ends the processes. */
+async function withFloor<T>(
+  directory: string,
+  nodes: 1 | 3,
+  use: (store: Store) => Promise<T>,
+): Promise<T> {
   const children: ChildProcess[] = [];
   const killAll = (): void => children.forEach((child) => void child.kill("SIGKILL"));
   process.once("exit", killAll);
   try {
-    for (const node of [0, 1, 2]) {
+    for (let node = 0; node < nodes; node += 1) {
       const data = join(directory, `floor-${node}`);
       mkdirSync(data, { recursive: true });
-      const args = [program, String(node), String(httpPort), String(peerPort), data];
+      const args =
+        nodes === 1
+          ? [pathOf("lone-node.ts"), String(httpPort), data]
+          : [pathOf("node.ts"), String(node), String(httpPort), String(peerPort), data];
       children.push(
         spawn(process.execPath, [...nodeFlags, ...args], {
+          env: { ...allocatorEnvironment(), ...process.env },
           stdio: ["pipe", "pipe", "inherit"],
         }),
       );
@@ -139,6 +161,10 @@ async function withFloor<T>(directory: string, use: (store: Store) => Promise<T>
     await Promise.all(children.map((child) => endChild(child, "SIGKILL")));
     process.off("exit", killAll);
   }
+}
+
+function pathOf(program: string): string {
+  return fileURLToPath(new URL(program, import.meta.url));
 }
 
 async function isReady(child: ChildProcess): Promise<void> {
