@@ -34,7 +34,8 @@ export interface MultiRaftOptions {
   readonly random: () => number;
   /**
    * Returns the load of this node or of a connected node. Returns null if the load is not known.
-   * Then no leadership moves to or from that node because of loads.
+   * Then no leadership moves to or from that node because of loads. Must be cheap, because it is
+   * called for each write to disk.
    */
   readonly loadOf: (node: NodeId) => NodeLoad | null;
   /**

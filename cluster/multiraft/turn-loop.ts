@@ -1,6 +1,7 @@
 import type { NodeId, Revision, ShardId } from "../types.ts";
 import { LogIndex, Revision as toRevision } from "../types.ts";
 import { CommitNotices } from "./commit-notices.ts";
+import type { NodeLoad } from "./leadership.ts";
 import type { MultiRaftOptions, NewReplica } from "./options.ts";
 import { Outbox } from "./outbox.ts";
 import type { Replica } from "./replica.ts";
@@ -31,7 +32,8 @@ export interface TurnHost {
  * replicas together. It sends the entries of leaders, applies committed entries and answers
  * clients. Everything that must be durable goes into one batch for all groups. While that batch is
  * being written, further turns handle messages, reads and commits, but do not write. New commands
- * wait for the next batch, so batches become larger under load.
+ * wait for the next batch, so batches become larger under load. On a saturated machine, all other
+ * input waits for a short write, too.
  */
 export class TurnLoop {
   readonly outbox = new Outbox();
@@ -143,7 +145,10 @@ export class TurnLoop {
         return;
       }
       this.#isScheduled = false;
-      this.#runGuarded();
+      // The last turn may have scheduled this one before it began its write.
+      if (this.#writeWait === null) {
+        this.#runGuarded();
+      }
     });
   }
 
@@ -167,8 +172,14 @@ export class TurnLoop {
     this.schedule();
   }
 
-  /** Stops running turns. Resolves when the write in flight has ended. */
+  /**
+   * Sends the waiting messages and stops running turns. Resolves when the write in flight has
+   * ended.
+   */
   stop(): Promise<void> {
+    if (!this.#isStopped) {
+      this.flush();
+    }
     this.#stopTurns();
     if (this.#writeStartedMs === null) {
       return Promise.resolve();
@@ -340,14 +351,13 @@ export class TurnLoop {
   }
 
   /**
-   * If the machine has no idle processor, makes new input wait for the end of the write that has
-   * just begun, but at most for `writeWaitMsMax`. A turn follows each write anyway, so the input
-   * then needs no turn and no frames of its own. With an idle processor, waiting would only delay
-   * reads.
+   * If the machine is saturated, makes new input wait for the end of the write that has just begun,
+   * but at most for `writeWaitMsMax`. A turn follows each write anyway, so the input then needs no
+   * turn and no frames of its own. On other machines, waiting would only delay reads.
    */
   #waitForWrite(): void {
     const { loadOf, nodeId, after } = this.#host.options;
-    if ((loadOf(nodeId)?.idleProcessors ?? Infinity) < idleProcessorsMin) {
+    if (isSaturated(loadOf(nodeId))) {
       this.#writeWait = after(writeWaitMsMax, () => {
         this.#writeWait = null;
         this.schedule();
@@ -442,8 +452,13 @@ const looksMax = 10;
  */
 const lookMsMax = 10;
 
-/** A machine with fewer idle processors is saturated. */
-const idleProcessorsMin = 0.2;
+/**
+ * Returns whether a node is busy and its machine has no processor time to spare. The idle time
+ * alone would not do, because Linux does not count waiting for a disk as idle.
+ */
+function isSaturated(load: NodeLoad | null): boolean {
+  return load !== null && load.idleProcessors < 0.2 && load.eventLoop > 0.5;
+}
 
 /** Maximum time in milliseconds for which the turns of a saturated machine wait for a write. */
 const writeWaitMsMax = 10;

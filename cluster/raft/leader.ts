@@ -255,7 +255,8 @@ function stepHeartbeatResponse(core: Core, leader: Leader, message: HeartbeatRes
   progress.isQuarantined = false;
   resumeAfterSnapshot(core, progress);
   progress.isPaused = false;
-  // Under load, reads start many rounds per tick, and some entries are always in flight.
+  // Under load, reads start many rounds per tick, and some entries are always in flight. So a
+  // member that is merely behind is probed at most once per tick.
   const mayHaveLost = progress.matchIndex < core.log.lastIndex && progress.probedAt !== core.clock;
   if (progress.state === "probe" || mayHaveLost) {
     progress.mustProbe = true;

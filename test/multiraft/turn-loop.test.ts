@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turnOfLoop } from "node:timers/promises";
+import type { NodeLoad } from "../../cluster/multiraft/leadership.ts";
 import type { ProposalOutcome } from "../../cluster/multiraft/proposals.ts";
 import { ShardId } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
@@ -62,20 +63,27 @@ async function leaderOf(...shards: readonly ShardId[]): Promise<LoneGroups> {
   return lone;
 }
 
+const saturated: NodeLoad = { eventLoop: 0.9, idleProcessors: 0, leaderships: 1 };
+
 /**
  * Makes a leader begin a write and then receive a request for n2. Calls `check` while the write is
  * in flight.
  */
-async function duringWrite(idleProcessors: number, check: (lone: LoneGroups) => void) {
+async function duringWrite(load: NodeLoad, check: (lone: LoneGroups) => void) {
   const lone = await leaderOf(shard);
-  lone.load = { eventLoop: 0.9, idleProcessors, leaderships: 1 };
+  lone.load = load;
   let isLogged = false;
-  const onLogged = (): void => void (isLogged = true);
+  const onLogged = (): void => {
+    isLogged = true;
+    // Input that arrives during a turn schedules the next turn before the write begins.
+    forwardRead(lone, 1);
+  };
   lone.groups.multiRaft.propose(shard, command, () => {}, onLogged, 1);
   while (!isLogged) {
     lone.step();
   }
-  forwardRead(lone, 1);
+  lone.sent.length = 0;
+  forwardRead(lone, 2);
   lone.runTurns();
   check(lone);
   return lone;
@@ -85,19 +93,28 @@ function sentRequests({ sent }: LoneGroups): number {
   return sent.flatMap(({ frame }) => frame.requests).length;
 }
 
-test("with an idle processor, a request is sent while a write is in flight", async () => {
-  await duringWrite(1, (lone) => assert.equal(sentRequests(lone), 1));
+test("a request is sent during a write if a processor is idle, or if only the disk is busy", async () => {
+  for (const difference of [{ idleProcessors: 1 }, { eventLoop: 0.1 }]) {
+    await duringWrite({ ...saturated, ...difference }, (lone) =>
+      assert.equal(sentRequests(lone), 1),
+    );
+  }
 });
 
-test("without an idle processor, a request waits for the end of the write", async () => {
-  const lone = await duringWrite(0, (writing) => assert.equal(sentRequests(writing), 0));
+test("on a saturated machine, a request waits for the end of the write", async () => {
+  const lone = await duringWrite(saturated, (writing) => assert.equal(sentRequests(writing), 0));
   await turnOfLoop();
   await lone.settle();
   assert.equal(sentRequests(lone), 1);
 });
 
+test("a node that stops sends what has waited for a write", async () => {
+  const lone = await duringWrite(saturated, ({ groups }) => void groups.multiRaft.stop());
+  assert.equal(sentRequests(lone), 1);
+});
+
 test("a request waits for a slow write only until a timer ends", async () => {
-  await duringWrite(0, (lone) => {
+  await duringWrite(saturated, (lone) => {
     lone.runDelayed();
     lone.runTurns();
     assert.equal(sentRequests(lone), 1);
