@@ -33,6 +33,8 @@ export function readLevelLog(file: Buffer): LevelLog {
     const type = left < headerBytes ? 0 : file[offset + 6];
     if (length === 0 && type === 0) {
       // The unused rest of a block, or zeros that the file system left after an unfinished write.
+      // A record never has such a gap, because all its fragments but the last fill their blocks.
+      fragments = [];
       offset += left;
       continue;
     }

@@ -1,0 +1,30 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { checksumOf, readLevelLog } from "../../storage/directory/level-log.ts";
+
+const blockBytes = 32 * 1024;
+const headerBytes = 7;
+const types = { full: 1, first: 2, last: 4 } as const;
+
+function fragment(type: keyof typeof types, contentBytes: number): Buffer {
+  const bytes = Buffer.alloc(headerBytes + contentBytes, "x");
+  bytes.writeUInt16LE(contentBytes, 4);
+  bytes[6] = types[type];
+  bytes.writeUInt32LE(checksumOf(bytes, 6, bytes.length), 0);
+  return bytes;
+}
+
+function recordLengths(...parts: readonly Buffer[]): number[] {
+  return readLevelLog(Buffer.concat(parts)).records.map(({ length }) => length);
+}
+
+const first = fragment("first", blockBytes - headerBytes);
+
+test("the fragments of a record are joined across blocks", () => {
+  assert.deepEqual(recordLengths(first, fragment("last", 10)), [blockBytes - headerBytes + 10]);
+});
+
+test("a record is left out if one of its blocks has only zeros, as after a power failure", () => {
+  const rest = [fragment("last", 10), fragment("full", 3)];
+  assert.deepEqual(recordLengths(first, Buffer.alloc(blockBytes), ...rest), [3]);
+});
