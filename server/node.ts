@@ -25,6 +25,7 @@ import { Observation } from "./telemetry/observation.ts";
 import { Service } from "./member/node-service.ts";
 import { OutageLog } from "./telemetry/outage-log.ts";
 import { ShardObserver } from "./telemetry/shard-observer.ts";
+import { planFiles } from "./budget/open-files.ts";
 import { fitHeapInto, returnMemory } from "./runtime/engine.ts";
 import { SpaceWatch } from "./runtime/space-watch.ts";
 import { idleMsOfProcessors, SpareMemory, unsharedBytes } from "./runtime/spare-memory.ts";
@@ -347,7 +348,7 @@ export class Node {
         }
       },
       credentials,
-      limits: { queueBytesMax: peerQueueBytesMax },
+      limits: { queueBytesMax: peerQueueBytesMax, strangersMax: planFiles().strangersMax },
     });
   }
 

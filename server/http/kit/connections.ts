@@ -10,8 +10,9 @@ import { createServer as createTlsServer, type Server as TlsServer } from "node:
 import type { Socket } from "node:net";
 import type { LiveCertificate } from "../../../cluster/transport/certificate.ts";
 import { clientOf } from "../../api/client-name.ts";
-import type { ErrorCode } from "../../api/errors.ts";
+import type { ErrorCode, ServiceError } from "../../api/errors.ts";
 import type { Account, Budget } from "../../budget/budget.ts";
+import { ConnectionCounts, planFiles } from "../../budget/open-files.ts";
 import { soon, systemTimers, type Timer } from "../../runtime/timers.ts";
 import type { CutReason } from "../../telemetry/request-observer.ts";
 import { closeWith } from "./broken-requests.ts";
@@ -43,7 +44,7 @@ const uploadsMax = 48;
 
 /**
  * The client connections of a server. Each connection counts toward the memory limit of its
- * client's address.
+ * client's address, and toward the limits for open files.
  *
  * Only a few pipelined requests of a connection are processed at the same time, so many requests on
  * one connection cannot use up the node's memory. If many requests arrive at once, clients take
@@ -52,6 +53,7 @@ const uploadsMax = 48;
 export class Connections {
   readonly #options: ConnectionsOptions;
   readonly #connections = new Map<Socket, Connection>();
+  readonly #counts = new ConnectionCounts(planFiles());
   readonly #turns = new RequestTurns();
   /** Number of large bodies from which this iteration of the event loop has read, by client. */
   readonly #uploads = new Map<Account, number>();
@@ -92,7 +94,7 @@ export class Connections {
     const { certificate } = this.#options;
     if (certificate === null) {
       const server = createServer(options);
-      return server.on("connection", (socket: Socket) => this.#opened(socket));
+      return server.on("connection", (socket: Socket) => this.#beganPlain(socket));
     }
     const handshakeTimeout = options.headersTimeout;
     const tls = { ...certificate.current.context, handshakeTimeout, ALPNProtocols: ["http/1.1"] };
@@ -156,11 +158,31 @@ export class Connections {
     }
   }
 
+  /** Counts the file of a new connection. Returns an error if a limit is reached. */
+  #count(socket: Socket): ServiceError | null {
+    this.#turns.accepted();
+    const client = clientOf(socket);
+    const refusal = this.#counts.open(client);
+    if (refusal === null) {
+      socket.once("close", () => this.#counts.close(client));
+    }
+    return refusal;
+  }
+
+  #beganPlain(socket: Socket): void {
+    const refusal = this.#count(socket);
+    if (refusal === null) {
+      this.#opened(socket);
+    } else {
+      this.#options.onRefused(refusal.code);
+      closeWith(socket, refusal);
+    }
+  }
+
   /** Counts the memory that TLS needs for a connection, from the handshake to the end. */
   #beganTls(socket: Socket): void {
-    this.#turns.accepted();
     const account = this.#options.budget.open(clientOf(socket));
-    const refusal = account.hold(tlsBytes);
+    const refusal = this.#count(socket) ?? account.hold(tlsBytes);
     socket.once("close", () => {
       if (refusal === null) {
         account.release(tlsBytes);
