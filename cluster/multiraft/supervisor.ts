@@ -74,9 +74,15 @@ function isAlive({ id: self, progress }: Status, id: NodeId): boolean {
 /**
  * Returns whether a majority of these voters is alive. Otherwise, a change to these voters could
  * never end, and the group would accept no more writes.
+ *
+ * The report of a lost log can arrive late, when its sender is healthy again and another voter has
+ * just died. So only answers after that report count.
  */
 function keepsMajority(status: Status, voters: readonly NodeId[]): boolean {
-  return voters.filter((id) => isAlive(status, id)).length * 2 > voters.length;
+  const alive = voters.filter(
+    (id) => isAlive(status, id) && status.progress.get(id)?.hasAnsweredSinceLoss !== false,
+  );
+  return alive.length * 2 > voters.length;
 }
 
 /** Returns whether the group has exactly the members that the cluster map wants. */

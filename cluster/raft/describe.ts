@@ -38,6 +38,7 @@ function describeProgress(core: Core): ReadonlyMap<NodeId, ProgressStatus> {
         nextIndex: progress.nextIndex,
         isLearner: isLearner(core.configuration, member),
         isRecentlyActive: progress.isRecentlyActive,
+        hasAnsweredSinceLoss: progress.ackedRound > core.role.lossRound,
         isQuarantined: progress.isQuarantined,
       });
     }

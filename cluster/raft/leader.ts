@@ -57,6 +57,7 @@ export function becomeLeader(core: Core): void {
     quorumCheckElapsed: 0,
     transfer: null,
     isLeaseForfeited: false,
+    lossRound: -1,
     isDirty: true,
   };
   core.role = leader;
@@ -220,6 +221,9 @@ function stepAppendEntriesResponse(
   leader.isDirty = true;
   const { result } = message;
   if (result.type === "quarantined") {
+    if (!progress.isQuarantined && isVoter(core.configuration, message.from)) {
+      leader.lossRound = leader.reads.latest;
+    }
     progress.becomeQuarantined();
     resumeAfterSnapshot(core, progress);
     return;

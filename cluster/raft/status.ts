@@ -35,6 +35,11 @@ export interface ProgressStatus {
   /** Whether the member has answered in the current or the previous period of check-quorum. */
   readonly isRecentlyActive: boolean;
   /**
+   * Whether the member has answered a heartbeat that was sent after a voter last reported a lost
+   * log. True if no voter has reported that.
+   */
+  readonly hasAnsweredSinceLoss: boolean;
+  /**
    * Whether the member has lost its log and has not recovered yet. A voter must first be demoted to
    * a learner.
    */

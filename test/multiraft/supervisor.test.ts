@@ -26,6 +26,7 @@ function progress(change: Partial<ProgressStatus> = {}): ProgressStatus {
     nextIndex: LogIndex(1001),
     isLearner: false,
     isRecentlyActive: true,
+    hasAnsweredSinceLoss: true,
     isQuarantined: false,
     ...change,
   };
@@ -65,6 +66,14 @@ describe("nextConfiguration", () => {
 
   test("returns null when the members are as desired", () => {
     assert.equal(nextConfiguration(status([n1, n2, n3], [], healthy), wanted), null);
+  });
+
+  test("keeps a voter that reports a lost log until the other voter has answered again", () => {
+    const others = [
+      [n2, progress({ hasAnsweredSinceLoss: false })],
+      [n3, progress({ isQuarantined: true })],
+    ] as const;
+    assert.equal(nextConfiguration(status([n1, n2, n3], [], others), wanted), null);
   });
 
   test("makes a voter that lost its log a learner", () => {

@@ -403,3 +403,26 @@ test("a snapshot is incoming from its acceptance until the write that installs i
   assert.equal(raft.incomingSnapshotIndex, null);
   assert.equal(raft.commitIndex, 460);
 });
+
+test("after a voter reports a lost log, only answers to later heartbeats count as new", () => {
+  const raft = leading();
+  const toLeader = { to: a, term: Term(1) };
+  const reportLoss = (): void =>
+    raft.step({
+      type: "AppendEntriesResponse",
+      from: c,
+      ...toLeader,
+      result: { type: "quarantined" },
+    });
+  const answer = (round: number): boolean | undefined => {
+    raft.step({ type: "HeartbeatResponse", from: b, ...toLeader, round });
+    return raft.status().progress.get(b)?.hasAnsweredSinceLoss;
+  };
+  raft.tick(1);
+  assert.equal(answer(1), true);
+  reportLoss();
+  assert.equal(answer(1), false);
+  raft.tick(1);
+  reportLoss();
+  assert.equal(answer(2), true, "a repeated report is no new loss");
+});
