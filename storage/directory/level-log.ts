@@ -9,7 +9,7 @@ export interface LevelLog {
   readonly records: readonly Buffer[];
   /** Offset at which the last complete record ends. */
   readonly end: number;
-  /** Offset of the first record that does not match its checksum, or null. */
+  /** Offset of the first record that has a gap or does not match its checksum, or null. */
   readonly damagedAt: number | null;
 }
 
@@ -34,6 +34,7 @@ export function readLevelLog(file: Buffer): LevelLog {
     if (length === 0 && type === 0) {
       // The unused rest of a block, or zeros that the file system left after an unfinished write.
       // A record never has such a gap, because all its fragments but the last fill their blocks.
+      damagedAt ??= fragments.length > 0 ? offset : null;
       fragments = [];
       offset += left;
       continue;

@@ -27,4 +27,8 @@ test("the fragments of a record are joined across blocks", () => {
 test("a record is left out if one of its blocks has only zeros, as after a power failure", () => {
   const rest = [fragment("last", 10), fragment("full", 3)];
   assert.deepEqual(recordLengths(first, Buffer.alloc(blockBytes), ...rest), [3]);
+  assert.equal(
+    readLevelLog(Buffer.concat([first, Buffer.alloc(blockBytes)])).damagedAt,
+    blockBytes,
+  );
 });
