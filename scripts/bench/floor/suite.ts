@@ -33,7 +33,10 @@ export async function floor(options: BenchOptions): Promise<Report> {
 
 /** Like `floor`, for one node that has one processor; see lone-node.ts. Needs `taskset`. */
 export async function singleFloor(options: BenchOptions): Promise<Report> {
-  return reportOf(await measureBeside(1, options), options, "one node on one processor");
+  return {
+    ...reportOf(await measureBeside(1, options), options, "one node on one processor"),
+    name: "single-floor",
+  };
 }
 
 function measureBeside(nodes: 1 | 3, options: BenchOptions): Promise<Measured[]> {
