@@ -348,7 +348,7 @@ export class Node {
         }
       },
       credentials,
-      limits: { queueBytesMax: peerQueueBytesMax, strangersMax: planFiles().strangersMax },
+      limits: { queueBytesMax: peerQueueBytesMax, ...planFiles().peerPort },
     });
   }
 

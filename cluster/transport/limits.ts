@@ -31,6 +31,8 @@ export interface TransportLimits {
    * peer-listener.ts.
    */
   readonly strangersMax: number;
+  /** Maximum number of all connections to the peer port. Must be larger than `strangersMax`. */
+  readonly acceptedMax: number;
   /**
    * Interval of the HTTP/2 pings that check a connection. If an answer takes longer than
    * `keepaliveTimeoutMs`, the connection is closed.
@@ -66,6 +68,7 @@ export const defaultLimits: TransportLimits = {
   probeTimeoutMs: 1_000,
   handshakeTimeoutMs: 2_000,
   strangersMax: 1_000,
+  acceptedMax: 1_500,
   keepaliveMs: 10_000,
   keepaliveTimeoutMs: 5_000,
   backoffMinMs: 100,

@@ -41,6 +41,7 @@ export class PeerListener {
     this.#options = options;
     this.#tls = options.tlsPolicy === null ? null : new TlsAcceptor(options.tlsPolicy);
     this.#server = createServer((socket) => this.#accept(socket));
+    this.#server.maxConnections = options.limits.acceptedMax;
   }
 
   /** Starts to listen on a `host:port`. Resolves to the port. Rejects if that is not possible. */

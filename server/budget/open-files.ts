@@ -7,8 +7,8 @@ export interface FilePlan {
   readonly connectionsMax: number;
   /** Maximum number of connections of one client address. */
   readonly clientConnectionsMax: number;
-  /** Maximum number of connections on the peer port whose callers have proved nothing yet. */
-  readonly strangersMax: number;
+  /** Limits of the connections to the peer port; see `TransportLimits`. */
+  readonly peerPort: { readonly strangersMax: number; readonly acceptedMax: number };
 }
 
 /** Number of files that clients cannot use, unless this is more than half of all files. */
@@ -25,11 +25,14 @@ export function planFiles(filesMax: number = openFilesMax()): FilePlan {
   return {
     connectionsMax,
     clientConnectionsMax: Math.floor(connectionsMax / 2),
-    strangersMax: Math.floor(reserved / 2),
+    peerPort: { strangersMax: Math.floor(reserved / 2), acceptedMax: Math.floor(0.75 * reserved) },
   };
 }
 
-/** Returns how many files this process may have open. Returns Infinity except on Linux. */
+/**
+ * Returns how many files this process may have open. Node has raised this number to the hard limit.
+ * Returns Infinity except on Linux.
+ */
 function openFilesMax(): number {
   try {
     const limits = readFileSync("/proc/self/limits", "utf8");
@@ -56,14 +59,14 @@ export class ConnectionCounts {
     if (count >= clientConnectionsMax) {
       return new ServiceError(
         "client_limit",
-        `one client may have ${clientConnectionsMax} connections to this node: reuse them, or raise the node's limit of open files (ulimit -n)`,
+        `one client may have ${clientConnectionsMax} connections to this node: reuse them, or raise the node's limit of open files (ulimit -Hn)`,
         { retryAfterMs },
       );
     }
     if (this.#total >= connectionsMax) {
       return new ServiceError(
         "overloaded",
-        `this node has reached its limit of ${connectionsMax} connections: use another node, or raise its limit of open files (ulimit -n)`,
+        `this node has reached its limit of ${connectionsMax} connections: use another node, or raise its limit of open files (ulimit -Hn)`,
         { retryAfterMs },
       );
     }

@@ -28,7 +28,11 @@ async function write(url: string, localAddress: string, sockets: Socket[]): Prom
 
 test("clients cannot use up the files that a node may open", { skip }, async (context) => {
   const flag = `--import=data:text/javascript,${encodeURIComponent(lowerLimit)}`;
-  const { urls } = await startCluster(context, { nodes: 1, shards: 1, nodeFlagsOf: () => [flag] });
+  const { cluster, urls } = await startCluster(context, {
+    nodes: 1,
+    shards: 1,
+    nodeFlagsOf: () => [flag],
+  });
   const [url = ""] = urls;
   const sockets: Socket[] = [];
   context.after(() => sockets.forEach((socket) => socket.destroy()));
@@ -46,6 +50,13 @@ test("clients cannot use up the files that a node may open", { skip }, async (co
   const second = await flood("127.0.0.67", 100);
   assert.equal(second[0], "200", "another client is still served");
   assert.ok((await flood("127.0.0.68", 100)).includes("503"));
+
+  const peerPort = Number(cluster.nodes[0]?.peer.split(":")[1]);
+  const callers = Array.from({ length: filesMax }, () => connect(peerPort, "127.0.0.1"));
+  sockets.push(...callers.map((socket) => socket.on("error", () => {}).resume()));
+  await eventually("the peer port closes surplus connections", 30_000, async () =>
+    callers.filter(({ closed }) => !closed).length === 150 ? true : null,
+  );
 
   sockets.splice(0).forEach((socket) => socket.destroy());
   await eventually("the first client is served again", 30_000, async () =>
