@@ -26,7 +26,7 @@ import { Service } from "./member/node-service.ts";
 import { OutageLog } from "./telemetry/outage-log.ts";
 import { ShardObserver } from "./telemetry/shard-observer.ts";
 import { planFiles } from "./budget/open-files.ts";
-import { fitHeapInto, returnMemory } from "./runtime/engine.ts";
+import { collectGarbage, fitHeapInto, oldHeapBytes, shrinkHeap } from "./runtime/engine.ts";
 import { SpaceWatch } from "./runtime/space-watch.ts";
 import { idleMsOfProcessors, SpareMemory, unsharedBytes } from "./runtime/spare-memory.ts";
 import { soon, systemTimers as timers } from "./runtime/timers.ts";
@@ -84,7 +84,9 @@ export class Node {
     idleMs: idleMsOfProcessors,
     residentBytes: unsharedBytes,
     heldBytes: () => this.#cluster.budget.heldBytes,
-    returnMemory,
+    heapBytes: oldHeapBytes,
+    collectGarbage,
+    shrinkHeap,
   });
   readonly #certificates: Certificates;
   #stopWatchingCertificates = (): void => {};

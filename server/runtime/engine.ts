@@ -1,7 +1,7 @@
 import { executionAsyncResource } from "node:async_hooks";
 import { readdirSync, readFileSync } from "node:fs";
 import { constants, getPriority, setPriority } from "node:os";
-import { getHeapStatistics, setFlagsFromString } from "node:v8";
+import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from "node:v8";
 import type { Timers } from "./timers.ts";
 
 /** Range of the growth of the heap between two full collections, in percent. */
@@ -29,6 +29,8 @@ const earlyTurbofan = "--invocation-count-for-turbofan=500";
  *   take up to a quarter of the processor time of a write.
  * - Collect the young generation on the main thread alone. Few objects survive there, so starting
  *   other threads and waiting for them takes longer than they save.
+ * - Do not shrink the heap of an idle process, because that discards optimized code. `SpareMemory`
+ *   decides when it is worthwhile.
  *
  * Do not add `--external-memory-accounted-in-global-limit`. It halves the number of full
  * collections, but the buffers of large answers then pile up beyond the memory budget.
@@ -40,6 +42,7 @@ export const engineFlags = [
   "--concurrent-turbofan-max-threads=1",
   "--no-allocation-site-pretenuring",
   "--no-parallel-scavenge",
+  "--no-memory-reducer-favors-memory",
 ] as const;
 
 /**
@@ -120,18 +123,27 @@ export function fitHeapInto(budgetBytes: number): void {
 /** V8 starts a full collection when the buffers have grown by 64 MiB. */
 const collectionTriggerBytes = 80 * 1024 * 1024;
 
+/** Starts a full collection. It frees unused buffers. */
+export function collectGarbage(): void {
+  // The function `gc` would stop the process for the whole collection, but a large buffer makes V8
+  // collect in steps. The buffer needs no memory, because nothing is written to it.
+  Buffer.allocUnsafeSlow(collectionTriggerBytes);
+}
+
 /**
- * Sets whether V8 returns memory to the operating system although the program allocates more. V8
- * then collects garbage in small steps, and combines the remaining objects on fewer pages. Requests
- * take up to a third longer while this is set. Each call with `true` starts a collection.
+ * Sets whether full collections return the heap's free memory to the operating system. V8 then
+ * combines the remaining objects on fewer pages. Requests take up to a third longer while this is
+ * set. V8 also discards much optimized code, and needs seconds under load to optimize it again.
  */
-export function returnMemory(isWanted: boolean): void {
+export function shrinkHeap(isWanted: boolean): void {
   setFlagsFromString(isWanted ? "--optimize-for-size" : "--no-optimize-for-size");
-  if (isWanted) {
-    // The function `gc` would stop the process for the whole collection, but a large buffer makes
-    // V8 collect in steps. The buffer needs no memory, because nothing is written to it.
-    Buffer.allocUnsafeSlow(collectionTriggerBytes);
-  }
+}
+
+/** Returns the size of the heap without the young generation, in bytes. It includes free space. */
+export function oldHeapBytes(): number {
+  return getHeapSpaceStatistics()
+    .filter(({ space_name: name }) => !name.startsWith("new_"))
+    .reduce((sum, { space_size: bytes }) => sum + bytes, 0);
 }
 
 /**

@@ -11,8 +11,12 @@ export interface SpareMemoryOptions {
   readonly residentBytes: () => number;
   /** Returns the bytes that the node holds for clients and other nodes. */
   readonly heldBytes: () => number;
-  /** Sets whether V8 returns memory although requests arrive. */
-  readonly returnMemory: (isWanted: boolean) => void;
+  /** Returns the size of the old generation of the heap, in bytes. */
+  readonly heapBytes: () => number;
+  /** Starts a full collection. */
+  readonly collectGarbage: () => void;
+  /** Sets whether full collections also return the free memory of the heap. */
+  readonly shrinkHeap: (isWanted: boolean) => void;
 }
 
 /** Interval of the measurements. */
@@ -25,8 +29,8 @@ const lookMs = 1000;
 const busyShareMax = 0.5;
 const idleShareMin = 0.3;
 /**
- * The node must have had time for this long. After a return, requests are slower for some seconds,
- * so it is not worthwhile between two bursts.
+ * The node must have had time for this long. A return is not worthwhile between two bursts, because
+ * the second one needs the memory again.
  */
 const calmMinMs = 5000;
 /** Busy time cancels this many times as much calm time, so a short disturbance cancels little. */
@@ -38,11 +42,15 @@ const busyFactor = 2;
 const growthMinBytes = 80 * 1024 * 1024;
 /** Decrease of the held bytes since the last return that makes another one worthwhile. */
 const releasedMinBytes = 8 * 1024 * 1024;
+/** A burst is large if the node holds this much for clients. 256 small requests need half of it. */
+const largeHeldBytes = 16 * 1024 * 1024;
+/** A burst is also large if the heap grows by this much. Small requests add about half of it. */
+const largeHeapGrowthBytes = 64 * 1024 * 1024;
 /** Minimum time between two returns. The allocator passes freed memory on only after 5 s. */
 const pauseMs = 7000;
 /**
- * Time after a return in which a second one follows if the node is still large. One collection
- * combines only a part of the pages that are nearly empty.
+ * Time after the heap was shrunk in which a second return follows if the node is still large. One
+ * collection combines only a part of the pages that are nearly empty.
  */
 const secondReturnMs = 20_000;
 /**
@@ -57,6 +65,10 @@ const msPerTick = 10;
  * Returns memory to the operating system after a burst of requests, as soon as the node has less to
  * do. By default, V8 returns memory only if the program allocates almost nothing, and a node that
  * serves clients is never that quiet.
+ *
+ * Every return frees unused buffers. It also shrinks the heap after a large burst, and after
+ * `repeatMs` without a return. After an ordinary burst, shrinking would return only about 40 MiB,
+ * and the first seconds of the next burst would run at a fifth of the usual speed.
  */
 export class SpareMemory {
   readonly #options: SpareMemoryOptions;
@@ -72,7 +84,11 @@ export class SpareMemory {
   readonly #firstBytes: number;
   /** Recent calm time, up to `calmMinMs`. */
   #calmMs = 0;
-  #isReturning = false;
+  /** Least size of the heap since it was last shrunk. */
+  #settledHeapBytes: number;
+  /** Whether a large burst has occurred since the last return. */
+  #hadLargeBurst = false;
+  #isShrinking = false;
   /** Until when a second return may follow the last one. */
   #secondUntilMs = 0;
 
@@ -84,30 +100,51 @@ export class SpareMemory {
     this.#returnedMs = this.#lookedMs;
     this.#firstBytes = options.residentBytes();
     this.#settledBytes = this.#firstBytes;
+    this.#settledHeapBytes = options.heapBytes();
   }
 
   /** Call this at every tick. */
   tick(): void {
-    const { clock, residentBytes, heldBytes, returnMemory } = this.#options;
+    const { clock, residentBytes, shrinkHeap } = this.#options;
     const nowMs = clock();
     if (nowMs - this.#lookedMs < lookMs) {
       return;
     }
     this.#measureCalm(nowMs);
+    this.#measureBurst();
     const resident = residentBytes();
     this.#settledBytes = Math.min(this.#settledBytes, resident);
-    if (this.#isReturning) {
+    if (this.#isShrinking) {
       // The collection has begun. Requests would be much slower if V8 went on saving memory.
-      this.#isReturning = false;
-      returnMemory(false);
+      this.#isShrinking = false;
+      shrinkHeap(false);
     } else if (this.#isWorthwhile(nowMs, resident)) {
-      this.#isReturning = true;
-      this.#returnedMs = nowMs;
-      this.#secondUntilMs = nowMs < this.#secondUntilMs ? 0 : nowMs + secondReturnMs;
-      this.#settledBytes = resident;
-      this.#heldBytes = heldBytes();
-      returnMemory(true);
+      this.#return(nowMs, resident);
     }
+  }
+
+  #return(nowMs: number, residentBytes: number): void {
+    const { heldBytes, heapBytes, collectGarbage, shrinkHeap } = this.#options;
+    const isSecond = nowMs < this.#secondUntilMs;
+    this.#isShrinking = this.#hadLargeBurst || isSecond || nowMs - this.#returnedMs > repeatMs;
+    this.#secondUntilMs = this.#isShrinking && !isSecond ? nowMs + secondReturnMs : 0;
+    this.#hadLargeBurst = false;
+    this.#returnedMs = nowMs;
+    this.#settledBytes = residentBytes;
+    this.#heldBytes = heldBytes();
+    if (this.#isShrinking) {
+      this.#settledHeapBytes = heapBytes();
+      shrinkHeap(true);
+    }
+    collectGarbage();
+  }
+
+  #measureBurst(): void {
+    const heapBytes = this.#options.heapBytes();
+    this.#settledHeapBytes = Math.min(this.#settledHeapBytes, heapBytes);
+    this.#hadLargeBurst ||=
+      this.#options.heldBytes() >= largeHeldBytes ||
+      heapBytes - this.#settledHeapBytes >= largeHeapGrowthBytes;
   }
 
   #measureCalm(nowMs: number): void {

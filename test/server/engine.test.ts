@@ -55,14 +55,15 @@ test("the size of the thread pool takes effect although it is set at run time", 
 
 test("V8 returns memory although the process continues to allocate", () => {
   const program = `
-    import { returnMemory, tuneEngine } from ${JSON.stringify(engine)};
+    import { collectGarbage, shrinkHeap, tuneEngine } from ${JSON.stringify(engine)};
     tuneEngine();
     const residentMiB = () => process.memoryUsage.rss() / 2 ** 20;
     const some = (count) => Array.from({ length: count }, (_, at) => ({ at, text: "x" + at }));
     let kept = some(2_000_000);
     const before = residentMiB();
     kept = null;
-    returnMemory(true);
+    shrinkHeap(true);
+    collectGarbage();
     const timer = setInterval(() => {
       some(20_000);
       if (residentMiB() < before / 2) {
@@ -75,19 +76,38 @@ test("V8 returns memory although the process continues to allocate", () => {
   assert.equal(output.trim(), "returned");
 });
 
-test("a return begins with a collection in steps, although V8 has planned none", () => {
+/** Optimizes a function, runs a collection while it is not in use, and returns V8's trace. */
+function traceOfCollection(shrinks: boolean): string {
   const program = `
     import { setTimeout as delay } from "node:timers/promises";
-    import { returnMemory, tuneEngine } from ${JSON.stringify(engine)};
+    import { collectGarbage, shrinkHeap, tuneEngine } from ${JSON.stringify(engine)};
     tuneEngine();
+    class Request { id = 1; }
+    globalThis.idOfRequest = function idOfRequest(request) { return request.id; };
+    %PrepareFunctionForOptimization(idOfRequest);
+    idOfRequest(new Request());
+    %OptimizeFunctionOnNextCall(idOfRequest);
+    idOfRequest(new Request());
+    globalThis.Request = Request;
     let isFreed = false;
     globalThis.registry = new FinalizationRegistry(() => (isFreed = true));
     registry.register({}, null);
-    returnMemory(true);
+    await delay(0);
+    shrinkHeap(${shrinks});
+    collectGarbage();
     while (!isFreed) {
       await delay(10);
     }`;
-  const args = ["--trace-gc", "--no-memory-reducer", "--input-type=module", "--eval", program];
-  const output = execFileSync(process.execPath, args, { encoding: "utf8", timeout: 60_000 });
-  assert.match(output, /Mark-Compact \(reduce\).*finalize incremental marking/);
+  const flags = ["--trace-gc", "--trace-deopt", "--no-memory-reducer", "--allow-natives-syntax"];
+  const args = [...flags, "--input-type=module", "--eval", program];
+  return execFileSync(process.execPath, args, { encoding: "utf8", timeout: 60_000 });
+}
+
+test("a collection runs in steps, and keeps optimized code unless it shrinks the heap", () => {
+  const ordinary = traceOfCollection(false);
+  assert.match(ordinary, /Mark-Compact \d.*finalize incremental marking/);
+  assert.doesNotMatch(ordinary, /idOfRequest/);
+  const shrinking = traceOfCollection(true);
+  assert.match(shrinking, /Mark-Compact \(reduce\).*finalize incremental marking/);
+  assert.match(shrinking, /idOfRequest.*for deoptimization/);
 });

@@ -11,9 +11,12 @@ class FakeProcess {
   idleShare = 0.6;
   residentMiB = 150;
   heldMiB = 0;
-  isReturning = false;
-  /** Number of times V8 was told to return memory. */
+  heapMiB = 30;
+  isShrinking = false;
+  /** Number of collections that the node has started. */
   returns = 0;
+  /** Number of these collections that have shrunk the heap. */
+  shrinks = 0;
   #busyMs = 0;
   #idleMs = 0;
   readonly #spare = new SpareMemory({
@@ -22,11 +25,21 @@ class FakeProcess {
     idleMs: () => this.#idleMs,
     residentBytes: () => this.residentMiB * MiB,
     heldBytes: () => this.heldMiB * MiB,
-    returnMemory: (isWanted) => {
-      this.isReturning = isWanted;
-      this.returns += isWanted ? 1 : 0;
+    heapBytes: () => this.heapMiB * MiB,
+    collectGarbage: () => {
+      this.returns += 1;
+      this.shrinks += this.isShrinking ? 1 : 0;
     },
+    shrinkHeap: (isWanted) => (this.isShrinking = isWanted),
   });
+
+  /** Lets clients make the node hold much memory for a moment. */
+  largeBurst(): void {
+    this.residentMiB = 400;
+    this.heldMiB = 90;
+    this.run(1);
+    this.heldMiB = 0;
+  }
 
   run(seconds: number): void {
     for (const endMs = this.nowMs + seconds * 1000; this.nowMs < endMs;) {
@@ -44,7 +57,8 @@ test("a node returns memory once after a burst, when it has little to do", () =>
   assert.equal(node.returns, 0);
 
   node.busyShare = 0.9;
-  node.residentMiB = 400;
+  node.run(10);
+  node.largeBurst();
   node.run(60);
   assert.equal(node.returns, 0);
 
@@ -55,11 +69,11 @@ test("a node returns memory once after a burst, when it has little to do", () =>
 
   node.idleShare = 0.6;
   node.run(4);
-  assert.ok(!node.isReturning);
+  assert.ok(!node.isShrinking);
   node.run(1);
-  assert.ok(node.isReturning);
+  assert.ok(node.isShrinking);
   node.run(1);
-  assert.ok(!node.isReturning);
+  assert.ok(!node.isShrinking);
   node.residentMiB = 220;
   node.run(60);
   assert.equal(node.returns, 1);
@@ -67,13 +81,13 @@ test("a node returns memory once after a burst, when it has little to do", () =>
 
 test("a node that stays large tries a second time, and again after a quarter of an hour", () => {
   const node = new FakeProcess();
-  node.residentMiB = 400;
+  node.largeBurst();
   node.run(20);
   assert.equal(node.returns, 2);
   node.run(10 * 60);
   assert.equal(node.returns, 2);
   node.run(6 * 60);
-  assert.equal(node.returns, 4);
+  assert.deepEqual([node.returns, node.shrinks], [4, 4]);
 });
 
 test("a node tries again as soon as clients release the memory that they held", () => {
@@ -84,7 +98,7 @@ test("a node tries again as soon as clients release the memory that they held", 
   assert.equal(node.returns, 2);
   node.heldMiB = 0;
   node.run(2);
-  assert.equal(node.returns, 3);
+  assert.deepEqual([node.returns, node.shrinks], [3, 3]);
   node.residentMiB = 170;
   node.run(60);
   assert.equal(node.returns, 3);
@@ -112,4 +126,31 @@ test("a node returns memory although its machine is busy for one second in five"
     node.run(1);
   }
   assert.equal(node.returns, 1);
+});
+
+test("bursts of small requests do not shrink the heap until a quarter of an hour has passed", () => {
+  const node = new FakeProcess();
+  for (let burst = 1; burst <= 3; burst += 1) {
+    Object.assign(node, { busyShare: 0.9, residentMiB: 340, heldMiB: 8, heapMiB: 70 });
+    node.run(10);
+    Object.assign(node, { busyShare: 0.1, heldMiB: 0 });
+    node.run(6);
+    node.residentMiB = 250;
+    node.run(60);
+    assert.deepEqual([node.returns, node.shrinks], [burst, 0]);
+  }
+  node.run(15 * 60);
+  assert.equal(node.shrinks, 2);
+});
+
+test("a node shrinks a heap that has grown much, but not again after the next small burst", () => {
+  const node = new FakeProcess();
+  Object.assign(node, { residentMiB: 400, heapMiB: 200 });
+  node.run(8);
+  assert.equal(node.shrinks, 1);
+  Object.assign(node, { residentMiB: 200, heapMiB: 100 });
+  node.run(60);
+  Object.assign(node, { residentMiB: 300, heapMiB: 140 });
+  node.run(60);
+  assert.deepEqual([node.returns, node.shrinks], [2, 1]);
 });
