@@ -68,6 +68,17 @@ export function tuneEngine(): void {
   process.env["UV_THREADPOOL_SIZE"] ??= threads;
   lowerBackgroundPriority();
   keepTickShape();
+  removeGlobalGetters();
+}
+
+/**
+ * Turns the global variables that every request uses into plain values. Node defines them with
+ * getters, which V8 must look up and call at each use.
+ */
+function removeGlobalGetters(): void {
+  for (const name of ["Buffer", "performance", "process"] as const) {
+    Object.defineProperty(globalThis, name, { value: globalThis[name], writable: true });
+  }
 }
 
 /** V8 options for `warmUpQuickly`. */
