@@ -1,4 +1,5 @@
 import { readFileSync } from "node:fs";
+import { measureProcessors } from "./processors.ts";
 
 /** The dependencies of `SpareMemory`. */
 export interface SpareMemoryOptions {
@@ -58,8 +59,6 @@ const secondReturnMs = 20_000;
  * too. Clients may have released it in the meantime.
  */
 const repeatMs = 15 * 60 * 1000;
-/** Linux counts the time of processors in hundredths of a second. */
-const msPerTick = 10;
 
 /**
  * Returns memory to the operating system after a burst of requests, as soon as the node has less to
@@ -188,16 +187,9 @@ export function unsharedBytes(): number {
 
 /**
  * Returns for how many milliseconds the processors of this machine have been idle, on average.
- * Without this information, they count as idle all the time. `os.cpus` also reads the frequency of
- * each processor, which blocks the event loop for many milliseconds on some machines.
+ * Without this information, they count as idle all the time.
  */
 export function idleMsOfProcessors(): number {
-  try {
-    const [total = "", ...others] = readFileSync("/proc/stat", "utf8").split("\n");
-    const idleTicks = Number(total.split(/\s+/)[4]);
-    const processors = others.filter((line) => line.startsWith("cpu")).length;
-    return idleTicks > 0 ? (idleTicks * msPerTick) / processors : performance.now();
-  } catch {
-    return performance.now();
-  }
+  const { idleMs, count } = measureProcessors();
+  return idleMs > 0 ? idleMs / count : performance.now();
 }

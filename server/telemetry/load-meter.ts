@@ -1,7 +1,7 @@
-import { cpus } from "node:os";
 import { performance } from "node:perf_hooks";
 import type { Query } from "../../storage/commands/queries.ts";
 import { loadBoundsMs, type NodeLoad, type WorkCount } from "../api/node-load.ts";
+import { measureProcessors } from "../runtime/processors.ts";
 import type { DiskSnapshot } from "./metrics-source.ts";
 import type { Instruments } from "./instruments.ts";
 import type { Sample } from "./tally.ts";
@@ -22,14 +22,14 @@ export function measureLoad(
 ): Omit<NodeLoad, "leaderships"> {
   const { active } = performance.eventLoopUtilization();
   const { user, system } = process.cpuUsage();
-  const processors = cpus();
+  const processors = measureProcessors();
   const samples = into.operationSeconds.samples();
   return {
     uptimeMs: performance.now(),
     loopBusyMs: active,
     processorMs: (user + system) / 1000,
-    machineIdleMs: processors.reduce((sum, { times }) => sum + times.idle, 0),
-    machineProcessors: processors.length,
+    machineIdleMs: processors.idleMs,
+    machineProcessors: processors.count,
     memoryBytes: process.memoryUsage.rss(),
     disk: disk && { sizeBytes: disk.sizeBytes, freeBytes: disk.freeBytes },
     reads: sumOf(samples, (op) => reads.has(op)),
