@@ -4,7 +4,7 @@ import { Raft } from "../raft/raft.ts";
 import type { Ready, Write } from "../raft/ready.ts";
 import type { Configuration, Entry, NodeId, Revision, ShardId } from "../types.ts";
 import { LogIndex } from "../types.ts";
-import { keepBytes } from "./kept-bytes.ts";
+import { payloadSlabs } from "./kept-bytes.ts";
 import type { MultiRaftLimits } from "./options.ts";
 import { type ProposalDone, type ProposalLogged, Proposals } from "./proposals.ts";
 import { type ReadDone, Reads } from "./reads.ts";
@@ -186,7 +186,8 @@ export class Replica {
       return;
     }
     for (const group of this.proposals.takeGroups(share)) {
-      const result = this.raft.propose([keepBytes(this.#encodePayload(floor, group.commands))]);
+      const payload = payloadSlabs.keep(this.#encodePayload(floor, group.commands));
+      const result = this.raft.propose([payload]);
       if (result.type === "accepted") {
         this.proposals.wait(result.term, result.index, group.done);
         continue;

@@ -5,7 +5,7 @@ import type {
   Message,
   MessageType,
 } from "../raft/message.ts";
-import { keepBytes } from "../multiraft/kept-bytes.ts";
+import { payloadSlabs } from "../multiraft/kept-bytes.ts";
 import {
   isNodeId,
   LogIndex,
@@ -277,7 +277,7 @@ function readEntry(reader: WireReader, index: LogIndex): Entry {
         type = entryTypes[reader.uint()];
         break;
       case 3:
-        payload = keepBytes(reader.bytes());
+        payload = payloadSlabs.keep(reader.bytes());
         break;
       default:
         reader.skip();

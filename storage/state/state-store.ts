@@ -1,4 +1,5 @@
 import { assert } from "../../cluster/assert.ts";
+import { Slabs } from "../../cluster/multiraft/kept-bytes.ts";
 import type {
   Configuration,
   Entry,
@@ -190,14 +191,14 @@ export class StateStore {
       this.#digest.remove(row.record);
     }
     this.#digest.add(record);
-    this.#overlay.set({ id: row.id, key: row.key, record });
+    this.#overlay.set({ id: row.id, key: rowSlabs.keep(row.key), record: rowSlabs.keep(record) });
   }
 
   /** Deletes the row, if it exists. */
   delete(row: FoundRow): void {
     if (row.record !== null) {
       this.#digest.remove(row.record);
-      this.#overlay.set({ id: row.id, key: row.key, record: null });
+      this.#overlay.set({ id: row.id, key: rowSlabs.keep(row.key), record: null });
     }
   }
 
@@ -290,6 +291,11 @@ export class StateStore {
   }
 }
 
+/**
+ * Keeps the rows of all overlays. In Node's shared pool of buffers, a row would keep the temporary
+ * buffers of its request alive, and full collections would run twice as often.
+ */
+const rowSlabs = new Slabs();
 const sealSpace = new Uint8Array(sealBytes);
 
 /** Returns `term`. Fails if it is lower than the term of the last applied entry. */
