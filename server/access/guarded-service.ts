@@ -55,6 +55,9 @@ interface Guarded {
   readonly check: (principal: Principal) => Denial | null;
 }
 
+/** Runs an operation with the client's present rights. */
+type Operation<T> = (present: RequestContext) => Promise<T>;
+
 /**
  * The key-value service with access control. All routes use this class for operations on keys and
  * locks.
@@ -180,18 +183,24 @@ export class GuardedService implements KeyValueService {
   }
 
   /** Checks an operation, runs it with the client's present rights, and records its outcome. */
-  async #run<T>(
-    rule: Guarded,
-    context: RequestContext,
-    run: (present: RequestContext) => Promise<T>,
-  ): Promise<T> {
+  #run<T>(rule: Guarded, context: RequestContext, run: Operation<T>): Promise<T> {
+    const { access, audit } = this.#options;
+    if (access.isUnsure || audit.hasData) {
+      return this.#runAndRecord(rule, context, run);
+    }
+    // Most requests have nothing to wait for or to record, so they need no promise of their own.
+    try {
+      return run(this.#admit(rule, context));
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  async #runAndRecord<T>(rule: Guarded, context: RequestContext, run: Operation<T>): Promise<T> {
     if (this.#options.access.isUnsure) {
       await this.started(context);
     }
     const present = this.#admit(rule, context);
-    if (!this.#options.audit.hasData) {
-      return await run(present);
-    }
     try {
       const result = await run(present);
       this.#record(rule, present, null);

@@ -90,14 +90,15 @@ export class LocalReads {
     if (replica === null || machine === null) {
       return null;
     }
-    if (!this.#mayAnswerNow(replica, consistency)) {
-      const isCurrent = await this.confirm(shard, terms.deadlineMs);
-      return isCurrent
-        ? { value: await this.#answer(machine, query, terms), stalenessMs: 0 }
-        : null;
+    if (
+      !this.#mayAnswerNow(replica, consistency) &&
+      !(await this.confirm(shard, terms.deadlineMs))
+    ) {
+      return null;
     }
     const stalenessMs = consistency.type === "stale" ? this.#options.stalenessMs(replica) : 0;
-    return { value: await this.#answer(machine, query, terms), stalenessMs };
+    const answer = this.#answer(machine, query, terms);
+    return { value: answer instanceof Promise ? await answer : answer, stalenessMs };
   }
 
   /**

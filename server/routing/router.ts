@@ -167,11 +167,14 @@ export class Router {
     consistency: Consistency,
     context: RequestContext,
   ): Promise<Served<QueryResult>> {
-    const { clock, work } = this.#options;
+    const { clock, work, nodeId } = this.#options;
     const startedMs = clock();
     let result = "ok";
     try {
-      return await this.#read(shard, query, consistency, context);
+      const local = await this.#readHere(shard, query, consistency, context);
+      return local === null
+        ? await this.#readAnywhere(shard, query, consistency, context)
+        : { value: local.value, shard, servedBy: nodeId, stalenessMs: local.stalenessMs };
     } catch (error) {
       result = codeOf(error);
       throw error;
@@ -180,17 +183,14 @@ export class Router {
     }
   }
 
-  async #read(
+  /** Serves a read that the replica on this node could not serve. */
+  async #readAnywhere(
     shard: ShardId,
     query: Query,
     consistency: Consistency,
     context: RequestContext,
   ): Promise<Served<QueryResult>> {
     const { nodeId } = this.#options;
-    const local = await this.#readHere(shard, query, consistency, context);
-    if (local !== null) {
-      return { ...local, shard, servedBy: nodeId };
-    }
     const journey: Journey = { shard, context, isUncertain: false };
     const payload = encodeForwardedQuery(query, consistency, shard);
     const { value, servedBy } = await this.#travel(journey, async (target) => {
@@ -248,7 +248,7 @@ export class Router {
       const result: Attempt<T> =
         target === null ? { type: "retry", leader: null } : await attempt(target);
       if (result.type === "done") {
-        return { value: result.value, servedBy: result.servedBy };
+        return result;
       }
       const { leaders, clock, majorities } = this.#options;
       if (result.type === "uncertain") {

@@ -57,7 +57,7 @@ export async function get(kit: RouteKit, read: ReadRequest): Promise<void> {
   if (form.wait !== null && isMatch) {
     throw new ServiceError("bad_request", "wait works with If-None-Match, but not with If-Match");
   }
-  let served = await readKey(kit, read);
+  let served = asGet(await readKey(kit, read));
   if (form.wait !== null && !isAwaited(condition, served.value)) {
     request.exchange.becomeWatcher();
     served = await untilChanged({
@@ -65,7 +65,7 @@ export async function get(kit: RouteKit, read: ReadRequest): Promise<void> {
       key: read.key,
       present: served,
       hasChanged: (result) => isAwaited(condition, result),
-      read: () => readKey(kit, read),
+      read: () => readKey(kit, read).then(asGet),
       context: contextOf(kit, request, form.timeout),
       signal: streamSignal(kit, request, form.wait),
       nextTurn: () => request.exchange.nextTurn(),
@@ -88,21 +88,20 @@ function isAwaited(condition: Condition | null, { record }: GetResult): boolean 
   return condition === null ? record !== null : isMet(condition, record);
 }
 
-async function readKey(
-  kit: RouteKit,
-  { request, key, form }: ReadRequest,
-): Promise<Served<GetResult>> {
-  const served = await kit.service.query(
+function readKey(kit: RouteKit, { request, key, form }: ReadRequest): Promise<Served<QueryResult>> {
+  return kit.service.query(
     key,
     { type: "get", key },
     consistencyOf(form.consistency, request.headers),
     contextOf(kit, request, form.timeout),
   );
-  const { value } = served;
+}
+
+function asGet({ value, shard, servedBy, stalenessMs }: Served<QueryResult>): Served<GetResult> {
   if (value.type !== "get") {
     throw new InvariantViolation(`a get was answered with ${value.type}`);
   }
-  return { ...served, value };
+  return { value, shard, servedBy, stalenessMs };
 }
 
 function sendRecord(request: FastifyRequest, reply: FastifyReply, served: Served<GetResult>): void {

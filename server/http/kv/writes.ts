@@ -8,7 +8,7 @@ import { parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";
 import { jsonValue } from "../forms/json-values.ts";
 import { previousMember, sendChange } from "./answers.ts";
 import { fenceOn } from "../forms/fences.ts";
-import { expectResult } from "../forms/outcomes.ts";
+import { expectResult, type Success } from "../forms/outcomes.ts";
 import { queryForm, switchParameter, textParameter, type Parameter } from "../forms/query.ts";
 import { checkTtl } from "../kit/ttl-groups.ts";
 import { conditionFor } from "../forms/kept-ttl.ts";
@@ -114,7 +114,7 @@ export async function put(kit: RouteKit, forms: WriteForms, write: WriteRequest)
     fence: fenceOn(kit.service, request.headers, [key]),
     wantPrevious: form.previous,
   });
-  const result = expectResult(served, "put");
+  const result = resultOf(reply, served, "put");
   const { revision, created, previous } = result;
   sendChange(request, reply, served, {
     status: created ? 201 : 200,
@@ -135,7 +135,7 @@ export async function remove(kit: RouteKit, forms: WriteForms, write: WriteReque
     fence: fenceOn(kit.service, request.headers, [key]),
     wantPrevious: form.previous,
   });
-  const { deleted, revision, previous } = expectResult(served, "delete");
+  const { deleted, revision, previous } = resultOf(reply, served, "delete");
   sendChange(request, reply, served, {
     status: 200,
     etag: null,
@@ -163,7 +163,7 @@ export async function increment(
     condition: conditionFor(form.ttl, conditionOf(request.headers)),
     fence: fenceOn(kit.service, request.headers, [key]),
   });
-  const result = expectResult(served, "update");
+  const result = resultOf(reply, served, "update");
   sendChange(request, reply, served, {
     status: result.created ? 201 : 200,
     etag: result.revision,
@@ -185,7 +185,7 @@ export async function append(kit: RouteKit, forms: WriteForms, write: WriteReque
     condition: conditionFor(form.ttl, conditionOf(request.headers)),
     fence: fenceOn(kit.service, request.headers, [key]),
   });
-  const result = expectResult(served, "update");
+  const result = resultOf(reply, served, "update");
   sendChange(request, reply, served, {
     status: result.created ? 201 : 200,
     etag: result.revision,
@@ -208,7 +208,7 @@ export async function touch(kit: RouteKit, forms: WriteForms, write: WriteReques
     condition: conditionOf(request.headers),
     fence: fenceOn(kit.service, request.headers, [key]),
   });
-  const { revision, ttlMs } = expectResult(served, "touch");
+  const { revision, ttlMs } = resultOf(reply, served, "touch");
   sendChange(request, reply, served, {
     status: 200,
     etag: revision,
@@ -259,9 +259,9 @@ function changeMembers({
   return `"revision":"${revision}","created":${created},"version":"${version}"`;
 }
 
-async function execute(
+function execute(
   kit: RouteKit,
-  { request, reply, key }: WriteRequest,
+  { request, key }: WriteRequest,
   timeoutMs: number | null,
   command: Command,
 ): Promise<Served<CommandOutcome>> {
@@ -274,15 +274,26 @@ async function execute(
   });
   const context = contextOf(kit, request, timeoutMs);
   if ("ttlMs" in command && command.ttlMs !== null && typeof command.ttlMs === "object") {
-    await kit.service.started(context);
-    checkTtl(kit, key, command.ttlMs);
+    const { ttlMs } = command;
+    return kit.service.started(context).then(() => {
+      checkTtl(kit, key, ttlMs);
+      return kit.service.execute(key, command, context, idempotency);
+    });
   }
-  const served = await kit.service.execute(key, command, context, idempotency);
+  return kit.service.execute(key, command, context, idempotency);
+}
+
+/** Like `expectResult`. After a failed condition, the error has the key's current ETag. */
+function resultOf<Type extends Success["type"]>(
+  reply: FastifyReply,
+  served: Served<CommandOutcome>,
+  type: Type,
+): Extract<Success, { type: Type }> {
   const { result } = served.value;
   if (result.type === "condition_failed" && result.current !== null) {
     void reply.header("etag", `"${result.current.modRevision}"`);
   }
-  return served;
+  return expectResult(served, type);
 }
 
 function bodyOf(request: FastifyRequest): Uint8Array {
