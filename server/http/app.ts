@@ -114,7 +114,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
     heartbeats: new Heartbeats(config.watchHeartbeatMs),
     closing: closing.signal,
   };
-  const guards = { browsers: guardAgainstPages(app, config, onRefused), gate };
+  const guards = { browsers: addFirstHook(app, config, onRefused), gate };
   const silent = silentConnections(app.server);
   app.addHook("preClose", (done) => {
     closing.abort();
@@ -125,10 +125,6 @@ export async function buildApp(options: AppOptions): Promise<App> {
   readJsonStrictly(app, config.batchOperationsMax);
   app.decorateRequest("exchange");
   app.setErrorHandler((error, request, reply) => answerProblem(error, request, reply, log));
-  // Refuse unknown paths in this hook, because it runs before the body is read.
-  app.addHook("onRequest", (request, _reply, next) =>
-    next(request.is404 ? noSuchRoute(request) : undefined),
-  );
   requireAccessRules(app);
   const allowed = answerMethodNotAllowed(app);
   // Requests to these routes are counted, and refused when the node has reached a limit. Health
@@ -160,10 +156,11 @@ function noSuchRoute({ method, url }: FastifyRequest): ServiceError {
 }
 
 /**
- * Adds a hook that answers CORS preflight requests from the pages of trusted origins. Returns the
- * guard with which routes refuse the requests of untrusted pages.
+ * Adds the hook that every request passes first, before its body is read. It answers CORS preflight
+ * requests from the pages of trusted origins, and refuses unknown paths. Returns the guard with
+ * which routes refuse the requests of untrusted pages.
  */
-function guardAgainstPages(
+function addFirstHook(
   app: FastifyInstance,
   config: Config,
   onRefused: (code: ErrorCode) => void,
@@ -173,7 +170,7 @@ function guardAgainstPages(
     if (browsers.admitTrustedPage(request.raw, reply.raw)) {
       reply.hijack();
     } else {
-      next();
+      next(request.is404 ? noSuchRoute(request) : undefined);
     }
   });
   return browsers;
@@ -212,6 +209,8 @@ function createFastify(
   const serverOptions = {
     requestTimeout: config.bodyTimeoutMs,
     keepAliveTimeout: config.keepAliveTimeoutMs,
+    // A request without a body then emits no events; see `readBody`.
+    optimizeEmptyRequests: true,
     headersTimeout: config.headersTimeoutMs,
     maxHeaderSize: headersBytesMax,
     connectionsCheckingInterval: timeoutCheckMs,

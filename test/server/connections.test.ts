@@ -65,6 +65,33 @@ function connectionTests(isSecure: boolean): void {
     await server.close();
   });
 
+  test("an idle connection is closed, but not while its request waits for longer", async () => {
+    const server = await startServer({ keepAliveTimeoutMs: 1 }, { certificate: await certificate });
+    const { port } = await server.listen();
+    const [idle, waiting] = [connect(port), connect(port)];
+    const answers = readToEnd(waiting);
+    waiting.write(get("/v1/kv/late"));
+    await once(waiting, "data");
+    waiting.write(
+      "GET /v1/kv/late?wait=60s HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
+    );
+    idle.write(get("/livez"));
+    assert.match(await readToEnd(idle), /^HTTP\/1\.1 200 .*^Keep-Alive: timeout=/ms);
+    await server.request({ method: "PUT", url: "/v1/kv/late", payload: "arrived" });
+    assert.match(await answers, /^HTTP\/1\.1 404 .*HTTP\/1\.1 200 .*arrived$/s);
+    await server.close();
+  });
+
+  test("a request that has a content type but announces no body is answered", async () => {
+    const server = await startServer({}, { certificate: await certificate });
+    const { port } = await server.listen();
+    const rest = "HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n";
+    const socket = connect(port);
+    socket.write(`PUT /v1/kv/a ${rest}\r\nPOST /v1/batch ${rest}Connection: close\r\n\r\n`);
+    assert.match(await readToEnd(socket), /^HTTP\/1\.1 201 .*HTTP\/1\.1 400 .*body is empty/s);
+    await server.close();
+  });
+
   test("a connection that sends too many requests ahead gets the first answers and closes", async () => {
     const cut = Promise.withResolvers<string>();
     const server = await startServer(

@@ -42,7 +42,8 @@ export function readBody(
     return;
   }
   const isFree = announced <= freeBytes;
-  if (isFree && raw.complete) {
+  // Node ends a request that announces no body at once, and emits no events for it.
+  if ((isFree && raw.complete) || raw.readableEnded) {
     // The request can still be refused until the next tick; see `BrokenRequests`.
     process.nextTick(done, null, raw.read() ?? Buffer.alloc(0));
     return;
