@@ -29,6 +29,8 @@ const lookMs = 1000;
  */
 const busyShareMax = 0.5;
 const idleShareMin = 0.3;
+/** A node without requests keeps its event loop busy for less than this share. */
+const unusedShareMax = 0.03;
 /**
  * The node must have had time for this long. A return is not worthwhile between two bursts, because
  * the second one needs the memory again.
@@ -43,14 +45,14 @@ const busyFactor = 2;
 const growthMinBytes = 80 * 1024 * 1024;
 /** Decrease of the held bytes since the last return that makes another one worthwhile. */
 const releasedMinBytes = 8 * 1024 * 1024;
-/** A burst is large if the node holds this much for clients. 256 small requests need half of it. */
+/** A burst is large if the node holds this much for clients. 256 small requests need 8 MiB. */
 const largeHeldBytes = 16 * 1024 * 1024;
-/** A burst is also large if the heap grows by this much. Small requests add about half of it. */
+/** A burst is also large if the heap grows by this much. Small requests add about 30 MiB. */
 const largeHeapGrowthBytes = 64 * 1024 * 1024;
 /** Minimum time between two returns. The allocator passes freed memory on only after 5 s. */
 const pauseMs = 7000;
 /**
- * Time after the heap was shrunk in which a second return follows if the node is still large. One
+ * Time after a return in which a second one follows if the node is still large. One
  * collection combines only a part of the pages that are nearly empty.
  */
 const secondReturnMs = 20_000;
@@ -65,9 +67,13 @@ const repeatMs = 15 * 60 * 1000;
  * do. By default, V8 returns memory only if the program allocates almost nothing, and a node that
  * serves clients is never that quiet.
  *
- * Every return frees unused buffers. It also shrinks the heap after a large burst, and after
- * `repeatMs` without a return. After an ordinary burst, shrinking would return only about 40 MiB,
- * and the first seconds of the next burst would run at a fifth of the usual speed.
+ * Every return frees unused buffers. Shrinking the heap also discards optimized code, and a burst
+ * that meets such a node runs at a fifth of the usual speed for two seconds. After a burst of small
+ * requests, it frees only about 40 MiB. So the node shrinks the heap in these cases alone:
+ *
+ * - After a large burst.
+ * - In a second return, if requests still arrive. They make V8 optimize the code again.
+ * - After `repeatMs` without any burst.
  */
 export class SpareMemory {
   readonly #options: SpareMemoryOptions;
@@ -83,11 +89,17 @@ export class SpareMemory {
   readonly #firstBytes: number;
   /** Recent calm time, up to `calmMinMs`. */
   #calmMs = 0;
-  /** Least size of the heap since it was last shrunk. */
+  /** Last time at which no calm time was left. */
+  #burstMs: number;
+  /** Smallest size of the heap since it was last shrunk. */
   #settledHeapBytes: number;
   /** Whether a large burst has occurred since the last return. */
   #hadLargeBurst = false;
+  /** Whether the node has had hardly any requests in the last second. */
+  #isUnused = false;
   #isShrinking = false;
+  /** Whether the last return has shrunk the heap. */
+  #hasShrunk = false;
   /** Until when a second return may follow the last one. */
   #secondUntilMs = 0;
 
@@ -97,6 +109,7 @@ export class SpareMemory {
     this.#busyMs = options.busyMs();
     this.#idleMs = options.idleMs();
     this.#returnedMs = this.#lookedMs;
+    this.#burstMs = this.#lookedMs;
     this.#firstBytes = options.residentBytes();
     this.#settledBytes = this.#firstBytes;
     this.#settledHeapBytes = options.heapBytes();
@@ -104,13 +117,14 @@ export class SpareMemory {
 
   /** Call this at every tick. */
   tick(): void {
-    const { clock, residentBytes, shrinkHeap } = this.#options;
+    const { clock, residentBytes, heldBytes, shrinkHeap } = this.#options;
     const nowMs = clock();
+    this.#hadLargeBurst ||= heldBytes() >= largeHeldBytes;
     if (nowMs - this.#lookedMs < lookMs) {
       return;
     }
     this.#measureCalm(nowMs);
-    this.#measureBurst();
+    this.#measureHeap();
     const resident = residentBytes();
     this.#settledBytes = Math.min(this.#settledBytes, resident);
     if (this.#isShrinking) {
@@ -124,13 +138,14 @@ export class SpareMemory {
 
   #return(nowMs: number, residentBytes: number): void {
     const { heldBytes, heapBytes, collectGarbage, shrinkHeap } = this.#options;
-    const isSecond = nowMs < this.#secondUntilMs;
-    this.#isShrinking = this.#hadLargeBurst || isSecond || nowMs - this.#returnedMs > repeatMs;
-    this.#secondUntilMs = this.#isShrinking && !isSecond ? nowMs + secondReturnMs : 0;
-    this.#hadLargeBurst = false;
+    const isSecond = this.#isSecondDue(nowMs);
+    this.#isShrinking = this.#hadLargeBurst || isSecond || nowMs - this.#burstMs > repeatMs;
+    this.#hasShrunk = this.#isShrinking;
+    this.#secondUntilMs = isSecond ? 0 : nowMs + secondReturnMs;
     this.#returnedMs = nowMs;
     this.#settledBytes = residentBytes;
     this.#heldBytes = heldBytes();
+    this.#hadLargeBurst = this.#heldBytes >= largeHeldBytes;
     if (this.#isShrinking) {
       this.#settledHeapBytes = heapBytes();
       shrinkHeap(true);
@@ -138,12 +153,15 @@ export class SpareMemory {
     collectGarbage();
   }
 
-  #measureBurst(): void {
+  #isSecondDue(nowMs: number): boolean {
+    const hasLightLoad = !this.#isUnused && this.#burstMs < this.#returnedMs;
+    return nowMs < this.#secondUntilMs && (this.#hasShrunk || hasLightLoad);
+  }
+
+  #measureHeap(): void {
     const heapBytes = this.#options.heapBytes();
     this.#settledHeapBytes = Math.min(this.#settledHeapBytes, heapBytes);
-    this.#hadLargeBurst ||=
-      this.#options.heldBytes() >= largeHeldBytes ||
-      heapBytes - this.#settledHeapBytes >= largeHeapGrowthBytes;
+    this.#hadLargeBurst ||= heapBytes - this.#settledHeapBytes >= largeHeapGrowthBytes;
   }
 
   #measureCalm(nowMs: number): void {
@@ -153,17 +171,21 @@ export class SpareMemory {
     const isCalm =
       busyMs - this.#busyMs < busyShareMax * elapsedMs &&
       idleMs - this.#idleMs > idleShareMin * elapsedMs;
+    this.#isUnused = busyMs - this.#busyMs < unusedShareMax * elapsedMs;
     this.#lookedMs = nowMs;
     this.#busyMs = busyMs;
     this.#idleMs = idleMs;
     const gainedMs = isCalm ? elapsedMs : -busyFactor * elapsedMs;
     this.#calmMs = Math.max(0, Math.min(calmMinMs, this.#calmMs + gainedMs));
+    if (this.#calmMs === 0) {
+      this.#burstMs = nowMs;
+    }
   }
 
   #isWorthwhile(nowMs: number, residentBytes: number): boolean {
     const sinceMs = nowMs - this.#returnedMs;
     const isReleased = this.#heldBytes - this.#options.heldBytes() >= releasedMinBytes;
-    const mayFreeMore = isReleased || nowMs < this.#secondUntilMs || sinceMs > repeatMs;
+    const mayFreeMore = isReleased || this.#isSecondDue(nowMs) || sinceMs > repeatMs;
     const base = mayFreeMore ? this.#firstBytes : this.#settledBytes;
     return this.#calmMs >= calmMinMs && sinceMs >= pauseMs && residentBytes > base + growthMinBytes;
   }

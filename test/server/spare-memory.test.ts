@@ -37,7 +37,7 @@ class FakeProcess {
   largeBurst(): void {
     this.residentMiB = 400;
     this.heldMiB = 90;
-    this.run(1);
+    this.run(0.1);
     this.heldMiB = 0;
   }
 
@@ -128,12 +128,13 @@ test("a node returns memory although its machine is busy for one second in five"
   assert.equal(node.returns, 1);
 });
 
-test("bursts of small requests do not shrink the heap until a quarter of an hour has passed", () => {
+test("after bursts of small requests, an unused node shrinks its heap only after 15 minutes", () => {
   const node = new FakeProcess();
+  node.run(16 * 60);
   for (let burst = 1; burst <= 3; burst += 1) {
     Object.assign(node, { busyShare: 0.9, residentMiB: 340, heldMiB: 8, heapMiB: 70 });
     node.run(10);
-    Object.assign(node, { busyShare: 0.1, heldMiB: 0 });
+    Object.assign(node, { busyShare: 0.01, heldMiB: 0 });
     node.run(6);
     node.residentMiB = 250;
     node.run(60);
@@ -145,7 +146,7 @@ test("bursts of small requests do not shrink the heap until a quarter of an hour
 
 test("a node shrinks a heap that has grown much, but not again after the next small burst", () => {
   const node = new FakeProcess();
-  Object.assign(node, { residentMiB: 400, heapMiB: 200 });
+  Object.assign(node, { busyShare: 0.01, residentMiB: 400, heapMiB: 200 });
   node.run(8);
   assert.equal(node.shrinks, 1);
   Object.assign(node, { residentMiB: 200, heapMiB: 100 });
@@ -153,4 +154,19 @@ test("a node shrinks a heap that has grown much, but not again after the next sm
   Object.assign(node, { residentMiB: 300, heapMiB: 140 });
   node.run(60);
   assert.deepEqual([node.returns, node.shrinks], [2, 1]);
+});
+
+test("a node with a light load shrinks its heap in a second return, unless a burst comes between", () => {
+  const node = new FakeProcess();
+  node.residentMiB = 300;
+  node.run(8);
+  assert.deepEqual([node.returns, node.shrinks], [1, 0]);
+  node.busyShare = 0.9;
+  node.run(8);
+  node.busyShare = 0.1;
+  node.run(60);
+  assert.deepEqual([node.returns, node.shrinks], [1, 0]);
+  node.residentMiB = 400;
+  node.run(10);
+  assert.deepEqual([node.returns, node.shrinks], [3, 1]);
 });
