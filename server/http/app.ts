@@ -209,7 +209,7 @@ function createFastify(
   const serverOptions = {
     requestTimeout: config.bodyTimeoutMs,
     keepAliveTimeout: config.keepAliveTimeoutMs,
-    // A request without a body then emits no events; see `readBody`.
+    // With this option, a request without a body emits no events; see `readBody`.
     optimizeEmptyRequests: true,
     headersTimeout: config.headersTimeoutMs,
     maxHeaderSize: headersBytesMax,

@@ -47,6 +47,12 @@ const malformed: readonly [what: string, bytes: string | Buffer, status: number]
   ["no host", "GET /livez HTTP/1.1\r\n\r\n", 400],
   ["headers of 17 KiB", `${head}X-A: ${"b".repeat(17 * 1024)}\r\n\r\n`, 431],
   [
+    // If Node dropped these headers instead, it would drop the body, too.
+    "a length after 1,000 headers",
+    `${head}Connection: close\r\n${"a:b\r\n".repeat(998)}Content-Length: 1\r\n\r\na`,
+    431,
+  ],
+  [
     "a path of 17 KiB",
     `GET /v1/kv/${"k".repeat(17 * 1024)} HTTP/1.1\r\nHost: localhost\r\n\r\n`,
     431,

@@ -283,7 +283,10 @@ function execute(
   return kit.service.execute(key, command, context, idempotency);
 }
 
-/** Like `expectResult`. After a failed condition, the error has the key's current ETag. */
+/**
+ * Returns the result of a command, or throws the error that the client gets. After a failed
+ * condition, adds the key's current ETag to the reply.
+ */
 function resultOf<Type extends Success["type"]>(
   reply: FastifyReply,
   served: Served<CommandOutcome>,
