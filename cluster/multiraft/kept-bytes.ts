@@ -6,7 +6,7 @@ const slabBytes = 64 * 1024;
 const ownBytesMin = 8 * 1024;
 
 /**
- * Copies bytes that are kept for a while into shared buffers (slabs). The original is usually a
+ * Copies bytes that outlive their request into shared buffers (slabs). The original is usually a
  * part of a larger buffer, and would keep all of it in memory. A slab is freed when none of its
  * copies is needed any more, so one instance should get only bytes with similar lifetimes.
  */
