@@ -72,7 +72,7 @@ const repeatMs = 15 * 60 * 1000;
  * requests, it frees only about 40 MiB. So the node shrinks the heap in these cases alone:
  *
  * - After a large burst.
- * - In a second return, if requests still arrive. They make V8 optimize the code again.
+ * - In a second return, if requests have arrived all the time. They make V8 optimize again.
  * - After `repeatMs` without any burst.
  */
 export class SpareMemory {
@@ -95,8 +95,8 @@ export class SpareMemory {
   #settledHeapBytes: number;
   /** Whether a large burst has occurred since the last return. */
   #hadLargeBurst = false;
-  /** Whether the node has had hardly any requests in the last second. */
-  #isUnused = false;
+  /** End of the last second in which the node had hardly any requests. */
+  #unusedMs = 0;
   #isShrinking = false;
   /** Whether the last return has shrunk the heap. */
   #hasShrunk = false;
@@ -154,7 +154,7 @@ export class SpareMemory {
   }
 
   #isSecondDue(nowMs: number): boolean {
-    const hasLightLoad = !this.#isUnused && this.#burstMs < this.#returnedMs;
+    const hasLightLoad = Math.max(this.#unusedMs, this.#burstMs) < this.#returnedMs;
     return nowMs < this.#secondUntilMs && (this.#hasShrunk || hasLightLoad);
   }
 
@@ -171,7 +171,9 @@ export class SpareMemory {
     const isCalm =
       busyMs - this.#busyMs < busyShareMax * elapsedMs &&
       idleMs - this.#idleMs > idleShareMin * elapsedMs;
-    this.#isUnused = busyMs - this.#busyMs < unusedShareMax * elapsedMs;
+    if (busyMs - this.#busyMs < unusedShareMax * elapsedMs) {
+      this.#unusedMs = nowMs;
+    }
     this.#lookedMs = nowMs;
     this.#busyMs = busyMs;
     this.#idleMs = idleMs;

@@ -170,3 +170,12 @@ test("a node with a light load shrinks its heap in a second return, unless a bur
   node.run(10);
   assert.deepEqual([node.returns, node.shrinks], [3, 1]);
 });
+
+test("the first moment of a burst does not count as a light load", () => {
+  const node = new FakeProcess();
+  Object.assign(node, { busyShare: 0.01, residentMiB: 300 });
+  node.run(20);
+  node.busyShare = 0.3;
+  node.run(1);
+  assert.deepEqual([node.returns, node.shrinks], [1, 0]);
+});
