@@ -107,14 +107,14 @@ const keyCommands: readonly CommandDescription[] = [
       "flotilla export session/ > sessions.ndjson",
       "flotilla export --stale > rest.ndjson",
     ],
-    load: async () => (await import("./transfer.ts")).dump,
+    load: async () => (await import("./transfer/export.ts")).dump,
   },
   {
     usage: "import [file]",
     summary: "store the output of export",
     group: "Keys",
     examples: ["flotilla import sessions.ndjson"],
-    load: async () => (await import("./transfer.ts")).load,
+    load: async () => (await import("./transfer/import.ts")).load,
   },
   {
     usage: "del [keys...]",

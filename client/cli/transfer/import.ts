@@ -1,27 +1,18 @@
 import { createReadStream } from "node:fs";
 import { createInterface } from "node:readline";
-import { FlotillaError } from "../errors.ts";
-import type { PutOperation } from "../operations.ts";
-import { Exit, exitCodes } from "./failure.ts";
-import { UsageError, type Input } from "./input.ts";
-import { entryJson } from "./keys.ts";
-import { note, print } from "./output.ts";
-import { startProgress } from "./progress.ts";
-import type { Connection } from "./settings.ts";
+import { FlotillaError } from "../../errors.ts";
+import type { PutOperation } from "../../operations.ts";
+import { Exit, exitCodes } from "../failure.ts";
+import { UsageError, type Input } from "../input.ts";
+import { note } from "../output.ts";
+import { startProgress } from "../progress.ts";
+import type { Connection } from "../settings.ts";
 
 const operationsPerBatch = 100;
 /** Maximum size of the lines in one batch. A larger line is stored by itself. */
 const bytesPerBatch = 1024 * 1024;
 /** Maximum number of batches in flight. */
 const batchesMax = 4;
-
-/** Prints keys with their values, one JSON document per line. `load` reads them again. */
-export async function dump(input: Input, { client }: Connection): Promise<void> {
-  const consistency = input.has("stale") ? "stale" : "linearizable";
-  for await (const entry of client.list({ prefix: input.args[0] ?? "", consistency })) {
-    print(JSON.stringify(entryJson(entry)));
-  }
-}
 
 /** Stores the keys that `dump` has printed. */
 export async function load(input: Input, { client }: Connection): Promise<void> {
