@@ -4,7 +4,7 @@ import { Entry } from "../values.ts";
 import { Exit, exitCodes } from "./failure.ts";
 import { UsageError, type Input } from "./input.ts";
 import { entryJson } from "./keys.ts";
-import { formatOf, print, printJson, valueText } from "./output.ts";
+import { formatOf, printJson, valueText, write } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /** Prints changes until it is interrupted. */
@@ -19,10 +19,10 @@ export async function watch(input: Input, { client }: Connection): Promise<void>
     }
     if (isJson) {
       const entry = event.type === "put" ? entryJson(event.entry) : { key: event.key };
-      print(JSON.stringify({ kind: event.type, ...entry }));
+      await write(`${JSON.stringify({ kind: event.type, ...entry })}\n`);
     } else {
       const value = event.type === "put" ? ` ${valueText(event.entry.value)}` : "";
-      print(`${event.type} ${event.key}${value}`);
+      await write(`${event.type} ${event.key}${value}\n`);
     }
     if (++count >= max) {
       return;

@@ -3,7 +3,7 @@ import { parseEvents } from "../server-sent-events.ts";
 import { keyBytes } from "../values.ts";
 import { parseDocument, paths, text } from "../wire.ts";
 import type { Input } from "./input.ts";
-import { formatOf, print } from "./output.ts";
+import { formatOf, write } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /** Prints what happens in the cluster: the latest events, then new ones. */
@@ -20,7 +20,7 @@ export async function events(input: Input, { caller }: Connection): Promise<void
       }
       const document = parseDocument(keyBytes(event.data));
       const at = new Date(text(document["at"])).toLocaleTimeString("sv");
-      print(isJson ? event.data : `${at}  ${text(document["detail"])}`);
+      await write(isJson ? `${event.data}\n` : `${at}  ${text(document["detail"])}\n`);
       if (++count >= max) {
         return;
       }

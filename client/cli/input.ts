@@ -1,3 +1,5 @@
+import { createReadStream, fstatSync } from "node:fs";
+import { getSystemErrorMap } from "node:util";
 import { milliseconds, type Duration } from "../time.ts";
 
 /** The arguments of a command are wrong. */
@@ -61,4 +63,54 @@ export function durationOf(text: string, name: string): number {
   } catch {
     throw new UsageError(`${name} must be a duration such as 500ms, 30s, 5m or 1h, not ${text}`);
   }
+}
+
+/** Most bytes that `readAll` keeps in memory. No node accepts a request of this size. */
+const inputBytesMax = 64 * 1024 * 1024;
+
+/** Returns whether a file argument means the standard input. */
+export function isStandardInput(file: string | undefined): file is undefined | "-" | "/dev/stdin" {
+  return file === undefined || file === "-" || file === "/dev/stdin";
+}
+
+/** Returns the name of a file argument, for messages. */
+export function inputName(file: string | undefined): string {
+  return isStandardInput(file) ? "the standard input" : file;
+}
+
+/** Reads a file or the standard input in chunks, and waits for a slow writer. */
+export async function* readChunks(file: string | undefined): AsyncGenerator<Buffer> {
+  try {
+    yield* isStandardInput(file) ? standardInput() : createReadStream(file);
+  } catch (cause) {
+    throw new Error(`${inputName(file)} cannot be read: ${reasonOf(cause)}`, { cause });
+  }
+}
+
+/** Returns all bytes of a file or the standard input. */
+export async function readAll(file: string | undefined): Promise<Buffer> {
+  const chunks: Buffer[] = [];
+  let size = 0;
+  for await (const chunk of readChunks(file)) {
+    size += chunk.length;
+    if (size > inputBytesMax) {
+      throw new Error(`${inputName(file)} is larger than ${inputBytesMax / 2 ** 20} MiB`);
+    }
+    chunks.push(chunk);
+  }
+  return Buffer.concat(chunks);
+}
+
+function standardInput(): AsyncIterable<Buffer> {
+  const stats = fstatSync(0);
+  // For these, `process.stdin` is an empty stream without an error.
+  return stats.isDirectory() || stats.isBlockDevice()
+    ? createReadStream("", { fd: 0 })
+    : process.stdin;
+}
+
+/** Returns the cause of an error of the system in words, such as "no space left on device". */
+export function reasonOf(error: unknown): string {
+  const { errno = 0, message = String(error) } = error as NodeJS.ErrnoException;
+  return getSystemErrorMap().get(errno)?.[1] ?? message;
 }

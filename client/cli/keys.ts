@@ -1,9 +1,17 @@
-import { readFileSync } from "node:fs";
 import type { FlotillaClient } from "../flotilla.ts";
 import type { Entry } from "../values.ts";
 import { Exit, exitCodes } from "./failure.ts";
-import { durationOf, UsageError, type Input } from "./input.ts";
-import { formatOf, note, print, printJson, printTable, timeText, valueText } from "./output.ts";
+import { durationOf, readAll, UsageError, type Input } from "./input.ts";
+import {
+  formatOf,
+  note,
+  print,
+  printJson,
+  printTable,
+  timeText,
+  valueText,
+  write,
+} from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /** Prints the value of a key, byte by byte. */
@@ -18,7 +26,7 @@ export async function get(input: Input, { client }: Connection): Promise<void> {
     printJson(entryJson(entry));
     return;
   }
-  process.stdout.write(entry.value);
+  await write(entry.value);
   if (process.stdout.isTTY) {
     print("");
   }
@@ -28,7 +36,8 @@ export async function get(input: Input, { client }: Connection): Promise<void> {
 export async function put(input: Input, { client }: Connection): Promise<void> {
   const ttl = ttlOf(input);
   const contentType = input.text("type");
-  const { created, revision } = await client.put(input.argument(0), valueOf(input.args[1]), {
+  const value = await valueOf(input.args[1]);
+  const { created, revision } = await client.put(input.argument(0), value, {
     ...(ttl === undefined ? {} : { ttl }),
     ...(contentType === undefined ? {} : { contentType }),
   });
@@ -42,7 +51,7 @@ export async function cas(input: Input, { client }: Connection): Promise<void> {
     throw new UsageError(`the revision must be a number, or none if the key must not exist`);
   }
   const expected = revision === "none" ? null : revision;
-  const result = await client.cas(key, expected, valueOf(input.args[2]));
+  const result = await client.cas(key, expected, await valueOf(input.args[2]));
   if (!result.swapped) {
     const present = await client.get(key);
     const state = present === null ? "does not exist" : `has the revision ${present.revision}`;
@@ -102,9 +111,9 @@ export async function ls(input: Input, { client }: Connection): Promise<void> {
       break;
     }
     if (format === "raw") {
-      print(entry.key);
+      await write(`${entry.key}\n`);
     } else if (format === "json") {
-      print(JSON.stringify(entryJson(entry)));
+      await write(`${JSON.stringify(entryJson(entry))}\n`);
     } else {
       const expires = entry.expiresInMs === null ? "" : timeText(entry.expiresInMs);
       rows.push([entry.key, valueText(entry.value), entry.revision, expires]);
@@ -136,11 +145,11 @@ export function entryJson(entry: Entry): object {
 }
 
 /** Returns the value for an argument: its text, the content of `@file`, or the standard input. */
-export function valueOf(argument: string | undefined): string | Uint8Array {
+export async function valueOf(argument: string | undefined): Promise<string | Uint8Array> {
   if (argument === undefined || argument === "-") {
-    return readFileSync(0);
+    return readAll(undefined);
   }
-  return argument.startsWith("@") ? readFileSync(argument.slice(1)) : argument;
+  return argument.startsWith("@") ? readAll(argument.slice(1)) : argument;
 }
 
 function ttlOf(input: Input): number | undefined {

@@ -2,6 +2,7 @@ import { Command, CommanderError, Option } from "commander";
 import { commands, commonOptions, families, programs } from "./commands.ts";
 import { describeFailure, exitCodes } from "./failure.ts";
 import { Input } from "./input.ts";
+import { finishOutput, note, print, watchOutput } from "./output.ts";
 
 const introduction = `The command for Flotilla, a replicated key-value store.
 
@@ -14,6 +15,7 @@ Exit codes: 0 done, 1 error, 2 wrong usage, 3 not found, 4 condition not met, 5 
 function createProgram(words: readonly string[]): Command {
   const program = new Command("flotilla").description(introduction).helpCommand(false);
   program.exitOverride();
+  program.configureOutput({ writeOut: (text) => print(text.replace(/\n$/, "")) });
   program.configureHelp({ subcommandTerm: termOf });
   for (const [flags, text] of Object.entries(commonOptions)) {
     const name = /--([a-z]+)/.exec(flags)?.[1] ?? "";
@@ -96,26 +98,31 @@ async function main(): Promise<void> {
     const { default: addCompletion } = await import("@bomb.sh/tab/commander");
     addCompletion(program, { completionCommandName: "completion" });
   }
-  // `flotilla ls | head` closes the pipe early.
-  process.stdout.on("error", () => process.exit(exitCodes.ok));
-  try {
-    const started = programs[words[0] ?? ""];
-    if (started !== undefined) {
-      const { become } = await import("./programs.ts");
-      await become(started.path, words.slice(1));
-    }
-    await program.parseAsync();
-  } catch (error) {
-    if (error instanceof CommanderError) {
-      process.exitCode = error.exitCode === 0 ? exitCodes.ok : exitCodes.usage;
-      return;
-    }
-    const { code, text } = describeFailure(error);
-    if (text !== "") {
-      process.stderr.write(`flotilla: ${text}\n`);
-    }
-    process.exitCode = code;
+  const started = programs[words[0] ?? ""];
+  if (started !== undefined) {
+    const { become } = await import("./programs.ts");
+    await become(started.path, words.slice(1));
   }
+  await program.parseAsync();
 }
 
-await main();
+/** Reports an error, and returns its text. */
+function fail(error: unknown): string {
+  if (error instanceof CommanderError) {
+    process.exitCode = error.exitCode === 0 ? exitCodes.ok : exitCodes.usage;
+    return "";
+  }
+  const { code, text } = describeFailure(error);
+  if (text !== "") {
+    note(`flotilla: ${text}`);
+  }
+  // A closed pipe must not hide the exit code that the command has set.
+  process.exitCode = code === exitCodes.ok ? process.exitCode : code;
+  return text;
+}
+
+watchOutput();
+const reported = await main().then(() => "", fail);
+// The completion script is printed with `console.log`, whose errors arrive a moment later.
+await new Promise(setImmediate);
+await finishOutput().catch((error: Error) => reported.includes(error.message) || fail(error));

@@ -1,5 +1,7 @@
+import { fstatSync, writeSync } from "node:fs";
 import { styleText } from "node:util";
-import { UsageError, type Input } from "./input.ts";
+import { Exit, exitCodes } from "./failure.ts";
+import { reasonOf, UsageError, type Input } from "./input.ts";
 
 /** Output formats. `table` is for people, `json` for programs, and `raw` prints only the values. */
 export type Format = "table" | "json" | "raw";
@@ -16,9 +18,73 @@ export function formatOf(input: Input): Format {
   return format;
 }
 
-/** Prints one line. */
+/** The first error of the standard output. Nothing is written after it. */
+let failure: NodeJS.ErrnoException | null = null;
+/** Resolves when the last write has ended. */
+let written: Promise<void> = Promise.resolve();
+let isFile: boolean | undefined;
+
+/** Records errors of the standard streams, which would otherwise crash the process. */
+export function watchOutput(): void {
+  process.stdout.on("error", (error) => (failure ??= error));
+  // There is no place left to report this error. The exit code still tells the result.
+  process.stderr.on("error", () => {});
+}
+
+/**
+ * Prints one line without waiting. A closed pipe does not end the command, so it keeps its exit
+ * code. Other errors are reported at its end. A loop without a limit must use `write` instead.
+ */
 export function print(line: string): void {
-  process.stdout.write(`${line}\n`);
+  send(`${line}\n`);
+}
+
+/**
+ * Writes to the standard output, and waits until the system has accepted this data and all earlier
+ * data. Rejects with an `Exit` if that fails. Its code is 0 if the reader has closed the pipe.
+ */
+export async function write(data: string | Uint8Array): Promise<void> {
+  send(data);
+  await finishOutput();
+  if (failure !== null) {
+    throw new Exit(exitCodes.ok);
+  }
+}
+
+/** Waits until all output is written. Rejects if a write has failed, except for a closed pipe. */
+export async function finishOutput(): Promise<void> {
+  await written;
+  if (failure !== null && failure.code !== "EPIPE") {
+    throw new Exit(exitCodes.error, `the output cannot be written: ${reasonOf(failure)}`);
+  }
+}
+
+function send(data: string | Uint8Array): void {
+  if (failure !== null || data.length === 0) {
+    return;
+  }
+  isFile ??= fstatSync(1).isFile() || fstatSync(1).isBlockDevice();
+  if (isFile) {
+    sendToFile(typeof data === "string" ? Buffer.from(data) : data);
+    return;
+  }
+  written = new Promise((resolve) => {
+    process.stdout.write(data, (error) => {
+      failure ??= error ?? null;
+      resolve();
+    });
+  });
+}
+
+/** Does not use `process.stdout`, which ignores that a nearly full disk takes only some bytes. */
+function sendToFile(bytes: Uint8Array): void {
+  try {
+    for (let at = 0; at < bytes.length;) {
+      at += writeSync(1, bytes, at);
+    }
+  } catch (error) {
+    failure = error as NodeJS.ErrnoException;
+  }
 }
 
 /** Prints a note for people to the standard error, separate from the output of the command. */

@@ -8,7 +8,7 @@ import type { Connection } from "./settings.ts";
 
 /** Adds a job to a queue and prints its key. */
 export async function enqueue(input: Input, { client }: Connection): Promise<void> {
-  print(await client.enqueue(input.argument(0), valueOf(input.args[1])));
+  print(await client.enqueue(input.argument(0), await valueOf(input.args[1])));
 }
 
 /** Runs a command for each job of a queue, until it is interrupted. */

@@ -1,7 +1,7 @@
 import { after } from "../time.ts";
 import { readCluster, type ClusterState, type NodeState } from "./cluster.ts";
 import type { Input } from "./input.ts";
-import { bold, mark, print, sizeText, tableText } from "./output.ts";
+import { bold, mark, sizeText, tableText, write } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 const shardsShown = 10;
@@ -17,7 +17,7 @@ export async function top(input: Input, { caller }: Connection): Promise<void> {
     const state = await readCluster(caller);
     const timeMs = performance.now();
     const text = await screen(before, state, (timeMs - beforeMs) / 1000);
-    print(process.stdout.isTTY ? `\u001b[H\u001b[J${text}` : text);
+    await write(`${process.stdout.isTTY ? "\u001b[H\u001b[J" : ""}${text}\n`);
     before = state;
     beforeMs = timeMs;
   }
