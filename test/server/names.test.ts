@@ -29,7 +29,7 @@ interface Operation {
 
 type Direction = "request" | "answer";
 
-/** One row of the table in docs/api.md. */
+/** One item of the list of names in docs/api.md. */
 interface Row {
   readonly request: readonly string[];
   readonly answer: readonly string[];
@@ -43,13 +43,17 @@ function readTable(): ReadonlyMap<string, Row> {
   const page = readFileSync(new URL("../../docs/api.md", import.meta.url), "utf8");
   const [, section = ""] = page.split("\n## Names, types and units\n");
   const rows = new Map<string, Row>();
-  for (const line of section.split("\n").filter((each) => /^\| `[a-z0-9_]+`/.test(each))) {
-    const [, name = "", request = "", answer = "", header = ""] = line
-      .split("|")
-      .map((cell) => cell.trim().replaceAll("`", ""));
-    assert.ok(!rows.has(name), `${name} has two rows`);
-    const types = (cell: string) => (cell === "" ? [] : cell.split(" or "));
-    rows.set(name, { request: types(request), answer: types(answer), header });
+  // An item reads: - `name` (request: text or boolean; answer: text; header: `Name`): meaning
+  const items = section.replaceAll("\n  ", " ").matchAll(/^- `([a-z0-9_]+)` \(([^)]+)\): /gm);
+  for (const [, name = "", uses = ""] of items) {
+    assert.ok(!rows.has(name), `${name} is listed twice`);
+    const use = (place: string) => new RegExp(`${place}[a-z ]*: \`?([^;\`]+)`).exec(uses)?.[1];
+    const types = (direction: Direction) => use(direction)?.split(" or ") ?? [];
+    rows.set(name, {
+      request: types("request"),
+      answer: types("answer"),
+      header: use("header") ?? "",
+    });
   }
   return rows;
 }
