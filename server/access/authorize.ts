@@ -1,11 +1,6 @@
-import { unreachable } from "../../cluster/assert.ts";
 import type { Permission } from "../../storage/commands/access.ts";
-import type {
-  Command,
-  Condition,
-  TransactionOperation,
-  TtlChange,
-} from "../../storage/commands/commands.ts";
+import { type Need, needsOf } from "../../storage/commands/command-table.ts";
+import type { Command } from "../../storage/commands/commands.ts";
 import type { Query } from "../../storage/commands/queries.ts";
 import { endOfPrefix, startsWith } from "../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../api/errors.ts";
@@ -13,64 +8,26 @@ import type { Principal } from "../api/principal.ts";
 import type { WatchFilter } from "../api/service.ts";
 
 /** A permission that a client lacks. */
-export interface Denial {
-  readonly permission: Permission;
-  /** The key, lock or prefix for which the client needs the permission. */
-  readonly on: Uint8Array;
-}
+export type Denial = Need;
 
-/**
- * Returns a permission that a client lacks for this operation, or null if it has all permissions.
- *
- * A client needs `read` for everything that reveals the state of a key: conditions, comparisons and
- * previous values. A transaction needs the permissions for both of its branches.
- */
+/** Returns a permission that a client lacks for this operation, or null if it has all of them. */
 export function authorize(principal: Principal, operation: Command | Query): Denial | null {
   if (principal.kind === "node") {
     return null;
   }
   switch (operation.type) {
     case "get":
-    case "put":
-    case "delete":
-    case "increment":
-    case "append":
-      return authorizeKeyOperation(principal, operation);
-    case "touch":
-      return lacks(principal, "write", operation.key) ?? lacksForCondition(principal, operation);
-    case "transaction":
-      return (
-        first(operation.compares, ({ key }) => lacks(principal, "read", key)) ??
-        first(operation.success, (each) => authorizeKeyOperation(principal, each)) ??
-        first(operation.failure, (each) => authorizeKeyOperation(principal, each))
-      );
-    case "lock_acquire":
-    case "lock_keep_alive":
-    case "lock_release":
-    case "lock":
-      return lacks(principal, "lock", operation.lock);
-    case "take":
-      return lacks(principal, "read", operation.key) ?? lacks(principal, "lock", operation.key);
-    case "group_keep":
-    case "group_end":
-      return lacks(principal, "write", operation.group);
-    case "acknowledge":
-      // This command deletes the stored answer to an earlier request. Idempotency keys are separate
-      // for each user, so the request was sent by the same user.
-      return null;
-    case "expire":
-    case "ttl_checkpoint":
-    case "time_passed":
-      // Only nodes send these commands.
-      return { permission: "admin", on: everyKey };
+      return lacks(principal, "read", operation.key);
     case "get_many":
       return first(operation.keys, (key) => lacks(principal, "read", key));
     case "scan":
       return lacksInRange(principal, "read", operation);
+    case "lock":
+      return lacks(principal, "lock", operation.lock);
     case "locks":
       return lacks(principal, "lock", operation.prefix);
     default:
-      return unreachable(operation);
+      return first(needsOf(operation), ({ permission, on }) => lacks(principal, permission, on));
   }
 }
 
@@ -139,66 +96,6 @@ export function refusalOf(
 }
 
 const everyKey = new Uint8Array(0);
-
-function authorizeKeyOperation(
-  principal: Principal,
-  operation: TransactionOperation,
-): Denial | null {
-  const { key } = operation;
-  switch (operation.type) {
-    case "get":
-      return lacks(principal, "read", key);
-    case "delete":
-      if (key.length === 0) {
-        // No key is empty, so this deletion changes nothing. It only carries the fence of a
-        // transaction that writes nothing; see `fencedBranch`.
-        return null;
-      }
-      return (
-        lacks(principal, "write", key) ??
-        (operation.wantPrevious ? lacks(principal, "read", key) : null) ??
-        lacksForCondition(principal, operation)
-      );
-    case "put":
-      return (
-        lacks(principal, "write", key) ??
-        (operation.wantPrevious ? lacks(principal, "read", key) : null) ??
-        lacksForCondition(principal, operation) ??
-        lacksForGroup(principal, operation.ttlMs)
-      );
-    case "increment":
-      // The answer contains the new value, which reveals the old value.
-      return (
-        lacks(principal, "write", key) ??
-        lacks(principal, "read", key) ??
-        lacksForGroup(principal, operation.ttlMs)
-      );
-    case "append":
-      return (
-        lacks(principal, "write", key) ??
-        lacksForCondition(principal, operation) ??
-        lacksForGroup(principal, operation.ttlMs)
-      );
-    default:
-      return unreachable(operation);
-  }
-}
-
-function lacksForCondition(
-  principal: Principal,
-  operation: { readonly key: Uint8Array; readonly condition: Condition | null },
-): Denial | null {
-  return operation.condition === null ? null : lacks(principal, "read", operation.key);
-}
-
-/**
- * Adding a key to a TTL group needs `write` for the group. Otherwise a client could fill the groups
- * of others.
- */
-function lacksForGroup(principal: Principal, ttlMs: TtlChange): Denial | null {
-  const group = typeof ttlMs === "object" && ttlMs !== null && "group" in ttlMs;
-  return group ? lacks(principal, "write", ttlMs.group) : null;
-}
 
 /** Returns null if the client has the permission for all keys that begin with `prefix`. */
 function lacks(principal: Principal, permission: Permission, prefix: Uint8Array): Denial | null {

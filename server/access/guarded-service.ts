@@ -37,7 +37,8 @@ import {
   notSureYet,
 } from "./authorize.ts";
 import type { Lease, Leases } from "./leases.ts";
-import { fencesOf, type Target, targetsOf, targetsOfWatch } from "./operation-keys.ts";
+import { fencesOf } from "../../storage/commands/command-table.ts";
+import { type Target, targetsOf, targetsOfWatch } from "./operation-keys.ts";
 
 /** The dependencies of a `GuardedService`. */
 export interface GuardedServiceOptions {

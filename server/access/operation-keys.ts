@@ -1,4 +1,5 @@
-import type { Command, Fence } from "../../storage/commands/commands.ts";
+import { targetsOfCommand } from "../../storage/commands/command-table.ts";
+import type { Command } from "../../storage/commands/commands.ts";
 import type { Query } from "../../storage/commands/queries.ts";
 import type { WatchFilter } from "../api/service.ts";
 import { prefixOfRange } from "./authorize.ts";
@@ -15,21 +16,18 @@ export interface Target {
 /** Returns the keys, locks and prefixes that an operation accesses. Fences are left out. */
 export function targetsOf(operation: Command | Query): readonly Target[] {
   switch (operation.type) {
-    case "transaction": {
-      const { compares, success, failure } = operation;
-      return [...compares, ...success, ...failure].map(({ key }) => keyTarget(key));
-    }
+    case "get":
+      return [keyTarget(operation.key)];
     case "get_many":
       return operation.keys.map(keyTarget);
     case "scan":
       return [{ type: "prefix", name: prefixOfRange(operation) }];
     case "locks":
       return [{ type: "prefix", name: operation.prefix }];
-    case "ttl_checkpoint":
-    case "time_passed":
-      return [];
+    case "lock":
+      return [keyTarget(operation.lock)];
     default:
-      return [keyTarget(nameOf(operation))];
+      return targetsOfCommand(operation).map(keyTarget);
   }
 }
 
@@ -39,26 +37,6 @@ export function targetsOfWatch(filter: WatchFilter): readonly Target[] {
   return selectors.map((selector) =>
     selector.type === "key" ? keyTarget(selector.key) : { type: "prefix", name: selector.prefix },
   );
-}
-
-/** Returns the fences of a command. */
-export function fencesOf(command: Command): readonly Fence[] {
-  if (command.type === "transaction") {
-    return [...command.success, ...command.failure].flatMap((each) =>
-      "fence" in each && each.fence !== null ? [each.fence] : [],
-    );
-  }
-  return "fence" in command && command.fence !== null ? [command.fence] : [];
-}
-
-function nameOf(
-  operation:
-    { readonly key: Uint8Array } | { readonly lock: Uint8Array } | { readonly group: Uint8Array },
-): Uint8Array {
-  if ("key" in operation) {
-    return operation.key;
-  }
-  return "lock" in operation ? operation.lock : operation.group;
 }
 
 function keyTarget(name: Uint8Array): Target {

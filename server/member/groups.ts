@@ -126,15 +126,15 @@ export class Groups {
     envelope: Omit<CommandEnvelope, "request">,
   ): boolean => {
     const isLeader = this.multiRaft.replica(shard)?.raft.isLeader === true;
-    if (!isLeader || this.machine(shard)?.mayAddDeadline(envelope) !== true) {
+    const kind = isLeader ? (this.machine(shard)?.deadlineAddedBy(envelope) ?? null) : null;
+    if (kind === null) {
       return false;
     }
     let bytes = 0;
     for (const { machine } of this.multiRaft.replicas()) {
       bytes += machine instanceof KvStateMachine ? machine.deadlineBytes : 0;
     }
-    const mayUseAll = ["lock_acquire", "take", "group_keep"].includes(envelope.command.type);
-    return bytes >= (mayUseAll ? 1 : keyDeadlineShare) * this.#options.config.deadlineBytesMax;
+    return bytes >= (kind === "key" ? keyDeadlineShare : 1) * this.#options.config.deadlineBytesMax;
   };
 
   /**

@@ -3,7 +3,7 @@ import type { ForwardRequest, ForwardResponse } from "../../cluster/multiraft/tr
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { decodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import type { Command, CommandEnvelope } from "../../storage/commands/commands.ts";
-import { mayGrow } from "../../storage/commands/growth.ts";
+import { mayGrow } from "../../storage/commands/command-table.ts";
 import { decodeMetaCommand } from "../../storage/commands/meta-commands.ts";
 import { encodeQueryResult } from "../../storage/commands/query-codec.ts";
 import { type Estimate, noEstimate } from "../../storage/machine/stored-bytes.ts";

@@ -2,7 +2,7 @@ import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Ring } from "../../cluster/sharding/ring.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { Command, CommandOutcome, IdempotencyKey } from "../../storage/commands/commands.ts";
-import { mayGrow } from "../../storage/commands/growth.ts";
+import { mayGrow } from "../../storage/commands/command-table.ts";
 import { outcomeOf } from "../../storage/commands/outcome-codec.ts";
 import type { Query, QueryResult } from "../../storage/commands/queries.ts";
 import { ServiceError } from "../api/errors.ts";

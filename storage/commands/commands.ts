@@ -34,6 +34,45 @@ export type Command =
   | TtlCheckpointCommand
   | TimePassedCommand;
 
+/** The command with this type. */
+export type CommandOf<Type extends Command["type"]> = Extract<Command, { type: Type }>;
+
+/** The types of the results that applying each command can have. */
+interface ResultTypes {
+  put: "put" | WriteRefusal;
+  delete: "delete" | WriteRefusal;
+  increment: "update" | ValueRefusal | WriteRefusal;
+  append: "update" | ValueRefusal | WriteRefusal;
+  touch: "touch" | "not_found" | WriteRefusal;
+  transaction: "transaction" | ValueRefusal | WriteRefusal;
+  lock_acquire: "lock_held" | "lock_queued" | "lock_busy" | "value_too_large";
+  lock_keep_alive: "lock_held" | "lock_queued" | "lock_lost";
+  lock_release: "lock_released" | "lock_lost";
+  take: "taken" | "take_missed";
+  group_keep: "group_kept" | "no_group";
+  group_end: "delete";
+  acknowledge: "done";
+  expire: "done";
+  ttl_checkpoint: "done";
+  time_passed: "done";
+}
+
+/** Types of the results of a write whose fence, condition or TTL group refuses it. */
+export type WriteRefusal = "lock_lost" | "condition_failed" | "no_group" | "group_full";
+type ValueRefusal = "not_a_number" | "value_too_large";
+type RetryRefusal = "idempotency_mismatch" | "too_many_keys" | "stale_request" | "answer_not_kept";
+
+/** The results with these types. */
+export type Result<Type extends CommandResult["type"]> = Extract<CommandResult, { type: Type }>;
+
+/** The results that applying a command of this type can have. */
+export type ResultOf<Type extends Command["type"]> = Result<ResultTypes[Type]>;
+
+/** The outcome of a command: one of its own results, or one that any retry can have. */
+export interface OutcomeOf<C extends Command> extends CommandOutcome {
+  readonly result: ResultOf<C["type"]> | Result<RetryRefusal>;
+}
+
 /** A precondition on one key, checked when the command is applied. */
 export type Condition =
   /** `If-None-Match: *`: the key does not exist. */
@@ -81,6 +120,11 @@ export interface Fence {
  */
 export type TtlChange =
   number | "keep" | null | { readonly initialMs: number } | { readonly group: Uint8Array };
+
+/** Returns whether a new time to live is that of a TTL group. */
+export function isGroup(ttl: TtlChange): ttl is { readonly group: Uint8Array } {
+  return typeof ttl === "object" && ttl !== null && "group" in ttl;
+}
 
 /** Sets the value, the content type and the time to live of a key. */
 export interface PutCommand {

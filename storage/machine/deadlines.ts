@@ -1,7 +1,7 @@
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../commands/command-codec.ts";
-import type { Command, TransactionOperation, TtlChange } from "../commands/commands.ts";
+import type { Command } from "../commands/commands.ts";
 import type { ExpireCommand, TtlCheckpointCommand } from "../commands/time-commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import { DeadlineHeap, type Timed } from "./deadline-heap.ts";
@@ -117,29 +117,8 @@ export class Deadlines {
     return this.#groups > 0;
   }
 
-  /** Returns whether applying a command now could add a deadline. Renewals add none. */
-  mayGrowBy(command: Command | TransactionOperation): boolean {
-    const lacks = (kind: DeadlineKind, key: Uint8Array, owner = ""): boolean =>
-      this.#find({ kind, key, owner }) === undefined;
-    switch (command.type) {
-      case "put":
-      case "increment":
-      case "append":
-      case "touch":
-        return isOwnTtl(command.ttlMs) && lacks("key", command.key);
-      case "transaction":
-        return [...command.success, ...command.failure].some((each) => this.mayGrowBy(each));
-      case "lock_acquire": {
-        const { lock, owner } = command;
-        return lacks("lock_holder", lock, owner) && lacks("lock_waiter", lock, owner);
-      }
-      case "take":
-        return true;
-      case "group_keep":
-        return lacks("group", command.group);
-      default:
-        return false;
-    }
+  has(of: DeadlineId): boolean {
+    return this.#find(of) !== undefined;
   }
 
   /** Starts the time to live now, even if there is a deadline already. */
@@ -329,10 +308,6 @@ function encode(command: Command): Uint8Array {
 type StoredId = Pick<Deadline, "kind" | "name" | "owner">;
 
 /** Returns whether a change can give a key a deadline of its own. */
-function isOwnTtl(ttl: TtlChange): boolean {
-  return typeof ttl === "number" || (ttl !== null && ttl !== "keep" && "initialMs" in ttl);
-}
-
 /** Memory of a deadline without its texts. */
 const deadlineBytes = 180;
 

@@ -2,7 +2,7 @@ import type { LogIndex } from "../../cluster/types.ts";
 import type { AcknowledgeCommand, Command, IdempotencyKey } from "../commands/commands.ts";
 import type { TimePassedCommand } from "../commands/time-commands.ts";
 import { type AppliedOutcome, asReplayed } from "../commands/outcome-codec.ts";
-import { resourceOf } from "../commands/resource.ts";
+import { resourceOf } from "../commands/command-table.ts";
 import type { StateLimits } from "../state/state-limits.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { KeptAnswers, timePassedMsMax } from "./kept-answers.ts";

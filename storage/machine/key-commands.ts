@@ -1,16 +1,19 @@
 import type { Revision } from "../../cluster/types.ts";
 import {
+  isGroup,
   isMet,
   type AppendCommand,
-  type CommandResult,
   type Condition,
   type DeleteCommand,
   type Fence,
   type IncrementCommand,
   type KeyMetadata,
   type PutCommand,
+  type Result,
+  type ResultOf,
   type TouchCommand,
   type TtlChange,
+  type WriteRefusal,
 } from "../commands/commands.ts";
 import {
   type FoundKey,
@@ -55,7 +58,7 @@ export class KeyCommands {
     this.#revision = options.revision;
   }
 
-  put(command: PutCommand): CommandResult {
+  put(command: PutCommand): ResultOf<"put"> {
     const found = this.#keys.find(command.key);
     const refusal = refusalOf(command, found.record, this.#guards);
     if (refusal !== null) {
@@ -74,7 +77,7 @@ export class KeyCommands {
     };
   }
 
-  delete(command: DeleteCommand): CommandResult {
+  delete(command: DeleteCommand): ResultOf<"delete"> {
     const found = this.#keys.find(command.key);
     const refusal = refusalOf(command, found.record, this.#guards);
     if (refusal !== null) {
@@ -90,7 +93,7 @@ export class KeyCommands {
     return { type: "delete", deleted, revision, previous };
   }
 
-  increment(command: IncrementCommand): CommandResult {
+  increment(command: IncrementCommand): ResultOf<"increment"> {
     const found = this.#keys.find(command.key);
     const refusal = refusalOf(command, found.record, this.#guards);
     if (refusal !== null) {
@@ -100,7 +103,7 @@ export class KeyCommands {
     return this.#update(found, command, incremented(value, command.by));
   }
 
-  append(command: AppendCommand): CommandResult {
+  append(command: AppendCommand): ResultOf<"append"> {
     const found = this.#keys.find(command.key);
     const refusal = refusalOf(command, found.record, this.#guards);
     if (refusal !== null) {
@@ -111,7 +114,7 @@ export class KeyCommands {
     return this.#update(found, command, appended(present, value, valueBytesMax));
   }
 
-  touch(command: TouchCommand): CommandResult {
+  touch(command: TouchCommand): ResultOf<"touch"> {
     const found = this.#keys.find(command.key);
     const { record } = found;
     const refusal = refusalOf(command, record, this.#guards);
@@ -149,7 +152,7 @@ export class KeyCommands {
     found: FoundKey,
     command: IncrementCommand | AppendCommand,
     value: Uint8Array | ValueRefusal,
-  ): CommandResult {
+  ): Result<"update"> | ValueRefusal {
     if (!(value instanceof Uint8Array)) {
       return value;
     }
@@ -178,7 +181,7 @@ export function refusalOf(
   { fence, condition, ttlMs = null }: Guarded,
   record: StoredRecord | null,
   { locks, groups }: Guards,
-): CommandResult | null {
+): Result<WriteRefusal> | null {
   const refusal = fence === null ? null : locks.refusal(fence);
   if (refusal !== null) {
     return refusal;
@@ -187,11 +190,6 @@ export function refusalOf(
     return { type: "condition_failed", current: record === null ? null : metadataOf(record) };
   }
   return isGroup(ttlMs) ? groups.refusal(ttlMs.group, record) : null;
-}
-
-/** Returns whether a new time to live is that of a TTL group. */
-export function isGroup(ttl: TtlChange): ttl is { readonly group: Uint8Array } {
-  return typeof ttl === "object" && ttl !== null && "group" in ttl;
 }
 
 /** Returns the new content of a key after a put. The key joins the TTL group of the command. */

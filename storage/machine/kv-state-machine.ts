@@ -5,11 +5,12 @@ import type { Configuration, Entry, LogIndex, ShardId } from "../../cluster/type
 import { Revision } from "../../cluster/types.ts";
 import { ChangeHistory } from "./change-history.ts";
 import { decodeCommandEnvelope, encodeCommandEnvelope } from "../commands/command-codec.ts";
+import { deadlineOf, type ShardView } from "../commands/command-table.ts";
 import type { ChangeEvent, Command, CommandEnvelope, CommandResult } from "../commands/commands.ts";
 import type { LockParty } from "../commands/lock-commands.ts";
 import type { TtlCheckpointCommand } from "../commands/time-commands.ts";
 import type { Database } from "../disk/database.ts";
-import { type DeadlineOptions, Deadlines } from "./deadlines.ts";
+import { type DeadlineKind, type DeadlineOptions, Deadlines } from "./deadlines.ts";
 import { decodeEntryPayload } from "../commands/entry-payload.ts";
 import { Idempotency } from "./idempotency.ts";
 import { KeyCommands } from "./key-commands.ts";
@@ -78,6 +79,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   readonly shard: ShardId;
   readonly history: ChangeHistory;
   readonly storedBytes: StoredBytes;
+  readonly view: ShardView = {
+    hasKey: (key) => this.#state.lengthOf(stateTable.keys, key) > 0,
+    hasGroup: (name) => this.#state.lengthOf(stateTable.groups, name) > 0,
+    holderOf: (lock) => this.#locks.holder(lock)?.owner ?? null,
+    hasDeadline: (kind, key, owner = "") => this.#deadlines.has({ kind, key, owner }),
+  };
   readonly #options: KvStateMachineOptions;
   readonly #state: StateStore;
   readonly #features: ShardFeatures;
@@ -181,13 +188,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return this.#deadlines.bytes;
   }
 
-  /** Returns whether applying a command now could add a deadline. */
-  mayAddDeadline({ command, idempotency }: Omit<CommandEnvelope, "request">): boolean {
-    return (
-      this.#deadlines.mayGrowBy(command) &&
-      (command.type !== "touch" || this.#state.lengthOf(stateTable.keys, command.key) > 0) &&
-      (idempotency === null || !this.#idempotency.isAnswered(idempotency, command))
-    );
+  /** Returns the kind of deadline that applying a command now could add, or null. */
+  deadlineAddedBy({ command, idempotency }: Omit<CommandEnvelope, "request">): DeadlineKind | null {
+    const kind = deadlineOf(command, this.view);
+    const isRetry =
+      kind !== null && idempotency && this.#idempotency.isAnswered(idempotency, command);
+    return isRetry === true ? null : kind;
   }
 
   apply(entry: Entry, configuration: Configuration): readonly AppliedOutcome[] {

@@ -1,5 +1,5 @@
 import { Revision } from "../../cluster/types.ts";
-import type { CommandResult, Fence } from "../commands/commands.ts";
+import type { Fence, Result, ResultOf } from "../commands/commands.ts";
 import {
   lockValueBytesMax,
   type LockAcquireCommand,
@@ -84,7 +84,7 @@ export class LockTable {
     this.#options = options;
   }
 
-  acquire(command: LockAcquireCommand): CommandResult {
+  acquire(command: LockAcquireCommand): ResultOf<"lock_acquire"> {
     const { owner, value, ttlMs, token } = command;
     if (value.length > lockValueBytesMax) {
       return { type: "value_too_large", bytesMax: lockValueBytesMax };
@@ -134,7 +134,7 @@ export class LockTable {
    * If the lock has passed to this request, the command claims the lock. Otherwise, the command
    * renews the request's place in the queue.
    */
-  keepAlive(command: LockKeepAliveCommand): CommandResult {
+  keepAlive(command: LockKeepAliveCommand): ResultOf<"lock_keep_alive"> {
     const { owner, token, ttlMs } = command;
     const found = this.#find(command.lock);
     const { lock } = found;
@@ -159,7 +159,7 @@ export class LockTable {
     return { type: "lock_queued", position: place + 1, holder: viewOf(lock.holder) };
   }
 
-  release(command: LockReleaseCommand): CommandResult {
+  release(command: LockReleaseCommand): ResultOf<"lock_release"> {
     const { owner, token } = command;
     const found = this.#find(command.lock);
     const { lock } = found;
@@ -226,7 +226,7 @@ export class LockTable {
    * Returns null if the fence allows the command. Otherwise returns the result of the refused
    * command.
    */
-  refusal(fence: Fence | null): CommandResult | null {
+  refusal(fence: Fence | null): Result<"lock_lost"> | null {
     if (fence === null) {
       return null;
     }
@@ -301,7 +301,11 @@ export class LockTable {
   }
 
   /** Adds the owner to the queue of a lock that another owner holds. */
-  #queue(found: FoundLock, lock: StoredLock, command: LockAcquireCommand): CommandResult {
+  #queue(
+    found: FoundLock,
+    lock: StoredLock,
+    command: LockAcquireCommand,
+  ): ResultOf<"lock_acquire"> {
     const { owner, value, ttlMs, wait, served } = command;
     const place = lock.waiters.findIndex((waiter) => waiter.owner === owner);
     const mayQueue = wait || (place >= 0 && !this.#hasClaims);
@@ -438,7 +442,7 @@ const noToken = Revision(0);
 const noValue = new Uint8Array(0);
 const noQueue = { waiters: [], isClaim: false } as const;
 
-function lost(lock: StoredLock | null): CommandResult {
+function lost(lock: StoredLock | null): Result<"lock_lost"> {
   return { type: "lock_lost", holder: lock === null ? null : viewOf(lock.holder) };
 }
 

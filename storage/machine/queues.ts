@@ -1,5 +1,5 @@
 import type { Revision } from "../../cluster/types.ts";
-import type { ChangeEvent, CommandResult } from "../commands/commands.ts";
+import type { ChangeEvent, ResultOf } from "../commands/commands.ts";
 import type { TakeCommand } from "../commands/queue-commands.ts";
 import { endOfPrefix, textOf } from "../disk/key-ranges.ts";
 import { PrefixTree } from "../disk/prefix-tree.ts";
@@ -65,7 +65,7 @@ export class Queues {
     this.#options = options;
   }
 
-  take({ key, owner, ttlMs }: TakeCommand): CommandResult {
+  take({ key, owner, ttlMs }: TakeCommand): ResultOf<"take"> {
     const { keys, locks } = this.#options;
     const { record } = keys.find(key);
     const token = record === null ? null : locks.claim(key, owner, ttlMs);

@@ -1,11 +1,10 @@
-import type { Command, TransactionOperation } from "../commands/commands.ts";
+import { type Command, isGroup, type TransactionOperation } from "../commands/commands.ts";
 import type { Query } from "../commands/queries.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import { type Growth, growthStepBytes, PendingGrowth } from "../state/pending-growth.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { DeadlineId } from "./deadlines.ts";
-import { isGroup } from "./key-commands.ts";
 import { decodeStoredGroup, groupBytesMax, sweepBytesMax, type TtlGroups } from "./ttl-groups.ts";
 
 /** The estimate for a command that waits to be applied. */

@@ -1,14 +1,17 @@
 import { assert, unreachable } from "../../cluster/assert.ts";
 import type { Revision } from "../../cluster/types.ts";
-import type {
-  AppendCommand,
-  CommandResult,
-  Compare,
-  CompareTarget,
-  IncrementCommand,
-  TransactionCommand,
-  TransactionOperation,
-  TransactionOperationResult,
+import {
+  type AppendCommand,
+  type Compare,
+  type CompareTarget,
+  type IncrementCommand,
+  isGroup,
+  type Result,
+  type ResultOf,
+  type TransactionCommand,
+  type TransactionOperation,
+  type TransactionOperationResult,
+  type WriteRefusal,
 } from "../commands/commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import {
@@ -18,7 +21,6 @@ import {
   updateAnswer,
   updateOf,
   type Guarded,
-  isGroup,
 } from "./key-commands.ts";
 import type { StoredRecord } from "./key-table.ts";
 import { appended, incremented, integerOf, type ValueRefusal } from "./value-changes.ts";
@@ -40,7 +42,7 @@ export class Transactions {
     this.#options = options;
   }
 
-  run(command: TransactionCommand): CommandResult {
+  run(command: TransactionCommand): ResultOf<"transaction"> {
     const succeeded = this.#succeeds(command.compares);
     if (succeeded === null) {
       return { type: "not_a_number" };
@@ -71,7 +73,7 @@ export class Transactions {
     return true;
   }
 
-  #preconditionRefusal(operations: readonly TransactionOperation[]): CommandResult | null {
+  #preconditionRefusal(operations: readonly TransactionOperation[]): Result<WriteRefusal> | null {
     const { keys } = this.#options;
     // Check each fence only once, because the row of a lock can be large.
     const checked = new Set<string | null>();

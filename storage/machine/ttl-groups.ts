@@ -6,7 +6,7 @@ import {
   decodeWith,
   expectVersion,
 } from "../codec/wire-codec.ts";
-import type { CommandResult } from "../commands/commands.ts";
+import type { Result, ResultOf } from "../commands/commands.ts";
 import type { GroupEndCommand, GroupKeepCommand } from "../commands/group-commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
@@ -73,7 +73,7 @@ export class TtlGroups {
     this.#options = options;
   }
 
-  keep({ group: name, ttlMs }: GroupKeepCommand): CommandResult {
+  keep({ group: name, ttlMs }: GroupKeepCommand): ResultOf<"group_keep"> {
     const found = this.#find(name);
     const { group } = found;
     if (group?.isEnding === true) {
@@ -91,7 +91,7 @@ export class TtlGroups {
     return { type: "group_kept", created: group === null, ttlMs };
   }
 
-  end({ group: name }: GroupEndCommand): CommandResult {
+  end({ group: name }: GroupEndCommand): ResultOf<"group_end"> {
     const found = this.#find(name);
     const deleted = found.group !== null;
     if (found.group !== null) {
@@ -121,7 +121,7 @@ export class TtlGroups {
   }
 
   /** Returns the result of a command that cannot add a key to this group, or null if it can. */
-  refusal(name: Uint8Array, record: StoredRecord | null): CommandResult | null {
+  refusal(name: Uint8Array, record: StoredRecord | null): Result<"no_group" | "group_full"> | null {
     const { group } = this.#find(name);
     if (group === null || group.isEnding) {
       return { type: "no_group" };

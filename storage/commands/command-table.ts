@@ -1,0 +1,320 @@
+import { type Feature, featureLevels } from "../../cluster/feature-level.ts";
+import type { Permission } from "./access.ts";
+import {
+  type Command,
+  type CommandOf,
+  type Fence,
+  isGroup,
+  type TransactionCommand,
+  type TransactionOperation,
+  type TtlChange,
+} from "./commands.ts";
+import type { ExpireCommand } from "./time-commands.ts";
+
+/** A permission that a client needs. */
+export interface Need {
+  readonly permission: Permission;
+  /** The key, lock or prefix for which the client needs the permission. */
+  readonly on: Uint8Array;
+}
+
+/** The state of a shard, as far as its leader needs it to admit a command. */
+export interface ShardView {
+  hasKey(key: Uint8Array): boolean;
+  hasGroup(name: Uint8Array): boolean;
+  /** Returns the owner that holds a lock, or null. */
+  holderOf(lock: Uint8Array): string | null;
+  hasDeadline(kind: ExpireCommand["kind"], key: Uint8Array, owner?: string): boolean;
+}
+
+/** Everything that code outside of the state machine knows about one type of command. */
+interface Description<C> {
+  /** Returns the keys, locks and TTL groups that the command is about, the primary one first. */
+  readonly targets: (command: C) => readonly Uint8Array[];
+  /** Returns the fences that must hold. */
+  readonly fences: (command: C) => readonly Fence[];
+  /** Returns the TTL groups that its keys join. */
+  readonly joins: (command: C) => readonly Uint8Array[];
+  /** Whether an Idempotency-Key belongs to the first target. Decides what shards store. */
+  readonly hasResource: boolean;
+  /** Returns the newest feature that the command needs, or null if every release can apply it. */
+  readonly feature: (command: C) => Feature | null;
+  /** Returns whether the command could store more data; see `mayGrow`. */
+  readonly grows: (command: C, shard: ShardView | null) => boolean;
+  /** Returns the kind of deadline that the command could add. A renewal adds none. */
+  readonly deadline: (command: C, shard: ShardView) => ExpireCommand["kind"] | null;
+  /** Returns the permissions that a client needs; see `needsOf`. */
+  readonly needs: (command: C) => readonly Need[];
+}
+
+const noName = new Uint8Array(0);
+const empty: readonly never[] = [];
+const none = (): readonly never[] => empty;
+const nothing = (): null => null;
+const always = (): boolean => true;
+const never = (): boolean => false;
+
+/** Common to the commands that change one key. */
+const onKey = {
+  targets: ({ key }: KeyWrite) => [key],
+  fences: ({ fence }: KeyWrite): readonly Fence[] => (fence === null ? empty : [fence]),
+  joins: ({ ttlMs = null }: KeyWrite): readonly Uint8Array[] =>
+    isGroup(ttlMs) ? [ttlMs.group] : empty,
+  hasResource: true,
+  feature: ({ ttlMs = null }: KeyWrite) => featureOfTtl(ttlMs),
+  deadline: ({ key, ttlMs = null }: KeyWrite, shard: ShardView) =>
+    isOwnTtl(ttlMs) && !shard.hasDeadline("key", key) ? "key" : null,
+} as const;
+
+/** Common to the commands that have no fence, join no TTL group and take no Idempotency-Key. */
+const plain = { fences: none, joins: none, hasResource: false } as const;
+
+const onLock = {
+  ...plain,
+  targets: ({ lock }: { readonly lock: Uint8Array }) => [lock],
+  feature: nothing,
+  needs: ({ lock }: { readonly lock: Uint8Array }) => [need("lock", lock)],
+} as const;
+
+const onGroup = {
+  ...plain,
+  targets: ({ group }: { readonly group: Uint8Array }) => [group],
+  feature: () => "ttl_groups" as const,
+  needs: ({ group }: { readonly group: Uint8Array }) => [need("write", group)],
+} as const;
+
+/** Common to the commands that only nodes send. */
+const ofNodes = {
+  ...plain,
+  grows: never,
+  deadline: nothing,
+  needs: () => [need("admin", noName)],
+} as const;
+
+const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> } = {
+  put: {
+    ...onKey,
+    grows: always,
+    needs: (command) => needsOfWrite(command, command.wantPrevious),
+  },
+  delete: {
+    ...onKey,
+    grows: never,
+    // No key is empty, so such a deletion changes nothing. It only carries the fence of a
+    // transaction that writes nothing.
+    needs: (command) =>
+      command.key.length === 0 ? empty : needsOfWrite(command, command.wantPrevious),
+  },
+  increment: {
+    ...onKey,
+    grows: always,
+    // The answer contains the new value, which reveals the old value.
+    needs: (command) => needsOfWrite(command, true),
+  },
+  append: {
+    ...onKey,
+    grows: always,
+    needs: (command) => needsOfWrite(command, false),
+  },
+  touch: {
+    ...onKey,
+    grows: never,
+    deadline: (command, shard) =>
+      onKey.deadline(command, shard) !== null && shard.hasKey(command.key) ? "key" : null,
+    needs: (command) => needsOfWrite(command, false),
+  },
+  transaction: {
+    targets: ({ compares, success, failure }) =>
+      [...compares, ...success, ...failure].map(({ key }) => key),
+    fences: (command) => writesOf(command).flatMap(onKey.fences),
+    joins: (command) => writesOf(command).flatMap(onKey.joins),
+    hasResource: true,
+    feature: (command) =>
+      writesOf(command)
+        .map(featureOf)
+        .reduce(newerOf, usesNumbers(command) ? "transaction_updates" : null),
+    grows: (command, shard) => writesOf(command).some((each) => mayGrow(each, shard)),
+    deadline: (command, shard) =>
+      writesOf(command).some((each) => deadlineOf(each, shard) !== null) ? "key" : null,
+    needs: ({ compares, success, failure }) => [
+      ...compares.map(({ key }) => need("read", key)),
+      ...[...success, ...failure].flatMap((each) =>
+        each.type === "get" ? need("read", each.key) : needsOf(each),
+      ),
+    ],
+  },
+  lock_acquire: {
+    ...onLock,
+    feature: ({ token, served }) => (token === null && served === null ? null : "lock_claims"),
+    // A renewal changes only the row that the lock has. But its token may be out of date.
+    grows: ({ lock, owner, token, wait }, shard) => {
+      const holder = shard === null ? owner : shard.holderOf(lock);
+      return token === null || holder === null || (holder !== owner && wait);
+    },
+    deadline: ({ lock, owner }, shard) =>
+      shard.hasDeadline("lock_holder", lock, owner) || shard.hasDeadline("lock_waiter", lock, owner)
+        ? null
+        : "lock_holder",
+  },
+  lock_keep_alive: { ...onLock, grows: never, deadline: nothing },
+  lock_release: { ...onLock, grows: never, deadline: nothing },
+  take: {
+    ...plain,
+    targets: ({ key }) => [key],
+    feature: () => "queues",
+    // A claim is a new row. But a key has at most one, and workers free space by emptying queues.
+    grows: never,
+    deadline: () => "lock_holder",
+    needs: ({ key }) => [need("read", key), need("lock", key)],
+  },
+  group_keep: {
+    ...onGroup,
+    grows: ({ group }, shard) => shard !== null && !shard.hasGroup(group),
+    deadline: ({ group }, shard) => (shard.hasDeadline("group", group) ? null : "group"),
+  },
+  group_end: { ...onGroup, grows: never, deadline: nothing },
+  acknowledge: {
+    ...plain,
+    targets: ({ key }) => [key],
+    feature: () => "kept_answers",
+    grows: never,
+    deadline: nothing,
+    // Idempotency keys are separate for each user, so a user can only remove its own answers.
+    needs: none,
+  },
+  expire: {
+    ...ofNodes,
+    targets: ({ key }) => [key],
+    feature: ({ kind }) => (kind === "group" ? "ttl_groups" : null),
+  },
+  ttl_checkpoint: {
+    ...ofNodes,
+    targets: none,
+    feature: ({ remaining }) =>
+      remaining.some(({ kind }) => kind === "group") ? "ttl_groups" : null,
+  },
+  time_passed: { ...ofNodes, targets: none, feature: () => "kept_answers" },
+};
+
+function describe<Type extends Command["type"]>(type: Type): Description<CommandOf<Type>> {
+  return table[type];
+}
+
+/**
+ * Returns all names that must be on the shard of a command: its targets with the primary one first,
+ * then the TTL groups that its keys join, then the locks of its fences. A name can occur twice. The
+ * empty key, which only carries a fence, is left out.
+ */
+export function keysOf(command: Command): readonly Uint8Array[] {
+  const { targets, joins, fences } = describe(command.type);
+  const keys = targets(command).filter((key) => key.length > 0);
+  for (const group of joins(command)) {
+    keys.push(group);
+  }
+  for (const { lock } of fences(command)) {
+    keys.push(lock);
+  }
+  return keys;
+}
+
+/** Returns the keys, locks and TTL groups that a command is about, the primary one first. */
+export function targetsOfCommand(command: Command): readonly Uint8Array[] {
+  return describe(command.type).targets(command);
+}
+
+/** Returns the fences of a command. */
+export function fencesOf(command: Command): readonly Fence[] {
+  return describe(command.type).fences(command);
+}
+
+/**
+ * Returns the resource of a command with an Idempotency-Key: the key that the command changes, or
+ * the first key in a transaction.
+ *
+ * An Idempotency-Key belongs to one resource. So two commands with the same Idempotency-Key but
+ * different resources are different requests. This holds for any number of shards, because equal
+ * resources are always on the same shard.
+ */
+export function resourceOf(command: Command): Uint8Array {
+  const { hasResource, targets } = describe(command.type);
+  return hasResource ? (targets(command)[0] ?? noName) : noName;
+}
+
+/**
+ * Returns the feature that the cluster must have for a command, or null. Of several features, it
+ * returns one with the highest level, because a cluster with that feature has the others, too.
+ */
+export function featureOf(command: Command): Feature | null {
+  return describe(command.type).feature(command);
+}
+
+/**
+ * Returns whether a command could increase the amount of stored data. While the disks are nearly
+ * full, leaders refuse such commands. But they accept all others, which help to free space.
+ *
+ * Without `shard`, a command that may be a renewal counts as one. So the leader must ask again.
+ */
+export function mayGrow(command: Command, shard: ShardView | null = null): boolean {
+  return describe(command.type).grows(command, shard);
+}
+
+/** Returns the kind of deadline that applying a command now could add, or null. */
+export function deadlineOf(command: Command, shard: ShardView): ExpireCommand["kind"] | null {
+  return describe(command.type).deadline(command, shard);
+}
+
+/**
+ * Returns the permissions that a client needs for a command. It needs `read` for everything that
+ * reveals the state of a key: conditions, comparisons and previous values. A transaction needs the
+ * permissions for both of its branches.
+ */
+export function needsOf(command: Command): readonly Need[] {
+  return describe(command.type).needs(command);
+}
+
+/** The fields that all changes of one key have in common. */
+type KeyWrite = Pick<CommandOf<"delete">, "key" | "condition" | "fence"> & {
+  readonly ttlMs?: TtlChange;
+};
+
+function need(permission: Permission, on: Uint8Array): Need {
+  return { permission, on };
+}
+
+function needsOfWrite({ key, condition, ttlMs = null }: KeyWrite, reveals: boolean): Need[] {
+  const needs = [need("write", key)];
+  if (reveals || condition !== null) {
+    needs.push(need("read", key));
+  }
+  if (isGroup(ttlMs)) {
+    // Otherwise a client could fill the TTL groups of others.
+    needs.push(need("write", ttlMs.group));
+  }
+  return needs;
+}
+
+function writesOf(command: TransactionCommand): Exclude<TransactionOperation, { type: "get" }>[] {
+  return [...command.success, ...command.failure].filter((each) => each.type !== "get");
+}
+
+function usesNumbers(command: TransactionCommand): boolean {
+  return (
+    command.compares.some(({ target }) => target === "number") ||
+    writesOf(command).some(({ type }) => type === "increment" || type === "append")
+  );
+}
+
+function featureOfTtl(ttl: TtlChange): Feature | null {
+  if (ttl === null || typeof ttl !== "object") {
+    return null;
+  }
+  return isGroup(ttl) ? "ttl_groups" : "initial_ttl";
+}
+
+function isOwnTtl(ttl: TtlChange): boolean {
+  return ttl !== null && ttl !== "keep" && !isGroup(ttl);
+}
+
+function newerOf(a: Feature | null, b: Feature | null): Feature | null {
+  return a === null || (b !== null && featureLevels[b] > featureLevels[a]) ? b : a;
+}
