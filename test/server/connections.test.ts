@@ -176,17 +176,26 @@ function connectionTests(isSecure: boolean): void {
     await server.close();
   });
 
-  test("a connection without a request does not keep the server from closing", async () => {
-    const server = await startServer({}, { certificate: await certificate });
-    const { port } = await server.listen();
-    const accepted = Promise.withResolvers<void>();
-    let count = 0;
-    server.app.fastify.server.on("connection", () => ++count === 2 && accepted.resolve());
-    // With TLS, the second connection never begins its handshake.
-    const sockets = [connect(port), connectPlainly(port, "127.0.0.1")] as const;
-    const closed = Promise.all(sockets.map((socket) => once(socket.resume(), "close")));
-    await Promise.all([accepted.promise, once(sockets[0], isSecure ? "secureConnect" : "connect")]);
-    await server.close();
-    await closed;
-  });
+  // The test fails before a time limit of the server could close the connections.
+  test(
+    "a connection without a request does not keep the server from closing",
+    { timeout: 20_000 },
+    async () => {
+      const limits = { headersTimeoutMs: 60_000, bodyTimeoutMs: 60_000 };
+      const server = await startServer(limits, { certificate: await certificate });
+      const { port } = await server.listen();
+      const accepted = Promise.withResolvers<void>();
+      let count = 0;
+      server.app.fastify.server.on("connection", () => ++count === 2 && accepted.resolve());
+      // With TLS, the second connection never begins its handshake.
+      const sockets = [connect(port), connectPlainly(port, "127.0.0.1")] as const;
+      const closed = Promise.all(sockets.map((socket) => once(socket.resume(), "close")));
+      await Promise.all([
+        accepted.promise,
+        once(sockets[0], isSecure ? "secureConnect" : "connect"),
+      ]);
+      await server.close();
+      await closed;
+    },
+  );
 }

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { connect, type Socket } from "node:net";
 import { after, before, describe, test } from "node:test";
+import { eventually } from "../support/eventually.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 /** Sends raw bytes. Returns everything that the server sends until it closes the connection. */
@@ -94,9 +95,10 @@ describe("malformed HTTP", () => {
     });
   }
 
-  test("a silent connection is closed", async () => {
+  // Without the limit of the server, Node.js would close the connection after a minute.
+  test("a silent connection is closed", { timeout: 20_000 }, async () => {
     const answer = await exchange(port, "");
-    assert.match(answer, /^(HTTP\/1\.1 408 .*|)/s);
+    assert.match(answer, /^(HTTP\/1\.1 408 .*)?$/s);
   });
 
   test("a whole URL as target names the same key", async () => {
@@ -120,25 +122,26 @@ describe("malformed HTTP", () => {
     const ids = [...answer.matchAll(/X-Request-Id: (\S+)/g)].map(([, id]) => id);
     assert.deepEqual(ids, ["r1", "r2", "r3"]);
   });
+});
 
-  test("a client that disconnects in the middle of its body leaves nothing behind", async () => {
-    const sockets = await Promise.all(
-      Array.from({ length: 20 }, () => {
-        return new Promise<Socket>((resolve) => {
-          const socket = connect(port, "127.0.0.1", () => {
-            socket.write(`${head}Content-Length: 1000\r\n\r\nabc`, () => resolve(socket));
-          });
-        });
-      }),
-    );
-    sockets.forEach((socket) => socket.destroy());
-    while (server.app.admission.load.requests > 0) {
-      await new Promise(setImmediate);
-    }
-    while (server.app.admission.load.heldBytes > 0) {
-      await new Promise(setImmediate);
-    }
-  });
+test("a client that disconnects in the middle of its body leaves nothing behind", async (context) => {
+  // The time limit for bodies must not be what frees the requests.
+  const server = await startServer({ headersTimeoutMs: 120_000, bodyTimeoutMs: 120_000 });
+  const { port } = await server.listen();
+  const sockets = Array.from({ length: 20 }, () => connect(port, "127.0.0.1"));
+  const disconnect = (): void => sockets.forEach((socket) => socket.destroy());
+  context.after(disconnect);
+  context.after(() => server.close());
+  const loadWith = (requests: number) =>
+    eventually(`a load of ${requests} requests`, 20_000, async () => {
+      const { load } = server.app.admission;
+      return load.requests === requests ? load : null;
+    });
+
+  sockets.forEach((socket) => socket.write(`${head}Content-Length: 1000\r\n\r\nabc`));
+  assert.ok((await loadWith(sockets.length)).heldBytes > 0);
+  disconnect();
+  assert.equal((await loadWith(0)).heldBytes, 0);
 });
 
 describe("a request that is followed by malformed bytes", () => {

@@ -3,6 +3,7 @@ import { describe, test, type TestContext } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 import { Revision, ShardId } from "../../cluster/types.ts";
 import type { Command } from "../../storage/commands/commands.ts";
+import { settlesAtOnce } from "../support/settled.ts";
 import { bytes, make } from "../support/shard-harness.ts";
 import { type WatchNode, WatchNodes } from "./watch-nodes.ts";
 
@@ -41,14 +42,12 @@ function wait(
   node: WatchNode,
   owner: string,
   asked: number,
-): { isOver: boolean; readonly over: Promise<void>; readonly abort: () => void } {
+): { readonly over: Promise<void>; readonly abort: () => void } {
   const connection = new AbortController();
   context.after(() => connection.abort());
   const place = { lock: bytes("l"), owner, asked: Revision(asked) };
   const over = node.service.turns.turn(place, 50_000, connection.signal);
-  const waiting = { isOver: false, over, abort: () => connection.abort() };
-  void over.then(() => (waiting.isOver = true));
-  return waiting;
+  return { over, abort: () => connection.abort() };
 }
 
 describe("A request that waits for a lock", () => {
@@ -62,31 +61,27 @@ describe("A request that waits for a lock", () => {
       const b = wait(t, all.node(at), "b", 2);
       const c = wait(t, all.node(at), "c", 3);
       run(all, make.acquire("other", "a"), make.put("k", "v"), make.acquire("l", "d"));
-      for (let round = 0; round < 20; round++) {
-        await turn();
-      }
-      assert.equal(b.isOver, false);
+      assert.equal(await settlesAtOnce(b.over), false);
       run(all, release("a"));
-      await b.over;
-      assert.equal(c.isOver, false);
+      assert.ok(await settlesAtOnce(b.over));
+      assert.equal(await settlesAtOnce(c.over), false);
       run(all, release("b"));
-      await c.over;
+      assert.ok(await settlesAtOnce(c.over));
     });
 
     test(`is woken at once by a replica ${where} if it got the lock before it began to wait`, async (t) => {
       const all = await nodes(t);
       run(all, make.acquire("l", "a"), make.acquire("l", "b"), release("a"));
-      await wait(t, all.node(at), "b", 2).over;
+      assert.ok(await settlesAtOnce(wait(t, all.node(at), "b", 2).over));
     });
 
     test(`is woken by a replica ${where} when it has lost its place`, async (t) => {
       const all = await nodes(t);
       run(all, make.acquire("l", "a"), make.acquire("l", "b"));
       const b = wait(t, all.node(at), "b", 2);
-      await turn();
-      await turn();
+      assert.equal(await settlesAtOnce(b.over), false);
       run(all, release("b"));
-      await b.over;
+      assert.ok(await settlesAtOnce(b.over));
     });
   }
 
@@ -98,11 +93,10 @@ describe("A request that waits for a lock", () => {
     // waits behind `b`.
     all.commit(shard, [release("a"), make.acquire("l", "b"), make.acquire("l", "a")]);
     const a = wait(t, all.node(0), "a", 4);
-    await turn();
-    assert.equal(a.isOver, false);
+    assert.equal(await settlesAtOnce(a.over), false);
     all.applyAll();
     run(all, release("b"));
-    await a.over;
+    assert.ok(await settlesAtOnce(a.over));
   });
 
   test("is woken if it has got the lock in a snapshot that replaced the state", async (t) => {
@@ -111,8 +105,9 @@ describe("A request that waits for a lock", () => {
     const b = wait(t, all.node(0), "b", 2);
     all.commit(shard, [release("a")]);
     all.node(1).apply();
+    assert.equal(await settlesAtOnce(b.over), false);
     await all.node(0).installSnapshotOf(all.node(1), shard);
-    await b.over;
+    assert.ok(await settlesAtOnce(b.over));
   });
 
   test("ends at once when its client disconnects or the node stops", async (t) => {
@@ -122,7 +117,7 @@ describe("A request that waits for a lock", () => {
     await turn();
     here.abort();
     there.abort();
-    await Promise.all([here.over, there.over]);
+    assert.ok(await settlesAtOnce(Promise.all([here.over, there.over])));
     assert.equal(all.node(1).service.pollCount + all.node(0).service.pollCount, 1);
     all.stop();
     await turn();

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { WaitingLine } from "../../server/queues/waiting-line.ts";
 import { systemTimers } from "../../server/runtime/timers.ts";
+import { settlesAtOnce } from "../support/settled.ts";
 
 const never = new AbortController().signal;
 const longMs = 60_000;
@@ -30,21 +31,30 @@ describe("A line of waiting requests", () => {
     const waiting = line();
     const place = waiting.join();
     waiting.wake(1);
-    await place.sleep(longMs, never);
+    assert.ok(await settlesAtOnce(place.sleep(longMs, never)));
     const other = waiting.join();
     waiting.wake(1);
     place.leave(false);
-    await other.sleep(longMs, never);
+    assert.ok(await settlesAtOnce(other.sleep(longMs, never)));
   });
 
-  test("ends a wait in time, or when it is aborted", async () => {
+  test("ends a wait in time", async (context) => {
+    context.mock.timers.enable({ apis: ["setTimeout"] });
+    const sleeping = line().join().sleep(longMs, never);
+    context.mock.timers.tick(longMs - 1);
+    assert.equal(await settlesAtOnce(sleeping), false);
+    context.mock.timers.tick(1);
+    assert.ok(await settlesAtOnce(sleeping));
+  });
+
+  test("ends a wait when it is aborted", async () => {
     const place = line().join();
-    await place.sleep(1, never);
-    await place.sleep(longMs, AbortSignal.abort());
+    assert.ok(await settlesAtOnce(place.sleep(longMs, AbortSignal.abort())));
     const leaving = new AbortController();
     const sleeping = place.sleep(longMs, leaving.signal);
+    assert.equal(await settlesAtOnce(sleeping), false);
     leaving.abort();
-    await sleeping;
+    assert.ok(await settlesAtOnce(sleeping));
   });
 
   test("reports when the last request has left", () => {

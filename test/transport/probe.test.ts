@@ -57,7 +57,7 @@ test("a name that does not resolve is unreachable, and so is a malformed address
   assert.equal(await probe("nonsense", 10_000, never), "unreachable");
 });
 
-test("a probe ends when it is cancelled", async (t) => {
+test("a probe ends when it is cancelled", { timeout: 20_000 }, async (t) => {
   const address = await listen(t, () => {});
   const abort = new AbortController();
   const found = probe(address, 60_000, abort.signal);
