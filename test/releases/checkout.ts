@@ -1,0 +1,167 @@
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { pathToFileURL } from "node:url";
+import { promisify } from "node:util";
+import type * as Errors from "../../server/api/errors.ts";
+import type * as MetricsModule from "../../server/telemetry/metrics.ts";
+import type * as Config from "../../server/config/config.ts";
+import type * as Commands from "../../client/cli/commands.ts";
+import type * as Failure from "../../client/cli/failure.ts";
+import { freePorts } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { addClient } from "./client-surface.ts";
+import { addRoutes, type OpenApi } from "./http-surface.ts";
+import { add, type Surface } from "./surface.ts";
+
+/** A running node. */
+export interface RunningNode {
+  readonly url: string;
+  readonly stop: () => Promise<void>;
+}
+
+/** A folder with the sources and dependencies of a release, or of the current version. */
+export class Checkout {
+  readonly root: string;
+
+  constructor(root: string) {
+    this.root = root;
+  }
+
+  /** Starts the node n1 of a cluster of its own, and waits until it is ready. */
+  async start(data: string, flags: readonly string[] = []): Promise<RunningNode> {
+    const port = await freePorts(2);
+    const own = [`--data=${data}`, `--http-port=${port}`, `--peer-port=${port + 1}`, "--shards=2"];
+    const main = join(this.root, "server/main.ts");
+    const child = spawn(process.execPath, [main, "--log-level=error", ...own, ...flags], {
+      stdio: ["ignore", "inherit", "inherit"],
+    });
+    const exited = once(child, "exit");
+    const stop = async (): Promise<void> => {
+      child.kill();
+      await exited;
+    };
+    const url = `http://127.0.0.1:${port}`;
+    const state = await eventually("the node is ready", 120_000, async () => {
+      const answer = await fetch(`${url}/readyz`).catch(() => null);
+      return child.exitCode === null ? (answer?.ok === true ? "ready" : null) : "ended";
+    }).catch(() => "is not ready");
+    if (state !== "ready") {
+      await stop();
+      throw new Error(`the node ${state}`);
+    }
+    return { url, stop };
+  }
+
+  /** Returns the surface of this version. `url` is the address of one of its nodes. */
+  async surface(url: string): Promise<Surface> {
+    const surface: Surface = new Map();
+    addRoutes(surface, (await (await fetch(`${url}/openapi.json`)).json()) as OpenApi);
+    await this.#addErrors(surface);
+    await this.#addSettings(surface);
+    await this.#addMetrics(surface);
+    await this.#addLocalCluster(surface);
+    if (existsSync(join(this.root, "client"))) {
+      await this.#addCommands(surface);
+      const entry = (name: string): string => join(this.root, "client", name);
+      addClient(surface, { client: entry("index.ts"), browser: entry("browser.ts") });
+    }
+    return surface;
+  }
+
+  /** Imports the first of these files that this version has. */
+  #import<Module>(...paths: string[]): Promise<Module> {
+    const path = paths.find((each) => existsSync(join(this.root, each))) ?? paths.join(" or ");
+    return import(pathToFileURL(join(this.root, path)).href) as Promise<Module>;
+  }
+
+  async #addErrors(surface: Surface): Promise<void> {
+    const { errorDefinitions } = await this.#import<typeof Errors>(
+      "server/api/errors.ts",
+      "server/errors.ts",
+    );
+    for (const [code, { status }] of Object.entries(errorDefinitions)) {
+      add(surface, "errors", code, String(status));
+    }
+  }
+
+  async #addMetrics(surface: Surface): Promise<void> {
+    const { Metrics } = await this.#import<typeof MetricsModule>(
+      "server/telemetry/metrics.ts",
+      "server/metrics.ts",
+    );
+    for (const { name, type, labels } of new Metrics().definitions) {
+      add(surface, "metrics", name, type, ...labels.map((label) => `{${label}}`));
+    }
+  }
+
+  /** Adds each flag and its variable. The error for a wrong value tells what is allowed. */
+  async #addSettings(surface: Surface): Promise<void> {
+    const { readConfig } = await this.#import<typeof Config>(
+      "server/config/config.ts",
+      "server/config.ts",
+    );
+    const textOf = (argv: string[], env: Record<string, string> = {}): string => {
+      const reading = readConfig(argv, env, "");
+      return "text" in reading ? reading.text : "lines" in reading ? reading.lines.join("\n") : "";
+    };
+    for (const [, flag = ""] of textOf(["--help"]).matchAll(/^ {2}--([a-z-]+)/gm)) {
+      const variable = `FLOTILLA_${flag.replaceAll("-", "_").toUpperCase()}`;
+      const [, allowed = ""] = /it must be (.*)/.exec(textOf([`--${flag}=?`])) ?? [];
+      add(surface, "settings", `--${flag}`, ...allowedBy(allowed));
+      if (textOf(["--print-config"], { [variable]: "?" }) !== textOf(["--print-config"])) {
+        add(surface, "settings", variable, ...allowedBy(allowed));
+      }
+    }
+  }
+
+  async #addLocalCluster(surface: Surface): Promise<void> {
+    const script = join(this.root, "scripts/start.ts");
+    const { stdout } = await promisify(execFile)(process.execPath, [script, "--help"]);
+    for (const [, flag = ""] of stdout.matchAll(/^ {2}(--[a-z-]+)/gm)) {
+      add(surface, "npm start", flag, "option");
+    }
+  }
+
+  async #addCommands(surface: Surface): Promise<void> {
+    const { commands, commonOptions, programs } =
+      await this.#import<typeof Commands>("client/cli/commands.ts");
+    const { exitCodes } = await this.#import<typeof Failure>("client/cli/failure.ts");
+    const addOptions = (place: string, options: object = {}): void => {
+      for (const flags of Object.keys(options)) {
+        const type = flags.includes("<") ? ["string"] : flags.includes("[") ? both : ["absent"];
+        flags.match(/(?<![^ ])--?[a-z-]+/g)?.forEach((flag) => add(surface, place, flag, ...type));
+      }
+    };
+    addOptions("flotilla", commonOptions);
+    Object.keys(programs).forEach((name) => add(surface, "flotilla", name, "program"));
+    Object.entries(exitCodes).forEach(([name, code]) => add(surface, "exit", name, String(code)));
+    for (const { usage, options } of commands) {
+      // A new argument must be optional, as in a request.
+      const place = `flotilla ${usage.replace(/ [<[].*/, "")} request`;
+      add(surface, place, "command", "absent");
+      usage.match(/[<[][^\]>]*/g)?.forEach((word, at) => {
+        const type = [...(word.startsWith("[") ? both : ["string"])];
+        add(surface, place, `argument ${at}`, ...type, ...(word.endsWith("...") ? ["array"] : []));
+      });
+      addOptions(place.replace(/request$/, "options"), options);
+    }
+  }
+}
+
+const both = ["string", "absent"];
+
+function allowedBy(text: string): string[] {
+  const range = /from (\d+)(\w*) to (\d+)(\w*)/.exec(text);
+  if (range !== null) {
+    const [min, max] = [1, 3].map(
+      (at) => Number(range[at]) * 1024 ** Math.max(0, units.indexOf(range[at + 1] ?? "")),
+    );
+    return [`${min}..${max}`, ...(text.startsWith("a size") ? ["size"] : [])];
+  }
+  const words = text === "true or false" ? "true, false" : /^one of (.*)/.exec(text)?.[1];
+  return words?.split(", ").map((word) => `"${word}"`) ?? ["string"];
+}
+
+const units = ["", "KiB", "MiB", "GiB"];

@@ -1,0 +1,45 @@
+import assert from "node:assert/strict";
+import { readdir, readFile } from "node:fs/promises";
+import { join } from "node:path";
+import { test } from "node:test";
+import { temporaryDirectory } from "../support/temporary.ts";
+import { Checkout } from "./checkout.ts";
+import { breaks, formatSurface, parseSurface } from "./surface.ts";
+
+const recorded = join(import.meta.dirname, "recorded");
+
+test("the surface of every release is still there", { timeout: 240_000 }, async (context) => {
+  const checkout = new Checkout(join(import.meta.dirname, "../.."));
+  const node = await checkout.start(await temporaryDirectory(context));
+  const current = await checkout.surface(node.url).finally(node.stop);
+  const files = (await readdir(recorded)).filter((name) => name.endsWith(".surface.txt"));
+  assert.ok(files.length >= 1);
+  for (const file of files) {
+    const released = parseSurface(await readFile(join(recorded, file), "utf8"));
+    assert.deepEqual(breaks(released, current), [], `changes since ${file}`);
+  }
+});
+
+test("removals and changes of types are breaks, additions are not", { timeout: 10_000 }, () => {
+  const cases = [
+    ["metrics", "a: counter | {shard}", "b: counter", "a is gone"],
+    ["metrics", "a: counter | {shard}", "a: counter", "a was counter | {shard}, is counter"],
+    ["metrics", "a: counter", "a: counter | {shard}\n  b: gauge", null],
+    ["settings", "--a: 1..8", "--a: 2..9", "--a was 1..8, is 2..9"],
+    ["settings", "--a: 1..8", "--a: 0..9", null],
+    ["GET / request", '?a: "x" | "y"', '?a: "x"', '?a was "x" | "y", is "x"'],
+    ["GET / request", "?a: string | absent", "?a: string", "?a was string | absent, is string"],
+    ["GET / request", "?a: string", "?a: string\n  ?b: string", "?b is new and required"],
+    ["GET / request", '?a: "x"', "?a: string | integer\n  ?b: string | absent", null],
+    ["GET / answer 200", "a: integer", "a: string", "a was integer, is string"],
+    ["GET / answer 200", "a: string", "a: string | null", "a was string, is string | null"],
+    ["GET / answer 200", 'a: "x" | absent', 'a: "x" | "y"\n  b: string', null],
+  ] as const;
+  for (const [place, before, now, expected] of cases) {
+    const released = parseSurface(`${place}\n  ${before}\n`);
+    const current = parseSurface(`${place}\n  ${now}\n`);
+    assert.equal(formatSurface(current), `${place}\n  ${now}\n`);
+    assert.deepEqual(breaks(released, current), expected ? [`${place}: ${expected}`] : []);
+  }
+  assert.deepEqual(breaks(parseSurface("GET /\n  a: string"), new Map()), ["GET / is gone"]);
+});
