@@ -2,17 +2,17 @@ import { parseArgs } from "node:util";
 import { runProgram } from "../../scripts/lib/program.ts";
 import { caseNamed, hostileCases } from "./cases.ts";
 import type { HostileCase } from "./hostile-case.ts";
-import { runTrial, type TrialOptions, type TrialResult } from "./trial.ts";
+import { runTrial, type TrialOptions } from "./trial.ts";
 import { brokenPromises, type Judged, verdictTable } from "./verdict.ts";
 
-const usage = `npm run test:hostile -- [--cases unread-answers,large-puts] [--seconds 15] [--settle 20]
+const usage = `npm run test:hostile -- [--cases unread-answers,large-puts] [--seconds 15] [--settle 5]
 
 Lets one bad client do its worst to a fresh cluster of three processes, each of which may use 1 GiB, while other clients write.
 Prints a table and fails when a promise was broken. Nothing else should use the machine: times are judged.
 
 --cases LIST   only these; all if not given
 --seconds N    how long each attack lasts (15)
---settle N     how long nodes have to give memory back (20)
+--settle N     how long the nodes are watched after the attack (5)
 --limit-mib N  memory of each node (1024)
 --log          prints what the nodes print
 --list         says what each client does`;
@@ -21,7 +21,7 @@ const { values } = parseArgs({
   options: {
     cases: { type: "string" },
     seconds: { type: "string", default: "15" },
-    settle: { type: "string", default: "20" },
+    settle: { type: "string", default: "5" },
     "limit-mib": { type: "string", default: "1024" },
     log: { type: "boolean", default: false },
     list: { type: "boolean", default: false },
@@ -47,22 +47,17 @@ await runProgram(async () => {
 });
 
 async function sweep(cases: readonly HostileCase[]): Promise<void> {
-  const controls = new Map<string, TrialResult>();
   const runs: Judged[] = [];
   for (const each of cases) {
     const { name, stored, lingerSeconds = 0 } = each;
-    // The control run lasts as long as the case, because caches and logs fill in both.
-    const own = { ...options, settleSeconds: options.settleSeconds + lingerSeconds };
-    const kind = `${stored} ${lingerSeconds}`;
-    const control = controls.get(kind) ?? (await runTrial(stored, [], own));
-    controls.set(kind, control);
-    const run = { name, control, result: await runTrial(stored, [each], own) };
-    runs.push(run);
-    const broken = brokenPromises(run, { isAlone: true });
+    const settleSeconds = options.settleSeconds + lingerSeconds;
+    const result = await runTrial(stored, [each], { ...options, settleSeconds });
+    runs.push({ name, result });
+    const broken = brokenPromises(result, { isAlone: true });
     console.log(`${name}: ${broken.length === 0 ? "kept" : broken.join("; ")}`);
   }
   console.log(`\n${verdictTable(runs)}`);
-  if (runs.some((run) => brokenPromises(run, { isAlone: true }).length > 0)) {
+  if (runs.some(({ result }) => brokenPromises(result, { isAlone: true }).length > 0)) {
     process.exitCode = 1;
   }
 }

@@ -18,10 +18,7 @@ export interface HostileCase {
   readonly name: string;
   /** Description of the attack. It completes the sentence "The client ...". */
   readonly does: string;
-  /**
-   * Data that is written to the store before the attack. The control run, which has no attacker,
-   * uses the same data.
-   */
+  /** Data that is written to the store before the attack. */
   readonly stored: Stored;
   /** Time for which the attack causes further work after its end. `cli.ts` waits for it. */
   readonly lingerSeconds?: number;

@@ -23,13 +23,6 @@ export class MemoryGuard {
     return Math.max(...this.#peaks.values());
   }
 
-  /** Resident memory of the largest node now. */
-  get currentMiB(): number {
-    return Math.max(
-      ...this.#nodes.map(({ pid }) => (pid === null ? 0 : residentMiB(pid, "VmRSS"))),
-    );
-  }
-
   stop(): void {
     clearInterval(this.#timer);
   }

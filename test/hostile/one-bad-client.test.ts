@@ -16,6 +16,6 @@ test("one bad client cannot use up the memory of a node or stop writes", async (
     onLine: (line) => lines.push(line),
   });
   context.diagnostic(JSON.stringify({ peakMiB: result.peakMiB, answers: result.answers }));
-  const broken = brokenPromises({ name: "all", result, control: result }, { isAlone: false });
+  const broken = brokenPromises(result, { isAlone: false });
   assert.deepEqual(broken, [], lines.slice(-60).join("\n"));
 });

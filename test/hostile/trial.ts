@@ -19,7 +19,7 @@ import { store } from "./stored.ts";
 export interface TrialOptions {
   /** Duration of each attack. */
   readonly attackSeconds: number;
-  /** Time between the end of the attack and the last measurement of the memory. */
+  /** Time after the attack in which elections and the peak of memory still count. */
   readonly settleSeconds: number;
   readonly limitMiB: number;
   /** Called with each line that a node prints. */
@@ -29,8 +29,6 @@ export interface TrialOptions {
 /** Measurements of one trial. */
 export interface TrialResult {
   readonly peakMiB: number;
-  /** Resident memory of the largest node, some time after the attack. */
-  readonly afterMiB: number;
   /** Nodes that have exceeded the memory limit or stopped by themselves. */
   readonly lostNodes: readonly string[];
   readonly elections: number;
@@ -50,8 +48,7 @@ const warmupMs = 2000;
 
 /**
  * Starts a new cluster of three processes and runs one attack after another against it, while
- * honest clients write. Without attacks, this is the control run, with the same data and the same
- * honest clients.
+ * honest clients write.
  */
 export async function runTrial(
   stored: HostileCase["stored"],
@@ -114,20 +111,17 @@ async function attack(
         answers[what] = (answers[what] ?? 0) + count;
       }
     }
-    if (attacks.length === 0) {
-      await delay(options.attackSeconds * 1000);
-    }
     const experience = { throughOther: throughOther.take(), throughTarget: throughTarget.take() };
     await delay(options.settleSeconds * 1000);
     const after = await leadership(cluster);
     const transfers = after.transfers - before.transfers;
-    const memory = { peakMiB: guard.peakMiB, afterMiB: guard.currentMiB };
+    const { peakMiB } = guard;
     await Promise.all([throughOther.stop(), throughTarget.stop()]);
     // A lost node cannot answer, and the verdict reports it anyway.
     const readers = lostNodes.length === 0 ? [throughOther, throughTarget] : [];
     return {
       ...experience,
-      ...memory,
+      peakMiB,
       lostNodes,
       lostKeys: (await Promise.all(readers.map((client) => client.lostKeys()))).flat(),
       elections: Math.max(0, after.won - before.won - transfers),

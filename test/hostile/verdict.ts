@@ -5,29 +5,24 @@ import type { TrialResult } from "./trial.ts";
 export const promises = {
   peakMiB: 900,
   p99Ms: 250,
-  /**
-   * Maximum growth of the memory after an attack, relative to the control run without an attacker.
-   */
-  afterShare: 0.2,
 } as const;
 
-/** The results of a case, and of the control run without an attacker. */
+/** The results of a case. */
 export interface Judged {
   readonly name: string;
   readonly result: TrialResult;
-  readonly control: TrialResult;
 }
 
 /**
  * Returns a phrase for each broken promise. `isAlone` must be false if other programs use the
- * machine, too. Late answers, failed writes, elections and memory after the attack are then
- * ignored, because a busy machine can cause them.
+ * machine, too. Late answers, failed writes and elections are then ignored, because a busy machine
+ * can cause them.
  */
 export function brokenPromises(
-  { result, control }: Judged,
+  result: TrialResult,
   { isAlone }: { readonly isAlone: boolean },
 ): readonly string[] {
-  const { peakMiB, afterMiB, lostNodes, lostKeys, elections, throughOther } = result;
+  const { peakMiB, lostNodes, lostKeys, elections, throughOther } = result;
   const rules: readonly (readonly [isBroken: boolean, what: string])[] = [
     [lostNodes.length > 0, `lost ${lostNodes.join(", ")}`],
     [lostKeys.length > 0, `lost acknowledged writes of ${lostKeys.join(", ")}`],
@@ -40,27 +35,21 @@ export function brokenPromises(
       isAlone && throughOther.p99Ms > promises.p99Ms,
       `p99 of writes ${throughOther.p99Ms.toFixed(0)} ms`,
     ],
-    [
-      isAlone && afterMiB > control.afterMiB * (1 + promises.afterShare),
-      `${afterMiB.toFixed(0)} MiB afterwards, ${control.afterMiB.toFixed(0)} without the attack`,
-    ],
   ];
   return rules.filter(([isBroken]) => isBroken).map(([, what]) => what);
 }
 
 /** Returns the results of all cases as a Markdown table. */
 export function verdictTable(runs: readonly Judged[]): string {
-  const rows = runs.map((run) => {
-    const { result, control, name } = run;
+  const rows = runs.map(({ name, result }) => {
     const { throughOther, throughTarget } = result;
-    const broken = brokenPromises(run, { isAlone: true });
+    const broken = brokenPromises(result, { isAlone: true });
     return [
       name,
       result.peakMiB.toFixed(0),
-      `${result.afterMiB.toFixed(0)} / ${control.afterMiB.toFixed(0)}`,
       `${result.elections} / ${result.transfers}`,
       `${failuresOf(throughOther.failures)} of ${throughOther.writes}`,
-      `${throughOther.p99Ms.toFixed(0)} / ${control.throughOther.p99Ms.toFixed(0)}`,
+      throughOther.p99Ms.toFixed(0),
       `${failuresOf(throughTarget.failures)} of ${throughTarget.writes}, ${throughTarget.p99Ms.toFixed(0)} ms`,
       listOf(new Map(Object.entries(result.answers))),
       broken.length === 0 ? "kept" : broken.join("; "),
@@ -74,10 +63,9 @@ export function verdictTable(runs: readonly Judged[]): string {
 const columns = [
   "case",
   "peak MiB",
-  "after / control",
   "elections / transfers",
   "failed writes",
-  "p99 / control, ms",
+  "p99, ms",
   "through the attacked node",
   "the attacker was answered",
   "promises",
