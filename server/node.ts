@@ -26,9 +26,8 @@ import { Service } from "./member/node-service.ts";
 import { OutageLog } from "./telemetry/outage-log.ts";
 import { ShardObserver } from "./telemetry/shard-observer.ts";
 import { planFiles } from "./budget/open-files.ts";
-import { collectGarbage, fitHeapInto, oldHeapBytes, shrinkHeap } from "./runtime/engine.ts";
+import { fitHeapInto } from "./runtime/engine.ts";
 import { SpaceWatch } from "./runtime/space-watch.ts";
-import { idleMsOfProcessors, SpareMemory, unsharedBytes } from "./runtime/spare-memory.ts";
 import { soon, systemTimers as timers } from "./runtime/timers.ts";
 import { startTracing, type Tracing } from "./tracing/tracing-start.ts";
 import { WorkMetrics } from "./telemetry/work-metrics.ts";
@@ -78,16 +77,6 @@ export class Node {
   readonly #tracing: Tracing | null;
   readonly #audit: AuditLog;
   readonly #spaceWatch: SpaceWatch;
-  readonly #spareMemory = new SpareMemory({
-    clock,
-    busyMs: () => performance.eventLoopUtilization().active,
-    idleMs: idleMsOfProcessors,
-    residentBytes: unsharedBytes,
-    heldBytes: () => this.#cluster.budget.heldBytes,
-    heapBytes: oldHeapBytes,
-    collectGarbage,
-    shrinkHeap,
-  });
   readonly #certificates: Certificates;
   #stopWatchingCertificates = (): void => {};
   #lastTickMs: number | null = null;
@@ -435,7 +424,6 @@ export class Node {
     this.#lastTickMs = nowMs;
     this.#observation.ticked(nowMs);
     this.#spaceWatch.tick();
-    this.#spareMemory.tick();
     fitHeapInto(this.#config.memoryBudget);
     if (this.#ticks % diskMeasureTicks === 0) {
       this.#measureCertificates();

@@ -21,7 +21,6 @@ const timerFiles: Readonly<Record<string, string>> = {
   "cluster/transport/snapshot-stream.ts": "a snapshot that has stalled",
   "cluster/transport/socket-messages.ts": "a caller that does not prove itself in time",
   "storage/directory/file-witness.ts": "many turns are noted with one write",
-  "server/http/kit/idle-timeout.ts": "replaces the timer that Node sets for an idle connection",
   "server/runtime/timers.ts": "the timers that a server hands to whoever has deadlines",
 };
 

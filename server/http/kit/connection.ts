@@ -1,7 +1,6 @@
 import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { Account } from "../../budget/budget.ts";
-import { IdleTimeout } from "./idle-timeout.ts";
 import type { RequestTurns } from "./request-turns.ts";
 
 /** Maximum number of requests of one connection that are processed at the same time. */
@@ -37,7 +36,6 @@ interface WaitingRequest {
  */
 export class Connection {
   readonly account: Account;
-  readonly idleTimeout: IdleTimeout;
   readonly #socket: Socket;
   readonly #turns: RequestTurns;
   readonly #waiting: WaitingRequest[] = [];
@@ -53,7 +51,6 @@ export class Connection {
   constructor(socket: Socket, account: Account, turns: RequestTurns) {
     this.#socket = socket;
     this.account = account;
-    this.idleTimeout = new IdleTimeout(socket);
     this.#turns = turns;
   }
 

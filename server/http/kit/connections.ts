@@ -33,7 +33,7 @@ export interface ConnectionsOptions {
 
 /** Estimated memory of the TLS state of a connection. */
 const tlsBytes = 32 * 1024;
-/** Interval at which the server looks for idle connections, and for answers that nobody reads. */
+/** Interval at which the server looks for answers that nobody reads. */
 const lookMs = 1000;
 /** Estimated time for reading the part of a large body that one turn allows; see body-reader.ts. */
 const bodyTurnMs = 2;
@@ -231,8 +231,6 @@ export class Connections {
       for (const [socket, connection] of this.#connections) {
         if (connection.isStalled(nowMs, this.#options.stalledMs)) {
           this.#options.onCut("stalled");
-          socket.destroy();
-        } else if (connection.idleTimeout.hasExpired(nowMs)) {
           socket.destroy();
         }
       }
