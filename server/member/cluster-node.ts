@@ -195,7 +195,8 @@ export class ClusterNode {
       freeKeys,
       rights,
       estimate: this.#estimate,
-      exceedsDeadlines: this.groups.exceedsDeadlines,
+      shortageFor: (shard, envelope) =>
+        this.groups.shortageFor(shard, envelope, this.majorities.isDiskLow(shard)),
       clock,
       isReachable: (peer) => this.multiRaft.isReachable(peer),
       work,
@@ -298,7 +299,8 @@ export class ClusterNode {
       freeKeys,
       rights,
       estimate: this.#estimate,
-      exceedsDeadlines: this.groups.exceedsDeadlines,
+      shortageFor: (shard, envelope) =>
+        this.groups.shortageFor(shard, envelope, this.majorities.isDiskLow(shard)),
       budget: this.budget,
       leaders: this.leaders,
       watches: this.watches,

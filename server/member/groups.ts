@@ -12,6 +12,7 @@ import type { Job } from "../../cluster/sharding/jobs.ts";
 import { metaShard, type ShardId } from "../../cluster/types.ts";
 import type { Database } from "../../storage/disk/database.ts";
 import type { AccessState } from "../../storage/commands/access.ts";
+import { mayGrow } from "../../storage/commands/command-table.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import type { CommandEnvelope } from "../../storage/commands/commands.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
@@ -21,6 +22,7 @@ import { MetaStateMachine } from "../../storage/machine/meta-state-machine.ts";
 import { RowCache } from "../../storage/state/row-cache.ts";
 import { stateLimits } from "../../storage/state/state-limits.ts";
 import type { Config } from "../config/config.ts";
+import type { Shortage } from "../routing/failures.ts";
 import type { WatchHub } from "../watch/hub.ts";
 
 /** The durable storage of the groups. */
@@ -120,22 +122,28 @@ export class Groups {
     return machine instanceof KvStateMachine ? machine : null;
   }
 
-  /** Returns whether a command could add a deadline for which this leader has no memory. */
-  readonly exceedsDeadlines = (
+  /** Returns what a shard lacks to apply a command, or null. Only its leader knows for sure. */
+  shortageFor(
     shard: ShardId,
     envelope: Omit<CommandEnvelope, "request">,
-  ): boolean => {
+    isDiskLow: boolean,
+  ): Shortage | null {
     const isLeader = this.multiRaft.replica(shard)?.raft.isLeader === true;
-    const kind = isLeader ? (this.machine(shard)?.deadlineAddedBy(envelope) ?? null) : null;
+    const machine = isLeader ? this.machine(shard) : null;
+    if (isDiskLow && mayGrow(envelope.command, machine?.view)) {
+      return "disk";
+    }
+    const kind = machine?.deadlineAddedBy(envelope) ?? null;
     if (kind === null) {
-      return false;
+      return null;
     }
     let bytes = 0;
     for (const { machine } of this.multiRaft.replicas()) {
       bytes += machine instanceof KvStateMachine ? machine.deadlineBytes : 0;
     }
-    return bytes >= (kind === "key" ? keyDeadlineShare : 1) * this.#options.config.deadlineBytesMax;
-  };
+    const share = kind === "key" ? keyDeadlineShare : 1;
+    return bytes >= share * this.#options.config.deadlineBytesMax ? "deadlines" : null;
+  }
 
   /**
    * The newest cluster map that this node has applied. Null before the founding, and on a node

@@ -3,12 +3,13 @@ import type { AppliedResult } from "../../cluster/multiraft/state-machine.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { Command, CommandEnvelope } from "../../storage/commands/commands.ts";
 import { decodeQueryResult } from "../../storage/commands/query-codec.ts";
+import { textOf } from "../../storage/disk/key-ranges.ts";
 import { type Estimate, noEstimate } from "../../storage/machine/stored-bytes.ts";
 import type { RequestContext } from "../api/service.ts";
 import type { WorkObserver } from "../api/work-observer.ts";
 import type { EntryTracing } from "../tracing/entry-tracing.ts";
 import { type ClientRights, rightLost } from "./client-rights.ts";
-import { outcomeUnknown, overloadOf, tooManyDeadlines, tooMuchQueued } from "./failures.ts";
+import { outcomeUnknown, overloadOf, type Shortage, tooMuchQueued } from "./failures.ts";
 import type { Forwarder } from "./forwarder.ts";
 import type { FreeKeys } from "./free-keys.ts";
 import type { LeaderTable } from "./leader-table.ts";
@@ -30,11 +31,11 @@ export interface AttemptsOptions {
   readonly epoch: () => number;
   /** Estimates the size of the stored values that a command reads and rewrites. */
   readonly estimate: (shard: ShardId, command: Command) => Estimate;
-  /** Returns whether a command could add a deadline for which this node has no memory. */
-  readonly exceedsDeadlines: (
+  /** Returns what the shard lacks to apply a command, or null. */
+  readonly shortageFor: (
     shard: ShardId,
     envelope: Omit<CommandEnvelope, "request">,
-  ) => boolean;
+  ) => Shortage | null;
   readonly clock: () => number;
   readonly work: WorkObserver | null;
   /** Traces log entries. Null while tracing is off. */
@@ -88,8 +89,9 @@ export class Attempts {
     if (!this.#options.rights.allows(journey.context.principal, write.command)) {
       return this.#refused(journey, rightLost());
     }
-    if (this.#options.exceedsDeadlines(journey.shard, write.envelope)) {
-      return this.#refused(journey, tooManyDeadlines(journey.shard));
+    const shortage = this.#options.shortageFor(journey.shard, write.envelope);
+    if (shortage !== null) {
+      return this.#refused(journey, overloadOf(journey.shard, shortage));
     }
     const bytes = write.localBytes();
     const estimate = this.#options.estimate(journey.shard, write.command);
@@ -227,7 +229,7 @@ export class Attempts {
       case "unknown":
         return { type: "uncertain" };
       case "overloaded":
-        return this.#refused(journey, overloadOf(shard, response.payload));
+        return this.#refused(journey, overloadOf(shard, textOf(response.payload)));
       case "forbidden":
         return this.#refused(journey, rightLost());
       case "not_leader":

@@ -73,7 +73,7 @@ export function tooMuchQueued(shard: ShardId): ServiceError {
 }
 
 /** Returns the error for a command that was refused because its deadline would need memory. */
-export function tooManyDeadlines(shard: ShardId): ServiceError {
+function tooManyDeadlines(shard: ShardId): ServiceError {
   return new ServiceError(
     "overloaded",
     `the leader of shard ${shard} has no memory for more keys and locks that expire; nothing was done: wait until some expire, delete some, or raise --memory-budget`,
@@ -81,12 +81,15 @@ export function tooManyDeadlines(shard: ShardId): ServiceError {
   );
 }
 
-/** Payload of a response `overloaded` that stands for `tooManyDeadlines`. */
-export const deadlinesReason = Buffer.from("deadlines");
+/** What a shard lacks to apply a command. This text is the payload of a response `overloaded`. */
+export type Shortage = "disk" | "deadlines";
 
-/** Returns the error for a response `overloaded` of another node. */
-export function overloadOf(shard: ShardId, reason: Uint8Array): ServiceError {
-  return deadlinesReason.equals(reason) ? tooManyDeadlines(shard) : tooMuchQueued(shard);
+/** Returns the error for a `Shortage`. Any other reason means that too much work is queued. */
+export function overloadOf(shard: ShardId, reason: string): ServiceError {
+  if (reason === "disk") {
+    return diskFull(shard);
+  }
+  return reason === "deadlines" ? tooManyDeadlines(shard) : tooMuchQueued(shard);
 }
 
 /** Returns the error for a read that was refused because the queue of its shard is full. */

@@ -3,14 +3,13 @@ import type { ForwardRequest, ForwardResponse } from "../../cluster/multiraft/tr
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { decodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import type { Command, CommandEnvelope } from "../../storage/commands/commands.ts";
-import { mayGrow } from "../../storage/commands/command-table.ts";
 import { decodeMetaCommand } from "../../storage/commands/meta-commands.ts";
 import { encodeQueryResult } from "../../storage/commands/query-codec.ts";
 import { type Estimate, noEstimate } from "../../storage/machine/stored-bytes.ts";
 import { type ErrorCode, ServiceError } from "../api/errors.ts";
 import { encodeLoad, type NodeLoad } from "../api/node-load.ts";
 import { type Account, type Budget, Holding } from "../budget/budget.ts";
-import { deadlinesReason } from "./failures.ts";
+import type { Shortage } from "./failures.ts";
 import { decodeForwardedQuery } from "./forwarded-query.ts";
 import { propose, type Proposed } from "./propose.ts";
 import type { EntryTracing } from "../tracing/entry-tracing.ts";
@@ -43,11 +42,11 @@ export interface RequestServerOptions {
   readonly rights: ClientRights;
   /** Estimates the size of the stored values that a command reads and rewrites. */
   readonly estimate: (shard: ShardId, command: Command) => Estimate;
-  /** Returns whether a command could add a deadline for which this node has no memory. */
-  readonly exceedsDeadlines: (
+  /** Returns what the shard lacks to apply a command, or null. */
+  readonly shortageFor: (
     shard: ShardId,
     envelope: Omit<CommandEnvelope, "request">,
-  ) => boolean;
+  ) => Shortage | null;
   readonly budget: Budget;
   readonly leaders: LeaderTable;
   readonly watches: PollAnswerer;
@@ -140,7 +139,6 @@ export class RequestServer {
 
   #write(from: NodeId, request: ForwardRequest, holding: Holding): void {
     const { shard, payload, trace } = request;
-    const { majorities, exceedsDeadlines } = this.#options;
     const examined = this.#examine(request);
     if (examined === null) {
       this.#respond(from, request, "not_ready", nothing);
@@ -148,12 +146,10 @@ export class RequestServer {
     }
     const { envelope, estimate } = examined;
     const ownBytes = payload.length + estimate.storedBytes;
-    const wouldFillDisks =
-      envelope !== null && majorities.isDiskLow(shard) && mayGrow(envelope.command);
-    const lacksDeadline = envelope !== null && exceedsDeadlines(shard, envelope);
-    if (lacksDeadline || wouldFillDisks || holding.hold(bytesHeldFor(ownBytes)) !== null) {
+    const shortage = envelope && this.#options.shortageFor(shard, envelope);
+    if (shortage !== null || holding.hold(bytesHeldFor(ownBytes)) !== null) {
       estimate.end();
-      this.#respond(from, request, "overloaded", lacksDeadline ? deadlinesReason : nothing);
+      this.#respond(from, request, "overloaded", Buffer.from(shortage ?? ""));
       return;
     }
     const weight = ownBytes + estimate.sharedBytes;
