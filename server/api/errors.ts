@@ -170,19 +170,6 @@ export function noSuchKey(shard: ShardId): ServiceError {
   return new ServiceError(code, message, options);
 }
 
-/** Returns the Markdown table for docs/errors.md. */
-export function errorsTable(): string {
-  const rows = Object.entries<ErrorDefinition>(errorDefinitions).map(
-    ([code, { status, title, retryable, applied }]) =>
-      `| \`${code}\` | ${status} | ${title} | ${retryable ? "yes" : "no"} | ${applied} |`,
-  );
-  return [
-    "| code | status | meaning | retryable | applied |",
-    "| --- | --- | --- | --- | --- |",
-    ...rows,
-  ].join("\n");
-}
-
 function refusal(status: number, title: string, retryable?: "retryable"): ErrorDefinition {
   return { status, title, retryable: retryable !== undefined, applied: "no" };
 }

@@ -11,7 +11,6 @@ import {
   flagOf,
   helpText,
   integer,
-  markdownTable,
   optionalText,
   parsed,
   text,
@@ -380,10 +379,8 @@ export function defaultConfig(changes: Partial<Config> = {}): Config {
   return { ...configOf(readSettings(table, [], [], {})), ...changes };
 }
 
-/** Returns the Markdown table for docs/configuration.md. */
-export function settingsTable(): string {
-  return markdownTable(table);
-}
+/** All settings, from which docs/configuration.md is generated. */
+export const settingsTable: SettingsTable = table;
 
 function configOf(reading: Reading): Config {
   // `readSettings` parsed each value with the row of the same name, so the types match.

@@ -157,20 +157,6 @@ function within(value: number | null, min: number, max: number): Parsed<number> 
   return value === null || value < min || value > max ? null : { value };
 }
 
-/** Returns a Markdown table of all settings. */
-export function markdownTable(table: SettingsTable): string {
-  const rows = Object.entries(table).map(([name, row]) => {
-    const unit = row.unit === "" ? "" : ` (${row.unit})`;
-    const standard = row.defaultText === "" ? "" : `\`${row.defaultText}\``;
-    return `| \`--${flagOf(name)}\` | \`${variableOf(name)}\` | ${standard} | ${row.help}${unit} |`;
-  });
-  return [
-    "| flag | environment variable | default | meaning |",
-    "| --- | --- | --- | --- |",
-    ...rows,
-  ].join("\n");
-}
-
 /** Returns the part of `--help` that lists the settings, grouped by section. */
 export function helpText(table: SettingsTable): string {
   const lines: string[] = [];

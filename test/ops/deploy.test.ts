@@ -12,6 +12,7 @@ import {
   settingsTable,
   type ConfigReading,
 } from "../../server/config/config.ts";
+import { variableOf } from "../../server/config/setting-kinds.ts";
 import { Metrics } from "../../server/telemetry/metrics.ts";
 import { whyNoProgram } from "./support/debian-program.ts";
 
@@ -164,13 +165,13 @@ test("promtool accepts the rules and their unit tests", async (context) => {
 });
 
 test("every variable that the images, compose and Kubernetes set is a setting", () => {
-  const settings = settingsTable();
+  const variables = Object.keys(settingsTable).map(variableOf);
   // Variables that the compose file and the command `flotilla` read, but not the node.
   const ofOthers = /^FLOTILLA_(IMAGE|HTTP_PORT_|ENDPOINTS|CA|TOKEN|TIMEOUT)$/;
   for (const file of operatorFiles) {
     for (const [name] of read(file).matchAll(/FLOTILLA_[A-Z_]+/g)) {
       assert.ok(
-        ofOthers.test(name) || settings.includes(`\`${name}\``),
+        ofOthers.test(name) || variables.includes(name),
         `${file} sets ${name}, which is not a setting`,
       );
     }

@@ -1,0 +1,64 @@
+import { errorDefinitions } from "../../server/api/errors.ts";
+import { settingsTable } from "../../server/config/config.ts";
+import { flagOf, variableOf } from "../../server/config/setting-kinds.ts";
+import { Metrics } from "../../server/telemetry/metrics.ts";
+
+const columnsMax = 100;
+
+/** Returns all settings as Markdown, grouped by section. */
+export function settingsMarkdown(): string {
+  const sections = Map.groupBy(Object.entries(settingsTable), ([, { section }]) => section);
+  return [...sections]
+    .map(([section, settings]) => {
+      const items = settings.map(([name, { defaultText, unit, help }]) => {
+        const standard = defaultText === "" ? "" : ` Default: ${codeOrText(defaultText)}.`;
+        const meaning = `${help}${unit === "" ? "" : ` (${unit})`}.${standard}`;
+        return item(`\`--${flagOf(name)}\`, \`${variableOf(name)}\``, meaning);
+      });
+      return `## ${section}\n\n${items.join("\n")}`;
+    })
+    .join("\n\n");
+}
+
+/** Returns all error codes as a Markdown list. */
+export function errorsMarkdown(): string {
+  return Object.entries(errorDefinitions)
+    .map(([code, { status, title, retryable, applied }]) =>
+      item(
+        `\`${code}\` (${status}, ${retryable ? "retryable" : "not retryable"}, applied: ${applied})`,
+        `${title}.`,
+      ),
+    )
+    .join("\n");
+}
+
+/** Returns all metrics as a Markdown list. */
+export function metricsMarkdown(): string {
+  return new Metrics().definitions
+    .map(({ name, type, labels, help }) => {
+      const by = labels.length === 0 ? "" : ` by ${labels.map((each) => `\`${each}\``).join(", ")}`;
+      return item(`\`${name}\` (${type}${by})`, help);
+    })
+    .join("\n");
+}
+
+/** Formats a default as code, unless it is a description such as "host and port". */
+function codeOrText(text: string): string {
+  return text.includes(" ") ? text : `\`${text}\``;
+}
+
+/** Returns an item of a list: the name on the first line, and its meaning wrapped below it. */
+function item(name: string, meaning: string): string {
+  // A line that begins with a sign such as "-" or "1." would start a new list.
+  const words = meaning.replaceAll("<", "\\<").split(/ (?![-+*>#] |\d+[.)](?: |$))/);
+  const lines = [`- ${name}:`];
+  let line = " ";
+  for (const word of words) {
+    if (line.length + 1 + word.length > columnsMax) {
+      lines.push(line);
+      line = " ";
+    }
+    line += ` ${word}`;
+  }
+  return [...lines, line].join("\n");
+}
