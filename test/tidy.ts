@@ -119,6 +119,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
 const dependencyPlaces: Readonly<Record<string, string>> = {
   commander: "client/cli/main.ts",
   "cli-table3": "client/cli/output.ts",
+  "csv-parse": "client/cli/transfer/csv.ts",
   "@clack/prompts": "client/cli/",
   "@bomb.sh/tab": "client/cli/main.ts",
   level: "storage/",

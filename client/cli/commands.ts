@@ -111,9 +111,21 @@ const keyCommands: readonly CommandDescription[] = [
   },
   {
     usage: "import [file]",
-    summary: "store the output of export",
+    summary: "store the keys of an export, or of a file from etcd, Consul, JSON, .env or CSV",
     group: "Keys",
-    examples: ["flotilla import sessions.ndjson"],
+    options: {
+      "--format <format>": "ndjson, etcd, consul, json, env or csv; recognised if not given",
+      "--prefix <text>": "put this text before every key",
+      "--on-conflict <action>": "for keys that exist: overwrite (the default), skip or fail",
+      "--dry-run": "check the file and count its keys, but store nothing",
+      "--skip <n>": "leave out the first n keys, to continue an import that has failed",
+      "--partial": "accept an export whose end is missing",
+    },
+    examples: [
+      "flotilla import sessions.ndjson",
+      "flotilla import sessions.ndjson --on-conflict skip --dry-run",
+      "echo DB=postgres | flotilla import --format env --prefix settings/",
+    ],
     load: async () => (await import("./transfer/import.ts")).load,
   },
   {

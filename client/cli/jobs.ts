@@ -135,7 +135,7 @@ async function change(
 async function follow(input: Input, caller: Caller, first: Job): Promise<void> {
   let job = first;
   let shown = "";
-  const progress = await startProgress(`Job ${job.id}`, job.moves);
+  const progress = startProgress(`Job ${job.id}`, job.moves);
   while (job.state === "running" || job.state === "cancelling") {
     if (job.waiting !== shown && job.waiting !== "") {
       note(`job ${job.id} waits: ${job.waiting}`);

@@ -3,49 +3,46 @@ import { timeText } from "./output.ts";
 
 /** Shows the progress of a long command. */
 export interface Progress {
-  advance(count: number): void;
+  /** Adds to the count. Pass `position` if the total has another unit, such as bytes. */
+  advance(count: number, position?: number): void;
+  /** Removes the bar. */
   end(): void;
 }
 
 /** Time after which the progress appears. Shorter commands show nothing. */
 const showAfterMs = 1000;
+const redrawMs = 100;
+const barColumns = 24;
+const clearLine = "\r\x1b[K";
 
 /**
  * Shows a progress bar with the time that is left, or only a number if `total` is null. Shows
- * nothing if stderr is not a terminal.
+ * nothing if stderr is not a terminal. It leaves the standard input and signals to the command.
  */
-export async function startProgress(title: string, total: number | null): Promise<Progress> {
-  if (!process.stderr.isTTY) {
-    return { advance: () => {}, end: () => {} };
-  }
-  const { progress } = await import("@clack/prompts");
-  const bar = progress({ max: total ?? 1, output: process.stderr, size: total === null ? 0 : 30 });
+export function startProgress(title: string, total: number | null): Progress {
   const startedMs = now();
+  let nextMs = showAfterMs;
   let done = 0;
-  let isShown = false;
-  let drawn = 0;
   return {
-    advance(count) {
+    advance(count, position) {
       done += count;
       const passedMs = now() - startedMs;
-      if (passedMs < showAfterMs) {
+      if (!process.stderr.isTTY || passedMs < nextMs) {
         return;
       }
-      if (!isShown) {
-        isShown = true;
-        bar.start(title);
-      }
-      const rate = done / (passedMs / 1000);
-      const left = total === null ? "" : `, ${timeText(((total - done) / rate) * 1000)} left`;
-      bar.advance(
-        total === null ? 0 : done - drawn,
-        `${title}: ${done} (${Math.round(rate)}/s${left})`,
-      );
-      drawn = done;
+      nextMs = passedMs + redrawMs;
+      const counted = `${done} (${Math.round(done / (passedMs / 1000))}/s)`;
+      const share = total === null ? 0 : Math.min(1, (position ?? done) / total);
+      const bar = "█".repeat(Math.round(share * barColumns)).padEnd(barColumns, "░");
+      const line =
+        share > 0
+          ? `${title} ${bar} ${Math.floor(share * 100)}%, ${counted}, ${timeText(passedMs / share - passedMs)} left`
+          : `${title}: ${counted}`;
+      process.stderr.write(`${clearLine}${line.slice(0, (process.stderr.columns || 80) - 1)}`);
     },
     end() {
-      if (isShown) {
-        bar.stop(title);
+      if (nextMs > showAfterMs) {
+        process.stderr.write(clearLine);
       }
     },
   };

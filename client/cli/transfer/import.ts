@@ -1,99 +1,180 @@
-import { createReadStream } from "node:fs";
-import { createInterface } from "node:readline";
-import { FlotillaError } from "../../errors.ts";
-import type { PutOperation } from "../../operations.ts";
-import { Exit, exitCodes } from "../failure.ts";
+import { describeFailure, Exit } from "../failure.ts";
 import { UsageError, type Input } from "../input.ts";
-import { note } from "../output.ts";
+import { formatOf, note, printJson } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
+import { fileFormatOf, readItems } from "./formats.ts";
+import { keysText, Place, type Item, type Reading } from "./items.ts";
+import { Pass, refusal, type OnConflict, type PassOptions } from "./pass.ts";
+import { Source } from "./source.ts";
+import { Target } from "./target.ts";
 
-const operationsPerBatch = 100;
-/** Maximum size of the lines in one batch. A larger line is stored by itself. */
-const bytesPerBatch = 1024 * 1024;
-/** Maximum number of batches in flight. */
-const batchesMax = 4;
+const endSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
+const defaultTimeoutMs = 10_000;
+const warningsMax = 20;
 
-/** Stores the keys that `dump` has printed. */
-export async function load(input: Input, { client }: Connection): Promise<void> {
-  const [file] = input.args;
-  const lines = createInterface({
-    input: file === undefined ? process.stdin : createReadStream(file),
-  });
-  const progress = await startProgress("Importing", null);
-  const sending = new Set<Promise<void>>();
-  let batch: PutOperation[] = [];
-  let bytes = 0;
-  const send = (): void => {
-    const operations = batch;
-    batch = [];
-    bytes = 0;
-    const sent: Promise<void> = store(client, operations).then(() => {
-      sending.delete(sent);
-      progress.advance(operations.length);
-    });
-    // A failure ends the import at the next `await`, not earlier.
-    sent.catch(() => {});
-    sending.add(sent);
+/** Stores the keys of a file. A regular file is checked before the first write. */
+export async function load(input: Input, connection: Connection): Promise<void> {
+  const isJson = formatOf(input) === "json";
+  const isDry = input.has("dryRun");
+  const stop = new AbortController();
+  const job = new Import(input, connection, stop.signal);
+  let received: NodeJS.Signals | null = null;
+  const onSignal = (signal: NodeJS.Signals): void => {
+    // A second signal ends the process at once.
+    endSignals.forEach((each) => process.off(each, onSignal));
+    received = signal;
+    stop.abort(new Error("the import was interrupted"));
   };
-  let count = 0;
-  for await (const line of lines) {
-    if (line.trim() === "") {
-      continue;
+  endSignals.forEach((each) => process.on(each, onSignal));
+  try {
+    const { counts } = await job.run(isDry);
+    job.warnings.forEach((warning) => note(warning));
+    if (isJson) {
+      const { stored, skipped, expired, repeated } = counts;
+      printJson({ stored, skipped, expired, repeated, dry_run: isDry });
+    } else {
+      note(summary(counts, isDry));
     }
-    const lineBytes = Buffer.byteLength(line);
-    const isFull = batch.length === operationsPerBatch || bytes + lineBytes > bytesPerBatch;
-    if (isFull && batch.length > 0) {
-      send();
-      if (sending.size >= batchesMax) {
-        await Promise.race(sending);
+  } catch (error) {
+    const { code, text } = describeFailure(error);
+    const message = `${text}\n${job.state()}`;
+    job.warnings.forEach((warning) => note(warning));
+    if (received === null) {
+      throw new Exit(code, message);
+    }
+    note(`flotilla: ${message}`);
+    // End by the signal, so that a script that runs this command stops, too.
+    process.kill(process.pid, received);
+  } finally {
+    endSignals.forEach((each) => process.off(each, onSignal));
+  }
+}
+
+/** One import: a pass that checks the file, if it can be read twice, and a pass that writes. */
+class Import {
+  readonly warnings = new Set<string>();
+  readonly #source: Source;
+  readonly #target: Target;
+  readonly #onConflict: OnConflict;
+  readonly #skip: number;
+  readonly #prefix: Buffer;
+  readonly #format;
+  readonly #reading: Reading;
+  readonly #signal: AbortSignal;
+  #writing: Pass | null = null;
+
+  constructor(input: Input, connection: Connection, signal: AbortSignal) {
+    this.#format = fileFormatOf(input.text("format"));
+    this.#onConflict = onConflictOf(input.text("onConflict"));
+    this.#skip = input.count("skip", 0);
+    this.#prefix = Buffer.from(input.text("prefix") ?? "");
+    this.#target = new Target(connection, input.duration("timeout") ?? defaultTimeoutMs);
+    this.#source = new Source(input.args[0]);
+    this.#signal = signal;
+    const { name } = this.#source;
+    const warn = (text: string): void =>
+      void (this.warnings.size < warningsMax && this.warnings.add(`warning: ${name}: ${text}`));
+    this.#reading = { name, mayBePartial: input.has("partial"), warn };
+  }
+
+  /** Returns the last pass. */
+  async run(isDry: boolean): Promise<Pass> {
+    if (isDry) {
+      return this.#check(true);
+    }
+    if (this.#source.bytes !== null) {
+      await this.#check(this.#onConflict === "fail");
+    }
+    const target = this.#target;
+    const mayReplace = this.#onConflict === "overwrite";
+    return this.#pass(true, (items) => (mayReplace ? target.put(items) : target.create(items)));
+  }
+
+  /** Says after a failure what was stored, and how to continue. */
+  state(): string {
+    const pass = this.#writing;
+    if (pass === null || pass.counts.stored + pass.counts.unknown === 0) {
+      return "Nothing was stored.";
+    }
+    const { unknown } = pass.counts;
+    const open = unknown === 0 ? "" : `; ${keysText(unknown)} may or may not be stored`;
+    // Keys after the first failure may be stored, and would now count as conflicts.
+    const conflicts = this.#onConflict === "fail" ? " --on-conflict skip" : "";
+    const options = `--skip ${pass.done}${conflicts}`;
+    return `${summary(pass.counts, false)}${open}.\nTo continue, run the same command with ${options}`;
+  }
+
+  /** Reads the whole file without a write. With `findsConflicts`, asks which keys exist. */
+  async #check(findsConflicts: boolean): Promise<Pass> {
+    const largest: { key?: Item; value?: Item } = {};
+    const pass = await this.#pass(false, async (items) => {
+      for (const item of items) {
+        for (const part of ["key", "value"] as const) {
+          if (item[part].length > (largest[part]?.[part].length ?? 0)) {
+            largest[part] = item;
+          }
+        }
+      }
+      return findsConflicts ? this.#target.preview(items) : items.map(() => "stored");
+    });
+    // Only the cluster knows its limits.
+    for (const item of new Set(Object.values(largest))) {
+      const error = await this.#target.sizeError(item);
+      if (error !== null) {
+        throw refusal(this.#source.name, item, error);
       }
     }
-    batch.push(operationOf(line, ++count));
-    bytes += lineBytes;
+    return pass;
   }
-  if (batch.length > 0) {
-    send();
+
+  async #pass(isWriting: boolean, handle: PassOptions["handle"]): Promise<Pass> {
+    const source = this.#source;
+    const progress = startProgress(isWriting ? "Importing" : "Checking", source.bytes);
+    const pass = new Pass({
+      name: source.name,
+      onConflict: this.#onConflict,
+      skip: this.#skip,
+      handle,
+      onBatch: (count) => progress.advance(count, source.readBytes),
+    });
+    this.#writing = isWriting ? pass : null;
+    await pass.run(this.#items()).finally(() => progress.end());
+    if (pass.done < this.#skip) {
+      throw new UsageError(`--skip is ${this.#skip}, but the file has ${keysText(pass.done)}`);
+    }
+    return pass;
   }
-  await Promise.all(sending);
-  progress.end();
-  note(`${count} ${count === 1 ? "key" : "keys"} stored`);
+
+  async *#items(): AsyncGenerator<Item> {
+    const chunks = this.#source.chunks(this.#signal);
+    for await (const item of readItems(chunks, this.#format, this.#reading)) {
+      this.#signal.throwIfAborted();
+      if (item.key.length === 0) {
+        throw new Place(this.#reading, item.line).error("the key is empty");
+      }
+      yield { ...item, key: Buffer.concat([this.#prefix, item.key]) };
+    }
+  }
 }
 
-async function store(
-  client: Connection["client"],
-  operations: readonly PutOperation[],
-): Promise<void> {
-  const [first] = operations;
-  if (first !== undefined && operations.length === 1) {
-    const { key, value, ...options } = first;
-    await client.put(key, value, options);
-    return;
+function onConflictOf(text = "overwrite"): OnConflict {
+  if (text !== "overwrite" && text !== "skip" && text !== "fail") {
+    throw new UsageError(`--on-conflict must be skip, overwrite or fail, not ${text}`);
   }
-  const results = await client.batch(operations);
-  const failed = results.find((result) => result instanceof FlotillaError);
-  if (failed !== undefined) {
-    throw failed;
-  }
+  return text;
 }
 
-function operationOf(line: string, number: number): PutOperation {
-  let document: Readonly<Record<string, unknown>>;
-  try {
-    document = JSON.parse(line);
-  } catch {
-    throw new UsageError(`line ${number} is not valid JSON`);
-  }
-  const { key64, value, encoding, content_type: contentType, expires_in_ms: ttl } = document;
-  const key = typeof key64 === "string" ? Buffer.from(key64, "base64url") : document["key"];
-  if (!(typeof key === "string" || key instanceof Buffer) || typeof value !== "string") {
-    throw new Exit(exitCodes.error, `line ${number} has no key and value`);
-  }
-  return {
-    op: "put",
-    key,
-    value: encoding === "base64" ? Buffer.from(value, "base64") : value,
-    ...(typeof contentType === "string" ? { contentType } : {}),
-    ...(typeof ttl === "number" ? { ttl } : {}),
-  };
+function summary(counts: Pass["counts"], isDry: boolean): string {
+  const { stored, replaced, skipped, expired, repeated } = counts;
+  const parts = [
+    [replaced, "of them over an existing key"],
+    [skipped, "skipped (existing)"],
+    [expired, "skipped (expired)"],
+    [repeated, "repeated in the file"],
+  ] as const;
+  return [
+    `${keysText(stored)} ${isDry ? "would be stored" : "stored"}`,
+    ...parts.filter(([count]) => count > 0).map((part) => part.join(" ")),
+  ].join(", ");
 }

@@ -1,0 +1,168 @@
+/** The keys of a file, and the rules for their fields, which all formats share. */
+import { milliseconds, type Duration } from "../../time.ts";
+import { Exit, exitCodes } from "../failure.ts";
+import { FileError } from "../text-file.ts";
+
+/** One key of a file. */
+export interface Item {
+  readonly key: Buffer;
+  readonly value: Buffer;
+  readonly contentType: string;
+  /** Null if the key does not expire, 0 if it has expired. */
+  readonly ttlMs: number | null;
+  /** The line on which the key begins. */
+  readonly line: number;
+}
+
+/** A file that is being read. */
+export interface Reading {
+  readonly name: string;
+  /** Whether to accept an export whose end is missing. */
+  readonly mayBePartial: boolean;
+  /** Tells the user about something that the import does not keep. Repetitions are dropped. */
+  warn(text: string): void;
+}
+
+/** The fields of one key, by name. */
+export type Fields = Readonly<Record<string, unknown>>;
+
+/** Maximum length of the text of one key, in characters. It limits the memory of an import. */
+export const itemCharactersMax = 128 * 1024 * 1024;
+
+/** The longest time to live that a node accepts: ten years. */
+export const ttlMsMax = 3650 * 86_400_000;
+/** A new leader extends deadlines, so an export can have slightly more than `ttlMsMax`. */
+const ttlExcessMsMax = 60_000;
+
+/** Content type of bytes. */
+export const bytesType = "application/octet-stream";
+const textType = "text/plain; charset=utf-8";
+/** The values of an HTTP header. Nodes apply the same rule. */
+const contentTypePattern = /^(?![\t ])[\t\x20-\x7e\x80-\xff]{0,255}(?<![\t ])$/;
+
+const knownNames = new Set([
+  ...["key", "key64", "value", "encoding", "content_type", "expires_in_ms", "ttl", "ttl_ms"],
+  // The cluster assigns these.
+  ...["revision", "create_revision", "version"],
+  ...["export_start", "export_count"],
+]);
+/** Unknown fields with such names are probably meant to change what is stored. */
+const meaningfulName = /^(op|keys?|values?)$|ttl|tll|expir|lease|enco?d|64|content|^type|match/i;
+
+/** A place in a file. Its methods convert fields, and name this place if a field is wrong. */
+export class Place {
+  readonly #reading: Reading;
+  readonly line: number;
+
+  constructor(reading: Reading, line: number) {
+    this.#reading = reading;
+    this.line = line;
+  }
+
+  /** Returns the error for a mistake at this place. */
+  error(cause: string): FileError {
+    return new FileError(this.#reading.name, this.line, cause);
+  }
+
+  /** Converts the fields of a line of `export`, or of a row with the same names. */
+  item(fields: Fields): Item {
+    const { key, key64, value, encoding } = fields;
+    if ((key ?? key64 ?? null) === null || typeof value !== "string") {
+      const cause = `expected the fields "key" and "value", both with text in quotes; for a flat JSON object, use --format json`;
+      throw new Exit(exitCodes.error, this.error(cause).message);
+    }
+    this.#checkNames(fields);
+    if (key !== undefined && key64 !== undefined) {
+      throw this.error(`there is both "key" and "key64"`);
+    }
+    const form = String(encoding ?? "utf8").toLowerCase();
+    if (!["utf8", "utf-8", "base64"].includes(form)) {
+      throw this.error(`"encoding" must be utf8 or base64, not ${quoted(encoding)}`);
+    }
+    const isBase64 = form === "base64";
+    return {
+      key: key === undefined ? this.base64(key64, "key64") : this.text(key, "key"),
+      value: isBase64 ? this.base64(value, "value") : this.text(value, "value"),
+      contentType: this.#contentType(fields["content_type"] ?? (isBase64 ? bytesType : textType)),
+      ttlMs: this.#ttlMs(fields),
+      line: this.line,
+    };
+  }
+
+  /** Returns the UTF-8 of a field. */
+  text(field: unknown, name: string): Buffer {
+    if (typeof field !== "string") {
+      throw this.error(`"${name}" must be text in quotes, not ${quoted(field)}`);
+    }
+    if (/\p{Surrogate}/u.test(field)) {
+      throw this.error(`"${name}" has half of a surrogate pair, which is not text`);
+    }
+    return Buffer.from(field);
+  }
+
+  /** Decodes a field in base64 or base64url. Node.js alone would skip wrong characters. */
+  base64(field: unknown, name: string): Buffer {
+    const text = typeof field === "string" ? field.replace(/[\r\n]/g, "") : "?";
+    const bytes = Buffer.from(text, "base64");
+    const again = bytes.toString(/[-_]/.test(text) ? "base64url" : "base64");
+    if (again.replace(/==?$/, "") !== text.replace(/==?$/, "")) {
+      throw this.error(`"${name}" is not base64: ${quoted(field)}`);
+    }
+    return bytes;
+  }
+
+  #checkNames(fields: Fields): void {
+    for (const name of Object.keys(fields).filter((each) => !knownNames.has(each))) {
+      if (meaningfulName.test(name)) {
+        const known = "key, key64, value, encoding, content_type, ttl and expires_in_ms";
+        throw this.error(`the field ${quoted(name)} is unknown; the fields are ${known}`);
+      }
+      this.#reading.warn(`the field ${quoted(name)} is unknown, and is not stored`);
+    }
+  }
+
+  #contentType(field: unknown): string {
+    if (typeof field !== "string" || !contentTypePattern.test(field)) {
+      throw this.error(`"content_type" must be an HTTP header of up to 255 characters`);
+    }
+    return field;
+  }
+
+  #ttlMs({ ttl = null, expires_in_ms: left, ttl_ms: whole }: Fields): number | null {
+    const name = left === undefined ? "ttl_ms" : "expires_in_ms";
+    const given = (left === undefined ? whole : left) ?? null;
+    if (given === null) {
+      return ttl === null || ttl === "none" ? null : this.#durationMs(ttl);
+    }
+    if (ttl !== null) {
+      throw this.error(`there is both "ttl" and "${name}"`);
+    }
+    const ms = typeof given === "string" && /^\d+$/.test(given) ? Number(given) : given;
+    if (typeof ms !== "number" || ms < 0 || ms > ttlMsMax + ttlExcessMsMax) {
+      throw this.error(`"${name}" must be milliseconds up to ten years, not ${quoted(given)}`);
+    }
+    return Math.min(Math.ceil(ms), ttlMsMax);
+  }
+
+  #durationMs(ttl: unknown): number {
+    const isDuration = typeof ttl === "string" && /^\d+(\.\d+)?(ms|s|m|h|d)$/.test(ttl);
+    const ms = isDuration ? Math.ceil(milliseconds(ttl as Duration)) : 0;
+    if (ms < 1 || ms > ttlMsMax) {
+      throw this.error(
+        `"ttl" must be a duration from 1ms to 3650d, such as 30s, not ${quoted(ttl)}`,
+      );
+    }
+    return ms;
+  }
+}
+
+/** Returns the beginning of something from a file, in a form that is safe for a terminal. */
+export function quoted(field: unknown): string {
+  const text = (JSON.stringify(field) ?? "nothing").replace(/\p{Cc}/gu, "?");
+  return text.length > 60 ? `${text.slice(0, 59)}…` : text;
+}
+
+/** Returns a number of keys as text. */
+export function keysText(count: number): string {
+  return `${count} ${count === 1 ? "key" : "keys"}`;
+}

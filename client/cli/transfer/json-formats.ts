@@ -1,0 +1,153 @@
+/** The formats that are JSON: those of `export`, etcd and Consul, and a flat object. */
+import {
+  bytesType,
+  keysText,
+  Place,
+  quoted,
+  type Fields,
+  type Item,
+  type Reading,
+} from "./items.ts";
+import { JsonReader } from "./json-reader.ts";
+
+/**
+ * Reads the output of `export`. Its first line has `export_start`, and its last line has
+ * `export_count`. Files that have neither, such as those of older releases, are taken as complete.
+ */
+export async function* readExport(
+  pieces: AsyncIterable<string>,
+  reading: Reading,
+): AsyncGenerator<Item> {
+  let unended = 0;
+  let count = 0;
+  let exported: number | null = null;
+  let last = new Place(reading, 1);
+  for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
+    yield place.item(fields);
+    count++;
+    last = place;
+    unended += fields["export_start"] === true ? 1 : 0;
+    if (typeof fields["export_count"] === "number") {
+      unended--;
+      exported = (exported ?? 0) + fields["export_count"];
+    }
+  }
+  if (unended > 0) {
+    const cause = `the export is incomplete: it was cut off, and its last line is missing`;
+    if (!reading.mayBePartial) {
+      throw last.error(`${cause}; --partial accepts such a file`);
+    }
+    reading.warn(cause);
+  } else if (exported !== null && exported !== count) {
+    reading.warn(`the export had ${keysText(exported)}, but this file has ${count}`);
+  }
+}
+
+/** Reads the output of `consul kv export`. */
+export async function* readConsul(
+  pieces: AsyncIterable<string>,
+  reading: Reading,
+): AsyncGenerator<Item> {
+  for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
+    // Consul's HTTP API has the same names with capitals.
+    const { key = fields["Key"], value = fields["Value"], flags = fields["Flags"] } = fields;
+    if ((flags ?? 0) !== 0) {
+      reading.warn("some keys have flags, which are not stored");
+    }
+    yield bytesItem(place.text(key, "key"), value, place);
+  }
+}
+
+/** Reads the output of `etcdctl get -w json`, or only the objects of its list `kvs`. */
+export async function* readEtcd(
+  pieces: AsyncIterable<string>,
+  reading: Reading,
+): AsyncGenerator<Item> {
+  const reader = new JsonReader(pieces, reading.name);
+  for await (const _ of documentsOf(reader)) {
+    const place = new Place(reading, reader.line);
+    const fields: Record<string, unknown> = {};
+    let hasList = false;
+    for await (const name of reader.names()) {
+      if (name === "kvs") {
+        hasList = true;
+        for await (const _ of reader.elements()) {
+          yield etcdItem(...(await objectOf(reader, reading)), reading);
+        }
+      } else {
+        const { value } = await reader.value();
+        if (["header", "more", "key", "value", "lease"].includes(name)) {
+          fields[name] = value;
+        }
+      }
+    }
+    if (fields["more"] === true) {
+      reading.warn("etcd has more keys than this file: etcdctl was called with a limit");
+    }
+    if (!hasList && fields["header"] === undefined) {
+      yield etcdItem(fields, place, reading);
+    }
+  }
+}
+
+function etcdItem({ key, value, lease }: Fields, place: Place, reading: Reading): Item {
+  if (Number(lease ?? 0) !== 0) {
+    reading.warn("some keys have a lease, whose time is not in the file; they will not expire");
+  }
+  if (value === undefined) {
+    reading.warn("some keys have no value, and get an empty one; --keys-only omits all values");
+  }
+  return bytesItem(place.base64(key, "key"), value ?? "", place);
+}
+
+function bytesItem(key: Buffer, value: unknown, place: Place): Item {
+  const bytes = place.base64(value === null ? "" : value, "value");
+  return { key, value: bytes, contentType: bytesType, ttlMs: null, line: place.line };
+}
+
+/** Reads one object whose names are the keys. Numbers and booleans keep their spelling. */
+export async function* readObject(
+  pieces: AsyncIterable<string>,
+  reading: Reading,
+): AsyncGenerator<Item> {
+  const reader = new JsonReader(pieces, reading.name);
+  for await (const key of reader.names()) {
+    const { value, text, line } = await reader.value();
+    const place = new Place(reading, line);
+    if (typeof value === "object") {
+      const cause = `the value of ${quoted(key)} must be text, a number or a boolean`;
+      throw place.error(`${cause}, not ${quoted(value)}`);
+    }
+    yield place.item({ key, value: typeof value === "string" ? value : text });
+  }
+  if ((await reader.peek()) !== null) {
+    const cause = `more text follows the JSON object; lines need the fields "key" and "value"`;
+    throw new Place(reading, reader.line).error(cause);
+  }
+}
+
+/** Steps to each value of a file, whether the values follow each other or are in an array. */
+async function* documentsOf(reader: JsonReader): AsyncGenerator<void> {
+  for (let next = await reader.peek(); next !== null; next = await reader.peek()) {
+    if (next === "[") {
+      yield* reader.elements();
+    } else {
+      yield;
+    }
+  }
+}
+
+async function* objectsOf(reader: JsonReader, reading: Reading): AsyncGenerator<[Fields, Place]> {
+  for await (const _ of documentsOf(reader)) {
+    yield await objectOf(reader, reading);
+  }
+}
+
+async function objectOf(reader: JsonReader, reading: Reading): Promise<[Fields, Place]> {
+  const { value, line } = await reader.value();
+  const place = new Place(reading, line);
+  if (typeof value !== "object" || value === null || Array.isArray(value)) {
+    throw place.error(`expected a JSON object, but found ${quoted(value)}`);
+  }
+  return [value as Fields, place];
+}

@@ -1,0 +1,168 @@
+import { FlotillaError, NotDoneError } from "../../errors.ts";
+import { describeFailure, Exit, exitCodes } from "../failure.ts";
+import { quoted, type Item } from "./items.ts";
+import { bytesPerBatch, type Outcome } from "./target.ts";
+
+/** What to do with a key that exists. */
+export type OnConflict = "overwrite" | "skip" | "fail";
+
+/** Options of a pass. */
+export interface PassOptions {
+  readonly name: string;
+  readonly onConflict: OnConflict;
+  /** Number of keys at the beginning of the file to leave out. */
+  readonly skip: number;
+  /** Writes a batch, or only finds out what a write would do. */
+  readonly handle: (items: readonly Item[]) => Promise<readonly Outcome[]>;
+  /** Called with the number of keys after each batch. */
+  readonly onBatch: (count: number) => void;
+}
+
+/** A key that waits for its outcome. */
+interface Pending {
+  readonly item: Item;
+  /** The key's bytes as a string. */
+  readonly id: string;
+  /** Number of keys before this one in the file. */
+  readonly position: number;
+  readonly isRepeated: boolean;
+}
+
+const operationsPerBatch = 100;
+/** Maximum number of batches in flight. */
+const batchesMax = 4;
+/** Memory for recognising keys that the file repeats. It is enough for about 100,000 keys. */
+const seenBytesMax = 8 * 1024 * 1024;
+const seenBytesPerKey = 64;
+
+/** Sends the keys of a file in batches, and counts the outcomes. It runs once. */
+export class Pass {
+  /** Numbers of keys by outcome. Only a dry run knows `replaced`, a part of `stored`. */
+  readonly counts = { stored: 0, replaced: 0, skipped: 0, expired: 0, repeated: 0, unknown: 0 };
+  readonly #options: PassOptions;
+  readonly #sending = new Set<Promise<void>>();
+  readonly #pendingIds = new Set<string>();
+  readonly #seen = new Set<string>();
+  #seenBytes = 0;
+  #batch: Pending[] = [];
+  #batchBytes = 0;
+  #read = 0;
+  /** The failure that is nearest to the beginning of the file. */
+  #failure: { readonly position: number; readonly error: unknown } | null = null;
+
+  constructor(options: PassOptions) {
+    this.#options = options;
+  }
+
+  /** Number of keys at the beginning of the file that need not be imported again. */
+  get done(): number {
+    return this.#failure?.position ?? this.#read;
+  }
+
+  /** Resolves or rejects only when no batch is in flight, so that the counts are final. */
+  async run(items: AsyncIterable<Item>): Promise<void> {
+    try {
+      for await (const item of items) {
+        await this.#add(item);
+        if (this.#failure !== null) {
+          break;
+        }
+      }
+    } catch (error) {
+      // The keys before a mistake are stored, so that the user can continue at the mistake.
+      this.#send();
+      this.#fail(this.#read, error);
+    }
+    this.#send();
+    await Promise.all(this.#sending);
+    if (this.#failure !== null) {
+      throw this.#failure.error;
+    }
+  }
+
+  async #add(item: Item): Promise<void> {
+    const position = this.#read++;
+    if (position < this.#options.skip) {
+      return;
+    }
+    if (item.ttlMs === 0) {
+      this.counts.expired++;
+      return;
+    }
+    const id = item.key.toString("latin1");
+    const bytes = item.key.length + item.value.length;
+    if (this.#pendingIds.has(id)) {
+      // Operations in flight have no order, but the later line of a key must come later.
+      this.#send();
+      await Promise.all(this.#sending);
+    }
+    if (this.#batch.length === operationsPerBatch || this.#batchBytes + bytes > bytesPerBatch) {
+      this.#send();
+    }
+    if (this.#sending.size >= batchesMax) {
+      await Promise.race(this.#sending);
+    }
+    this.#batch.push({ item, id, position, isRepeated: this.#seen.has(id) });
+    this.#batchBytes += bytes;
+    this.#pendingIds.add(id);
+    if (this.#seenBytes < seenBytesMax) {
+      this.#seen.add(id);
+      this.#seenBytes += id.length + seenBytesPerKey;
+    }
+  }
+
+  #send(): void {
+    const batch = this.#batch;
+    const [first] = batch;
+    this.#batch = [];
+    this.#batchBytes = 0;
+    if (first === undefined || this.#failure !== null) {
+      return;
+    }
+    const sent: Promise<void> = this.#options
+      .handle(batch.map(({ item }) => item))
+      .then((outcomes) => {
+        batch.forEach((pending, at) => this.#count(pending, outcomes[at] ?? "stored"));
+        this.#options.onBatch(batch.length);
+      })
+      .catch((error: unknown) => {
+        this.counts.unknown += batch.length;
+        this.#fail(first.position, error);
+      })
+      .finally(() => this.#sending.delete(sent));
+    this.#sending.add(sent);
+  }
+
+  #count({ item, id, position, isRepeated }: Pending, outcome: Outcome): void {
+    const { name, onConflict } = this.#options;
+    this.#pendingIds.delete(id);
+    if (outcome instanceof FlotillaError) {
+      this.counts.unknown += outcome.applied === "unknown" ? 1 : 0;
+      this.#fail(position, refusal(name, item, outcome));
+    } else if (onConflict === "fail" && (isRepeated || outcome === "exists")) {
+      const cause = isRepeated ? "is in the file twice" : "exists";
+      const text = `${name}, line ${item.line}: the key ${quoted(item.key.toString())} ${cause}`;
+      this.#fail(position, new Exit(exitCodes.preconditionFailed, text));
+    } else if (isRepeated) {
+      this.counts.repeated++;
+    } else if (outcome === "exists" && onConflict === "skip") {
+      this.counts.skipped++;
+    } else {
+      this.counts.stored++;
+      this.counts.replaced += outcome === "exists" ? 1 : 0;
+    }
+  }
+
+  #fail(position: number, error: unknown): void {
+    if (this.#failure === null || position < this.#failure.position) {
+      this.#failure = { position, error };
+    }
+  }
+}
+
+/** Returns the error that ends the command when the cluster has not taken a key. */
+export function refusal(name: string, item: Item, error: FlotillaError): Exit {
+  // The summary says how many outcomes are unknown, so the advice for a single key is left out.
+  const { code, text } = describeFailure(new NotDoneError(error));
+  return new Exit(code, `${name}, line ${item.line}, key ${quoted(item.key.toString())}: ${text}`);
+}
