@@ -57,7 +57,7 @@ function reportOf(samples: readonly Sample[], options: BenchOptions, what: strin
   const rows = groups.map(([label, group]) => ({ label, ...pairs(group) }));
   return {
     name: "bench",
-    title: `Flotilla / etcd, ${what}, ${options.keys} keys, ${options.valueBytes} B values, median of ${options.rounds}`,
+    title: `Flotilla / etcd's JSON gateway (about half its rate over gRPC), ${what}, ${options.keys} keys, ${options.valueBytes} B values, median of ${options.rounds}`,
     columns: [
       "workload",
       "Flotilla",

@@ -34,7 +34,7 @@ Options of the suites from compare to floor:
   --out DIR          where results are written              (bench-results)
 
 These suites need wrk (Debian package wrk). They also measure etcd if it is on the PATH (Debian
-package etcd-server).`;
+package etcd-server). wrk uses etcd's JSON gateway, which reaches about half the rate of gRPC.`;
 
 const options = {
   seconds: { type: "string", default: "8" },

@@ -52,7 +52,7 @@ function measureBeside(nodes: 1 | 3, options: BenchOptions): Promise<Measured[]>
       const stores = [{ name: "Flotilla", store: flotilla }];
       return hasEtcd() && options.withEtcd
         ? withEtcd({ directory, nodes }, (etcd) =>
-            run(bare, [...stores, { name: "etcd", store: etcd }]),
+            run(bare, [...stores, { name: "etcd, JSON gateway", store: etcd }]),
           )
         : run(bare, stores);
     }),
