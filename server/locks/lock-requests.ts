@@ -181,10 +181,11 @@ class LockCommands {
 
   /**
    * Removes the request's place from the queue, or releases the lock if the lock has just passed to
-   * the request. Does nothing if the client keeps its place.
+   * the request. Does nothing if the client keeps its place and is still connected.
    */
   async leave(latest: Outcome): Promise<Outcome> {
-    const { lock, owner, stays } = this.request;
+    const { lock, owner, gone } = this.request;
+    const stays = this.request.stays && !gone.aborted;
     const { result } = latest.value;
     if (stays || result.type !== "lock_queued") {
       return latest;
