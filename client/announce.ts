@@ -1,5 +1,6 @@
 import type { Caller } from "./caller.ts";
-import { hasCode } from "./errors.ts";
+import { logError } from "./connection.ts";
+import { FlotillaError, hasCode } from "./errors.ts";
 import { after, milliseconds, now, type Duration, type Timer } from "./time.ts";
 import { keyBytes, type Value } from "./values.ts";
 import { groupPath, parseDocument, ttlText } from "./wire.ts";
@@ -20,6 +21,7 @@ export class Announcement implements AsyncDisposable {
   #timer: Timer;
   #renewing: Promise<unknown> = Promise.resolve();
   #isEnded = false;
+  #aliveUntilMs: number;
 
   /**
    * Do not call this constructor. `Flotilla.announce` and `Flotilla.announceAll` store the keys
@@ -27,7 +29,13 @@ export class Announcement implements AsyncDisposable {
    */
   constructor(upkeep: Upkeep) {
     this.#upkeep = upkeep;
+    this.#aliveUntilMs = now() + upkeep.ttlMs;
     this.#timer = this.#renewLater();
+  }
+
+  /** False after `end`, and while the keys may have expired because no renewal has succeeded. */
+  get isAlive(): boolean {
+    return !this.#isEnded && now() < this.#aliveUntilMs;
   }
 
   /**
@@ -53,14 +61,27 @@ export class Announcement implements AsyncDisposable {
 
   #renewLater(): Timer {
     return after(this.#upkeep.ttlMs / 3, () => {
-      // While no node can be reached, there is nothing to do but to try again.
-      this.#renewing = this.#upkeep.renew().catch((_error: unknown) => {});
-      void this.#renewing.then(() => {
-        if (!this.#isEnded) {
-          this.#timer = this.#renewLater();
-        }
-      });
+      this.#renewing = this.#renew();
     });
+  }
+
+  async #renew(): Promise<void> {
+    const sentMs = now();
+    try {
+      await this.#upkeep.renew();
+      this.#aliveUntilMs = sentMs + this.#upkeep.ttlMs;
+    } catch (error) {
+      if (hasCode(error, "closed")) {
+        return;
+      }
+      // While no node can be reached, there is nothing to do but to try again.
+      if (!(error instanceof FlotillaError) || error.problem["retryable"] === false) {
+        logError(error);
+      }
+    }
+    if (!this.#isEnded) {
+      this.#timer = this.#renewLater();
+    }
   }
 }
 
@@ -108,11 +129,14 @@ export async function announceAll(
   /** Earliest time at which the group can expire. */
   let aliveUntilMs = -Infinity;
   const renew = async (): Promise<void> => {
+    await caller.endpoints.discover();
     const sentMs = now();
     const { created } = await send("PUT", ttlMs);
     // After `aliveUntilMs`, the group may be new even if `created` is false: an earlier attempt may
     // have created it, and its answer was lost.
     if (created === true || now() >= aliveUntilMs) {
+      // If `store` fails, the next renewal calls it again.
+      aliveUntilMs = -Infinity;
       await store(`group:${group}`);
     }
     aliveUntilMs = sentMs + ttlMs;

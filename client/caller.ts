@@ -55,6 +55,10 @@ export interface ApiRequest {
    * the call is added to this time.
    */
   readonly waitMs?: number;
+  /** Time limit of the first attempt, if it must be shorter than usual. */
+  readonly attemptMs?: number;
+  /** Whether the request is sent even after `close`. See `Caller.beforeClose`. */
+  readonly isCleanUp?: boolean;
 }
 
 /** A successful answer. */
@@ -124,6 +128,10 @@ export class Caller {
   readonly #token: FlotillaOptions["token"];
   readonly #closing = new AbortController();
   readonly #session = new Session();
+  /** Work that `close` waits for. */
+  readonly #unfinished = new Set<Promise<unknown>>();
+  /** The running check of each node. All watches share it. */
+  readonly #checks = new Map<string, Promise<boolean>>();
   #keylessUntilMs = 0;
 
   constructor(transport: Transport, options: FlotillaOptions) {
@@ -145,11 +153,23 @@ export class Caller {
     return this.#closing.signal;
   }
 
+  /** Time limit of a call that has none of its own. */
+  get timeoutMs(): number {
+    return milliseconds(this.#timeout);
+  }
+
   /** Ends all calls and closes all connections. */
-  close(): void {
+  async close(): Promise<void> {
     const failure: Failure = { code: "closed", message: "the client was closed" };
     this.#closing.abort(new NotDoneError(failure));
+    await Promise.allSettled(this.#unfinished);
     this.#transport.close();
+  }
+
+  /** Makes `close` wait for `work`, which must end soon after `closing` is aborted. */
+  beforeClose<Result>(work: Promise<Result>): Promise<Result> {
+    this.#unfinished.add(work);
+    return work.finally(() => this.#unfinished.delete(work));
   }
 
   /**
@@ -157,28 +177,32 @@ export class Caller {
    * the request does not succeed, or with the reason of the caller's signal.
    */
   async call(request: ApiRequest, options: WriteOptions = {}): Promise<ApiAnswer> {
-    const { waitMs = 0 } = request;
+    const { waitMs = 0, attemptMs = attemptMsMin } = request;
     const timeoutMs = milliseconds(options.timeout ?? this.#timeout);
     const deadlineMs = now() + waitMs + timeoutMs;
     const lastStartMs = deadlineMs - Math.min(answerMsMin, answerShareMax * timeoutMs);
     const isWrite = request.kind === "write";
     const idempotencyKey = isWrite ? (options.idempotencyKey ?? randomName()) : null;
-    const signal = options.signal ?? this.closing;
+    const closing = request.isCleanUp === true ? new AbortController().signal : this.closing;
+    const signal = options.signal ?? closing;
     const tried = new Set<Endpoint>();
     let isUnknown = false;
     for (let attempt = 0; ; attempt++) {
       const hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
       const endpoint = this.endpoints.choose(request.key ?? null, tried);
       const outcome = await this.#attempt(endpoint, request, {
-        signals: [signal, this.closing],
+        signals: [signal, closing],
         idempotencyKey: hasKey ? idempotencyKey : null,
-        limitMs: Math.min(deadlineMs - now(), attemptMsMin * 2 ** attempt + waitMs),
+        limitMs: Math.min(
+          deadlineMs - now(),
+          Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs,
+        ),
       });
       if ("body" in outcome) {
         return outcome;
       }
       signal.throwIfAborted();
-      this.closing.throwIfAborted();
+      closing.throwIfAborted();
       isUnknown ||= outcome.applied === "unknown" && request.method !== "GET";
       const pauseMs = this.#pauseAfter(endpoint, tried, attempt, outcome.retryAfterMs);
       const mayRetry = outcome.isRetryable && (!isWrite || hasKey || !isUnknown);
@@ -223,12 +247,17 @@ export class Caller {
     return answer;
   }
 
-  /** Returns whether a node says that it can serve requests. */
-  async isReady(endpoint: Endpoint): Promise<boolean> {
-    return this.#ask(endpoint.url, paths.ready).then(
-      ({ status }) => status === 200,
-      () => false,
-    );
+  /** Returns whether a node answers soon, and does not say that it cannot serve requests. */
+  isReady(url: string): Promise<boolean> {
+    const check =
+      this.#checks.get(url) ??
+      this.#ask(url, paths.ready)
+        // A proxy may refuse this path although the node works.
+        .then(({ status }) => status < 500)
+        .catch(() => false)
+        .finally(() => this.#checks.delete(url));
+    this.#checks.set(url, check);
+    return check;
   }
 
   /**

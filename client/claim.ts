@@ -1,4 +1,5 @@
 import type { Caller } from "./caller.ts";
+import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
 import { hasCode } from "./errors.ts";
 import type { Fence } from "./operations.ts";
 import { milliseconds, now, sleep, type Duration } from "./time.ts";
@@ -11,7 +12,7 @@ export interface Claim extends Fence {
 }
 
 /** How to wait for a claim. */
-export interface ClaimOptions {
+export interface ClaimOptions extends ConnectionOptions {
   /**
    * Time after which the claim is free if this program ends without releasing it. The client renews
    * the claim after each third of this time. The default is 10 s.
@@ -39,6 +40,8 @@ const waitMsMax = 10_000;
 export const answerMsMax = 10_000;
 /** Shortest pause between two attempts while no node can be reached. */
 export const pauseMsMin = 100;
+/** Shortest time after which a renewal without an answer is sent to another node. */
+const renewalAttemptMsMin = 250;
 
 /** Error codes after which a later request may get the claim. */
 const busyCodes = ["locked", "lock_lost", "queue_empty"];
@@ -68,10 +71,49 @@ export async function waitForClaim<Result extends { readonly claim: Claim }>(
   options: ClaimOptions,
   ask: (how: Ask) => Promise<Result>,
 ): Promise<Result & { readonly validUntilMs: number }> {
+  // The node that grants the claim may fail at once. Only another node can then renew the claim.
+  await caller.endpoints.discover();
+  const waiting = new AbortController();
+  const reporter = new ConnectionReporter(options.onConnection);
+  void checkNodes(caller, options.onConnection === undefined ? null : reporter, waiting.signal);
+  try {
+    const result = await askUntilGranted(caller, options, ask);
+    reporter.connected();
+    return result;
+  } finally {
+    reporter.end();
+    waiting.abort();
+  }
+}
+
+/** Reports whether any node works, until `signal` is aborted. A waiting request cannot tell. */
+async function checkNodes(
+  caller: Caller,
+  reporter: ConnectionReporter | null,
+  signal: AbortSignal,
+): Promise<void> {
+  for (await sleep(checkMs, signal); !signal.aborted; await sleep(checkMs, signal)) {
+    void caller.endpoints.discover();
+    if (reporter !== null) {
+      const { urls } = caller.endpoints;
+      if ((await Promise.all(urls.map((url) => caller.isReady(url)))).includes(true)) {
+        reporter.connected();
+      } else {
+        reporter.failed(`no node is ready at ${urls.join(", ")}`);
+      }
+    }
+  }
+}
+
+async function askUntilGranted<Result extends { readonly claim: Claim }>(
+  caller: Caller,
+  options: ClaimOptions,
+  ask: (how: Ask) => Promise<Result>,
+): Promise<Result & { readonly validUntilMs: number }> {
   const { signal = caller.closing } = options;
   const ttlMs = ttlOf(options);
   const endMs = now() + (options.wait === undefined ? Infinity : milliseconds(options.wait));
-  for (let isReachable = caller.endpoints.hasAnswered; ;) {
+  for (;;) {
     const sentMs = now();
     const waitMs = Math.floor(Math.max(0, Math.min(endMs - sentMs, waitMsMax)));
     const isLast = sentMs + waitMs >= endMs - 1;
@@ -88,9 +130,8 @@ export async function waitForClaim<Result extends { readonly claim: Claim }>(
     } catch (error) {
       // After a node has answered once, keep trying when the nodes fail. Before that, the address
       // may be wrong, so fail at once.
-      const isTemporary = isReachable && hasCode(error, ...temporaryCodes);
+      const isTemporary = caller.endpoints.hasAnswered && hasCode(error, ...temporaryCodes);
       const isBusy = hasCode(error, ...busyCodes);
-      isReachable ||= isBusy;
       if (isLast || !(isTemporary || isBusy)) {
         throw error;
       }
@@ -108,10 +149,11 @@ export async function renew(
 ): Promise<number> {
   const sentMs = now();
   const body = jsonBody(lockJson({ owner, ttlMs, token }));
-  await caller.call(
-    { method: "PUT", path: lockPath(name), kind: "repeatable", key: keyBytes(name), ...body },
-    { timeout },
-  );
+  const request = { method: "PUT", path: lockPath(name), kind: "repeatable", ...body } as const;
+  // A node that does not answer must not use up the time that the claim has left.
+  const attemptMs = Math.max(renewalAttemptMsMin, ttlMs / 10);
+  void caller.endpoints.discover();
+  await caller.call({ ...request, key: keyBytes(name), attemptMs }, { timeout });
   return sentMs + ttlMs;
 }
 
@@ -122,10 +164,11 @@ export async function renew(
 export async function leave(
   caller: Caller,
   claim: { readonly name: string; readonly owner: string; readonly token?: string },
+  timeout: number,
 ): Promise<void> {
   const { name, owner, token } = claim;
   const path = lockPath(name, { owner, token });
-  await caller
-    .call({ method: "DELETE", path, kind: "repeatable", key: keyBytes(name) })
-    .catch((_error: unknown) => {});
+  const request = { method: "DELETE", path, kind: "repeatable", key: keyBytes(name) } as const;
+  const leaving = caller.call({ ...request, attemptMs: timeout / 4, isCleanUp: true }, { timeout });
+  await caller.beforeClose(leaving).catch((_error: unknown) => {});
 }

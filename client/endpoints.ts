@@ -11,6 +11,8 @@ const learnMsMin = 500;
  * only one call, such as a command, does not need to know the state.
  */
 const answersBeforeLearning = 2;
+/** Interval at which a client with a watch or a claim looks for nodes that it does not know. */
+const discoverMs = 30_000;
 
 /** An address of a node that the client can reach. */
 export interface Endpoint {
@@ -40,6 +42,10 @@ export class Endpoints {
   #answers = 0;
   #learnedMs = -Infinity;
   #isLearning = false;
+  /** The latest description of the cluster, with the address that it came from. */
+  #seen: { readonly view: Document; readonly url: string; readonly atMs: number } | null = null;
+  /** Resolves when the latest `learn` has the description of the cluster, or has failed. */
+  #seeing: Promise<unknown> = Promise.resolve();
 
   constructor(urls: readonly string[], ask: Ask) {
     this.#ask = ask;
@@ -53,7 +59,7 @@ export class Endpoints {
 
   /** Whether any node has answered this client. */
   get hasAnswered(): boolean {
-    return this.#answers > 0;
+    return this.#answers > 0 || this.#seen !== null;
   }
 
   /** The addresses that are known to work, the given ones first. */
@@ -111,8 +117,22 @@ export class Endpoints {
   /** Records that a node has not answered, or could not serve a request. */
   failed(endpoint: Endpoint): void {
     endpoint.avoidUntilMs = now() + avoidMs;
-    if (this.#answers >= answersBeforeLearning) {
+    if (this.#answers >= answersBeforeLearning || this.#seen !== null) {
       this.#learn();
+    }
+  }
+
+  /**
+   * Learns the addresses of the other nodes unless it has done so recently. Watches and claims call
+   * this at their start and from time to time, because they must outlive the node that they use.
+   * Resolves when a node has named the others, or when none has answered. Never rejects.
+   */
+  async discover(): Promise<void> {
+    if (this.#seen === null || now() - this.#seen.atMs > discoverMs) {
+      this.#learn();
+    }
+    if (this.#seen === null) {
+      await this.#seeing;
     }
   }
 
@@ -150,29 +170,43 @@ export class Endpoints {
       endpoint.nodeId = text(view["node_id"]);
       return { view, endpoint };
     });
-    const { view, endpoint } = await Promise.any(asked);
+    const first = Promise.any(asked);
+    this.#seeing = first.catch(() => {});
+    const { view, endpoint } = await first.catch(async (error: unknown) => {
+      // Nodes that could not be reached when they were named may work now.
+      await this.#addNamed();
+      throw error;
+    });
+    this.#seen = { view, url: endpoint.url, atMs: now() };
     for (const shard of listOf(view["shards"])) {
       if (typeof shard["leader"] === "string") {
         this.#leaders.set(Number(shard["shard"]), shard["leader"]);
       }
     }
     await Promise.allSettled(asked);
-    const nodes = listOf(view["nodes"]);
-    await Promise.allSettled(nodes.map((node) => this.#add(endpoint.url, view, node)));
+    await this.#addNamed();
     const { Ring } = await import("../cluster/sharding/ring.ts");
     this.#ring = new Ring(ringOf(await this.#ask(endpoint.url, paths.tokens)));
+  }
+
+  async #addNamed(): Promise<void> {
+    if (this.#seen !== null) {
+      const { view, url } = this.#seen;
+      await Promise.allSettled(listOf(view["nodes"]).map((node) => this.#add(url, view, node)));
+    }
   }
 
   /** Adds the advertised address of a node if that node answers at the address. */
   async #add(knownUrl: string, view: Document, node: Document): Promise<void> {
     const nodeId = text(node["node_id"]);
-    if (this.#of(nodeId) !== null || node["is_connected"] === false) {
+    if (this.#of(nodeId) !== null) {
       return;
     }
     const { protocol } = new URL(knownUrl);
     const url = normalUrl(`${protocol}//${text(node["http_address"])}`);
     const seen = await this.#ask(url, paths.cluster);
-    if (seen["cluster_id"] === view["cluster_id"] && seen["node_id"] === nodeId) {
+    const isSame = seen["cluster_id"] === view["cluster_id"] && seen["node_id"] === nodeId;
+    if (isSame && this.#of(nodeId) === null) {
       this.#endpoints.push({ ...endpointAt(url), nodeId });
     }
   }

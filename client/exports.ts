@@ -16,6 +16,7 @@ export type {
 } from "./flotilla.ts";
 export type { Announcement, GroupTtl } from "./announce.ts";
 export type { ClaimOptions } from "./claim.ts";
+export type { ConnectionOptions, ConnectionState } from "./connection.ts";
 export type { Job } from "./queue.ts";
 export type { Lock, LockHolder, LockOptions } from "./lock.ts";
 export type { Mirror, MirrorOptions } from "./mirror.ts";

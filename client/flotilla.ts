@@ -404,7 +404,7 @@ export class FlotillaClient implements AsyncDisposable {
    * their time to live.
    */
   async close(): Promise<void> {
-    this.#caller.close();
+    await this.#caller.close();
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -1,11 +1,15 @@
 import { randomName } from "./encoding.ts";
 import type { Caller, CallOptions } from "./caller.ts";
-import { leave, renew, ttlOf, waitForClaim } from "./claim.ts";
+import { leave, pauseMsMin, renew, ttlOf, waitForClaim } from "./claim.ts";
 import type { Claim, ClaimOptions } from "./claim.ts";
+import { callSafely } from "./connection.ts";
 import { hasCode, NotDoneError } from "./errors.ts";
 import { after, now, type Timer } from "./time.ts";
 import { keyBytes, type Value } from "./values.ts";
 import { holderOf, jsonBody, lockJson, lockPath, parseDocument, text } from "./wire.ts";
+
+/** Time that the client spends at least on releasing a lock or leaving its queue. */
+const leaveMsMin = 2000;
 
 /** How to acquire a lock. */
 export interface LockOptions extends ClaimOptions {
@@ -36,12 +40,19 @@ export class Lock implements Claim, AsyncDisposable {
   readonly owner: string;
   /** Fencing token: a number that grows with each new holder. */
   readonly token: string;
+  /** Time to live. The client renews the lock after each third of it. */
+  readonly ttlMs: number;
+  /** Called after each renewal, when `remainingMs` has grown. */
+  onRenewed: (() => unknown) | null = null;
   readonly #caller: Caller;
-  readonly #ttlMs: number;
   readonly #lost = new AbortController();
   /** Time until which nobody else can hold the lock. */
   #validUntilMs: number;
   #renewal: Timer;
+  /** Reports the loss in time, even if a renewal hangs. */
+  #expiry: Timer;
+  /** The error of the last renewal, if it has failed. */
+  #failure: unknown;
   #isReleased = false;
   /** Removes the listener of `stopWith`. */
   #forget = (): void => {};
@@ -52,9 +63,15 @@ export class Lock implements Claim, AsyncDisposable {
     this.name = lock.name;
     this.owner = lock.owner;
     this.token = lock.token;
-    this.#ttlMs = ttlMs;
+    this.ttlMs = ttlMs;
     this.#validUntilMs = validUntilMs;
-    this.#renewal = this.#renewAfter(ttlMs / 3);
+    this.#renewal = this.#renewLater();
+    this.#expiry = this.#expireLater();
+  }
+
+  /** Time for which the lock cannot expire, even without a renewal. 0 after its end. */
+  get remainingMs(): number {
+    return this.#isReleased ? 0 : Math.max(0, this.#validUntilMs - now());
   }
 
   /**
@@ -68,8 +85,10 @@ export class Lock implements Claim, AsyncDisposable {
   /** Releases the lock. The next program in the queue gets it at once. */
   async release(): Promise<void> {
     if (!this.#isReleased) {
+      // After its remaining time, the lock is free without a release.
+      const timeoutMs = Math.min(this.#caller.timeoutMs, Math.max(this.remainingMs, leaveMsMin));
       this.end();
-      await leave(this.#caller, this);
+      await leave(this.#caller, this, timeoutMs);
     }
   }
 
@@ -89,6 +108,7 @@ export class Lock implements Claim, AsyncDisposable {
   protected end(): void {
     this.#isReleased = true;
     this.#renewal.cancel();
+    this.#expiry.cancel();
     this.#forget();
   }
 
@@ -96,32 +116,43 @@ export class Lock implements Claim, AsyncDisposable {
     return this.release();
   }
 
-  #renewAfter(ms: number): Timer {
-    return after(ms, () => void this.#renew());
+  #renewLater(): Timer {
+    return after(this.remainingMs - (2 * this.ttlMs) / 3, () => void this.#renew());
+  }
+
+  #expireLater(): Timer {
+    return after(this.remainingMs, () => {
+      this.#lose(new Error("no node has renewed the lock in time", { cause: this.#failure }));
+    });
   }
 
   async #renew(): Promise<void> {
-    const restMs = this.#validUntilMs - now();
+    if (this.remainingMs === 0) {
+      return;
+    }
     try {
-      if (restMs <= 0) {
-        throw new Error("no node has renewed the lock in time");
-      }
-      this.#validUntilMs = await renew(this.#caller, this, this.#ttlMs, restMs);
+      this.#validUntilMs = await renew(this.#caller, this, this.ttlMs, this.remainingMs);
     } catch (error) {
-      if (restMs <= 0 || hasCode(error, "lock_lost", "closed")) {
+      this.#failure = error;
+      if (hasCode(error, "lock_lost", "closed")) {
         this.#lose(error);
-        return;
+      } else if (!this.#isReleased) {
+        this.#renewal = after(Math.max(pauseMsMin, this.ttlMs / 30), () => void this.#renew());
       }
+      return;
     }
     if (!this.#isReleased) {
-      const pauseMs = Math.min(this.#ttlMs / 3, this.#validUntilMs - now());
-      this.#renewal = this.#renewAfter(pauseMs);
+      this.#failure = undefined;
+      this.#expiry.cancel();
+      this.#expiry = this.#expireLater();
+      this.#renewal = this.#renewLater();
+      callSafely(() => this.onRenewed?.());
     }
   }
 
   #lose(cause: unknown): void {
     if (!this.#isReleased) {
-      this.#isReleased = true;
+      this.end();
       const message = `the lock ${this.name} is lost: another program may hold it now`;
       this.#lost.abort(new NotDoneError({ code: "lock_lost", message, cause }));
     }
@@ -131,7 +162,12 @@ export class Lock implements Claim, AsyncDisposable {
 /**
  * Acquires a lock. Rejects with the code `locked` if another program holds it until `wait` is over.
  */
-export async function acquire(caller: Caller, name: string, options: LockOptions): Promise<Lock> {
+export function acquire(caller: Caller, name: string, options: LockOptions): Promise<Lock> {
+  return caller.beforeClose(acquireOrLeave(caller, name, options));
+}
+
+async function acquireOrLeave(caller: Caller, name: string, options: LockOptions): Promise<Lock> {
+  caller.closing.throwIfAborted();
   const { owner = `client-${randomName()}`, value } = options;
   const ttlMs = ttlOf(options);
   const body = jsonBody(lockJson({ owner, ttlMs, value }));
@@ -150,8 +186,11 @@ export async function acquire(caller: Caller, name: string, options: LockOptions
     );
     return new Lock(caller, claim, ttlMs, validUntilMs);
   } catch (error) {
-    // The lock may have been granted although the answer was lost.
-    void leave(caller, { name, owner });
+    // The place in the queue may remain, or the lock was granted and the answer was lost. Wait
+    // for the result, because the program may end as soon as this call has.
+    if (caller.endpoints.hasAnswered || !hasCode(error, "unreachable")) {
+      await leave(caller, { name, owner }, leaveMsMin);
+    }
     throw error;
   }
 }
@@ -198,7 +237,7 @@ export async function elect(
 }
 
 /** Runs a function. Ignores its error if `signal` is aborted. */
-export async function untilAborted(signal: AbortSignal, run: () => Promise<void>): Promise<void> {
+async function untilAborted(signal: AbortSignal, run: () => Promise<void>): Promise<void> {
   try {
     await run();
   } catch (error) {

@@ -1,15 +1,24 @@
 import type { Caller } from "./caller.ts";
+import { callSafely, logError, type ConnectionState } from "./connection.ts";
 import { NotDoneError } from "./errors.ts";
 import type { Entry } from "./values.ts";
 import { watch, type WatchOptions } from "./watch.ts";
 
 /** Keys to mirror. */
-export interface MirrorOptions extends Pick<WatchOptions, "prefix" | "key" | "signal"> {
+export interface MirrorOptions extends Pick<
+  WatchOptions,
+  "prefix" | "key" | "signal" | "onConnection"
+> {
   /**
    * Called after each change since the mirror was opened. `entry` is null if the key no longer
    * exists.
    */
-  readonly onChange?: (key: string, entry: Entry | null) => void;
+  readonly onChange?: (key: string, entry: Entry | null) => unknown;
+  /**
+   * Called with each error of `onChange`, after which the mirror goes on. Also called with an error
+   * that ends the mirror, such as a revoked token. By default, errors go to `console.error`.
+   */
+  readonly onError?: (error: unknown) => unknown;
 }
 
 /**
@@ -18,26 +27,53 @@ export interface MirrorOptions extends Pick<WatchOptions, "prefix" | "key" | "si
  */
 export class Mirror implements AsyncDisposable, Iterable<Entry> {
   readonly #closing = new AbortController();
-  readonly #onChange: NonNullable<MirrorOptions["onChange"]>;
+  readonly #options: MirrorOptions;
   #entries = new Map<string, Entry>();
   #failure: Error | null = null;
   #following: Promise<void> = Promise.resolve();
+  #hasContact = true;
+  /** Whether the copy is complete, and the watch has not ended. */
+  #isFollowing = false;
 
-  private constructor(onChange: MirrorOptions["onChange"]) {
-    this.#onChange = onChange ?? (() => {});
+  private constructor(options: MirrorOptions) {
+    this.#options = options;
   }
 
   /** Resolves when the copy is complete. Applications call `Flotilla.mirror` instead. */
   static async open(caller: Caller, options: MirrorOptions): Promise<Mirror> {
-    const mirror = new Mirror(options.onChange);
-    options.signal?.addEventListener("abort", () => mirror.#closing.abort());
+    const { signal } = options;
+    const mirror = new Mirror(options);
+    const close = (): void => mirror.#closing.abort();
+    signal?.addEventListener("abort", close);
+    if (signal?.aborted === true) {
+      close();
+    }
     await new Promise<void>((resolve, reject) => {
-      mirror.#following = mirror.#follow(caller, options, resolve).catch((error: unknown) => {
-        mirror.#failure = error instanceof Error ? error : new Error(String(error));
-        reject(error);
-      });
+      let onFailure: (error: unknown) => void = reject;
+      const onSynced = (): void => {
+        onFailure = (error) => mirror.#report(error);
+        resolve();
+      };
+      mirror.#following = mirror
+        .#follow(caller, onSynced)
+        .catch((error: unknown) => {
+          mirror.#failure = error instanceof Error ? error : new Error(String(error));
+          onFailure(error);
+        })
+        .finally(() => {
+          mirror.#isFollowing = false;
+          signal?.removeEventListener("abort", close);
+        });
     });
     return mirror;
+  }
+
+  /**
+   * Whether the copy receives changes. While this is false, reads return the last known entries,
+   * which may be outdated.
+   */
+  get isConnected(): boolean {
+    return this.#hasContact && this.#isFollowing && this.#failure === null;
   }
 
   /** Number of keys. */
@@ -72,20 +108,27 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
     return this.#entries;
   }
 
-  async #follow(caller: Caller, options: MirrorOptions, onSynced: () => void): Promise<void> {
+  async #follow(caller: Caller, onSynced: () => void): Promise<void> {
     /** The state that arrives after a reset. It replaces the current one when it is complete. */
     let arriving: Map<string, Entry> | null = new Map();
     let isComplete = false;
-    const { prefix, key } = options;
+    const { prefix, key, onConnection: listener } = this.#options;
     const what = {
       ...(prefix === undefined ? {} : { prefix }),
       ...(key === undefined ? {} : { key }),
     };
-    const events = watch(caller, { ...what, initial: true, signal: this.#closing.signal });
+    const onConnection = (state: ConnectionState): unknown => {
+      this.#hasContact = state.isConnected;
+      return listener?.(state);
+    };
+    const how = { initial: true, signal: this.#closing.signal, onConnection };
+    const events = watch(caller, { ...what, ...how }, listener !== undefined);
     for await (const event of events) {
       if (event.type === "reset") {
         arriving = new Map();
+        this.#isFollowing = false;
       } else if (event.type === "synced") {
+        this.#isFollowing = true;
         this.#replace(arriving ?? this.#entries, isComplete);
         isComplete = true;
         arriving = null;
@@ -101,12 +144,23 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
         }
       }
     }
-    if (arriving !== null) {
+    if (!isComplete) {
       throw new NotDoneError({
         code: "closed",
         message: "the mirror was closed before it was complete",
       });
     }
+  }
+
+  #onChange(key: string, entry: Entry | null): void {
+    callSafely(
+      () => this.#options.onChange?.(key, entry),
+      (error) => this.#report(error),
+    );
+  }
+
+  #report(error: unknown): void {
+    callSafely(() => (this.#options.onError ?? logError)(error));
   }
 
   #set(key: string, entry: Entry | null): void {

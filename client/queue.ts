@@ -2,7 +2,7 @@ import { randomName } from "./encoding.ts";
 import type { Caller } from "./caller.ts";
 import { ttlOf, waitForClaim, type Claim, type ClaimOptions } from "./claim.ts";
 import { hasCode } from "./errors.ts";
-import { Lock, untilAborted } from "./lock.ts";
+import { Lock } from "./lock.ts";
 import { keyBytes, textOf, type Entry } from "./values.ts";
 import { documentOf, entryOf, keyOf, parseDocument, queuePath, text } from "./wire.ts";
 
@@ -64,7 +64,8 @@ export async function take(caller: Caller, prefix: string, options: ClaimOptions
 /**
  * Takes jobs one at a time, and calls `run` with each job. A job is finished when `run` resolves.
  * If `run` rejects, the job goes to another worker, and this function rejects, too. Resolves when
- * `options.signal` is aborted and the current job has ended.
+ * `options.signal` is aborted and the current job has ended. Rejects if no node confirms that a job
+ * is finished, unless the claim of the job is lost.
  */
 export async function work(
   caller: Caller,
@@ -73,21 +74,37 @@ export async function work(
   run: (job: Job) => Promise<void>,
 ): Promise<void> {
   const { signal = caller.closing } = options;
-  await untilAborted(signal, async () => {
-    while (!signal.aborted) {
-      await using job = await take(caller, prefix, options);
-      job.stopWith(signal);
-      try {
-        await run(job);
-        await job.finish();
-      } catch (error) {
+  while (!signal.aborted) {
+    await using job = await take(caller, prefix, options).catch((error: unknown) => {
+      if (!signal.aborted) {
+        throw error;
+      }
+      return null;
+    });
+    job?.stopWith(signal);
+    if (job !== null && (await succeeds(job, run))) {
+      await job.finish().catch((error: unknown) => {
         // If this worker was too slow, another worker now has the job. Continue with the next job.
-        if (!job.signal.aborted && !hasCode(error, "lock_lost")) {
+        const isClosed = signal.aborted && hasCode(error, "closed");
+        if (job.remainingMs > 0 && !hasCode(error, "lock_lost") && !isClosed) {
           throw error;
         }
-      }
+      });
     }
-  });
+  }
+}
+
+/** Returns false if `run` has rejected after its job was lost or the worker was told to stop. */
+async function succeeds(job: Job, run: (job: Job) => Promise<void>): Promise<boolean> {
+  try {
+    await run(job);
+    return true;
+  } catch (error) {
+    if (!job.signal.aborted && !hasCode(error, "lock_lost")) {
+      throw error;
+    }
+    return false;
+  }
 }
 
 let latestMs = 0;

@@ -1,13 +1,14 @@
 import type { Caller } from "./caller.ts";
+import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
 import type { Endpoint } from "./endpoints.ts";
 import { FlotillaError, NotDoneError } from "./errors.ts";
 import { parseEvents } from "./server-sent-events.ts";
-import { after, sleep } from "./time.ts";
+import { after, now, sleep } from "./time.ts";
 import { keyBytes, textOf, type Entry, type Key } from "./values.ts";
 import { entryOf, headerNames, keyOf, keysOf, parseDocument, text, watchPath } from "./wire.ts";
 
 /** Keys to watch, and what to report about them. Without `prefix` and `key`: all keys. */
-export interface WatchOptions {
+export interface WatchOptions extends ConnectionOptions {
   /** Watches all keys that begin with this text, or with one of these texts. */
   readonly prefix?: string | readonly string[];
   /** Watches one key, or several. */
@@ -39,17 +40,52 @@ export type WatchEvent = {
   | { readonly type: "reset" }
 );
 
-/** Time without data after which the client checks whether the node still works. */
-const silenceMs = 10_000;
+/**
+ * Time without a byte after which the client opens a new connection, even if the node works. A
+ * router may have dropped the connection without notice. Nodes send a heartbeat every 15 s.
+ */
+const silenceMs = 35_000;
+/** Time in which a node that works must accept a watch. */
+const openMsMax = 10_000;
 const pauseMsMin = 10;
 const pauseMsMax = 1000;
+
+/** What the connections of one watch share. */
+interface Watching {
+  readonly caller: Caller;
+  readonly options: WatchOptions;
+  readonly signals: readonly AbortSignal[];
+  readonly reporter: ConnectionReporter;
+  /** Whether any node has answered a request of this watch. */
+  hasAnswered: boolean;
+  /** Whether the last node has failed its check. The next one must then pass a check first. */
+  isInDoubt: boolean;
+}
 
 /**
  * Reports changes until `signal` is aborted. When a node fails, the watch continues on another node
  * after the last received event. Therefore, no change is lost or reported twice.
+ *
+ * If no node has ever answered this client, its addresses may be wrong. The watch then rejects
+ * after the client's time limit. With `waitsForNodes`, it keeps trying.
  */
-export async function* watch(caller: Caller, options: WatchOptions): AsyncGenerator<WatchEvent> {
+export async function* watch(
+  caller: Caller,
+  options: WatchOptions,
+  waitsForNodes = options.onConnection !== undefined,
+): AsyncGenerator<WatchEvent> {
   const signals = [caller.closing, ...(options.signal === undefined ? [] : [options.signal])];
+  const reporter = new ConnectionReporter(options.onConnection);
+  const watching = { caller, options, signals, reporter, hasAnswered: false, isInDoubt: false };
+  try {
+    yield* follow(watching, waitsForNodes ? Infinity : now() + caller.timeoutMs);
+  } finally {
+    reporter.end();
+  }
+}
+
+async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<WatchEvent> {
+  const { caller, options, signals, reporter } = watching;
   const [first] = keysOf(options.key);
   const key = first === undefined ? null : keyBytes(first);
   const isEnded = (): boolean => signals.some(({ aborted }) => aborted);
@@ -57,25 +93,40 @@ export async function* watch(caller: Caller, options: WatchOptions): AsyncGenera
   let position = options.after;
   let isSynced = options.after !== undefined;
   for (let failures = 0; !isEnded(); failures++) {
+    await caller.endpoints.discover();
     const endpoint = caller.endpoints.choose(key, tried);
     try {
-      for await (const event of receive(caller, endpoint, options, position, signals)) {
+      for await (const event of receive(watching, endpoint, position)) {
         position = event.id === "" ? position : event.id;
         const known = eventOf(event.name, event.data, position ?? "", isSynced);
-        failures = 0;
-        tried.clear();
+        if (event.name !== "") {
+          failures = 0;
+          tried.clear();
+        }
         if (known !== null) {
           isSynced ||= known.type === "synced";
+          reporter.connected();
           yield known;
         }
       }
+      reporter.failed(`${endpoint.url} has ended the watch`);
     } catch (error) {
-      if (!isEnded() && !isTemporary(error)) {
+      if (isEnded()) {
+        return;
+      }
+      if (!isTemporary(error)) {
         throw error;
       }
+      const message = `${endpoint.url}: ${error instanceof Error ? error.message : String(error)}`;
+      // An error with a code of the API comes from a node, for example from one that is starting.
+      watching.hasAnswered ||= error instanceof FlotillaError && error.code !== "bad_answer";
+      if (!watching.hasAnswered && !caller.endpoints.hasAnswered && now() >= giveUpMs) {
+        throw new NotDoneError({ code: "unreachable", message, cause: error });
+      }
+      reporter.failed(message);
       caller.endpoints.failed(endpoint);
-      tried.add(endpoint);
     }
+    tried.add(endpoint);
     if (!isEnded() && tried.size >= caller.endpoints.urls.length) {
       tried.clear();
       await sleep(Math.min(pauseMsMax, pauseMsMin * 2 ** failures), signals[1] ?? caller.closing);
@@ -84,35 +135,54 @@ export async function* watch(caller: Caller, options: WatchOptions): AsyncGenera
 }
 
 /** Receives events through one connection, until it ends or the node no longer works. */
-async function* receive(
-  caller: Caller,
-  endpoint: Endpoint,
-  options: WatchOptions,
-  position: string | undefined,
-  signals: readonly AbortSignal[],
-) {
+async function* receive(watching: Watching, endpoint: Endpoint, position: string | undefined) {
+  const { caller, options, signals, reporter } = watching;
   const connection = new AbortController();
   const end = (): void => connection.abort();
-  let hasData = true;
+  /** Time since which the client waits for data. Null while the user handles an event. */
+  let waitingSinceMs: number | null = now();
+  let isOpen = false;
   const check = async (): Promise<void> => {
-    if (!hasData && !(await caller.isReady(endpoint))) {
-      end();
+    void caller.endpoints.discover();
+    const sinceMs = waitingSinceMs;
+    const silentMs = sinceMs === null ? 0 : now() - sinceMs;
+    if (silentMs > (isOpen ? silenceMs : openMsMax)) {
+      connection.abort(new Error("the connection is silent"));
+    } else if (silentMs >= checkMs / 2) {
+      watching.isInDoubt = !(await caller.isReady(endpoint.url)) && waitingSinceMs === sinceMs;
+      if (watching.isInDoubt) {
+        connection.abort(new Error("the node does not answer, or is not ready"));
+      } else if (isOpen && !connection.signal.aborted) {
+        reporter.connected();
+      }
     }
-    hasData = false;
     if (!connection.signal.aborted) {
-      timer = after(silenceMs, () => void check());
+      timer = after(checkMs, () => void check());
     }
   };
-  let timer = after(silenceMs, () => void check());
+  async function* timed(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    for await (const chunk of chunks) {
+      waitingSinceMs = null;
+      yield chunk;
+      waitingSinceMs = now();
+    }
+  }
+  let timer = after(checkMs, () => void check());
   signals.forEach((signal) => signal.addEventListener("abort", end));
   try {
+    signals.forEach((signal) => signal.throwIfAborted());
     const headers = position === undefined ? {} : { [headerNames.lastEventId]: position };
     const path = watchPath(options, position === undefined);
     const answer = await caller.open(endpoint, path, headers, connection.signal);
-    for await (const event of parseEvents(answer.chunks())) {
-      hasData = true;
-      yield event;
+    isOpen = watching.hasAnswered = true;
+    // A node that is cut off from the others accepts a watch, but has no changes to send.
+    if (!watching.isInDoubt || (await caller.isReady(endpoint.url))) {
+      watching.isInDoubt = false;
+      reporter.connected();
     }
+    yield* parseEvents(timed(answer.chunks()));
+  } catch (error) {
+    throw connection.signal.aborted ? connection.signal.reason : error;
   } finally {
     end();
     timer.cancel();

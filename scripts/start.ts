@@ -153,7 +153,7 @@ async function busiestNode(url: string, protection: Protection | null): Promise<
   // Ignore errors: the first token is no longer valid after another administrator has received a
   // token.
   const answer = await caller.call(request).catch(() => null);
-  caller.close();
+  await caller.close();
   const shards = answer === null ? [] : listOf(parseDocument(answer.body)["shards"]);
   const led = Map.groupBy(shards, ({ leader }) => String(leader ?? "n1"));
   return [...led].toSorted(([, a], [, b]) => b.length - a.length)[0]?.[0] ?? "n1";

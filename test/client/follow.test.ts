@@ -5,21 +5,7 @@ import { setImmediate } from "node:timers/promises";
 import { Flotilla as BrowserFlotilla } from "../../client/browser.ts";
 import { Flotilla, type Mirror } from "../../client/index.ts";
 import { startServer } from "../server/support.ts";
-import { startScriptedNode, type Step } from "./scripted-node.ts";
-
-/** Sends events and ends the connection. */
-function sends(...events: readonly (readonly [name: string, id: string, data?: object])[]): Step {
-  return (_request, response) => {
-    response.writeHead(200, { "content-type": "text/event-stream" });
-    for (const [name, id, data = {}] of events) {
-      response.write(`event: ${name}\nid: ${id}\ndata: ${JSON.stringify(data)}\n\n`);
-    }
-    response.end();
-  };
-}
-
-const put = (key: string, revision: string) =>
-  ["put", `v1~${revision}`, { key, value: revision, encoding: "utf8", revision }] as const;
+import { put, sends, startScriptedNode } from "./scripted-node.ts";
 
 test("A watch goes on after the last event when its connection ends", async (context) => {
   const positions: unknown[] = [];

@@ -63,3 +63,20 @@ export function refuses(
 ): Step {
   return answers(status, { code, status, retryable, applied, detail: `${code} by script` });
 }
+
+/** Sends events and ends the connection. */
+export function sends(
+  ...events: readonly (readonly [name: string, id: string, data?: object])[]
+): Step {
+  return (_request, response) => {
+    response.writeHead(200, { "content-type": "text/event-stream" });
+    for (const [name, id, data = {}] of events) {
+      response.write(`event: ${name}\nid: ${id}\ndata: ${JSON.stringify(data)}\n\n`);
+    }
+    response.end();
+  };
+}
+
+/** Returns the event of a put whose value is its revision. */
+export const put = (key: string, revision: string) =>
+  ["put", `v1~${revision}`, { key, value: revision, encoding: "utf8", revision }] as const;
