@@ -4,31 +4,8 @@ import { Entry } from "../values.ts";
 import { Exit, exitCodes } from "./failure.ts";
 import { UsageError, type Input } from "./input.ts";
 import { entryJson } from "./keys.ts";
-import { formatOf, printJson, valueText, write } from "./output.ts";
+import { printJson } from "./output.ts";
 import type { Connection } from "./settings.ts";
-
-/** Prints changes until it is interrupted. */
-export async function watch(input: Input, { client }: Connection): Promise<void> {
-  const isJson = formatOf(input) === "json";
-  const max = input.count("count", Number.MAX_SAFE_INTEGER);
-  const events = client.watch({ prefix: input.args[0] ?? "", initial: input.has("initial") });
-  let count = 0;
-  for await (const event of events) {
-    if (event.type === "synced" || event.type === "reset") {
-      continue;
-    }
-    if (isJson) {
-      const entry = event.type === "put" ? entryJson(event.entry) : { key: event.key };
-      await write(`${JSON.stringify({ kind: event.type, ...entry })}\n`);
-    } else {
-      const value = event.type === "put" ? ` ${valueText(event.entry.value)}` : "";
-      await write(`${event.type} ${event.key}${value}\n`);
-    }
-    if (++count >= max) {
-      return;
-    }
-  }
-}
 
 /** Runs a transaction that is written in JSON. */
 export async function txn(input: Input, { client }: Connection): Promise<void> {

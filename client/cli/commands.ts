@@ -31,10 +31,14 @@ export const programs: Readonly<
 
 const ttlOption = { "--ttl <duration>": "delete the key after this time, such as 30s or 1h" };
 const countOption = { "--count <n>": "stop after this number of lines" };
+const graceOption = {
+  "--grace <duration>": "time that the command has to end after a signal, before SIGKILL (10s)",
+};
 const lockOptions = {
   "--ttl <duration>": "time after which others get the lock if this machine fails (10s)",
   "--wait <duration>": "give up after this time; 0s tries once",
   "--value <text>": "text that other clients see while this one holds the lock",
+  ...graceOption,
 };
 
 const keyCommands: readonly CommandDescription[] = [
@@ -96,7 +100,7 @@ const keyCommands: readonly CommandDescription[] = [
     group: "Keys",
     options: { "--initial": "print the existing entries first", ...countOption },
     examples: ["flotilla watch session/ --initial --count 1"],
-    load: async () => (await import("./changes.ts")).watch,
+    load: async () => (await import("./watch.ts")).watch,
   },
   {
     usage: "export [prefix]",
@@ -185,6 +189,7 @@ const queueCommands: readonly CommandDescription[] = [
     options: {
       "--ttl <duration>": "time after which another machine gets the job if this one fails (10s)",
       "--count <n>": "stop after this number of jobs",
+      ...graceOption,
     },
     examples: ["flotilla work '{mail}jobs/' --count 1 -- cat"],
     load: async () => (await import("./queues.ts")).work,

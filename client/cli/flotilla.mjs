@@ -10,6 +10,36 @@ const sources = new URL("./main.ts", import.meta.url);
 const compiled = new URL("../../dist/client/cli/main.js", import.meta.url);
 const ownNode = fileURLToPath(new URL("../../node_modules/.bin/node", import.meta.url));
 
+/** Runs the command in a child process, passes signals to it, and ends as it does. */
+async function relaunch() {
+  const { spawn } = await import("node:child_process");
+  const env = { ...process.env, FLOTILLA_LAUNCHER_PID: String(process.pid) };
+  const child = spawn(ownNode, process.argv.slice(1), { stdio: "inherit", env });
+  const pass = (signal) => child.kill(signal);
+  ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"].forEach((signal) => process.on(signal, pass));
+  child.on("exit", (code, signal) => {
+    process.exitCode = code ?? 1;
+    if (signal !== null) {
+      process.off(signal, pass).kill(process.pid, signal);
+    }
+  });
+}
+
+/** Ends this process when the process of `relaunch` is gone, which cannot pass on SIGKILL. */
+function followLauncher() {
+  const launcher = process.env.FLOTILLA_LAUNCHER_PID;
+  delete process.env.FLOTILLA_LAUNCHER_PID;
+  if (launcher !== undefined) {
+    const timer = setInterval(() => {
+      if (String(process.ppid) !== launcher) {
+        clearInterval(timer);
+        process.kill(process.pid, "SIGHUP");
+      }
+    }, 100).unref();
+  }
+}
+
+followLauncher();
 if (!existsSync(sources)) {
   nodeModule.enableCompileCache?.();
   await import(compiled.href);
@@ -17,10 +47,8 @@ if (!existsSync(sources)) {
   nodeModule.enableCompileCache();
   await import(sources.href);
 } else if (existsSync(ownNode)) {
-  const { spawnSync } = await import("node:child_process");
   // This version of Node.js cannot run the sources. Use the version that the repository installs.
-  const { status } = spawnSync(ownNode, process.argv.slice(1), { stdio: "inherit" });
-  process.exitCode = status ?? 1;
+  await relaunch();
 } else {
   console.error("flotilla needs its dependencies: run npm ci");
   process.exitCode = 1;

@@ -1,26 +1,30 @@
-import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { hostname } from "node:os";
+import { hasCode } from "../errors.ts";
+import type { FlotillaClient } from "../flotilla.ts";
 import type { Lock } from "../lock.ts";
-import { after } from "../time.ts";
 import { holderOf, keyOf, listOf, parseDocument, pathWith, paths, text } from "../wire.ts";
 import { textOf } from "../values.ts";
 import { Exit, exitCodes } from "./failure.ts";
+import { Interrupts } from "./guard/interrupts.ts";
+import { Runner, type Outcome } from "./guard/runner.ts";
 import type { Input } from "./input.ts";
-import { formatOf, note, print, printJson, printTable } from "./output.ts";
+import { formatOf, note, noteConnection, printJson, printTable, write } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
-/** Time after which a command that ignores SIGTERM is killed. */
-const endMs = 5000;
+/** Time limit of the check whether a lock is still held after its command. */
+const confirmMs = 1000;
 
 /** Holds a lock while a command runs, or until it is interrupted. */
 export async function lock(input: Input, { client }: Connection): Promise<void> {
-  const held = await client.lock(input.argument(0), optionsOf(input));
-  const code = await runWith(held, input.rest);
-  await held.release();
-  if (held.signal.aborted) {
-    throw new Exit(exitCodes.preconditionFailed, `the lock ${held.name} was lost`);
-  }
-  process.exitCode = code;
+  await holdInTurns(
+    input,
+    client,
+    () => {},
+    (name) => {
+      throw new Exit(exitCodes.preconditionFailed, `the lock ${name} was lost`);
+    },
+  );
 }
 
 /**
@@ -28,14 +32,69 @@ export async function lock(input: Input, { client }: Connection): Promise<void> 
  * elected again.
  */
 export async function elect(input: Input, { client }: Connection): Promise<void> {
-  const [name = ""] = input.args;
-  await client.elect(name, optionsOf(input), async (leadership) => {
-    note(`elected, token ${leadership.token}`);
-    process.exitCode = await runWith(leadership, input.rest);
-    if (leadership.signal.aborted) {
-      note("the leadership was lost; waiting for the next election");
+  await holdInTurns(
+    input,
+    client,
+    (token) => note(`elected, token ${token}`),
+    () => note("the leadership was lost; waiting for the next election"),
+  );
+}
+
+/** Acquires a lock and runs the command. If the lock is lost and `onLost` returns, starts again. */
+async function holdInTurns(
+  input: Input,
+  client: FlotillaClient,
+  onHeld: (token: string) => void,
+  onLost: (name: string) => void,
+): Promise<void> {
+  const name = input.argument(0);
+  const interrupts = new Interrupts();
+  const options = { ...optionsOf(input), signal: interrupts.signal, onConnection: noteConnection };
+  const runner = input.rest.length > 0 ? await Runner.start(input) : null;
+  interrupts.onSignal = (signal) => runner?.pass(signal);
+  try {
+    while (!interrupts.hasArrived()) {
+      await using held = await client.lock(name, options).catch(interrupts.ignore);
+      if (held === null || interrupts.hasArrived()) {
+        break;
+      }
+      onHeld(held.token);
+      const { code, wasCut } = await (runner?.run(held, { env: { FLOTILLA_LOCK: name } }) ??
+        holdUntil(held, interrupts.signal));
+      if (!wasCut && !(await wasTaken(client, held))) {
+        process.exitCode = code;
+        return;
+      }
+      onLost(name);
     }
-  });
+    interrupts.endBySignal();
+  } finally {
+    runner?.close();
+  }
+}
+
+/** Prints the token, and waits until `stop` is aborted or the lock is lost. */
+async function holdUntil(held: Lock, stop: AbortSignal): Promise<Outcome> {
+  await write(`${held.token}\n`);
+  const over = AbortSignal.any([held.signal, stop]);
+  if (!over.aborted) {
+    await once(over, "abort");
+  }
+  return { code: exitCodes.ok, wasCut: held.signal.aborted };
+}
+
+/**
+ * Returns whether somebody has released the lock by force since its last renewal. Returns false if
+ * no node says so, because the lock has then not expired while the command ran.
+ */
+async function wasTaken(client: FlotillaClient, held: Lock): Promise<boolean> {
+  const holder = await client.holder(held.name, { timeout: confirmMs }).catch(() => held);
+  return holder?.token !== held.token && (held.remainingMs > 0 || isRefused(held));
+}
+
+/** Returns whether a node has refused to renew the lock. */
+function isRefused({ signal }: Lock): boolean {
+  return signal.reason instanceof Error && hasCode(signal.reason.cause, "lock_lost");
 }
 
 /** Lists the locks that are held. */
@@ -79,42 +138,4 @@ function optionsOf(input: Input) {
     ...(wait === undefined ? {} : { wait }),
     ...(value === undefined ? {} : { value }),
   };
-}
-
-/**
- * Runs a command and returns its exit code. Ends the command when the lock is lost, and forwards
- * SIGINT and SIGTERM to the command. Without a command, waits for one of these signals.
- */
-async function runWith(held: Lock, [program, ...args]: readonly string[]): Promise<number> {
-  if (program === undefined) {
-    print(held.token);
-    await new Promise<void>((resolve) => {
-      process.once("SIGINT", () => resolve());
-      process.once("SIGTERM", () => resolve());
-      held.signal.addEventListener("abort", () => resolve());
-    });
-    return 0;
-  }
-  const env = { ...process.env, FLOTILLA_LOCK: held.name, FLOTILLA_LOCK_TOKEN: held.token };
-  const child = spawn(program, args, { stdio: "inherit", env });
-  const pass = (signal: NodeJS.Signals): void => void child.kill(signal);
-  process.on("SIGINT", pass);
-  process.on("SIGTERM", pass);
-  held.signal.addEventListener("abort", () => {
-    child.kill("SIGTERM");
-    const timer = after(endMs, () => child.kill("SIGKILL"));
-    child.once("exit", () => timer.cancel());
-  });
-  try {
-    return await new Promise<number>((resolve, reject) => {
-      child.once("error", () => reject(new Exit(exitCodes.usage, `${program} cannot be started`)));
-      child.once("exit", (code) => resolve(code ?? exitCodes.error));
-    });
-  } catch (error) {
-    await held.release();
-    throw error;
-  } finally {
-    process.off("SIGINT", pass);
-    process.off("SIGTERM", pass);
-  }
 }

@@ -1,5 +1,6 @@
 import { fstatSync, writeSync } from "node:fs";
 import { styleText } from "node:util";
+import type { ConnectionState } from "../connection.ts";
 import { Exit, exitCodes } from "./failure.ts";
 import { reasonOf, UsageError, type Input } from "./input.ts";
 
@@ -90,6 +91,11 @@ function sendToFile(bytes: Uint8Array): void {
 /** Prints a note for people to the standard error, separate from the output of the command. */
 export function note(line: string): void {
   process.stderr.write(`${line}\n`);
+}
+
+/** Tells the user that a command that waits has lost its connection, or has it again. */
+export function noteConnection(state: ConnectionState): void {
+  note(state.isConnected ? "connected again" : `not connected, still trying: ${state.reason}`);
 }
 
 /** Prints a JSON document, with indentation if the output is a terminal. */

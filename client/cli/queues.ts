@@ -1,9 +1,12 @@
-import { spawn } from "node:child_process";
+import { FlotillaError, hasCode } from "../errors.ts";
+import type { FlotillaClient } from "../flotilla.ts";
 import type { Job } from "../queue.ts";
-import { Exit, exitCodes } from "./failure.ts";
+import { describeFailure, Exit, exitCodes } from "./failure.ts";
+import { Interrupts } from "./guard/interrupts.ts";
+import { Runner } from "./guard/runner.ts";
 import type { Input } from "./input.ts";
 import { valueOf } from "./keys.ts";
-import { note, print } from "./output.ts";
+import { note, noteConnection, print } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /** Adds a job to a queue and prints its key. */
@@ -11,39 +14,90 @@ export async function enqueue(input: Input, { client }: Connection): Promise<voi
   print(await client.enqueue(input.argument(0), await valueOf(input.args[1])));
 }
 
-/** Runs a command for each job of a queue, until it is interrupted. */
+/**
+ * Runs a command for each job of a queue, until it is interrupted. After the first SIGINT or
+ * SIGTERM, the current job runs to its end. Any other signal ends the job, too.
+ */
 export async function work(input: Input, { client }: Connection): Promise<void> {
-  const [program = "", ...args] = input.rest;
   const max = input.count("count", Number.MAX_SAFE_INTEGER);
-  const stop = new AbortController();
-  process.on("SIGINT", () => stop.abort());
-  process.on("SIGTERM", () => stop.abort());
-  const options = { ttl: input.duration("ttl") ?? 10_000, signal: stop.signal };
+  const interrupts = new Interrupts();
+  const ttl = input.duration("ttl") ?? 10_000;
+  const options = { ttl, signal: interrupts.signal, onConnection: noteConnection };
+  const runner = await Runner.start(input);
   let count = 0;
-  await client.work(input.argument(0), options, async (job) => {
-    const code = await runFor(job, program, args);
-    if (code !== 0) {
-      throw new Exit(
-        exitCodes.error,
-        `the command ended with ${code}, so ${job.name} returns to the queue`,
-      );
+  try {
+    while (count < max && !interrupts.hasArrived()) {
+      await using job = await client.take(input.argument(0), options).catch(interrupts.ignore);
+      if (job !== null && !interrupts.hasArrived() && (await run(job, runner, interrupts))) {
+        count += (await finish(job, client)) ? 1 : 0;
+      }
     }
-    if (++count >= max) {
-      stop.abort();
+    if (interrupts.last !== null && !isGentle(interrupts.last)) {
+      interrupts.endBySignal();
     }
-  });
-  note(`${count} ${count === 1 ? "job" : "jobs"} done`);
+  } finally {
+    runner.close();
+    note(`${count} ${count === 1 ? "job" : "jobs"} done`);
+  }
 }
 
-/** Runs a command with the value of a job as its standard input, and returns its exit code. */
-function runFor(job: Job, program: string, args: readonly string[]): Promise<number> {
-  const env = { ...process.env, FLOTILLA_JOB: job.name, FLOTILLA_LOCK_TOKEN: job.token };
-  const child = spawn(program, args, { stdio: ["pipe", "inherit", "inherit"], env });
-  // Ignore the error that occurs if the command ends without reading its input.
-  child.stdin.on("error", () => {});
-  child.stdin.end(job.entry.value);
-  return new Promise((resolve, reject) => {
-    child.once("error", () => reject(new Exit(exitCodes.usage, `${program} cannot be started`)));
-    child.once("exit", (code) => resolve(code ?? exitCodes.error));
-  });
+function isGentle(signal: NodeJS.Signals): boolean {
+  return signal === "SIGINT" || signal === "SIGTERM";
+}
+
+/** Runs the command for a job, and returns whether it has done the job. */
+async function run(job: Job, runner: Runner, interrupts: Interrupts): Promise<boolean> {
+  const state = { wasStopped: false };
+  interrupts.onSignal = (signal, isFirst) => {
+    if (isFirst && isGentle(signal)) {
+      note(`waiting for the command of ${job.name}; another signal ends it`);
+    } else {
+      state.wasStopped = true;
+      runner.stop(signal);
+    }
+  };
+  const how = { env: { FLOTILLA_JOB: job.name }, stdin: job.entry.value };
+  const { code, wasCut } = await runner.run(job, how);
+  interrupts.onSignal = null;
+  // A command that was told to end may report success without having done its work.
+  if (wasCut || state.wasStopped) {
+    const cause = wasCut ? "the claim was lost" : "the command was stopped";
+    note(`${cause}, so ${job.name} does not count as done`);
+    return false;
+  }
+  if (code !== 0) {
+    const text = `the command ended with ${code}, so ${job.name} returns to the queue`;
+    if (!interrupts.hasArrived()) {
+      throw new Exit(exitCodes.error, text);
+    }
+    note(text);
+  }
+  return code === 0;
+}
+
+/** Deletes a job from the queue. Returns false if its claim was lost before that. */
+async function finish(job: Job, client: FlotillaClient): Promise<boolean> {
+  try {
+    await job.finish();
+    return true;
+  } catch (error) {
+    if (hasCode(error, "lock_lost")) {
+      // The command may have deleted the job itself, together with storing its result.
+      const isDone = job.remainingMs > 0 && (await client.get(job.entry.keyBytes)) === null;
+      if (!isDone) {
+        note(`the claim was lost, so ${job.name} does not count as done`);
+      }
+      return isDone;
+    }
+    const isUnknown = error instanceof FlotillaError && error.applied === "unknown";
+    const fate = isUnknown ? "may still be in the queue" : "is still in the queue";
+    const { code, text } = describeFailure(error);
+    const message = `the command has succeeded, but ${job.name} ${fate}: ${text}`;
+    if (job.remainingMs > 0) {
+      throw new Exit(code, message);
+    }
+    // The cluster was away for longer than the claim lasts. A worker outlives that.
+    note(message);
+    return false;
+  }
 }

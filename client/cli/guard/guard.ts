@@ -1,0 +1,110 @@
+import { spawn, type ChildProcess } from "node:child_process";
+import { fileURLToPath } from "node:url";
+import { Exit, exitCodes } from "../failure.ts";
+import { note } from "../output.ts";
+import type { Marks } from "./process-tree.ts";
+import { Supervisor, type Order, type Report } from "./supervisor.ts";
+
+/** In a clone of the repository, the guard runs from its source. */
+const mainUrl = new URL(import.meta.url.endsWith(".ts") ? "main.ts" : "main.js", import.meta.url);
+
+/** The program that the guard supervises at present. */
+interface Supervised {
+  readonly marks: Marks;
+  readonly graceMs: number;
+  /** The latest order of each type. */
+  readonly orders: Map<string, Exclude<Order, { type: "begin" }>>;
+  readonly onEnded: (wasCut: boolean) => void;
+}
+
+/**
+ * The connection to the guard process, which supervises one program at a time. If the guard is
+ * killed, this process ends the program itself.
+ */
+export class Guard {
+  readonly #process: ChildProcess;
+  #supervised: Supervised | null = null;
+  #substitute: Supervisor | null = null;
+  #isGone = false;
+
+  private constructor(child: ChildProcess) {
+    this.#process = child;
+    child.on("message", (report: Report) => this.#receive(report));
+    child.on("exit", () => this.#takeOver());
+  }
+
+  /** Starts the guard process, and waits until it is ready. */
+  static async start(): Promise<Guard> {
+    const child = spawn(process.execPath, [fileURLToPath(mainUrl)], {
+      stdio: ["ignore", "ignore", "ignore", "ipc"],
+      // Options such as --inspect are meant for `flotilla` or for the program.
+      env: { ...process.env, NODE_OPTIONS: "" },
+      detached: true,
+      windowsHide: true,
+    });
+    await new Promise((resolve, reject) => {
+      const fail = (): void => reject(new Exit(exitCodes.error, "the guard process cannot start"));
+      child.once("message", resolve).on("error", fail).once("exit", fail);
+    });
+    return new Guard(child);
+  }
+
+  /** Throws if the guard process has ended. */
+  check(): void {
+    if (this.#isGone) {
+      throw new Exit(exitCodes.error, "the guard process was killed, so the command cannot run");
+    }
+  }
+
+  /**
+   * Announces a program. Resolves after the order `exited`, when all its processes have ended. The
+   * result says whether the program was stopped because its claim was ending.
+   */
+  begin(marks: Marks, graceMs: number): Promise<boolean> {
+    this.check();
+    return new Promise((onEnded) => {
+      this.#supervised = { marks, graceMs, orders: new Map(), onEnded };
+      this.#send({ type: "begin", marks, graceMs });
+    });
+  }
+
+  /** Sends an order about the present program. */
+  order(order: Exclude<Order, { type: "begin" }>): void {
+    this.#supervised?.orders.set(order.type, order);
+    this.#substitute?.handle(order);
+    this.#send(order);
+  }
+
+  /** Lets the guard process end. */
+  close(): void {
+    if (this.#process.connected) {
+      this.#process.disconnect();
+    }
+    this.#process.unref();
+  }
+
+  #send(order: Order): void {
+    // An error means that the guard has ended, which `#takeOver` handles.
+    this.#process.send(order, () => {});
+  }
+
+  #receive(report: Report): void {
+    if (report.type === "note") {
+      note(report.text);
+    } else if (report.type === "ended") {
+      this.#supervised?.onEnded(report.wasCut);
+      this.#supervised = null;
+    }
+  }
+
+  #takeOver(): void {
+    this.#isGone = true;
+    if (this.#supervised !== null) {
+      const { marks, graceMs, orders } = this.#supervised;
+      const substitute = new Supervisor(marks, graceMs, (report) => this.#receive(report));
+      this.#substitute = substitute;
+      orders.forEach((order) => substitute.handle(order));
+      substitute.handle({ type: "lost" });
+    }
+  }
+}

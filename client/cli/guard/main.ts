@@ -1,0 +1,31 @@
+/**
+ * The guard: a process that ends the program of `lock`, `elect` or `work`, also when `flotilla`
+ * itself is killed or stopped. It has its own session, so signals of the terminal do not reach it.
+ */
+import { Supervisor, type Order, type Report } from "./supervisor.ts";
+
+// A command that kills processes by name must not kill the guard together with `flotilla`.
+process.title = "claim-guard";
+// The guard ends after `flotilla` and the program, even if a service manager signals them all.
+for (const signal of ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"]) {
+  process.on(signal, () => {});
+}
+
+function report(message: Report): void {
+  // An error means that `flotilla` has ended, which the event `disconnect` handles.
+  process.send?.(message, () => {});
+}
+
+let supervisor: Supervisor | null = null;
+process.on("message", (order: Order) => {
+  if (order.type === "begin") {
+    supervisor = new Supervisor(order.marks, order.graceMs, report);
+  } else {
+    supervisor?.handle(order);
+  }
+});
+process.on("disconnect", () => {
+  supervisor?.handle({ type: "lost" });
+  supervisor?.handle({ type: "exited" });
+});
+report({ type: "ready" });

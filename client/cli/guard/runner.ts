@@ -1,0 +1,143 @@
+import { spawn, type ChildProcess } from "node:child_process";
+import { randomUUID } from "node:crypto";
+import { closeSync, openSync } from "node:fs";
+import type { Lock } from "../../lock.ts";
+import { Exit, exitCodes } from "../failure.ts";
+import type { Input } from "../input.ts";
+import { Guard } from "./guard.ts";
+import { markDescriptor, type Marks } from "./process-tree.ts";
+import { systemMs } from "./supervisor.ts";
+
+/** Without a renewal, a program gets SIGTERM when this share of the time to live remains. */
+const termShare = 0.25;
+/** Without a renewal, a program gets SIGKILL when this share of the time to live remains. */
+const killShare = 0.125;
+
+/** What a run needs besides the claim. */
+export interface RunOptions {
+  /** Variables that the program gets in addition to `FLOTILLA_LOCK_TOKEN`. */
+  readonly env: Readonly<Record<string, string>>;
+  /** The standard input. By default, the program reads that of this process. */
+  readonly stdin?: Uint8Array;
+}
+
+/** How a program has ended. */
+export interface Outcome {
+  /** The exit code. It is 1 if a signal has ended the program. */
+  readonly code: number;
+  /** Whether the program was stopped because its claim was lost or could not be renewed. */
+  readonly wasCut: boolean;
+}
+
+/** Runs the program of a command line, and makes sure that it runs only while a claim is held. */
+export class Runner {
+  readonly #guard: Guard;
+  readonly #words: readonly string[];
+  readonly #graceMs: number;
+  /** With a terminal, the program stays in this process group, so that it can use the terminal. */
+  readonly #hasTerminal = process.platform === "win32" || canOpen("/dev/tty");
+
+  private constructor(guard: Guard, words: readonly string[], graceMs: number) {
+    this.#guard = guard;
+    this.#words = words;
+    this.#graceMs = graceMs;
+  }
+
+  /** Starts the guard. Call `close` at the end. */
+  static async start(input: Input): Promise<Runner> {
+    const graceMs = input.duration("grace") ?? 10_000;
+    return new Runner(await Guard.start(), input.rest, graceMs);
+  }
+
+  /** Runs the program, and resolves when it and all processes that it has started have ended. */
+  async run(claim: Lock, options: RunOptions): Promise<Outcome> {
+    if (claim.remainingMs <= termShare * claim.ttlMs) {
+      return { code: exitCodes.error, wasCut: true };
+    }
+    const guard = this.#guard;
+    const path = `/proc/${process.pid}/comm`;
+    const hasSession = !this.#hasTerminal;
+    const marks = { id: randomUUID(), path: canOpen(path) ? path : null, hasSession };
+    const ended = guard.begin(marks, this.#graceMs);
+    const extend = (): void => {
+      const endMs = systemMs() + claim.remainingMs;
+      const termAtMs = endMs - termShare * claim.ttlMs;
+      guard.order({ type: "deadline", termAtMs, killAtMs: endMs - killShare * claim.ttlMs });
+    };
+    const lose = (): void => guard.order({ type: "lost" });
+    extend();
+    claim.onRenewed = extend;
+    claim.signal.addEventListener("abort", lose);
+    const code = await this.#exitCodeOf(() => this.#spawn(claim, marks, options));
+    guard.order({ type: "exited" });
+    const wasCut = await ended;
+    claim.onRenewed = null;
+    claim.signal.removeEventListener("abort", lose);
+    if (code === null) {
+      throw new Exit(exitCodes.usage, `${this.#words[0]} cannot be started`);
+    }
+    if (wasCut) {
+      guard.check();
+    }
+    return { code, wasCut };
+  }
+
+  /**
+   * Passes on a signal that this process has received. At a terminal, Ctrl-C and Ctrl-\ have
+   * already reached all processes, and an interactive program may go on after them.
+   */
+  pass(signal: NodeJS.Signals): void {
+    const isKey = this.#hasTerminal && (signal === "SIGINT" || signal === "SIGQUIT");
+    this.#guard.order({ type: isKey ? "pass" : "stop", signal });
+  }
+
+  /** Ends all processes of the program: first with `signal`, and after `--grace` with SIGKILL. */
+  stop(signal: NodeJS.Signals): void {
+    this.#guard.order({ type: "stop", signal });
+  }
+
+  /** Lets the guard end. */
+  close(): void {
+    this.#guard.close();
+  }
+
+  /** Returns null if the program cannot be started. */
+  #exitCodeOf(start: () => ChildProcess): Promise<number | null> {
+    return new Promise<number>((resolve, reject) => {
+      const child = start();
+      child.once("error", reject).once("exit", (code) => resolve(code ?? exitCodes.error));
+      if (child.pid !== undefined) {
+        this.#guard.order({ type: "started", pid: child.pid });
+      }
+    }).catch(() => null);
+  }
+
+  #spawn(claim: Lock, marks: Marks, { env, stdin }: RunOptions): ChildProcess {
+    const [program = "", ...args] = this.#words;
+    const mark = marks.path === null ? [] : [openSync(marks.path, "r")];
+    const unused = Array<"ignore">(mark.length * (markDescriptor - 3)).fill("ignore");
+    // Keep the ids of outer runs, so that their guards find these processes, too.
+    const runs = `${process.env["FLOTILLA_LOCK_RUNS"] ?? ""} ${marks.id}`.trim();
+    try {
+      const child = spawn(program, args, {
+        stdio: [stdin === undefined ? "inherit" : "pipe", "inherit", "inherit", ...unused, ...mark],
+        env: { ...process.env, ...env, FLOTILLA_LOCK_TOKEN: claim.token, FLOTILLA_LOCK_RUNS: runs },
+        detached: marks.hasSession,
+      });
+      // Ignore the error that occurs if the program ends without reading its input.
+      child.stdin?.on("error", () => {}).end(stdin);
+      return child;
+    } finally {
+      mark.forEach((descriptor) => closeSync(descriptor));
+    }
+  }
+}
+
+function canOpen(path: string): boolean {
+  try {
+    closeSync(openSync(path, "r"));
+    return true;
+  } catch {
+    return false;
+  }
+}

@@ -1,0 +1,241 @@
+import assert from "node:assert/strict";
+import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { describe, test, type TestContext } from "node:test";
+import { fileURLToPath } from "node:url";
+import { listProcesses, listWithPs } from "../../client/cli/guard/process-table.ts";
+import { Flotilla } from "../../client/index.ts";
+import { startServer } from "../server/support.ts";
+import { eventually } from "../support/eventually.ts";
+
+const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
+const skip = process.platform !== "linux";
+
+/**
+ * A script with four children that ignore signals: a plain one, one without a parent, one in
+ * another session, and one that has neither parent, session nor environment.
+ */
+const stubborn = `
+  child='trap "" INT TERM HUP QUIT; echo $$ >> pids; exec sleep 600'
+  sh -c "$child" &
+  (sh -c "$child" &)
+  setsid sh -c "$child" &
+  (env -i setsid sh -c "$child" &)
+  until [ -f end ]; do sleep 0.05; done`;
+
+const until = (what: string, holds: () => boolean | Promise<boolean>) =>
+  eventually(what, 60_000, async () => (await holds()) || null);
+
+function running(pids: readonly number[]): number[] {
+  return listProcesses().flatMap(({ pid }) => (pids.includes(pid) ? [pid] : []));
+}
+
+/** Starts a server whose clock stands still, and returns the means to run `flotilla` against it. */
+async function setUp(context: TestContext) {
+  const server = await startServer();
+  const { url } = await server.listen();
+  const client = new Flotilla({ endpoints: url });
+  const cwd = mkdtempSync(join(tmpdir(), "flotilla-holding-"));
+  const env = { ...process.env, FLOTILLA_ENDPOINTS: url, FLOTILLA_CONTEXTS: join(cwd, "none") };
+  const read = (name: string) =>
+    existsSync(join(cwd, name)) ? readFileSync(join(cwd, name), "utf8") : "";
+  const pids = () => read("pids").split("\n").filter(Boolean).map(Number);
+  const stops: (() => void)[] = [];
+  context.after(async () => {
+    stops.forEach((stop) => stop());
+    running(pids()).forEach((pid) => process.kill(pid, "SIGKILL"));
+    await client.close();
+    await server.close();
+    rmSync(cwd, { recursive: true, force: true });
+  });
+  const launch = (program: string, args: readonly string[]) => {
+    const child = spawn(program, args, { cwd, env, detached: true });
+    const output = { stdout: "", stderr: "" };
+    child.stdout.on("data", (data: Buffer) => (output.stdout += String(data)));
+    child.stderr.on("data", (data: Buffer) => (output.stderr += String(data)));
+    stops.push(() => child.kill("SIGKILL"));
+    return { child, output, ended: once(child, "close") };
+  };
+  const start = (words: string, script: string, nodeOptions: readonly string[] = []) =>
+    launch(process.execPath, [
+      ...[...nodeOptions, launcher, ...words.split(" ")],
+      ...["--grace", "200ms", "--", "sh", "-c", script],
+    ]);
+  const children = async () => {
+    await until("all children run", () => pids().length >= 4);
+    return pids().slice(0, 4);
+  };
+  const waiters = async () =>
+    (await server.request({ url: "/v1/locks/L" })).json<{ waiters: unknown[] }>().waiters.length;
+  const touch = (name: string) => spawnSync("touch", [name], { cwd });
+  return { server, client, launch, start, children, waiters, read, touch };
+}
+
+describe("No process of a command outlives its lock", { skip, concurrency: 2 }, () => {
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"] as const) {
+    test(`after ${signal}`, async (context) => {
+      const { client, start, children } = await setUp(context);
+      const { child } = start("lock L --ttl 1h", stubborn);
+      const pids = await children();
+      child.kill(signal);
+      await client.lock("L", { wait: "60s" }).then((next) => {
+        assert.deepEqual(running(pids), []);
+        return next.release();
+      });
+    });
+  }
+
+  test("after the command has ended by itself", async (context) => {
+    const { start, children, touch } = await setUp(context);
+    const { ended, output } = start("lock L --ttl 1h", `${stubborn}; exit 7`);
+    const pids = await children();
+    touch("end");
+    assert.deepEqual(await ended, [7, null]);
+    assert.deepEqual(running(pids), []);
+    assert.match(output.stderr, /ending what the command has left/);
+  });
+
+  test("after SIGKILL for the process group of flotilla", async (context) => {
+    const { start, children } = await setUp(context);
+    const { child } = start("elect L --ttl 1h", stubborn);
+    const pids = await children();
+    process.kill(-Number(child.pid), "SIGKILL");
+    await until("the children have ended", () => running(pids).length === 0);
+  });
+
+  test("after SIGKILL for the guard", async (context) => {
+    const { start, children } = await setUp(context);
+    const { child, ended, output } = start("lock L --ttl 1h", stubborn);
+    const pids = await children();
+    const guard = listProcesses().find(({ parent }) => parent === child.pid);
+    process.kill(Number(guard?.pid), "SIGKILL");
+    assert.deepEqual(await ended, [1, null]);
+    assert.deepEqual(running(pids), []);
+    assert.match(output.stderr, /guard process was killed/);
+  });
+
+  for (const signal of ["SIGTERM", "SIGKILL"] as const) {
+    test(`after ${signal} for the launcher of an old Node.js`, async (context) => {
+      const { client, start, children } = await setUp(context);
+      const { child } = start("lock L --ttl 1h", stubborn, ["--no-experimental-strip-types"]);
+      const pids = await children();
+      child.kill(signal);
+      await using _next = await client.lock("L", { wait: "60s" });
+      assert.deepEqual(running(pids), []);
+    });
+  }
+
+  test("while flotilla is stopped", async (context) => {
+    const { start, children } = await setUp(context);
+    const { child, ended } = start("lock L --ttl 4s", stubborn);
+    const pids = await children();
+    child.kill("SIGSTOP");
+    await until("the children have ended", () => running(pids).length === 0);
+    child.kill("SIGCONT");
+    assert.deepEqual(await ended, [4, null]);
+  });
+
+  test("after the lock is lost", async (context) => {
+    const { server, start, children } = await setUp(context);
+    const { ended } = start("lock L --ttl 4s", `trap 'exit 0' TERM; ${stubborn}`);
+    const pids = await children();
+    server.service.advance(60_000);
+    assert.deepEqual(await ended, [4, null]);
+    assert.deepEqual(running(pids), []);
+  });
+});
+
+describe("The command", { skip, concurrency: 2 }, () => {
+  test("lock does not report success if the lock was lost unnoticed", async (context) => {
+    const { server, client, start, touch } = await setUp(context);
+    const { ended } = start("lock L --ttl 1h", "until [ -f end ]; do sleep 0.05; done");
+    await until("the lock is held", async () => (await client.holder("L")) !== null);
+    server.service.advance(2 * 3_600_000);
+    touch("end");
+    assert.deepEqual(await ended, [4, null]);
+  });
+
+  for (const signal of ["SIGINT", "SIGKILL"] as const) {
+    test(`lock leaves the queue after ${signal}`, async (context) => {
+      const { client, start, waiters } = await setUp(context);
+      await using _held = await client.lock("L", { ttl: "1h" });
+      const { child, ended } = start("lock L --ttl 1h", "true");
+      await until("the command waits", async () => (await waiters()) === 1);
+      child.kill(signal);
+      assert.deepEqual(await ended, [null, signal]);
+      await until("the queue is empty", async () => (await waiters()) === 0);
+    });
+  }
+
+  const hasScript = spawnSync("script", ["--version"]).status === 0;
+  test("lock lets a program use the terminal", { skip: !hasScript }, async (context) => {
+    const { launch, children, touch, read } = await setUp(context);
+    const script = `trap 'echo caught > log' INT; read a < /dev/tty; echo $a > log; ${stubborn}`;
+    const quoted = `'${script.replaceAll("'", "'\\''")}'`;
+    const line = `exec ${process.execPath} ${launcher} lock L --grace 200ms -- sh -c ${quoted}`;
+    const { child, ended } = launch("script", ["-qec", line, "/dev/null"]);
+    child.stdin.write("typed\n");
+    const pids = await children();
+    assert.equal(read("log"), "typed\n");
+    child.stdin.write("\x03");
+    await until("Ctrl-C has arrived", () => read("log") === "caught\n");
+    touch("end");
+    assert.deepEqual(await ended, [0, null]);
+    assert.deepEqual(running(pids), []);
+  });
+
+  test("work ends a job whose claim is lost, and does not count it", async (context) => {
+    const { server, client, start, children, read } = await setUp(context);
+    await client.enqueue("{q}/", "job");
+    const script = `echo run >> log; [ -f pids ] && exit 0; trap 'exit 0' TERM; ${stubborn}`;
+    const { ended, output } = start("work {q}/ --ttl 4s --count 1", script);
+    const pids = await children();
+    server.service.advance(60_000);
+    assert.deepEqual(await ended, [0, null]);
+    assert.deepEqual(running(pids), []);
+    assert.equal(read("log"), "run\nrun\n");
+    assert.match(output.stderr, /claim was lost.*\n1 job done\n$/);
+    assert.equal(await client.deletePrefix("{q}/"), 0);
+  });
+
+  test("work does not count a job that it cannot finish", async (context) => {
+    const { server, client, start, read, touch } = await setUp(context);
+    await client.enqueue("{q}/", "job");
+    const script = "echo run >> log; until [ -f end ]; do sleep 0.05; done";
+    const { ended, output } = start("work {q}/ --ttl 1h --count 1", script);
+    await until("the job runs", () => read("log") !== "");
+    server.service.advance(2 * 3_600_000);
+    touch("end");
+    assert.deepEqual(await ended, [0, null]);
+    assert.equal(read("log"), "run\nrun\n");
+    assert.match(output.stderr, /\n1 job done\n$/);
+  });
+
+  test("work finishes its job after SIGTERM, and gives it back after SIGHUP", async (context) => {
+    const { client, start, children, touch, read } = await setUp(context);
+    await client.enqueue("{q}/", "job");
+    const first = start("work {q}/ --ttl 1h", `trap 'exit 0' HUP; ${stubborn}`);
+    const pids = await children();
+    first.child.kill("SIGHUP");
+    assert.deepEqual(await first.ended, [null, "SIGHUP"]);
+    assert.deepEqual(running(pids), []);
+    assert.match(first.output.stderr, /\n0 jobs done\n$/);
+
+    const second = start("work {q}/", "cat > log; until [ -f end ]; do sleep 0.05; done");
+    await until("the job runs again", () => read("log") === "job");
+    second.child.kill("SIGTERM");
+    await until("the signal has arrived", () => second.output.stderr.includes("waiting"));
+    touch("end");
+    assert.deepEqual(await second.ended, [0, null]);
+    assert.match(second.output.stderr, /\n1 job done\n$/);
+  });
+});
+
+test("ps reports this process", { skip: spawnSync("ps").status !== 0 }, () => {
+  const own = listWithPs().find(({ pid }) => pid === process.pid);
+  assert.equal(own?.parent, process.ppid);
+  assert.ok(Number.isFinite(own.start));
+});
