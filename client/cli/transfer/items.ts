@@ -38,7 +38,7 @@ const ttlExcessMsMax = 60_000;
 export const bytesType = "application/octet-stream";
 const textType = "text/plain; charset=utf-8";
 /** The values of an HTTP header. Nodes apply the same rule. */
-const contentTypePattern = /^(?![\t ])[\t\x20-\x7e\x80-\xff]{0,255}(?<![\t ])$/;
+const contentTypePattern = /^(?![\t ])[\t\x20-\x7e\x80-\xff]{1,255}(?<![\t ])$/;
 
 const knownNames = new Set([
   ...["key", "key64", "value", "encoding", "content_type", "expires_in_ms", "ttl", "ttl_ms"],
@@ -123,7 +123,7 @@ export class Place {
 
   #contentType(field: unknown): string {
     if (typeof field !== "string" || !contentTypePattern.test(field)) {
-      throw this.error(`"content_type" must be an HTTP header of up to 255 characters`);
+      throw this.error(`"content_type" must be an HTTP header of 1 to 255 characters`);
     }
     return field;
   }

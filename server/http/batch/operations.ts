@@ -1,4 +1,3 @@
-import { isUtf8 } from "node:buffer";
 import Type, { type Static } from "typebox";
 import type {
   AppendCommand,
@@ -200,11 +199,11 @@ function contentTypeOf(
 }
 
 /**
- * Returns whether text can be the value of a header. It may contain visible ASCII characters, and
- * spaces between them.
+ * Returns whether text can be the value of a header. It may contain the visible characters of
+ * Latin-1, and spaces and tabs between them. A PUT can have the same content types.
  */
 function isHeaderValue(text: string): boolean {
-  return /^[\x21-\x7e]([\x20-\x7e]*[\x21-\x7e])?$/.test(text) && isUtf8(Buffer.from(text));
+  return /^(?![\t ])[\t\x20-\x7e\x80-\xff]+(?<![\t ])$/.test(text);
 }
 
 function ttlOf(ttl: string | undefined, where: string): TtlChange {

@@ -93,6 +93,15 @@ function readRawBodies(app: FastifyInstance, kit: RouteKit): void {
   // Do not use "*", but a pattern that matches every content type. Fastify remembers a parser that
   // it has found by a pattern. With "*", it repeats the search for every request.
   app.addContentTypeParser(/^/, (request, _payload, done) => readBody(request, limit, done));
+  // Fastify refuses content types without the form `type/subtype`, which a batch accepts. Show it
+  // another one. The client's content type stays in `request.raw`.
+  app.addHook("onRequest", (request, _reply, next) => {
+    const type = request.raw.headers["content-type"] ?? "";
+    if (type !== "" && !/^[\w.+-]+\/[\w.+-]+(;|$)/.test(type)) {
+      request.headers = { "content-type": "application/octet-stream" };
+    }
+    next();
+  });
 }
 
 function valueTooLarge({ config: { valueBytesMax } }: RouteKit): ServiceError {

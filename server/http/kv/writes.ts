@@ -304,7 +304,7 @@ function bodyOf(request: FastifyRequest): Uint8Array {
 }
 
 function contentTypeOf(request: FastifyRequest): string {
-  const type = request.headers["content-type"];
+  const type = request.raw.headers["content-type"];
   // curl sends the content type of web forms with every `--data`, so this type says nothing about
   // the value.
   if (type === undefined || type === "application/x-www-form-urlencoded") {
