@@ -3,7 +3,7 @@ export function toBase64(bytes: Uint8Array, form: "base64" | "base64url"): strin
   // Large arrays do not fit into the arguments of one call.
   let text = "";
   for (let at = 0; at < bytes.length; at += 8192) {
-    text += String.fromCharCode(...bytes.subarray(at, at + 8192));
+    text += Reflect.apply(String.fromCharCode, null, bytes.subarray(at, at + 8192));
   }
   const encoded = btoa(text);
   return form === "base64"
@@ -14,7 +14,11 @@ export function toBase64(bytes: Uint8Array, form: "base64" | "base64url"): strin
 /** Decodes base64 and base64url. */
 export function fromBase64(text: string): Uint8Array {
   const decoded = atob(text.replaceAll("-", "+").replaceAll("_", "/"));
-  return Uint8Array.from(decoded, (character) => character.charCodeAt(0));
+  const bytes = new Uint8Array(decoded.length);
+  for (let at = 0; at < bytes.length; at++) {
+    bytes[at] = decoded.charCodeAt(at);
+  }
+  return bytes;
 }
 
 /**

@@ -1,0 +1,160 @@
+import assert from "node:assert/strict";
+import { Readable } from "node:stream";
+import { describe, test } from "node:test";
+import fc from "fast-check";
+import { readItems, type FileFormat } from "../../client/cli/transfer/formats.ts";
+import type { Item } from "../../client/cli/transfer/items.ts";
+import { JsonReader } from "../../client/cli/transfer/json-reader.ts";
+import { fuzzParameters } from "../support/seed.ts";
+
+async function read(content: string | Buffer, format?: FileFormat, mayBePartial = false) {
+  const warnings: string[] = [];
+  const reading = { name: "file", mayBePartial, warn: (text: string) => warnings.push(text) };
+  const chunks = Readable.from([Buffer.from(content)]);
+  const items: Item[] = await Readable.from(readItems(chunks, format, reading)).toArray();
+  const values = Object.fromEntries(items.map(({ key, value }) => [`${key}`, `${value}`]));
+  return { items, values, warnings: warnings.join("\n") };
+}
+
+const base64 = (text: string) => Buffer.from(text).toString("base64");
+const lines = (...documents: object[]) => documents.map((each) => JSON.stringify(each)).join("\n");
+
+describe("import recognises", () => {
+  const values = { city: "Köln, Süd", port: "80", none: "" };
+  const pairs = Object.entries(values);
+  const kvs = pairs.map(([key, value]) => ({
+    key: base64(key),
+    mod_revision: 4,
+    ...(value === "" ? {} : { value: base64(value) }),
+  }));
+  const files = {
+    "lines of an older export": lines(...pairs.map(([key, value]) => ({ key, value }))),
+    "the output of etcdctl": JSON.stringify({ header: { revision: 4 }, kvs, count: 3 }),
+    "the keys of etcd in lines": lines(...kvs),
+    "an export of Consul": JSON.stringify(
+      pairs.map(([key, value]) => ({ key, flags: 0, value: base64(value) })),
+      null,
+      "\t",
+    ),
+    "a flat object": '{\n"city": "Köln, Süd",\n"port": 80,\n"none": ""\n}',
+    ".env": '# Settings\ncity="Köln, Süd"\nexport port = 80 # HTTP\nnone=',
+    CSV: 'key,value\ncity,"Köln, Süd"\nport,80\nnone,',
+    "CSV with a title and semicolons": "Settings;\n;\nVALUE;Key\nKöln, Süd;city\n80;port\n;\n;none",
+    "CSV with tabs": "key\tvalue\ncity\tKöln, Süd\nport\t80\nnone\t",
+  };
+  for (const [name, text] of Object.entries(files)) {
+    test(`${name}, also as Windows writes it`, async () => {
+      const windows = `\ufeff\r\n${text.replaceAll("\n", "\r\n\r\n")}\r\n`;
+      for (const content of [text, windows, Buffer.from(windows, "utf16le")]) {
+        assert.deepEqual((await read(content)).values, values);
+      }
+    });
+  }
+});
+
+describe("import names the line and the cause of", () => {
+  const good = '{"key":"a","value":"b"}\n';
+  const field = (more: string) => `${good}{"key":"c","value":"d",${more}}`;
+  const mistakes: Record<string, [content: string | Buffer, message: RegExp]> = {
+    "text after blank lines": [`\n\n${good}\nbad\n`, /line 5: not valid JSON/],
+    "a line that is cut off": [`${good}{"key":"c","value":\n${good}`, /line 2: not valid JSON/],
+    "Latin-1": [Buffer.from(`${good}{"key":"é"}`, "latin1"), /line 2: .* not valid UTF-8/],
+    "wrong base64": [
+      `${good}{"key":"c","value":"hi you!","encoding":"base64"}`,
+      /line 2: .*base64/,
+    ],
+    "a wrong key64": ['{"key64":"a*b","value":""}', /line 1: "key64" is not base64/],
+    "an unknown encoding": [field('"encoding":"hex"'), /line 2: "encoding" must be/],
+    "a ttl without a unit": [field('"ttl":10'), /line 2: "ttl" must be a duration/],
+    "a negative time": [field('"expires_in_ms":-1'), /line 2: "expires_in_ms" must be/],
+    "two times": [field('"ttl":"1s","expires_in_ms":5'), /line 2: there is both/],
+    "a misspelt field": [field('"expires_in":5'), /line 2: the field "expires_in" is unknown/],
+    "a wrong content type": [field('"content_type":"a\\nb"'), /line 2: "content_type"/],
+    "half of a character": ['{"key":"a","value":"\\ud800"}', /line 1: .* surrogate/],
+    "a missing value": ['{"key":"a","vaule":"b"}', /line 1: expected the fields/],
+    "a nested object": ['{"a":"b",\n"c":{"d":1}}', /line 2: the value of "c" must be text/],
+    "an object that is cut off": ['{"a":"b",\n"c":"d"', /line 2: .* end of the file/],
+    "a list that is cut off": ['[{"key":"a","flags":0,"value":""}\n', /line 2: .* end of the file/],
+    "a list that may be base64": ['[{"key":"a","value":"abcd"}]', /line 1: use --format consul/],
+    "a row with too many cells": ['key,value\r\na,"1\r\n2"\r\n\r\nb,1,5', /line 5: .* has 3/],
+    "a row with too few cells": ["key,value\na", /line 2: .* has 1/],
+    "an open quote in CSV": ['Title\nkey,value\na,b\nc,"d\ne,f', /line 4: a quote is not closed/],
+    "a line without = in .env": ["A=1\n\nB 2", /line 3: expected NAME=value/],
+    "an unclear # in .env": ["A=1\nB=pass#word", /line 2: # may begin a comment/],
+    "an open quote in .env": ['A=1\nB="2\nC=3', /line 2: a quote is not closed/],
+    "text after a quote in .env": ['A="say \\"hi\\""', /line 1: text follows the closing/],
+    "an unknown format": ["\na,b\nc,d", /line 2: the format is unknown/],
+  };
+  for (const [name, [content, message]] of Object.entries(mistakes)) {
+    test(name, () => assert.rejects(read(content), { message }));
+  }
+});
+
+test("import reads every way to write a time to live and an encoding", async () => {
+  const { items } = await read(
+    lines(
+      { key: "a", value: "aGk=", encoding: "BASE64", ttl: "10s" },
+      { key: "b", value: "hi", expires_in_ms: "10000" },
+      { key: "c", value: "hi", expires_in_ms: 10_000, ttl_ms: 60_000 },
+    ),
+  );
+  const table = await read("key,value,TTL,Encoding\nd,aGk=,10s,base64\ne,hi,10s,");
+  const found = [...items, ...table.items].map(({ value, ttlMs }) => `${value} ${ttlMs}`);
+  assert.deepEqual(found, Array(5).fill("hi 10000"));
+});
+
+test("import keeps values as they are written", async () => {
+  const object = await read('{"big":12345678901234567890,"price":1.50,"mark":"\ufeffa\u2028"}');
+  assert.deepEqual(object.values, {
+    big: "12345678901234567890",
+    price: "1.50",
+    mark: "\ufeffa\u2028",
+  });
+  const env = await read("A='x # y'\nB=\"1\r\n2\"\nC=\"1\\n2\"\nD=a=b\nE='$A\\n'");
+  assert.deepEqual(env.values, { A: "x # y", B: "1\n2", C: "1\n2", D: "a=b", E: "$A\\n" });
+  const csv = await read('key,value\n007, a \nb,"""x""\r\ny"');
+  assert.deepEqual(csv.values, { "007": " a ", b: '"x"\r\ny' });
+  const forced = await read('{"key":"a","value":"b"}', "json");
+  assert.deepEqual(forced.values, { key: "a", value: "b" });
+});
+
+test("import warns of everything that it does not store", async () => {
+  const etcd = await read(lines({ kvs: [{ key: "YQ==", value: "Yg==", lease: 7 }], more: true }));
+  assert.match(etcd.warnings, /lease.*\n.*more keys/);
+  assert.match((await read('[{"key":"a","flags":1,"value":""}]')).warnings, /flags/);
+  assert.match((await read("key,value,note\na,b,c")).warnings, /"note" is unknown/);
+  assert.match((await read("")).warnings, /empty/);
+});
+
+test("import notices an export whose end is missing, also before another export", async () => {
+  const first = { key: "a", value: "", export_start: true };
+  const last = { key: "c", value: "", export_count: 2 };
+  assert.equal((await read(lines(first, last, first, last))).warnings, "");
+  await assert.rejects(read(lines(first)), /incomplete/);
+  await assert.rejects(read(lines(first, first, last)), /incomplete/);
+  assert.match((await read(lines(first), undefined, true)).warnings, /incomplete/);
+  const edited = await read(lines(first, { ...last, export_count: 3 }));
+  assert.match(edited.warnings, /had 3 keys, but this file has 2/);
+});
+
+test("JSON is read the same wherever its pieces end", async () => {
+  const documents = fc.array(
+    fc.oneof(fc.jsonValue(), fc.string({ unit: fc.constantFrom(...'\\"{]') })),
+  );
+  const property = fc.asyncProperty(
+    documents,
+    fc.integer({ min: 1, max: 9 }),
+    async (all, size) => {
+      const text = JSON.stringify(all, null, size % 2);
+      const pieces = text.match(new RegExp(`.{1,${size}}`, "gs")) ?? [];
+      const reader = new JsonReader(Readable.from(pieces), "file");
+      const values = [];
+      for await (const _ of reader.elements()) {
+        values.push((await reader.value()).value);
+      }
+      assert.deepEqual(values, JSON.parse(text));
+      assert.equal(reader.line, text.split("\n").length);
+    },
+  );
+  await fc.assert(property, fuzzParameters(200));
+});
