@@ -14,7 +14,8 @@ const viewBytesMin = 96;
  * Returns the xxHash32 of `bytes[start, end)` as an unsigned 32-bit number. The result must never
  * change, because positions on the ring and state digests depend on it. It is not a cryptographic
  * hash. Requests call this function more often than any other, so it takes the range as numbers:
- * hashing a key creates no objects.
+ * hashing a key creates no objects. It is not taken from a library, because the client shares this
+ * code and must always find the same shard as the nodes.
  *
  * Source: the xxHash specification, https://github.com/Cyan4973/xxHash/blob/dev/doc/xxhash_spec.md.
  */

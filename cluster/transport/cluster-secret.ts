@@ -27,8 +27,9 @@ export interface Proven {
 }
 
 /**
- * The secret that all nodes of a cluster share. While operators replace the secret, a node has two.
- * It then accepts every peer that knows at least one of them.
+ * The secret that all nodes of a cluster share. It keeps strangers out of a cluster that has no
+ * certificates. While operators replace the secret, a node has two. It then accepts every peer that
+ * knows at least one of them.
  */
 export class ClusterSecret {
   readonly #keys: readonly string[];

@@ -6,6 +6,7 @@ export const sealBytes = 4;
 /**
  * Computes CRC32C (Castagnoli), as used by LevelDB, iSCSI and ext4. It detects every burst error of
  * up to 32 bits. For data in several pieces, pass the checksum of the previous piece as `seed`.
+ * Stored data needs this polynomial; `zlib.crc32` has another one.
  *
  * The algorithm is "slicing by 16". For records of usual size, it is faster in plain JavaScript
  * than a native call or a DataView. The loops call no functions: V8 inlines a call only if it is

@@ -21,7 +21,8 @@ const newestShare = 1 / 8;
  *
  * A sync of a growing file must also write its new size and the places of its new blocks. A sync
  * that only overwrites blocks takes half as long. LevelDB writes at positions that it counts
- * itself, so it overwrites the zeros. It ignores zeros at the end of a log.
+ * itself, so it overwrites the zeros. It ignores zeros at the end of a log. With one connection,
+ * three nodes write 1.12 times as much (median of nine alternating rounds).
  *
  * The zeros never replace data, because they are appended to the file while no write is in
  * progress.
