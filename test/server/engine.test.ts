@@ -46,7 +46,9 @@ test("a heap may grow less when it nears half of the memory budget", () => {
   assert.deepEqual(growths, [120, 120, 60, 20, 20]);
 });
 
-test("V8's background threads have a lower priority than the main thread", () => {
+const skip = Number.parseInt(process.versions.node, 10) < 24 && "this Node does not name threads";
+
+test("V8's background threads have a lower priority than the main thread", { skip }, () => {
   const program = `
     import { readdirSync, readFileSync } from "node:fs";
     import { getPriority } from "node:os";
