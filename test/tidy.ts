@@ -126,6 +126,7 @@ const dependencyPlaces: Readonly<Record<string, string>> = {
   "classic-level": "storage/",
   "@grpc/grpc-js": "cluster/transport/",
   "@grpc/proto-loader": "cluster/transport/",
+  protobufjs: "cluster/transport/",
   fastify: "server/http/",
   "@fastify/": "server/http/",
   // The browser loads these two packages from the node.

@@ -1,23 +1,18 @@
-import { assert, unreachable } from "../assert.ts";
-import type {
-  AppendEntries,
-  AppendEntriesResponse,
-  Message,
-  MessageType,
-} from "../raft/message.ts";
+import { assert } from "../assert.ts";
 import { payloadSlabs } from "../multiraft/kept-bytes.ts";
+import type { ShardMessage } from "../multiraft/transport.ts";
+import type { AppendEntries, AppendEntriesResponse, Message } from "../raft/message.ts";
 import {
-  isNodeId,
   LogIndex,
-  NodeId,
-  ShardId,
   Term,
-  type Configuration,
   type Entry,
   type EntryType,
+  type NodeId,
+  type ShardId,
   type SnapshotMetadata,
 } from "../types.ts";
-import { WireError, type WireReader, type WireWriter } from "./wire.ts";
+import { required, toBytes, toNodeId, toNumber, WireError } from "./wire.ts";
+import type { Decoded, Uint64 } from "./wire.ts";
 
 /** Sender and receiver of all Raft messages on a stream. The messages do not repeat these ids. */
 export interface Route {
@@ -25,442 +20,213 @@ export interface Route {
   readonly to: NodeId;
 }
 
+type AppendResult = AppendEntriesResponse["result"];
+
+/** The decoded body of a Raft message, if it has the same fields as the message. */
+type Body<Type> = Decoded<Extract<Message, { type: Type }>>;
+
+/** The decoded fields of a `oneof`. The field `Name` says which of them is present. */
+type OneOf<Name extends string, Fields> =
+  | { [Field in keyof Fields]: Record<Name, Field> & Pick<Fields, Field> }[keyof Fields]
+  | Record<Name, undefined>;
+
+interface WireBodies {
+  requestPreVote: Body<"RequestPreVote">;
+  requestPreVoteResponse: Body<"RequestPreVoteResponse">;
+  requestVote: Body<"RequestVote">;
+  requestVoteResponse: Body<"RequestVoteResponse">;
+  appendEntries: Decoded<Omit<AppendEntries, "entries">> & { entries: readonly WireEntry[] };
+  appendEntriesResponse: {
+    [Type in AppendResult["type"]]: Decoded<Extract<AppendResult, { type: Type }>> | null;
+  };
+  heartbeat: Body<"Heartbeat">;
+  heartbeatResponse: Body<"HeartbeatResponse">;
+  installSnapshot: { snapshot: WireSnapshot | null };
+  timeoutNow: object;
+  readIndex: Body<"ReadIndex">;
+  readIndexResponse: { context: Uint64; index: Uint64 };
+  commitNotice: Body<"CommitNotice">;
+}
+
+interface WireEntry {
+  readonly term: Uint64;
+  readonly type: number;
+  readonly payload: Uint8Array;
+}
+
+/** A decoded `ShardMessage`. */
+export type WireShardMessage = { shard: ShardId; term: Uint64 } & OneOf<"body", WireBodies>;
+
+/** A decoded `SnapshotMetadata`. */
+export type WireSnapshot = Decoded<Omit<SnapshotMetadata, "configuration">> & {
+  readonly configuration: SnapshotMetadata["configuration"] | null;
+};
+
+/** The field of `ShardMessage` for each type of Raft message. */
 const bodyFields = {
-  RequestPreVote: 3,
-  RequestPreVoteResponse: 4,
-  RequestVote: 5,
-  RequestVoteResponse: 6,
-  AppendEntries: 7,
-  AppendEntriesResponse: 8,
-  Heartbeat: 9,
-  HeartbeatResponse: 10,
-  InstallSnapshot: 11,
-  TimeoutNow: 12,
-  ReadIndex: 13,
-  ReadIndexResponse: 14,
-  CommitNotice: 15,
-} as const satisfies Record<MessageType, number>;
+  RequestPreVote: "requestPreVote",
+  RequestPreVoteResponse: "requestPreVoteResponse",
+  RequestVote: "requestVote",
+  RequestVoteResponse: "requestVoteResponse",
+  AppendEntries: "appendEntries",
+  AppendEntriesResponse: "appendEntriesResponse",
+  Heartbeat: "heartbeat",
+  HeartbeatResponse: "heartbeatResponse",
+  InstallSnapshot: "installSnapshot",
+  TimeoutNow: "timeoutNow",
+  ReadIndex: "readIndex",
+  ReadIndexResponse: "readIndexResponse",
+  CommitNotice: "commitNotice",
+} as const satisfies { [Type in Message["type"]]: Uncapitalize<Type> & keyof WireBodies };
 
 const entryTypes = ["command", "noop", "config"] as const satisfies readonly EntryType[];
 
-/** Writes the body of a Raft message as a field of `ShardMessage`. */
-export function writeMessage(writer: WireWriter, message: Message): void {
-  writer.message(bodyFields[message.type], message, writeBody);
+/** Returns the fields of a `ShardMessage`. Most Raft messages are their own body. */
+export function fromShardMessage({ shard, message }: ShardMessage, route: Route): object {
+  assert(message.from === route.from, "a message leaves the node that it is from");
+  assert(message.to === route.to, "a message goes to the node that it is for");
+  const { term } = message;
+  if (message.type === "AppendEntries") {
+    return { shard, term, appendEntries: fromAppendEntries(message) };
+  }
+  if (message.type === "AppendEntriesResponse") {
+    return { shard, term, appendEntriesResponse: { [message.result.type]: message.result } };
+  }
+  return { shard, term, [bodyFields[message.type]]: message };
 }
 
+function fromAppendEntries({ prevIndex, prevTerm, commit, entries }: AppendEntries): object {
+  const fromEntry = ({ index, term, type, payload }: Entry, at: number): object => {
+    assert(index === prevIndex + 1 + at, "AppendEntries has consecutive entries after prevIndex");
+    return { term, type: entryTypes.indexOf(type), payload };
+  };
+  return { prevIndex, prevTerm, commit, entries: entries.map(fromEntry) };
+}
+
+const toIndex = (value: Uint64): LogIndex => LogIndex(toNumber(value));
+const toTerm = (value: Uint64): Term => Term(toNumber(value));
+
 /**
- * Reads the body of a Raft message from the current field. Returns null if this release does not
- * know the type of the message.
+ * Converts a decoded Raft message. Returns null if this release does not know its type. For Raft,
+ * such a message is lost.
  */
-export function readMessage(reader: WireReader, route: Route, term: Term): Message | null {
-  const { from, to } = route;
-  switch (reader.field) {
-    case bodyFields.RequestPreVote:
-      return { type: "RequestPreVote", from, to, term, ...reader.message(readLastEntry) };
-    case bodyFields.RequestPreVoteResponse:
-      return { type: "RequestPreVoteResponse", from, to, term, ...reader.message(readPreVote) };
-    case bodyFields.RequestVote:
-      return { type: "RequestVote", from, to, term, ...reader.message(readVoteRequest) };
-    case bodyFields.RequestVoteResponse:
-      return { type: "RequestVoteResponse", from, to, term, granted: readFlag(reader) };
-    case bodyFields.AppendEntries:
-      return reader.message((inner) => readAppendEntries(inner, route, term));
-    case bodyFields.AppendEntriesResponse:
-      return {
-        type: "AppendEntriesResponse",
-        from,
-        to,
-        term,
-        result: reader.message(readAppendResult),
-      };
-    case bodyFields.Heartbeat:
-      return { type: "Heartbeat", from, to, term, ...reader.message(readHeartbeat) };
-    case bodyFields.HeartbeatResponse:
-      return { type: "HeartbeatResponse", from, to, term, round: readNumber(reader) };
-    case bodyFields.CommitNotice:
-      return { type: "CommitNotice", from, to, term, commit: LogIndex(readNumber(reader)) };
-    case bodyFields.InstallSnapshot: {
-      const snapshot = reader.message(readSnapshotField);
+export function toMessage(wire: WireShardMessage, { from, to }: Route): Message | null {
+  const term = toTerm(wire.term);
+  switch (wire.body) {
+    case "requestPreVote":
+      return { type: "RequestPreVote", from, to, term, ...toLastEntry(wire.requestPreVote) };
+    case "requestPreVoteResponse": {
+      const { granted, commit, commitTerm } = wire.requestPreVoteResponse;
+      const known = { commit: toIndex(commit), commitTerm: toTerm(commitTerm) };
+      return { type: "RequestPreVoteResponse", from, to, term, granted, ...known };
+    }
+    case "requestVote": {
+      const { isTransfer } = wire.requestVote;
+      return { type: "RequestVote", from, to, term, ...toLastEntry(wire.requestVote), isTransfer };
+    }
+    case "requestVoteResponse": {
+      const { granted } = wire.requestVoteResponse;
+      return { type: "RequestVoteResponse", from, to, term, granted };
+    }
+    case "appendEntries": {
+      const body = wire.appendEntries;
+      const prevIndex = toIndex(body.prevIndex);
+      const prevTerm = toTerm(body.prevTerm);
+      const commit = toIndex(body.commit);
+      const entries = body.entries.map((entry, at) => toEntry(entry, prevIndex + 1 + at));
+      return { type: "AppendEntries", from, to, term, prevIndex, prevTerm, entries, commit };
+    }
+    case "appendEntriesResponse": {
+      const result = toAppendResult(wire.appendEntriesResponse);
+      return { type: "AppendEntriesResponse", from, to, term, result };
+    }
+    case "heartbeat": {
+      const { quiesce } = wire.heartbeat;
+      const commit = toIndex(wire.heartbeat.commit);
+      const ahead = toNumber(wire.heartbeat.ahead);
+      const round = toNumber(wire.heartbeat.round);
+      return { type: "Heartbeat", from, to, term, commit, ahead, round, quiesce };
+    }
+    case "heartbeatResponse": {
+      const round = toNumber(wire.heartbeatResponse.round);
+      return { type: "HeartbeatResponse", from, to, term, round };
+    }
+    case "commitNotice":
+      return { type: "CommitNotice", from, to, term, commit: toIndex(wire.commitNotice.commit) };
+    case "installSnapshot": {
+      const snapshot = toSnapshot(wire.installSnapshot.snapshot);
       return { type: "InstallSnapshot", from, to, term, snapshot };
     }
-    case bodyFields.TimeoutNow:
-      reader.message(skipAll);
+    case "timeoutNow":
       return { type: "TimeoutNow", from, to, term };
-    case bodyFields.ReadIndex:
-      return { type: "ReadIndex", from, to, term, context: readNumber(reader) };
-    case bodyFields.ReadIndexResponse:
-      return { type: "ReadIndexResponse", from, to, term, ...reader.message(readReadIndexAnswer) };
-    default:
+    case "readIndex":
+      return { type: "ReadIndex", from, to, term, context: toNumber(wire.readIndex.context) };
+    case "readIndexResponse": {
+      const body = wire.readIndexResponse;
+      const context = toNumber(body.context);
+      // An absent index means that the read is not confirmed. It must not become 0.
+      const index = Object.hasOwn(body, "index") ? toIndex(body.index) : null;
+      return { type: "ReadIndexResponse", from, to, term, context, index };
+    }
+    case undefined:
       return null;
   }
 }
 
-/** Reads and checks a shard id. */
-export function readShard(reader: WireReader): ShardId {
-  const value = reader.uint();
-  if (value >= 2 ** 31) {
-    throw new WireError(`shard ${value} is impossible`);
+function toLastEntry({ lastIndex, lastTerm }: Record<"lastIndex" | "lastTerm", Uint64>) {
+  return { lastIndex: toIndex(lastIndex), lastTerm: toTerm(lastTerm) };
+}
+
+function toEntry({ term, type, payload }: WireEntry, index: number): Entry {
+  if (!Number.isSafeInteger(index)) {
+    throw new WireError("an entry's index is too large");
   }
-  return ShardId(value);
-}
-
-/** Reads and checks a node id. */
-export function readNodeId(reader: WireReader): NodeId {
-  const value = reader.string();
-  if (!isNodeId(value)) {
-    throw new WireError(`node id is malformed: ${JSON.stringify(value.slice(0, 80))}`);
-  }
-  return NodeId(value);
-}
-
-function writeBody(writer: WireWriter, message: Message): void {
-  switch (message.type) {
-    case "RequestPreVote":
-      writer.uint(1, message.lastIndex);
-      writer.uint(2, message.lastTerm);
-      return;
-    case "RequestVote":
-      writer.uint(1, message.lastIndex);
-      writer.uint(2, message.lastTerm);
-      writer.bool(3, message.isTransfer);
-      return;
-    case "RequestPreVoteResponse":
-      writer.bool(1, message.granted);
-      writer.uint(2, message.commit);
-      writer.uint(3, message.commitTerm);
-      return;
-    case "RequestVoteResponse":
-      writer.bool(1, message.granted);
-      return;
-    case "AppendEntries":
-      writeAppendEntries(writer, message);
-      return;
-    case "AppendEntriesResponse":
-      writeAppendResult(writer, message.result);
-      return;
-    case "Heartbeat":
-      writer.uint(1, message.commit);
-      writer.uint(2, message.round);
-      writer.bool(3, message.quiesce);
-      writer.uint(4, message.ahead);
-      return;
-    case "HeartbeatResponse":
-      writer.uint(1, message.round);
-      return;
-    case "CommitNotice":
-      writer.uint(1, message.commit);
-      return;
-    case "InstallSnapshot":
-      writer.message(1, message.snapshot, writeSnapshot);
-      return;
-    case "TimeoutNow":
-      return;
-    case "ReadIndex":
-      writer.uint(1, message.context);
-      return;
-    case "ReadIndexResponse":
-      writer.uint(1, message.context);
-      if (message.index !== null) {
-        writer.uintAlways(2, message.index);
-      }
-      return;
-    default:
-      unreachable(message);
-  }
-}
-
-function writeAppendEntries(writer: WireWriter, message: AppendEntries): void {
-  writer.uint(1, message.prevIndex);
-  writer.uint(2, message.prevTerm);
-  writer.uint(3, message.commit);
-  let expected: number = message.prevIndex;
-  for (const entry of message.entries) {
-    expected++;
-    assert(entry.index === expected, "AppendEntries carries consecutive entries after prevIndex");
-    writer.message(4, entry, writeEntry);
-  }
-}
-
-function writeEntry(writer: WireWriter, entry: Entry): void {
-  writer.uint(1, entry.term);
-  writer.uint(2, entryTypes.indexOf(entry.type));
-  writer.bytes(3, entry.payload);
-}
-
-function writeAppendResult(writer: WireWriter, result: AppendEntriesResponse["result"]): void {
-  switch (result.type) {
-    case "accepted":
-      writer.message(1, result, (inner, { matchIndex }) => {
-        inner.uint(1, matchIndex);
-      });
-      return;
-    case "rejected":
-      writer.message(2, result, (inner, { rejectedIndex, hintIndex, hintTerm }) => {
-        inner.uint(1, rejectedIndex);
-        inner.uint(2, hintIndex);
-        inner.uint(3, hintTerm);
-      });
-      return;
-    case "quarantined":
-      writer.message(3, result, () => {});
-      return;
-    default:
-      unreachable(result);
-  }
-}
-
-function writeSnapshot(writer: WireWriter, snapshot: SnapshotMetadata): void {
-  writer.uint(1, snapshot.index);
-  writer.uint(2, snapshot.term);
-  writer.message(3, snapshot.configuration, writeConfiguration);
-}
-
-function writeConfiguration(writer: WireWriter, configuration: Configuration): void {
-  const lists = [
-    configuration.voters,
-    configuration.votersOutgoing,
-    configuration.learners,
-    configuration.learnersNext,
-  ];
-  lists.forEach((nodes, position) => {
-    for (const node of nodes) {
-      writer.stringAlways(position + 1, node);
-    }
-  });
-  writer.bool(5, configuration.autoLeave);
-}
-
-function readAppendEntries(reader: WireReader, route: Route, term: Term): AppendEntries {
-  let prevIndex = LogIndex(0);
-  let prevTerm = Term(0);
-  let commit = LogIndex(0);
-  const entries: Entry[] = [];
-  while (reader.next()) {
-    switch (reader.field) {
-      case 1:
-        prevIndex = LogIndex(reader.uint());
-        break;
-      case 2:
-        prevTerm = Term(reader.uint());
-        break;
-      case 3:
-        commit = LogIndex(reader.uint());
-        break;
-      case 4: {
-        const index = prevIndex + entries.length + 1;
-        if (!Number.isSafeInteger(index)) {
-          throw new WireError("an entry's index is too large");
-        }
-        entries.push(reader.message((inner) => readEntry(inner, LogIndex(index))));
-        break;
-      }
-      default:
-        reader.skip();
-    }
-  }
-  const { from, to } = route;
-  return { type: "AppendEntries", from, to, term, prevIndex, prevTerm, entries, commit };
-}
-
-const noBytes: Uint8Array = new Uint8Array(0);
-
-function readEntry(reader: WireReader, index: LogIndex): Entry {
-  let term = Term(0);
-  let type: EntryType | undefined = "command";
-  let payload: Uint8Array = noBytes;
-  while (reader.next()) {
-    switch (reader.field) {
-      case 1:
-        term = Term(reader.uint());
-        break;
-      case 2:
-        type = entryTypes[reader.uint()];
-        break;
-      case 3:
-        payload = payloadSlabs.keep(reader.bytes());
-        break;
-      default:
-        reader.skip();
-    }
-  }
-  if (type === undefined) {
-    throw new WireError("an entry has an unknown type");
-  }
-  return { index, term, type, payload };
-}
-
-function readAppendResult(reader: WireReader): AppendEntriesResponse["result"] {
-  let result: AppendEntriesResponse["result"] | null = null;
-  while (reader.next()) {
-    switch (reader.field) {
-      case 1:
-        result = { type: "accepted", matchIndex: LogIndex(readNumber(reader)) };
-        break;
-      case 2: {
-        const [rejected, hint, hintTerm] = reader.message(readNumbers);
-        result = {
-          type: "rejected",
-          rejectedIndex: LogIndex(rejected),
-          hintIndex: LogIndex(hint),
-          hintTerm: Term(hintTerm),
-        };
-        break;
-      }
-      case 3:
-        reader.message(skipAll);
-        result = { type: "quarantined" };
-        break;
-      default:
-        reader.skip();
-    }
-  }
-  if (result === null) {
-    throw new WireError("AppendEntriesResponse has no known result");
-  }
-  return result;
-}
-
-function readLastEntry(reader: WireReader): { lastIndex: LogIndex; lastTerm: Term } {
-  const [lastIndex, lastTerm] = readNumbers(reader);
-  return { lastIndex: LogIndex(lastIndex), lastTerm: Term(lastTerm) };
-}
-
-function readPreVote(reader: WireReader) {
-  const [granted, commit, commitTerm] = readNumbers(reader);
   return {
-    granted: toBoolean(granted),
-    commit: LogIndex(commit),
-    commitTerm: Term(commitTerm),
+    index: LogIndex(index),
+    term: toTerm(term),
+    type: required(entryTypes[type], "an entry has an unknown type"),
+    payload: payloadSlabs.keep(toBytes(payload)),
   };
 }
 
-function readVoteRequest(reader: WireReader) {
-  const [lastIndex, lastTerm, isTransfer] = readNumbers(reader);
+function toAppendResult(wire: WireBodies["appendEntriesResponse"]): AppendResult {
+  const { accepted, rejected, quarantined } = wire;
+  if (accepted !== null) {
+    return { type: "accepted", matchIndex: toIndex(accepted.matchIndex) };
+  }
+  if (rejected !== null) {
+    return {
+      type: "rejected",
+      rejectedIndex: toIndex(rejected.rejectedIndex),
+      hintIndex: toIndex(rejected.hintIndex),
+      hintTerm: toTerm(rejected.hintTerm),
+    };
+  }
+  required(quarantined, "AppendEntriesResponse has no known result");
+  return { type: "quarantined" };
+}
+
+/** Converts and checks decoded `SnapshotMetadata`. */
+export function toSnapshot(wire: WireSnapshot | null): SnapshotMetadata {
+  const { index, term, configuration } = required(wire, "a snapshot has no metadata");
+  const members = required(configuration, "snapshot metadata has no configuration");
   return {
-    lastIndex: LogIndex(lastIndex),
-    lastTerm: Term(lastTerm),
-    isTransfer: toBoolean(isTransfer),
+    index: toIndex(index),
+    term: toTerm(term),
+    configuration: {
+      voters: toMembers(members.voters),
+      votersOutgoing: toMembers(members.votersOutgoing),
+      learners: toMembers(members.learners),
+      learnersNext: toMembers(members.learnersNext),
+      autoLeave: members.autoLeave,
+    },
   };
 }
 
-function readHeartbeat(reader: WireReader) {
-  const [commit, round, quiesce, ahead] = readNumbers(reader);
-  return { commit: LogIndex(commit), ahead, round, quiesce: toBoolean(quiesce) };
-}
-
-function readReadIndexAnswer(reader: WireReader): { context: number; index: LogIndex | null } {
-  let context = 0;
-  let index: LogIndex | null = null;
-  while (reader.next()) {
-    switch (reader.field) {
-      case 1:
-        context = reader.uint();
-        break;
-      case 2:
-        index = LogIndex(reader.uint());
-        break;
-      default:
-        reader.skip();
-    }
+function toMembers(names: readonly string[]): readonly NodeId[] {
+  const nodes = names.map(toNodeId);
+  if (nodes.some((node, at) => node <= (nodes[at - 1] ?? ""))) {
+    throw new WireError("a list of members is not sorted");
   }
-  return { context, index };
-}
-
-function readSnapshotField(reader: WireReader): SnapshotMetadata {
-  let snapshot: SnapshotMetadata | null = null;
-  while (reader.next()) {
-    if (reader.field === 1) {
-      snapshot = reader.message(readSnapshot);
-    } else {
-      reader.skip();
-    }
-  }
-  if (snapshot === null) {
-    throw new WireError("InstallSnapshot has no metadata");
-  }
-  return snapshot;
-}
-
-function readSnapshot(reader: WireReader): SnapshotMetadata {
-  let index = LogIndex(0);
-  let term = Term(0);
-  let configuration: Configuration | null = null;
-  while (reader.next()) {
-    switch (reader.field) {
-      case 1:
-        index = LogIndex(reader.uint());
-        break;
-      case 2:
-        term = Term(reader.uint());
-        break;
-      case 3:
-        configuration = reader.message(readConfiguration);
-        break;
-      default:
-        reader.skip();
-    }
-  }
-  if (configuration === null) {
-    throw new WireError("snapshot metadata has no configuration");
-  }
-  return { index, term, configuration };
-}
-
-function readConfiguration(reader: WireReader): Configuration {
-  const voters: NodeId[] = [];
-  const votersOutgoing: NodeId[] = [];
-  const learners: NodeId[] = [];
-  const learnersNext: NodeId[] = [];
-  const lists = [voters, votersOutgoing, learners, learnersNext];
-  let autoLeave = false;
-  while (reader.next()) {
-    const list = lists[reader.field - 1];
-    if (list !== undefined) {
-      const node = readNodeId(reader);
-      const last = list.at(-1);
-      if (last !== undefined && last >= node) {
-        throw new WireError("a list of members is not sorted");
-      }
-      list.push(node);
-    } else if (reader.field === 5) {
-      autoLeave = reader.bool();
-    } else {
-      reader.skip();
-    }
-  }
-  return { voters, votersOutgoing, learners, learnersNext, autoLeave };
-}
-
-/** Reads a message with up to four numbers in fields 1 to 4. Most small messages have this form. */
-function readNumbers(reader: WireReader): [number, number, number, number] {
-  const numbers: [number, number, number, number] = [0, 0, 0, 0];
-  while (reader.next()) {
-    if (reader.field <= 4) {
-      numbers[reader.field - 1] = reader.uint();
-    } else {
-      reader.skip();
-    }
-  }
-  return numbers;
-}
-
-function readNumber(reader: WireReader): number {
-  return reader.message(readNumbers)[0];
-}
-
-function readFlag(reader: WireReader): boolean {
-  return toBoolean(readNumber(reader));
-}
-
-function toBoolean(value: number): boolean {
-  if (value > 1) {
-    throw new WireError(`${value} is no boolean`);
-  }
-  return value === 1;
-}
-
-function skipAll(reader: WireReader): void {
-  while (reader.next()) {
-    reader.skip();
-  }
+  return nodes;
 }

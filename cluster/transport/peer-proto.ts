@@ -1,8 +1,5 @@
-import { existsSync } from "node:fs";
-import { fileURLToPath } from "node:url";
 import type { MethodDefinition } from "@grpc/grpc-js";
-import { loadSync, type MessageTypeDefinition } from "@grpc/proto-loader";
-import { unreachable } from "../assert.ts";
+import { loadSync } from "@grpc/proto-loader";
 import { firstFeatureLevel } from "../feature-level.ts";
 import type {
   Hello,
@@ -11,16 +8,10 @@ import type {
   Proposal,
   SnapshotHeader,
 } from "../multiraft/transport.ts";
-import {
-  isNodeId,
-  LogIndex,
-  NodeId,
-  ShardId,
-  Term,
-  type Configuration,
-  type SnapshotMetadata,
-} from "../types.ts";
-import { WireError } from "./wire.ts";
+import type { NodeId, ShardId } from "../types.ts";
+import { toSnapshot, type WireSnapshot } from "./message-codec.ts";
+import { protoPath, required, toBytes, toNodeId, toNumber, WireError, wireType } from "./wire.ts";
+import type { Decoded, Uint64 } from "./wire.ts";
 
 /**
  * Handshake of a Stream or Snapshot call: the identity of the sender, and the id of the node that
@@ -40,62 +31,86 @@ export type SnapshotPart =
 /** Answer to a complete snapshot. It has no fields. */
 export type SnapshotResult = Record<string, never>;
 
-type Fields = Record<string, unknown>;
+type TextsByNode = Readonly<Record<string, string>>;
 
-// This file is in cluster/transport, or in dist/cluster/transport after the build. In both cases,
-// proto/ is two folders up.
-const protoPath = fileURLToPath(new URL("../../proto/peer.proto", import.meta.url));
-if (!existsSync(protoPath)) {
-  throw new Error(`${protoPath} is missing: the build must copy proto/ next to cluster/`);
+interface WireIdentity extends Decoded<Omit<Hello, "founders" | "featureLevel">> {
+  readonly founders: TextsByNode;
+  readonly featureLevel: number;
 }
-const definition = loadSync(protoPath, { longs: Number, enums: Number, keepCase: false });
 
-const packagePrefix = "flotilla.peer.v1.";
-const openType = messageType("Open");
-const helloRequestType = messageType("HelloRequest");
-const helloResponseType = messageType("HelloResponse");
-const chunkType = messageType("SnapshotChunk");
-const resultType = messageType("SnapshotResult");
+interface WireHelloRequest {
+  readonly identity: WireIdentity | null;
+  readonly proposal: Decoded<Proposal> | null;
+  readonly replaces: string | null;
+  readonly join: number;
+}
 
-const servicePath = `/${packagePrefix}Peer/`;
+interface WireHelloResponse {
+  readonly identity: WireIdentity | null;
+  readonly accepted: Decoded<Proposal> | null;
+  readonly objection: string | null;
+  readonly record: {
+    readonly epoch: Uint64;
+    readonly featureLevel: number;
+    readonly instanceId: string;
+    readonly isConnected: boolean;
+    readonly isReachable: boolean;
+  } | null;
+  readonly members: TextsByNode;
+  readonly recordedAs: string | null;
+}
+
+interface WireChunk {
+  readonly part: SnapshotPart["type"] | undefined;
+  readonly header: {
+    readonly shard: ShardId;
+    readonly term: Uint64;
+    readonly snapshot: WireSnapshot | null;
+    readonly epoch: Uint64;
+  } | null;
+  readonly data: Uint8Array;
+}
+
+const openType = wireType<{ identity: WireIdentity | null; target: string }>("Open");
+const helloRequestType = wireType<WireHelloRequest>("HelloRequest");
+const helloResponseType = wireType<WireHelloResponse>("HelloResponse");
+const chunkType = wireType<WireChunk>("SnapshotChunk");
+
+const service = loadSync(protoPath)["flotilla.peer.v1.Peer"] as unknown as Record<
+  "Hello" | "Stream" | "Snapshot",
+  MethodDefinition<object, object>
+>;
 
 /**
- * The three calls of service Peer. Stream transfers plain bytes here, because frame-codec.ts
- * encodes and decodes frames itself, which is faster (see README.md).
+ * The three calls of service Peer. Stream transfers plain bytes here: its sender must know the size
+ * of a frame, and its receiver answers an invalid frame with a goodbye. See frame-codec.ts.
  */
 export const peerMethods = {
   hello: {
-    path: `${servicePath}Hello`,
-    requestStream: false,
-    responseStream: false,
-    requestSerialize: (request) => helloRequestType.serialize(fromHelloRequest(request)),
-    requestDeserialize: (bytes) => toHelloRequest(deserialize(helloRequestType, bytes)),
-    responseSerialize: (response) => helloResponseType.serialize(fromHelloResponse(response)),
-    responseDeserialize: (bytes) => toHelloResponse(deserialize(helloResponseType, bytes)),
+    ...service.Hello,
+    requestSerialize: (request) => helloRequestType.encode(fromHelloRequest(request)),
+    requestDeserialize: (bytes) => toHelloRequest(helloRequestType.decode(bytes)),
+    responseSerialize: (response) => helloResponseType.encode(fromHelloResponse(response)),
+    responseDeserialize: (bytes) => toHelloResponse(helloResponseType.decode(bytes)),
   } satisfies MethodDefinition<HelloRequest, HelloResponse>,
   stream: {
-    path: `${servicePath}Stream`,
-    requestStream: true,
-    responseStream: true,
+    ...service.Stream,
     requestSerialize: sameBytes,
     requestDeserialize: sameBytes,
     responseSerialize: sameBytes,
     responseDeserialize: sameBytes,
   } satisfies MethodDefinition<Buffer, Buffer>,
   snapshot: {
-    path: `${servicePath}Snapshot`,
-    requestStream: true,
-    responseStream: false,
-    requestSerialize: (part) => chunkType.serialize(fromSnapshotPart(part)),
-    requestDeserialize: (bytes) => toSnapshotPart(deserialize(chunkType, bytes)),
-    responseSerialize: () => resultType.serialize({}),
+    ...service.Snapshot,
+    requestSerialize: (part) => chunkType.encode(part.type === "end" ? { end: {} } : part),
+    requestDeserialize: (bytes) => toSnapshotPart(chunkType.decode(bytes)),
     responseDeserialize: () => ({}),
   } satisfies MethodDefinition<SnapshotPart, SnapshotResult>,
 };
 
 /** Encodes an `Open` for the metadata of a call. */
 export function encodeOpen(open: Open): Buffer {
-  return openType.serialize({ identity: fromHello(open.hello), target: open.target });
+  return openType.encode({ identity: fromHello(open.hello), target: open.target });
 }
 
 /**
@@ -104,256 +119,106 @@ export function encodeOpen(open: Open): Buffer {
  * @throws WireError if `bytes` are not valid
  */
 export function decodeOpen(bytes: Buffer): Open {
-  const fields = deserialize(openType, bytes);
-  return { hello: toHello(fieldsOf(fields["identity"])), target: stringOf(fields, "target") };
-}
-
-function messageType(name: string): MessageTypeDefinition<Fields, Fields> {
-  const found = definition[packagePrefix + name];
-  if (found === undefined || !("serialize" in found)) {
-    throw new Error(`${protoPath} does not define ${name}`);
-  }
-  return found as unknown as MessageTypeDefinition<Fields, Fields>;
+  const { identity, target } = openType.decode(bytes);
+  return { hello: toHello(identity), target: toText(target) };
 }
 
 function sameBytes(bytes: Buffer): Buffer {
   return bytes;
 }
 
-/**
- * Decodes a message. Turns the various errors that protobufjs throws for invalid bytes into a
- * WireError.
- */
-function deserialize(type: MessageTypeDefinition<Fields, Fields>, bytes: Buffer): Fields {
-  try {
-    return type.deserialize(bytes);
-  } catch (error) {
-    throw new WireError("not a message", { cause: error });
-  }
+function fromHello(hello: Hello): object {
+  return { ...hello, founders: Object.fromEntries(hello.founders) };
 }
 
-function fromHello(hello: Hello): Fields {
-  return {
-    nodeId: hello.nodeId,
-    instanceId: hello.instanceId,
-    ...(hello.clusterId === null ? {} : { clusterId: hello.clusterId }),
-    founders: Object.fromEntries(hello.founders),
-    incarnation: hello.incarnation,
-    peerAddress: hello.peerAddress,
-    httpAddress: hello.httpAddress,
-    featureLevel: hello.featureLevel,
-    zone: hello.zone,
-    recordedEpoch: hello.recordedEpoch,
-    loyaltyMs: hello.loyaltyMs,
-  };
-}
-
-function toHello(fields: Fields): Hello {
-  const instanceId = stringOf(fields, "instanceId");
-  if (instanceId === "") {
+function toHello(identity: WireIdentity | null): Hello {
+  const wire = required(identity, "a message has no identity");
+  if (wire.instanceId === "") {
     throw new WireError("an identity has no instance id");
   }
   return {
-    nodeId: nodeIdOf(fields["nodeId"]),
-    instanceId,
-    clusterId: fields["clusterId"] === undefined ? null : textOf(fields["clusterId"]),
-    founders: textsByNode(fields["founders"]),
-    incarnation: numberOf(fields, "incarnation"),
-    peerAddress: stringOf(fields, "peerAddress"),
-    httpAddress: stringOf(fields, "httpAddress"),
+    nodeId: toNodeId(wire.nodeId),
+    instanceId: toText(wire.instanceId),
+    clusterId: wire.clusterId && toText(wire.clusterId),
+    founders: toTextsByNode(wire.founders),
+    incarnation: toNumber(wire.incarnation),
+    peerAddress: toText(wire.peerAddress),
+    httpAddress: toText(wire.httpAddress),
     // The first release does not send its feature level.
-    featureLevel: Math.max(firstFeatureLevel, numberOf(fields, "featureLevel")),
-    zone: stringOf(fields, "zone"),
-    recordedEpoch: numberOf(fields, "recordedEpoch"),
-    loyaltyMs: numberOf(fields, "loyaltyMs"),
+    featureLevel: Math.max(firstFeatureLevel, wire.featureLevel),
+    zone: toText(wire.zone),
+    recordedEpoch: toNumber(wire.recordedEpoch),
+    loyaltyMs: toNumber(wire.loyaltyMs),
   };
 }
 
 /** Values of `HelloRequest.joins`, by their number in the protocol. */
 const joins = [null, "named", "unnamed"] as const satisfies readonly HelloRequest["joins"][];
 
-function fromHelloRequest({ hello, proposal, replaces, joins: asked }: HelloRequest): Fields {
+function fromHelloRequest(request: HelloRequest): object {
+  return { ...request, identity: fromHello(request.hello), join: joins.indexOf(request.joins) };
+}
+
+function toHelloRequest(wire: WireHelloRequest): HelloRequest {
   return {
-    identity: fromHello(hello),
-    join: joins.indexOf(asked),
-    ...(proposal === null ? {} : { proposal }),
-    ...(replaces === null ? {} : { replaces }),
+    hello: toHello(wire.identity),
+    proposal: wire.proposal && toProposal(wire.proposal),
+    replaces: wire.replaces && toText(wire.replaces),
+    joins: joins[wire.join] ?? null,
   };
 }
 
-function toHelloRequest(fields: Fields): HelloRequest {
-  return {
-    hello: toHello(fieldsOf(fields["identity"])),
-    proposal: toProposal(fields["proposal"]),
-    replaces: fields["replaces"] === undefined ? null : textOf(fields["replaces"]),
-    joins: joins[numberOf(fields, "join")] ?? null,
-  };
+function fromHelloResponse(response: HelloResponse): object {
+  const { hello, members } = response;
+  return { ...response, identity: fromHello(hello), members: Object.fromEntries(members) };
 }
 
-function fromHelloResponse(response: HelloResponse): Fields {
-  const { hello, accepted, objection, record, members, recordedAs } = response;
+function toHelloResponse(wire: WireHelloResponse): HelloResponse {
+  const { record } = wire;
   return {
-    identity: fromHello(hello),
-    members: Object.fromEntries(members),
-    ...(recordedAs === null ? {} : { recordedAs }),
-    ...(accepted === null ? {} : { accepted }),
-    ...(objection === null ? {} : { objection }),
-    ...(record === null ? {} : { record: { ...record, instanceId: record.instanceId ?? "" } }),
-  };
-}
-
-function toHelloResponse(fields: Fields): HelloResponse {
-  const record = fields["record"] === undefined ? null : fieldsOf(fields["record"]);
-  return {
-    hello: toHello(fieldsOf(fields["identity"])),
-    accepted: toProposal(fields["accepted"]),
-    objection: fields["objection"] === undefined ? null : textOf(fields["objection"]),
+    hello: toHello(wire.identity),
+    accepted: wire.accepted && toProposal(wire.accepted),
+    objection: wire.objection && toText(wire.objection),
     record: record && {
-      epoch: numberOf(record, "epoch"),
-      featureLevel: Math.max(firstFeatureLevel, numberOf(record, "featureLevel")),
-      instanceId: stringOf(record, "instanceId") || null,
-      isConnected: record["isConnected"] === true,
-      isReachable: record["isReachable"] === true,
+      epoch: toNumber(record.epoch),
+      featureLevel: Math.max(firstFeatureLevel, record.featureLevel),
+      instanceId: toText(record.instanceId) || null,
+      isConnected: record.isConnected,
+      isReachable: record.isReachable,
     },
-    members: textsByNode(fields["members"]),
-    recordedAs: fields["recordedAs"] === undefined ? null : nodeIdOf(fields["recordedAs"]),
+    members: toTextsByNode(wire.members),
+    recordedAs: wire.recordedAs === null ? null : toNodeId(wire.recordedAs),
   };
 }
 
-function toProposal(value: unknown): Proposal | null {
-  if (value === undefined) {
-    return null;
-  }
-  const fields = fieldsOf(value);
-  const map = fields["map"];
+function toProposal({ attempt, map }: Decoded<Proposal>): Proposal {
   if (!(map instanceof Uint8Array)) {
     throw new WireError("a proposal has no map");
   }
-  return { attempt: numberOf(fields, "attempt"), map };
+  return { attempt: toNumber(attempt), map };
 }
 
-function fromSnapshotPart(part: SnapshotPart): Fields {
-  switch (part.type) {
-    case "header":
-      return { header: fromHeader(part.header) };
-    case "data":
-      return { data: part.data };
-    case "end":
-      return { end: {} };
-    default:
-      return unreachable(part);
+function toSnapshotPart(wire: WireChunk): SnapshotPart {
+  if (wire.part === "data") {
+    return { type: "data", data: toBytes(wire.data) };
   }
-}
-
-function fromHeader(header: SnapshotHeader): Fields {
-  return {
-    shard: header.shard,
-    term: header.term,
-    snapshot: { ...header.snapshot },
-    epoch: header.epoch,
-  };
-}
-
-function toSnapshotPart(fields: Fields): SnapshotPart {
-  const data = fields["data"];
-  if (data instanceof Uint8Array) {
-    return { type: "data", data };
-  }
-  if (fields["end"] !== undefined) {
+  if (wire.part === "end") {
     return { type: "end" };
   }
-  const header = fieldsOf(fields["header"]);
-  const shard = numberOf(header, "shard");
-  if (shard >= 2 ** 31) {
-    throw new WireError(`shard ${shard} is impossible`);
-  }
-  const snapshot = toSnapshotMetadata(fieldsOf(header["snapshot"]));
+  const { shard, term, snapshot, epoch } = required(wire.header, "a part of a snapshot is empty");
   return {
     type: "header",
-    header: {
-      shard: ShardId(shard),
-      term: numberOf(header, "term"),
-      snapshot,
-      epoch: numberOf(header, "epoch"),
-    },
+    header: { shard, term: toNumber(term), snapshot: toSnapshot(snapshot), epoch: toNumber(epoch) },
   };
 }
 
-function toSnapshotMetadata(fields: Fields): SnapshotMetadata {
-  return {
-    index: LogIndex(numberOf(fields, "index")),
-    term: Term(numberOf(fields, "term")),
-    configuration: toConfiguration(fieldsOf(fields["configuration"])),
-  };
+function toTextsByNode(texts: TextsByNode): ReadonlyMap<NodeId, string> {
+  return new Map(Object.entries(texts).map(([node, text]) => [toNodeId(node), toText(text)]));
 }
 
-function toConfiguration(fields: Fields): Configuration {
-  return {
-    voters: membersOf(fields, "voters"),
-    votersOutgoing: membersOf(fields, "votersOutgoing"),
-    learners: membersOf(fields, "learners"),
-    learnersNext: membersOf(fields, "learnersNext"),
-    autoLeave: fields["autoLeave"] === true,
-  };
-}
-
-function membersOf(fields: Fields, name: string): readonly NodeId[] {
-  const value = fields[name] ?? [];
-  if (!Array.isArray(value)) {
-    throw new WireError(`${name} is not a list`);
+function toText(text: string): string {
+  if (text.length > 1024) {
+    throw new WireError("a text is too long");
   }
-  const nodes = value.map(nodeIdOf);
-  for (const [position, node] of nodes.entries()) {
-    const next = nodes[position + 1];
-    if (next !== undefined && next <= node) {
-      throw new WireError(`${name} is not sorted`);
-    }
-  }
-  return nodes;
-}
-
-function textsByNode(value: unknown): ReadonlyMap<NodeId, string> {
-  return new Map(
-    Object.entries(fieldsOf(value)).map(([node, text]) => [nodeIdOf(node), textOf(text)]),
-  );
-}
-
-function fieldsOf(value: unknown): Fields {
-  if (value === undefined) {
-    return {};
-  }
-  if (typeof value !== "object" || value === null) {
-    throw new WireError("a message is missing");
-  }
-  return value as Fields;
-}
-
-function nodeIdOf(value: unknown): NodeId {
-  const text = textOf(value);
-  if (!isNodeId(text)) {
-    throw new WireError(`node id is malformed: ${JSON.stringify(text.slice(0, 80))}`);
-  }
-  return NodeId(text);
-}
-
-function stringOf(fields: Fields, name: string): string {
-  return textOf(fields[name] ?? "");
-}
-
-function textOf(value: unknown): string {
-  if (typeof value !== "string" || value.length > 1024) {
-    throw new WireError("a text is missing or too long");
-  }
-  return value;
-}
-
-function numberOf(fields: Fields, name: string): number {
-  const value = fields[name] ?? 0;
-  if (typeof value !== "number" || !Number.isSafeInteger(value) || value < 0) {
-    throw new WireError(`${name} is out of range`);
-  }
-  // The decoder returns every 64-bit number as a double. V8 gives objects with a double another
-  // hidden class than objects with an integer, and would optimize functions that use them again.
-  const small = value | 0;
-  return small === value ? small : value;
+  return text;
 }

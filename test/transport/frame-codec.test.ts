@@ -1,21 +1,27 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
-import { loadSync, type MessageTypeDefinition } from "@grpc/proto-loader";
+import protobuf from "protobufjs";
 import { InvariantViolation } from "../../cluster/assert.ts";
 import { decodeFrame, encodeClose, encodeFrame } from "../../cluster/transport/frame-codec.ts";
 import { splitFrame } from "../../cluster/transport/split-frame.ts";
-import { WireError, WireWriter } from "../../cluster/transport/wire.ts";
+import { peerMethods } from "../../cluster/transport/peer-proto.ts";
+import { partsMax, WireError } from "../../cluster/transport/wire-check.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { emptyFrame, fullFrame, largeFrame } from "../support/frames.ts";
 
 const route = { from: NodeId("n1"), to: NodeId("n2") };
 const full = fullFrame(route.from, route.to);
 
-function generatedCodec(): MessageTypeDefinition<object, object> {
-  const path = fileURLToPath(new URL("../../proto/peer.proto", import.meta.url));
-  const found = loadSync(path, { longs: Number, enums: Number })["flotilla.peer.v1.Frame"];
-  return found as unknown as MessageTypeDefinition<object, object>;
+const writer = (id: number, wireType: number) => protobuf.Writer.create().uint32(id * 8 + wireType);
+const uint = (id: number, value: number) => writer(id, 0).uint64(value).finish();
+const double = (id: number, value: number) => writer(id, 1).double(value).finish();
+const nested = (id: number, ...fields: Uint8Array[]) =>
+  writer(id, 2).bytes(Buffer.concat(fields)).finish();
+const raft = (id: number, ...fields: Uint8Array[]) => nested(1, nested(id, ...fields));
+const decode = (...fields: Uint8Array[]) => decodeFrame(Buffer.concat(fields), route);
+
+function refusal(reason: RegExp) {
+  return (error: unknown) => error instanceof WireError && reason.test(error.message);
 }
 
 test("frames survive encoding and decoding", () => {
@@ -29,73 +35,72 @@ test("a goodbye is distinguished from a frame", () => {
   assert.deepEqual(decodeFrame(encodeClose(close), route), { type: "close", close });
 });
 
-test("the codec is compatible with the one that proto-loader generates from peer.proto", () => {
-  const generated = generatedCodec();
-  const bytes = encodeFrame(full, route);
-  const theirs = generated.serialize(generated.deserialize(bytes));
-  assert.notDeepEqual(theirs, bytes, "only Flotilla's codec pads lengths");
-  assert.deepEqual(decodeFrame(theirs, route), { type: "frame", frame: full });
+test("frames of the first releases are understood, which pad lengths and omit zeros", () => {
+  const bytes = Buffer.from(
+    "0a9b80800010073a94808000088080808080201809228680800008071a0201020a8b808000080110" +
+      "07728280800008010a8d80800008021007728480800008021000",
+    "hex",
+  );
+  const envelope = { ...route, term: 7 };
+  const entries = [{ index: 2 ** 40 + 1, term: 7, type: "command", payload: Uint8Array.of(1, 2) }];
+  const append = { type: "AppendEntries", prevIndex: 2 ** 40, prevTerm: 0, commit: 9, entries };
+  const messages = [
+    append,
+    { type: "ReadIndexResponse", context: 1, index: null },
+    { type: "ReadIndexResponse", context: 2, index: 0 },
+  ].map((body, shard) => ({ shard, message: { ...envelope, ...body } }));
+  assert.deepEqual(decode(bytes), { type: "frame", frame: { ...emptyFrame, messages } });
 });
 
 test("fields and messages of a later release are ignored", () => {
-  const writer = new WireWriter(16);
-  writer.message(1, null, (message) => {
-    message.uint(1, 5);
-    message.uint(2, 7);
-    message.message(99, null, (body) => body.uint(1, 1));
-  });
-  writer.uint(5, 12);
-  writer.double(100, 1.5);
-  writer.bytes(101, new Uint8Array(3));
-  assert.deepEqual(decodeFrame(writer.finish(), route), {
+  const message = nested(1, uint(1, 5), uint(2, 7), nested(99, uint(1, 1)));
+  assert.deepEqual(decode(message, uint(5, 12), double(100, 1.5), nested(101, uint(1, 1))), {
     type: "frame",
     frame: { ...emptyFrame, epoch: 12 },
   });
 });
 
 test("malformed frames are refused with a reason", () => {
-  const cases: [string, (writer: WireWriter) => void, RegExp][] = [
-    ["field order", (w) => (w.uint(5, 1), w.uint(4, 1)), /field 4 comes after field 5/],
-    ["wire type", (w) => w.bytes(5, new Uint8Array(1)), /wire type 2 instead of 0/],
-    ["field number", (w) => w.uint(0, 1), /field number 0/],
-    ["infinite time", (w) => w.double(6, Infinity), /no time span/],
-    ["negative time", (w) => w.double(7, -1), /no time span/],
-    ["shard", (w) => w.message(2, null, (r) => r.uint(2, 2 ** 31)), /shard 2147483648/],
-    ["kind", (w) => w.message(2, null, (r) => r.uint(3, 99)), /unknown kind/],
-    ["status", (w) => w.message(3, null, (r) => r.uint(2, 99)), /unknown status/],
-    ["leader", (w) => w.message(3, null, (r) => r.string(4, "a b")), /node id is malformed/],
-    ["boolean", (w) => shardMessage(w, 3 + 1, (b) => b.uint(1, 2)), /no boolean/],
-    ["no result", (w) => shardMessage(w, 8, () => {}), /no known result/],
-    ["no snapshot", (w) => shardMessage(w, 11, () => {}), /no metadata/],
-    [
-      "entry type",
-      (w) => shardMessage(w, 7, (b) => b.message(4, null, (entry) => entry.uint(2, 3))),
-      /unknown type/,
-    ],
-    [
-      "entry index",
-      (w) =>
-        shardMessage(w, 7, (b) => {
-          b.uint(1, Number.MAX_SAFE_INTEGER);
-          b.message(4, null, () => {});
-        }),
-      /index is too large/,
-    ],
+  const members = (...names: string[]) => names.map((name) => nested(1, Buffer.from(name)));
+  const cases: [Uint8Array[], RegExp][] = [
+    [[uint(5, 1), uint(4, 1)], /field number 4 is out of order/],
+    [[uint(0, 1)], /field number 0/],
+    [[nested(5)], /epoch has the wrong wire type 2/],
+    [[writer(99, 3).finish()], /wire type 3 is unknown/],
+    [[nested(2, uint(1, 1)).subarray(0, 3)], /longer than its message/],
+    [[uint(5, 2 ** 30).subarray(0, 5)], /cut off/],
+    [[uint(5, 2 ** 53)], /larger than 9007199254740991/],
+    [[nested(2, uint(2, 2 ** 31))], /larger than 2147483647/],
+    [[nested(2, uint(2, 2 ** 32))], /larger than 2147483647/],
+    [[nested(2, Buffer.from("10808080808000", "hex"))], /larger than 2147483647/],
+    [[raft(4, uint(1, 2))], /larger than 1$/],
+    [[double(6, Infinity)], /no time span/],
+    [[double(7, -1)], /no time span/],
+    [[nested(2, double(5, NaN))], /no time span/],
+    [[nested(2, uint(3, 99))], /unknown kind/],
+    [[nested(3, uint(2, 99))], /unknown status/],
+    [[nested(3, nested(4, Buffer.from("a b")))], /node id is malformed/],
+    [[raft(8)], /no known result/],
+    [[raft(11)], /no metadata/],
+    [[raft(11, nested(1))], /no configuration/],
+    [[raft(11, nested(1, nested(3, ...members("n2", "n1"))))], /not sorted/],
+    [[raft(7, nested(4, uint(2, 3)))], /unknown type/],
+    [[raft(7, uint(1, Number.MAX_SAFE_INTEGER), nested(4))], /index is too large/],
   ];
-  for (const [name, write, reason] of cases) {
-    const writer = new WireWriter(64);
-    write(writer);
-    assert.throws(
-      () => decodeFrame(writer.finish(), route),
-      (error) => error instanceof WireError && reason.test(error.message),
-      name,
-    );
+  for (const [fields, reason] of cases) {
+    assert.throws(() => decode(...fields), refusal(reason), String(reason));
   }
 });
 
-function shardMessage(writer: WireWriter, field: number, write: (body: WireWriter) => void): void {
-  writer.message(1, null, (message) => message.message(field, null, write));
-}
+test("a message with very many empty parts is refused before they become objects", () => {
+  const many = (part: Uint8Array) => Buffer.alloc(part.length * (partsMax + 1), part);
+  const tooMany = refusal(/more than \d+ parts/);
+  assert.throws(() => decode(many(nested(2))), tooMany);
+  assert.throws(() => decode(raft(7, many(nested(4)))), tooMany);
+  assert.throws(() => decode(raft(11, nested(1, nested(3, many(nested(1)))))), tooMany);
+  const hello = Buffer.from(nested(1, many(nested(4))));
+  assert.throws(() => peerMethods.hello.requestDeserialize(hello), tooMany);
+});
 
 test("a frame is split into two that contain all its items in order", () => {
   const parts = splitFrame(full);

@@ -1,13 +1,11 @@
 /**
- * Measures the cost of a frame between two nodes. First measures only the codec, and compares it
- * with the codec of proto-loader. Then sends frames to another process over loopback. A busy frame
- * has 8 AppendEntries messages with one entry of 2 KiB each, and 20 forwarded requests of 300
- * bytes.
+ * Measures the cost of a frame between two nodes. First measures only the codec. Then sends frames
+ * to another process over loopback. A busy frame has 8 AppendEntries messages with one entry of
+ * 2 KiB each, and 20 forwarded requests of 300 bytes.
  */
 import { fork } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
-import { loadSync, type MessageTypeDefinition } from "@grpc/proto-loader";
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { Frame, Hello } from "../../../cluster/multiraft/transport.ts";
 import { decodeFrame, encodeFrame } from "../../../cluster/transport/frame-codec.ts";
@@ -78,31 +76,12 @@ function busyFrame(): Frame {
 }
 
 function benchCodec(name: string, frame: Frame): void {
-  const proto = fileURLToPath(new URL("../../../proto/peer.proto", import.meta.url));
-  const definition = loadSync(proto, { longs: Number, enums: Number });
-  const type = definition["flotilla.peer.v1.Frame"] as unknown as MessageTypeDefinition<
-    object,
-    object
-  >;
   const route = { from, to };
   const bytes = encodeFrame(frame, route);
-  const plain = type.deserialize(bytes);
-  print(
-    `${name}, ${bytes.length} bytes: encode, ours`,
-    measure(() => encodeFrame(frame, route)),
-  );
-  print(
-    `${name}: encode, proto-loader`,
-    measure(() => type.serialize(plain)),
-  );
-  print(
-    `${name}: decode and check, ours`,
-    measure(() => decodeFrame(bytes, route)),
-  );
-  print(
-    `${name}: decode, proto-loader`,
-    measure(() => type.deserialize(bytes)),
-  );
+  const encodeMicros = measure(() => encodeFrame(frame, route));
+  const decodeMicros = measure(() => decodeFrame(bytes, route));
+  print(`${name}, ${bytes.length} bytes: encode`, encodeMicros);
+  print(`${name}: check and decode`, decodeMicros);
 }
 
 /** Returns the processor time of one call in microseconds. */
