@@ -1,22 +1,19 @@
 #!/usr/bin/env bash
-# Provides a container engine for the tests, even without an installed engine or an image registry.
+# Provides a container engine for the tests, even without an image registry. Installs nothing.
 #
-#   scripts/container-engine.sh up           starts an engine if none runs. If necessary, installs
-#                                            Debian's package first
+#   scripts/container-engine.sh up           starts the installed engine if none runs
 #   scripts/container-engine.sh image NAME   pulls the image NAME if it is missing. If this fails,
 #                                            builds a replacement from Debian and npm packages
 #   scripts/container-engine.sh down         stops the engine if `up` has started it
 #
 # If no engine can run on this machine, prints the reason and exits with code 3.
-# FLOTILLA_TEST_INSTALL=0 forbids installing packages. A replacement image contains this machine's
-# npm settings and certificates. Use it only for tests, and never push it to a registry.
+# A replacement image contains this machine's npm settings and certificates. Use it only for tests,
+# and never push it to a registry.
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/.." && pwd)
 state=${FLOTILLA_ENGINE_STATE:-${TMPDIR:-/tmp}/flotilla-container-engine}
 start_seconds=30
-# Other tests may install packages at the same time.
-wait_for_lock=(-o DPkg::Lock::Timeout=300)
 
 say() { echo "container engine: $*" >&2; }
 cannot() {
@@ -24,34 +21,19 @@ cannot() {
   exit 3
 }
 
+need() { command -v "$1" >/dev/null || cannot "$1 is not installed (Debian's package $2)"; }
+
 # Prefer Debian's client, because another `docker` on the PATH may be a wrapper.
 docker=/usr/bin/docker
 [[ -x $docker ]] || docker=docker
 
 runs() { command -v "$docker" >/dev/null && "$docker" info >/dev/null 2>&1; }
 
-install_packages() {
-  local missing=()
-  command -v dockerd >/dev/null || missing+=(docker.io iproute2)
-  command -v docker-compose >/dev/null || missing+=(docker-compose)
-  [[ ${#missing[@]} -eq 0 ]] && return
-  [[ ${FLOTILLA_TEST_INSTALL:-1} != 0 ]] || cannot "none runs, and FLOTILLA_TEST_INSTALL=0 forbids to install one"
-  [[ $(id -u) -eq 0 ]] || cannot "none runs, and only root could install one"
-  command -v apt-get >/dev/null || cannot "none runs, and this is not a Debian that could install one"
-  say "installing ${missing[*]}"
-  {
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get "${wait_for_lock[@]}" install -y -qq --no-install-recommends "${missing[@]}" iptables
-  } >"$state/install.log" 2>&1 || cannot "Debian's packages cannot be installed, see $state/install.log"
-}
-
 up() {
   mkdir -p "$state"
-  if runs && command -v docker-compose >/dev/null; then
-    return
-  fi
-  install_packages
+  need docker-compose docker-compose
   runs && return
+  need dockerd docker.io
   [[ $(id -u) -eq 0 ]] || cannot "none runs, and only root can start one"
   say "starting dockerd"
   (
@@ -83,11 +65,7 @@ image() {
 stand_in() {
   local name=$1 tree=$state/tree mirror
   say "$name cannot be pulled; building a stand-in from Debian's packages"
-  if ! command -v debootstrap >/dev/null; then
-    [[ ${FLOTILLA_TEST_INSTALL:-1} != 0 && $(id -u) -eq 0 ]] || cannot "debootstrap is missing"
-    DEBIAN_FRONTEND=noninteractive apt-get "${wait_for_lock[@]}" install -y -qq debootstrap >>"$state/install.log" 2>&1 ||
-      cannot "debootstrap cannot be installed"
-  fi
+  need debootstrap debootstrap
   mirror=$(apt-get indextargets --format '$(SITE)' | head -n 1)
   rm -rf "$tree"
   debootstrap --variant=minbase --include=ca-certificates,libstdc++6 bookworm "$tree" "$mirror" \
@@ -127,7 +105,7 @@ case ${1:-} in
   image) image "${2:?which image}" ;;
   down) down ;;
   *)
-    sed -n '2,10s/^# \{0,1\}//p' "$0"
+    sed -n '2,9s/^# \{0,1\}//p' "$0"
     exit 2
     ;;
 esac

@@ -7,7 +7,7 @@ import type { HttpAnswer, HttpRequest } from "../../client/transport.ts";
 import { startCluster } from "../support/cluster.ts";
 import { runKills } from "./kill-run.ts";
 
-/** `KILLS=10 node --test test/client/kills.test.ts` kills more nodes than `npm test` does. */
+/** `KILLS=10 node --test test/client/kills.test.ts` kills more nodes than the default. */
 const kills = Number(process.env["KILLS"] ?? 2);
 const callers = 64;
 const timeout = 60_000 + 30_000 * kills;

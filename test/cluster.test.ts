@@ -1,0 +1,23 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Flotilla } from "../client/index.ts";
+import { busiestLeader, clusterSeenBy } from "./support/cluster-view.ts";
+import { startCluster } from "./support/cluster.ts";
+
+// This is the real cluster of `npm test`. test/e2e has the thorough tests.
+test("three real nodes keep every write when their leader is killed", async (context) => {
+  const { cluster, urls } = await startCluster(context, { shards: 1 });
+  await using client = new Flotilla({ endpoints: urls });
+  await client.put("before", "before", { timeout: "60s" });
+  const { id: leader } = busiestLeader(await clusterSeenBy(urls[0] ?? ""));
+  await cluster.kill(leader);
+  await client.put("after", "after", { timeout: "60s" });
+  await cluster.restart(leader);
+  await cluster.ready(120_000, [leader]);
+  for (const url of urls) {
+    for (const key of ["before", "after"]) {
+      const answer = await fetch(`${url}/v1/kv/${key}?timeout=30s`);
+      assert.equal(await answer.text(), key, url);
+    }
+  }
+});

@@ -1,0 +1,86 @@
+// Runs the tests of one tier: `node test/run.ts quick|system [--list]`. See README.md.
+import { pipeline } from "node:stream/promises";
+import { run } from "node:test";
+import { spec } from "node:test/reporters";
+import { parseArgs } from "node:util";
+import { runProgram } from "../scripts/lib/program.ts";
+import { root, type Stage, stagesOf, type Tier } from "./tiers.ts";
+
+/** Time limit of a test that has none of its own. It is generous, because machines can be busy. */
+const testMinutesMax: Readonly<Record<Tier, number>> = { quick: 3, system: 15 };
+
+/** What went wrong in a stage. */
+export interface Outcome {
+  readonly hasFailed: boolean;
+  /** Names of the skipped tests, each with its reason. */
+  readonly skipped: readonly string[];
+}
+
+/**
+ * Runs test files, and writes the report to `output`. Each test has `testMs`. A file has twice as
+ * long, which also ends a process that a leaked socket keeps alive. The stage has four times as
+ * long, which also ends a test that blocks its event loop.
+ */
+export async function runStage(
+  { files, concurrency }: Stage,
+  testMs: number,
+  output: NodeJS.WritableStream,
+): Promise<Outcome> {
+  const fileLimit = new URL(`./support/file-time-limit.ts?ms=${2 * testMs}`, import.meta.url);
+  const stop = new AbortController();
+  const end = (): void => stop.abort(new Error("the tests were stopped, or took too long"));
+  const timer = setTimeout(end, 4 * testMs);
+  process.once("exit", end);
+  const events = run({
+    files,
+    concurrency,
+    cwd: root,
+    execArgv: [`--test-timeout=${testMs}`, `--import=${fileLimit.href}`],
+    signal: stop.signal,
+  });
+  let hasFailed = false;
+  const skipped: string[] = [];
+  events.on("test:fail", () => (hasFailed = true));
+  events.on("test:pass", ({ name, skip, todo }) => {
+    const reason = skip ?? todo ?? false;
+    if (reason !== false) {
+      skipped.push(`${name}: ${reason === true ? "no reason given" : reason}`);
+    }
+  });
+  await pipeline(events, new spec(), output, { end: false });
+  clearTimeout(timer);
+  process.off("exit", end);
+  return { hasFailed, skipped };
+}
+
+async function main(): Promise<void> {
+  const { values, positionals } = parseArgs({
+    allowPositionals: true,
+    options: { list: { type: "boolean", default: false } },
+  });
+  const [tier] = positionals;
+  if ((tier !== "quick" && tier !== "system") || positionals.length > 1) {
+    throw new Error("usage: node test/run.ts quick|system [--list]");
+  }
+  const stages = stagesOf(tier);
+  if (values.list) {
+    console.log(stages.flatMap(({ files }) => files).join("\n"));
+    return;
+  }
+  const outcomes: Outcome[] = [];
+  for (const stage of stages) {
+    outcomes.push(await runStage(stage, testMinutesMax[tier] * 60_000, process.stdout));
+  }
+  const skipped = outcomes.flatMap((outcome) => outcome.skipped);
+  skipped.forEach((line) => console.log(`skipped: ${line}`));
+  if (outcomes.some(({ hasFailed }) => hasFailed)) {
+    throw new Error(`${tier} tests have failed: see "failing tests" above`);
+  }
+  if (skipped.length > 0 && process.env["FLOTILLA_TEST_SKIPS"] === "fail") {
+    throw new Error("tests were skipped, and FLOTILLA_TEST_SKIPS=fail forbids that");
+  }
+}
+
+if (import.meta.main) {
+  await runProgram(main);
+}

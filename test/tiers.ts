@@ -1,0 +1,64 @@
+import { existsSync, globSync, readFileSync } from "node:fs";
+import { posix } from "node:path";
+import { fileURLToPath } from "node:url";
+
+/** The top folder of the repository. All paths in this file are relative to it. */
+export const root = fileURLToPath(new URL("..", import.meta.url));
+
+/** Test files that run together, and how many of them run at the same time. */
+export interface Stage {
+  readonly files: readonly string[];
+  readonly concurrency: number;
+}
+
+export type Tier = "quick" | "system";
+
+/** Simulations of whole nodes. They keep all processors busy, which would starve real nodes. */
+const simulations = /^test\/sim\/node\//;
+
+/** Tests that overload the machine, or that judge how soon real nodes react. */
+const solitary =
+  /^test\/(chaos\/|hostile\/|queues\/|ops\/containers|e2e\/(broken-nodes|dashboard|locks|ttl)\.)/;
+
+/** Returns the stages of a tier. Each test file is in exactly one stage of one tier. */
+export function stagesOf(tier: Tier): readonly Stage[] {
+  const files = globSync("test/**/*.test.ts", { cwd: root })
+    .map((file) => file.replaceAll("\\", "/"))
+    .filter((file) => tierOf(file) === tier)
+    .sort();
+  if (tier === "quick") {
+    return [{ files, concurrency: 2 }];
+  }
+  const real = files.filter((file) => !simulations.test(file));
+  return [
+    { files: files.filter((file) => simulations.test(file)), concurrency: 2 },
+    { files: real.filter((file) => !solitary.test(file)), concurrency: 2 },
+    { files: real.filter((file) => solitary.test(file)), concurrency: 1 },
+  ];
+}
+
+/**
+ * Returns the tier of a test file. System tests start other programs or simulate whole nodes. The
+ * files directly in test/ are always quick, because they include a short test of each kind.
+ */
+export function tierOf(file: string): Tier {
+  if (posix.dirname(file) === "test") {
+    return "quick";
+  }
+  return simulations.test(file) || startsPrograms(file, new Set()) ? "system" : "quick";
+}
+
+/** Returns whether a file, or a helper that it imports, imports `node:child_process`. */
+function startsPrograms(file: string, seen: Set<string>): boolean {
+  const path = `${root}${file}`;
+  if (seen.has(file) || !/^(test|scripts)\//.test(file) || !existsSync(path)) {
+    return false;
+  }
+  seen.add(file);
+  const imports = readFileSync(path, "utf8").matchAll(/^import (?!type )[^;]*?"([^"]+)";$/gm);
+  return [...imports].some(([, target = ""]) =>
+    target.startsWith(".")
+      ? startsPrograms(posix.join(posix.dirname(file), target), seen)
+      : target === "node:child_process",
+  );
+}
