@@ -92,9 +92,13 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
   }
 
   /** Stops following the changes. */
-  async [Symbol.asyncDispose](): Promise<void> {
+  async close(): Promise<void> {
     this.#closing.abort();
     await this.#following;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 
   /**

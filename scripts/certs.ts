@@ -1,7 +1,8 @@
 import { parseArgs } from "node:util";
 import { type ClusterCertificates, writeCertificates } from "./lib/certificate-folders.ts";
+import { commandLines } from "./lib/command-lines.ts";
 
-const usage = `npm run certs -- --out DIR --nodes n1,n2,n3 [options]: certificates for a cluster
+const usage = `${commandLines.certs} --out DIR --nodes n1,n2,n3 [options]: certificates for a cluster
 
   --out DIR        folder for the authority, and for one folder per node (--tls-dir)
   --nodes A,B,C    ids of the nodes

@@ -6,6 +6,7 @@ import { parseArgs } from "node:util";
 import { Caller } from "../client/caller.ts";
 import { NodeTransport } from "../client/node-transport.ts";
 import { listOf, parseDocument, paths } from "../client/wire.ts";
+import { commandLines } from "./lib/command-lines.ts";
 import { lastCluster, LocalCluster } from "./lib/local-cluster.ts";
 import { type Protection, protectionOf } from "./lib/protection.ts";
 import { sendCommand, serveCommands } from "./lib/remote-commands.ts";
@@ -16,9 +17,10 @@ const defaultData = ".data";
  * machine.
  */
 const startMaxMs = 180_000;
+const { dev } = commandLines;
 const commands = "status | add | kill n2 | restart n2 | pause n2 | resume n2 | quit";
 
-const usage = `npm start -- [options]: a Flotilla cluster on this machine
+const usage = `${dev} [options]: a Flotilla cluster on this machine
 
   --nodes N             number of nodes; added nodes join     (3, or the same as before)
   --zone A,B,C          zones of the nodes, in turn           (default)
@@ -33,7 +35,7 @@ const usage = `npm start -- [options]: a Flotilla cluster on this machine
 
 While it runs, type a command there, or run it from another terminal (with the same --data):
 
-  npm start -- restart n2
+  ${dev} restart n2
 
 Commands: ${commands}`;
 
@@ -115,8 +117,18 @@ function printLine(id: string, line: string): void {
   console.log(`${id} | ${text}`);
 }
 
+function printEnd(id: string, how: string, wasExpected: boolean, dataDirectory: string): void {
+  const hint = wasExpected ? "" : `; ${commandFor(dataDirectory, `restart ${id}`)}`;
+  console.log(`${id} | ended (${how})${hint}`);
+}
+
 function shown(value: unknown): string {
   return typeof value === "string" ? value : JSON.stringify(value);
+}
+
+/** Returns the line that sends a command to the running cluster from another terminal. */
+function commandFor(dataDirectory: string, command: string): string {
+  return `${dev} ${dataDirectory === defaultData ? "" : `--data=${dataDirectory} `}${command}`;
 }
 
 async function welcome(
@@ -130,7 +142,6 @@ async function welcome(
   const [first, second] = cluster.nodes;
   const busiest = await busiestNode(first?.url ?? "", protection);
   const kill = `kill ${busiest}`;
-  const data = dataDirectory === defaultData ? "" : `--data=${dataDirectory} `;
   // Show the dashboard of another node, because the user is going to kill the busiest node.
   const watcher = cluster.nodes.find(({ id }) => id !== busiest) ?? first;
   const trials = protection?.trials ?? [
@@ -140,7 +151,7 @@ async function welcome(
   console.log(`
 See it:       ${watcher?.url}
 Try it:       ${trials.join("\n              ")}
-Kill a node:  ${process.stdin.isTTY ? `type ${kill}` : `npm start -- ${data}${kill}`}
+Kill a node:  ${process.stdin.isTTY ? `type ${kill}` : commandFor(dataDirectory, kill)}
 More:         ${commands}
 `);
 }
@@ -231,7 +242,8 @@ async function main(): Promise<void> {
     return control(choices, socket);
   }
   if ((await sendCommand(socket, "status")) !== null) {
-    throw new Error(`a cluster runs with --data=${dataDirectory}: see npm start -- status`);
+    const status = commandFor(dataDirectory, "status");
+    throw new Error(`a cluster runs with --data=${dataDirectory}: see ${status}`);
   }
   const last = choices.fresh ? null : await lastCluster(dataDirectory);
   const nodes = choices.nodes ?? last?.nodes ?? 3;
@@ -248,8 +260,7 @@ async function main(): Promise<void> {
     founders: Math.min(nodes, last?.founders ?? nodes),
     flags: ["--log-format=json", ...(protection?.flags ?? [])],
     onLine: printLine,
-    onExit: (id, how, expected) =>
-      console.log(`${id} | ended (${how})${expected ? "" : `; npm start -- restart ${id}`}`),
+    onExit: (id, how, expected) => printEnd(id, how, expected, dataDirectory),
   });
   let isStopping = false;
   const stop = async (): Promise<void> => {

@@ -27,6 +27,7 @@ export const programs: Readonly<
 > = {
   start: { summary: "run a node; `flotilla start --help` lists all settings", path: "server/main" },
   dev: { summary: "run a cluster of three nodes on this machine", path: "scripts/start" },
+  certs: { summary: "create TLS certificates for the nodes of a cluster", path: "scripts/certs" },
 };
 
 const ttlOption = { "--ttl <duration>": "delete the key after this time, such as 30s or 1h" };

@@ -6,7 +6,8 @@ import { finishOutput, note, print, watchOutput } from "./output.ts";
 
 const introduction = `The command for Flotilla, a replicated key-value store.
 
-Without further settings it uses the node on this machine.`;
+Without further settings it uses the node on this machine.
+\`flotilla --version\` prints the version.`;
 
 const exitText = `
 Exit codes: 0 done, 1 error, 2 wrong usage, 3 not found, 4 condition not met, 5 not available`;
@@ -92,6 +93,11 @@ function addPrograms(program: Command): void {
 
 async function main(): Promise<void> {
   const words = process.argv.slice(2);
+  // This is no option of the parser, which would also find it among the arguments of a command.
+  if (words.join(" ") === "--version") {
+    const { packageVersion } = await import("./programs.ts");
+    return print(packageVersion());
+  }
   const isCompletion = words[0] === "completion" || words[0] === "complete";
   const program = createProgram(isCompletion ? [] : words);
   if (isCompletion) {

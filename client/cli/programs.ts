@@ -1,4 +1,5 @@
 import { spawn } from "node:child_process";
+import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { Exit, exitCodes } from "./failure.ts";
 
@@ -8,13 +9,22 @@ const nodeVersionMin = 22;
 /** In a clone of the repository, the programs run from their sources. */
 const suffix = import.meta.url.endsWith(".ts") ? "ts" : "js";
 
+/** Returns the version of this package. */
+export function packageVersion(): string {
+  // The compiled files are one level deeper, in dist/.
+  const path = suffix === "ts" ? "../../package.json" : "../../../package.json";
+  return String(JSON.parse(readFileSync(new URL(path, import.meta.url), "utf8")).version);
+}
+
 /**
  * Replaces this process by another program of this package. The server is a separate program, so
  * that the client does not load the server's modules.
  */
 export async function become(program: string, args: readonly string[]): Promise<void> {
   if (Number.parseInt(process.versions.node, 10) < nodeVersionMin) {
-    const text = `a node needs Node.js ${nodeVersionMin} or newer, and this is ${process.version}`;
+    const text =
+      `this command needs Node.js ${nodeVersionMin} or newer, and this is ${process.version}. ` +
+      "Upgrade Node.js, or put this before the command: npx --package node@24 --";
     throw new Exit(exitCodes.error, text);
   }
   const path = fileURLToPath(new URL(`../../${program}.${suffix}`, import.meta.url));

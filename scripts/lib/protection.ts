@@ -2,6 +2,7 @@ import { randomBytes } from "node:crypto";
 import { access, mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { writeCertificates } from "./certificate-folders.ts";
+import { commandLines } from "./command-lines.ts";
 
 /**
  * Number of nodes for which certificates are created in advance, so that nodes can be added later.
@@ -54,7 +55,7 @@ export async function protectionOf(
     token: await readFile(tokenFile, "utf8"),
     trials: [
       `export FLOTILLA_CA=${authority} FLOTILLA_TOKEN=@${tokenFile}`,
-      "npx flotilla put greeting hello",
+      `${commandLines.flotilla} put greeting hello`,
       `The browser asks for the token in ${tokenFile}`,
     ],
   };

@@ -28,7 +28,7 @@ export async function startTracing(options: TracingOptions): Promise<Tracing | n
   }
   const { OtlpExporter } = await import("./otlp-exporter.ts").catch((cause: unknown) => {
     throw new Error(
-      "OTEL_EXPORTER_OTLP_ENDPOINT is set but the OpenTelemetry packages are missing: run npm ci",
+      "OTEL_EXPORTER_OTLP_ENDPOINT is set but the OpenTelemetry packages are missing: install Flotilla again",
       { cause },
     );
   });

@@ -5,17 +5,17 @@ export interface Example {
   /** Line of the page at which the code begins. */
   readonly line: number;
   readonly code: string;
+  readonly language: "js" | "ts";
 }
 
-/** Returns the code blocks of a page in one language. */
-export function examplesOf(page: URL, language: string): readonly Example[] {
+/** Returns the code blocks of a page in JavaScript and TypeScript. */
+export function examplesOf(page: URL): readonly Example[] {
   const text = readFileSync(page, "utf8");
-  return [...text.matchAll(new RegExp(`^\`\`\`${language}\\n([^]*?)^\`\`\``, "gm"))].map(
-    (match) => ({
-      line: text.slice(0, match.index).split("\n").length + 1,
-      code: match[1] ?? "",
-    }),
-  );
+  return [...text.matchAll(/^```(js|ts)\n([^]*?)^```/gm)].map((match) => ({
+    line: text.slice(0, match.index).split("\n").length + 1,
+    code: match[2] ?? "",
+    language: match[1] === "js" ? "js" : "ts",
+  }));
 }
 
 /** The addresses of nodes in the pages. */

@@ -1,88 +1,85 @@
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
-import { cp, mkdir, mkdtemp, readFile, rm, symlink, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { test, type TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
+import { test } from "node:test";
+import { runWell } from "../ops/support/run.ts";
 import { startServer } from "../server/support.ts";
+import { emptyProject, nodeOfVersion, npm, root, timeoutMs } from "../support/packages.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 import { examplesOf, moduleOf } from "./examples.ts";
 
-const run = promisify(execFile);
-const root = fileURLToPath(new URL("../..", import.meta.url));
-const compiler = join(root, "node_modules/typescript/bin/tsc");
+const name = "flotilla-client";
+const readme = new URL("../../client/README.md", import.meta.url);
+const examples = examplesOf(readme);
 
-test("the packed client works in an empty project with strict types", async (context) => {
-  const folder = await mkdtemp(join(tmpdir(), "flotilla-package-"));
-  context.after(() => rm(folder, { recursive: true, force: true }));
-  const project = await installInto(folder);
-  const examples = examplesOf(new URL("../../client/README.md", import.meta.url), "ts");
-  const server = await startServer();
-  context.after(() => server.close());
-  const { url } = await server.listen();
-  for (const example of examples) {
-    const file = join(project, "src", `line-${example.line}.ts`);
-    await writeFile(file, moduleOf(example, "flotilla", url));
+test("The package with the client alone", async (context) => {
+  const folder = await temporaryDirectory(context);
+  const packed = await npm(root, "run", "-s", "pack:client", "--", "--pack-destination", folder);
+  const project = await emptyProject(join(folder, "project"));
+  await npm(project, "install", join(folder, packed.trim()));
+
+  await context.test("installs no other package, and nothing of the server", async () => {
+    const installed = await readdir(join(project, "node_modules"));
+    assert.deepEqual(installed.sort(), [".package-lock.json", name]);
+    const files = await readdir(join(project, "node_modules", name, "dist"), { recursive: true });
+    assert.deepEqual(
+      files.filter((file) => /^(server|storage|client\/cli)\b/.test(file)),
+      [],
+    );
+  });
+
+  await context.test("has types that fit the examples, with and without Node.js", async () => {
+    await mkdir(join(project, "src"));
+    for (const example of examples) {
+      const file = join(project, "src", `line-${example.line}.ts`);
+      // JavaScript cannot name the type of a value or a parameter.
+      const code = moduleOf(example, name, "URL_OF_NODE").replaceAll(".json()", ".json<any>()");
+      await writeFile(file, code);
+    }
+    await compile(project, { module: "nodenext", target: "es2024", noEmit: true });
+    // A browser project resolves imports by different rules.
+    const browser = { module: "preserve", target: "es2022", lib: ["es2022", "dom"] };
+    await compile(project, { ...browser, rootDir: "src", outDir: "out" });
+  });
+
+  const text = await readFile(readme, "utf8");
+  const versions = /runs in Node\.js ([\d, and]+)/.exec(text)?.[1]?.match(/\d+/g) ?? [];
+  assert.ok(versions.length > 0, "the README names versions of Node.js");
+  const recipes = text.slice(text.indexOf("## Recipes"));
+  assert.doesNotMatch(recipes, /^```ts/m, "recipes must run without a compiler");
+  for (const version of versions) {
+    await context.test(`runs the examples of its README on Node.js ${version}`, async () => {
+      await runExamples(project, await nodeOfVersion(Number(version), folder));
+    });
   }
-
-  await compile(context, project, {
-    module: "nodenext",
-    target: "es2024",
-    types: [],
-    noEmit: true,
-  });
-  // A browser project does not have the types of Node.js, and resolves imports by different rules.
-  const browser = {
-    module: "preserve",
-    lib: ["es2022", "dom"],
-    types: [],
-    rootDir: "src",
-    outDir: "out",
-  };
-  await compile(context, project, browser);
-  const { stdout } = await run(process.execPath, [`out/line-${examples[0]?.line}.js`], {
-    cwd: project,
-  });
-  assert.match(stdout, /^hello \d+\n$/);
 });
 
-/**
- * Packs the client as `npm pack` does, and installs it in a new project. Returns the folder of the
- * project.
- */
-async function installInto(folder: string): Promise<string> {
-  const source = join(folder, "source");
-  const installed = join(folder, "project", "node_modules");
-  await mkdir(join(folder, "project", "src"), { recursive: true });
-  await mkdir(source);
-  await mkdir(installed);
-  const config = {
-    extends: join(root, "tsconfig.build.json"),
-    compilerOptions: { rootDir: root, outDir: join(source, "dist") },
-    include: [join(root, "client")],
-  };
-  await symlink(join(root, "node_modules"), join(source, "node_modules"));
-  await writeFile(join(source, "tsconfig.json"), JSON.stringify(config));
-  await run(process.execPath, [compiler, "-p", source]);
-  for (const file of ["package.json", "client/cli/flotilla.mjs"]) {
-    await cp(join(root, file), join(source, file));
+/** Runs JavaScript as the page shows it, and TypeScript as the compiler has written it. */
+async function runExamples(project: string, node: string): Promise<void> {
+  const server = await startServer();
+  try {
+    const { url } = await server.listen();
+    const printed: string[] = [];
+    for (const example of examples) {
+      const { line, language } = example;
+      const code =
+        language === "js"
+          ? moduleOf(example, name, url)
+          : await readFile(join(project, "out", `line-${line}.js`), "utf8");
+      const file = join(project, `line-${line}.mjs`);
+      await writeFile(file, code.replaceAll("URL_OF_NODE", url));
+      printed.push(await runWell(node, [file], { timeoutMs: 60_000 }));
+    }
+    assert.match(printed[0] ?? "", /^hello \d+\n$/);
+  } finally {
+    await server.close();
   }
-  const { stdout } = await run("npm", ["pack", "--ignore-scripts", "--json"], { cwd: source });
-  const [{ filename }] = JSON.parse(stdout) as [{ filename: string }];
-  await run("tar", ["xzf", join(source, filename), "-C", installed]);
-  await cp(join(installed, "package"), join(installed, "flotilla"), { recursive: true });
-  await writeFile(join(folder, "project", "package.json"), '{"type": "module"}');
-  assert.match(await readFile(join(installed, "flotilla", "package.json"), "utf8"), /"exports"/);
-  return join(folder, "project");
 }
 
-async function compile(context: TestContext, project: string, options: object): Promise<void> {
-  const compilerOptions = { strict: true, skipLibCheck: false, ...options };
-  const config = { compilerOptions, include: ["src"] };
+async function compile(project: string, options: object): Promise<void> {
+  const checks = { strict: true, noImplicitAny: false, skipLibCheck: false };
+  const config = { compilerOptions: { ...checks, types: [], ...options }, include: ["src"] };
   await writeFile(join(project, "tsconfig.json"), JSON.stringify(config));
-  await run(process.execPath, [compiler, "-p", project]).catch((error: { stdout?: string }) => {
-    context.diagnostic(error.stdout ?? "");
-    throw error;
-  });
+  const compiler = join(root, "node_modules/typescript/bin/tsc");
+  await runWell(process.execPath, [compiler, "-p", project], { timeoutMs });
 }

@@ -24,13 +24,13 @@ describe("The client's README", () => {
     await rm(folder, { recursive: true, force: true });
   });
 
-  const examples = examplesOf(new URL("../../client/README.md", import.meta.url), "ts");
+  const examples = examplesOf(new URL("../../client/README.md", import.meta.url));
   assert.ok(examples.length > 8, "the README has examples");
   for (const example of examples) {
     test(`has an example on line ${example.line} that works`, async (context) => {
       const lines: string[] = [];
       context.mock.method(console, "log", (...parts: unknown[]) => lines.push(parts.join(" ")));
-      const file = join(folder, `line-${example.line}.ts`);
+      const file = join(folder, `line-${example.line}.m${example.language}`);
       await writeFile(file, moduleOf(example, client, url));
       await import(pathToFileURL(file).href);
       const printed = example.code.match(/console\.log/g)?.length ?? 0;

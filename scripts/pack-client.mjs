@@ -1,0 +1,28 @@
+// Packs the client alone as `flotilla-client`, without the server, the command and their
+// dependencies. Further arguments go to `npm pack`, such as --pack-destination.
+import { spawnSync } from "node:child_process";
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { compile, root } from "./lib/compile.mjs";
+
+const name = "flotilla-client";
+const read = (path) => readFileSync(join(root, path), "utf8");
+const folder = mkdtempSync(join(tmpdir(), `${name}-`));
+process.on("exit", () => rmSync(folder, { recursive: true, force: true }));
+
+compile("scripts/tsconfig.client.json", "--outDir", join(folder, "dist"));
+rmSync(join(folder, "dist/client/cli"), { recursive: true });
+const { version, license, type, exports } = JSON.parse(read("package.json"));
+const description = "The client for Flotilla, a replicated key-value store.";
+const manifest = { name, version, description, license, type, exports, engines: { node: ">=20" } };
+writeFileSync(join(folder, "package.json"), `${JSON.stringify(manifest, null, 2)}\n`);
+// The sections from "The command" on describe the sources, which this package does not have.
+const [manual] = read("client/README.md").split("\n## The command\n");
+writeFileSync(join(folder, "README.md"), manual.replaceAll('from "flotilla"', `from "${name}"`));
+cpSync(join(root, "LICENSE"), join(folder, "LICENSE"));
+
+const { status } = spawnSync("npm", ["pack", folder, ...process.argv.slice(2)], {
+  stdio: "inherit",
+});
+process.exitCode = status ?? 1;

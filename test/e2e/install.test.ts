@@ -1,0 +1,157 @@
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { existsSync } from "node:fs";
+import { cp, mkdir, readFile, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { test, type TestContext } from "node:test";
+import { pathToFileURL } from "node:url";
+import { run, runWell } from "../ops/support/run.ts";
+import { isReady } from "../support/cluster-view.ts";
+import { freePorts } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { emptyProject, nodeOfVersion, npm, root, shellWith } from "../support/packages.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+
+const timeoutMs = 120_000;
+const npmScripts = /npm (start|run|ci)\b/;
+
+/** An installed command, and the shell in which a user types it. */
+interface Installation {
+  readonly command: string;
+  readonly cwd: string;
+  readonly env: NodeJS.ProcessEnv;
+}
+
+test("Flotilla works outside of its repository", { timeout: 1_500_000 }, async (context) => {
+  const folder = await temporaryDirectory(context);
+  const clone = await commitWorkingFiles(join(folder, "clone"));
+  const tarball = join(clone, (await npm(clone, "pack", "--silent")).trim());
+  const sources = { "a tarball": tarball, "a git URL": `git+${pathToFileURL(clone).href}` };
+  for (const [at, [what, source]] of Object.entries(sources).entries()) {
+    await context.test(`from ${what}, in a project`, async (inner) => {
+      const cwd = await emptyProject(join(folder, `project-${at}`));
+      await npm(cwd, "install", source);
+      const local = { command: join(cwd, "node_modules/.bin/flotilla"), cwd, env: shellWith() };
+      const url = await tryEverything(inner, local);
+      await tryImport(local, url);
+      if (source === tarball) {
+        await tryOldNode({ ...local, env: shellWith(await nodeOfVersion(20, folder)) }, url);
+      }
+    });
+    await context.test(`from ${what}, globally`, async (inner) => {
+      const [cwd, prefix] = [join(folder, `home-${at}`), join(folder, `prefix-${at}`)];
+      await mkdir(cwd);
+      await npm(cwd, "install", "--global", "--prefix", prefix, source);
+      await tryEverything(inner, { command: join(prefix, "bin/flotilla"), cwd, env: shellWith() });
+    });
+  }
+});
+
+/** Creates a repository with the files of this checkout, also those that are not committed. */
+async function commitWorkingFiles(clone: string): Promise<string> {
+  const git = (cwd: string, ...args: string[]) => runWell("git", args, { cwd, timeoutMs });
+  const listed = await git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard");
+  for (const file of listed.split("\0").filter((each) => each && existsSync(join(root, each)))) {
+    await cp(join(root, file), join(clone, file));
+  }
+  await git(clone, "init");
+  await git(clone, "add", ".");
+  const author = ["-c", "user.name=test", "-c", "user.email=test@example.org"];
+  await git(clone, ...author, "commit", "--quiet", "--no-gpg-sign", "--message", "test");
+  return clone;
+}
+
+function invoke({ command, cwd, env }: Installation, ...args: readonly string[]): Promise<string> {
+  return runWell(command, args, { cwd, env, timeoutMs });
+}
+
+/** Starts a command that runs until the end of the test. Returns a function for its output. */
+function serve(context: TestContext, { command, cwd, env }: Installation, args: string[]) {
+  const child = spawn(command, args, { cwd, env, stdio: ["ignore", "pipe", "pipe"] });
+  const closed = once(child, "close");
+  let output = "";
+  for (const stream of [child.stdout, child.stderr]) {
+    stream.setEncoding("utf8").on("data", (text: string) => (output += text));
+  }
+  context.after(async () => {
+    child.kill();
+    await closed;
+  });
+  return (): string => {
+    assert.equal(child.exitCode, null, output);
+    return output;
+  };
+}
+
+/** Tries all programs of the package. Returns the URL of a node that runs until the test ends. */
+async function tryEverything(context: TestContext, flotilla: Installation): Promise<string> {
+  const { version } = JSON.parse(await readFile(join(root, "package.json"), "utf8"));
+  assert.equal(await invoke(flotilla, "--version"), `${version}\n`);
+  for (const program of ["start", "dev", "certs"]) {
+    assert.doesNotMatch(await invoke(flotilla, program, "--help"), npmScripts);
+  }
+  await invoke(flotilla, "certs", "--out", "certs", "--nodes", "n1");
+  assert.match(await readFile(join(flotilla.cwd, "certs/ca.crt"), "utf8"), /BEGIN CERTIFICATE/);
+
+  const port = await freePorts(4);
+  const devPorts = [`--base-port=${port + 2}`, `--peer-base-port=${port + 3}`];
+  const dev = serve(context, flotilla, ["dev", "--nodes=1", "--shards=1", ...devPorts]);
+  const ports = [`--http-port=${port}`, `--peer-port=${port + 1}`];
+  const node = serve(context, flotilla, ["start", "--data=data", "--shards=1", ...ports]);
+  await eventually("the welcome of dev", timeoutMs, async () => dev().includes("More:") || null);
+  assert.match(dev(), /Kill a node: +flotilla dev kill n1\n/);
+  assert.equal(await invoke(flotilla, "dev", "kill", "n1"), "n1: done\n");
+
+  const url = `http://127.0.0.1:${port}`;
+  await eventually(
+    "a node",
+    timeoutMs,
+    async () => (node() !== "" && (await isReady(url))) || null,
+  );
+  await invoke(flotilla, "put", "greeting", "hello", "--endpoints", url);
+  assert.match(await invoke(flotilla, "get", "greeting", "--endpoints", url), /^hello\n?$/);
+  await tryPages(url);
+  assert.doesNotMatch(dev() + node(), npmScripts);
+  return url;
+}
+
+/** Loads the dashboard and the API reference, with the scripts and styles that they name. */
+async function tryPages(url: string): Promise<void> {
+  for (const path of ["/", "/docs"]) {
+    const page = await fetch(`${url}${path}`, { headers: { accept: "text/html" } });
+    const html = await page.text();
+    assert.doesNotMatch(html, npmScripts);
+    const files = [...html.matchAll(/"([^"\s]+\.(?:js|css))"/g)].map(([, file = ""]) => file);
+    assert.ok(files.length > 0, html);
+    for (const file of files) {
+      const answer = await fetch(new URL(file, page.url));
+      await answer.arrayBuffer();
+      assert.equal(answer.status, 200, file);
+    }
+  }
+}
+
+async function tryImport({ cwd, env }: Installation, url: string): Promise<void> {
+  const program = `import { Flotilla } from "flotilla";
+    const client = new Flotilla({ endpoints: process.argv[2] });
+    await client.put("imported", "stored");
+    console.log((await client.get("imported")).text());
+    await client.close();`;
+  await writeFile(join(cwd, "program.js"), program);
+  assert.equal(await runWell("node", ["program.js", url], { cwd, env, timeoutMs }), "stored\n");
+}
+
+/** On Node.js 20, the client and the command work, and the other programs say what they need. */
+async function tryOldNode(flotilla: Installation, url: string): Promise<void> {
+  const { command, cwd } = flotilla;
+  const connected = { ...flotilla, env: { ...flotilla.env, FLOTILLA_ENDPOINTS: url } };
+  await tryImport(flotilla, url);
+  await writeFile(join(cwd, "keys.ndjson"), await invoke(connected, "export"));
+  await invoke(connected, "del", "greeting");
+  await invoke(connected, "import", "keys.ndjson");
+  assert.match(await invoke(connected, "lock", "l", "--", command, "get", "greeting"), /^hello/);
+  const { code, stderr } = await run(command, ["dev"], { cwd, env: flotilla.env, timeoutMs });
+  assert.equal(code, 1);
+  assert.match(stderr, /needs Node\.js 22.* this is v20\..*npx --package node@24/);
+}

@@ -1,0 +1,45 @@
+import { mkdir, writeFile } from "node:fs/promises";
+import { delimiter, dirname, join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { runWell } from "../ops/support/run.ts";
+
+export const root = fileURLToPath(new URL("../..", import.meta.url));
+
+/** Time limit of one program. An installation from a git URL compiles the whole package. */
+export const timeoutMs = 600_000;
+
+/** Variables by which npm, the test runner and the user's settings would reach into a test. */
+const inherited =
+  /^(npm_(command|lifecycle_.*|package_.*|config_(loglevel|.*prefix))|INIT_CWD|NODE_TEST_.*|FLOTILLA_.*)$/;
+
+/** Returns the environment of a user's shell, in which `node` is the given program. */
+export function shellWith(node = process.execPath): NodeJS.ProcessEnv {
+  const own = Object.entries(process.env).filter(([name]) => !inherited.test(name));
+  const path = (process.env["PATH"] ?? "").split(delimiter).filter((at) => !at.startsWith(root));
+  return { ...Object.fromEntries(own), PATH: [dirname(node), ...path].join(delimiter) };
+}
+
+/** Runs npm in a folder, and resolves to its output. */
+export function npm(cwd: string, ...args: readonly string[]): Promise<string> {
+  const settings = { npm_config_audit: "false", npm_config_prefer_offline: "true" };
+  return runWell("npm", args, { cwd, env: { ...shellWith(), ...settings }, timeoutMs });
+}
+
+/** Creates an empty project in a new folder, and returns the folder. */
+export async function emptyProject(folder: string, manifest: object = {}): Promise<string> {
+  await mkdir(folder, { recursive: true });
+  await writeFile(join(folder, "package.json"), JSON.stringify({ type: "module", ...manifest }));
+  return folder;
+}
+
+/** Returns the program of a major version of Node.js. Installs it below `folder` if necessary. */
+export async function nodeOfVersion(major: number, folder: string): Promise<string> {
+  if (Number.parseInt(process.versions.node, 10) === major) {
+    return process.execPath;
+  }
+  const project = await emptyProject(join(folder, `node-${major}`), {
+    allowScripts: { node: true },
+  });
+  await npm(project, "install", `node@${major}`);
+  return join(project, "node_modules/node/bin/node");
+}
