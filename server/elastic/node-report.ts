@@ -3,7 +3,7 @@ import type { Replica } from "../../cluster/multiraft/replica.ts";
 import { LogIndex, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { type ByteReader, type ByteWriter, readList } from "../../storage/codec/wire-codec.ts";
 import { decodeWith, encodeWith, writeList } from "../../storage/codec/wire-codec.ts";
-import { readNodeId, readShardId } from "../../storage/commands/job-codec.ts";
+import { nodeIdField, shardIdField } from "../../storage/commands/job-codec.ts";
 
 /** Actual members of a Raft group, reported by its leader. */
 export interface GroupReport {
@@ -94,10 +94,10 @@ function writeReport(writer: ByteWriter, { epoch, held, led }: NodeReport): void
 function readReport(reader: ByteReader): NodeReport {
   return {
     epoch: reader.varuint(),
-    held: readList(reader, 1, readShardId),
+    held: readList(reader, 1, shardIdField.read),
     led: readList(reader, 9, (from) => {
       return {
-        shard: readShardId(from),
+        shard: shardIdField.read(from),
         term: from.varuint(),
         commitIndex: LogIndex(from.varuint()),
         cost: from.varuint(),
@@ -112,5 +112,5 @@ function readReport(reader: ByteReader): NodeReport {
 }
 
 function readIds(reader: ByteReader): readonly NodeId[] {
-  return readList(reader, 1, readNodeId);
+  return readList(reader, 1, nodeIdField.read);
 }

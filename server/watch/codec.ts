@@ -1,9 +1,5 @@
-import {
-  readEvent,
-  readOptional,
-  writeEvent,
-  writeOptional,
-} from "../../storage/commands/record-codec.ts";
+import { readEvent, writeEvent } from "../../storage/commands/record-codec.ts";
+import { Field, optional } from "../../storage/codec/fields.ts";
 import {
   type ByteReader,
   type ByteWriter,
@@ -54,7 +50,7 @@ export type WatchAnswer =
 export function encodePoll(poll: WatchPoll): Uint8Array {
   return encodeWith((writer) => {
     writer.u8(version);
-    writeOptional(writer, poll.after, writePosition);
+    optionalPosition.write(writer, poll.after);
     writeFilter(writer, poll.filter);
     writer.bool(poll.wantPrevious);
     writer.varuint(poll.bytesMax);
@@ -67,7 +63,7 @@ export function decodePoll(bytes: Uint8Array): WatchPoll {
   return decodeWith((reader) => {
     expectVersion(reader, version, "a watch poll");
     return {
-      after: readOptional(reader, readPosition),
+      after: optionalPosition.read(reader),
       filter: readFilter(reader),
       wantPrevious: reader.bool(),
       bytesMax: reader.varuint(),
@@ -105,6 +101,8 @@ export function decodeAnswer(bytes: Uint8Array): WatchAnswer {
     }
   }, bytes);
 }
+
+const optionalPosition = optional(new Field(writePosition, readPosition));
 
 function writePosition(writer: ByteWriter, { index, events }: WatchPosition): void {
   writer.varuint(index);

@@ -198,6 +198,13 @@ export class ByteReader {
     return value;
   }
 
+  /** Skips the next byte if it is 0, and returns whether it was. */
+  skipsZero(): boolean {
+    const isZero = this.#bytes[this.#offset] === 0;
+    this.#offset += Number(isZero);
+    return isZero;
+  }
+
   varuint(): number {
     const first = this.u8();
     if (first < 0x80) {

@@ -1,4 +1,6 @@
 import { type Feature, featureLevels } from "../../cluster/feature-level.ts";
+import { Revision } from "../../cluster/types.ts";
+import * as field from "../codec/fields.ts";
 import type { Permission } from "./access.ts";
 import {
   type Command,
@@ -9,6 +11,7 @@ import {
   type TransactionOperation,
   type TtlChange,
 } from "./commands.ts";
+import { operationForms, touchFields, transactionFields } from "./key-command-codec.ts";
 import type { ExpireCommand } from "./time-commands.ts";
 
 /** A permission that a client needs. */
@@ -27,8 +30,19 @@ export interface ShardView {
   hasDeadline(kind: ExpireCommand["kind"], key: Uint8Array, owner?: string): boolean;
 }
 
-/** Everything that code outside of the state machine knows about one type of command. */
-interface Description<C> {
+/** Estimates the size in bytes of the stored rows that a command reads; see `StoredBytes`. */
+export interface RowSizes {
+  ofKey(key: Uint8Array): number;
+  ofLock(lock: Uint8Array): number;
+  ofGroup(name: Uint8Array): number;
+  /** Also counts their fences and TTL groups, and notes how they enlarge rows. */
+  ofOperations(operations: readonly (TransactionOperation | CommandOf<"touch">)[]): number;
+  /** Includes the keys that change when the lock or the TTL group ends. */
+  ofEnd(kind: "lock_holder" | "group", name: Uint8Array): number;
+}
+
+/** Everything about one type of command, except how to apply it. It includes the binary form. */
+interface Description<C> extends field.Form<C> {
   /** Returns the keys, locks and TTL groups that the command is about, the primary one first. */
   readonly targets: (command: C) => readonly Uint8Array[];
   /** Returns the fences that must hold. */
@@ -43,6 +57,8 @@ interface Description<C> {
   readonly grows: (command: C, shard: ShardView | null) => boolean;
   /** Returns the kind of deadline that the command could add. A renewal adds none. */
   readonly deadline: (command: C, shard: ShardView) => ExpireCommand["kind"] | null;
+  /** Returns the size of the stored rows that the command reads, and usually writes again. */
+  readonly reads: (command: C, sizes: RowSizes) => number;
   /** Returns the permissions that a client needs; see `needsOf`. */
   readonly needs: (command: C) => readonly Need[];
 }
@@ -64,6 +80,8 @@ const onKey = {
   feature: ({ ttlMs = null }: KeyWrite) => featureOfTtl(ttlMs),
   deadline: ({ key, ttlMs = null }: KeyWrite, shard: ShardView) =>
     isOwnTtl(ttlMs) && !shard.hasDeadline("key", key) ? "key" : null,
+  reads: (command: Parameters<RowSizes["ofOperations"]>[0][number], sizes: RowSizes) =>
+    sizes.ofOperations([command]),
 } as const;
 
 /** Common to the commands that have no fence, join no TTL group and take no Idempotency-Key. */
@@ -73,6 +91,7 @@ const onLock = {
   ...plain,
   targets: ({ lock }: { readonly lock: Uint8Array }) => [lock],
   feature: nothing,
+  reads: ({ lock }: { readonly lock: Uint8Array }, sizes: RowSizes) => sizes.ofLock(lock),
   needs: ({ lock }: { readonly lock: Uint8Array }) => [need("lock", lock)],
 } as const;
 
@@ -88,17 +107,30 @@ const ofNodes = {
   ...plain,
   grows: never,
   deadline: nothing,
+  reads: () => 0,
   needs: () => [need("admin", noName)],
 } as const;
+
+const { bytes, revision, text, uint } = field;
+const optionalToken = field.checked(field.nullable, (to) => (to === null ? null : Revision(to)));
+const acquireFields = { lock: bytes, owner: text, value: bytes, ttlMs: uint, wait: field.bool };
+const deadlineFields: field.Fields<Omit<ExpireCommand, "type">> = {
+  kind: field.oneOf("kind of deadline", ["key", "lock_holder", "lock_waiter", "group"]),
+  key: bytes,
+  owner: text,
+  deadlineRevision: revision,
+};
 
 const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> } = {
   put: {
     ...onKey,
+    ...operationForms.put,
     grows: always,
     needs: (command) => needsOfWrite(command, command.wantPrevious),
   },
   delete: {
     ...onKey,
+    ...operationForms.delete,
     grows: never,
     // No key is empty, so such a deletion changes nothing. It only carries the fence of a
     // transaction that writes nothing.
@@ -107,23 +139,29 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
   },
   increment: {
     ...onKey,
+    ...operationForms.increment,
     grows: always,
     // The answer contains the new value, which reveals the old value.
     needs: (command) => needsOfWrite(command, true),
   },
   append: {
     ...onKey,
+    ...operationForms.append,
     grows: always,
     needs: (command) => needsOfWrite(command, false),
   },
   touch: {
     ...onKey,
+    code: 5,
+    fields: touchFields,
     grows: never,
     deadline: (command, shard) =>
       onKey.deadline(command, shard) !== null && shard.hasKey(command.key) ? "key" : null,
     needs: (command) => needsOfWrite(command, false),
   },
   transaction: {
+    code: 6,
+    fields: transactionFields,
     targets: ({ compares, success, failure }) =>
       [...compares, ...success, ...failure].map(({ key }) => key),
     fences: (command) => writesOf(command).flatMap(onKey.fences),
@@ -136,6 +174,9 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
     grows: (command, shard) => writesOf(command).some((each) => mayGrow(each, shard)),
     deadline: (command, shard) =>
       writesOf(command).some((each) => deadlineOf(each, shard) !== null) ? "key" : null,
+    reads: ({ compares, success, failure }, sizes) =>
+      compares.reduce((sum, { key }) => sum + sizes.ofKey(key), 0) +
+      Math.max(sizes.ofOperations(success), sizes.ofOperations(failure)),
     needs: ({ compares, success, failure }) => [
       ...compares.map(({ key }) => need("read", key)),
       ...[...success, ...failure].flatMap((each) =>
@@ -145,6 +186,17 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
   },
   lock_acquire: {
     ...onLock,
+    code: 7,
+    fields: { ...acquireFields, token: field.absent(), served: field.absent() },
+    later: {
+      code: 12,
+      isNeeded: (command) => featureOf(command) !== null,
+      fields: {
+        ...acquireFields,
+        token: optionalToken,
+        served: field.optional(field.struct({ by: text, forMs: uint })),
+      },
+    },
     feature: ({ token, served }) => (token === null && served === null ? null : "lock_claims"),
     // A renewal changes only the row that the lock has. But its token may be out of date.
     grows: ({ lock, owner, token, wait }, shard) => {
@@ -156,45 +208,87 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
         ? null
         : "lock_holder",
   },
-  lock_keep_alive: { ...onLock, grows: never, deadline: nothing },
-  lock_release: { ...onLock, grows: never, deadline: nothing },
+  lock_keep_alive: {
+    ...onLock,
+    code: 8,
+    fields: { lock: bytes, owner: text, token: revision, ttlMs: uint },
+    grows: never,
+    deadline: nothing,
+  },
+  lock_release: {
+    ...onLock,
+    code: 9,
+    fields: { lock: bytes, owner: text, token: optionalToken },
+    grows: never,
+    deadline: nothing,
+    reads: ({ lock }, sizes) => sizes.ofEnd("lock_holder", lock),
+  },
   take: {
     ...plain,
+    code: 15,
+    fields: { key: bytes, owner: text, ttlMs: uint },
     targets: ({ key }) => [key],
     feature: () => "queues",
     // A claim is a new row. But a key has at most one, and workers free space by emptying queues.
     grows: never,
     deadline: () => "lock_holder",
+    reads: ({ key }, sizes) => sizes.ofKey(key),
     needs: ({ key }) => [need("read", key), need("lock", key)],
   },
   group_keep: {
     ...onGroup,
+    code: 16,
+    fields: { group: bytes, ttlMs: uint },
     grows: ({ group }, shard) => shard !== null && !shard.hasGroup(group),
     deadline: ({ group }, shard) => (shard.hasDeadline("group", group) ? null : "group"),
+    reads: ({ group }, sizes) => sizes.ofGroup(group),
   },
-  group_end: { ...onGroup, grows: never, deadline: nothing },
+  group_end: {
+    ...onGroup,
+    code: 17,
+    fields: { group: bytes },
+    grows: never,
+    deadline: nothing,
+    reads: ({ group }, sizes) => sizes.ofEnd("group", group),
+  },
   acknowledge: {
     ...plain,
+    code: 13,
+    fields: { key: bytes, idempotencyKey: text },
     targets: ({ key }) => [key],
     feature: () => "kept_answers",
     grows: never,
     deadline: nothing,
+    reads: () => 0,
     // Idempotency keys are separate for each user, so a user can only remove its own answers.
     needs: none,
   },
   expire: {
     ...ofNodes,
+    code: 10,
+    fields: deadlineFields,
     targets: ({ key }) => [key],
     feature: ({ kind }) => (kind === "group" ? "ttl_groups" : null),
   },
   ttl_checkpoint: {
     ...ofNodes,
+    code: 11,
+    fields: { remaining: field.list(field.struct({ ...deadlineFields, remainingMs: uint }), 5) },
     targets: none,
     feature: ({ remaining }) =>
       remaining.some(({ kind }) => kind === "group") ? "ttl_groups" : null,
   },
-  time_passed: { ...ofNodes, targets: none, feature: () => "kept_answers" },
+  time_passed: {
+    ...ofNodes,
+    code: 14,
+    fields: { clockMs: uint, elapsedMs: uint },
+    targets: none,
+    feature: () => "kept_answers",
+  },
 };
+
+/** The binary form of a command, in the log and between nodes. */
+export const commandField: field.Field<Command> = field.union<Command>("command", table);
 
 function describe<Type extends Command["type"]>(type: Type): Description<CommandOf<Type>> {
   return table[type];
@@ -261,6 +355,11 @@ export function mayGrow(command: Command, shard: ShardView | null = null): boole
 /** Returns the kind of deadline that applying a command now could add, or null. */
 export function deadlineOf(command: Command, shard: ShardView): ExpireCommand["kind"] | null {
   return describe(command.type).deadline(command, shard);
+}
+
+/** Returns the size of the stored rows that a command reads, and usually writes again. */
+export function bytesReadBy(command: Command, sizes: RowSizes): number {
+  return describe(command.type).reads(command, sizes);
 }
 
 /**

@@ -14,7 +14,7 @@ import type { ExpireCommand, TimePassedCommand, TtlCheckpointCommand } from "./t
 /**
  * A change to the state of one shard. Most commands come from clients, some from the shard's
  * leader. All keys of a command belong to the same shard. A command is applied completely or not at
- * all. Keys and values are raw bytes. Encoding: command-codec.ts.
+ * all. Keys and values are raw bytes. command-table.ts describes each command.
  */
 export type Command =
   | PutCommand

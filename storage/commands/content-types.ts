@@ -1,4 +1,4 @@
-import { CodecError, type ByteReader, type ByteWriter } from "../codec/wire-codec.ts";
+import { Field, refuse } from "../codec/fields.ts";
 
 /**
  * Common content types. Each is encoded as one byte: its index in this list plus 1. The byte 0
@@ -28,24 +28,19 @@ const common = [
 
 const codes: ReadonlyMap<string, number> = new Map(common.map((type, index) => [type, index + 1]));
 
-/** Writes one byte for a common content type. For any other, writes 0 and the text. */
-export function writeContentType(writer: ByteWriter, contentType: string): void {
-  const code = codes.get(contentType);
-  writer.u8(code ?? 0);
-  if (code === undefined) {
-    writer.string(contentType);
-  }
-}
-
-/** Reads a content type. */
-export function readContentType(reader: ByteReader): string {
-  const code = reader.u8();
-  if (code === 0) {
-    return reader.string();
-  }
-  const contentType = common[code - 1];
-  if (contentType === undefined) {
-    throw new CodecError("malformed", `unknown content type ${code}`);
-  }
-  return contentType;
-}
+/** One byte for a common content type. For any other, 0 and the text. */
+export const contentTypeField: Field<string> = new Field(
+  (writer, type) => {
+    const code = codes.get(type);
+    writer.u8(code ?? 0);
+    if (code === undefined) {
+      writer.string(type);
+    }
+  },
+  (reader) => {
+    const code = reader.u8();
+    return code === 0
+      ? reader.string()
+      : (common[code - 1] ?? refuse("malformed", `unknown content type ${code}`));
+  },
+);

@@ -1,128 +1,21 @@
 import { assert } from "../../cluster/assert.ts";
-import type { Revision } from "../../cluster/types.ts";
+import * as field from "../codec/fields.ts";
+import { Field, type Form } from "../codec/fields.ts";
+import type { ByteReader, ByteWriter } from "../codec/wire-codec.ts";
 import {
-  CodecError,
-  readList,
-  writeList,
-  type ByteReader,
-  type ByteWriter,
-} from "../codec/wire-codec.ts";
-import {
-  numberDigitsMax,
-  type AppendCommand,
+  type CommandOf,
+  type Compare,
   type Condition,
-  type DeleteCommand,
   type Fence,
-  type IncrementCommand,
-  type PutCommand,
-  type TouchCommand,
+  numberDigitsMax,
+  type TransactionOperation,
   type TtlChange,
 } from "./commands.ts";
-import { readContentType, writeContentType } from "./content-types.ts";
-import { readRevision } from "./record-codec.ts";
+import { contentTypeField } from "./content-types.ts";
 
-/** Writes key, value, content type, `wantPrevious`, ttl, condition and fence. */
-export function writePut(writer: ByteWriter, command: PutCommand): void {
-  writer.bytes(command.key);
-  writer.bytes(command.value);
-  writeContentType(writer, command.contentType);
-  writer.bool(command.wantPrevious);
-  writeUpdateTail(writer, command);
-}
+/* The binary forms of the commands that change keys, alone or in a transaction. */
 
-/** Reads a command that `writePut` wrote. */
-export function readPut(reader: ByteReader): PutCommand {
-  return {
-    type: "put",
-    key: reader.bytes(),
-    value: reader.bytes(),
-    contentType: readContentType(reader),
-    wantPrevious: reader.bool(),
-    ttlMs: readTtl(reader),
-    condition: readCondition(reader),
-    fence: readFence(reader),
-  };
-}
-
-/** Writes key, `wantPrevious`, condition and fence. */
-export function writeDelete(writer: ByteWriter, command: DeleteCommand): void {
-  writer.bytes(command.key);
-  writer.bool(command.wantPrevious);
-  writeCondition(writer, command.condition);
-  writeFence(writer, command.fence);
-}
-
-/** Reads a command that `writeDelete` wrote. */
-export function readDelete(reader: ByteReader): DeleteCommand {
-  return {
-    type: "delete",
-    key: reader.bytes(),
-    wantPrevious: reader.bool(),
-    condition: readCondition(reader),
-    fence: readFence(reader),
-  };
-}
-
-/** Writes key, summand, ttl, condition and fence. */
-export function writeIncrement(writer: ByteWriter, command: IncrementCommand): void {
-  writer.bytes(command.key);
-  writeInteger(writer, command.by);
-  writeUpdateTail(writer, command);
-}
-
-/** Reads a command that `writeIncrement` wrote. */
-export function readIncrement(reader: ByteReader): IncrementCommand {
-  const head = { key: reader.bytes(), by: readInteger(reader) };
-  return { type: "increment", ...head, ...readUpdateTail(reader) };
-}
-
-/** Writes key, value, maximum size of the value, content type, ttl, condition and fence. */
-export function writeAppend(writer: ByteWriter, command: AppendCommand): void {
-  writer.bytes(command.key);
-  writer.bytes(command.value);
-  writer.varuint(command.valueBytesMax);
-  writeContentType(writer, command.contentType);
-  writeUpdateTail(writer, command);
-}
-
-/** Reads a command that `writeAppend` wrote. */
-export function readAppend(reader: ByteReader): AppendCommand {
-  const head = { key: reader.bytes(), value: reader.bytes(), valueBytesMax: reader.varuint() };
-  const contentType = readContentType(reader);
-  return { type: "append", ...head, contentType, ...readUpdateTail(reader) };
-}
-
-/** Writes key, ttl, condition and fence. */
-export function writeTouch(writer: ByteWriter, command: TouchCommand): void {
-  writer.bytes(command.key);
-  writeUpdateTail(writer, command);
-}
-
-/** Reads a command that `writeTouch` wrote. */
-export function readTouch(reader: ByteReader): TouchCommand {
-  const key = reader.bytes();
-  const { ttlMs, condition, fence } = readUpdateTail(reader);
-  if (ttlMs !== null && typeof ttlMs !== "number") {
-    throw new CodecError("malformed", "a touch sets a time to live");
-  }
-  return { type: "touch", key, ttlMs, condition, fence };
-}
-
-interface UpdateTail {
-  readonly ttlMs: TtlChange;
-  readonly condition: Condition | null;
-  readonly fence: Fence | null;
-}
-
-function writeUpdateTail(writer: ByteWriter, tail: UpdateTail): void {
-  writeTtl(writer, tail.ttlMs);
-  writeCondition(writer, tail.condition);
-  writeFence(writer, tail.fence);
-}
-
-function readUpdateTail(reader: ByteReader): UpdateTail {
-  return { ttlMs: readTtl(reader), condition: readCondition(reader), fence: readFence(reader) };
-}
+const { bytes, list } = field;
 
 /**
  * Written instead of a time to live when the name of a TTL group follows. Every time to live is
@@ -161,71 +54,173 @@ function readTtl(reader: ByteReader): TtlChange {
   return code === 0 ? null : code === 1 ? "keep" : code - 2;
 }
 
-const conditionCode = {
-  absent: 1,
-  present: 2,
-  revision_in: 3,
-  revision_not_in: 4,
-} as const satisfies Record<Condition["type"], number>;
+const revisions = list(field.revision);
+const conditions = field.union<Condition>(
+  "condition",
+  {
+    absent: { code: 1, fields: {} },
+    present: { code: 2, fields: {} },
+    revision_in: { code: 3, fields: { revisions } },
+    revision_not_in: { code: 4, fields: { revisions } },
+  },
+  "malformed",
+);
 
-function writeCondition(writer: ByteWriter, condition: Condition | null): void {
-  if (condition === null) {
-    return writer.u8(0);
-  }
-  writer.u8(conditionCode[condition.type]);
-  if (condition.type === "revision_in" || condition.type === "revision_not_in") {
-    writeList(writer, condition.revisions, writeRevision);
-  }
-}
-
-function readCondition(reader: ByteReader): Condition | null {
-  const code = reader.u8();
-  switch (code) {
-    case 0:
-      return null;
-    case conditionCode.absent:
-      return { type: "absent" };
-    case conditionCode.present:
-      return { type: "present" };
-    case conditionCode.revision_in:
-      return { type: "revision_in", revisions: readList(reader, 1, readRevision) };
-    case conditionCode.revision_not_in:
-      return { type: "revision_not_in", revisions: readList(reader, 1, readRevision) };
-    default:
-      throw new CodecError("malformed", `unknown condition ${code}`);
-  }
-}
-
-function writeRevision(writer: ByteWriter, revision: Revision): void {
-  writer.varuint(revision);
-}
-
-function writeFence(writer: ByteWriter, fence: Fence | null): void {
-  writer.bool(fence !== null);
-  if (fence !== null) {
-    writer.bytes(fence.lock);
-    writer.varuint(fence.token);
-  }
-}
-
-function readFence(reader: ByteReader): Fence | null {
-  return reader.bool() ? { lock: reader.bytes(), token: readRevision(reader) } : null;
-}
+/** The code 0 stands for no condition. */
+const condition = new Field<Condition | null>(
+  (writer, value) => (value === null ? writer.u8(0) : conditions.write(writer, value)),
+  (reader) => (reader.skipsZero() ? null : conditions.read(reader)),
+);
+const fence = field.optional(field.struct<Fence>({ lock: bytes, token: field.revision }));
+const ttlMs = new Field(writeTtl, readTtl);
 
 const integerPattern = new RegExp(`^-?[0-9]{1,${numberDigitsMax}}$`);
 
-/** Writes an integer of up to `numberDigitsMax` digits as decimal text. */
-export function writeInteger(writer: ByteWriter, value: bigint): void {
-  const text = value.toString();
-  assert(integerPattern.test(text), "increment by more digits than the edge allows");
-  writer.string(text);
+/** An integer of up to `numberDigitsMax` digits, as decimal text. */
+const integer = new Field<bigint>(
+  (writer, value) => {
+    const text = value.toString();
+    assert(integerPattern.test(text), "increment by more digits than the edge allows");
+    writer.string(text);
+  },
+  (reader) => {
+    const text = reader.string();
+    return integerPattern.test(text)
+      ? BigInt(text)
+      : field.refuse("malformed", "not a decimal integer");
+  },
+);
+
+/* The most frequent commands are written out, because that is faster; see README.md. */
+
+const put = new Field<CommandOf<"put">>(
+  (writer, command) => {
+    writer.bytes(command.key);
+    writer.bytes(command.value);
+    contentTypeField.write(writer, command.contentType);
+    writer.bool(command.wantPrevious);
+    writeTtl(writer, command.ttlMs);
+    condition.write(writer, command.condition);
+    fence.write(writer, command.fence);
+  },
+  (reader) => ({
+    type: "put",
+    key: reader.bytes(),
+    value: reader.bytes(),
+    contentType: contentTypeField.read(reader),
+    wantPrevious: reader.bool(),
+    ttlMs: readTtl(reader),
+    condition: condition.read(reader),
+    fence: fence.read(reader),
+  }),
+);
+
+const deletion = new Field<CommandOf<"delete">>(
+  (writer, command) => {
+    writer.bytes(command.key);
+    writer.bool(command.wantPrevious);
+    condition.write(writer, command.condition);
+    fence.write(writer, command.fence);
+  },
+  (reader) => ({
+    type: "delete",
+    key: reader.bytes(),
+    wantPrevious: reader.bool(),
+    condition: condition.read(reader),
+    fence: fence.read(reader),
+  }),
+);
+
+/** The forms of operations. A write has the same form as a command and in a transaction. */
+export const operationForms: field.Forms<TransactionOperation> = {
+  get: { code: 0, fields: { key: bytes } },
+  put: { code: 1, fields: put },
+  delete: { code: 2, fields: deletion },
+  increment: { code: 3, fields: { key: bytes, by: integer, ttlMs, condition, fence } },
+  append: {
+    code: 4,
+    fields: {
+      key: bytes,
+      value: bytes,
+      valueBytesMax: field.uint,
+      contentType: contentTypeField,
+      ttlMs,
+      condition,
+      fence,
+    },
+  },
+};
+
+/** The fields of a touch. */
+export const touchFields: Form<CommandOf<"touch">>["fields"] = {
+  key: bytes,
+  ttlMs: field.checked(ttlMs, (ttl) =>
+    ttl === null || typeof ttl === "number"
+      ? ttl
+      : field.refuse("malformed", "a touch sets a time to live"),
+  ),
+  condition,
+  fence,
+};
+
+const targets = field.oneOf<Compare["target"]>("comparison", [
+  "value",
+  "version",
+  "create_revision",
+  "mod_revision",
+  "exists",
+  "number",
+]);
+const operators = field.oneOf<Compare["operator"]>("comparison", [
+  "equal",
+  "not_equal",
+  "less",
+  "greater",
+]);
+
+function writeCompare(writer: ByteWriter, compare: Compare): void {
+  writer.bytes(compare.key);
+  targets.write(writer, compare.target);
+  operators.write(writer, compare.operator);
+  switch (compare.target) {
+    case "value":
+      return writer.bytes(compare.operand);
+    case "number":
+      return integer.write(writer, compare.operand);
+    default:
+      return writer.varuint(compare.operand);
+  }
 }
 
-/** Reads a number that `writeInteger` wrote. */
-export function readInteger(reader: ByteReader): bigint {
-  const text = reader.string();
-  if (!integerPattern.test(text)) {
-    throw new CodecError("malformed", "not a decimal integer");
+function readCompare(reader: ByteReader): Compare {
+  const key = reader.bytes();
+  const target = targets.read(reader);
+  const operator = operators.read(reader);
+  switch (target) {
+    case "value":
+      return { key, target, operator, operand: reader.bytes() };
+    case "number":
+      return { key, target, operator, operand: integer.read(reader) };
+    default:
+      return { key, target, operator, operand: reader.varuint() };
   }
-  return BigInt(text);
 }
+
+const branch = list(field.union<TransactionOperation>("operation", operationForms, "malformed"), 2);
+
+const compares = list(new Field(writeCompare, readCompare), 4);
+
+/** The fields of a transaction. */
+export const transactionFields: Field<CommandOf<"transaction">> = new Field(
+  (writer, command) => {
+    compares.write(writer, command.compares);
+    branch.write(writer, command.success);
+    branch.write(writer, command.failure);
+  },
+  (reader) => ({
+    type: "transaction",
+    compares: compares.read(reader),
+    success: branch.read(reader),
+    failure: branch.read(reader),
+  }),
+);

@@ -8,11 +8,9 @@ import {
 } from "../commands/access.ts";
 import {
   readAccessOutcome,
-  readRole,
-  readUser,
+  roleField,
+  userField,
   writeAccessOutcome,
-  writeRole,
-  writeUser,
 } from "../commands/access-codec.ts";
 import { changeAccess } from "../commands/access-rules.ts";
 import {
@@ -60,8 +58,8 @@ export class AccessTable {
         : {
             epoch: head.epoch,
             isOn: head.isOn,
-            users: this.#named(stateTable.users, head.users, readUser),
-            roles: this.#named(stateTable.roles, head.roles, readRole),
+            users: this.#named(stateTable.users, head.users, userField.read),
+            roles: this.#named(stateTable.roles, head.roles, roleField.read),
           };
     this.#answers = head?.answers ?? new Map();
   }
@@ -86,8 +84,8 @@ export class AccessTable {
     if (state !== before) {
       this.#state = state;
       this.#answers = new Map([...this.#answers, [id, outcome] as const].slice(-answersMax));
-      this.#write(stateTable.users, before.users, state.users, writeUser);
-      this.#write(stateTable.roles, before.roles, state.roles, writeRole);
+      this.#write(stateTable.users, before.users, state.users, userField.write);
+      this.#write(stateTable.roles, before.roles, state.roles, roleField.write);
       const head = { ...state, answers: this.#answers };
       this.#rows.put(this.#rows.find(stateTable.access, soleRow), writeHead, head);
     }

@@ -1,7 +1,7 @@
 import { type Job, isActive, jobLimits } from "../../cluster/sharding/jobs.ts";
-import { ByteReader, type ByteWriter } from "../codec/wire-codec.ts";
-import { readList, writeList } from "../codec/wire-codec.ts";
-import { readJob, writeJob } from "../commands/job-codec.ts";
+import { ByteReader } from "../codec/wire-codec.ts";
+import { list, uint } from "../codec/fields.ts";
+import { jobField } from "../commands/job-codec.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 
@@ -25,8 +25,8 @@ export class JobTable {
 
   /** Reads all jobs again. Call it when a snapshot has replaced the state. */
   reload(): void {
-    const ids = this.#read(stateTable.jobIds, soleRow, readIds) ?? [];
-    this.#jobs = ids.flatMap((id) => this.#read(stateTable.jobs, keyOf(id), readJob) ?? []);
+    const ids = this.#read(stateTable.jobIds, soleRow, idList.read) ?? [];
+    this.#jobs = ids.flatMap((id) => this.#read(stateTable.jobs, keyOf(id), jobField.read) ?? []);
   }
 
   /**
@@ -60,9 +60,9 @@ export class JobTable {
       this.#state.delete(this.#state.find(stateTable.jobs, keyOf(id)));
     }
     this.#jobs = jobs.filter((other) => !dropped.includes(other));
-    this.#state.put(this.#state.find(stateTable.jobs, keyOf(job.id)), writeJob, next);
+    this.#state.put(this.#state.find(stateTable.jobs, keyOf(job.id)), jobField.write, next);
     const ids = this.#jobs.map(({ id }) => id);
-    this.#state.put(this.#state.find(stateTable.jobIds, soleRow), writeIds, ids);
+    this.#state.put(this.#state.find(stateTable.jobIds, soleRow), idList.write, ids);
   }
 
   #read<T>(table: number, key: Uint8Array, read: (reader: ByteReader) => T): T | null {
@@ -77,10 +77,4 @@ function keyOf(id: number): Uint8Array {
   return key;
 }
 
-function writeIds(writer: ByteWriter, ids: readonly number[]): void {
-  writeList(writer, ids, (to, id) => to.varuint(id));
-}
-
-function readIds(reader: ByteReader): readonly number[] {
-  return readList(reader, 1, (from) => from.varuint());
-}
+const idList = list(uint);

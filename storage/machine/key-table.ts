@@ -1,6 +1,6 @@
 import { Revision } from "../../cluster/types.ts";
 import { groupTtlMs, type ChangeEvent, type KeyRecord } from "../commands/commands.ts";
-import { readContentType, writeContentType } from "../commands/content-types.ts";
+import { contentTypeField } from "../commands/content-types.ts";
 import type { DeadlineId, Deadlines } from "./deadlines.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
@@ -202,7 +202,7 @@ const version = 1;
  */
 function writeStoredRecord(writer: ByteWriter, record: StoredRecord): void {
   writer.u8(version);
-  writeContentType(writer, record.contentType);
+  contentTypeField.write(writer, record.contentType);
   writer.varuint(record.createRevision);
   writer.varuint(record.modRevision);
   writer.varuint(record.version);
@@ -222,7 +222,7 @@ export function decodeStoredRecord(body: Uint8Array): StoredRecord {
 
 function readStoredRecord(reader: ByteReader): StoredRecord {
   expectVersion(reader, version, "the record of a key");
-  const contentType = readContentType(reader);
+  const contentType = contentTypeField.read(reader);
   const createRevision = Revision(reader.varuint());
   const modRevision = Revision(reader.varuint());
   const changes = reader.varuint();

@@ -1,4 +1,3 @@
-import { unreachable } from "../../cluster/assert.ts";
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { SnapshotReader, StateMachine } from "../../cluster/multiraft/state-machine.ts";
 import type { Configuration, Entry, LogIndex, ShardId } from "../../cluster/types.ts";
@@ -8,24 +7,22 @@ import { decodeCommandEnvelope, encodeCommandEnvelope } from "../commands/comman
 import { deadlineOf, type ShardView } from "../commands/command-table.ts";
 import type { ChangeEvent, Command, CommandEnvelope, CommandResult } from "../commands/commands.ts";
 import type { LockParty } from "../commands/lock-commands.ts";
-import type { TtlCheckpointCommand } from "../commands/time-commands.ts";
 import type { Database } from "../disk/database.ts";
 import { type DeadlineKind, type DeadlineOptions, Deadlines } from "./deadlines.ts";
 import { decodeEntryPayload } from "../commands/entry-payload.ts";
+import { applyCommand, type Handlers, handlersOf } from "./handlers.ts";
 import { Idempotency } from "./idempotency.ts";
-import { KeyCommands } from "./key-commands.ts";
 import { KeyQueries } from "./key-queries.ts";
 import { KeyTable } from "./key-table.ts";
 import { restoreDeadlines } from "./deadline-restore.ts";
 import { LockTable } from "./lock-table.ts";
 import type { DatabaseLogStore } from "../log/database-log-store.ts";
-import { applyReadable } from "./newer-release.ts";
 import { AppliedOutcome, asAbridged, asReplayed } from "../commands/outcome-codec.ts";
 import type { LiveRecord, Query, QueryResult } from "../commands/queries.ts";
 import type { RowCache } from "../state/row-cache.ts";
 import { type FreeKey, Queues } from "./queues.ts";
 import { RetryWindows } from "./retry-windows.ts";
-import { ShardFeatures } from "./shard-features.ts";
+import { applyReadable, ShardFeatures } from "./shard-features.ts";
 import { createSnapshotReader } from "../snapshot/reader.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
 import type { StateLimits } from "../state/state-limits.ts";
@@ -34,7 +31,6 @@ import { stateTable } from "../state/state-tables.ts";
 import { answerBytesOf, bytesEndedWith, checkpointBytesOf, StoredBytes } from "./stored-bytes.ts";
 import { TtlGroups } from "./ttl-groups.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
-import { Transactions } from "./transactions.ts";
 
 /** Dependencies and settings of the state machine of a data shard. */
 export interface KvStateMachineOptions {
@@ -73,7 +69,7 @@ export interface KvStateMachineOptions {
 
 /**
  * State machine of a data shard: keys, locks, retries and time to live. It decodes log entries and
- * recognises retries. Key commands are applied by key-commands.ts, lock commands by lock-table.ts.
+ * recognises retries. handlers.ts names the code that applies each command.
  */
 export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotReceiver> {
   readonly shard: ShardId;
@@ -91,8 +87,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   readonly #deadlines: Deadlines;
   readonly #keys: KeyTable;
   readonly #locks: LockTable;
-  readonly #keyCommands: KeyCommands;
-  readonly #transactions: Transactions;
+  readonly #handlers: Handlers;
   readonly #queues: Queues;
   readonly #groups: TtlGroups;
   readonly #queries: KeyQueries;
@@ -132,18 +127,27 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     this.#deadlines = deadlines;
     this.#keys = keys;
     this.#locks = locks;
-    const { transactionAnswerBytesMax } = limits;
     const groups = new TtlGroups({ store, deadlines, keys, nextRevision });
     this.#groups = groups;
     this.storedBytes = new StoredBytes(store, groups);
-    const parts = { keys, locks, groups, nextRevision, revision };
-    this.#keyCommands = new KeyCommands(parts);
-    this.#transactions = new Transactions({ ...parts, transactionAnswerBytesMax });
     this.#queues = new Queues({ store, keys, locks, nextRevision });
     this.#queries = new KeyQueries({ store, keys, locks, groups });
     this.#retryWindows = new RetryWindows(store, limits);
     const { clock, reofferMs } = options.deadlines;
     this.#idempotency = new Idempotency({ store, features, limits, clock, reofferMs });
+    this.#handlers = handlersOf({
+      store,
+      deadlines,
+      keys,
+      locks,
+      groups,
+      nextRevision,
+      revision,
+      queues: this.#queues,
+      idempotency: this.#idempotency,
+      transactionAnswerBytesMax: limits.transactionAnswerBytesMax,
+      onExpired: () => options.onExpired?.(),
+    });
     this.history = new ChangeHistory(options.historyBytes, store.appliedIndex, options.isWatched);
     this.#restoreDeadlines();
   }
@@ -388,7 +392,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   }
 
   #execute(command: Command): AppliedOutcome {
-    return this.#outcome(this.#result(command));
+    return this.#outcome(applyCommand(this.#handlers, command.type, command));
   }
 
   #outcome(result: CommandResult): AppliedOutcome {
@@ -398,73 +402,6 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       replayed: false,
       isAbridged: false,
     });
-  }
-
-  #result(command: Command): CommandResult {
-    switch (command.type) {
-      case "put":
-        return this.#keyCommands.put(command);
-      case "delete":
-        return this.#keyCommands.delete(command);
-      case "increment":
-        return this.#keyCommands.increment(command);
-      case "append":
-        return this.#keyCommands.append(command);
-      case "touch":
-        return this.#keyCommands.touch(command);
-      case "transaction":
-        return this.#transactions.run(command);
-      case "lock_acquire":
-        return this.#locks.acquire(command);
-      case "lock_keep_alive":
-        return this.#locks.keepAlive(command);
-      case "lock_release":
-        return this.#locks.release(command);
-      case "take":
-        return this.#queues.take(command);
-      case "group_keep":
-        return this.#groups.keep(command);
-      case "group_end":
-        return this.#groups.end(command);
-      case "expire":
-        this.#state.ending(() => this.#expire(command));
-        return { type: "done" };
-      case "ttl_checkpoint":
-        command.remaining.forEach((remaining) => this.#checkpoint(remaining));
-        return { type: "done" };
-      case "acknowledge":
-        this.#idempotency.acknowledge(command);
-        return { type: "done" };
-      case "time_passed":
-        this.#idempotency.pass(command);
-        return { type: "done" };
-      default:
-        return unreachable(command);
-    }
-  }
-
-  #expire(command: Extract<Command, { type: "expire" }>): void {
-    const { kind, key, owner, deadlineRevision } = command;
-    if (kind === "group") {
-      this.#groups.expire(key, deadlineRevision);
-    } else if (kind !== "key") {
-      this.#locks.expire(kind, key, owner, deadlineRevision);
-    } else if (this.#keyCommands.expire(key, deadlineRevision)) {
-      this.#options.onExpired?.();
-    } else {
-      this.#deadlines.removeStale({ kind, key, owner }, deadlineRevision);
-    }
-  }
-
-  #checkpoint(checkpoint: TtlCheckpointCommand["remaining"][number]): void {
-    const { kind, key, owner, deadlineRevision: revision, remainingMs } = checkpoint;
-    if (kind === "key") {
-      this.#keys.checkpoint(key, revision, remainingMs);
-    } else if (kind === "group") {
-      this.#groups.checkpoint(key, revision, remainingMs);
-    } else {
-      this.#locks.checkpoint({ kind, name: key, owner, revision, remainingMs });
-    }
   }
 
   /** Writes the changes that the tables still have in memory to the overlay. */

@@ -24,7 +24,7 @@ import {
 } from "../commands/meta-commands.ts";
 import { AccessTable } from "./access-table.ts";
 import { JobTable } from "./job-table.ts";
-import { applyReadable } from "./newer-release.ts";
+import { applyReadable } from "./shard-features.ts";
 import { createSnapshotReader } from "../snapshot/reader.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";

@@ -1,3 +1,4 @@
+import { bytesReadBy, type RowSizes } from "../commands/command-table.ts";
 import { type Command, isGroup, type TransactionOperation } from "../commands/commands.ts";
 import type { Query } from "../commands/queries.ts";
 import { textOf } from "../disk/key-ranges.ts";
@@ -26,14 +27,6 @@ export const noEstimate: Estimate = { storedBytes: 0, sharedBytes: 0, end: () =>
 /** Cost of searching a row, relative to writing it. */
 const searchShare = 1 / 4;
 
-/** The parts of an estimate that the operations of a command add to. */
-interface Tally {
-  readonly growths: Growth[];
-  /** The groups and locks that are already counted. Null if there are none. */
-  rows: Set<string> | null;
-  sharedBytes: number;
-}
-
 type KeyOperation = TransactionOperation | Extract<Command, { type: "touch" }>;
 
 /**
@@ -52,80 +45,86 @@ export class StoredBytes {
   }
 
   estimate(command: Command): Estimate {
-    const tally: Tally = { growths: [], rows: null, sharedBytes: 0 };
-    const storedBytes = this.#ofCommand(command, tally);
-    const end = (): void => tally.growths.forEach((growth) => this.#pending.remove(growth));
-    return { storedBytes, sharedBytes: tally.sharedBytes, end };
+    const tally = new Tally(this.#store, this.#groups, this.#pending);
+    const storedBytes = bytesReadBy(command, tally);
+    return { storedBytes, sharedBytes: tally.sharedBytes, end: () => tally.end() };
+  }
+}
+
+/** Measures the rows of one command. */
+class Tally implements RowSizes {
+  sharedBytes = 0;
+  readonly #store: StateStore;
+  readonly #groups: TtlGroups;
+  readonly #pending: PendingGrowth;
+  readonly #growths: Growth[] = [];
+  /** The TTL groups and locks that are already counted. Null if there are none. */
+  #rows: Set<string> | null = null;
+
+  constructor(store: StateStore, groups: TtlGroups, pending: PendingGrowth) {
+    this.#store = store;
+    this.#groups = groups;
+    this.#pending = pending;
   }
 
-  #ofCommand(command: Command, tally: Tally): number {
-    switch (command.type) {
-      case "put":
-      case "delete":
-      case "increment":
-      case "append":
-      case "touch":
-        return this.#ofOperations([command], tally);
-      case "take":
-        return this.#lengthOf(stateTable.keys, command.key);
-      case "transaction": {
-        const { compares, success, failure } = command;
-        return (
-          compares.reduce((sum, { key }) => sum + this.#lengthOf(stateTable.keys, key), 0) +
-          Math.max(this.#ofOperations(success, tally), this.#ofOperations(failure, tally))
-        );
-      }
-      case "lock_acquire":
-      case "lock_keep_alive":
-        return this.#store.lengthOf(stateTable.locks, command.lock);
-      case "lock_release":
-        return bytesEndedWith({ kind: "lock_holder", key: command.lock }, this.#store);
-      case "group_keep":
-        return this.#ofGroup(command.group);
-      case "group_end":
-        return bytesEndedWith({ kind: "group", key: command.group }, this.#store);
-      case "expire":
-      case "ttl_checkpoint":
-      case "acknowledge":
-      case "time_passed":
-        return 0;
-    }
+  end(): void {
+    this.#growths.forEach((growth) => this.#pending.remove(growth));
   }
 
-  #ofOperations(operations: readonly KeyOperation[], tally: Tally): number {
+  ofKey(key: Uint8Array): number {
+    return this.#lengthOf(stateTable.keys, key);
+  }
+
+  ofLock(lock: Uint8Array): number {
+    return this.#store.lengthOf(stateTable.locks, lock);
+  }
+
+  ofGroup(name: Uint8Array): number {
+    return Math.min(groupBytesMax, this.#lengthOf(stateTable.groups, name));
+  }
+
+  ofEnd(kind: "lock_holder" | "group", key: Uint8Array): number {
+    return bytesEndedWith({ kind, key }, this.#store);
+  }
+
+  ofOperations(operations: readonly KeyOperation[]): number {
     let bytes = 0;
     for (const operation of operations) {
-      const keyBytes = this.#lengthOf(stateTable.keys, operation.key);
+      const keyBytes = this.ofKey(operation.key);
       bytes += keyBytes;
       if (operation.type === "get") {
         continue;
       }
       const { key, fence } = operation;
-      this.#countGroup(groupJoinedBy(operation), tally);
+      this.#countGroup(groupJoinedBy(operation));
       // Finding the group that a key leaves reads its value. Skip values larger than any group.
       if (keyBytes < groupBytesMax && (operation.type === "delete" || operation.ttlMs !== "keep")) {
-        this.#countGroup(this.#groups.groupOf(key), tally);
+        this.#countGroup(this.#groups.groupOf(key));
       }
-      if (fence !== null && isFirstUse(rowOf(stateTable.locks, fence.lock), tally)) {
-        tally.sharedBytes += searchShare * this.#store.lengthOf(stateTable.locks, fence.lock);
+      if (fence !== null && this.#isFirstUse(rowOf(stateTable.locks, fence.lock))) {
+        this.sharedBytes += searchShare * this.ofLock(fence.lock);
       }
       for (const growth of growthsOf(operation)) {
         this.#pending.add(growth);
-        tally.growths.push(growth);
+        this.#growths.push(growth);
       }
     }
     return bytes;
   }
 
-  #countGroup(name: Uint8Array | null, tally: Tally): void {
+  #countGroup(name: Uint8Array | null): void {
     if (name !== null) {
-      const share = isFirstUse(rowOf(stateTable.groups, name), tally) ? 1 : searchShare;
-      tally.sharedBytes += share * this.#ofGroup(name);
+      const share = this.#isFirstUse(rowOf(stateTable.groups, name)) ? 1 : searchShare;
+      this.sharedBytes += share * this.ofGroup(name);
     }
   }
 
-  #ofGroup(name: Uint8Array): number {
-    return Math.min(groupBytesMax, this.#lengthOf(stateTable.groups, name));
+  /** Records that the command uses a row. Returns false if it has used the row before. */
+  #isFirstUse(row: string): boolean {
+    this.#rows ??= new Set();
+    const isFirst = !this.#rows.has(row);
+    this.#rows.add(row);
+    return isFirst;
   }
 
   #lengthOf(table: number, key: Uint8Array): number {
@@ -136,14 +135,6 @@ export class StoredBytes {
 
 function rowOf(table: number, key: Uint8Array): string {
   return `${table} ${textOf(key)}`;
-}
-
-/** Records that a command uses a row. Returns false if it has used the row before. */
-function isFirstUse(row: string, tally: Tally): boolean {
-  tally.rows ??= new Set();
-  const isFirst = !tally.rows.has(row);
-  tally.rows.add(row);
-  return isFirst;
 }
 
 function groupJoinedBy(operation: KeyOperation): Uint8Array | null {

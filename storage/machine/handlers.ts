@@ -1,0 +1,87 @@
+import type { Command, CommandOf, ResultOf } from "../commands/commands.ts";
+import type { ExpireCommand, TtlCheckpointCommand } from "../commands/time-commands.ts";
+import type { StateStore } from "../state/state-store.ts";
+import type { Deadlines } from "./deadlines.ts";
+import type { Idempotency } from "./idempotency.ts";
+import { KeyCommands } from "./key-commands.ts";
+import type { Queues } from "./queues.ts";
+import { Transactions, type TransactionsOptions } from "./transactions.ts";
+
+/** For each type of command, the function that applies it. */
+export type Handlers = {
+  readonly [Type in Command["type"]]: (command: CommandOf<Type>) => ResultOf<Type>;
+};
+
+/** The tables of a shard that commands change. */
+interface Tables extends TransactionsOptions {
+  readonly store: StateStore;
+  readonly deadlines: Deadlines;
+  readonly queues: Queues;
+  readonly idempotency: Idempotency;
+  readonly onExpired: () => void;
+}
+
+/** Returns the functions that apply commands to these tables. */
+export function handlersOf(tables: Tables): Handlers {
+  const { store, locks, groups, queues, idempotency } = tables;
+  const keyCommands = new KeyCommands(tables);
+  const transactions = new Transactions(tables);
+  return {
+    put: (command) => keyCommands.put(command),
+    delete: (command) => keyCommands.delete(command),
+    increment: (command) => keyCommands.increment(command),
+    append: (command) => keyCommands.append(command),
+    touch: (command) => keyCommands.touch(command),
+    transaction: (command) => transactions.run(command),
+    lock_acquire: (command) => locks.acquire(command),
+    lock_keep_alive: (command) => locks.keepAlive(command),
+    lock_release: (command) => locks.release(command),
+    take: (command) => queues.take(command),
+    group_keep: (command) => groups.keep(command),
+    group_end: (command) => groups.end(command),
+    expire: done((command) => store.ending(() => expire(command, tables, keyCommands))),
+    ttl_checkpoint: done(({ remaining }) => remaining.forEach((each) => checkpoint(each, tables))),
+    acknowledge: done((command) => idempotency.acknowledge(command)),
+    time_passed: done((command) => idempotency.pass(command)),
+  };
+}
+
+/** Applies a command. `type` is that of the command, and lets the compiler match the two. */
+export function applyCommand<Type extends Command["type"]>(
+  handlers: Handlers,
+  type: Type,
+  command: CommandOf<Type>,
+): ResultOf<Type> {
+  return handlers[type](command);
+}
+
+function done<C>(apply: (command: C) => void): (command: C) => { readonly type: "done" } {
+  return (command) => {
+    apply(command);
+    return { type: "done" };
+  };
+}
+
+function expire(command: ExpireCommand, tables: Tables, keyCommands: KeyCommands): void {
+  const { kind, key, owner, deadlineRevision } = command;
+  if (kind === "group") {
+    tables.groups.expire(key, deadlineRevision);
+  } else if (kind !== "key") {
+    tables.locks.expire(kind, key, owner, deadlineRevision);
+  } else if (keyCommands.expire(key, deadlineRevision)) {
+    tables.onExpired();
+  } else {
+    tables.deadlines.removeStale({ kind, key, owner }, deadlineRevision);
+  }
+}
+
+function checkpoint(record: TtlCheckpointCommand["remaining"][number], tables: Tables): void {
+  const { kind, key, owner, deadlineRevision: revision, remainingMs } = record;
+  if (kind === "key") {
+    tables.keys.checkpoint(key, revision, remainingMs);
+  } else if (kind === "group") {
+    tables.groups.checkpoint(key, revision, remainingMs);
+  } else {
+    tables.locks.checkpoint({ kind, name: key, owner, revision, remainingMs });
+  }
+}
