@@ -79,6 +79,7 @@ export async function waitForClaim<Result extends { readonly claim: Claim }>(
   try {
     const result = await askUntilGranted(caller, options, ask);
     reporter.connected();
+    void caller.endpoints.discover();
     return result;
   } finally {
     reporter.end();
