@@ -116,10 +116,14 @@ async function askUntilGranted<Result extends { readonly claim: Claim }>(
   const endMs = now() + (options.wait === undefined ? Infinity : milliseconds(options.wait));
   for (;;) {
     const sentMs = now();
-    const waitMs = Math.floor(Math.max(0, Math.min(endMs - sentMs, waitMsMax)));
+    // If no node has answered yet, ask without waiting, so that a wrong address fails in time.
+    const isFirstContact = !caller.endpoints.hasAnswered;
+    const waitMs = Math.floor(
+      Math.max(0, Math.min(endMs - sentMs, isFirstContact ? 0 : waitMsMax)),
+    );
     const isLast = sentMs + waitMs >= endMs - 1;
     try {
-      const call = { timeout: answerMsMax, signal };
+      const call = { timeout: isFirstContact ? caller.timeoutMs : answerMsMax, signal };
       const result = await ask({ waitMs, isLast, call });
       // After a wait, the client does not know how long ago the claim was granted. Renew the claim,
       // so that its remaining time is known.

@@ -34,7 +34,7 @@ function runWatch(url: string, ...args: readonly string[]) {
 }
 
 test("Clients with one address outlive the node at that address", async (context) => {
-  const { cluster, urls } = await startCluster(context, { nodes: 3 });
+  const { cluster, urls } = await startCluster(context, { nodes: 3, shards: 2 });
   const connect = (url = urls[0]) => {
     const client = new Flotilla({ endpoints: url ?? "", timeout: "60s" });
     context.after(() => client.close());
@@ -117,10 +117,11 @@ describe("A lost connection", { concurrency: true }, () => {
   });
 });
 
-test("A mirror of a wrong address rejects", async () => {
+test("A mirror and a lock at a wrong address reject", async () => {
   const endpoints = `127.0.0.1:${await freePorts(1)}`;
-  await using client = new Flotilla({ endpoints, timeout: "50ms" });
+  await using client = new Flotilla({ endpoints, timeout: "1s" });
   await assert.rejects(client.mirror(), { code: "unreachable" });
+  await assert.rejects(client.lock("L"), { name: "NotDoneError" });
 });
 
 test("flotilla watch shows a reset, and the keys that were deleted meanwhile", async (context) => {
@@ -165,7 +166,8 @@ describe("With a server,", () => {
       context.after(() => server.close());
       const { url } = await server.listen();
       const waiters = async () =>
-        (await server.request({ url: "/v1/locks/L" })).json<{ waiters: unknown[] }>().waiters.length;
+        (await server.request({ url: "/v1/locks/L" })).json<{ waiters: unknown[] }>().waiters
+          .length;
       await using holder = new Flotilla({ endpoints: url });
       await using _held = await holder.lock("L");
       const client = new Flotilla({ endpoints: url });
