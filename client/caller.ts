@@ -50,6 +50,8 @@ export interface ApiRequest {
    * a `repeatable` request does not.
    */
   readonly kind: "repeatable" | "write";
+  /** The idempotency key of a write, unless the program gives one. The default is random. */
+  readonly name?: string | undefined;
   /**
    * Time for which the node may delay its answer, for example until a lock is free. The timeout of
    * the call is added to this time.
@@ -64,6 +66,8 @@ export interface ApiRequest {
 /** A successful answer. */
 export interface ApiAnswer {
   readonly body: Uint8Array;
+  /** Whether an earlier attempt of this call may have been applied. */
+  readonly followsLostAnswer?: boolean;
   header(name: string): string | null;
 }
 
@@ -182,7 +186,9 @@ export class Caller {
     const deadlineMs = now() + waitMs + timeoutMs;
     const lastStartMs = deadlineMs - Math.min(answerMsMin, answerShareMax * timeoutMs);
     const isWrite = request.kind === "write";
-    const idempotencyKey = isWrite ? (options.idempotencyKey ?? randomName()) : null;
+    const idempotencyKey = isWrite
+      ? (options.idempotencyKey ?? request.name ?? randomName())
+      : null;
     const closing = request.isCleanUp === true ? new AbortController().signal : this.closing;
     const signal = options.signal ?? closing;
     const tried = new Set<Endpoint>();
@@ -199,7 +205,7 @@ export class Caller {
         ),
       });
       if ("body" in outcome) {
-        return outcome;
+        return isUnknown ? { ...outcome, followsLostAnswer: true } : outcome;
       }
       signal.throwIfAborted();
       closing.throwIfAborted();

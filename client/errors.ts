@@ -1,5 +1,6 @@
 /** Error codes of the client itself. All other codes come from the server: see docs/errors.md. */
-export type ClientCode = "unreachable" | "timeout" | "closed" | "bad_answer" | "no_token";
+export type ClientCode =
+  "unreachable" | "timeout" | "closed" | "bad_answer" | "no_token" | "answer_lost";
 
 /** Details of a failed call. */
 export interface Failure {

@@ -9,11 +9,12 @@ export type { CallOptions, FlotillaOptions, WriteOptions } from "./caller.ts";
 export type {
   CasResult,
   DeleteOptions,
+  DeletePrefixOptions,
   KeyOptions,
   ListOptions,
   PutOptions,
   ReadOptions,
-} from "./flotilla.ts";
+} from "./calls/options.ts";
 export type { Announcement, GroupTtl } from "./announce.ts";
 export type { ClaimOptions } from "./claim.ts";
 export type { ConnectionOptions, ConnectionState } from "./connection.ts";

@@ -1,6 +1,18 @@
-import { randomName } from "./encoding.ts";
-import type { ApiAnswer, ApiRequest, Caller, CallOptions, WriteOptions } from "./caller.ts";
-import { FlotillaError, hasCode, NotDoneError, OutcomeUnknownError } from "./errors.ts";
+import type { ApiAnswer, ApiRequest, Caller, CallOptions } from "./caller.ts";
+import { runBatch } from "./calls/batch.ts";
+import { checkName, checkOperations, checkOptions, checkTransaction } from "./calls/checks.ts";
+import { PrefixDeletion } from "./calls/delete-prefix.ts";
+import type {
+  CasResult,
+  DeleteOptions,
+  DeletePrefixOptions,
+  KeyOptions,
+  ListOptions,
+  PutOptions,
+  ReadOptions,
+} from "./calls/options.ts";
+import { runTransaction } from "./calls/transaction.ts";
+import { hasCode, NotDoneError, type FlotillaError } from "./errors.ts";
 import { acquire, elect, holder, type Lock, type LockHolder, type LockOptions } from "./lock.ts";
 import { announce, announceAll, type Announcement, type GroupTtl } from "./announce.ts";
 import type { ClaimOptions } from "./claim.ts";
@@ -8,7 +20,6 @@ import { jobKey, take, work, type Job } from "./queue.ts";
 import { Mirror, type MirrorOptions } from "./mirror.ts";
 import type {
   DeleteResult,
-  Fence,
   Operation,
   PutResult,
   ResultsOf,
@@ -20,61 +31,6 @@ import { milliseconds, type Duration } from "./time.ts";
 import { keyBytes, type Entry, type Key, type Value } from "./values.ts";
 import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
 import * as wire from "./wire.ts";
-
-/** Maximum number of attempts of a batch. Few are enough, because a node waits for a leader. */
-const batchAttemptsMax = 5;
-
-/** Options of reads. */
-export interface ReadOptions extends CallOptions {
-  /**
-   * How recent the answer must be. `linearizable` (the default): the answer reflects every
-   * acknowledged write. `lease`: the same, if the clocks of the nodes run at nearly the same speed.
-   * `session`: the answer reflects everything that this client has seen. `stale`: the answer may be
-   * old, because the node returns its own copy without a check.
-   */
-  readonly consistency?: "linearizable" | "lease" | "session" | "stale";
-}
-
-/** Options of writes to one key. */
-export interface KeyOptions extends WriteOptions {
-  /**
-   * Applies the write only while this lock is held. Otherwise, the call fails with the code
-   * `lock_lost`.
-   */
-  readonly fence?: Fence;
-}
-
-/** Options of a put. */
-export interface PutOptions extends KeyOptions {
-  /** Time to live. Without it, the key does not expire. */
-  readonly ttl?: Ttl;
-  /** Content type. The default depends on the type of the value. */
-  readonly contentType?: string;
-  /** Whether the result also contains the entry that the put has replaced. */
-  readonly previous?: boolean;
-}
-
-/** Options of a delete. */
-export interface DeleteOptions extends KeyOptions {
-  /** Deletes the key only if it has this revision. */
-  readonly ifRevision?: string;
-  /** Whether the result also contains the deleted entry. */
-  readonly previous?: boolean;
-}
-
-/** The result of a compare-and-set. */
-export type CasResult =
-  | { readonly swapped: true; readonly revision: string }
-  /** The key had another revision. Nothing was changed. */
-  | { readonly swapped: false };
-
-/** Keys to list. */
-export interface ListOptions extends ReadOptions {
-  /** Lists keys that begin with this text. */
-  readonly prefix?: string;
-  /** Leaves out the values. */
-  readonly keysOnly?: boolean;
-}
 
 /**
  * A client for a Flotilla cluster. It finds the other nodes and the leader of each key by itself,
@@ -97,6 +53,7 @@ export class FlotillaClient implements AsyncDisposable {
       readonly wait?: Duration;
     } = {},
   ): Promise<Entry | null> {
+    checkOptions("get", options);
     const { consistency, wait } = options;
     const waitMs = wait === undefined ? 0 : milliseconds(wait);
     const path = wire.keyPath(key, { consistency, ...wire.waitQuery(waitMs) });
@@ -109,10 +66,8 @@ export class FlotillaClient implements AsyncDisposable {
 
   /** Stores a value, whether or not the key exists. */
   async put(key: Key, value: Value, options: PutOptions = {}): Promise<PutResult> {
-    const { body, headers } = wire.valueBody(value, options.contentType);
-    const query = { ...wire.ttlQuery(options.ttl), previous: options.previous };
-    const answer = await this.#write("PUT", key, query, { body, headers }, options);
-    return wire.putResultOf(key, wire.parseDocument(answer.body));
+    checkOptions("put", options);
+    return this.#put(key, value, options);
   }
 
   /**
@@ -125,17 +80,16 @@ export class FlotillaClient implements AsyncDisposable {
     value: Value,
     options: PutOptions = {},
   ): Promise<CasResult> {
+    checkOptions("cas", options);
     const { body, headers } = wire.valueBody(value, options.contentType);
     const conditional = { body, headers: { ...headers, ...wire.conditionHeaders(revision) } };
-    const answer = await this.#orNull(
-      this.#write("PUT", key, wire.ttlQuery(options.ttl), conditional, options),
-    );
-    return answer === null
-      ? { swapped: false }
-      : {
-          swapped: true,
-          revision: wire.putResultOf(key, wire.parseDocument(answer.body)).revision,
-        };
+    const query = { ...wire.ttlQuery(options.ttl), previous: options.previous };
+    const answer = await this.#orNull(this.#write("PUT", key, query, conditional, options));
+    if (answer === null) {
+      return { swapped: false };
+    }
+    const { created: _, ...result } = wire.putResultOf(key, wire.parseDocument(answer.body));
+    return { swapped: true, ...result };
   }
 
   /**
@@ -146,18 +100,21 @@ export class FlotillaClient implements AsyncDisposable {
     key: Key,
     change: (entry: Entry | null) => Value | Promise<Value>,
     options: PutOptions = {},
-  ): Promise<{ readonly revision: string }> {
+  ): Promise<Omit<PutResult, "created">> {
+    checkOptions("update", options);
     for (;;) {
-      const entry = await this.get(key, options);
+      const entry = await this.get(key, callOptionsOf(options));
       const result = await this.cas(key, entry?.revision ?? null, await change(entry), options);
       if (result.swapped) {
-        return { revision: result.revision };
+        const { swapped: _, ...stored } = result;
+        return stored;
       }
     }
   }
 
   /** Deletes a key. Succeeds even if there is no such key. */
   async delete(key: Key, options: DeleteOptions = {}): Promise<DeleteResult> {
+    checkOptions("delete", options);
     const { ifRevision, previous } = options;
     const headers = ifRevision === undefined ? {} : wire.conditionHeaders(ifRevision);
     const answer = await this.#orNull(
@@ -172,23 +129,15 @@ export class FlotillaClient implements AsyncDisposable {
    * Deletes all keys that begin with a text, and returns their number. Keys that are created at the
    * same time may remain.
    */
-  async deletePrefix(prefix: string, options: CallOptions = {}): Promise<number> {
-    let count = 0;
-    let cursor: string | undefined;
-    do {
-      const path = wire.pathWith(wire.paths.range, { prefix, cursor });
-      const request = { method: "DELETE", path, kind: "repeatable" } as const;
-      const answer = await this.#caller.call(request, options).catch((error: unknown) => {
-        // Earlier pages are deleted, so the call has changed something.
-        throw count > 0 && error instanceof NotDoneError
-          ? new OutcomeUnknownError(error, null)
-          : error;
-      });
-      const page = wire.parseDocument(answer.body);
-      count += Number(page["deleted_keys"]);
-      cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
-    } while (cursor !== undefined);
-    return count;
+  async deletePrefix(prefix: string, options: DeletePrefixOptions = {}): Promise<number> {
+    checkOptions("deletePrefix", options);
+    checkName("the prefix", prefix);
+    if (prefix === "") {
+      const message = "the prefix must not be empty, because that would delete all keys";
+      throw new NotDoneError({ code: "bad_request", message, status: 400 });
+    }
+    const keys = this.list({ ...callOptionsOf(options), prefix, keysOnly: true });
+    return new PrefixDeletion(this.#caller, options).run(keys);
   }
 
   /** Adds `by` (default 1) to a decimal number, and returns the sum. A missing key counts as 0. */
@@ -196,6 +145,7 @@ export class FlotillaClient implements AsyncDisposable {
     key: Key,
     options: KeyOptions & { readonly by?: number | bigint; readonly ttl?: Ttl } = {},
   ): Promise<bigint> {
+    checkOptions("increment", options);
     const query = { op: "increment", by: String(options.by ?? 1), ...wire.ttlQuery(options.ttl) };
     const answer = await this.#write("POST", key, query, {}, options);
     return BigInt(wire.text(wire.parseDocument(answer.body)["value"]));
@@ -207,6 +157,7 @@ export class FlotillaClient implements AsyncDisposable {
     value: string | Uint8Array,
     options: KeyOptions & { readonly ttl?: Ttl } = {},
   ): Promise<{ readonly revision: string }> {
+    checkOptions("append", options);
     const query = { op: "append", ...wire.ttlQuery(options.ttl) };
     const answer = await this.#write("POST", key, query, wire.valueBody(value), options);
     return { revision: wire.text(wire.parseDocument(answer.body)["revision"]) };
@@ -214,12 +165,14 @@ export class FlotillaClient implements AsyncDisposable {
 
   /** Sets a new time to live. Returns false if there is no such key. */
   async touch(key: Key, ttl: Duration | "none", options: KeyOptions = {}): Promise<boolean> {
+    checkOptions("touch", options);
     const query = { op: "touch", ...wire.ttlQuery(ttl) };
     return (await this.#orNull(this.#write("POST", key, query, {}, options))) !== null;
   }
 
   /** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
   async *list(options: ListOptions = {}): AsyncGenerator<Entry> {
+    checkOptions("list", options);
     const { prefix, keysOnly, consistency } = options;
     const headers = this.#sessionHeaders(options);
     let cursor: string | undefined;
@@ -238,11 +191,13 @@ export class FlotillaClient implements AsyncDisposable {
    * repeating a change. The first event is `synced`, unless `initial` or `after` is set.
    */
   watch(options: WatchOptions = {}): AsyncGenerator<WatchEvent> {
+    checkOptions("watch", options);
     return watch(this.#caller, options);
   }
 
   /** Returns a copy of some keys in memory. The client applies every change to the copy. */
-  mirror(options: MirrorOptions = {}): Promise<Mirror> {
+  async mirror(options: MirrorOptions = {}): Promise<Mirror> {
+    checkOptions("mirror", options);
     return Mirror.open(this.#caller, options);
   }
 
@@ -257,23 +212,12 @@ export class FlotillaClient implements AsyncDisposable {
     transaction: Transaction<Success, Failure>,
     options: KeyOptions = {},
   ): Promise<TransactionResult<Success, Failure>> {
-    const { success, failure = [] } = transaction;
-    const first = transaction.compare?.[0] ?? success[0] ?? failure[0];
-    const answer = await this.#post(
-      wire.paths.transaction,
-      wire.transactionJson(transaction),
-      options,
-      first?.key,
-    );
-    const document = wire.parseDocument(answer.body);
-    const succeeded = document["succeeded"] === true;
-    const results = wire.listOf(document["results"]);
-    const operations: readonly Operation[] = succeeded ? success : failure;
-    return {
-      succeeded,
-      revision: wire.text(document["revision"]),
-      results: operations.map((each, at) => wire.operationResultOf(each, results[at] ?? {})),
-    } as unknown as TransactionResult<Success, Failure>;
+    checkOptions("txn", options);
+    checkTransaction(transaction);
+    const json = wire.transactionJson(transaction);
+    const get = (key: Key) => this.get(key, callOptionsOf(options));
+    const result = await runTransaction(this.#caller, json, options, get);
+    return result as unknown as TransactionResult<Success, Failure>;
   }
 
   /**
@@ -284,40 +228,10 @@ export class FlotillaClient implements AsyncDisposable {
     operations: Operations,
     options: KeyOptions = {},
   ): Promise<{ readonly [At in keyof Operations]: ResultsOf<Operations>[At] | FlotillaError }> {
-    const body = { operations: operations.map(wire.operationJson) };
-    const { idempotencyKey = randomName() } = options;
-    let results: readonly wire.Document[] = [];
-    /** Operations that an earlier attempt may have applied. */
-    const uncertain = new Set<number>();
-    // Send the same request again. The server applies only the operations that have not succeeded
-    // yet.
-    for (let attempt = 0; attempt < batchAttemptsMax; attempt++) {
-      const how = { ...options, idempotencyKey };
-      let answer: ApiAnswer;
-      try {
-        answer = await this.#post(wire.paths.batch, body, how, operations[0]?.key);
-      } catch (error) {
-        if (attempt === 0 || !(error instanceof FlotillaError)) {
-          throw error;
-        }
-        // Return the results of the previous attempt. But if this attempt may have been applied,
-        // the outcome of the operations that it has repeated is unknown.
-        if (error.applied === "unknown") {
-          results.forEach((each, at) => each["retryable"] === true && uncertain.add(at));
-        }
-        break;
-      }
-      results = wire.listOf(wire.parseDocument(answer.body)["results"]);
-      results.forEach((each, at) => each["applied"] === "unknown" && uncertain.add(at));
-      if (!results.some((result) => result["retryable"] === true)) {
-        break;
-      }
-    }
-    return operations.map((operation, at) => {
-      const result = results[at] ?? {};
-      const isOpen = uncertain.has(at) && result["retryable"] === true;
-      return resultOrError(operation, isOpen ? { ...result, applied: "unknown" } : result);
-    }) as unknown as Awaited<ReturnType<typeof this.batch<Operations>>>;
+    checkOptions("batch", options);
+    checkOperations("operations", operations);
+    const results = await runBatch(this.#caller, operations, options);
+    return results as Awaited<ReturnType<typeof this.batch<Operations>>>;
   }
 
   /**
@@ -325,7 +239,9 @@ export class FlotillaClient implements AsyncDisposable {
    *
    *     await using lock = await client.lock("nightly", { ttl: "10s" });
    */
-  lock(name: string, options: LockOptions = {}): Promise<Lock> {
+  async lock(name: string, options: LockOptions = {}): Promise<Lock> {
+    checkOptions("lock", options);
+    checkName("the name of a lock", name);
     return acquire(this.#caller, name, options);
   }
 
@@ -335,21 +251,28 @@ export class FlotillaClient implements AsyncDisposable {
    * this program is elected again. Resolves when `lead` has ended by itself, or when `signal` is
    * aborted.
    */
-  elect(
+  async elect(
     name: string,
     options: LockOptions,
     lead: (leadership: Lock) => Promise<void>,
   ): Promise<void> {
+    checkOptions("elect", options);
+    checkName("the name of an election", name);
     return elect(this.#caller, name, options, lead);
   }
 
   /**
    * Adds a job to the end of a queue. All keys with the same prefix form a queue. Returns the key
-   * of the new job.
+   * of the new job. To repeat a call without adding a second job, pass the `idempotencyKey` of its
+   * `OutcomeUnknownError`. A name of your own does not have this effect.
    */
   async enqueue(prefix: string, value: Value, options: PutOptions = {}): Promise<string> {
-    const key = jobKey(prefix);
-    await this.put(key, value, options);
+    checkOptions("enqueue", options);
+    checkName("the prefix of a queue", prefix);
+    // The name of the job is the idempotency key, so that a repeated call stores the same key.
+    const name = /^job:(\d{15}-.*)$/.exec(options.idempotencyKey ?? "")?.[1] ?? jobKey("");
+    const key = `${prefix}${name}`;
+    await this.#put(key, value, options, `job:${name}`);
     return key;
   }
 
@@ -360,7 +283,9 @@ export class FlotillaClient implements AsyncDisposable {
    *
    *     await using job = await client.take("{mail}jobs/", { ttl: "1m" });
    */
-  take(prefix: string, options: ClaimOptions = {}): Promise<Job> {
+  async take(prefix: string, options: ClaimOptions = {}): Promise<Job> {
+    checkOptions("take", options);
+    checkName("the prefix of a queue", prefix);
     return take(this.#caller, prefix, options);
   }
 
@@ -369,7 +294,13 @@ export class FlotillaClient implements AsyncDisposable {
    * If `run` rejects, the job goes to another worker, and this call rejects. Resolves when `signal`
    * is aborted and the current job has ended.
    */
-  work(prefix: string, options: ClaimOptions, run: (job: Job) => Promise<void>): Promise<void> {
+  async work(
+    prefix: string,
+    options: ClaimOptions,
+    run: (job: Job) => Promise<void>,
+  ): Promise<void> {
+    checkOptions("work", options);
+    checkName("the prefix of a queue", prefix);
     return work(this.#caller, prefix, options, run);
   }
 
@@ -395,7 +326,8 @@ export class FlotillaClient implements AsyncDisposable {
   }
 
   /** Returns the program that holds a lock or leads an election, or null if there is none. */
-  holder(name: string, options: CallOptions = {}): Promise<LockHolder | null> {
+  async holder(name: string, options: CallOptions = {}): Promise<LockHolder | null> {
+    checkOptions("holder", options);
     return holder(this.#caller, name, options);
   }
 
@@ -411,6 +343,13 @@ export class FlotillaClient implements AsyncDisposable {
     return this.close();
   }
 
+  async #put(key: Key, value: Value, options: PutOptions, name?: string): Promise<PutResult> {
+    const content = { ...wire.valueBody(value, options.contentType), name };
+    const query = { ...wire.ttlQuery(options.ttl), previous: options.previous };
+    const answer = await this.#write("PUT", key, query, content, options);
+    return wire.putResultOf(key, wire.parseDocument(answer.body));
+  }
+
   #read(
     request: Pick<ApiRequest, "path" | "key" | "headers" | "waitMs">,
     options: CallOptions,
@@ -422,33 +361,13 @@ export class FlotillaClient implements AsyncDisposable {
     method: "PUT" | "POST" | "DELETE",
     key: Key,
     query: wire.Query,
-    content: Pick<ApiRequest, "body" | "headers">,
+    content: Pick<ApiRequest, "body" | "headers" | "name">,
     options: KeyOptions,
   ): Promise<ApiAnswer> {
     const headers = { ...content.headers, ...wire.fenceHeaders(options.fence) };
     const path = wire.keyPath(key, query);
     return this.#caller.call(
       { method, path, kind: "write", key: keyBytes(key), ...content, headers },
-      options,
-    );
-  }
-
-  #post(
-    path: string,
-    document: object,
-    options: KeyOptions,
-    key: Key | undefined,
-  ): Promise<ApiAnswer> {
-    const { body, headers } = wire.jsonBody(document);
-    return this.#caller.call(
-      {
-        method: "POST",
-        path,
-        kind: "write",
-        body,
-        headers: { ...headers, ...wire.fenceHeaders(options.fence) },
-        ...(key === undefined ? {} : { key: keyBytes(key) }),
-      },
       options,
     );
   }
@@ -471,9 +390,7 @@ export class FlotillaClient implements AsyncDisposable {
   }
 }
 
-function resultOrError(operation: Operation, result: wire.Document) {
-  if (result["code"] === undefined) {
-    return wire.operationResultOf(operation, result);
-  }
-  return result["code"] === "not_found" ? null : wire.errorOf(result);
+/** Returns the options that a call passes on to its reads. */
+function callOptionsOf({ timeout, signal }: CallOptions): CallOptions {
+  return timeout === undefined ? { signal } : { timeout, signal };
 }

@@ -1,5 +1,6 @@
 /**
- * A value to store. Text is stored as UTF-8, a Uint8Array as it is, and everything else as JSON. To
+ * A value to store. Text is stored as UTF-8, an ArrayBuffer or a view of one as its bytes, and
+ * everything else as JSON. A value that JSON would change, such as a Map or NaN, is a TypeError. To
  * store a string as JSON, with quotes, use `JSON.stringify`.
  */
 export type Value = string | Uint8Array | number | boolean | object | null;
@@ -8,7 +9,8 @@ export type Value = string | Uint8Array | number | boolean | object | null;
 export type Key = string | Uint8Array;
 
 const encoder = new TextEncoder();
-const decoder = new TextDecoder();
+// By default, a decoder drops U+FEFF from the start of a key or a value.
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /** A value in the form in which requests contain it. */
 export interface EncodedValue {
@@ -19,21 +21,73 @@ export interface EncodedValue {
 /** Returns the bytes and the content type of a value. */
 export function encodeValue(value: Value): EncodedValue {
   if (typeof value === "string") {
-    return { bytes: encoder.encode(value), contentType: "text/plain; charset=utf-8" };
+    return { bytes: utf8Of(value, "value"), contentType: "text/plain; charset=utf-8" };
   }
-  if (value instanceof Uint8Array) {
-    return { bytes: value, contentType: "application/octet-stream" };
+  const bytes = bytesOf(value);
+  if (bytes !== null) {
+    return { bytes, contentType: "application/octet-stream" };
   }
-  const json: unknown = JSON.stringify(value);
+  const json: unknown = JSON.stringify(value, refuseLoss);
   if (typeof json !== "string") {
-    throw new TypeError("this value has no JSON form");
+    throw new TypeError(`${typeof value} cannot be stored: it has no JSON form`);
   }
   return { bytes: encoder.encode(json), contentType: "application/json" };
 }
 
+/** A replacer for `JSON.stringify`, which would turn these values into `null` or `{}`. */
+function refuseLoss(this: unknown, name: string, value: unknown): unknown {
+  const lost = lossOf(Reflect.get(this as object, name), value, Array.isArray(this));
+  if (lost !== null) {
+    const where = name === "" ? "" : ` in "${name}"`;
+    throw new TypeError(`${lost}${where} cannot be stored as JSON: convert it first`);
+  }
+  return value;
+}
+
+/** Names a value that has no JSON form. `json` is the value after its method `toJSON`. */
+function lossOf(given: unknown, json: unknown, isInArray: boolean): string | null {
+  if (typeof json === "number") {
+    return Number.isFinite(json) ? null : String(json);
+  }
+  if (json === null) {
+    return given instanceof Date ? "an invalid Date" : null;
+  }
+  if (typeof json !== "object") {
+    // Members of an object that are undefined or methods are left out, and are no data.
+    return isInArray && /undefined|function|symbol/.test(typeof json) ? typeof json : null;
+  }
+  const type = Object.prototype.toString.call(json).slice("[object ".length, -1);
+  if (/^(Object|Array|String|Number|Boolean)$/.test(type)) {
+    const isSequence = type === "Object" && Symbol.asyncIterator in json;
+    return isSequence ? "a stream" : null;
+  }
+  const isOpaque = /^(Error|Promise|Blob|File)$/.test(type) || Symbol.iterator in json;
+  return isOpaque || Object.keys(json).length === 0 ? `a value of the type ${type}` : null;
+}
+
+/** Returns the bytes of an ArrayBuffer or of a view of one. Returns null for any other value. */
+export function bytesOf(value: unknown): Uint8Array | null {
+  if (ArrayBuffer.isView(value)) {
+    return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
+  }
+  const isBuffer = /ArrayBuffer\]$/.test(Object.prototype.toString.call(value));
+  return isBuffer ? new Uint8Array(value as ArrayBuffer) : null;
+}
+
 /** Returns the bytes of a key. */
 export function keyBytes(key: Key): Uint8Array {
-  return typeof key === "string" ? encoder.encode(key) : key;
+  const bytes = typeof key === "string" ? utf8Of(key, "key") : bytesOf(key);
+  if (bytes === null) {
+    throw new TypeError(`a key must be a string or a Uint8Array, not ${typeof key}`);
+  }
+  return bytes;
+}
+
+function utf8Of(text: string, what: string): Uint8Array {
+  if (!text.isWellFormed()) {
+    throw new TypeError(`the ${what} has a lone surrogate, which UTF-8 cannot represent`);
+  }
+  return encoder.encode(text);
 }
 
 /** Decodes UTF-8. */
@@ -91,7 +145,7 @@ export class Entry {
    * library. Without it, the type is only an assumption.
    */
   json<T = unknown>(check?: (value: unknown) => T): T {
-    const value: unknown = JSON.parse(this.text());
+    const value: unknown = JSON.parse(this.text().replace(/^\ufeff/, ""));
     return check === undefined ? (value as T) : check(value);
   }
 }

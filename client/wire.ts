@@ -12,7 +12,7 @@ import type {
   Transaction,
   Ttl,
 } from "./operations.ts";
-import { encodeValue, Entry, keyBytes, textOf, type Key, type Value } from "./values.ts";
+import { bytesOf, encodeValue, Entry, keyBytes, textOf, type Key, type Value } from "./values.ts";
 
 /**
  * All names of the HTTP API: paths, parameters, headers and members of JSON documents. No other
@@ -136,10 +136,11 @@ export function pathWith(path: string, query: Query): string {
  * Such names are bytes, the empty name, and names with a segment `.` or `..`.
  */
 function namedPath(route: string, name: Key, query: Query): string {
+  const bytes = keyBytes(name);
   const isPlain = typeof name === "string" && name !== "" && !/(^|\/)\.\.?(\/|$)/.test(name);
   return isPlain
     ? pathWith(`${route}/${encodeURIComponent(name)}`, query)
-    : pathWith(route, { key64: toBase64(keyBytes(name), "base64url"), ...query });
+    : pathWith(route, { key64: toBase64(bytes, "base64url"), ...query });
 }
 
 /** Returns the path of a watch. `isNew` is false if the watch continues an earlier one. */
@@ -163,7 +164,7 @@ export function keysOf(keys: Key | readonly Key[] | undefined): readonly Key[] {
   if (keys === undefined) {
     return [];
   }
-  return typeof keys === "string" || keys instanceof Uint8Array ? [keys] : keys;
+  return typeof keys === "string" || bytesOf(keys) !== null ? [keys as Key] : (keys as Key[]);
 }
 
 /** Returns the query parameter that lets a request wait. */
@@ -186,6 +187,9 @@ export function ttlText(ttl: Ttl): string {
  * the key must not exist.
  */
 export function conditionHeaders(revision: string | null): Readonly<Record<string, string>> {
+  if (revision === undefined) {
+    throw new TypeError("the revision is undefined; use null if the key must not exist");
+  }
   return revision === null
     ? { [headerNames.ifNoneMatch]: "*" }
     : { [headerNames.ifMatch]: revision === "*" ? "*" : `"${revision}"` };
@@ -276,7 +280,7 @@ function previousOf(key: Key, { previous }: Document): { readonly previous?: Ent
 }
 
 /** Converts an operation of a batch or a transaction to JSON. */
-export function operationJson(operation: Operation): object {
+export function operationJson(operation: Operation): Document {
   const { op, key } = operation;
   const shared = { op, ...keyJson(key) };
   switch (op) {
@@ -318,7 +322,7 @@ export function errorOf(result: Document): FlotillaError {
 }
 
 /** Reads the result of one operation. */
-export function operationResultOf(operation: Operation, document: Document) {
+export function operationResultOf(operation: Pick<Operation, "op" | "key">, document: Document) {
   const { op, key } = operation;
   switch (op) {
     case "get": {
@@ -338,10 +342,20 @@ export function operationResultOf(operation: Operation, document: Document) {
   }
 }
 
+/** Reads the kind and the key of an operation in JSON. */
+export function operationOf(json: Document) {
+  return { op: json["op"] as Operation["op"], key: keyOf(json) };
+}
+
+/** A transaction in the form of the HTTP API. */
+export type TransactionJson = Readonly<
+  Record<"compare" | "success" | "failure", readonly Document[]>
+>;
+
 /** Converts a transaction to JSON. */
 export function transactionJson(
   transaction: Transaction<readonly Operation[], readonly Operation[]>,
-): object {
+): TransactionJson {
   return {
     compare: (transaction.compare ?? []).map(comparisonJson),
     success: transaction.success.map(operationJson),
@@ -349,7 +363,7 @@ export function transactionJson(
   };
 }
 
-function comparisonJson(comparison: Comparison): object {
+function comparisonJson(comparison: Comparison): Document {
   const shared = { ...keyJson(comparison.key), op: comparison.is ?? "=" };
   if ("value" in comparison) {
     return { ...shared, target: "value", ...valueJson(comparison.value) };
@@ -373,13 +387,15 @@ function ttlJson(ttl: Ttl | undefined): object {
 }
 
 function keyJson(key: Key): object {
-  return typeof key === "string" ? { key } : { key64: toBase64(key, "base64url") };
+  const bytes = keyBytes(key);
+  return typeof key === "string" ? { key } : { key64: toBase64(bytes, "base64url") };
 }
 
 function valueJson(value: Value): object {
-  return value instanceof Uint8Array
-    ? { value: toBase64(value, "base64"), encoding: "base64" }
-    : { value: textOf(encodeValue(value).bytes) };
+  const bytes = bytesOf(value);
+  return bytes === null
+    ? { value: textOf(encodeValue(value).bytes) }
+    : { value: toBase64(bytes, "base64"), encoding: "base64" };
 }
 
 function conditionJson(revision: string | null | undefined): object {

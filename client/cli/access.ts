@@ -10,7 +10,7 @@ import {
   type Document,
 } from "../wire.ts";
 import { UsageError, type Input } from "./input.ts";
-import { formatOf, note, print, printJson, printTable } from "./output.ts";
+import { formatOf, note, print, printJson, printTable, report, write } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /** Shows the user and the permissions of this client. */
@@ -80,16 +80,31 @@ export async function deleteUser(input: Input, { caller }: Connection): Promise<
  */
 export async function createToken(input: Input, { caller }: Connection): Promise<void> {
   const ttl = input.text("ttl");
-  const path = userPath(input.argument(0), "/tokens");
-  const token = await send(caller, "POST", path, ttl === undefined ? {} : { ttl });
-  if (formatOf(input) === "json") {
-    printJson(token);
-    return;
+  const user = input.argument(0);
+  const request = { method: "POST", path: userPath(user, "/tokens"), kind: "repeatable" } as const;
+  const answer = await caller.call({ ...request, ...jsonBody(ttl === undefined ? {} : { ttl }) });
+  const token = parseDocument(answer.body);
+  const id = text(token["id"]);
+  if (answer.followsLostAnswer === true) {
+    note(`An answer was lost, so there may be a second new token: see flotilla user show ${user}`);
   }
-  print(text(token["token"]));
-  const end = text(token["expires_at"]);
-  const validity = end === "" ? "does not expire" : `is valid until ${end}`;
-  note(`This is token ${text(token["id"])}, which ${validity}. It is not shown again.`);
+  const isJson = formatOf(input) === "json";
+  try {
+    await write(`${isJson ? JSON.stringify(token) : text(token["token"])}\n`);
+  } catch (error) {
+    // Nobody has this token, and it would take one of the user's two places.
+    const outcome = await send(caller, "DELETE", userPath(user, `/tokens/${id}`)).then(
+      () => "it is revoked",
+      () => `it is still valid: flotilla token revoke ${user} ${id}`,
+    );
+    note(`Token ${id} was not delivered; ${outcome}`);
+    throw error;
+  }
+  if (!isJson) {
+    const end = text(token["expires_at"]);
+    const validity = end === "" ? "does not expire" : `is valid until ${end}`;
+    note(`This is token ${id}, which ${validity}. It is not shown again.`);
+  }
 }
 
 /** Revokes a token. */
@@ -141,8 +156,21 @@ function grantText(grant: Document): string {
 }
 
 async function remove(input: Input, caller: Caller, path: string): Promise<void> {
-  const answer = await send(caller, "DELETE", path);
-  report(input, answer, answer["deleted"] === true ? "deleted" : "it did not exist");
+  const { body, followsLostAnswer } = await caller.call({
+    method: "DELETE",
+    path,
+    kind: "repeatable",
+  });
+  const answer = parseDocument(body);
+  if (answer["deleted"] !== true && followsLostAnswer === true) {
+    report(
+      input,
+      { deleted: null },
+      "it is gone; the answer that says whether it existed was lost",
+    );
+  } else {
+    report(input, answer, answer["deleted"] === true ? "deleted" : "it did not exist");
+  }
 }
 
 async function send(
@@ -153,14 +181,6 @@ async function send(
 ): Promise<Document> {
   const body = document === undefined ? {} : jsonBody(document);
   return parseDocument((await caller.call({ method, path, kind: "repeatable", ...body })).body);
-}
-
-function report(input: Input, document: Document, sentence: string): void {
-  if (formatOf(input) === "json") {
-    printJson(document);
-  } else {
-    note(sentence);
-  }
 }
 
 function textsOf(value: unknown): readonly string[] {

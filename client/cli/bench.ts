@@ -5,7 +5,7 @@ import type { Connection } from "./settings.ts";
 
 /** Measures writes and reads of small values, and removes them afterwards. */
 export async function bench(input: Input, { client }: Connection): Promise<void> {
-  const callers = input.count("callers", 16);
+  const callers = input.count("callers", 16, 1);
   const durationMs = input.duration("duration") ?? 5000;
   const value = randomBytes(input.count("size", 100));
   const prefix = `bench/${randomBytes(6).toString("hex")}/`;
@@ -17,7 +17,8 @@ export async function bench(input: Input, { client }: Connection): Promise<void>
     await client.put(key, value);
   });
   const reads = await measure(callers, durationMs, async (caller, count) => {
-    await client.get(keyOf(caller, count));
+    const key = keyOf(caller, count);
+    await client.get(keys.has(key) ? key : keyOf(caller, 0));
   });
   await Promise.all([...keys].map((key) => client.delete(key)));
   const results = { writes, reads };

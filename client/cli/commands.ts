@@ -10,6 +10,8 @@ export interface CommandDescription {
     "Keys" | "Coordination" | "Cluster" | "Changes of the cluster" | "Users" | "This machine";
   /** Flags of this command with their descriptions, without the common flags. */
   readonly options?: Readonly<Record<string, string>>;
+  /** The values that `-o` may have, if the command does not have all formats. */
+  readonly formats?: readonly string[];
   /** Shell commands that a test executes, in the order of this list. */
   readonly examples: readonly string[];
   /** Loads the module of the command, and returns the function that runs the command. */
@@ -88,12 +90,13 @@ const keyCommands: readonly CommandDescription[] = [
   },
   {
     usage: "txn [file]",
+    formats: ["json", "raw"],
     summary: "run a transaction in JSON, which compares and writes several keys atomically",
     group: "Keys",
     examples: [
       `echo '{"compare": [{"key": "{u1}name", "exists": false}], "success": [{"op": "put", "key": "{u1}name", "value": "Ada"}]}' | flotilla txn`,
     ],
-    load: async () => (await import("./changes.ts")).txn,
+    load: async () => (await import("./documents/txn.ts")).txn,
   },
   {
     usage: "watch [prefix]",
@@ -105,6 +108,7 @@ const keyCommands: readonly CommandDescription[] = [
   },
   {
     usage: "export [prefix]",
+    formats: ["json", "raw"],
     summary: "print keys with their values, one JSON document per line",
     group: "Keys",
     options: { "--stale": "include shards that have lost their majority; values may be older" },
@@ -135,13 +139,18 @@ const keyCommands: readonly CommandDescription[] = [
   },
   {
     usage: "del [keys...]",
-    summary: "delete keys",
+    summary: "delete keys; in a script, --prefix deletes without asking",
     group: "Keys",
     options: {
       "--prefix <text>": "delete all keys that begin with this text",
-      "--yes": "do not ask",
+      "--yes": "do not ask; without a terminal, the command never asks",
+      "--dry-run": "only list the keys that would be deleted",
     },
-    examples: ["flotilla del greeting now", "flotilla del --prefix session/ --yes"],
+    examples: [
+      "flotilla del greeting now",
+      "flotilla del --prefix session/ --dry-run",
+      "flotilla del --prefix session/ --yes",
+    ],
     load: async () => (await import("./keys.ts")).del,
   },
 ];
@@ -149,6 +158,7 @@ const keyCommands: readonly CommandDescription[] = [
 const coordinationCommands: readonly CommandDescription[] = [
   {
     usage: "lock <name> [command...]",
+    formats: ["table", "raw"],
     summary: "run a command while this machine holds a lock",
     group: "Coordination",
     options: lockOptions,
@@ -160,6 +170,7 @@ const coordinationCommands: readonly CommandDescription[] = [
   },
   {
     usage: "elect <name> [command...]",
+    formats: ["table", "raw"],
     summary: "run a command on one machine at a time; another one takes over if it fails",
     group: "Coordination",
     options: lockOptions,
@@ -185,6 +196,7 @@ const queueCommands: readonly CommandDescription[] = [
   },
   {
     usage: "work <prefix> <command...>",
+    formats: ["table", "raw"],
     summary: "run a command for each job of a queue, with the job as its standard input",
     group: "Coordination",
     options: {

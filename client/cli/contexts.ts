@@ -1,10 +1,13 @@
 import { resolve } from "node:path";
+import {
+  contextMembers,
+  contextPath,
+  readContexts,
+  writeContexts,
+} from "./documents/context-file.ts";
 import { Exit, exitCodes } from "./failure.ts";
-import type { Input } from "./input.ts";
-import { formatOf, note, printJson, printTable } from "./output.ts";
-import { contextPath, readContexts, writeContexts } from "./settings.ts";
-
-const members = ["endpoints", "token", "ca", "cert", "key"] as const;
+import { UsageError, type Input } from "./input.ts";
+import { formatOf, printJson, printTable, note, report } from "./output.ts";
 
 /**
  * With `--endpoints`, saves the connection to a cluster under a name. With only a name, switches to
@@ -12,23 +15,43 @@ const members = ["endpoints", "token", "ca", "cert", "key"] as const;
  */
 export async function context(input: Input): Promise<void> {
   const [name] = input.args;
-  const { contexts } = readContexts();
+  input.refuse(["timeout", "context"], "is not saved in a context");
   if (name === undefined) {
-    await list(input);
-  } else if (input.text("endpoints") !== undefined) {
-    const given = members.map((each) => [each, absolute(each, input.text(each))]);
-    const saved = Object.fromEntries(given.filter(([, value]) => value !== undefined));
-    writeContexts({ current: name, contexts: { ...contexts, [name]: saved } });
-    note(`${name} is saved in ${contextPath()} and in use`);
-  } else if (contexts[name] === undefined) {
+    input.refuse(contextMembers, "needs a name: flotilla context NAME");
+    return list(input);
+  }
+  const { contexts } = readContexts();
+  const hasEndpoints = Boolean(input.text("endpoints"));
+  // A variable that happens to be set must not replace a saved context.
+  const isSaving = contextMembers.some((each) => input.isTyped(each)) || !contexts.has(name);
+  if (isSaving && hasEndpoints) {
+    const given = contextMembers.map((each) => [
+      each,
+      absolute(each, input.text(each) || undefined),
+    ]);
+    writeContexts({
+      current: name,
+      contexts: new Map(contexts).set(name, Object.fromEntries(given)),
+    });
+    report(input, { name, saved: true }, `${name} is saved in ${contextPath()} and in use`);
+  } else if (!contexts.has(name)) {
     throw new Exit(exitCodes.notFound, `there is no context ${name}: save it with --endpoints`);
+  } else if (isSaving) {
+    throw new UsageError(`to change ${name}, give --endpoints and all of its other settings`);
   } else {
     writeContexts({ current: name, contexts });
+    report(input, { name, saved: false }, null);
+    if (hasEndpoints) {
+      note(`FLOTILLA_ENDPOINTS is set, and takes precedence over ${name}`);
+    }
   }
 }
 
 /** Returns the absolute path of a file, because a saved context must work in every folder. */
-function absolute(member: (typeof members)[number], text: string | undefined): string | undefined {
+function absolute(
+  member: (typeof contextMembers)[number],
+  text: string | undefined,
+): string | undefined {
   if (text === undefined || member === "endpoints") {
     return text;
   }
@@ -41,7 +64,7 @@ function absolute(member: (typeof members)[number], text: string | undefined): s
 /** Lists the saved clusters, without their tokens. */
 async function list(input: Input): Promise<void> {
   const { current, contexts } = readContexts();
-  const rows = Object.entries(contexts).map(([name, { endpoints }]) => ({
+  const rows = [...contexts].map(([name, { endpoints }]) => ({
     name,
     endpoints: String(endpoints),
     is_current: name === current,

@@ -5,7 +5,7 @@ import { textOf } from "../values.ts";
 import { paths } from "../wire.ts";
 import { judge, readCluster } from "./cluster.ts";
 import type { Input } from "./input.ts";
-import { note } from "./output.ts";
+import { report } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /**
@@ -15,7 +15,7 @@ import type { Connection } from "./settings.ts";
 export async function doctor(input: Input, { caller }: Connection): Promise<void> {
   const file = input.args[0] ?? "flotilla-report.json";
   const state = await readCluster(caller);
-  const report = {
+  const content = {
     written: new Date().toISOString(),
     machine: {
       platform: platform(),
@@ -32,8 +32,8 @@ export async function doctor(input: Input, { caller }: Connection): Promise<void
     slow_requests: await answersTo(caller, paths.slowRequests),
     metrics: await answersTo(caller, paths.metrics),
   };
-  writeFileSync(file, `${JSON.stringify(report, withoutSecrets, 2)}\n`);
-  note(`${file} is written. Attach it to a bug report.`);
+  writeFileSync(file, `${JSON.stringify(content, withoutSecrets, 2)}\n`);
+  report(input, { file }, `${file} is written. Attach it to a bug report.`);
 }
 
 /**

@@ -35,6 +35,7 @@ const codesByError: Readonly<Record<string, number>> = {
   overloaded: exitCodes.unavailable,
   disk_full: exitCodes.unavailable,
   outcome_unknown: exitCodes.unavailable,
+  answer_lost: exitCodes.unavailable,
 };
 
 /** Advice for the errors that users can do something about. */
@@ -59,7 +60,9 @@ export function describeFailure(error: unknown): { readonly code: number; readon
   }
   if (error instanceof FlotillaError) {
     const unknown =
-      error.applied === "unknown" ? "The change may have been made: read the key to find out." : "";
+      error.applied === "unknown"
+        ? "The change may have been made: check before you repeat it."
+        : "";
     const lines = [error.message, unknown, adviceByError[error.code] ?? ""];
     return {
       code: codesByError[error.code] ?? exitCodes.error,

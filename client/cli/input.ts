@@ -1,4 +1,5 @@
-import { createReadStream, fstatSync } from "node:fs";
+import { isUtf8 } from "node:buffer";
+import { createReadStream, existsSync, fstatSync, readFileSync } from "node:fs";
 import { getSystemErrorMap } from "node:util";
 import { milliseconds, type Duration } from "../time.ts";
 
@@ -16,8 +17,15 @@ export class Input {
   /** Values of the last argument if it can be repeated, as in `del [keys...]`. */
   readonly rest: readonly string[];
   readonly #options: Readonly<Record<string, unknown>>;
+  readonly #typed: ReadonlySet<string>;
 
-  constructor(args: readonly unknown[], options: Readonly<Record<string, unknown>>) {
+  /** `typed` names the options that are on the command line, and not only in the environment. */
+  constructor(
+    args: readonly unknown[],
+    options: Readonly<Record<string, unknown>>,
+    typed: ReadonlySet<string> = new Set(),
+  ) {
+    this.#typed = typed;
     const last = args.at(-1);
     this.args = args.map((each) => (typeof each === "string" ? each : undefined));
     this.rest = Array.isArray(last) ? last.map(String) : [];
@@ -40,11 +48,25 @@ export class Input {
     return this.#options[name] === true;
   }
 
+  /** Returns whether an option is on the command line. */
+  isTyped(name: string): boolean {
+    return this.#typed.has(name);
+  }
+
+  /** Throws if one of these options is on the command line, because it would be ignored. */
+  refuse(names: readonly string[], reason: string): void {
+    const name = names.find((each) => this.isTyped(each));
+    if (name !== undefined) {
+      throw new UsageError(`--${name} ${reason}`);
+    }
+  }
+
   /** Returns an option that is a whole number. */
-  count(name: string, otherwise: number): number {
-    const value = Number(this.text(name) ?? otherwise);
-    if (!Number.isSafeInteger(value) || value < 0) {
-      throw new UsageError(`--${name} must be a whole number`);
+  count(name: string, otherwise: number, min = 0): number {
+    const text = this.text(name);
+    const value = text?.trim() === "" ? NaN : Number(text ?? otherwise);
+    if (!Number.isSafeInteger(value) || value < min) {
+      throw new UsageError(`--${name} must be a whole number of at least ${min}`);
     }
     return value;
   }
@@ -62,6 +84,18 @@ export function durationOf(text: string, name: string): number {
     return milliseconds(text as Duration);
   } catch {
     throw new UsageError(`${name} must be a duration such as 500ms, 30s, 5m or 1h, not ${text}`);
+  }
+}
+
+/**
+ * Throws if an argument is not UTF-8. Node.js has already replaced its bytes by U+FFFD, and only
+ * Linux still shows them. The launcher may be the parent process.
+ */
+export function checkEncoding(words: readonly string[]): void {
+  const word = words.find((each) => each.includes("\ufffd"));
+  const paths = [process.pid, process.ppid].map((pid) => `/proc/${pid}/cmdline`);
+  if (word !== undefined && paths.some((path) => existsSync(path) && !isUtf8(readFileSync(path)))) {
+    throw new UsageError(`the argument ${word} is not UTF-8; give such a value as @file`);
   }
 }
 

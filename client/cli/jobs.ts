@@ -11,8 +11,9 @@ import {
   text,
   type Document,
 } from "../wire.ts";
+import { Exit, exitCodes } from "./failure.ts";
 import type { Input } from "./input.ts";
-import { formatOf, note, print, printJson, printTable } from "./output.ts";
+import { formatOf, note, print, printJson, printTable, report } from "./output.ts";
 import { startProgress } from "./progress.ts";
 import type { Connection } from "./settings.ts";
 
@@ -43,8 +44,8 @@ export async function remove(input: Input, { caller }: Connection): Promise<void
 /** Allows the cluster to place replicas on a drained node again. */
 export async function undrain(input: Input, { caller }: Connection): Promise<void> {
   const node = input.argument(0);
-  await send(caller, "POST", nodePath(node, "/undrain"));
-  note(`${node} can have replicas again`);
+  const answer = await send(caller, "POST", nodePath(node, "/undrain"));
+  report(input, answer, `${node} can have replicas again`);
 }
 
 /** Says whether nodes can be stopped together without an outage. */
@@ -70,8 +71,8 @@ export async function canStop(input: Input, { caller }: Connection): Promise<voi
 /** Makes a node the leader of a shard. */
 export async function transfer(input: Input, { caller }: Connection): Promise<void> {
   const [shard = "", node = ""] = input.args;
-  await send(caller, "POST", pathWith(shardPath(shard, "/transfer"), { to: node }));
-  note(`${node} will lead shard ${shard}`);
+  const answer = await send(caller, "POST", pathWith(shardPath(shard, "/transfer"), { to: node }));
+  report(input, answer, `${node} will lead shard ${shard}`);
 }
 
 /** Lists jobs, or follows one until it ends. */
@@ -116,7 +117,9 @@ async function change(
   const isDryRun = input.has("dryRun");
   const job = jobOf(await send(caller, method, pathWith(path, { dry_run: isDryRun })));
   if (!isDryRun) {
-    await follow(input, caller, job);
+    if ((await follow(input, caller, job)).state !== "done") {
+      throw new Exit(exitCodes.error);
+    }
   } else if (formatOf(input) === "json") {
     printJson(job.document);
   } else {
@@ -132,7 +135,7 @@ async function change(
 }
 
 /** Shows the progress of a job until it ends. The job goes on if this command is interrupted. */
-async function follow(input: Input, caller: Caller, first: Job): Promise<void> {
+async function follow(input: Input, caller: Caller, first: Job): Promise<Job> {
   let job = first;
   let shown = "";
   const progress = startProgress(`Job ${job.id}`, job.moves);
@@ -147,11 +150,8 @@ async function follow(input: Input, caller: Caller, first: Job): Promise<void> {
     job = next;
   }
   progress.end();
-  if (formatOf(input) === "json") {
-    printJson(job.document);
-  } else {
-    note(`job ${job.id} is ${job.state}`);
-  }
+  report(input, job.document, `job ${job.id} is ${job.state}`);
+  return job;
 }
 
 async function send(caller: Caller, method: "GET" | "POST" | "DELETE", path: string) {

@@ -1,18 +1,23 @@
+import { constants } from "node:os";
+import { OutcomeUnknownError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import type { Entry } from "../values.ts";
 import { Exit, exitCodes } from "./failure.ts";
 import { durationOf, readAll, UsageError, type Input } from "./input.ts";
 import {
   formatOf,
-  note,
   print,
   printJson,
   printTable,
+  report,
   timeText,
   valueText,
   write,
 } from "./output.ts";
 import type { Connection } from "./settings.ts";
+
+/** Maximum number of requests at the same time that delete single keys. */
+const deletionsMax = 64;
 
 /** Prints the value of a key, byte by byte. */
 export async function get(input: Input, { client }: Connection): Promise<void> {
@@ -41,7 +46,11 @@ export async function put(input: Input, { client }: Connection): Promise<void> {
     ...(ttl === undefined ? {} : { ttl }),
     ...(contentType === undefined ? {} : { contentType }),
   });
-  report(input, { created, revision }, `${created ? "created" : "replaced"}, revision ${revision}`);
+  reportQuietly(
+    input,
+    { created, revision },
+    `${created ? "created" : "replaced"}, revision ${revision}`,
+  );
 }
 
 /** Stores a value if the key has a certain revision. */
@@ -53,38 +62,114 @@ export async function cas(input: Input, { client }: Connection): Promise<void> {
   const expected = revision === "none" ? null : revision;
   const result = await client.cas(key, expected, await valueOf(input.args[2]));
   if (!result.swapped) {
-    const present = await client.get(key);
-    const state = present === null ? "does not exist" : `has the revision ${present.revision}`;
+    const state = await client.get(key).then(
+      (entry) => (entry === null ? "does not exist" : `has the revision ${entry.revision}`),
+      () => "does not meet the condition",
+    );
     throw new Exit(exitCodes.preconditionFailed, `nothing was changed: ${key} ${state}`);
   }
-  report(input, result, `stored, revision ${result.revision}`);
+  reportQuietly(input, result, `stored, revision ${result.revision}`);
 }
 
-/** Deletes keys. */
+/** Deletes keys, and says how many, also if it fails or is interrupted. */
 export async function del(input: Input, { client }: Connection): Promise<void> {
   const prefix = input.text("prefix");
-  if (prefix !== undefined) {
-    await delPrefix(input, client, prefix);
-    return;
+  if ((prefix === undefined) === (input.rest.length === 0)) {
+    throw new UsageError("give either the keys to delete, or --prefix");
   }
-  if (input.rest.length === 0) {
-    throw new UsageError("give the keys to delete, or --prefix");
+  if (prefix === "") {
+    throw new Exit(
+      exitCodes.error,
+      "--prefix must not be empty, because that would delete all keys",
+    );
   }
-  const results = await Promise.all(input.rest.map((key) => client.delete(key)));
-  const count = results.filter(({ deleted }) => deleted).length;
-  report(input, { deleted: count }, `${count} ${count === 1 ? "key" : "keys"} deleted`);
-}
-
-async function delPrefix(input: Input, client: FlotillaClient, prefix: string): Promise<void> {
-  if (!input.has("yes") && process.stdin.isTTY) {
+  const keys = [...new Set(input.rest)];
+  if (input.has("dryRun")) {
+    return listDeletions(
+      input,
+      prefix === undefined ? existing(client, keys) : client.list({ prefix, keysOnly: true }),
+    );
+  }
+  if (prefix !== undefined && !input.has("yes") && process.stdin.isTTY) {
     const { confirm } = await import("@clack/prompts");
-    const isSure = await confirm({ message: `Delete all keys that begin with ${prefix}?` });
-    if (isSure !== true) {
+    const message = `Delete all keys that begin with ${prefix}?`;
+    if ((await confirm({ message, output: process.stderr })) !== true) {
       throw new Exit(exitCodes.error, "nothing was deleted");
     }
   }
-  const count = await client.deletePrefix(prefix);
-  report(input, { deleted: count }, `${count} ${count === 1 ? "key" : "keys"} deleted`);
+  let count = 0;
+  // Let the running request end, so that the count is exact. A second signal ends the process.
+  const stop = new AbortController();
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
+    process.once(signal, () =>
+      stop.abort(new Exit(128 + constants.signals[signal], "interrupted")),
+    );
+  }
+  const onDeleted = (total: number): void => {
+    count = total;
+    stop.signal.throwIfAborted();
+  };
+  try {
+    await (prefix === undefined
+      ? deleteKeys(client, keys, onDeleted)
+      : client.deletePrefix(prefix, { onDeleted }));
+  } catch (error) {
+    const least = error instanceof OutcomeUnknownError ? "at least " : "";
+    const sentence = `${least}${keysText(count)} deleted; repeat the command to delete the rest`;
+    report(input, { deleted: count, complete: false }, sentence);
+    throw error;
+  }
+  const isSilent = prefix === undefined && !process.stderr.isTTY;
+  report(input, { deleted: count }, isSilent ? null : `${keysText(count)} deleted`);
+}
+
+async function deleteKeys(
+  client: FlotillaClient,
+  keys: readonly string[],
+  onDeleted: (count: number) => void,
+): Promise<void> {
+  let count = 0;
+  const errors: unknown[] = [];
+  for (let at = 0; at < keys.length && errors.length === 0; at += deletionsMax) {
+    const some = keys.slice(at, at + deletionsMax);
+    for (const each of await Promise.allSettled(some.map((key) => client.delete(key)))) {
+      if (each.status === "rejected") {
+        errors.push(each.reason);
+      } else if (each.value.deleted) {
+        count++;
+      }
+    }
+    onDeleted(count);
+  }
+  if (errors.length > 0) {
+    throw errors.find((error) => error instanceof OutcomeUnknownError) ?? errors[0];
+  }
+}
+
+async function* existing(client: FlotillaClient, keys: readonly string[]): AsyncGenerator<Entry> {
+  for (const key of keys) {
+    const entry = await client.get(key);
+    yield* entry === null ? [] : [entry];
+  }
+}
+
+async function listDeletions(input: Input, entries: AsyncIterable<Entry>): Promise<void> {
+  let count = 0;
+  for await (const entry of entries) {
+    count++;
+    if (formatOf(input) !== "json") {
+      await writeKey(entry);
+    }
+  }
+  report(input, { deleted: 0, would_delete: count }, `${keysText(count)} would be deleted`);
+}
+
+function writeKey({ keyBytes }: Entry): Promise<void> {
+  return write(Buffer.concat([keyBytes, Buffer.from("\n")]));
+}
+
+function keysText(count: number): string {
+  return `${count} ${count === 1 ? "key" : "keys"}`;
 }
 
 /** Adds to a number. */
@@ -111,7 +196,7 @@ export async function ls(input: Input, { client }: Connection): Promise<void> {
       break;
     }
     if (format === "raw") {
-      await write(`${entry.key}\n`);
+      await writeKey(entry);
     } else if (format === "json") {
       await write(`${JSON.stringify(entryJson(entry))}\n`);
     } else {
@@ -157,14 +242,7 @@ function ttlOf(input: Input): number | undefined {
   return ttl === undefined ? undefined : durationOf(ttl, "--ttl");
 }
 
-/**
- * Prints the result as JSON with `-o json`. Otherwise, prints a sentence if a person uses the
- * terminal.
- */
-function report(input: Input, document: object, sentence: string): void {
-  if (formatOf(input) === "json") {
-    printJson(document);
-  } else if (process.stderr.isTTY) {
-    note(sentence);
-  }
+/** Reports a result. The sentence appears only if a person uses the terminal. */
+function reportQuietly(input: Input, document: object, sentence: string): void {
+  report(input, document, process.stderr.isTTY ? sentence : null);
 }

@@ -1,8 +1,8 @@
 import { Command, CommanderError, Option } from "commander";
 import { commands, commonOptions, families, programs } from "./commands.ts";
 import { describeFailure, exitCodes } from "./failure.ts";
-import { Input } from "./input.ts";
-import { finishOutput, note, print, watchOutput } from "./output.ts";
+import { checkEncoding, Input, UsageError } from "./input.ts";
+import { finishOutput, formatOf, note, print, watchOutput } from "./output.ts";
 
 const introduction = `The command for Flotilla, a replicated key-value store.
 
@@ -12,6 +12,9 @@ Without further settings it uses the node on this machine.
 const exitText = `
 Exit codes: 0 done, 1 error, 2 wrong usage, 3 not found, 4 condition not met, 5 not available`;
 
+/** The options on the command line, with their values. */
+const typed = new Map<string, unknown>();
+
 /** Creates the parser. `words` are the words that the user typed. */
 function createProgram(words: readonly string[]): Command {
   const program = new Command("flotilla").description(introduction).helpCommand(false);
@@ -20,7 +23,7 @@ function createProgram(words: readonly string[]): Command {
   program.configureHelp({ subcommandTerm: termOf });
   for (const [flags, text] of Object.entries(commonOptions)) {
     const name = /--([a-z]+)/.exec(flags)?.[1] ?? "";
-    program.addOption(new Option(flags, text).env(`FLOTILLA_${name.toUpperCase()}`));
+    addOption(program, new Option(flags, text).env(`FLOTILLA_${name.toUpperCase()}`));
   }
   program.addHelpText("after", exitText);
   // Define only the command that the user typed, which saves time at the start. All commands are
@@ -41,7 +44,12 @@ function addCommand(program: Command, description: (typeof commands)[number]): v
   addOptions(command, options);
   command.addHelpText("after", `\nExamples:\n${examples.map((line) => `  ${line}`).join("\n")}`);
   command.action(async () => {
-    const input = new Input(command.processedArgs, command.optsWithGlobals());
+    const input = new Input(
+      command.processedArgs,
+      command.optsWithGlobals(),
+      new Set(typed.keys()),
+    );
+    checkFormat(input, description);
     if ("loadLocal" in description) {
       const run = await description.loadLocal();
       return run(input);
@@ -80,14 +88,41 @@ function termOf(command: Command): string {
 
 function addOptions(command: Command, options: Readonly<Record<string, string>>): void {
   for (const [flags, text] of Object.entries(options)) {
-    command.option(flags, text);
+    addOption(command, new Option(flags, text));
+  }
+}
+
+/** Refuses a second value for an option, because the parser would drop the first. */
+function addOption(command: Command, option: Option): void {
+  command.addOption(option).on(`option:${option.name()}`, (value: unknown) => {
+    const name = option.attributeName();
+    if (typed.has(name) && typed.get(name) !== value && !option.variadic) {
+      throw new UsageError(`--${option.name()} is given twice`);
+    }
+    typed.set(name, value);
+  });
+}
+
+/** Checks `-o` before the command changes anything. A variable applies only where it can. */
+function checkFormat(input: Input, { usage, formats }: (typeof commands)[number]): void {
+  if (formats === undefined) {
+    formatOf(input);
+  } else if (!formats.includes(input.text("output") ?? "")) {
+    input.refuse(["output"], `must be ${formats.join(" or ")} for ${usage.split(" ", 1)[0]}`);
   }
 }
 
 /** Lists the programs in the help. `main` starts them before the options are parsed. */
 function addPrograms(program: Command): void {
   for (const [name, { summary }] of Object.entries(programs)) {
-    program.command(`${name} [options...]`).description(summary).helpGroup("This machine:");
+    program
+      .command(`${name} [options...]`)
+      .description(summary)
+      .helpGroup("This machine:")
+      .allowUnknownOption()
+      .action(() => {
+        throw new UsageError(`${name} must be the first word: see flotilla ${name} --help`);
+      });
   }
 }
 
@@ -109,6 +144,7 @@ async function main(): Promise<void> {
     const { become } = await import("./programs.ts");
     await become(started.path, words.slice(1));
   }
+  checkEncoding(words);
   await program.parseAsync();
 }
 
@@ -130,5 +166,5 @@ function fail(error: unknown): string {
 watchOutput();
 const reported = await main().then(() => "", fail);
 // The completion script is printed with `console.log`, whose errors arrive a moment later.
-await new Promise(setImmediate);
+await new Promise((resolve) => process.nextTick(resolve));
 await finishOutput().catch((error: Error) => reported.includes(error.message) || fail(error));

@@ -11,7 +11,7 @@ const formats: readonly Format[] = ["table", "json", "raw"];
 
 /** Returns the output format. Without `-o`, it is `table` on a terminal and `raw` otherwise. */
 export function formatOf(input: Input): Format {
-  const wanted = input.text("output") ?? (process.stdout.isTTY ? "table" : "raw");
+  const wanted = input.text("output") || (process.stdout.isTTY ? "table" : "raw");
   const format = formats.find((each) => each === wanted);
   if (format === undefined) {
     throw new UsageError(`-o must be ${formats.join(", ")}, not ${wanted}`);
@@ -96,6 +96,15 @@ export function note(line: string): void {
 /** Tells the user that a command that waits has lost its connection, or has it again. */
 export function noteConnection(state: ConnectionState): void {
   note(state.isConnected ? "connected again" : `not connected, still trying: ${state.reason}`);
+}
+
+/** Prints the result of a change: as JSON with `-o json`, and otherwise as a note. */
+export function report(input: Input, document: object, sentence: string | null): void {
+  if (formatOf(input) === "json") {
+    printJson(document);
+  } else if (sentence !== null) {
+    note(sentence);
+  }
 }
 
 /** Prints a JSON document, with indentation if the output is a terminal. */

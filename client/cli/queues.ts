@@ -6,12 +6,13 @@ import { Interrupts } from "./guard/interrupts.ts";
 import { Runner } from "./guard/runner.ts";
 import type { Input } from "./input.ts";
 import { valueOf } from "./keys.ts";
-import { note, noteConnection, print } from "./output.ts";
+import { formatOf, note, noteConnection, print } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /** Adds a job to a queue and prints its key. */
 export async function enqueue(input: Input, { client }: Connection): Promise<void> {
-  print(await client.enqueue(input.argument(0), await valueOf(input.args[1])));
+  const key = await client.enqueue(input.argument(0), await valueOf(input.args[1]));
+  print(formatOf(input) === "json" ? JSON.stringify({ key }) : key);
 }
 
 /**

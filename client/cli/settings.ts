@@ -1,62 +1,21 @@
-import { chmodSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
-import { homedir } from "node:os";
-import { dirname, join } from "node:path";
 import { Caller } from "../caller.ts";
 import { FlotillaClient } from "../flotilla.ts";
 import { NodeTransport } from "../node-transport.ts";
-import { after } from "../time.ts";
+import { after, limit } from "../time.ts";
+import { paths } from "../wire.ts";
+import {
+  contextMembers,
+  contextPath,
+  readContexts,
+  type Context,
+} from "./documents/context-file.ts";
+import { readPem, tokenOf } from "./documents/credentials.ts";
 import { UsageError, type Input } from "./input.ts";
-
-/**
- * How to reach a cluster. Certificates are given as file names. A token is given as text or as
- * `@file`.
- */
-export interface Context {
-  readonly endpoints?: string | undefined;
-  readonly token?: string | undefined;
-  readonly ca?: string | undefined;
-  readonly cert?: string | undefined;
-  readonly key?: string | undefined;
-}
-
-/** The file with all contexts, and the name of the one in use. */
-export interface ContextFile {
-  readonly current: string | null;
-  readonly contexts: Readonly<Record<string, Context>>;
-}
+import { note } from "./output.ts";
 
 const probeMs = 300;
-
-/** Returns the path of the context file. */
-export function contextPath(): string {
-  const folder = process.env["XDG_CONFIG_HOME"] ?? join(homedir(), ".config");
-  return process.env["FLOTILLA_CONTEXTS"] ?? join(folder, "flotilla", "contexts.json");
-}
-
-/** Reads the context file. Without one, there are no contexts. */
-export function readContexts(): ContextFile {
-  let text: string;
-  try {
-    text = readFileSync(contextPath(), "utf8");
-  } catch {
-    return { current: null, contexts: {} };
-  }
-  try {
-    return JSON.parse(text) as ContextFile;
-  } catch {
-    throw new UsageError(`${contextPath()} is not valid JSON: correct it, or delete it`);
-  }
-}
-
-/** Writes the context file. Only its owner can read it, because it can contain tokens. */
-export function writeContexts(file: ContextFile): void {
-  const path = contextPath();
-  mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
-  writeFileSync(path, `${JSON.stringify(file, null, 2)}\n`, { mode: 0o600 });
-  // The mode above applies only to a new file.
-  chmodSync(path, 0o600);
-}
+const handshakeMs = 2000;
 
 /** A connection to a cluster. */
 export interface Connection {
@@ -70,42 +29,104 @@ export interface Connection {
  * and environment variables take precedence over the context.
  */
 export async function connectTo(input: Input): Promise<Connection> {
-  const setting = settingsOf(input);
-  const scheme = setting("ca") === undefined ? "http" : "https";
-  const endpoints = (setting("endpoints") ?? (await localEndpoint()))
-    .split(",")
-    .map((each) => (each.includes("://") ? each : `${scheme}://${each.trim()}`));
+  // An empty variable counts as not set, as it does for a node.
+  const given: Context = Object.fromEntries(
+    contextMembers.flatMap((name) => (input.text(name) ? [[name, input.text(name)]] : [])),
+  );
+  const settings = { ...(await savedFor(given, input.text("context") || undefined)), ...given };
+  const endpoints = urlsOf(settings.endpoints ?? (await localEndpoint()), settings.ca);
+  checkTls(input, settings, endpoints);
   const caller = new Caller(
     new NodeTransport({
-      ca: contentOf(setting("ca")),
-      cert: contentOf(setting("cert")),
-      key: contentOf(setting("key")),
+      ca: readPem(settings.ca, "certificate"),
+      cert: readPem(settings.cert, "certificate"),
+      key: readPem(settings.key, "private key"),
     }),
-    { endpoints, token: tokenOf(setting("token")), timeout: input.duration("timeout") },
+    { endpoints, token: tokenOf(settings.token), timeout: input.duration("timeout") },
   );
   return { client: new FlotillaClient(caller), caller };
 }
 
-function settingsOf(input: Input): (name: keyof Context) => string | undefined {
-  const name = input.text("context");
-  const { current, contexts } = readContexts();
-  const context = contexts[name ?? current ?? ""];
-  if (context === undefined && name !== undefined) {
-    const known = Object.keys(contexts).join(", ") || "none";
-    throw new UsageError(`there is no context ${name}; known: ${known}`);
+function urlsOf(endpoints: string, ca: string | undefined): readonly string[] {
+  const scheme = ca === undefined ? "http" : "https";
+  return endpoints
+    .split(",")
+    .map((each) => each.trim())
+    .filter((each) => each !== "")
+    .map((each) => (each.includes("://") ? each : `${scheme}://${each}`));
+}
+
+/** Refuses certificates that would have no effect. */
+function checkTls(input: Input, { cert, key }: Context, urls: readonly string[]): void {
+  const typed = ["ca", "cert", "key"].find((name) => input.isTyped(name) && input.text(name));
+  if (typed !== undefined && !urls.some((url) => /^https:/i.test(url))) {
+    throw new UsageError(`--${typed} needs TLS, but ${urls.join(",")} is without: write https://`);
   }
-  // An empty variable counts as not set, as it does for a node.
-  const given = (each: keyof Context) => (input.text(each) === "" ? undefined : input.text(each));
-  return (each) => given(each) ?? context?.[each];
+  if (typed !== undefined && (cert === undefined) !== (key === undefined)) {
+    throw new UsageError("--cert and --key work only together");
+  }
 }
 
-/** Returns a token, or a function that reads `@file` again for each request. */
-function tokenOf(token: string | undefined): string | (() => string) | undefined {
-  return token?.startsWith("@") === true ? () => readFileSync(token.slice(1), "utf8") : token;
+/**
+ * Returns the saved settings that apply. The token and the certificates of the context in use
+ * belong to its cluster, so other addresses get them only if they prove to be part of it.
+ */
+async function savedFor(given: Context, chosen: string | undefined): Promise<Context> {
+  const { current, contexts } = readContexts();
+  const name = chosen ?? current;
+  const saved = name === null ? {} : contexts.get(name);
+  if (saved === undefined) {
+    if (chosen === undefined && given.endpoints !== undefined) {
+      return {};
+    }
+    const known = [...contexts.keys()].join(", ") || "none";
+    throw new UsageError(`there is no context ${name} in ${contextPath()}; known: ${known}`);
+  }
+  const lent = contextMembers.filter((each) => saved[each] && given[each] === undefined);
+  if (chosen !== undefined || given.endpoints === undefined || lent.length === 0) {
+    return saved;
+  }
+  const own = urlsOf(saved.endpoints ?? "", saved.ca).map(plainUrl);
+  const others = urlsOf(given.endpoints, saved.ca).filter((url) => !own.includes(plainUrl(url)));
+  if (others.length === 0) {
+    return saved;
+  }
+  const what = `${lent.map((each) => `--${each}`).join(", ")} of the context ${name}`;
+  if (given.ca === undefined && (await isSignedBy(saved.ca, others))) {
+    note(`flotilla: using ${what}, because ${given.endpoints} has a certificate of its authority`);
+    return saved;
+  }
+  note(`flotilla: not using ${what} for other addresses; add --context ${name} if you need that`);
+  return {};
 }
 
-function contentOf(path: string | undefined): string | undefined {
-  return path === undefined ? undefined : readFileSync(path, "utf8");
+function plainUrl(url: string): string {
+  return url.toLowerCase().replace(/\/+$/, "").replace("//localhost:", "//127.0.0.1:");
+}
+
+/** Returns whether all addresses use TLS, and one shows a certificate of this authority. */
+async function isSignedBy(ca: string | undefined, urls: readonly string[]): Promise<boolean> {
+  if (ca === undefined || !urls.every((url) => url.startsWith("https:"))) {
+    return false;
+  }
+  const transport = new NodeTransport({ ca: readPem(ca, "certificate") });
+  const time = limit(handshakeMs, []);
+  const ask = (url: string) =>
+    transport
+      .send(
+        { method: "GET", url: `${url.replace(/\/+$/, "")}${paths.ready}`, headers: {}, body: null },
+        time.signal,
+      )
+      .then((answer) => answer.bytes());
+  try {
+    await Promise.any(urls.map(ask));
+    return true;
+  } catch {
+    return false;
+  } finally {
+    time.end();
+    transport.close();
+  }
 }
 
 /**

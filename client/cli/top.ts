@@ -1,7 +1,7 @@
 import { after } from "../time.ts";
 import { readCluster, type ClusterState, type NodeState } from "./cluster.ts";
 import type { Input } from "./input.ts";
-import { bold, mark, sizeText, tableText, write } from "./output.ts";
+import { bold, formatOf, mark, sizeText, tableText, write } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 const shardsShown = 10;
@@ -16,8 +16,13 @@ export async function top(input: Input, { caller }: Connection): Promise<void> {
     await new Promise<void>((resolve) => after(intervalMs, resolve));
     const state = await readCluster(caller);
     const timeMs = performance.now();
-    const text = await screen(before, state, (timeMs - beforeMs) / 1000);
-    await write(`${process.stdout.isTTY ? "\u001b[H\u001b[J" : ""}${text}\n`);
+    if (formatOf(input) === "json") {
+      const shards = state.shards.map(({ id, leader, applied }) => ({ id, leader, applied }));
+      await write(`${JSON.stringify({ nodes: state.nodes, shards })}\n`);
+    } else {
+      const text = await screen(before, state, (timeMs - beforeMs) / 1000);
+      await write(`${process.stdout.isTTY ? "\u001b[H\u001b[J" : ""}${text}\n`);
+    }
     before = state;
     beforeMs = timeMs;
   }

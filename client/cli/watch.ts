@@ -16,7 +16,7 @@ type Line =
 /** Prints changes until it is interrupted. */
 export async function watch(input: Input, { client }: Connection): Promise<void> {
   const isJson = formatOf(input) === "json";
-  const max = input.count("count", Number.MAX_SAFE_INTEGER);
+  const max = input.count("count", Number.MAX_SAFE_INTEGER, 1);
   const what = { prefix: input.args[0] ?? "", initial: input.has("initial") };
   const shown = new ShownKeys();
   let count = 0;

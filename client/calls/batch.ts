@@ -1,0 +1,81 @@
+import type { ApiAnswer, Caller } from "../caller.ts";
+import { randomName } from "../encoding.ts";
+import { FlotillaError } from "../errors.ts";
+import type { Operation } from "../operations.ts";
+import { keyBytes, type Key } from "../values.ts";
+import * as wire from "../wire.ts";
+import type { KeyOptions } from "./options.ts";
+
+/** Maximum number of attempts of a batch. Few are enough, because a node waits for a leader. */
+export const batchAttemptsMax = 5;
+
+/** Runs a batch, and repeats the operations that may succeed later. Returns results and errors. */
+export async function runBatch(
+  caller: Caller,
+  operations: readonly Operation[],
+  options: KeyOptions,
+): Promise<readonly unknown[]> {
+  const body = { operations: operations.map(wire.operationJson) };
+  const { idempotencyKey = randomName() } = options;
+  let results: readonly wire.Document[] = [];
+  /** Operations that an earlier attempt may have applied. */
+  const uncertain = new Set<number>();
+  // Send the same request again. The server applies only the operations that have not succeeded
+  // yet.
+  for (let attempt = 0; attempt < batchAttemptsMax; attempt++) {
+    const how = { ...options, idempotencyKey };
+    let answer: ApiAnswer;
+    try {
+      answer = await postJson(caller, wire.paths.batch, body, how, operations[0]?.key);
+    } catch (error) {
+      if (attempt === 0 || !(error instanceof FlotillaError)) {
+        throw error;
+      }
+      // Return the results of the previous attempt. But if this attempt may have been applied,
+      // the outcome of the operations that it has repeated is unknown.
+      if (error.applied === "unknown") {
+        results.forEach((each, at) => each["retryable"] === true && uncertain.add(at));
+      }
+      break;
+    }
+    results = wire.listOf(wire.parseDocument(answer.body)["results"]);
+    results.forEach((each, at) => each["applied"] === "unknown" && uncertain.add(at));
+    if (!results.some((result) => result["retryable"] === true)) {
+      break;
+    }
+  }
+  return operations.map((operation, at) => {
+    const result = results[at] ?? {};
+    const isOpen = uncertain.has(at) && result["retryable"] === true;
+    return resultOrError(operation, isOpen ? { ...result, applied: "unknown" } : result);
+  });
+}
+
+/** Sends a JSON document as a write. `key` decides which node is asked first. */
+export function postJson(
+  caller: Caller,
+  path: string,
+  document: object,
+  options: KeyOptions,
+  key: Key | undefined,
+): Promise<ApiAnswer> {
+  const { body, headers } = wire.jsonBody(document);
+  return caller.call(
+    {
+      method: "POST",
+      path,
+      kind: "write",
+      body,
+      headers: { ...headers, ...wire.fenceHeaders(options.fence) },
+      ...(key === undefined ? {} : { key: keyBytes(key) }),
+    },
+    options,
+  );
+}
+
+function resultOrError(operation: Operation, result: wire.Document) {
+  if (result["code"] === undefined) {
+    return wire.operationResultOf(operation, result);
+  }
+  return result["code"] === "not_found" ? null : wire.errorOf(result);
+}

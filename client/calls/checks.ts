@@ -1,0 +1,157 @@
+/**
+ * Checks the arguments of calls. Programs in JavaScript have no type check, and a misspelled
+ * condition that is ignored would overwrite a key. A mistake is a TypeError, and nothing is sent.
+ */
+import type { CallOptions, FlotillaOptions } from "../caller.ts";
+import type { ClaimOptions } from "../claim.ts";
+import type { LockOptions } from "../lock.ts";
+import type { MirrorOptions } from "../mirror.ts";
+import type { Comparison, Operation, Transaction } from "../operations.ts";
+import { keyBytes } from "../values.ts";
+import type { WatchOptions } from "../watch.ts";
+import type * as options from "./options.ts";
+
+/** What a member must be. The node checks the members that may be `any`. */
+type Kind = "any" | "boolean" | "string" | "function" | "integer" | "list" | "prefixes";
+type Members<Of = Record<string, unknown>> = { readonly [Name in keyof Of]-?: Kind };
+
+const kinds: Readonly<Record<Kind, readonly [text: string, test: (value: unknown) => boolean]>> = {
+  any: ["", () => true],
+  boolean: ["true or false", (value) => typeof value === "boolean"],
+  string: ["a string", (value) => typeof value === "string"],
+  function: ["a function", (value) => typeof value === "function"],
+  integer: ["a safe integer, or a bigint", isInteger],
+  list: ["an array", (value) => value === null || Array.isArray(value)],
+  prefixes: ["a string or strings", (value) => [value].flat().every((p) => typeof p === "string")],
+};
+
+const call: Members<CallOptions> = { timeout: "any", signal: "any" };
+/** Writes accept `consistency` too: they are always linearizable, which meets every level. */
+const read: Members<options.ReadOptions> = { ...call, consistency: "string" };
+const write: Members<options.KeyOptions> = { ...read, idempotencyKey: "string", fence: "any" };
+const stored = { ttl: "any", contentType: "any" } as const;
+const put: Members<options.PutOptions> = { ...write, ...stored, previous: "boolean" };
+const waiting = { signal: "any", onConnection: "function" } as const;
+const claim: Members<ClaimOptions> = { ...waiting, ttl: "any", wait: "any" };
+const lock: Members<LockOptions> = { ...claim, owner: "string", value: "any" };
+const followed = { ...waiting, prefix: "prefixes", key: "any" } as const;
+const client: Members<FlotillaOptions> = { endpoints: "any", token: "any", timeout: "any" };
+
+const optionsByMethod = {
+  Flotilla: { ...client, tls: "any" },
+  get: { ...read, wait: "any" },
+  put,
+  cas: put,
+  update: put,
+  enqueue: put,
+  delete: { ...write, ifRevision: "any", previous: "boolean" },
+  deletePrefix: { ...read, fence: "any", onDeleted: "function" },
+  increment: { ...write, by: "integer", ttl: "any" },
+  append: { ...write, ttl: "any" },
+  touch: write,
+  list: { ...read, prefix: "string", keysOnly: "boolean" },
+  watch: { ...followed, initial: "boolean", after: "any" } satisfies Members<WatchOptions>,
+  mirror: {
+    ...followed,
+    onChange: "function",
+    onError: "function",
+  } satisfies Members<MirrorOptions>,
+  txn: write,
+  batch: write,
+  lock,
+  elect: lock,
+  take: claim,
+  work: claim,
+  holder: call,
+} satisfies Record<string, Members>;
+
+const keyed = { op: "string", key: "any" } as const;
+const membersByOperation: Readonly<Record<Operation["op"], Members>> = {
+  get: keyed,
+  put: { ...keyed, value: "any", ...stored, ifRevision: "any", previous: "boolean" },
+  delete: { ...keyed, ifRevision: "any", previous: "boolean" },
+  increment: { ...keyed, by: "integer", ttl: "any" },
+  append: { ...keyed, value: "any", ttl: "any" },
+};
+
+const targets: Members = {
+  value: "any",
+  number: "integer",
+  revision: "any",
+  createRevision: "any",
+  version: "integer",
+  exists: "boolean",
+};
+
+/** Throws if a method does not have one of these options, or if an option has the wrong type. */
+export function checkOptions(method: keyof typeof optionsByMethod, given: object): void {
+  checkMembers(`the options of ${method}`, given, optionsByMethod[method]);
+}
+
+/** Throws if a name or a prefix is not text. */
+export function checkName(what: string, name: string): void {
+  if (typeof name !== "string") {
+    throw new TypeError(`${what} must be a string, not ${typeof name}`);
+  }
+  keyBytes(name);
+}
+
+/** Throws unless all operations are known, and have only their own members. */
+export function checkOperations(name: string, operations: readonly Operation[]): void {
+  if (!Array.isArray(operations)) {
+    throw new TypeError(`${name} must be an array of operations`);
+  }
+  for (const [at, operation] of (operations as readonly Operation[]).entries()) {
+    const op = (operation as Operation | undefined)?.op;
+    if (op === undefined || !Object.hasOwn(membersByOperation, op)) {
+      const known = Object.keys(membersByOperation).join(", ");
+      throw new TypeError(`${name}[${at}]: unknown op ${JSON.stringify(op)}; use ${known}`);
+    }
+    checkMembers(`${name}[${at}]`, operation, membersByOperation[op]);
+  }
+}
+
+/** Throws if a transaction has a part that would be ignored. */
+export function checkTransaction(
+  transaction: Transaction<readonly Operation[], readonly Operation[]>,
+): void {
+  const lists = { compare: "list", success: "list", failure: "list" } as const;
+  checkMembers("the transaction", transaction, lists);
+  transaction.compare?.forEach((each, at) => checkComparison(`compare[${at}]`, each));
+  checkOperations("success", transaction.success);
+  checkOperations("failure", transaction.failure ?? []);
+}
+
+function checkComparison(where: string, comparison: Comparison): void {
+  checkMembers(where, comparison, { key: "any", is: "string", ...targets });
+  const names = Object.keys(targets);
+  const given = names.filter((name) => name in comparison);
+  if (given.length !== 1 || Reflect.get(comparison, given[0] ?? "") === undefined) {
+    throw new TypeError(`${where} must have exactly one of ${names.join(", ")}`);
+  }
+}
+
+function checkMembers(where: string, given: unknown, members: Members): void {
+  // An AbortSignal, a Map or a Promise has no members that could be refused below.
+  if (Object.prototype.toString.call(given) !== "[object Object]") {
+    throw new TypeError(`${where} must be a plain object`);
+  }
+  for (const [name, value] of Object.entries(given as object)) {
+    if (value === undefined) {
+      continue;
+    }
+    const kind = Object.hasOwn(members, name) ? members[name] : undefined;
+    if (kind === undefined) {
+      throw new TypeError(`${where}: unknown "${name}"; use ${Object.keys(members).join(", ")}`);
+    }
+    const [text, test] = kinds[kind];
+    if (!test(value)) {
+      throw new TypeError(`${where}: "${name}" must be ${text}`);
+    }
+  }
+}
+
+/** A larger `number` has already lost digits. Decimal text is exact. */
+function isInteger(value: unknown): boolean {
+  return typeof value === "number" ? Number.isSafeInteger(value) : /^-?\d+$/.test(String(value));
+}

@@ -1,0 +1,100 @@
+import type { ApiAnswer, Caller } from "../caller.ts";
+import { NotDoneError, OutcomeUnknownError } from "../errors.ts";
+import * as wire from "../wire.ts";
+import { batchAttemptsMax } from "./batch.ts";
+import type { DeletePrefixOptions } from "./options.ts";
+
+/** Keys in one request. The number is halved if a node has a lower limit. */
+const keysPerBatch = 100;
+
+/**
+ * Deletes keys page by page, and counts them.
+ *
+ * It names each key instead of using `DELETE /v1/kv?prefix=`, whose count is lost with its answer.
+ * It sends no idempotency keys, because a large deletion would use up the client's share of them.
+ */
+export class PrefixDeletion {
+  readonly #caller: Caller;
+  readonly #options: DeletePrefixOptions;
+  #batchSize = keysPerBatch;
+  #count = 0;
+
+  constructor(caller: Caller, options: DeletePrefixOptions) {
+    this.#caller = caller;
+    this.#options = options;
+  }
+
+  /** Deletes the keys of a listing, and returns their number. */
+  async run(entries: AsyncIterable<{ readonly keyBytes: Uint8Array }>): Promise<number> {
+    try {
+      const keys: Uint8Array[] = [];
+      for await (const { keyBytes } of entries) {
+        if (keys.push(keyBytes) >= this.#batchSize) {
+          await this.#delete(keys.splice(0));
+        }
+      }
+      await this.#delete(keys);
+      return this.#count;
+    } catch (error) {
+      // Earlier pages are deleted, so the call has changed something.
+      throw this.#count > 0 && error instanceof NotDoneError
+        ? new OutcomeUnknownError(error, null)
+        : error;
+    }
+  }
+
+  async #delete(keys: readonly Uint8Array[]): Promise<void> {
+    /** Listed keys that an attempt may have deleted. They count if they turn out to be gone. */
+    const uncertain = new Set<Uint8Array>();
+    for (let left = keys, attempt = 1; left.length > 0; attempt++) {
+      const { body, followsLostAnswer } = await this.#send(left, uncertain.size > 0);
+      if (body === null) {
+        await this.#delete(left.slice(0, this.#batchSize));
+        return this.#delete(left.slice(this.#batchSize));
+      }
+      const results = wire.listOf(wire.parseDocument(body)["results"]);
+      const failed: wire.Document[] = [];
+      left = left.filter((key, at) => {
+        const result = results[at] ?? {};
+        if (followsLostAnswer || result["applied"] === "unknown") {
+          uncertain.add(key);
+        }
+        if (result["code"] !== undefined) {
+          failed.push(uncertain.has(key) ? { ...result, applied: "unknown" } : result);
+          return true;
+        }
+        this.#count += uncertain.delete(key) || result["deleted"] === true ? 1 : 0;
+        return false;
+      });
+      this.#options.onDeleted?.(this.#count);
+      const worst = failed.find((each) => each["applied"] === "unknown") ?? failed[0];
+      const mayRetry = attempt < batchAttemptsMax && failed.every((each) => each["retryable"]);
+      if (worst !== undefined && !mayRetry) {
+        throw wire.errorOf(worst);
+      }
+    }
+  }
+
+  /** Sends one batch. The body of the answer is null if the batch must be smaller. */
+  async #send(
+    keys: readonly Uint8Array[],
+    isUncertain: boolean,
+  ): Promise<Pick<ApiAnswer, "followsLostAnswer"> & { readonly body: Uint8Array | null }> {
+    const operations = keys.map((key) => wire.operationJson({ op: "delete", key }));
+    const { body, headers } = wire.jsonBody({ operations });
+    const fenced = { ...headers, ...wire.fenceHeaders(this.#options.fence) };
+    const request = { method: "POST", path: wire.paths.batch, kind: "repeatable" } as const;
+    try {
+      return await this.#caller.call({ ...request, body, headers: fenced }, this.#options);
+    } catch (error) {
+      if (!(error instanceof NotDoneError)) {
+        throw error;
+      }
+      if (!isUncertain && keys.length > 1 && (error.status === 400 || error.status === 413)) {
+        this.#batchSize = Math.ceil(keys.length / 2);
+        return { body: null };
+      }
+      throw isUncertain ? new OutcomeUnknownError(error, null) : error;
+    }
+  }
+}

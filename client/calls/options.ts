@@ -1,0 +1,61 @@
+import type { CallOptions, WriteOptions } from "../caller.ts";
+import type { Fence, Ttl } from "../operations.ts";
+import type { Entry } from "../values.ts";
+
+/** Options of reads. */
+export interface ReadOptions extends CallOptions {
+  /**
+   * How recent the answer must be. `linearizable` (the default): the answer reflects every
+   * acknowledged write. `lease`: the same, if the clocks of the nodes run at nearly the same speed.
+   * `session`: the answer reflects everything that this client has seen. `stale`: the answer may be
+   * old, because the node returns its own copy without a check.
+   */
+  readonly consistency?: "linearizable" | "lease" | "session" | "stale";
+}
+
+/** Options of writes to one key. */
+export interface KeyOptions extends WriteOptions {
+  /**
+   * Applies the write only while this lock is held. Otherwise, the call fails with the code
+   * `lock_lost`.
+   */
+  readonly fence?: Fence;
+}
+
+/** Options of a put. */
+export interface PutOptions extends KeyOptions {
+  /** Time to live. Without it, the key does not expire. */
+  readonly ttl?: Ttl;
+  /** Content type. The default depends on the type of the value. */
+  readonly contentType?: string;
+  /** Whether the result also contains the entry that the put has replaced. */
+  readonly previous?: boolean;
+}
+
+/** Options of a delete. */
+export interface DeleteOptions extends KeyOptions {
+  /** Deletes the key only if it has this revision. */
+  readonly ifRevision?: string;
+  /** Whether the result also contains the deleted entry. */
+  readonly previous?: boolean;
+}
+
+/** The result of a compare-and-set. */
+export type CasResult =
+  | { readonly swapped: true; readonly revision: string; readonly previous?: Entry | null }
+  /** The key had another revision. Nothing was changed. */
+  | { readonly swapped: false };
+
+/** Keys to list. */
+export interface ListOptions extends ReadOptions {
+  /** Lists keys that begin with this text. */
+  readonly prefix?: string;
+  /** Leaves out the values. */
+  readonly keysOnly?: boolean;
+}
+
+/** Options of the deletion of all keys with a prefix. */
+export interface DeletePrefixOptions extends CallOptions, Pick<KeyOptions, "fence"> {
+  /** Receives the number of keys that are deleted so far, also if the call fails later. */
+  readonly onDeleted?: (count: number) => void;
+}

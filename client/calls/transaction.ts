@@ -1,0 +1,42 @@
+import type { Caller } from "../caller.ts";
+import { OutcomeUnknownError } from "../errors.ts";
+import type { Entry } from "../values.ts";
+import * as wire from "../wire.ts";
+import { postJson } from "./batch.ts";
+import type { KeyOptions } from "./options.ts";
+
+/** Runs a transaction in the form of the HTTP API, and returns the results of its operations. */
+export async function runTransaction(
+  caller: Caller,
+  json: wire.TransactionJson,
+  options: KeyOptions,
+  get: (key: Uint8Array) => Promise<Entry | null>,
+) {
+  const first = json.compare[0] ?? json.success[0] ?? json.failure[0];
+  const key = first && wire.keyOf(first);
+  const { body } = await postJson(caller, wire.paths.transaction, json, options, key);
+  const document = wire.parseDocument(body);
+  const succeeded = document["succeeded"] === true;
+  const revision = wire.text(document["revision"]);
+  const answers = wire.listOf(document["results"]);
+  const operations = (succeeded ? json.success : json.failure).map(wire.operationOf);
+  const results = operations.map((each, at) => wire.operationResultOf(each, answers[at] ?? {}));
+  // The cluster does not keep large values for a repeated request. Null would claim that there was
+  // no such key, so read the key again. That is the same value if nothing has changed the key.
+  for (const [at, { key: read }] of operations.entries()) {
+    if (answers[at]?.["record_omitted"] !== true) {
+      continue;
+    }
+    const isWrittenLater = operations
+      .slice(at)
+      .some((each) => each.op !== "get" && String(each.key) === String(read));
+    const entry = isWrittenLater ? null : await get(read).catch(() => null);
+    if (entry === null || BigInt(entry.revision) > BigInt(revision)) {
+      const branch = succeeded ? "success" : "failure";
+      const message = `the transaction has run its ${branch} operations, but the values that it read were lost with the first answer`;
+      throw new OutcomeUnknownError({ code: "answer_lost", message, problem: document }, null);
+    }
+    results[at] = entry;
+  }
+  return { succeeded, revision, results };
+}

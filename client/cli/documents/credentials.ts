@@ -1,0 +1,72 @@
+/** Reads the files with tokens, certificates and private keys. */
+import { readFileSync, statSync } from "node:fs";
+import { reasonOf, UsageError } from "../input.ts";
+import { decodeText, FileError } from "../text-file.ts";
+
+/** Returns a token, or a function that reads `@file` again for each request. */
+export function tokenOf(token: string | undefined): string | (() => string) | undefined {
+  if (token?.startsWith("@") !== true) {
+    if (token !== undefined && !isToken(token.trim())) {
+      throw new UsageError("the token has spaces or other characters that no token has");
+    }
+    return token;
+  }
+  const path = token.slice(1);
+  const first = readToken(path);
+  // A pipe can be read only once.
+  return statSync(path).isFile() ? () => readToken(path) : first;
+}
+
+function readToken(path: string): string {
+  const lines = readText(path)
+    .split(/\r|\n/)
+    .map((line) => line.trim());
+  const first = lines.findIndex((line) => line !== "");
+  const bad = lines.findIndex((line, at) => line !== "" && (at > first || !isToken(line)));
+  if (bad !== -1) {
+    throw new FileError(path, bad + 1, "the file must contain one token and nothing else");
+  }
+  // An empty file is no error: `token create > file` empties it before the first token exists.
+  return lines[first] ?? "";
+}
+
+function isToken(text: string): boolean {
+  return /^[\x21-\x7e]*$/.test(text);
+}
+
+/** Returns the text of a PEM file. Node.js would ignore an authority that it cannot read. */
+export function readPem(
+  path: string | undefined,
+  kind: "certificate" | "private key",
+): string | undefined {
+  if (path === undefined) {
+    return undefined;
+  }
+  const lines = readText(path)
+    .split(/\r|\n/)
+    .map((line) => line.trim());
+  const pem = `${lines.filter((line) => line !== "").join("\n")}\n`;
+  const { X509Certificate, createPrivateKey } = process.getBuiltinModule("node:crypto");
+  try {
+    void (kind === "certificate" ? new X509Certificate(pem) : createPrivateKey(pem));
+  } catch {
+    const line =
+      Math.max(
+        0,
+        lines.findIndex((each) => each.startsWith("-----BEGIN")),
+      ) + 1;
+    throw new FileError(path, line, `this is not a ${kind} in the PEM format without a password`);
+  }
+  return pem;
+}
+
+/** Returns the text of a small file. */
+export function readText(path: string): string {
+  let bytes: Buffer;
+  try {
+    bytes = readFileSync(path);
+  } catch (cause) {
+    throw new Error(`${path} cannot be read: ${reasonOf(cause)}`, { cause });
+  }
+  return decodeText(bytes, path);
+}
