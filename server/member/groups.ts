@@ -25,14 +25,14 @@ import type { Config } from "../config/config.ts";
 import type { Shortage } from "../routing/failures.ts";
 import type { WatchHub } from "../watch/hub.ts";
 
-/** The durable storage of the groups. */
+/** The durable storage of the Raft groups. */
 export interface GroupsHome {
   readonly database: Database;
   readonly witness: Witness | null;
   readonly damage: KnownDamage;
 }
 
-/** The dependencies of the groups. */
+/** The dependencies of the Raft groups. */
 export interface GroupsOptions {
   readonly config: Config;
   readonly home: GroupsHome;
@@ -95,7 +95,7 @@ export class Groups {
         pendingReadsMax: 4096,
         leaseMarginTicks: Math.max(2, Math.floor(config.electionTicks / 10)),
       },
-      limits: groupLimits(config),
+      limits: raftLimits(config),
       store: this.store,
       openStateMachine: (shard) => this.#open(shard),
       transport,
@@ -216,7 +216,7 @@ export class Groups {
   }
 }
 
-function groupLimits(config: Config): MultiRaftLimits {
+function raftLimits(config: Config): MultiRaftLimits {
   const electionMs = config.electionTicks * config.tickMs;
   return {
     tickMs: config.tickMs,
