@@ -84,7 +84,7 @@ export function keyBytes(key: Key): Uint8Array {
 }
 
 function utf8Of(text: string, what: string): Uint8Array {
-  if (!text.isWellFormed()) {
+  if (/\p{Surrogate}/u.test(text)) {
     throw new TypeError(`the ${what} has a lone surrogate, which UTF-8 cannot represent`);
   }
   return encoder.encode(text);

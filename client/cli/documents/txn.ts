@@ -202,7 +202,7 @@ class Part {
     if (node !== undefined && node.type !== "text") {
       this.fail(`"${name}" must be text`, name);
     }
-    return node?.value.isWellFormed() === false
+    return /\p{Surrogate}/u.test(node?.value ?? "")
       ? this.fail(`"${name}" has a lone surrogate, which UTF-8 cannot represent`, name)
       : node?.value;
   }
