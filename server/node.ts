@@ -22,7 +22,7 @@ import { Insight } from "./telemetry/insight.ts";
 import { measureLoad } from "./telemetry/load-meter.ts";
 import { Metrics } from "./telemetry/metrics.ts";
 import { Observation } from "./telemetry/observation.ts";
-import { Service } from "./member/node-service.ts";
+import { clusterServiceOf } from "./member/node-service.ts";
 import { OutageLog } from "./telemetry/outage-log.ts";
 import { ShardObserver } from "./telemetry/shard-observer.ts";
 import { planFiles } from "./budget/open-files.ts";
@@ -116,6 +116,7 @@ export class Node {
       home: directory,
       transport: this.#transport,
       log,
+      audit: parts.audit,
       clock,
       wallClock: Date.now,
       timers,
@@ -277,7 +278,6 @@ export class Node {
     const config = this.#config;
     const log = this.#log;
     const observation = this.#observation;
-    const { elastic, leaders, loads, locks, reconciler, router, takes, watches } = this.#cluster;
     const metrics = this.#metrics;
     const insight = new Insight({
       config,
@@ -293,19 +293,8 @@ export class Node {
       config,
       log,
       version,
-      service: new Service({
-        router,
-        leaders,
-        reconciler,
-        observation,
-        watches,
-        locks,
-        takes,
-        loads,
-        operations: elastic.requests,
-        clock,
-        timers,
-      }),
+      keyspace: this.#cluster.keyspace,
+      service: clusterServiceOf(this.#cluster, observation),
       certificate: this.#certificates.forClients,
       access: this.#cluster.access,
       audit: this.#audit,
@@ -394,6 +383,7 @@ export class Node {
         }
       },
       onExpired: () => groups.onExpired(),
+      onRefused: (code) => this.#metrics.instruments.httpRejected.inc({ code }, 1),
       onDamaged: () => groups.onDamaged(),
       onTick: () => this.#ticked(),
       onEvent: (event) => this.#eventLog.add(event),

@@ -55,6 +55,7 @@ describe("In this repository,", () => {
   const violations = checkTidy(files, Object.keys(timerFiles));
   const sentences: Readonly<Record<Rule, string>> = {
     arrows: "imports point one way",
+    entrance: "routes for keys use only the keyspace",
     dependencies: "every dependency is known to one place",
     purity: "cluster/raft and cluster/sharding have no clock, chance, timers, promises or I/O",
     fileSize: `no file has more than ${fileLinesMax} lines`,
@@ -151,6 +152,20 @@ describe("A planted violation is found:", () => {
     assert.deepEqual(found(path, `void import(${target});`), ["arrows:1"]);
     assert.deepEqual(found(path, `let a: import(${target}).A;`), ["arrows:1"]);
     assert.deepEqual(found(path, `import ${target};`), ["arrows:1"]);
+  });
+
+  test("a route that passes by the keyspace", () => {
+    const path = "server/http/kv/writes.ts";
+    for (const code of [
+      "kit.service.map;",
+      "const { shardOf } = kit;",
+      'import "../../routing/router.ts";',
+      'import "../../keyspace/guard.ts";',
+      'import "../../../cluster/types.ts";',
+    ]) {
+      assert.deepEqual(found(path, code), ["entrance:1"], code);
+    }
+    assert.deepEqual(found("server/http/node/cluster-routes.ts", "kit.service.ring();"), []);
   });
 
   test("a folder without a layer", () => {

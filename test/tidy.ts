@@ -101,6 +101,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
     ["routing", "brings one operation to the right replica"],
     ["watch", "reads the shards that it merges through routing"],
     ["locks queues", "waits for locks and for keys of queues on behalf of clients"],
+    ["keyspace", "the only entrance for every protocol: limits, rights, typed operations"],
     ["telemetry", "looks at all of the above; nothing above looks back"],
     ["elastic", "moves replicas between nodes"],
     ["member", "joins the above to a node that lacks only its HTTP interface"],
@@ -186,6 +187,8 @@ const syntaxRules = {
    * layers inside them.
    */
   arrows: (file) => [...checkArrows(file), ...checkLayers(file)],
+  /** Routes for keys only translate. They use the keyspace, and know nothing of shards. */
+  entrance: checkEntrance,
   /** Each dependency may be imported in one place only. */
   dependencies: checkDependencies,
   /** The results of code in `purePlaces` must depend only on its arguments. */
@@ -282,6 +285,27 @@ function checkLayers(file: ParsedFile): readonly Finding[] {
     }
     return [{ line, what: `${path} is not in a layer below: see \`layers\` in test/tidy.ts` }];
   });
+}
+
+const keyRoutes = /^server\/http\/(kv|batch|locks|queues|groups|watch|forms)\//;
+/** Places behind the keyspace. HTTP may not import them; `cluster/` only counts for key routes. */
+const behindKeyspace = /^server\/(routing\/|locks\/|queues\/|keyspace\/(guard|shard-rules))/;
+const shardLookUps = /^(service|ring|shardOf|shardsOf|shardOfPrefix|queryShard|hasFeature)$/;
+
+function checkEntrance(file: ParsedFile): readonly Finding[] {
+  if (!file.path.startsWith("server/http/")) {
+    return [];
+  }
+  const isKeyRoute = keyRoutes.test(file.path);
+  const imported = file.imports.flatMap(({ target, line }) => {
+    const path = resolveImport(file.path, target) ?? "";
+    const isBehind = behindKeyspace.test(path) || (isKeyRoute && path.startsWith("cluster/"));
+    return isBehind ? [{ line, what: `use server/keyspace instead of ${path}` }] : [];
+  });
+  const used = file.nodes
+    .filter((node) => isKeyRoute && ts.isIdentifier(node) && shardLookUps.test(node.text))
+    .map((node) => ({ line: lineOf(node), what: `a key route must not use ${node.getText()}` }));
+  return [...imported, ...used];
 }
 
 function checkDependencies(file: ParsedFile): readonly Finding[] {

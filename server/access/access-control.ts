@@ -116,7 +116,7 @@ export class AccessControl {
    * Returns the client that has sent `token`, or null if the token is not valid. While access
    * control is off, tokens have no meaning, and every client may do everything. A node that does
    * not know its cluster yet accepts every client, too, because it must show its metrics.
-   * `GuardedService` checks these clients again.
+   * The keyspace checks these clients again.
    */
   principalOf(token: string | null): Principal | null {
     if (!this.isOn) {

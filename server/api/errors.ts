@@ -1,4 +1,6 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
+import type { KeyMetadata } from "../../storage/commands/commands.ts";
+import type { LockParty } from "../../storage/commands/lock-commands.ts";
 
 /** Whether the operation was carried out. `unknown`: the node cannot tell. */
 export type Applied = "no" | "yes" | "unknown";
@@ -83,7 +85,7 @@ export const errorDefinitions = {
 /** Identifies an error for programs, such as `no_leader`. */
 export type ErrorCode = keyof typeof errorDefinitions;
 
-/** Details of one error. The answer leaves out details that are `undefined` or null. */
+/** Details of one error. The answer leaves out details that are `undefined`. */
 export interface ServiceErrorOptions {
   readonly cause?: unknown;
   readonly shard?: ShardId;
@@ -92,6 +94,10 @@ export interface ServiceErrorOptions {
    * Time after which the client may try again. Becomes Retry-After, rounded up to whole seconds.
    */
   readonly retryAfterMs?: number;
+  /** The key whose condition has failed. Null if it does not exist. */
+  readonly current?: KeyMetadata | null;
+  /** The client that holds the lock instead. Null if the lock is free. */
+  readonly holder?: LockParty | null;
   /** Members that the JSON answer has only for this error code. */
   readonly extra?: Readonly<Record<string, unknown>>;
   /** Replaces the table's `applied` when the code that throws the error knows more. */
@@ -121,42 +127,20 @@ export class ServiceError extends Error {
  */
 export type Failure = Pick<ServiceError, "code" | "message" | "options">;
 
-/** The body of an error response, `application/problem+json` (RFC 9457). */
-export interface Problem {
-  readonly type: string;
-  readonly title: string;
-  readonly status: number;
-  readonly detail: string;
-  readonly code: ErrorCode;
-  readonly retryable: boolean;
-  readonly applied: Applied;
-  readonly request_id?: string;
-  readonly shard?: number;
-  readonly leader?: string;
-  readonly retry_after_ms?: number;
+/**
+ * Converts any exception to the error that the client gets. The details of unexpected exceptions
+ * appear only in the log.
+ */
+export function errorForClient(thrown: unknown): ServiceError {
+  const detail = "the log of this node has the reason: search it for the id of this request";
+  return thrown instanceof ServiceError
+    ? thrown
+    : new ServiceError("internal", detail, { cause: thrown });
 }
 
-/**
- * Returns the answer's body for an error. `requestId` is null when the request was too malformed to
- * get an id.
- */
-export function problemOf(error: Failure, requestId: string | null): Problem {
-  const { status, title, retryable, applied }: ErrorDefinition = errorDefinitions[error.code];
-  const { shard, leader, retryAfterMs, extra } = error.options;
-  return {
-    type: `/errors#${error.code}`,
-    title,
-    status,
-    detail: error.message,
-    code: error.code,
-    retryable,
-    applied: error.options.applied ?? applied,
-    ...(requestId === null ? {} : { request_id: requestId }),
-    ...(shard === undefined ? {} : { shard }),
-    ...(leader === undefined || leader === null ? {} : { leader }),
-    ...(retryAfterMs === undefined ? {} : { retry_after_ms: Math.ceil(retryAfterMs) }),
-    ...extra,
-  };
+/** Returns the error of a node that does not know its cluster yet. */
+export function notStarted(): ServiceError {
+  return new ServiceError("starting", "this node does not know the cluster map yet");
 }
 
 /** Returns the answer to a read of a missing key. Reads often find no key, so it must be fast. */

@@ -1,102 +1,50 @@
-import type { Feature, FeatureLevel } from "../../cluster/feature-level.ts";
+import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { ClusterMap, NodeState } from "../../cluster/sharding/cluster-map.ts";
 import type { Ring } from "../../cluster/sharding/ring.ts";
-import type { NodeId, Revision, ShardId } from "../../cluster/types.ts";
-import type {
-  ChangeEvent,
-  Command,
-  CommandOutcome,
-  IdempotencyKey,
-  KeyRecord,
-} from "../../storage/commands/commands.ts";
-import type { Query, QueryResult } from "../../storage/commands/queries.ts";
+import { type NodeId, Revision, ShardId } from "../../cluster/types.ts";
+import type { ChangeEvent, KeyRecord } from "../../storage/commands/commands.ts";
 import type { NodeLoad } from "./node-load.ts";
 import type { ServiceError } from "./errors.ts";
 import type { ClusterOperations } from "./operations.ts";
 import type { Principal } from "./principal.ts";
 
+/** Protocols take these numbers from here, so that their key routes need nothing of cluster/. */
+export { Revision, ShardId };
+
 /**
- * The interface between HTTP and the rest of the node. It covers all keys of the cluster, not only
- * those on this node. Its methods throw a `ServiceError` (errors.ts), which says whether the
- * operation may have been applied.
+ * The state of the cluster and the operations on it. Keys and locks are not here, but in
+ * server/keyspace. Its methods throw a `ServiceError` (errors.ts).
  */
-export interface KeyValueService {
+export interface ClusterService {
   /** Operations that change the cluster itself. */
   readonly operations: ClusterOperations;
-  /**
-   * Resolves when this node knows the cluster map, which `shards` and `shardOf` need, or when the
-   * request's deadline has passed. Callers only have to wait right after the node has started.
-   */
-  started(context: RequestContext): Promise<void>;
-  /**
-   * Runs one command on the shard of `routingKey`. The command is applied only once, even when the
-   * node has to send it again.
-   */
-  execute(
-    routingKey: Uint8Array,
-    command: Command,
-    context: RequestContext,
-    idempotency: IdempotencyKey | null,
-  ): Promise<Served<CommandOutcome>>;
-  /** Acquires a lock. Waits for the lock if the request asks for it; see `LockRequests.acquire`. */
-  acquireLock(request: LockRequest, context: RequestContext): Promise<Served<CommandOutcome>>;
-  /**
-   * Takes the next key of a queue. Waits for a key if the request asks for it. Returns null if
-   * there was none; see `TakeRequests`.
-   */
-  takeKey(request: TakeRequest, context: RequestContext): Promise<TakenKey | null>;
-  /** Runs one read on the shard of `routingKey` with the requested consistency. */
-  query(
-    routingKey: Uint8Array,
-    query: Query,
-    consistency: Consistency,
-    context: RequestContext,
-  ): Promise<Served<QueryResult>>;
-  /** Runs one read on the given shard. Scans use it to read every shard. */
-  queryShard(
-    shard: ShardId,
-    query: Query,
-    consistency: Consistency,
-    context: RequestContext,
-  ): Promise<Served<QueryResult>>;
-  /**
-   * Returns whether the cluster has this feature. Throws `starting` while this node does not know
-   * the cluster map.
-   */
-  hasFeature(feature: Feature): boolean;
-  /** Returns all data shards of the current cluster map in ascending order. */
-  shards(): readonly ShardId[];
-  /**
-   * Returns the shards that can have keys with this prefix, in ascending order. It is one shard if
-   * the prefix has a `{tag}`. Throws `starting` while this node does not know the cluster map.
-   */
-  shardsOf(prefix: Uint8Array): readonly ShardId[];
-  /**
-   * Returns the shard of a key. Throws `starting` while this node does not know the cluster map.
-   */
-  shardOf(routingKey: Uint8Array): ShardId;
   /**
    * Returns the ring that decides which shard a key belongs to. Throws `starting` while this node
    * does not know the cluster map.
    */
   ring(): Ring;
-  /** Starts a watch and returns its stream of changes. */
-  watch(request: WatchRequest, context: RequestContext): WatchStream;
   /** The cluster map. Throws `starting` while this node does not know it. */
   readonly map: ClusterMap;
   /** Returns the state of the cluster as this node knows it, for GET /v1/cluster. */
   cluster(): ClusterView;
   /** Returns the load of each node of the cluster, or null for a node that does not answer. */
   loads(): Promise<ReadonlyMap<NodeId, NodeLoad | null>>;
+}
+
+/** Connects a request that may wait to its client. */
+export interface WaitSignals {
   /**
-   * Returns the HTTP address of the shard's leader, for redirects. Returns null when it is not
-   * known.
+   * Called before the request starts to wait. If it throws, the request fails instead of waiting.
    */
-  leaderAddress(shard: ShardId): string | null;
+  readonly beforeWait: () => void;
+  /** Aborted when the client disconnects. */
+  readonly gone: AbortSignal;
+  /** Aborted when the node stops, which ends the wait. */
+  readonly closing: AbortSignal;
 }
 
 /** A client's request for a lock. */
-export interface LockRequest {
+export interface LockRequest extends WaitSignals {
   readonly lock: Uint8Array;
   readonly owner: string;
   /** Text that the client stores with the lock, for other clients to read. */
@@ -111,18 +59,10 @@ export interface LockRequest {
   readonly waitMs: number | null;
   /** Whether the client keeps its place in the queue for `ttlMs` after the wait. */
   readonly stays: boolean;
-  /**
-   * Called before the request starts to wait. If it throws, the request fails instead of waiting.
-   */
-  readonly beforeWait: () => void;
-  /** Aborted when the client disconnects. */
-  readonly gone: AbortSignal;
-  /** Aborted when the node stops, which ends the wait. */
-  readonly closing: AbortSignal;
 }
 
 /** A client's request for the next key of a queue. */
-export interface TakeRequest {
+export interface TakeRequest extends WaitSignals {
   /** All keys of the queue begin with this. */
   readonly prefix: Uint8Array;
   /** Text that tells other clients who has taken the key. */
@@ -131,14 +71,6 @@ export interface TakeRequest {
   readonly ttlMs: number;
   /** Maximum time to wait for a key. */
   readonly waitMs: number;
-  /**
-   * Called before the request starts to wait. If it throws, the request fails instead of waiting.
-   */
-  readonly beforeWait: () => void;
-  /** Aborted when the client disconnects. */
-  readonly gone: AbortSignal;
-  /** Aborted when the node stops, which ends the wait. */
-  readonly closing: AbortSignal;
 }
 
 /** A key that a client has taken from a queue. The client must delete it with this token. */
@@ -149,7 +81,7 @@ export interface TakenKey {
   readonly ttlMs: number;
 }
 
-/** Data about a request that HTTP passes to the replica that serves it. */
+/** Data about a request that the keyspace passes to the replica that serves it. */
 export interface RequestContext {
   readonly requestId: string;
   /** The client that has made the request. Its rights limit what the request can do. */

@@ -5,17 +5,14 @@ import fastify, { type FastifyInstance, type FastifyRequest } from "fastify";
 import type { LiveCertificate } from "../../cluster/transport/certificate.ts";
 import type { AccessControl } from "../access/access-control.ts";
 import type { AuditLog } from "../access/audit-log.ts";
-import { GuardedService } from "../access/guarded-service.ts";
-import { Leases } from "../access/leases.ts";
 import type { Budget } from "../budget/budget.ts";
 import type { Config } from "../config/config.ts";
 import { type ErrorCode, ServiceError } from "../api/errors.ts";
 import type { Log } from "../runtime/log.ts";
 import type { Tracer } from "../tracing/tracing.ts";
-import { Admission } from "./kit/admission.ts";
+import type { Keyspace } from "../keyspace/keyspace.ts";
 import type { NodeInsight } from "../telemetry/insight.ts";
 import type { RequestObserver } from "../telemetry/request-observer.ts";
-import { systemTimers } from "../runtime/timers.ts";
 import { Gate } from "./kit/gate.ts";
 import { BrowserGuard } from "./kit/browsers.ts";
 import { Exchange, type ExchangeOptions, requestIds } from "./kit/exchange.ts";
@@ -43,13 +40,14 @@ import { holdPayload } from "./kit/responses.ts";
 import { probeRoutes } from "./node/probe-routes.ts";
 import { requireAccessRules } from "./kit/route-access.ts";
 import type { RouteKit, Routes } from "./kit/route-kit.ts";
-import type { KeyValueService } from "../api/service.ts";
+import type { ClusterService } from "../api/service.ts";
 import { lazyValidation, noCompilers } from "./kit/validation.ts";
 import { watchRoutes } from "./watch/routes.ts";
 
 /** The parts of a node that the HTTP server uses. */
 export interface AppOptions {
-  readonly service: KeyValueService;
+  readonly keyspace: Keyspace;
+  readonly service: ClusterService;
   /** Checks the tokens and the rights of clients. */
   readonly access: AccessControl;
   readonly audit: AuditLog;
@@ -70,8 +68,6 @@ export interface AppOptions {
 /** The HTTP server of a node. */
 export interface App {
   readonly fastify: FastifyInstance;
-  /** Counts and limits the requests and watchers in progress. */
-  readonly admission: Admission;
 }
 
 const headersBytesMax = 16 * 1024;
@@ -90,7 +86,6 @@ const keyRoutes = [kvRoutes, manyRoutes, watchRoutes, lockRoutes, queueRoutes, g
 export async function buildApp(options: AppOptions): Promise<App> {
   const { config, log, observer, tracer, budget } = options;
   const onRefused = (code: ErrorCode): void => observer?.onRefused(code);
-  const admission = new Admission(config, budget, onRefused);
   const closing = new AbortController();
   const brokenRequests = new BrokenRequests();
   const connections = new Connections({
@@ -101,18 +96,16 @@ export async function buildApp(options: AppOptions): Promise<App> {
     onCut: (reason) => observer?.onCut(reason),
   });
   const app = createFastify(options, brokenRequests, connections);
-  const { access, audit } = options;
-  const leases = new Leases(access, systemTimers);
-  const gate = new Gate(access, leases, audit);
+  const { keyspace, service, access, audit } = options;
+  const gate = new Gate(access, keyspace.passes, audit);
   const kit: RouteKit = {
-    service: new GuardedService({ service: options.service, access, leases, audit }),
+    keyspace,
+    service,
     config,
-    admission,
     access,
     gate,
     advertisedAddress: options.advertisedAddress,
     heartbeats: new Heartbeats(config.watchHeartbeatMs),
-    closing: closing.signal,
   };
   const guards = { browsers: addFirstHook(app, config, onRefused), gate };
   const silent = silentConnections(app.server);
@@ -143,12 +136,13 @@ export async function buildApp(options: AppOptions): Promise<App> {
       app.server.closeIdleConnections();
     }
   };
-  const exchanges = { admission, observer, tracer, brokenRequests, connections, onFree };
+  const calls = keyspace.listener(config.requestTimeoutMs, closing.signal);
+  const exchanges = { ...calls, observer, tracer, brokenRequests, connections, onFree };
   await addRoutes(app, kit, guards, exchanges, "admitted", work);
   await addRoutes(app, kit, guards, exchanges, "always", pages);
   allowed.addRoutes();
   await app.ready();
-  return { fastify: app, admission };
+  return { fastify: app };
 }
 
 function noSuchRoute({ method, url }: FastifyRequest): ServiceError {
@@ -265,7 +259,8 @@ async function addRoutes(
         next(foreign);
         return;
       }
-      const full = admittance === "always" ? null : exchange.admit();
+      const announcedBytes = Number(request.headers["content-length"] ?? 0);
+      const full = admittance === "always" ? null : exchange.admit(announcedBytes);
       const refusal = full ?? gate.refusal(request, config.access);
       const proceed = (final: ServiceError | null): void => next(final ?? undefined);
       if (refusal instanceof Promise) {

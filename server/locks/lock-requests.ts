@@ -1,19 +1,17 @@
-import { type FeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
+import { hasFeature } from "../../cluster/feature-level.ts";
 import { type NodeId, Revision } from "../../cluster/types.ts";
 import type { Command, CommandOutcome } from "../../storage/commands/commands.ts";
 import { ServiceError } from "../api/errors.ts";
 import { nodeItself } from "../api/principal.ts";
-import type { KeyValueService, LockRequest, RequestContext, Served } from "../api/service.ts";
+import type { LockRequest, RequestContext, Served } from "../api/service.ts";
+import type { Router } from "../routing/router.ts";
 import { pause, type Timers } from "../runtime/timers.ts";
 import type { LockPlace, LockTurns } from "../watch/lock-turns.ts";
 
 /** The parts of a node that `LockRequests` uses. */
 export interface LockRequestsOptions {
   readonly node: {
-    readonly router: {
-      readonly execute: KeyValueService["execute"];
-      readonly table: { readonly featureLevel: FeatureLevel };
-    };
+    readonly router: Pick<Router, "execute" | "featureLevel">;
     readonly watches: { readonly turns: Pick<LockTurns, "turn"> };
   };
   /** Identifies this run of the node's process. `incarnation` changes with every start. */
@@ -141,7 +139,7 @@ class LockCommands {
   }
 
   get #hasClaims(): boolean {
-    return hasFeature(this.#options.node.router.table.featureLevel, "lock_claims");
+    return hasFeature(this.#options.node.router.featureLevel, "lock_claims");
   }
 
   async acquire(): Promise<Outcome> {

@@ -8,7 +8,7 @@ import type { AccessControl } from "../access/access-control.ts";
 import { Budget } from "../budget/budget.ts";
 import { ClientRights } from "../routing/client-rights.ts";
 import { FreeKeys } from "../routing/free-keys.ts";
-import { TakeRequests } from "../queues/take-requests.ts";
+import type { Keyspace } from "../keyspace/keyspace.ts";
 import { Forwarder, idsOfStart } from "../routing/forwarder.ts";
 import { Elastic } from "../elastic/elastic.ts";
 import { accessOf } from "./access-source.ts";
@@ -17,7 +17,7 @@ import { Groups } from "./groups.ts";
 import { Healing } from "./healing.ts";
 import { ignoredSettings } from "./ignored-settings.ts";
 import { LeaderTable } from "../routing/leader-table.ts";
-import { LockRequests } from "../locks/lock-requests.ts";
+import { keyspaceOf } from "./node-service.ts";
 import { LeaseLimit } from "../routing/lease-limit.ts";
 import { LocalReads } from "../routing/local-reads.ts";
 import { MapEditor } from "./map-editor.ts";
@@ -61,8 +61,8 @@ export class ClusterNode {
   readonly majorities: Majorities;
   readonly hub = new WatchHub();
   readonly watches: WatchService;
-  readonly locks: LockRequests;
-  readonly takes: TakeRequests;
+  /** The only entrance for the requests of clients. */
+  readonly keyspace: Keyspace;
   readonly loads: NodeLoads;
   readonly elastic: Elastic;
   /** Limits the memory that clients and other nodes can make this node hold. */
@@ -132,9 +132,8 @@ export class ClusterNode {
     this.reconciler = this.#makeReconciler();
     this.watches = this.#makeWatches(localReads);
     this.loads = this.#makeLoads();
-    this.takes = new TakeRequests({ node: this, clock, timers });
     this.#recentLoads = new RecentLoads(config.nodeId, this.loads, clock);
-    this.locks = new LockRequests({ node: this, identity: home.identity, clock, timers });
+    this.keyspace = keyspaceOf(this, options);
     this.elastic = this.#makeElastic();
     this.#requests = this.#makeRequestServer(localReads, freeKeys, rights);
     const { groups, router } = this;

@@ -4,6 +4,8 @@ import type { Transport } from "../../cluster/multiraft/transport.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { Identity, Membership } from "../../storage/directory/identity-file.ts";
 import type { KnownDamage } from "../../storage/log/known-damage.ts";
+import type { AuditLog } from "../access/audit-log.ts";
+import type { ErrorCode } from "../api/errors.ts";
 import type { ClusterEvent } from "../api/events.ts";
 import type { NodeLoad } from "../api/node-load.ts";
 import type { WorkObserver } from "../api/work-observer.ts";
@@ -37,6 +39,7 @@ export interface ClusterNodeOptions {
   readonly home: NodeHome;
   readonly transport: Transport;
   readonly log: Log;
+  readonly audit: AuditLog;
   /** Returns monotonic milliseconds. */
   readonly clock: () => number;
   readonly timers: Timers;
@@ -84,6 +87,8 @@ export type ClusterNodeEvents = Pick<
   readonly onStatesDiffer?: MultiRaftEvents["onStatesDiffer"];
   readonly onHandOver?: MultiRaftEvents["onHandOver"];
   readonly onExpired?: () => void;
+  /** Called for each request of a client that is refused because the node has reached a limit. */
+  readonly onRefused?: (code: ErrorCode) => void;
   /** Called for each replica that was found damaged on the disk at the start. */
   readonly onDamaged?: (shard: ShardId) => void;
   readonly onTick: (elapsedTicks: number) => void;

@@ -57,7 +57,10 @@ export type Attempt<T> =
 
 /** The state of one request over all its attempts. */
 export interface Journey {
-  readonly shard: ShardId;
+  /** The shard of the current attempt. */
+  shard: ShardId;
+  /** The name that decides the shard. Null if the request is for one particular shard. */
+  readonly routingKey: Uint8Array | null;
   readonly context: RequestContext;
   /** Whether an earlier attempt may have been applied. */
   isUncertain: boolean;
@@ -84,7 +87,7 @@ export class Attempts {
     write: Write,
   ): Promise<Attempt<AppliedResult>> | Attempt<never> {
     if (to !== this.#options.nodeId) {
-      return this.#forwardWrite(journey, to, write.forwardedBytes());
+      return this.#forwardWrite(journey, to, write.forwardedBytes(journey.shard));
     }
     if (!this.#options.rights.allows(journey.context.principal, write.command)) {
       return this.#refused(journey, rightLost());
@@ -93,7 +96,7 @@ export class Attempts {
     if (shortage !== null) {
       return this.#refused(journey, overloadOf(journey.shard, shortage));
     }
-    const bytes = write.localBytes();
+    const bytes = write.localBytes(journey.shard);
     const estimate = this.#options.estimate(journey.shard, write.command);
     const refusal = journey.context.hold(bytesHeldFor(bytes.length + estimate.storedBytes));
     if (refusal !== null) {

@@ -5,7 +5,7 @@ import type { Command, CommandOutcome, IdempotencyKey } from "../../storage/comm
 import { mayGrow } from "../../storage/commands/command-table.ts";
 import { outcomeOf } from "../../storage/commands/outcome-codec.ts";
 import type { Query, QueryResult } from "../../storage/commands/queries.ts";
-import { ServiceError } from "../api/errors.ts";
+import { notStarted, ServiceError } from "../api/errors.ts";
 import type { Consistency, RequestContext, Served } from "../api/service.ts";
 import {
   type Attempt,
@@ -75,13 +75,17 @@ export class Router {
   /** The current routing table. Throws `starting` if this node has no cluster map yet. */
   get table(): RoutingTable {
     if (this.#table === null) {
-      throw new ServiceError("starting", "this node does not know the cluster map yet");
+      throw notStarted();
     }
     return this.#table;
   }
 
   get hasTable(): boolean {
     return this.#table !== null;
+  }
+
+  get featureLevel(): FeatureLevel {
+    return this.table.featureLevel;
   }
 
   shardOf(key: Uint8Array): ShardId {
@@ -104,8 +108,8 @@ export class Router {
   ): Promise<Served<CommandOutcome>> {
     const { clock, work } = this.#options;
     const startedMs = clock();
-    const journey: Journey = { shard: this.shardOf(routingKey), context, isUncertain: false };
-    const write = new Write(this.#options.window, journey.shard, {
+    const journey = journeyTo(this.shardOf(routingKey), routingKey, context);
+    const write = new Write(this.#options.window, {
       level: this.table.featureLevel,
       idempotency,
       command,
@@ -143,7 +147,7 @@ export class Router {
     bytes: Uint8Array,
     context: RequestContext,
   ): Promise<Uint8Array> {
-    const journey: Journey = { shard, context, isUncertain: false };
+    const journey = journeyTo(shard, null, context);
     const { value } = await this.#travel(journey, (leader) =>
       this.#attempts.writeBytes(journey, leader, bytes),
     );
@@ -158,22 +162,31 @@ export class Router {
   ): Promise<Served<QueryResult>> {
     const shard = this.shardOf(routingKey);
     this.#options.work?.onKey(shard, routingKey);
-    return this.queryShard(shard, query, consistency, context);
+    return this.#read(journeyTo(shard, routingKey, context), query, consistency);
   }
 
-  async queryShard(
+  queryShard(
     shard: ShardId,
     query: Query,
     consistency: Consistency,
     context: RequestContext,
   ): Promise<Served<QueryResult>> {
+    return this.#read(journeyTo(shard, null, context), query, consistency);
+  }
+
+  async #read(
+    journey: Journey,
+    query: Query,
+    consistency: Consistency,
+  ): Promise<Served<QueryResult>> {
+    const { shard, context } = journey;
     const { clock, work, nodeId } = this.#options;
     const startedMs = clock();
     let result = "ok";
     try {
       const local = await this.#readHere(shard, query, consistency, context);
       return local === null
-        ? await this.#readAnywhere(shard, query, consistency, context)
+        ? await this.#readAnywhere(journey, query, consistency)
         : { value: local.value, shard, servedBy: nodeId, stalenessMs: local.stalenessMs };
     } catch (error) {
       result = codeOf(error);
@@ -185,23 +198,22 @@ export class Router {
 
   /** Serves a read that the replica on this node could not serve. */
   async #readAnywhere(
-    shard: ShardId,
+    journey: Journey,
     query: Query,
     consistency: Consistency,
-    context: RequestContext,
   ): Promise<Served<QueryResult>> {
     const { nodeId } = this.#options;
-    const journey: Journey = { shard, context, isUncertain: false };
-    const payload = encodeForwardedQuery(query, consistency, shard);
     const { value, servedBy } = await this.#travel(journey, async (target) => {
+      const { shard, context } = journey;
       if (target !== nodeId) {
+        const payload = encodeForwardedQuery(query, consistency, shard);
         return this.#attempts.read(journey, target, payload);
       }
       // This node has become the leader since the first local read.
       const own = await this.#readHere(shard, query, consistency, context);
       return own === null ? retryAnywhere : { type: "done", value: own, servedBy: nodeId };
     });
-    return { ...value, shard, servedBy };
+    return { ...value, shard: journey.shard, servedBy };
   }
 
   /** Returns the next key of a queue, chosen by the leader of the shard. Null: no key is free. */
@@ -210,7 +222,7 @@ export class Router {
     prefix: Uint8Array,
     context: RequestContext,
   ): Promise<Uint8Array | null> {
-    const journey: Journey = { shard, context, isUncertain: false };
+    const journey = journeyTo(shard, null, context);
     const { value } = await this.#travel(journey, (leader) =>
       this.#attempts.chooseKey(journey, leader, prefix),
     );
@@ -237,13 +249,20 @@ export class Router {
   /**
    * Repeats `attempt` until it succeeds. Throws when the deadline has passed, or earlier when no
    * leader can be expected.
+   *
+   * Each attempt goes to the shard that has the key now. But after an attempt with an unknown
+   * outcome, the request stays with its shard: only that shard can recognise the retry.
    */
   async #travel<T>(
     journey: Journey,
     attempt: (target: NodeId) => Promise<Attempt<T>> | Attempt<T>,
   ): Promise<{ value: T; servedBy: NodeId }> {
-    const { context, shard } = journey;
-    for (;;) {
+    const { context, routingKey } = journey;
+    for (let isRetry = false; ; isRetry = true) {
+      if (isRetry && routingKey !== null && !journey.isUncertain) {
+        journey.shard = this.shardOf(routingKey);
+      }
+      const { shard } = journey;
       const target = this.#target(shard);
       const result: Attempt<T> =
         target === null ? { type: "retry", leader: null } : await attempt(target);
@@ -334,6 +353,14 @@ export class Router {
   #outcomeUnknown({ shard }: Journey): ServiceError {
     return outcomeUnknown(shard, this.#options.leaders.leader(shard));
   }
+}
+
+function journeyTo(
+  shard: ShardId,
+  routingKey: Uint8Array | null,
+  context: RequestContext,
+): Journey {
+  return { shard, routingKey, context, isUncertain: false };
 }
 
 function codeOf(error: unknown): string {

@@ -35,14 +35,13 @@ export function bytesHeldFor(weight: number): number {
  */
 export class Write {
   readonly #window: RequestWindow;
-  readonly #shard: ShardId;
   readonly envelope: Omit<CommandEnvelope, "request">;
-  #request: RequestId | null = null;
+  /** The request id, and the shard for which it counts. Null until the write is forwarded. */
+  #request: { readonly shard: ShardId; readonly id: RequestId } | null = null;
   #bytes: Uint8Array | null = null;
 
-  constructor(window: RequestWindow, shard: ShardId, envelope: Omit<CommandEnvelope, "request">) {
+  constructor(window: RequestWindow, envelope: Omit<CommandEnvelope, "request">) {
     this.#window = window;
-    this.#shard = shard;
     this.envelope = envelope;
   }
 
@@ -54,19 +53,30 @@ export class Write {
    * Returns the encoded command for a proposal on this node. If the write was forwarded before, the
    * command keeps its request id, because the forwarded copy may still be applied.
    */
-  localBytes(): Uint8Array {
+  localBytes(shard: ShardId): Uint8Array {
+    this.#follow(shard);
     return this.#bytes ?? this.#encode(null);
   }
 
-  forwardedBytes(): Uint8Array {
-    this.#request ??= this.#window.open(this.#shard);
-    this.#bytes ??= this.#encode(this.#request);
+  forwardedBytes(shard: ShardId): Uint8Array {
+    this.#follow(shard);
+    this.#request ??= { shard, id: this.#window.open(shard) };
+    this.#bytes ??= this.#encode(this.#request.id);
     return this.#bytes;
   }
 
   close(): void {
     if (this.#request !== null) {
-      this.#window.close(this.#shard, this.#request);
+      this.#window.close(this.#request.shard, this.#request.id);
+    }
+    this.#request = null;
+    this.#bytes = null;
+  }
+
+  /** Gives up the request id if the key has moved to another shard, which has its own numbers. */
+  #follow(shard: ShardId): void {
+    if (this.#request?.shard !== shard) {
+      this.close();
     }
   }
 

@@ -94,6 +94,9 @@ export type QueryResult = AsOf &
       }
   );
 
+/** The result of a query of this type. */
+export type QueryResultOf<Type extends Query["type"]> = Extract<QueryResult, { type: Type }>;
+
 /** Estimated memory of the objects of one key in a list, or of one client of a lock. */
 const objectBytes = 400;
 

@@ -122,7 +122,7 @@ test("a body that arrives while the node asks for new tokens is complete", async
   const headers = { authorization: `Bearer ${access.tokenOf("new")}` };
   const body = "x".repeat(64 * 1024);
   const answer = fetch(`${url}/v1/kv/a`, { method: "PUT", headers, body });
-  while (server.app.admission.load.requests === 0) {
+  while (server.keyspace.admission.load.requests === 0) {
     await new Promise(setImmediate);
   }
   // Give the body time to arrive.
@@ -138,10 +138,9 @@ test("a body that arrives while the node asks for new tokens is complete", async
 test("a client without a token that calls a starting node is refused later", async (context) => {
   const access = new MemoryAccess({ isStarting: true });
   access.administrator("root");
-  const server = await startServer({}, { access: access.control });
-  context.after(() => server.close());
   const known = Promise.withResolvers<void>();
-  server.service.started = () => known.promise;
+  const server = await startServer({}, { access: access.control, known: known.promise });
+  context.after(() => server.close());
   const paths = ["kv/a", "kv?prefix=a", "locks/a", "watch?prefix=a&initial=true&timeout=5s"];
   const answers = paths.map((path) => server.request({ url: `/v1/${path}` }));
   // Give the requests time to pass the gate.
@@ -171,7 +170,7 @@ test("a starting node does not call a token invalid before it knows the users", 
 });
 
 /** Begins a request to drain a node. The result completes it and resolves to its status. */
-async function beginDrain({ app }: TestServer, url: string, token: string) {
+async function beginDrain({ keyspace }: TestServer, url: string, token: string) {
   const headers = {
     authorization: `Bearer ${token}`,
     "content-type": "application/json",
@@ -179,7 +178,7 @@ async function beginDrain({ app }: TestServer, url: string, token: string) {
   };
   const request = send(`${url}/v1/nodes/n1/drain`, { method: "POST", headers });
   request.write("{");
-  while (app.admission.load.requests === 0) {
+  while (keyspace.admission.load.requests === 0) {
     await new Promise(setImmediate);
   }
   return async () => {

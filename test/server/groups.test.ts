@@ -1,22 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { newestFeatureLevel } from "../../cluster/feature-level.ts";
-import { Ring } from "../../cluster/sharding/ring.ts";
-import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
 import { LogIndex, type NodeId, ShardId, Term } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { Forwarder, idsOfStart } from "../../server/routing/forwarder.ts";
-import { anyone } from "../../server/api/principal.ts";
-import { holdFreely, type RequestContext } from "../../server/api/service.ts";
 import { Budget } from "../../server/budget/budget.ts";
 import { ClientRights } from "../../server/routing/client-rights.ts";
-import { FreeKeys } from "../../server/routing/free-keys.ts";
 import { LeaderTable } from "../../server/routing/leader-table.ts";
-import { LocalReads } from "../../server/routing/local-reads.ts";
-import { Majorities } from "../../server/routing/majorities.ts";
 import { RequestServer } from "../../server/routing/request-server.ts";
-import { RequestWindow } from "../../server/routing/request-window.ts";
-import { Router } from "../../server/routing/router.ts";
 import { systemTimers } from "../../server/runtime/timers.ts";
 import { MemoryAccess } from "./memory-access.ts";
 import { noMembership } from "../../storage/directory/identity-file.ts";
@@ -24,7 +14,6 @@ import { StoreFailure } from "../../storage/disk/failure.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
 import { noEstimate } from "../../storage/machine/stored-bytes.ts";
-import { change, found } from "../support/maps.ts";
 import { make, plain } from "../support/shard-harness.ts";
 import { snapshotMetadata } from "../support/frames.ts";
 import {
@@ -37,6 +26,15 @@ import {
   peerEpoch,
   votersOf,
 } from "./lone-groups.ts";
+import {
+  clock,
+  contextOf,
+  majorities,
+  forwarderTo,
+  readsOf,
+  freeKeysOf,
+  routerOf,
+} from "./lone-router.ts";
 import { idleLoad } from "../support/loads.ts";
 
 // Each test reproduces a bug that the simulation of whole nodes has found. The seeds are in
@@ -48,89 +46,6 @@ const back = new Map([[shard, { voters: [n1], learners: [] }]]);
 
 /** Number of ticks in which a node checks the cluster map at least once. */
 const look = 10;
-
-const clock = (): number => performance.now();
-const majorities = new Majorities({
-  nodeId: n1,
-  groupOf: () => null,
-  isReachable: () => true,
-  isDiskLow: () => false,
-  clock,
-  timers: systemTimers,
-});
-
-function forwarderTo(send: (to: NodeId, request: ForwardRequest) => void): Forwarder {
-  return new Forwarder(systemTimers, majorities.limit, send);
-}
-
-function readsOf({ groups }: LoneGroups): LocalReads {
-  return new LocalReads({
-    multiRaft: groups.multiRaft,
-    machine: (id) => groups.machine(id),
-    majorities,
-    clock,
-    overdueTicks: () => 0,
-    stalenessMs: () => 0,
-    work: null,
-  });
-}
-
-function freeKeysOf(lone: LoneGroups): FreeKeys {
-  return new FreeKeys({
-    leads: () => false,
-    localReads: readsOf(lone),
-    machine: (id) => lone.groups.machine(id),
-    clock: () => performance.now(),
-  });
-}
-
-/** Returns a router of n1. According to its table, n2 and n3 have replicas of the shard. */
-function routerOf(
-  lone: LoneGroups,
-  leaders: LeaderTable,
-  forwarder: Forwarder,
-  access = new MemoryAccess(),
-): Router {
-  const router = new Router({
-    nodeId: n1,
-    multiRaft: lone.groups.multiRaft,
-    forwarder,
-    leaders,
-    window: new RequestWindow("n1/1"),
-    localReads: readsOf(lone),
-    freeKeys: freeKeysOf(lone),
-    rights: new ClientRights(access.control),
-    estimate: () => noEstimate,
-    shortageFor: () => null,
-    majorities,
-    clock,
-    isReachable: () => true,
-    work: null,
-    tracing: null,
-  });
-  const map = change(found({ shardCount: 1, tokensPerShard: 1 }));
-  router.setTable({
-    epoch: 1,
-    featureLevel: newestFeatureLevel,
-    ring: new Ring(map),
-    shards: [shard],
-    members: new Map([[shard, [n2, n3]]]),
-    voters: new Map([[shard, [n2, n3]]]),
-  });
-  return router;
-}
-
-function contextOf(timeoutMs: number): RequestContext {
-  return {
-    requestId: "r",
-    principal: anyone,
-    deadlineMs: performance.now() + timeoutMs,
-    signal: null,
-    trace: "",
-    timings: new Map(),
-    hold: holdFreely,
-  };
-}
 
 test("a store that failed outside of a turn stops the node at the next tick", async () => {
   const database = new FragileDatabase();

@@ -401,8 +401,8 @@ describe("keys over HTTP", () => {
     while (server.service.watcherCount === 0) {
       await new Promise(setImmediate);
     }
-    assert.equal(server.app.admission.load.watchers, 1);
-    assert.equal(server.app.admission.load.requests, 0);
+    assert.equal(server.keyspace.admission.load.watchers, 1);
+    assert.equal(server.keyspace.admission.load.requests, 0);
     for (let round = 0; round < 20; round++) {
       await put("poll/other", "2");
     }
@@ -415,7 +415,7 @@ describe("keys over HTTP", () => {
     while (server.service.watcherCount > 0) {
       await new Promise(setImmediate);
     }
-    assert.equal(server.app.admission.load.watchers, 0);
+    assert.equal(server.keyspace.admission.load.watchers, 0);
   });
 
   test("a long poll without a condition waits for the key to exist", async () => {

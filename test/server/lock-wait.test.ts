@@ -178,8 +178,8 @@ describe("a request that waits for a lock", () => {
       await until(() => gate.isReached);
       await vanish();
       gate.open();
-      await until(() => server.app.admission.load.requests === 0);
-      await until(() => server.app.admission.load.watchers === 0);
+      await until(() => server.keyspace.admission.load.requests === 0);
+      await until(() => server.keyspace.admission.load.watchers === 0);
       await release("holder");
       assert.deepEqual(await owners(), [null]);
     });
@@ -200,7 +200,7 @@ describe("a request that waits for a lock", () => {
     connection.abort();
     await answer;
     gate.open();
-    await until(() => server.app.admission.load.requests === 0);
+    await until(() => server.keyspace.admission.load.requests === 0);
     assert.equal((await look()).holder?.token, token);
   });
 

@@ -161,37 +161,27 @@ describe("several keys in one request", () => {
     assert.deepEqual(new Set(refused.map(({ applied }) => applied)), new Set(["no"]));
   });
 
-  test("batches and transactions wait for a node that has just been started", async () => {
-    const { shardOf, started } = server.service;
-    let hasMap = false;
-    let mapComes = (): void => {};
-    const map = new Promise<void>((resolve) => (mapComes = resolve));
-    server.service.shardOf = (key) => {
-      if (!hasMap) {
-        throw new ServiceError("starting", "there is no map yet");
-      }
-      return shardOf.call(server.service, key);
+  test("batches and transactions wait for a node that has just been started", async (context) => {
+    const known = Promise.withResolvers<void>();
+    const starting = await startServer({}, { known: known.promise });
+    context.after(() => starting.close());
+    const put = { op: "put", key: "late", value: "1" };
+    const bodies = {
+      batch: { operations: [put, { op: "get", key: "a" }] },
+      txn: { success: [put] },
     };
-    let waiting = 0;
-    server.service.started = () => {
-      waiting += 1;
-      return map;
-    };
-    const operations = [
-      { op: "put", key: "late", value: "1" },
-      { op: "get", key: "a" },
-    ];
-    const batched = post("/v1/batch", { operations });
-    const asked = txn({ success: [{ op: "put", key: "{x}late", value: "1" }] });
-    while (waiting < 2) {
+    const answers = Object.entries(bodies).map(([route, payload]) =>
+      starting.request({ method: "POST", url: `/v1/${route}`, payload }),
+    );
+    // Give the requests time to reach the keyspace.
+    for (let count = 0; count < 100; count += 1) {
       await new Promise(setImmediate);
     }
-    hasMap = true;
-    mapComes();
-    assert.equal((await batched).statusCode, 200);
-    assert.equal((await asked)["succeeded"], true);
-    server.service.shardOf = shardOf;
-    server.service.started = started;
+    assert.equal(starting.keyspace.admission.load.requests, 2);
+    known.resolve();
+    for (const answer of answers) {
+      assert.equal((await answer).statusCode, 200);
+    }
   });
 
   test("a value too large for a key is too large for a batch", async () => {

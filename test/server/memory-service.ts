@@ -1,10 +1,5 @@
 import assert from "node:assert/strict";
-import {
-  type Feature,
-  type FeatureLevel,
-  hasFeature,
-  newestFeatureLevel,
-} from "../../cluster/feature-level.ts";
+import { type FeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { foundingMap } from "../../cluster/sharding/map-change.ts";
 import { Ring } from "../../cluster/sharding/ring.ts";
@@ -18,12 +13,9 @@ import { LogIndex, NodeId, Revision, Term } from "../../cluster/types.ts";
 import type {
   ClusterView,
   Consistency,
-  KeyValueService,
-  LockRequest,
+  ClusterService,
   RequestContext,
   Served,
-  TakenKey,
-  TakeRequest,
   WatchRequest,
   WatchStream,
 } from "../../server/api/service.ts";
@@ -69,10 +61,12 @@ interface Shard {
 }
 
 /**
- * A `KeyValueService` in one process. It has real state machines and a real ring, but no Raft and
- * no disk. Time advances only when a test calls `advance`.
+ * The router and the cluster of a node in one process. It has real state machines and a real ring,
+ * but no Raft and no disk. Time advances only when a test calls `advance`.
  */
-export class MemoryService implements KeyValueService {
+export class MemoryService implements ClusterService {
+  /** Whether the node knows the cluster map. */
+  hasTable = true;
   /** Called before each operation. Tests replace it to delay an operation or to make it fail. */
   intercept: (context: RequestContext, operation: Command | Query) => Promise<void> | void =
     () => {};
@@ -82,7 +76,7 @@ export class MemoryService implements KeyValueService {
   nowMs = 0;
   /** Age of the answers to stale reads. */
   stalenessMs = 7;
-  readonly #takes = new TakeRequests({
+  readonly takes = new TakeRequests({
     node: {
       router: {
         shardsOf: (prefix) => this.shardsOf(prefix),
@@ -115,6 +109,12 @@ export class MemoryService implements KeyValueService {
     hub: this.#hub,
     timers: systemTimers,
     pollsMax: 0,
+  });
+  readonly locks = new LockRequests({
+    node: { router: this, watches: { turns: this.#turns } },
+    identity: { nodeId, incarnation: 1 },
+    clock: () => performance.now(),
+    timers: systemTimers,
   });
   #lastRevision: RevisionType = Revision(0);
   #unflushed = 0;
@@ -162,10 +162,6 @@ export class MemoryService implements KeyValueService {
     return service;
   }
 
-  started(): Promise<void> {
-    return Promise.resolve();
-  }
-
   async execute(
     routingKey: Uint8Array,
     command: Command,
@@ -183,22 +179,6 @@ export class MemoryService implements KeyValueService {
     const [result] = this.#apply(shard, [bytes]);
     assert(result !== undefined, "an entry has a result for each command");
     return { value: result.outcome, shard, servedBy: nodeId, stalenessMs: 0 };
-  }
-
-  acquireLock(request: LockRequest, context: RequestContext): Promise<Served<CommandOutcome>> {
-    const { featureLevel } = this.map;
-    const execute: KeyValueService["execute"] = (...command) => this.execute(...command);
-    const locks = new LockRequests({
-      node: { router: { execute, table: { featureLevel } }, watches: { turns: this.#turns } },
-      identity: { nodeId, incarnation: 1 },
-      clock: () => performance.now(),
-      timers: systemTimers,
-    });
-    return locks.acquire(request, context);
-  }
-
-  takeKey(request: TakeRequest, context: RequestContext): Promise<TakenKey | null> {
-    return this.#takes.take(request, context);
   }
 
   /** Returns the first free key of a queue. Does not reserve the key for the request. */
@@ -228,10 +208,6 @@ export class MemoryService implements KeyValueService {
     return { value, shard, servedBy: nodeId, stalenessMs };
   }
 
-  hasFeature(feature: Feature): boolean {
-    return hasFeature(this.featureLevel, feature);
-  }
-
   shards(): readonly ShardId[] {
     return this.map.shards.map(({ id }) => id).filter((id) => id !== 0);
   }
@@ -246,6 +222,7 @@ export class MemoryService implements KeyValueService {
   }
 
   shardOf(routingKey: Uint8Array): ShardId {
+    assert(this.hasTable, "a shard was looked up before the map was known");
     return this.#ring.shardOf(routingKey);
   }
 
@@ -294,10 +271,6 @@ export class MemoryService implements KeyValueService {
 
   loads(): Promise<ReadonlyMap<NodeId, NodeLoad | null>> {
     return Promise.resolve(new Map([[nodeId, idleLoad]]));
-  }
-
-  leaderAddress(): string | null {
-    return this.leader;
   }
 
   /** Advances the time, and deletes the keys and locks that have expired. */

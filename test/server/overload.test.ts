@@ -18,7 +18,7 @@ test("requests beyond the limit are refused before their body is read, and leave
   // This request must come from another address, because one client may have only half of all
   // requests.
   const second = fetch(`${url}/v1/kv/b`);
-  while (server.app.admission.load.requests < 2) {
+  while (server.keyspace.admission.load.requests < 2) {
     await new Promise(setImmediate);
   }
   const refused = await new Promise<{ status: number; retry: string }>((resolve, reject) => {
@@ -40,7 +40,7 @@ test("requests beyond the limit are refused before their body is read, and leave
   release();
   assert.equal((await first).statusCode, 201);
   assert.equal((await second).status, 404);
-  while (server.app.admission.load.requests > 0) {
+  while (server.keyspace.admission.load.requests > 0) {
     await new Promise(setImmediate);
   }
   await server.close();
@@ -69,9 +69,9 @@ test("a request counts until its work has ended, even if its client has disconne
   impatient.abort();
   await assert.rejects(abandoned);
   assert.equal((await gone.promise).code, 499);
-  assert.equal(server.app.admission.load.requests, 1);
+  assert.equal(server.keyspace.admission.load.requests, 1);
   gate.resolve();
-  while (server.app.admission.load.requests > 0) {
+  while (server.keyspace.admission.load.requests > 0) {
     await new Promise(setImmediate);
   }
   await server.close();
@@ -92,7 +92,10 @@ test("requests that wait behind an earlier answer end when their client disconne
   const socket = connect(port, "127.0.0.1");
   const paths = ["/v1/kv/a", "/v1/kv/b", "/v1/watch?prefix=large", "/v1/watch?prefix=large"];
   socket.write(paths.map((path) => `GET ${path} HTTP/1.1\r\nHost: localhost\r\n\r\n`).join(""));
-  while (server.app.admission.load.requests < 2 || server.app.admission.load.watchers < 2) {
+  while (
+    server.keyspace.admission.load.requests < 2 ||
+    server.keyspace.admission.load.watchers < 2
+  ) {
     await new Promise(setImmediate);
   }
   // The watches try to send this change. It does not fit into their buffers.
@@ -103,10 +106,10 @@ test("requests that wait behind an earlier answer end when their client disconne
     await new Promise(setImmediate);
   }
   gate.resolve();
-  while (server.app.admission.load.heldBytes > 0) {
+  while (server.keyspace.admission.load.heldBytes > 0) {
     await new Promise(setImmediate);
   }
-  const { requests, watchers } = server.app.admission.load;
+  const { requests, watchers } = server.keyspace.admission.load;
   assert.deepEqual([requests, watchers], [0, 0]);
   await server.close();
 });
@@ -121,10 +124,10 @@ test("the received bytes of a body count for the client's limit, not the announc
     request.write("{");
     return request;
   });
-  while (server.app.admission.load.requests < idle.length) {
+  while (server.keyspace.admission.load.requests < idle.length) {
     await new Promise(setImmediate);
   }
-  assert.ok(server.app.admission.load.heldBytes < 2 * MiB);
+  assert.ok(server.keyspace.admission.load.heldBytes < 2 * MiB);
   const put = (bytes: number) =>
     fetch(`http://127.0.0.1:${port}/v1/kv/a`, { method: "PUT", body: Buffer.alloc(bytes) });
   assert.equal((await put(256 * 1024)).status, 201);
@@ -133,12 +136,12 @@ test("the received bytes of a body count for the client's limit, not the announc
   assert.equal(refused.headers.get("retry-after"), "1");
   assert.match(await refused.text(), /"code":"client_limit".*"applied":"no"/);
   idle.forEach((request) => request.destroy());
-  while (server.app.admission.load.requests > 0) {
+  while (server.keyspace.admission.load.requests > 0) {
     await new Promise(setImmediate);
   }
   assert.equal((await put(512 * 1024)).status, 200);
   await server.close();
-  while (server.app.admission.load.heldBytes > 0) {
+  while (server.keyspace.admission.load.heldBytes > 0) {
     await new Promise(setImmediate);
   }
 });
@@ -231,7 +234,7 @@ test("the observer receives the error code of every refused request", async () =
   const gate = new Promise<void>((resolve) => (release = resolve));
   server.service.intercept = () => gate;
   const first = server.request({ url: "/v1/kv/a" });
-  while (server.app.admission.load.requests < 1) {
+  while (server.keyspace.admission.load.requests < 1) {
     await new Promise(setImmediate);
   }
   await server.request({ url: "/v1/kv/b" });

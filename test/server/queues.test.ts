@@ -27,7 +27,7 @@ describe("Queues over HTTP", () => {
       headers,
     });
   const waiting = async (count: number): Promise<void> => {
-    while (server.app.admission.load.watchers !== count) {
+    while (server.keyspace.admission.load.watchers !== count) {
       await new Promise(setImmediate);
     }
   };

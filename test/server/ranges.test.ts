@@ -1,8 +1,7 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { anyone } from "../../server/api/principal.ts";
-import { holdFreely } from "../../server/api/service.ts";
-import { MergedScan } from "../../server/http/kv/merged-scan.ts";
+import { Guard } from "../../server/keyspace/guard.ts";
+import { MergedScan } from "../../server/keyspace/merged-scan.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 interface Page {
@@ -160,25 +159,15 @@ describe("ranges of keys", () => {
   });
 
   test("the merge skips to a key that no shard has read yet", async () => {
-    const scan = new MergedScan({
-      service: server.service,
-      shards: server.service.shards(),
+    const guard = new Guard({ ...server.parts, passes: server.keyspace.passes });
+    const scan = new MergedScan(guard, server.call(), {
+      prefix: Buffer.from("k/"),
       start: Buffer.from("k/"),
       end: Buffer.from("k0"),
       keysOnly: true,
       limit: 1,
       bytesMax: 1,
       consistency: { type: "linearizable" },
-      context: () => ({
-        requestId: "t",
-        principal: anyone,
-        deadlineMs: Infinity,
-        signal: null,
-        trace: "",
-        timings: new Map(),
-        hold: holdFreely,
-      }),
-      part: () => ({ hold: holdFreely, release: () => {} }),
     });
     assert.equal(Buffer.from((await scan.peek())?.key ?? []).toString(), "k/000");
     await scan.skipTo(Buffer.from("k/250"));

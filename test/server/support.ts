@@ -3,6 +3,8 @@ import { NodeId, ShardId } from "../../cluster/types.ts";
 import { Budget } from "../../server/budget/budget.ts";
 import { defaultConfig, type Config } from "../../server/config/config.ts";
 import { buildApp, type App, type AppOptions } from "../../server/http/app.ts";
+import { Keyspace, type KeyspaceOptions } from "../../server/keyspace/keyspace.ts";
+import { Call } from "../../server/keyspace/call.ts";
 import { createLog } from "../../server/runtime/log.ts";
 import { EventLog } from "../../server/telemetry/event-log.ts";
 import { AuditLog } from "../../server/access/audit-log.ts";
@@ -14,6 +16,11 @@ import { MemoryService } from "./memory-service.ts";
 export interface TestServer {
   readonly app: App;
   readonly service: MemoryService;
+  readonly keyspace: Keyspace;
+  /** The parts on which the keyspace is built. */
+  readonly parts: KeyspaceOptions;
+  /** Returns a call for using the keyspace without HTTP. */
+  call(): Call;
   /** The lines that the server has logged. */
   readonly logged: string[];
   request(options: InjectOptions): Promise<LightMyRequestResponse>;
@@ -24,39 +31,74 @@ export interface TestServer {
   close(): Promise<void>;
 }
 
+type TestOptions = Partial<AppOptions> & {
+  readonly service?: MemoryService;
+  readonly known?: Promise<void>;
+};
+
 const healthy = {
   ok: true,
   checks: [{ name: "test", ok: true, required: true, detail: "fine", shard: null }],
 };
 
+function partsOf(
+  service: MemoryService,
+  config: Config,
+  shared: Pick<KeyspaceOptions, "access" | "audit" | "budget" | "known">,
+  observer: AppOptions["observer"] | undefined,
+): KeyspaceOptions {
+  return {
+    ...shared,
+    router: service,
+    watches: service,
+    locks: service.locks,
+    takes: service.takes,
+    limits: config,
+    leaderAddress: () => service.leader,
+    onRefused: (code) => observer?.onRefused(code),
+    clock: () => performance.now(),
+    timers: systemTimers,
+  };
+}
+
 /**
  * Starts a server. `changes` override the default settings, and `options` override the parts of the
- * server.
+ * server. With `known`, the node learns the cluster map only when that promise resolves.
  */
 export async function startServer(
   changes: Partial<Config> = {},
-  options: Partial<AppOptions> = {},
+  { known, service: given, ...options }: TestOptions = {},
 ): Promise<TestServer> {
   const config = defaultConfig(changes);
-  const service = await MemoryService.create();
+  const service = given ?? (await MemoryService.create());
   const events = new EventLog("1");
   const logged: string[] = [];
   const destination = { write: (line: string) => void logged.push(line) };
+  const {
+    access = new MemoryAccess().control,
+    audit = new AuditLog({ output: null, withData: false, onDenied() {}, timers: systemTimers }),
+    budget = new Budget(config),
+  } = options;
+  service.hasTable = known === undefined;
+  const shared = {
+    access,
+    audit,
+    budget,
+    known: Promise.resolve(known).then(() => (service.hasTable = true)),
+  };
+  const parts = partsOf(service, config, shared, options.observer);
+  const keyspace = new Keyspace(parts);
   const app = await buildApp({
+    keyspace,
     service,
-    access: new MemoryAccess().control,
-    audit: new AuditLog({
-      output: null,
-      withData: false,
-      onDenied: () => {},
-      timers: systemTimers,
-    }),
+    access,
+    audit,
     config,
     log: createLog({ node: NodeId("n1"), level: "info", format: "json", destination }),
     version: "1.2.3",
     advertisedAddress: () => "127.0.0.1:8080",
     certificate: null,
-    budget: new Budget(config),
+    budget,
     observer: null,
     tracer: null,
     insight: {
@@ -73,6 +115,13 @@ export async function startServer(
   return {
     app,
     service,
+    keyspace,
+    parts,
+    call: () =>
+      new Call(
+        { id: "test", client: "test", account: budget.open("test"), trace: "" },
+        keyspace.listener(config.requestTimeoutMs, new AbortController().signal),
+      ),
     logged,
     events,
     request: (request) => app.fastify.inject(request),

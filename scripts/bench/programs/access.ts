@@ -6,13 +6,13 @@
 import { parseArgs } from "node:util";
 import type { FastifyRequest } from "fastify";
 import { newToken } from "../../../server/access/access-control.ts";
-import { AuditLog } from "../../../server/access/audit-log.ts";
-import { GuardedService } from "../../../server/access/guarded-service.ts";
-import { Leases } from "../../../server/access/leases.ts";
+import { Call } from "../../../server/keyspace/call.ts";
+import type { Keyspace } from "../../../server/keyspace/keyspace.ts";
 import { anyone } from "../../../server/api/principal.ts";
-import type { KeyValueService, RequestContext } from "../../../server/api/service.ts";
+import type { Served } from "../../../server/api/service.ts";
+import type { QueryResult } from "../../../storage/commands/queries.ts";
 import { Gate } from "../../../server/http/kit/gate.ts";
-import { systemTimers as timers } from "../../../server/runtime/timers.ts";
+import { instantKeyspace, unused } from "../instant-keyspace.ts";
 import { type AccessState, openAccess } from "../../../storage/commands/access.ts";
 import { fixedAccess } from "../fixed-access.ts";
 import { median } from "../table.ts";
@@ -25,7 +25,8 @@ const key = Buffer.from("some/key");
 interface Side {
   readonly name: string;
   readonly gate: Gate;
-  readonly service: GuardedService;
+  readonly keyspace: Keyspace;
+  readonly call: Call;
   /** Bytes of the header `Authorization`, or null if the requests have no token. */
   readonly header: Buffer | null;
 }
@@ -33,14 +34,15 @@ interface Side {
 async function side(name: string, state: AccessState, token: string | null): Promise<Side> {
   const access = fixedAccess(state);
   await access.catchUp();
-  const leases = new Leases(access, timers);
-  const audit = new AuditLog({ output: null, withData: false, onDenied: () => {}, timers });
-  const answer = Promise.resolve();
-  const service = { query: () => answer } as unknown as KeyValueService;
+  const answer = Promise.resolve({} as Served<QueryResult>);
+  const answers = { query: () => answer, execute: unused };
+  const { keyspace, audit, budget } = instantKeyspace(access, answers);
+  const caller = { id: "r1", client: "", account: budget.open("client"), trace: "" };
   return {
     name,
-    gate: new Gate(access, leases, audit),
-    service: new GuardedService({ service, access, leases, audit }),
+    gate: new Gate(access, keyspace.passes, audit),
+    keyspace,
+    call: new Call(caller, keyspace.listener(1000, new AbortController().signal)),
     header: token === null ? null : Buffer.from(`Bearer ${token}`),
   };
 }
@@ -60,7 +62,7 @@ function protectedAccess(hash: Uint8Array): AccessState {
 }
 
 /** Returns the processor time for one request, in microseconds. */
-async function measure({ gate, service, header }: Side): Promise<number> {
+async function measure({ gate, keyspace, call, header }: Side): Promise<number> {
   const before = process.cpuUsage();
   for (let count = 0; count < requests; count++) {
     // Every request has a new string, like a request from a socket.
@@ -70,8 +72,8 @@ async function measure({ gate, service, header }: Side): Promise<number> {
     if (gate.refusal(request, "user") !== null) {
       throw new Error("the request was refused");
     }
-    const context = { principal: exchange.principal } as RequestContext;
-    await service.query(key, { type: "get", key }, { type: "linearizable" }, context);
+    call.principal = exchange.principal;
+    await keyspace.query({ type: "get", key }, { type: "linearizable" }, call);
   }
   const { user, system } = process.cpuUsage(before);
   return (user + system) / requests;

@@ -9,17 +9,14 @@ import { join } from "node:path";
 import { parseArgs, promisify } from "node:util";
 import fastify, { type FastifyInstance } from "fastify";
 import { LogIndex, NodeId, Revision, ShardId } from "../../../cluster/types.ts";
-import { AuditLog } from "../../../server/access/audit-log.ts";
-import { systemTimers as timers } from "../../../server/runtime/timers.ts";
 import { openAccess } from "../../../storage/commands/access.ts";
 import { EventLog } from "../../../server/telemetry/event-log.ts";
-import type { KeyValueService, Served } from "../../../server/api/service.ts";
-import { Budget } from "../../../server/budget/budget.ts";
-import { defaultConfig } from "../../../server/config/config.ts";
+import type { Served } from "../../../server/api/service.ts";
 import { buildApp } from "../../../server/http/app.ts";
 import { createLog } from "../../../server/runtime/log.ts";
 import type { CommandOutcome } from "../../../storage/commands/commands.ts";
 import type { QueryResult } from "../../../storage/commands/queries.ts";
+import { instantKeyspace, unused } from "../instant-keyspace.ts";
 import { fixedAccess } from "../fixed-access.ts";
 
 const { values } = parseArgs({ options: { seconds: { type: "string", default: "2" } } });
@@ -51,13 +48,19 @@ const openToAll = fixedAccess(openAccess);
 
 async function ownHttp(): Promise<FastifyInstance> {
   const healthy = { ok: true, checks: [] };
-  const config = defaultConfig();
   const { fastify: app } = await buildApp({
-    service: instantService(),
-    access: openToAll,
-    audit: new AuditLog({ output: null, withData: false, onDenied: () => {}, timers }),
-    config,
-    budget: new Budget(config),
+    ...instantKeyspace(openToAll, instantAnswers()),
+    service: {
+      ring: unused,
+      cluster: unused,
+      loads: unused,
+      get operations() {
+        return unused();
+      },
+      get map() {
+        return unused();
+      },
+    },
     log: createLog({ node: NodeId("n1"), level: "warn", format: "json" }),
     version: "0.0.0",
     advertisedAddress: () => "127.0.0.1:8080",
@@ -77,10 +80,8 @@ async function ownHttp(): Promise<FastifyInstance> {
   return app;
 }
 
-/**
- * Returns a service that gives the same answer to every write, and the same answer to every read.
- */
-function instantService(): KeyValueService {
+/** Returns the same answer to every write, and the same answer to every read. */
+function instantAnswers() {
   const revision = Revision(1);
   const place = { shard: ShardId(1), servedBy: NodeId("n1"), stalenessMs: 0 };
   const written: Promise<Served<CommandOutcome>> = Promise.resolve({
@@ -109,34 +110,7 @@ function instantService(): KeyValueService {
       },
     },
   });
-  const unused = (): never => {
-    throw new Error("this benchmark only reads and writes keys");
-  };
-  return {
-    started: () => Promise.resolve(),
-    execute: () => written,
-    query: () => read,
-    queryShard: unused,
-    shards: () => [place.shard],
-    shardsOf: () => [place.shard],
-    shardOf: () => place.shard,
-    ring: () => {
-      throw new Error("this benchmark has no ring");
-    },
-    watch: unused,
-    cluster: unused,
-    acquireLock: unused,
-    takeKey: unused,
-    hasFeature: () => true,
-    loads: () => Promise.resolve(new Map()),
-    leaderAddress: () => null,
-    get operations() {
-      return unused();
-    },
-    get map() {
-      return unused();
-    },
-  };
+  return { execute: () => written, query: () => read };
 }
 
 /** Returns the processor time per request in one round, in microseconds. */

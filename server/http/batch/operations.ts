@@ -1,14 +1,7 @@
 import Type, { type Static } from "typebox";
-import type {
-  AppendCommand,
-  Condition,
-  DeleteCommand,
-  IncrementCommand,
-  PutCommand,
-  TtlChange,
-} from "../../../storage/commands/commands.ts";
+import type { Condition, IncrementCommand, TtlChange } from "../../../storage/commands/commands.ts";
 import { numberDigitsMax } from "../../../storage/commands/commands.ts";
-import type { Config } from "../../config/config.ts";
+import type { Operation } from "../../keyspace/operations.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";
 import { conditionFor } from "../forms/kept-ttl.ts";
@@ -92,20 +85,12 @@ export const operationSchema = Type.Unsafe<
 /** An operation as it is written in JSON. */
 export type JsonOperation = Static<typeof operationSchema>;
 
-/** An operation as the state machine receives it. */
-export type Operation =
-  | { readonly type: "get"; readonly key: Uint8Array }
-  | PutCommand
-  | DeleteCommand
-  | IncrementCommand
-  | AppendCommand;
-
 /**
  * Converts one operation from JSON. `where` is the name of the operation in error messages, such as
  * `success 0`.
  */
-export function operationOf(json: JsonOperation, where: string, config: Config): Operation {
-  const key = jsonKeyOf(json, where, config);
+export function operationOf(json: JsonOperation, where: string): Operation {
+  const key = jsonKeyOf(json, where);
   switch (json.op) {
     case "get":
       return { type: "get", key };
@@ -121,7 +106,7 @@ export function operationOf(json: JsonOperation, where: string, config: Config):
       return {
         type: "put",
         key,
-        value: checkedValue(jsonValueOf(json, where), where, config),
+        value: jsonValueOf(json, where),
         contentType: contentTypeOf(json, where),
         ttlMs: ttlOf(json.ttl, where),
         condition: conditionFor(json.ttl === "keep" ? "keep" : null, conditionOf(json, where)),
@@ -139,8 +124,7 @@ export function operationOf(json: JsonOperation, where: string, config: Config):
       return {
         type: "append",
         key,
-        value: checkedValue(jsonValueOf(json, where), where, config),
-        valueBytesMax: config.valueBytesMax,
+        value: jsonValueOf(json, where),
         contentType: contentTypeOf(json, where),
         ...updateOf(json, where),
       };
@@ -171,17 +155,6 @@ function summandOf(text: string, where: string): bigint {
 /** Converts decimal text to a number. Returns null if it is not an integer, or is too long. */
 export function integerOf(text: string): bigint | null {
   return /^-?\d+$/.test(text) && text.length <= numberDigitsMax ? BigInt(text) : null;
-}
-
-function checkedValue(value: Buffer, where: string, config: Config): Buffer {
-  if (value.length > config.valueBytesMax) {
-    throw new ServiceError(
-      "value_too_large",
-      `the value of ${where} has ${value.length} bytes; this node accepts up to ${config.valueBytesMax}`,
-      { extra: { limit_bytes: config.valueBytesMax } },
-    );
-  }
-  return value;
 }
 
 function contentTypeOf(

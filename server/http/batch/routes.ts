@@ -3,17 +3,16 @@ import Type, { type Static } from "typebox";
 import type { IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { runWork } from "../../runtime/long-work.ts";
-import { BatchRunner } from "./batch.ts";
-import { idempotencyKeyOf, idempotencyOf } from "../forms/conditions.ts";
-import { fenceOn } from "../forms/fences.ts";
-import { fenced } from "./fenced.ts";
+import type { Operation } from "../../keyspace/operations.ts";
+import { jsonBatchResult, jsonTransaction, valueBytesOf } from "./results.ts";
+import { fenceOf, idempotencyKeyOf, idempotencyOf } from "../forms/conditions.ts";
 import { batchDocs, txnDocs } from "./docs.ts";
-import { operationOf, operationSchema } from "./operations.ts";
+import { type JsonOperation, operationOf, operationSchema } from "./operations.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
-import { contextOf, readParameters, type Routes } from "../kit/route-kit.ts";
-import { compareSchema, runTransaction } from "./transaction.ts";
+import { callOf, consistencyOf, readParameters, type Routes } from "../kit/route-kit.ts";
+import { compareOf, compareSchema } from "./compares.ts";
 
 /**
  * Adds the routes for several keys. POST /v1/batch runs independent operations. POST /v1/txn makes
@@ -39,27 +38,18 @@ export const manyRoutes: Routes = (app, kit) => {
     async (request, reply) => {
       const query = form.parse(splitTarget(request.raw.url ?? "").query);
       refuseConditions(request);
-      const batch = request.body.operations.map((each, at) =>
-        operationOf(each, `operation ${at}`, kit.config),
-      );
-      const context = contextOf(kit, request, query.timeout);
-      const runner = new BatchRunner(kit, request, query, context, idempotencyFor(request));
-      await kit.service.started(context);
-      const written = batch.filter(({ type }) => type !== "get").map(({ key }) => key);
-      const fence = fenceOn(kit.service, request.headers, written);
-      const endsClaim = batch.some(
-        ({ type, key }) =>
-          type === "delete" && fence !== null && Buffer.compare(key, fence.lock) === 0,
-      );
-      if (endsClaim && written.length > 1) {
-        throw new ServiceError(
-          "bad_request",
-          "deleting the key of the fence ends its claim, and the other writes could fail: use /v1/txn",
-        );
-      }
-      const results = await runner.run(batch.map((each) => fenced(each, fence)));
-      request.exchange.holdAnswer(runner.answerBytes);
-      await runWork(runner.answerBytes, () => sendJson(reply, request.exchange, 200, { results }));
+      const batch = {
+        operations: operationsOf(request.body.operations, "operation"),
+        consistency: consistencyOf(query.consistency, request.headers),
+        fence: fenceOf(request.headers),
+        idempotency: idempotencyFor(request),
+      };
+      const answer = await kit.keyspace.batch(batch, callOf(request, query.timeout));
+      request.exchange.holdAnswer(answer.valueBytes);
+      await runWork(answer.valueBytes, () => {
+        const results = answer.results.map((each) => jsonBatchResult(each, request.id));
+        sendJson(reply, request.exchange, 200, { results });
+      });
     },
   );
 
@@ -70,21 +60,31 @@ export const manyRoutes: Routes = (app, kit) => {
       const query = form.parse(splitTarget(request.raw.url ?? "").query);
       refuseConditions(request);
       const { compare = [], success = [], failure = [] } = request.body;
-      const { replayed, answer } = await runTransaction({
-        kit,
-        request,
-        json: { compare, success, failure },
-        context: contextOf(kit, request, query.timeout),
-        idempotency: idempotencyFor(request),
-      });
+      const transaction = {
+        type: "transaction",
+        compares: compare.map((each, at) => compareOf(each, `compare ${at}`)),
+        success: operationsOf(success, "success"),
+        failure: operationsOf(failure, "failure"),
+        fence: fenceOf(request.headers),
+      } as const;
+      const call = callOf(request, query.timeout);
+      const served = await kit.keyspace.execute(transaction, call, idempotencyFor(request));
+      const { result, replayed } = served.value;
+      const ran = result.succeeded ? transaction.success : transaction.failure;
+      const bytes = result.results.reduce((sum, each) => sum + valueBytesOf(each), 0);
+      request.exchange.holdAnswer(bytes);
       if (replayed) {
         void reply.header("flotilla-replayed", "true");
       }
       void reply.type("application/json");
-      return answer;
+      return runWork(bytes, () => JSON.stringify(jsonTransaction(served, ran)));
     },
   );
 };
+
+function operationsOf(json: readonly JsonOperation[], list: string): readonly Operation[] {
+  return json.map((each, at) => operationOf(each, `${list} ${at}`));
+}
 
 /**
  * Refuses `If-Match` and `If-None-Match`, which apply to a single key. If they were ignored, a

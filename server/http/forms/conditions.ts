@@ -1,7 +1,7 @@
 import { hash } from "node:crypto";
 import type { IncomingHttpHeaders } from "node:http";
 import type { Socket } from "node:net";
-import { Revision } from "../../../cluster/types.ts";
+import { Revision } from "../../api/service.ts";
 import type { Condition, Fence, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { clientOf } from "../../api/client-name.ts";
 import { ServiceError } from "../../api/errors.ts";

@@ -1,10 +1,9 @@
 import Type from "typebox";
-import { Revision } from "../../../cluster/types.ts";
+import { Revision } from "../../api/service.ts";
 import { ServiceError } from "../../api/errors.ts";
-import type { Config } from "../../config/config.ts";
 import { isRevision } from "./conditions.ts";
 import { parseDuration } from "./duration.ts";
-import { checkedKey, keyOfBase64 } from "./keys.ts";
+import { keyOfBase64 } from "./keys.ts";
 
 /** Schemas of the members that describe a value in JSON. */
 export const valueMembers = {
@@ -16,15 +15,12 @@ export const valueMembers = {
 export function jsonKeyOf(
   json: { readonly key?: string; readonly key64?: string },
   where: string,
-  config: Config,
 ): Uint8Array {
   const { key, key64 } = json;
   if ((key === undefined) === (key64 === undefined)) {
     throw new ServiceError("bad_key", `${where} must have either key or key64`);
   }
-  return key64 === undefined
-    ? checkedKey(Buffer.from(key ?? ""), config.keyBytesMax)
-    : keyOfBase64(key64, config.keyBytesMax);
+  return key64 === undefined ? Buffer.from(key ?? "") : keyOfBase64(key64);
 }
 
 /** Decodes `value`, which is text or base64 according to `encoding`. */

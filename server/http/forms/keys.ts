@@ -1,6 +1,6 @@
 import { isUtf8 } from "node:buffer";
 import { ServiceError } from "../../api/errors.ts";
-import { decodeBase64Url, decodePercent } from "./percent.ts";
+import { decodeBase64Url, decodePercent, splitTarget } from "./percent.ts";
 import { parameterOf } from "./query.ts";
 
 const useKey64 = "Name such a key by ?key64=<base64url of its bytes> instead.";
@@ -9,7 +9,7 @@ const useKey64 = "Name such a key by ?key64=<base64url of its bytes> instead.";
  * Returns the key that follows `route` in a path. Refuses keys that clients and proxies may change
  * in a path: bytes that are not UTF-8, and the segments `.` and `..`.
  */
-export function keyOfPath(path: string, route: string, bytesMax: number): Uint8Array {
+export function keyOfPath(path: string, route: string): Uint8Array {
   if (!path.startsWith(route)) {
     throw new ServiceError(
       "no_such_route",
@@ -32,7 +32,7 @@ export function keyOfPath(path: string, route: string, bytesMax: number): Uint8A
       `a key with the segment . or .. cannot be in a path. ${useKey64}`,
     );
   }
-  return checkedKey(key, bytesMax);
+  return key;
 }
 
 /** Returns whether a query has the parameter `key64`. */
@@ -44,41 +44,32 @@ export function namesKey(query: string): boolean {
  * Returns the key of a request. It is either the rest of the path after `bareRoute`, or the query
  * parameter `key64`. Throws if the request has both.
  */
-export function keyOfRequest(
-  path: string,
-  bareRoute: string,
-  key64: string | null,
-  bytesMax: number,
-): Uint8Array {
+export function keyOfRequest(path: string, bareRoute: string, key64: string | null): Uint8Array {
   if (path === bareRoute) {
-    return keyOfBase64(key64 ?? "", bytesMax);
+    return keyOfBase64(key64 ?? "");
   }
   if (key64 !== null) {
     throw new ServiceError("bad_request", "the key is named twice: in the path and by key64");
   }
-  return keyOfPath(path, `${bareRoute}/`, bytesMax);
+  return keyOfPath(path, `${bareRoute}/`);
+}
+
+/** Parses the target of a request for one key, lock, queue or TTL group below `bareRoute`. */
+export function parseTarget<Query extends { readonly key64: string | null }>(
+  target: string | undefined,
+  bareRoute: string,
+  form: { parse(query: string): Query },
+): { readonly key: Uint8Array; readonly query: Query } {
+  const { path, query: text } = splitTarget(target ?? "");
+  const query = form.parse(text);
+  return { key: keyOfRequest(path, bareRoute, query.key64), query };
 }
 
 /** Decodes a key in base64url, which can contain any bytes. */
-export function keyOfBase64(text: string, bytesMax: number): Uint8Array {
+export function keyOfBase64(text: string): Uint8Array {
   const key = decodeBase64Url(text);
   if (key === null) {
     throw new ServiceError("bad_key", "key64 is not base64url (A-Z, a-z, 0-9, - and _)");
-  }
-  return checkedKey(key, bytesMax);
-}
-
-/** Returns the key if its length is allowed, otherwise throws. */
-export function checkedKey(key: Uint8Array, bytesMax: number): Uint8Array {
-  if (key.length === 0) {
-    throw new ServiceError("bad_key", "the key is empty; keys have at least 1 byte");
-  }
-  if (key.length > bytesMax) {
-    throw new ServiceError(
-      "key_too_long",
-      `the key has ${key.length} bytes; this node accepts up to ${bytesMax}`,
-      { extra: { limit_bytes: bytesMax } },
-    );
   }
   return key;
 }

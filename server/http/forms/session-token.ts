@@ -1,4 +1,4 @@
-import { Revision, ShardId } from "../../../cluster/types.ts";
+import { Revision, ShardId } from "../../api/service.ts";
 import { ServiceError } from "../../api/errors.ts";
 
 /** The newest revision that a client has seen of each shard. */

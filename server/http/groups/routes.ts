@@ -1,23 +1,19 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 import Type from "typebox";
-import type { Command } from "../../../storage/commands/commands.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { durationMaxMs } from "../forms/duration.ts";
 import { jsonKey, keySchema } from "../forms/json-values.ts";
-import { keyOfRequest } from "../forms/keys.ts";
-import { expectResult } from "../forms/outcomes.ts";
-import { splitTarget } from "../forms/percent.ts";
+import { parseTarget } from "../forms/keys.ts";
 import { durationParameter, queryForm } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import {
+  callOf,
   commonParameters,
   commonProblems,
-  contextOf,
   json,
   key64Parameter,
   problem,
   refuseBody,
-  requireFeature,
   type RouteDocs,
   type RouteKit,
   type Routes,
@@ -66,15 +62,15 @@ async function onKeep(
   request: FastifyRequest,
   reply: FastifyReply,
 ): Promise<void> {
-  const { path, query: text } = splitTarget(request.raw.url ?? "");
-  const query = forms.keep.parse(text);
-  const group = keyOfRequest(path, bareRoute, query.key64, kit.config.keyBytesMax);
+  const { key: group, query } = parseTarget(request.raw.url, bareRoute, forms.keep);
+  refuseBody(request.body, request.method);
   const { ttl: ttlMs } = query;
   if (ttlMs === null || ttlMs < 1) {
     throw new ServiceError("bad_request", "a TTL group needs ?ttl=, a duration such as 30s");
   }
-  const served = await execute(kit, request, query.timeout, { type: "group_keep", group, ttlMs });
-  const { created } = expectResult(served, "group_kept");
+  const call = callOf(request, query.timeout);
+  const { value } = await kit.keyspace.execute({ type: "group_keep", group, ttlMs }, call);
+  const { created } = value.result;
   const body = { ...jsonKey(group), created, ttl_ms: ttlMs };
   sendJson(reply, request.exchange, created ? 201 : 200, body);
 }
@@ -85,25 +81,12 @@ async function onEnd(
   request: FastifyRequest,
   reply: FastifyReply,
 ): Promise<void> {
-  const { path, query: text } = splitTarget(request.raw.url ?? "");
-  const query = forms.end.parse(text);
-  const group = keyOfRequest(path, bareRoute, query.key64, kit.config.keyBytesMax);
-  const served = await execute(kit, request, query.timeout, { type: "group_end", group });
-  const { deleted } = expectResult(served, "delete");
-  sendJson(reply, request.exchange, 200, { ...jsonKey(group), deleted });
-}
-
-async function execute(
-  kit: RouteKit,
-  request: FastifyRequest,
-  timeoutMs: number | null,
-  command: Extract<Command, { type: "group_keep" | "group_end" }>,
-) {
+  const { key: group, query } = parseTarget(request.raw.url, bareRoute, forms.end);
   refuseBody(request.body, request.method);
-  const context = contextOf(kit, request, timeoutMs);
-  await kit.service.started(context);
-  requireFeature(kit, "ttl_groups", "a TTL group");
-  return kit.service.execute(command.group, command, context, null);
+  const call = callOf(request, query.timeout);
+  const { value } = await kit.keyspace.execute({ type: "group_end", group }, call);
+  const { deleted } = value.result;
+  sendJson(reply, request.exchange, 200, { ...jsonKey(group), deleted });
 }
 
 function keepDocs(forms: GroupForms): RouteDocs {

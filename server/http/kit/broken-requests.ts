@@ -1,6 +1,7 @@
 import { STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
-import { problemOf, ServiceError, type ErrorCode } from "../../api/errors.ts";
+import { ServiceError, type ErrorCode } from "../../api/errors.ts";
+import { problemOf } from "../forms/problem.ts";
 
 /**
  * Errors for clients by the code of the error of Node's HTTP parser. Any other code means that the

@@ -1,6 +1,6 @@
 import type { ServerResponse } from "node:http";
 import type { FastifyReply } from "fastify";
-import { problemOf } from "../../api/errors.ts";
+import { problemOf } from "../forms/problem.ts";
 import type { HeldPart } from "../../api/service.ts";
 import { systemTimers } from "../../runtime/timers.ts";
 import { asServiceError } from "./problems.ts";

@@ -1,20 +1,17 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { type ErrorCode, problemOf, ServiceError } from "../../api/errors.ts";
-import { anyone, type Principal } from "../../api/principal.ts";
+import { type ErrorCode, ServiceError } from "../../api/errors.ts";
+import { Call, type CallOptions } from "../../keyspace/call.ts";
 import { parseTraceparent } from "../../tracing/trace-context.ts";
 import type { Span, Tracer } from "../../tracing/tracing.ts";
 import type { RequestObserver } from "../../telemetry/request-observer.ts";
-import { type Account, Holding } from "../../budget/budget.ts";
-import type { Slots } from "../../runtime/slots.ts";
-import type { Admission } from "./admission.ts";
+import type { Account } from "../../budget/budget.ts";
+import { problemOf } from "../forms/problem.ts";
 import { asServiceError } from "./problems.ts";
 import type { BrokenRequests } from "./broken-requests.ts";
 import type { Connections } from "./connections.ts";
-import type { HeldPart, RequestContext } from "../../api/service.ts";
 
 /** The parts of the HTTP server that every exchange uses. */
-export interface ExchangeOptions {
-  readonly admission: Admission;
+export interface ExchangeOptions extends CallOptions {
   readonly observer: RequestObserver | null;
   readonly tracer: Tracer | null;
   readonly brokenRequests: BrokenRequests;
@@ -34,35 +31,19 @@ function soundTraceparent(header: string): string {
 }
 
 /**
- * One request and its answer. An exchange begins when the head of the request has arrived. It ends
- * when the answer is complete and the request's handler has finished.
+ * A call over HTTP, with its answer. An exchange begins when the head of the request has arrived.
+ * It ends when the answer is complete and the request's handler has finished.
  */
-export class Exchange {
+export class Exchange extends Call {
   readonly startedMs = performance.now();
-  readonly timings = new Map<string, number>();
-  /** The client that has made the request. */
-  principal: Principal = anyone;
-  readonly id: string;
-  /** The traceparent for everything that is done for this request, or an empty string. */
-  readonly trace: string;
   readonly #request: IncomingMessage;
   readonly #response: ServerResponse;
   readonly #options: ExchangeOptions;
   readonly #span: Span | null;
   readonly #account: Account;
-  /**
-   * The memory that the request uses. The first element is released at the end of the request. Each
-   * further element belongs to a part of the request and can be released earlier.
-   */
-  readonly #holdings: [Holding, ...Holding[]];
-  #isAdmitted = false;
   #hasBegun = false;
   #isHandled = true;
-  /** Whether the answer is complete or the client has disconnected. */
-  #isClosed = false;
   #failure: ErrorCode | null = null;
-  #isWatching = false;
-  #gone: AbortController | null = null;
 
   constructor(
     id: string,
@@ -71,49 +52,20 @@ export class Exchange {
     route: string,
     options: ExchangeOptions,
   ) {
-    this.id = id;
+    const header = request.headers["traceparent"];
+    const traceparent = typeof header === "string" ? header : "";
+    const span = options.tracer?.beginRequest(`HTTP ${request.method}`, traceparent) ?? null;
+    const trace = span?.traceparent ?? soundTraceparent(traceparent);
+    const account = options.connections.accountOf(request);
+    super({ id, client: request.socket.remoteAddress ?? "", account, trace }, options);
     this.#request = request;
     this.#response = response;
     this.#options = options;
-    const header = request.headers["traceparent"];
-    const traceparent = typeof header === "string" ? header : "";
-    this.#span = options.tracer?.beginRequest(`HTTP ${request.method}`, traceparent) ?? null;
-    this.trace = this.#span?.traceparent ?? soundTraceparent(traceparent);
-    this.#account = options.connections.accountOf(request);
-    this.#holdings = [new Holding(this.#account)];
+    this.#span = span;
+    this.#account = account;
     options.observer?.onRequest();
     options.brokenRequests.received(request.socket, this);
     response.on("close", () => this.#close(request.method ?? "", route));
-  }
-
-  /**
-   * Counts the request as in progress, before its body is read. Returns an error when a limit is
-   * reached.
-   */
-  admit(): ServiceError | null {
-    const { admission } = this.#options;
-    const announcedBytes = Number(this.#request.headers["content-length"] ?? 0);
-    const refusal = admission.enter(this.#account, this.#holdings[0], announcedBytes);
-    this.#isAdmitted = refusal === null;
-    return refusal;
-  }
-
-  /**
-   * Counts `bytes` as memory that the node holds until the request is over. Returns an error when a
-   * limit is reached.
-   */
-  readonly hold = (bytes: number): ServiceError | null => this.#hold(this.#holdings[0], bytes);
-
-  #hold(holding: Holding, bytes: number): ServiceError | null {
-    return this.#hasEnded ? null : this.#options.admission.hold(holding, bytes);
-  }
-
-  /**
-   * Whether the memory of the request has been released. Queries to other shards can still finish
-   * afterwards. Their bytes must not be counted, because nothing would release them.
-   */
-  get #hasEnded(): boolean {
-    return this.#isClosed && this.#isHandled;
   }
 
   /**
@@ -121,8 +73,7 @@ export class Exchange {
    * as JSON than its values. Throws if the answer must be discarded.
    */
   holdAnswer(bytes: number): void {
-    const { admission } = this.#options;
-    const refusal = this.#hasEnded ? null : admission.holdAnswer(this.#holdings[0], bytes);
+    const refusal = this.countAnswer(bytes);
     if (refusal === null) {
       return;
     }
@@ -135,45 +86,14 @@ export class Exchange {
         );
   }
 
-  /**
-   * Begins a part of the request. The memory of the part can be released before the request is
-   * over.
-   */
-  part(): HeldPart {
-    const holding = new Holding(this.#account);
-    this.#holdings.push(holding);
-    return {
-      hold: (bytes) => this.#hold(holding, bytes),
-      release: () => holding.release(),
-    };
-  }
-
-  /**
-   * Must be called and awaited before each part of an answer that needs much processor time, such
-   * as a stream. Returns null if the next part may be sent at once; see `RequestTurns.next`.
-   */
-  nextTurn(): Promise<void> | null {
+  /** See `RequestTurns.next`. */
+  override nextTurn(): Promise<void> | null {
     return this.#options.connections.nextTurn(this.#account);
   }
 
   /** Pauses the body of the request until the next turn of its client. */
   pauseBody(): void {
     this.#options.connections.pauseBody(this.#request);
-  }
-
-  /** Runs the writes of the client's batches; see `Account.batchWrites`. */
-  get batchWrites(): Slots {
-    return this.#account.batchWrites;
-  }
-
-  /** Whether the answer is not complete yet and the client is still connected. */
-  get isOpen(): boolean {
-    return !this.#isClosed;
-  }
-
-  /** IP address from which the request has come. */
-  get client(): string {
-    return this.#request.socket.remoteAddress ?? "";
   }
 
   /** How the request has ended. Valid after the answer. */
@@ -229,53 +149,14 @@ export class Exchange {
     this.#isHandled = false;
     const settled = (): void => {
       this.#isHandled = true;
-      if (this.#isClosed) {
-        this.#leave();
+      if (!this.isOpen) {
+        this.end();
       }
     };
     handling.then(settled, (error: unknown) => {
       this.#failure = asServiceError(error).code;
       settled();
     });
-  }
-
-  /**
-   * Counts the request as a watcher instead of as a request in progress, because from now on it
-   * only waits. Throws when the node has reached its limit of watchers.
-   */
-  becomeWatcher(): void {
-    if (this.#isWatching) {
-      return;
-    }
-    this.#options.admission.enterWatcher();
-    this.#isWatching = true;
-    this.#leaveWork();
-  }
-
-  /**
-   * Returns the context with which the node serves this request. `signal` is only needed for
-   * requests that can be cancelled while they wait.
-   */
-  context(timeoutMs: number, signal: AbortSignal | null = null): RequestContext {
-    return {
-      requestId: this.id,
-      principal: this.principal,
-      client: this.client,
-      deadlineMs: performance.now() + timeoutMs,
-      signal,
-      trace: this.trace,
-      timings: this.timings,
-      hold: this.hold,
-    };
-  }
-
-  /** Aborted when the answer is complete or the client has disconnected. */
-  get gone(): AbortSignal {
-    this.#gone ??= new AbortController();
-    if (this.#isClosed) {
-      this.#gone.abort();
-    }
-    return this.#gone.signal;
   }
 
   /**
@@ -293,31 +174,15 @@ export class Exchange {
     return `${stages}total;dur=${durationText(performance.now() - this.startedMs)}`;
   }
 
-  #leave(): void {
-    this.#leaveWork();
-    this.#holdings.forEach((holding) => holding.release());
-    if (this.#isWatching) {
-      this.#options.admission.leaveWatcher();
-    }
-  }
-
-  #leaveWork(): void {
-    if (this.#isAdmitted) {
-      this.#options.admission.leave(this.#account);
-      this.#isAdmitted = false;
-    }
-  }
-
   #close(method: string, route: string): void {
-    if (this.#isClosed) {
+    if (!this.isOpen) {
       // The event can come twice if the client has disconnected.
       return;
     }
-    this.#isClosed = true;
+    this.close();
     if (this.#isHandled) {
-      this.#leave();
+      this.end();
     }
-    this.#gone?.abort();
     this.#options.onFree();
     const code = this.#response.headersSent ? this.#response.statusCode : clientLeft;
     if (this.#span !== null) {

@@ -8,7 +8,7 @@ import {
   notSureYet,
   refusalOf,
 } from "../../access/authorize.ts";
-import type { Lease, Leases } from "../../access/leases.ts";
+import type { Pass, Passes } from "../../keyspace/passes.ts";
 import type { Principal } from "../../api/principal.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { pause, systemTimers } from "../../runtime/timers.ts";
@@ -26,16 +26,16 @@ const readingMethods = new Set(["GET", "HEAD"]);
  */
 export class Gate {
   readonly #access: AccessControl;
-  readonly #leases: Leases;
+  readonly #passes: Passes;
   readonly #audit: AuditLog;
   /** The next question to the meta shard. All requests with unknown tokens wait for it. */
   #question: Promise<unknown> | null = null;
   /** Resolves when the next question may begin. */
   #mayAsk: Promise<void> = Promise.resolve();
 
-  constructor(access: AccessControl, leases: Leases, audit: AuditLog) {
+  constructor(access: AccessControl, passes: Passes, audit: AuditLog) {
     this.#access = access;
-    this.#leases = leases;
+    this.#passes = passes;
     this.#audit = audit;
   }
 
@@ -91,10 +91,10 @@ export class Gate {
     }
   }
 
-  /** Begins the lease of a stream. The lease ends when the route's rule refuses the client. */
-  lease(request: FastifyRequest): Lease {
+  /** Begins the pass of a stream. The pass ends when the route's rule refuses the client. */
+  pass(request: FastifyRequest): Pass {
     const rule = request.routeOptions.config.access;
-    return this.#leases.begin(request.exchange.principal, (principal) =>
+    return this.#passes.begin(request.exchange.principal, (principal) =>
       objection(rule, principal),
     );
   }

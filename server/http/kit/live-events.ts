@@ -21,19 +21,19 @@ export async function sendLiveEvents(events: LiveEvents): Promise<void> {
   const { kit, request, reply, timeoutMs, send } = events;
   const { exchange } = request;
   exchange.becomeWatcher();
-  const ends = streamSignal(kit, request, timeoutMs);
-  const lease = kit.gate.lease(request);
+  const ends = streamSignal(request, timeoutMs);
+  const pass = kit.gate.pass(request);
   const stream = new EventStream(reply, exchange);
   kit.heartbeats.add(stream);
   try {
-    await send(stream, AbortSignal.any([ends, lease.lost]));
-    lease.lost.throwIfAborted();
+    await send(stream, AbortSignal.any([ends, pass.lost]));
+    pass.lost.throwIfAborted();
   } catch (error) {
     if (!ends.aborted) {
       stream.fail(error, request.id);
     }
   } finally {
-    lease.end();
+    pass.end();
     kit.heartbeats.remove(stream);
     stream.end();
   }

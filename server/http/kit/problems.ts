@@ -1,6 +1,7 @@
 import type { IncomingMessage } from "node:http";
 import type { FastifyError, FastifyReply, FastifyRequest } from "fastify";
-import { problemOf, ServiceError, type ErrorCode } from "../../api/errors.ts";
+import { type ErrorCode, errorForClient, ServiceError } from "../../api/errors.ts";
+import { problemOf } from "../forms/problem.ts";
 import type { Log } from "../../runtime/log.ts";
 import { answerEarly } from "./early-answer.ts";
 
@@ -65,10 +66,7 @@ const fastifyCodes: Readonly<Record<string, readonly [ErrorCode, string]>> = {
   FST_ERR_CTP_INVALID_JSON_BODY: ["bad_request", "the body is not JSON, or nested too deep"],
 };
 
-/**
- * Converts any exception to the error that the client gets. The details of unexpected exceptions
- * appear only in the log.
- */
+/** Converts any exception, also one of Fastify, to the error that the client gets. */
 export function asServiceError(thrown: unknown): ServiceError {
   if (thrown instanceof ServiceError) {
     return thrown;
@@ -83,13 +81,7 @@ export function asServiceError(thrown: unknown): ServiceError {
       return new ServiceError("bad_request", thrown.message, { cause: thrown });
     }
   }
-  return new ServiceError(
-    "internal",
-    "the log of this node has the reason: search it for the id of this request",
-    {
-      cause: thrown,
-    },
-  );
+  return errorForClient(thrown);
 }
 
 function isFastifyError(thrown: unknown): thrown is FastifyError {

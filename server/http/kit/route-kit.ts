@@ -1,9 +1,9 @@
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import Type, { type TSchema } from "typebox";
-import type { Feature } from "../../../cluster/feature-level.ts";
 import type { Config } from "../../config/config.ts";
 import { ServiceError } from "../../api/errors.ts";
-import type { Admission } from "./admission.ts";
+import type { Call } from "../../keyspace/call.ts";
+import type { Keyspace } from "../../keyspace/keyspace.ts";
 import type { AccessControl } from "../../access/access-control.ts";
 import type { Exchange } from "./exchange.ts";
 import type { Gate } from "./gate.ts";
@@ -11,7 +11,7 @@ import type { Heartbeats } from "./heartbeats.ts";
 import type { AnyQueryForm, Parameter } from "../forms/query.ts";
 import { durationParameter, textParameter, wordParameter } from "../forms/query.ts";
 import { parseSession } from "../forms/session-token.ts";
-import type { Consistency, KeyValueService, RequestContext } from "../../api/service.ts";
+import type { ClusterService, Consistency } from "../../api/service.ts";
 import { systemTimers } from "../../runtime/timers.ts";
 
 const dayMs = 86_400_000;
@@ -85,9 +85,10 @@ export interface ResponseDocs {
 
 /** The parts of the HTTP server that all routes use. */
 export interface RouteKit {
-  readonly service: KeyValueService;
+  readonly keyspace: Keyspace;
+  /** Only for routes about the cluster. Routes for keys use `keyspace`. */
+  readonly service: ClusterService;
   readonly config: Config;
-  readonly admission: Admission;
   readonly access: AccessControl;
   /** Checks the access rules of routes. */
   readonly gate: Gate;
@@ -95,8 +96,6 @@ export interface RouteKit {
   readonly heartbeats: Heartbeats;
   /** Returns the `host:port` at which clients reach this node. */
   readonly advertisedAddress: () => string;
-  /** Aborted when the node stops, which ends all requests that wait. */
-  readonly closing: AbortSignal;
 }
 
 /** A function that adds a group of routes to the server. */
@@ -118,19 +117,15 @@ export function streamTimeout(): Parameter<number | null> {
  * Returns a signal that ends a stream: after its `timeout`, when the client disconnects, or when
  * the node stops.
  */
-export function streamSignal(
-  kit: RouteKit,
-  request: FastifyRequest,
-  timeoutMs: number | null,
-): AbortSignal {
-  const { gone } = request.exchange;
+export function streamSignal(request: FastifyRequest, timeoutMs: number | null): AbortSignal {
+  const { gone, closing } = request.exchange;
   // Avoid `AbortSignal.timeout`: Node never frees it if combined signals are combined again.
   const timeout = new AbortController();
   if (timeoutMs !== null && !gone.aborted) {
     const timer = systemTimers.after(timeoutMs, () => timeout.abort());
     gone.addEventListener("abort", () => timer.cancel(), { once: true });
   }
-  return AbortSignal.any([gone, kit.closing, timeout.signal]);
+  return AbortSignal.any([gone, closing, timeout.signal]);
 }
 
 /** Returns the query parameters of routes that read. */
@@ -177,21 +172,18 @@ const plainConsistency = {
 } as const;
 
 /**
- * Returns the context with which the node serves a request. Also checks the session token. The
- * token is needed only for the answer, but if it is malformed, the request must fail before it
+ * Returns the call of a request, with its `?timeout=` if it has one. Also checks the session token.
+ * The token is needed only for the answer, but if it is malformed, the request must fail before it
  * changes anything.
  */
-export function contextOf(
-  kit: RouteKit,
-  request: FastifyRequest,
-  timeoutMs: number | null,
-  signal: AbortSignal | null = null,
-): RequestContext {
+export function callOf(request: FastifyRequest, timeoutMs: number | null): Call {
   const session = request.headers["flotilla-session"];
   if (session !== undefined) {
     parseSession(String(session));
   }
-  return request.exchange.context(timeoutMs ?? kit.config.requestTimeoutMs, signal);
+  const { exchange } = request;
+  exchange.timeoutMs = timeoutMs ?? exchange.timeoutMs;
+  return exchange;
 }
 
 /** Schema of an error. */
@@ -264,19 +256,6 @@ export const commonProblems: Readonly<Record<number, ResponseDocs>> = {
   504: problem("`outcome_unknown`: retry with the same Idempotency-Key."),
   507: problem("`disk_full`: the disks are nearly full, and the request would store more."),
 };
-
-/**
- * Throws if the cluster does not have a feature yet, because some of its nodes run the previous
- * release. `what` names the operation that needs the feature.
- */
-export function requireFeature(kit: RouteKit, feature: Feature, what: string): void {
-  if (!kit.service.hasFeature(feature)) {
-    throw new ServiceError(
-      "upgrade_pending",
-      `${what} works only when every node of the cluster runs the new release; see docs/upgrade.md`,
-    );
-  }
-}
 
 /** Throws if a request has a body although its operation needs none. */
 export function refuseBody(body: unknown, what: string): void {

@@ -1,10 +1,9 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
-import type { Revision } from "../../../cluster/types.ts";
+import type { Revision, Served } from "../../api/service.ts";
 import type { LiveRecord } from "../../../storage/commands/queries.ts";
 import { jsonRecord } from "../forms/json-values.ts";
 import type { CommandOutcome, KeyRecord } from "../../../storage/commands/commands.ts";
 import { commonHeaders, sendRaw, type HeaderList } from "../kit/responses.ts";
-import type { Served } from "../../api/service.ts";
 import { sessionToken } from "../forms/session-token.ts";
 
 /**
@@ -98,7 +97,7 @@ export function sendChange(
 export function previousMember(
   wanted: boolean,
   previous: KeyRecord | null,
-  { isAbridged }: CommandOutcome,
+  { isAbridged }: Pick<CommandOutcome, "isAbridged">,
 ): string {
   if (!wanted) {
     return "";

@@ -1,18 +1,17 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { type Condition, isMet } from "../../../storage/commands/commands.ts";
-import type { QueryResult } from "../../../storage/commands/queries.ts";
-import { InvariantViolation } from "../../../cluster/assert.ts";
-import { missingKey, problemOf, ServiceError } from "../../api/errors.ts";
+import { isMet } from "../../../storage/commands/commands.ts";
+import type { LiveRecord, QueryResultOf } from "../../../storage/commands/queries.ts";
+import { missingKey, ServiceError } from "../../api/errors.ts";
 import { conditionOf } from "../forms/conditions.ts";
 import { recordHeaders, servedHeaders } from "./answers.ts";
 import { redirectParameter } from "./writes.ts";
-import { untilChanged } from "./long-poll.ts";
+import { problemOf } from "../forms/problem.ts";
 import { durationParameter, queryForm } from "../forms/query.ts";
 import { inertHeaders } from "../kit/browsers.ts";
 import { sendRaw } from "../kit/responses.ts";
 import {
+  callOf,
   consistencyOf,
-  contextOf,
   key64Parameter,
   readParameters,
   type RouteKit,
@@ -41,7 +40,7 @@ export interface ReadRequest {
   readonly form: ReturnType<ReturnType<typeof getForm>["parse"]>;
 }
 
-type GetResult = Extract<QueryResult, { type: "get" }>;
+type GetResult = QueryResultOf<"get">;
 
 /**
  * Answers GET and HEAD with the value of a key. If `If-None-Match` shows that the client already
@@ -51,26 +50,21 @@ type GetResult = Extract<QueryResult, { type: "get" }>;
  * or until a missing key exists.
  */
 export async function get(kit: RouteKit, read: ReadRequest): Promise<void> {
-  const { request, reply, form } = read;
+  const { request, reply, key, form } = read;
   const condition = conditionOf(request.headers);
   const isMatch = request.headers["if-match"] !== undefined;
   if (form.wait !== null && isMatch) {
     throw new ServiceError("bad_request", "wait works with If-None-Match, but not with If-Match");
   }
-  let served = asGet(await readKey(kit, read));
-  if (form.wait !== null && !isAwaited(condition, served.value)) {
-    request.exchange.becomeWatcher();
-    served = await untilChanged({
-      kit,
-      key: read.key,
-      present: served,
-      hasChanged: (result) => isAwaited(condition, result),
-      read: () => readKey(kit, read).then(asGet),
-      context: contextOf(kit, request, form.timeout),
-      signal: streamSignal(kit, request, form.wait),
-      nextTurn: () => request.exchange.nextTurn(),
-    });
-  }
+  const consistency = consistencyOf(form.consistency, request.headers);
+  const call = callOf(request, form.timeout);
+  // Without a condition, the client waits until the key exists.
+  const isAwaited = (record: LiveRecord | null): boolean =>
+    isMet(condition ?? { type: "present" }, record);
+  const signal = form.wait === null ? null : streamSignal(request, form.wait);
+  const served = await (signal === null
+    ? kit.keyspace.query({ type: "get", key }, consistency, call)
+    : kit.keyspace.waitFor({ key, consistency, isAwaited, signal }, call));
   if (condition === null || isMet(condition, served.value.record)) {
     sendRecord(request, reply, served);
   } else if (isMatch) {
@@ -78,30 +72,6 @@ export async function get(kit: RouteKit, read: ReadRequest): Promise<void> {
   } else {
     sendNotModified(request, reply, served);
   }
-}
-
-/**
- * Returns whether this result ends the wait of the client. Without a condition, the client waits
- * until the key exists.
- */
-function isAwaited(condition: Condition | null, { record }: GetResult): boolean {
-  return condition === null ? record !== null : isMet(condition, record);
-}
-
-function readKey(kit: RouteKit, { request, key, form }: ReadRequest): Promise<Served<QueryResult>> {
-  return kit.service.query(
-    key,
-    { type: "get", key },
-    consistencyOf(form.consistency, request.headers),
-    contextOf(kit, request, form.timeout),
-  );
-}
-
-function asGet({ value, shard, servedBy, stalenessMs }: Served<QueryResult>): Served<GetResult> {
-  if (value.type !== "get") {
-    throw new InvariantViolation(`a get was answered with ${value.type}`);
-  }
-  return { value, shard, servedBy, stalenessMs };
 }
 
 function sendRecord(request: FastifyRequest, reply: FastifyReply, served: Served<GetResult>): void {

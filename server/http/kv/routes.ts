@@ -4,9 +4,18 @@ import { schemeOf } from "../../config/access.ts";
 import { deletePrefix, deletePrefixForm } from "./delete-prefix.ts";
 import { get, getForm } from "./reads.ts";
 import { kvDocs } from "./docs.ts";
-import { acknowledge, append, increment, put, remove, touch, writeForms } from "./writes.ts";
+import {
+  acknowledge,
+  append,
+  increment,
+  put,
+  remove,
+  touch,
+  writeForms,
+  type WriteRequest,
+} from "./writes.ts";
 import { readBody } from "../forms/body-reader.ts";
-import { keyOfRequest, namesKey } from "../forms/keys.ts";
+import { keyOfRequest, namesKey, parseTarget } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { parameterOf } from "../forms/query.ts";
 import type { RouteKit, Routes } from "../kit/route-kit.ts";
@@ -32,20 +41,21 @@ export const kvRoutes: Routes = (app, kit) => {
       return scan(kit, range.parse(query), request, reply);
     }
     const form = read.parse(query);
-    const key = keyOfRequest(path, bareRoute, form.key64, kit.config.keyBytesMax);
+    const key = keyOfRequest(path, bareRoute, form.key64);
     return redirected(kit, request, reply, key, form.redirect)
       ? Promise.resolve()
       : get(kit, { request, reply, key, form });
   };
   const writing =
-    (form: { parse(query: string): KeyChoice }, run: typeof put) =>
+    <Form extends KeyChoice>(
+      form: { parse(query: string): Form },
+      run: (kit: RouteKit, write: WriteRequest<Form>) => Promise<void>,
+    ) =>
     (request: FastifyRequest, reply: FastifyReply): Promise<void> => {
-      const { path, query } = splitTarget(request.raw.url ?? "");
-      const { key64, redirect } = form.parse(query);
-      const key = keyOfRequest(path, bareRoute, key64, kit.config.keyBytesMax);
-      return redirected(kit, request, reply, key, redirect)
+      const { key, query } = parseTarget(request.raw.url, bareRoute, form);
+      return redirected(kit, request, reply, key, query.redirect)
         ? Promise.resolve()
-        : run(kit, forms, { request, reply, key, query });
+        : run(kit, { request, reply, key, form: query });
     };
   const onPut = writing(forms.put, put);
   const deleteKey = writing(forms.delete, remove);
@@ -88,7 +98,7 @@ export const kvRoutes: Routes = (app, kit) => {
 
 /** Makes the routes read bodies of every content type as bytes. */
 function readRawBodies(app: FastifyInstance, kit: RouteKit): void {
-  const limit = { bytesMax: kit.config.valueBytesMax, refusal: () => valueTooLarge(kit) };
+  const limit = { bytesMax: kit.keyspace.limits.valueBytesMax, refusal: () => valueTooLarge(kit) };
   app.removeAllContentTypeParsers();
   // Do not use "*", but a pattern that matches every content type. Fastify remembers a parser that
   // it has found by a pattern. With "*", it repeats the search for every request.
@@ -128,7 +138,7 @@ function redirected(
   key: Uint8Array,
   isWanted: boolean,
 ): boolean {
-  const leader = isWanted ? kit.service.leaderAddress(kit.service.shardOf(key)) : null;
+  const leader = isWanted ? kit.keyspace.leaderAddressOf(key) : null;
   if (leader === null || leader === kit.advertisedAddress()) {
     return false;
   }

@@ -1,21 +1,16 @@
 import { Readable } from "node:stream";
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { problemOf } from "../../api/errors.ts";
-import {
-  type LiveRecord,
-  metadataBytes,
-  type ScanItem,
-} from "../../../storage/commands/queries.ts";
-import { endOfPrefix, keyAfter } from "../../../storage/disk/key-ranges.ts";
+import { problemOf } from "../forms/problem.ts";
+import { metadataBytes, type ScanItem } from "../../../storage/commands/queries.ts";
 import { jsonKey, jsonLiveRecord } from "../forms/json-values.ts";
-import { MergedScan } from "./merged-scan.ts";
+import { type Listed, type Listing, rangeOf } from "../../keyspace/listing.ts";
 import { cursorParameter, nextLink, readCursor, writeCursor } from "../forms/cursor.ts";
 import { runWork } from "../../runtime/long-work.ts";
 import { asServiceError } from "../kit/problems.ts";
 import { bytesParameter, numberParameter, queryForm, switchParameter } from "../forms/query.ts";
 import type { Exchange } from "../kit/exchange.ts";
 import { commonHeaders, sendJson } from "../kit/responses.ts";
-import { consistencyOf, contextOf, readParameters, type RouteKit } from "../kit/route-kit.ts";
+import { callOf, consistencyOf, readParameters, type RouteKit } from "../kit/route-kit.ts";
 
 /** Returns the query parameters of a scan. */
 export function scanForm(kit: RouteKit) {
@@ -48,11 +43,6 @@ export function scanForm(kit: RouteKit) {
 
 type ScanForm = ReturnType<ReturnType<typeof scanForm>["parse"]>;
 
-/** One result of a scan: a key, or the common prefix of several keys. */
-type Listed =
-  | { readonly type: "item"; readonly key: Uint8Array; readonly record: LiveRecord }
-  | { readonly type: "prefix"; readonly prefix: Uint8Array };
-
 /**
  * Answers a scan with one page of keys as JSON. If the client accepts `application/x-ndjson`, sends
  * all keys instead, as a stream with one JSON document per line.
@@ -65,7 +55,20 @@ export async function scan(
 ): Promise<void> {
   const wantsLines = request.headers.accept?.includes("application/x-ndjson") === true;
   const limit = form.limit ?? (wantsLines ? Infinity : kit.config.pageItemsDefault);
-  const listing = new Listing(kit, form, request, Math.min(limit, kit.config.pageItemsMax));
+  const { prefix, start, end } = rangeOf(form.prefix ?? new Uint8Array(0), form.start, form.end);
+  const listing = await kit.keyspace.scan(
+    {
+      prefix,
+      start: form.cursor === null ? start : readCursor(form.cursor, prefix, end),
+      end,
+      delimiter: form.delimiter,
+      keysOnly: form.keys_only,
+      limit,
+      bytesMax: form.max_bytes,
+      consistency: consistencyOf(form.consistency, request.headers),
+    },
+    callOf(request, form.timeout),
+  );
   if (wantsLines) {
     // Read the first key before the status is sent, so that an error still gets its own status.
     await listing.hasMore();
@@ -112,97 +115,6 @@ export async function scan(
 const formsOfItem = 3;
 /** Number of lines that a stream and its socket keep while the client does not read. */
 const bufferedLines = 4;
-
-/** Number of results that a scan lists before it lets other requests continue. */
-const resultsPerTurn = 16;
-
-/**
- * Lists the keys of a range. Keys with the same beginning up to the delimiter are listed as one
- * prefix.
- */
-class Listing {
-  readonly #scan: MergedScan;
-  readonly #exchange: Exchange;
-  #count = 0;
-  readonly #prefixLength: number;
-  readonly #delimiter: Uint8Array | null;
-  /** The key at which the next page starts. */
-  position: Uint8Array;
-
-  constructor(kit: RouteKit, form: ScanForm, request: FastifyRequest, limit: number) {
-    const prefix = form.prefix ?? new Uint8Array(0);
-    const end = lower(form.end, endOfPrefix(prefix));
-    const start = form.cursor === null ? form.start : readCursor(form.cursor, prefix, end);
-    this.position = higher(prefix, start);
-    this.#prefixLength = prefix.length;
-    this.#delimiter =
-      form.delimiter === null || form.delimiter.length === 0 ? null : form.delimiter;
-    const consistency = consistencyOf(form.consistency, request.headers);
-    this.#exchange = request.exchange;
-    this.#scan = new MergedScan({
-      service: kit.service,
-      shards: kit.service.shardsOf(prefix),
-      start: this.position,
-      end,
-      keysOnly: form.keys_only,
-      limit,
-      bytesMax: form.max_bytes,
-      consistency,
-      context: () => contextOf(kit, request, form.timeout, request.exchange.gone),
-      part: () => request.exchange.part(),
-    });
-  }
-
-  async hasMore(): Promise<boolean> {
-    return (await this.#scan.peek()) !== null;
-  }
-
-  async next(): Promise<Listed | null> {
-    this.#count += 1;
-    if (this.#count % resultsPerTurn === 0) {
-      await this.#exchange.nextTurn();
-    }
-    const item = await this.#scan.peek();
-    if (item === null) {
-      return null;
-    }
-    const folded = this.#fold(item);
-    if (folded === null) {
-      await this.#scan.take();
-      this.position = keyAfter(item.key);
-      return { type: "item", ...item };
-    }
-    const end = endOfPrefix(folded);
-    if (end === null) {
-      await this.#takeAll();
-    } else {
-      await this.#scan.skipTo(end);
-      this.position = end;
-    }
-    return { type: "prefix", prefix: folded };
-  }
-
-  #fold({ key }: ScanItem): Uint8Array | null {
-    if (this.#delimiter === null) {
-      return null;
-    }
-    const at = Buffer.from(key.buffer, key.byteOffset, key.byteLength).indexOf(
-      this.#delimiter,
-      this.#prefixLength,
-    );
-    return at < 0 ? null : key.subarray(0, at + this.#delimiter.length);
-  }
-
-  /**
-   * Skips all remaining keys. The current prefix has only 0xff bytes, so all remaining keys begin
-   * with it.
-   */
-  async #takeAll(): Promise<void> {
-    while ((await this.#scan.peek()) !== null) {
-      await this.#scan.take();
-    }
-  }
-}
 
 interface LineOptions {
   readonly limit: number;
@@ -254,15 +166,4 @@ function lineOf(listed: Listed, withValue: boolean): string {
 
 function jsonItem(item: ScanItem, withValue: boolean): object {
   return { ...jsonKey(item.key), ...jsonLiveRecord(item.record, withValue) };
-}
-
-function higher(a: Uint8Array, b: Uint8Array | null): Uint8Array {
-  return b !== null && Buffer.compare(b, a) > 0 ? b : a;
-}
-
-function lower(a: Uint8Array | null, b: Uint8Array | null): Uint8Array | null {
-  if (a === null || b === null) {
-    return a ?? b;
-  }
-  return Buffer.compare(a, b) < 0 ? a : b;
 }

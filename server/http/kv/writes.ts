@@ -1,26 +1,24 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
-import type { Revision } from "../../../cluster/types.ts";
-import type { Command, CommandOutcome, TtlChange } from "../../../storage/commands/commands.ts";
+import type { Revision } from "../../api/service.ts";
+import type { TtlChange } from "../../../storage/commands/commands.ts";
 import { numberDigitsMax } from "../../../storage/commands/commands.ts";
 import { ServiceError } from "../../api/errors.ts";
-import { conditionOf, idempotencyKeyOf, idempotencyOf } from "../forms/conditions.ts";
+import { conditionOf, fenceOf, idempotencyKeyOf, idempotencyOf } from "../forms/conditions.ts";
 import { parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";
 import { jsonValue } from "../forms/json-values.ts";
 import { previousMember, sendChange } from "./answers.ts";
-import { fenceOn } from "../forms/fences.ts";
-import { expectResult, type Success } from "../forms/outcomes.ts";
+import type { CommandRequest } from "../../keyspace/operations.ts";
+import type { Executed } from "../../keyspace/results.ts";
 import { queryForm, switchParameter, textParameter, type Parameter } from "../forms/query.ts";
-import { checkTtl } from "../kit/ttl-groups.ts";
 import { conditionFor } from "../forms/kept-ttl.ts";
 import { sendJson } from "../kit/responses.ts";
 import {
+  callOf,
   commonParameters,
-  contextOf,
   key64Parameter,
   refuseBody,
   type RouteKit,
 } from "../kit/route-kit.ts";
-import type { Served } from "../../api/service.ts";
 
 /** Content type of a value if the client sent none. */
 export const defaultContentType = "application/octet-stream";
@@ -93,28 +91,29 @@ function withoutNull(result: { value: bigint | null } | null): { value: bigint }
 }
 
 /** A request that changes one key. */
-export interface WriteRequest {
+export interface WriteRequest<Form> {
   readonly request: FastifyRequest;
   readonly reply: FastifyReply;
   readonly key: Uint8Array;
-  readonly query: string;
+  readonly form: Form;
 }
 
+type Write<Name extends keyof WriteForms> = WriteRequest<ReturnType<WriteForms[Name]["parse"]>>;
+
 /** Answers PUT: stores the body as the value of the key. */
-export async function put(kit: RouteKit, forms: WriteForms, write: WriteRequest): Promise<void> {
-  const { request, reply, key } = write;
-  const form = forms.put.parse(write.query);
-  const served = await execute(kit, write, form.timeout, {
+export async function put(kit: RouteKit, write: Write<"put">): Promise<void> {
+  const { request, reply, key, form } = write;
+  const served = await execute(kit, write, {
     type: "put",
     key,
     value: bodyOf(request),
     contentType: contentTypeOf(request),
     ttlMs: form.ttl ?? null,
     condition: conditionFor(form.ttl, conditionOf(request.headers)),
-    fence: fenceOn(kit.service, request.headers, [key]),
+    fence: fenceOf(request.headers),
     wantPrevious: form.previous,
   });
-  const result = resultOf(reply, served, "put");
+  const { result } = served.value;
   const { revision, created, previous } = result;
   sendChange(request, reply, served, {
     status: created ? 201 : 200,
@@ -124,18 +123,17 @@ export async function put(kit: RouteKit, forms: WriteForms, write: WriteRequest)
 }
 
 /** Answers DELETE. The status is 200 even if the key did not exist. */
-export async function remove(kit: RouteKit, forms: WriteForms, write: WriteRequest): Promise<void> {
-  const { request, reply, key } = write;
-  const form = forms.delete.parse(write.query);
+export async function remove(kit: RouteKit, write: Write<"delete">): Promise<void> {
+  const { request, reply, key, form } = write;
   refuseBody(request.body, "DELETE");
-  const served = await execute(kit, write, form.timeout, {
+  const served = await execute(kit, write, {
     type: "delete",
     key,
     condition: conditionOf(request.headers),
-    fence: fenceOn(kit.service, request.headers, [key]),
+    fence: fenceOf(request.headers),
     wantPrevious: form.previous,
   });
-  const { deleted, revision, previous } = resultOf(reply, served, "delete");
+  const { deleted, revision, previous } = served.value.result;
   sendChange(request, reply, served, {
     status: 200,
     etag: null,
@@ -147,23 +145,18 @@ export async function remove(kit: RouteKit, forms: WriteForms, write: WriteReque
  * Answers POST ?op=increment: adds `by` to a decimal number. The result is exact even for numbers
  * that JavaScript's `number` type would round.
  */
-export async function increment(
-  kit: RouteKit,
-  forms: WriteForms,
-  write: WriteRequest,
-): Promise<void> {
-  const { request, reply, key } = write;
-  const form = forms.increment.parse(write.query);
+export async function increment(kit: RouteKit, write: Write<"increment">): Promise<void> {
+  const { request, reply, key, form } = write;
   refuseBody(request.body, "increment");
-  const served = await execute(kit, write, form.timeout, {
+  const served = await execute(kit, write, {
     type: "increment",
     key,
     by: form.by,
     ttlMs: form.ttl === undefined ? "keep" : form.ttl,
     condition: conditionFor(form.ttl, conditionOf(request.headers)),
-    fence: fenceOn(kit.service, request.headers, [key]),
+    fence: fenceOf(request.headers),
   });
-  const result = resultOf(reply, served, "update");
+  const { result } = served.value;
   sendChange(request, reply, served, {
     status: result.created ? 201 : 200,
     etag: result.revision,
@@ -172,20 +165,18 @@ export async function increment(
 }
 
 /** Answers POST ?op=append: adds the body at the end of the value. */
-export async function append(kit: RouteKit, forms: WriteForms, write: WriteRequest): Promise<void> {
-  const { request, reply, key } = write;
-  const form = forms.append.parse(write.query);
-  const served = await execute(kit, write, form.timeout, {
+export async function append(kit: RouteKit, write: Write<"append">): Promise<void> {
+  const { request, reply, key, form } = write;
+  const served = await execute(kit, write, {
     type: "append",
     key,
     value: bodyOf(request),
-    valueBytesMax: kit.config.valueBytesMax,
     contentType: contentTypeOf(request),
     ttlMs: form.ttl === undefined ? "keep" : form.ttl,
     condition: conditionFor(form.ttl, conditionOf(request.headers)),
-    fence: fenceOn(kit.service, request.headers, [key]),
+    fence: fenceOf(request.headers),
   });
-  const result = resultOf(reply, served, "update");
+  const { result } = served.value;
   sendChange(request, reply, served, {
     status: result.created ? 201 : 200,
     etag: result.revision,
@@ -194,21 +185,20 @@ export async function append(kit: RouteKit, forms: WriteForms, write: WriteReque
 }
 
 /** Answers POST ?op=touch: sets the time to live of a key. Its value and revision do not change. */
-export async function touch(kit: RouteKit, forms: WriteForms, write: WriteRequest): Promise<void> {
-  const { request, reply, key } = write;
-  const form = forms.touch.parse(write.query);
+export async function touch(kit: RouteKit, write: Write<"touch">): Promise<void> {
+  const { request, reply, key, form } = write;
   refuseBody(request.body, "touch");
   if (form.ttl === undefined || (form.ttl !== null && typeof form.ttl !== "number")) {
     throw new ServiceError("bad_request", "touch needs ?ttl=, a duration such as 30s, or none");
   }
-  const served = await execute(kit, write, form.timeout, {
+  const served = await execute(kit, write, {
     type: "touch",
     key,
     ttlMs: form.ttl,
     condition: conditionOf(request.headers),
-    fence: fenceOn(kit.service, request.headers, [key]),
+    fence: fenceOf(request.headers),
   });
-  const { revision, ttlMs } = resultOf(reply, served, "touch");
+  const { revision, ttlMs } = served.value.result;
   sendChange(request, reply, served, {
     status: 200,
     etag: revision,
@@ -220,13 +210,8 @@ export async function touch(kit: RouteKit, forms: WriteForms, write: WriteReques
  * Answers POST ?op=acknowledge. The client confirms that it has received the answer to a request
  * with an Idempotency-Key and will not repeat the request. The cluster can then forget the answer.
  */
-export async function acknowledge(
-  kit: RouteKit,
-  forms: WriteForms,
-  write: WriteRequest,
-): Promise<void> {
-  const { request, reply, key } = write;
-  const form = forms.acknowledge.parse(write.query);
+export async function acknowledge(kit: RouteKit, write: Write<"acknowledge">): Promise<void> {
+  const { request, reply, key, form } = write;
   refuseBody(request.body, "acknowledge");
   const idempotencyKey = idempotencyKeyOf(request.headers);
   if (idempotencyKey === null) {
@@ -235,14 +220,7 @@ export async function acknowledge(
       "acknowledge needs the Idempotency-Key of the request whose answer has arrived",
     );
   }
-  const context = contextOf(kit, request, form.timeout);
-  await kit.service.started(context);
-  // A cluster without this feature needs no acknowledgements: it drops old answers when it has too
-  // many.
-  if (kit.service.hasFeature("kept_answers")) {
-    const command: Command = { type: "acknowledge", key, idempotencyKey };
-    await kit.service.execute(key, command, context, null);
-  }
+  await kit.keyspace.acknowledge(key, idempotencyKey, callOf(request, form.timeout));
   sendJson(reply, request.exchange, 200, { acknowledged: true });
 }
 
@@ -259,12 +237,12 @@ function changeMembers({
   return `"revision":"${revision}","created":${created},"version":"${version}"`;
 }
 
-function execute(
+/** Runs a command. After a failed condition, adds the key's current ETag to the reply. */
+function execute<Request extends CommandRequest>(
   kit: RouteKit,
-  { request, key }: WriteRequest,
-  timeoutMs: number | null,
-  command: Command,
-): Promise<Served<CommandOutcome>> {
+  { request, reply, form }: WriteRequest<{ readonly timeout: number | null }>,
+  command: Request,
+): Promise<Executed<Request["type"]>> {
   const idempotency = idempotencyOf({
     socket: request.raw.socket,
     method: request.method,
@@ -272,31 +250,16 @@ function execute(
     headers: request.headers,
     body: bodyOf(request),
   });
-  const context = contextOf(kit, request, timeoutMs);
-  if ("ttlMs" in command && command.ttlMs !== null && typeof command.ttlMs === "object") {
-    const { ttlMs } = command;
-    return kit.service.started(context).then(() => {
-      checkTtl(kit, key, ttlMs);
-      return kit.service.execute(key, command, context, idempotency);
-    });
+  const served = kit.keyspace.execute(command, callOf(request, form.timeout), idempotency);
+  if (request.headers["if-match"] === undefined && request.headers["if-none-match"] === undefined) {
+    return served;
   }
-  return kit.service.execute(key, command, context, idempotency);
-}
-
-/**
- * Returns the result of a command, or throws the error that the client gets. After a failed
- * condition, adds the key's current ETag to the reply.
- */
-function resultOf<Type extends Success["type"]>(
-  reply: FastifyReply,
-  served: Served<CommandOutcome>,
-  type: Type,
-): Extract<Success, { type: Type }> {
-  const { result } = served.value;
-  if (result.type === "condition_failed" && result.current !== null) {
-    void reply.header("etag", `"${result.current.modRevision}"`);
-  }
-  return expectResult(served, type);
+  return served.catch((error: unknown) => {
+    if (error instanceof ServiceError && error.options.current) {
+      void reply.header("etag", `"${error.options.current.modRevision}"`);
+    }
+    throw error;
+  });
 }
 
 function bodyOf(request: FastifyRequest): Uint8Array {

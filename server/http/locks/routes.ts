@@ -1,22 +1,20 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 import type { Static } from "typebox";
-import { lockValueBytesMax, type LockView } from "../../../storage/commands/lock-commands.ts";
-import { lockListBytes, locksBytes, type NamedLock } from "../../../storage/commands/queries.ts";
+import type { LockView } from "../../../storage/commands/lock-commands.ts";
+import { locksBytes } from "../../../storage/commands/queries.ts";
 import { runWork } from "../../runtime/long-work.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { jsonKey } from "../forms/json-values.ts";
-import { keyOfRequest, namesKey } from "../forms/keys.ts";
-import { acquire } from "./acquire.ts";
+import { namesKey, parseTarget } from "../forms/keys.ts";
 import { acquireBody, keepAliveBody, lockDocs } from "./docs.ts";
 import { lockForms, type LockForms } from "./query-forms.ts";
 import { durationOf, jsonValueOf, revisionOf } from "../forms/json-input.ts";
-import { expectResult, jsonParty } from "../forms/outcomes.ts";
+import { jsonParty } from "../forms/problem.ts";
 import { splitTarget } from "../forms/percent.ts";
-import { readLock, tokenOfHolder } from "../kit/lock-holder.ts";
 import { sendJson } from "../kit/responses.ts";
 import {
+  callOf,
   consistencyOf,
-  contextOf,
   type RouteDocs,
   type RouteKit,
   type Routes,
@@ -76,33 +74,19 @@ async function onAcquire(
   body: Static<typeof acquireBody>,
   reply: FastifyReply,
 ): Promise<void> {
-  const { lock, query } = named(kit, forms.acquire, request);
+  const { key: lock, query } = parseTarget(request.raw.url, bareRoute, forms.acquire);
   const { owner, ttl, token, value = "", encoding = "utf8" } = body;
-  const held = await acquire(kit, request, query.timeout, {
+  const wanted = {
     lock,
     owner,
-    value: checkedValue(jsonValueOf({ value, encoding }, "the lock")),
+    value: jsonValueOf({ value, encoding }, "the lock"),
     ttlMs: durationOf(ttl, "ttl"),
     token: token === undefined ? null : revisionOf(token, "token"),
     waitMs: query.wait,
     stays: query.stay,
-  });
+  };
+  const held = await kit.keyspace.acquireLock(wanted, callOf(request, query.timeout));
   answer(request, reply, lock, { owner, token: String(held.token), ttl_ms: held.ttlMs });
-}
-
-/**
- * Returns the value if its size is allowed, otherwise throws. The state machine checks the size
- * again, but refusing here saves a log entry.
- */
-function checkedValue(value: Uint8Array): Uint8Array {
-  if (value.length > lockValueBytesMax) {
-    throw new ServiceError(
-      "value_too_large",
-      `the value of the lock has ${value.length} bytes; locks take up to ${lockValueBytesMax}`,
-      { extra: { limit_bytes: lockValueBytesMax } },
-    );
-  }
-  return value;
 }
 
 async function onKeepAlive(
@@ -112,21 +96,16 @@ async function onKeepAlive(
   body: Static<typeof keepAliveBody>,
   reply: FastifyReply,
 ): Promise<void> {
-  const { lock, query } = named(kit, forms.keepAlive, request);
+  const { key: lock, query } = parseTarget(request.raw.url, bareRoute, forms.keepAlive);
   const { owner, ttl } = body;
   const ttlMs = durationOf(ttl, "ttl");
-  const context = contextOf(kit, request, query.timeout);
+  const call = callOf(request, query.timeout);
   const token =
     body.token === undefined
-      ? await tokenOfHolder(kit, lock, owner, context)
+      ? await kit.keyspace.tokenOfHolder(lock, owner, call)
       : revisionOf(body.token, "token");
-  const served = await kit.service.execute(
-    lock,
-    { type: "lock_keep_alive", lock, owner, token, ttlMs },
-    context,
-    null,
-  );
-  const held = expectResult(served, "lock_held", "lock_queued");
+  const command = { type: "lock_keep_alive", lock, owner, token, ttlMs } as const;
+  const held = (await kit.keyspace.execute(command, call)).value.result;
   if (held.type === "lock_queued") {
     throw new ServiceError("lock_lost", `${owner} does not hold the lock, but waits for it`);
   }
@@ -139,23 +118,14 @@ async function onRelease(
   request: FastifyRequest,
   reply: FastifyReply,
 ): Promise<void> {
-  const { lock, query } = named(kit, forms.release, request);
-  const { owner, token } = query;
+  const { key: lock, query } = parseTarget(request.raw.url, bareRoute, forms.release);
+  const { owner } = query;
   if (owner === null) {
     throw new ServiceError("bad_request", "releasing a lock needs ?owner=");
   }
-  const served = await kit.service.execute(
-    lock,
-    {
-      type: "lock_release",
-      lock,
-      owner,
-      token: token === null ? null : revisionOf(token, "token"),
-    },
-    contextOf(kit, request, query.timeout),
-    null,
-  );
-  expectResult(served, "lock_released");
+  const token = query.token === null ? null : revisionOf(query.token, "token");
+  const call = callOf(request, query.timeout);
+  await kit.keyspace.execute({ type: "lock_release", lock, owner, token }, call);
   answer(request, reply, lock, { released: true });
 }
 
@@ -168,10 +138,10 @@ async function onLook(
   request: FastifyRequest,
   reply: FastifyReply,
 ): Promise<void> {
-  const { lock, query } = named(kit, forms.look, request);
+  const { key: lock, query } = parseTarget(request.raw.url, bareRoute, forms.look);
   const consistency = consistencyOf(query.consistency, request.headers);
-  const context = contextOf(kit, request, query.timeout);
-  const view = await readLock(kit, lock, consistency, context);
+  const call = callOf(request, query.timeout);
+  const view = (await kit.keyspace.query({ type: "lock", lock }, consistency, call)).value.lock;
   const bytes = jsonGrowthMax * locksBytes([{ name: lock, lock: view }]);
   await runWork(bytes, () => answer(request, reply, lock, jsonLock(view)));
 }
@@ -183,63 +153,21 @@ async function onList(
   reply: FastifyReply,
 ): Promise<void> {
   const query = forms.list.parse(splitTarget(request.raw.url ?? "").query);
-  const { locks, next } = pageOf(await listLocks(kit, request, query), query.limit);
-  // Nodes of the previous release cannot continue a list from a cursor, so send none.
-  const cursor =
-    next === undefined || !kit.service.hasFeature("lock_pages") ? null : writeCursor(next.name);
+  const prefix = query.prefix ?? new Uint8Array(0);
+  const start =
+    query.cursor === null ? null : readCursor(query.cursor, prefix, endOfPrefix(prefix));
+  const consistency = consistencyOf(query.consistency, request.headers);
+  const { locks, more, next } = await kit.keyspace.listLocks(
+    { prefix, start, limit: query.limit, consistency },
+    callOf(request, query.timeout),
+  );
+  const cursor = next === null ? null : writeCursor(next);
   const links = cursor === null ? [] : [...nextLink(request.raw.url ?? "", cursor)];
   await runWork(jsonGrowthMax * locksBytes(locks), () => {
     const items = locks.map(({ name, lock }) => ({ ...jsonKey(name), ...jsonLock(lock) }));
-    const rest = { more: next !== undefined, ...(cursor === null ? {} : { next_cursor: cursor }) };
+    const rest = { more, ...(cursor === null ? {} : { next_cursor: cursor }) };
     sendJson(reply, request.exchange, 200, { items, ...rest }, links);
   });
-}
-
-/**
- * Merges the lists of all shards into a page, and returns the first lock after it. If a shard has
- * ended its list early, the page ends before the last lock of that list.
- */
-function pageOf(lists: readonly (readonly NamedLock[])[], limit: number) {
-  const shortened = lists.filter((list) => locksBytes(list.slice(0, -1)) >= lockListBytes);
-  const ends = new Set(shortened.map((list) => list.at(-1)));
-  const all = lists.flat().sort((a, b) => Buffer.compare(a.name, b.name));
-  const count = all.findIndex((lock, at) => at === limit || ends.has(lock));
-  return { locks: count < 0 ? all : all.slice(0, count), next: all[count] };
-}
-
-function named<Query extends { readonly key64: string | null }>(
-  kit: RouteKit,
-  form: { parse(query: string): Query },
-  request: FastifyRequest,
-): { readonly lock: Uint8Array; readonly query: Query } {
-  const { path, query: text } = splitTarget(request.raw.url ?? "");
-  const query = form.parse(text);
-  return { lock: keyOfRequest(path, bareRoute, query.key64, kit.config.keyBytesMax), query };
-}
-
-async function listLocks(
-  kit: RouteKit,
-  request: FastifyRequest,
-  query: ReturnType<LockForms["list"]["parse"]>,
-) {
-  const prefix = query.prefix ?? new Uint8Array(0);
-  const first = kit.service.hasFeature("lock_pages") ? prefix : null;
-  const start =
-    query.cursor === null ? first : readCursor(query.cursor, prefix, endOfPrefix(prefix));
-  const consistency = consistencyOf(query.consistency, request.headers);
-  const answers = await Promise.all(
-    kit.service
-      .shards()
-      .map((shard) =>
-        kit.service.queryShard(
-          shard,
-          { type: "locks", prefix, start, limit: query.limit + 1 },
-          consistency,
-          contextOf(kit, request, query.timeout, request.exchange.gone),
-        ),
-      ),
-  );
-  return answers.map(({ value }) => (value.type === "locks" ? value.locks : []));
 }
 
 function answer(

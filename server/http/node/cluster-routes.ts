@@ -30,7 +30,7 @@ export const clusterRoutes: Routes = (app, kit) => {
     const { path, query } = splitTarget(request.raw.url ?? "");
     const { key64 } = ringForm.parse(query);
     const view = kit.service.cluster();
-    const key = keyOfRequest(path, ring, key64, kit.config.keyBytesMax);
+    const key = keyOfRequest(path, ring, key64);
     const { shard, hashed } = kit.service.ring().locate(key);
     const home = view.shards.find(({ id }) => id === shard);
     return {
@@ -39,7 +39,7 @@ export const clusterRoutes: Routes = (app, kit) => {
       hash: hashed?.hash ?? null,
       epoch: String(view.epoch),
       leader: home?.leader ?? null,
-      leader_http_address: kit.service.leaderAddress(shard),
+      leader_http_address: kit.keyspace.leaderAddressOf(key),
       voters: home?.voters ?? [],
       learners: home?.learners ?? [],
     };

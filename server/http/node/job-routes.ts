@@ -6,7 +6,7 @@ import { splitTarget } from "../forms/percent.ts";
 import { eventData, type EventStream } from "../kit/event-stream.ts";
 import { sendLiveEvents } from "../kit/live-events.ts";
 import { sendJson } from "../kit/responses.ts";
-import { contextOf, type RouteDocs, type RouteKit, type Routes } from "../kit/route-kit.ts";
+import { callOf, type RouteDocs, type RouteKit, type Routes } from "../kit/route-kit.ts";
 import { jobDocs, jobForms } from "./job-docs.ts";
 
 const metrics = (docs: RouteDocs) => ({ config: { access: "metrics", docs } }) as const;
@@ -23,7 +23,7 @@ export const jobRoutes: Routes = (app, kit) => {
   const docs = jobDocs(forms);
   /** Checks the client again, and returns the deadline of its change. */
   const begin = async (request: FastifyRequest, timeout: number | null): Promise<number> => {
-    const { deadlineMs } = contextOf(kit, request, timeout);
+    const { deadlineMs } = callOf(request, timeout).context();
     await kit.gate.confirmAdministrator(request);
     return deadlineMs;
   };

@@ -5,18 +5,14 @@ import { durationMaxMs } from "../forms/duration.ts";
 import { idempotencyOf } from "../forms/conditions.ts";
 import { revisionOf } from "../forms/json-input.ts";
 import { jsonKey, jsonRecord } from "../forms/json-values.ts";
-import { keyOfRequest } from "../forms/keys.ts";
-import { expectResult } from "../forms/outcomes.ts";
-import { splitTarget } from "../forms/percent.ts";
+import { parseTarget } from "../forms/keys.ts";
 import { durationParameter, queryForm, textParameter } from "../forms/query.ts";
-import { tokenOfHolder } from "../kit/lock-holder.ts";
 import { sendJson } from "../kit/responses.ts";
 import {
+  callOf,
   commonParameters,
-  contextOf,
   key64Parameter,
   refuseBody,
-  requireFeature,
   type RouteDocs,
   type RouteKit,
   type Routes,
@@ -92,30 +88,15 @@ async function onTake(
   request: FastifyRequest,
   reply: FastifyReply,
 ): Promise<void> {
-  const { path, query: text } = splitTarget(request.raw.url ?? "");
-  const query = forms.take.parse(text);
-  const prefix = keyOfRequest(path, bareRoute, query.key64, kit.config.keyBytesMax);
-  const context = contextOf(kit, request, query.timeout);
-  await kit.service.started(context);
-  requireFeature(kit, "queues", "taking a key from a queue");
+  const { key: prefix, query } = parseTarget(request.raw.url, bareRoute, forms.take);
+  const call = callOf(request, query.timeout);
   const ttlMs = query.ttl ?? claimMs;
   if (ttlMs < 1) {
     throw new ServiceError("bad_request", "ttl must be at least 1ms");
   }
-  const { exchange } = request;
   const owner = query.owner ?? clientOf(request.raw.socket);
-  const taken = await kit.service.takeKey(
-    {
-      prefix,
-      owner,
-      ttlMs,
-      waitMs: query.wait ?? 0,
-      beforeWait: () => exchange.becomeWatcher(),
-      gone: exchange.gone,
-      closing: kit.closing,
-    },
-    context,
-  );
+  const waitMs = query.wait ?? 0;
+  const taken = await kit.keyspace.takeKey({ prefix, owner, ttlMs, waitMs }, call);
   if (taken === null) {
     throw new ServiceError(
       "queue_empty",
@@ -123,7 +104,7 @@ async function onTake(
     );
   }
   const { key, record, token } = taken;
-  sendJson(reply, exchange, 200, {
+  sendJson(reply, request.exchange, 200, {
     ...jsonKey(key),
     record: jsonRecord(record),
     owner,
@@ -138,11 +119,9 @@ async function onFinish(
   request: FastifyRequest,
   reply: FastifyReply,
 ): Promise<void> {
-  const { path, query: text } = splitTarget(request.raw.url ?? "");
-  const query = forms.finish.parse(text);
-  const key = keyOfRequest(path, bareRoute, query.key64, kit.config.keyBytesMax);
+  const { key, query } = parseTarget(request.raw.url, bareRoute, forms.finish);
   refuseBody(request.body, "DELETE");
-  const context = contextOf(kit, request, query.timeout);
+  const call = callOf(request, query.timeout);
   const owner = query.owner ?? clientOf(request.raw.socket);
   if (query.token === null && request.headers["idempotency-key"] !== undefined) {
     // The client may repeat a request with an Idempotency-Key after the key of the queue was
@@ -154,12 +133,11 @@ async function onFinish(
   }
   const token =
     query.token === null
-      ? await tokenOfHolder(kit, key, owner, context)
+      ? await kit.keyspace.tokenOfHolder(key, owner, call)
       : revisionOf(query.token, "token");
-  const served = await kit.service.execute(
-    key,
+  const served = await kit.keyspace.execute(
     { type: "delete", key, condition: null, fence: { lock: key, token }, wantPrevious: false },
-    context,
+    call,
     idempotencyOf({
       socket: request.raw.socket,
       method: request.method,
@@ -168,7 +146,7 @@ async function onFinish(
       body: new Uint8Array(0),
     }),
   );
-  const { deleted, revision } = expectResult(served, "delete");
+  const { deleted, revision } = served.value.result;
   const body = { ...jsonKey(key), deleted, revision: String(revision) };
   const headers = served.value.replayed ? ["Flotilla-Replayed", "true"] : [];
   sendJson(reply, request.exchange, 200, body, headers);

@@ -7,7 +7,7 @@ import { runWork } from "../../runtime/long-work.ts";
 import { type EventData, eventData, EventStream } from "../kit/event-stream.ts";
 import type { Heartbeats } from "../kit/heartbeats.ts";
 import { jsonKey, jsonRecord } from "../forms/json-values.ts";
-import { checkedKey, keyOfBase64 } from "../forms/keys.ts";
+import { keyOfBase64 } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
 import {
   bytesParameter,
@@ -17,27 +17,17 @@ import {
   textParameter,
 } from "../forms/query.ts";
 import {
+  callOf,
   commonProblems,
-  contextOf,
   key64Parameter,
-  requireFeature,
   type RouteDocs,
   type RouteKit,
   type Routes,
   streamSignal,
   streamTimeout,
 } from "../kit/route-kit.ts";
-import { combine } from "../../watch/filter.ts";
-import type {
-  WatchFilter,
-  WatchItem,
-  WatchPositions,
-  WatchRequest,
-  WatchStream,
-} from "../../api/service.ts";
-
-/** Maximum number of keys and prefixes of one watch. Every change is compared with all of them. */
-const selectorsMax = 100;
+import type { WatchItem, WatchPositions, WatchStream } from "../../api/service.ts";
+import type { KeysWatch } from "../../keyspace/keyspace.ts";
 
 /**
  * Adds GET /v1/watch. It sends changes as server-sent events. A client can resume its watch on any
@@ -49,11 +39,10 @@ export const watchRoutes: Routes = (app, kit) => {
     "/v1/watch",
     { config: { access: "user", docs: watchDocs(form) } },
     async (request, reply) => {
-      const watch = watchRequestOf(kit, form, request);
-      request.exchange.becomeWatcher();
+      const watch = watchRequestOf(form, request);
       // Start the watch before the status is sent, so that an immediate error still gets its own
       // status.
-      const stream = kit.service.watch(watch, contextOf(kit, request, null));
+      const stream = kit.keyspace.watch(watch, callOf(request, null));
       await sendEvents(stream, watch, request, reply, kit.heartbeats);
     },
   );
@@ -80,55 +69,22 @@ function watchForm(kit: RouteKit) {
   });
 }
 
-function watchRequestOf(
-  kit: RouteKit,
-  form: ReturnType<typeof watchForm>,
-  request: FastifyRequest,
-): WatchRequest {
+function watchRequestOf(form: ReturnType<typeof watchForm>, request: FastifyRequest): KeysWatch {
   const { prefix, key, key64, initial, previous, after, timeout } = form.parse(
     splitTarget(request.raw.url ?? "").query,
   );
   const header = request.headers["last-event-id"];
   const resume = typeof header === "string" && header !== "" ? header : after;
   return {
-    filter: filterOf(kit, prefix, [
-      ...key,
-      ...key64.map((each) => keyOfBase64(each, kit.config.keyBytesMax)),
-    ]),
+    selectors: [
+      ...prefix.map((each) => ({ type: "prefix", prefix: each }) as const),
+      ...[...key, ...key64.map(keyOfBase64)].map((each) => ({ type: "key", key: each }) as const),
+    ],
     after: resume === null ? null : positionsOf(resume),
     initial,
     wantPrevious: previous,
-    signal: streamSignal(kit, request, timeout),
-    part: () => request.exchange.part(),
-    nextTurn: () => request.exchange.nextTurn(),
+    signal: streamSignal(request, timeout),
   };
-}
-
-/** Returns the filter for the given prefixes and keys, or for all keys if none are given. */
-function filterOf(
-  kit: RouteKit,
-  prefixes: readonly Uint8Array[],
-  keys: readonly Uint8Array[],
-): WatchFilter {
-  const { keyBytesMax } = kit.config;
-  if (prefixes.length + keys.length > selectorsMax) {
-    throw new ServiceError(
-      "bad_request",
-      `a watch takes up to ${selectorsMax} keys and prefixes together`,
-    );
-  }
-  const filter = combine([
-    ...prefixes.map((prefix) => ({ type: "prefix", prefix }) as const),
-    ...keys.map((key) => ({ type: "key", key: checkedKey(key, keyBytesMax) }) as const),
-  ]);
-  if (filter.type !== "any_of") {
-    return filter;
-  }
-  if (filter.selectors.length === 0) {
-    return { type: "prefix", prefix: new Uint8Array(0) };
-  }
-  requireFeature(kit, "watch_selectors", "a watch of several keys or prefixes");
-  return filter;
 }
 
 function positionsOf(id: string): WatchPositions {
@@ -144,7 +100,7 @@ function positionsOf(id: string): WatchPositions {
 
 async function sendEvents(
   items: WatchStream,
-  watch: WatchRequest,
+  watch: KeysWatch,
   request: FastifyRequest,
   reply: FastifyReply,
   heartbeats: Heartbeats,

@@ -1,13 +1,14 @@
 import { isDeepStrictEqual } from "node:util";
 import type { NodeId } from "../../../cluster/types.ts";
 import { hashOf } from "../../../server/access/access-control.ts";
-import { authorize, forbidden } from "../../../server/access/authorize.ts";
+import { authorize } from "../../../server/access/authorize.ts";
 import type { ClusterNode } from "../../../server/member/cluster-node.ts";
 import { type AccessChange, adminRole, type Permission } from "../../../storage/commands/access.ts";
 import { make } from "../../support/shard-harness.ts";
 import { Prng } from "../../support/prng.ts";
 import { Violation } from "../violation.ts";
 import type { Asking } from "./asking.ts";
+import { withCall } from "./calls.ts";
 import type { Machine } from "./machine.ts";
 import type { Scenario } from "./scenario.ts";
 import type { VirtualTime } from "./virtual-time.ts";
@@ -154,13 +155,8 @@ export class Administrator {
     return this.#options.asking.ask(
       machine,
       true,
-      (node, context) => {
-        const denial = authorize(context.principal, guestWrite);
-        if (denial !== null) {
-          throw forbidden(context.principal, denial);
-        }
-        return node.router.execute(guestKey, guestWrite, context, null);
-      },
+      (node, context, gone) =>
+        withCall(node, context, gone, (call) => node.keyspace.execute(guestWrite, call)),
       token,
     );
   }

@@ -7,6 +7,7 @@ import { Prng } from "../../support/prng.ts";
 import { Asking } from "./asking.ts";
 import { idleLoad } from "../../support/loads.ts";
 import { Disk } from "./disk.ts";
+import { withCall } from "./calls.ts";
 import { Machine } from "./machine.ts";
 import { Network } from "./network.ts";
 import { bytes } from "./simulated-door.ts";
@@ -111,16 +112,13 @@ class Cluster {
       token: null,
       waitMs,
       stays: false,
-      beforeWait: () => {},
-      closing: new AbortController().signal,
     };
     void this.#asking
       .ask(this.machine(at), true, (node, context, gone) =>
-        node.locks.acquire({ ...request, gone }, context),
+        withCall(node, context, gone, (call) => node.keyspace.acquireLock(request, call)),
       )
       .then((ending) => {
-        const result = ending.type === "done" ? ending.value.value.result : null;
-        answer.token = result?.type === "lock_held" ? result.token : null;
+        answer.token = ending.type === "done" ? ending.value.token : null;
       });
     return answer;
   }
@@ -131,8 +129,8 @@ class Cluster {
    */
   release(owner: string): void {
     const command = { type: "lock_release", lock: bytes("l"), owner, token: null } as const;
-    void this.#asking.ask(this.machine(0), true, (node, context) =>
-      node.router.execute(command.lock, command, context, null),
+    void this.#asking.ask(this.machine(0), true, (node, context, gone) =>
+      withCall(node, context, gone, (call) => node.keyspace.execute(command, call)),
     );
   }
 }

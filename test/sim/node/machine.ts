@@ -3,6 +3,7 @@ import type { SpaceState } from "../../../cluster/multiraft/options.ts";
 import type { Finding } from "../../../cluster/multiraft/state-comparison.ts";
 import type { Hello } from "../../../cluster/multiraft/transport.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
+import { AuditLog } from "../../../server/access/audit-log.ts";
 import { ClusterNode } from "../../../server/member/cluster-node.ts";
 import type { Config } from "../../../server/config/config.ts";
 import type { Log } from "../../../server/runtime/log.ts";
@@ -169,6 +170,7 @@ export class Machine {
       home,
       transport,
       log: this.#log(),
+      audit: new AuditLog({ output: null, withData: false, onDenied: () => {}, timers: loop }),
       clock: loop.clock,
       wallClock: () => Math.floor(time.now),
       bootstrapHash: this.#options.bootstrapHash,

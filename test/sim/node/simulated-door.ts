@@ -1,21 +1,15 @@
-import { type Feature, hasFeature } from "../../../cluster/feature-level.ts";
 import { Revision } from "../../../cluster/types.ts";
-import { ServiceError } from "../../../server/api/errors.ts";
-import type { ClusterNode } from "../../../server/member/cluster-node.ts";
-import type { RequestContext } from "../../../server/api/service.ts";
-import type {
-  Command,
-  CommandResult,
-  Condition,
-  IdempotencyKey,
-  KeyRecord,
-  PutCommand,
-} from "../../../storage/commands/commands.ts";
-import type { Query, QueryResult } from "../../../storage/commands/queries.ts";
+import { type ErrorCode, ServiceError } from "../../../server/api/errors.ts";
+import type { Call } from "../../../server/keyspace/call.ts";
+import type { Keyspace } from "../../../server/keyspace/keyspace.ts";
+import type { CommandRequest } from "../../../server/keyspace/operations.ts";
+import type { SuccessOf } from "../../../server/keyspace/results.ts";
+import type { Condition, KeyRecord, PutCommand } from "../../../storage/commands/commands.ts";
 import type { KvCondition, KvOutput, KvRecord } from "../../checkers/kv-model.ts";
 import type { Door, Doors, HeldLock, KvWrite, Pair } from "../../workload/door.ts";
 import type { Ending } from "../../workload/history.ts";
 import type { Asking } from "./asking.ts";
+import { withCall } from "./calls.ts";
 
 /** Maximum time that clients wait for a lock. It is shorter than all timeouts of clients. */
 const lockWaitMs = 60;
@@ -30,27 +24,24 @@ export class SimulatedDoors implements Doors {
 
   ask<T>(writes: boolean, run: (door: Door) => Promise<T>): Promise<Ending<T>> {
     return this.#asking.ask(this.#asking.pickMachine(), writes, (node, context, gone) =>
-      run(new SimulatedDoor(node, context, gone)),
+      withCall(node, context, gone, (call) => run(new SimulatedDoor(node.keyspace, call))),
     );
   }
 }
 
-/** Sends one request to one simulated node. */
+/** Sends one request to the keyspace of one simulated node. */
 class SimulatedDoor implements Door {
-  readonly #node: ClusterNode;
-  readonly #context: RequestContext;
-  /** Aborted when the client has closed its connection. */
-  readonly #gone: AbortSignal;
+  readonly #keyspace: Keyspace;
+  readonly #call: Call;
 
-  constructor(node: ClusterNode, context: RequestContext, gone: AbortSignal) {
-    this.#node = node;
-    this.#context = context;
-    this.#gone = gone;
+  constructor(keyspace: Keyspace, call: Call) {
+    this.#keyspace = keyspace;
+    this.#call = call;
   }
 
-  async read(key: string, consistency: "linearizable" | "lease"): Promise<KvRecord | null> {
-    const value = await this.#query(key, { type: "get", key: bytes(key) }, consistency);
-    return value.type === "get" ? shown(value.record) : null;
+  async read(key: string, type: "linearizable" | "lease"): Promise<KvRecord | null> {
+    const query = { type: "get", key: bytes(key) } as const;
+    return shown((await this.#keyspace.query(query, { type }, this.#call)).value.record);
   }
 
   async write(key: string, input: KvWrite, idempotencyKey: string | null): Promise<KvOutput> {
@@ -58,41 +49,46 @@ class SimulatedDoor implements Door {
       idempotencyKey === null
         ? null
         : { key: idempotencyKey, fingerprint: input.type, client: "c1" };
-    return outputOf(await this.#execute(key, commandOf(key, input), idempotency));
+    try {
+      const { value } = await this.#keyspace.execute(
+        commandOf(key, input),
+        this.#call,
+        idempotency,
+      );
+      return outputOf(value.result);
+    } catch (error) {
+      return failedCondition(error);
+    }
   }
 
   async writeMortal(key: string, ttlMs: number): Promise<void> {
-    await this.#execute(key, { ...putOf(key, "v"), ttlMs });
+    await this.#execute({ ...putOf(key, "v"), ttlMs });
   }
 
   async writeMember(key: string, ttlMs: number): Promise<void> {
-    this.#needs("ttl_groups");
     // The names of the group and of the key are equal, so both are on one shard.
     const group = bytes(key);
-    await this.#execute(key, { type: "group_keep", group, ttlMs });
-    const result = await this.#execute(key, { ...putOf(key, "v"), ttlMs: { group } });
-    if (result.type !== "put") {
-      throw new ServiceError("no_ttl_group", "the group has already ended");
-    }
+    await this.#execute({ type: "group_keep", group, ttlMs });
+    await this.#execute({ ...putOf(key, "v"), ttlMs: { group } });
   }
 
   async writeFenced(key: string, value: string, held: HeldLock): Promise<number | null> {
     const fence = { lock: bytes(held.lock), token: Revision(held.token) };
-    const result = await this.#execute(key, { ...putOf(key, value), fence });
-    return result.type === "put" ? result.revision : null;
+    const result = await unless("lock_lost", this.#execute({ ...putOf(key, value), fence }));
+    return result?.revision ?? null;
   }
 
   async readPair({ first, second }: Pair): Promise<KvRecord | null> {
     const keys = [bytes(first), bytes(second)];
     const query = { type: "get_many", keys, bytesMax: 1_000_000 } as const;
-    const value = await this.#query(first, query, "linearizable");
-    const [a = null, b = null] = value.type === "get_many" ? value.records : [];
+    const { value } = await this.#keyspace.query(query, linearizable, this.#call);
+    const [a = null, b = null] = value.records;
     return same(shown(a), shown(b));
   }
 
   async writePair({ first, second }: Pair, value: string, seen: number | null): Promise<KvOutput> {
     const key = bytes(first);
-    const result = await this.#execute(first, {
+    const result = await this.#execute({
       type: "transaction",
       compares:
         seen === null ? [] : [{ key, target: "mod_revision", operator: "equal", operand: seen }],
@@ -101,10 +97,8 @@ class SimulatedDoor implements Door {
         { type: "get", key },
         { type: "get", key: bytes(second) },
       ],
+      fence: null,
     });
-    if (result.type !== "transaction") {
-      throw new Error(`a transaction was answered with ${result.type}`);
-    }
     return pairOutput(result);
   }
 
@@ -114,32 +108,21 @@ class SimulatedDoor implements Door {
     ttlMs: number,
     waits: boolean,
   ): Promise<number | null> {
-    const { value } = await this.#node.locks.acquire(
-      {
-        lock: bytes(lock),
-        owner,
-        value: bytes("v"),
-        ttlMs,
-        token: null,
-        waitMs: waits ? lockWaitMs : null,
-        stays: false,
-        beforeWait: () => {},
-        gone: this.#gone,
-        closing: new AbortController().signal,
-      },
-      this.#context,
-    );
-    return value.result.type === "lock_held" ? value.result.token : null;
+    const waitMs = waits ? lockWaitMs : null;
+    const request = { lock: bytes(lock), owner, value: bytes("v"), ttlMs, token: null, waitMs };
+    const held = this.#keyspace.acquireLock({ ...request, stays: false }, this.#call);
+    return (await unless("locked", held))?.token ?? null;
   }
 
   async contends(lock: string, owner: string): Promise<boolean> {
-    const value = await this.#query(lock, { type: "lock", lock: bytes(lock) }, "linearizable");
-    const { holder, waiters } = value.type === "lock" ? value.lock : { holder: null, waiters: [] };
+    const query = { type: "lock", lock: bytes(lock) } as const;
+    const { value } = await this.#keyspace.query(query, linearizable, this.#call);
+    const { holder, waiters } = value.lock;
     return holder?.owner === owner || waiters.some((waiter) => waiter.owner === owner);
   }
 
   async addJob(job: string): Promise<void> {
-    await this.#execute(job, putOf(job, "job"));
+    await this.#execute(putOf(job, "job"));
   }
 
   async takeJob(
@@ -148,60 +131,43 @@ class SimulatedDoor implements Door {
     ttlMs: number,
     waits: boolean,
   ): Promise<{ readonly job: string; readonly token: number } | null> {
-    this.#needs("queues");
-    const request = {
-      prefix: bytes(queue),
-      owner,
-      ttlMs,
-      waitMs: waits ? lockWaitMs : 0,
-      beforeWait: () => {},
-      gone: this.#gone,
-      closing: new AbortController().signal,
-    };
-    const taken = await this.#node.takes.take(request, this.#context);
+    const request = { prefix: bytes(queue), owner, ttlMs, waitMs: waits ? lockWaitMs : 0 };
+    const taken = await this.#keyspace.takeKey(request, this.#call);
     return taken === null ? null : { job: text(taken.key), token: taken.token };
   }
 
   async finishJob(job: string, token: number): Promise<boolean> {
     const key = bytes(job);
     const fence = { lock: key, token: Revision(token) };
-    const common = { key, condition: null, fence, wantPrevious: false } as const;
-    const result = await this.#execute(job, { type: "delete", ...common });
-    return result.type === "delete" && result.deleted;
+    const command = { type: "delete", key, condition: null, fence, wantPrevious: false } as const;
+    return (await unless("lock_lost", this.#execute(command)))?.deleted ?? false;
   }
 
   async keep({ lock, owner, token }: HeldLock, ttlMs: number): Promise<void> {
     const held = { lock: bytes(lock), owner, token: Revision(token), ttlMs };
-    await this.#execute(lock, { ...held, type: "lock_keep_alive" });
+    await unless("lock_lost", this.#execute({ ...held, type: "lock_keep_alive" }));
   }
 
   async release({ lock, owner, token }: HeldLock): Promise<void> {
     const held = { lock: bytes(lock), owner, token: Revision(token) };
-    await this.#execute(lock, { ...held, type: "lock_release" });
+    await unless("lock_lost", this.#execute({ ...held, type: "lock_release" }));
   }
 
-  /** Refuses an operation that the nodes of the previous release do not know. */
-  #needs(feature: Feature): void {
-    if (!hasFeature(this.#node.router.table.featureLevel, feature)) {
-      throw new ServiceError("upgrade_pending", "some nodes run the previous release");
+  async #execute<Request extends CommandRequest>(request: Request) {
+    return (await this.#keyspace.execute(request, this.#call)).value.result;
+  }
+}
+
+const linearizable = { type: "linearizable" } as const;
+
+/** Returns the result of an operation, or null if it is refused with this code. */
+function unless<T>(code: ErrorCode, operation: Promise<T>): Promise<T | null> {
+  return operation.catch((error: unknown) => {
+    if (error instanceof ServiceError && error.code === code) {
+      return null;
     }
-  }
-
-  async #execute(
-    key: string,
-    command: Command,
-    idempotency: IdempotencyKey | null = null,
-  ): Promise<CommandResult> {
-    const { router } = this.#node;
-    const { value } = await router.execute(bytes(key), command, this.#context, idempotency);
-    return value.result;
-  }
-
-  async #query(key: string, query: Query, type: "linearizable" | "lease"): Promise<QueryResult> {
-    const { router } = this.#node;
-    const { value } = await router.query(bytes(key), query, { type }, this.#context);
-    return value;
-  }
+    throw error;
+  });
 }
 
 /** Converts a text to bytes, one byte per character. */
@@ -215,7 +181,10 @@ export function text(of: Uint8Array): string {
 }
 
 /** Converts a request of the checkers' model to a command. */
-function commandOf(key: string, input: KvWrite): Command {
+function commandOf(
+  key: string,
+  input: KvWrite,
+): Extract<CommandRequest, { type: KvWrite["type"] }> {
   const common = { key: bytes(key), fence: null, condition: null } as const;
   const forever = { ttlMs: null, contentType: "text/plain" } as const;
   switch (input.type) {
@@ -243,16 +212,12 @@ function commandOf(key: string, input: KvWrite): Command {
         ...forever,
         type: "append",
         value: bytes(input.value),
-        valueBytesMax: 1_000_000,
       };
   }
 }
 
-/**
- * Converts the result of a command to the checkers' model. Throws if the model does not have this
- * kind of result.
- */
-function outputOf(result: CommandResult): KvOutput {
+/** Converts the result of a command to the checkers' model. */
+function outputOf(result: SuccessOf<KvWrite["type"]>): KvOutput {
   switch (result.type) {
     case "put":
       return { ...result, type: "written", value: null };
@@ -260,18 +225,34 @@ function outputOf(result: CommandResult): KvOutput {
       return { ...result, type: "written", value: text(result.value) };
     case "delete":
       return { type: "deleted", deleted: result.deleted, revision: result.revision };
-    case "condition_failed": {
-      const { current } = result;
-      return {
-        type: "condition_failed",
-        current:
-          current === null ? null : { revision: current.modRevision, version: current.version },
-      };
-    }
-    default:
-      throw new Error(`a command of the model was answered with ${result.type}`);
   }
 }
+
+/**
+ * Converts the error of a failed condition to the checkers' model, and throws any other error. The
+ * model has no other refusal by a shard, so such a refusal becomes an unexpected error.
+ */
+function failedCondition(error: unknown): KvOutput {
+  if (!(error instanceof ServiceError)) {
+    throw error;
+  }
+  const { current } = error.options;
+  if (current === undefined) {
+    throw outsideOfModel.has(error.code) ? new Error(`a write was refused: ${error.code}`) : error;
+  }
+  return {
+    type: "condition_failed",
+    current: current && { revision: current.modRevision, version: current.version },
+  };
+}
+
+const outsideOfModel = new Set<ErrorCode>([
+  "not_a_number",
+  "value_too_large",
+  "idempotency_mismatch",
+  "too_many_idempotency_keys",
+  "answer_not_kept",
+]);
 
 /** Converts the result of a read to the checkers' model. */
 function shown(record: KeyRecord | null): KvRecord | null {
@@ -306,7 +287,7 @@ function pairOutput({
   succeeded,
   revision,
   results: [first, second],
-}: Extract<CommandResult, { type: "transaction" }>): KvOutput {
+}: SuccessOf<"transaction">): KvOutput {
   if (first?.type === "put" && second?.type === "put" && succeeded) {
     if (first.version !== second.version) {
       throw new Error(`a pair has versions ${first.version} and ${second.version}`);

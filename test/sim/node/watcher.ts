@@ -1,7 +1,12 @@
 import type { ShardId } from "../../../cluster/types.ts";
-import type { WatchItem, WatchPositions, WatchRequest } from "../../../server/api/service.ts";
+import type { WatchItem, WatchPositions } from "../../../server/api/service.ts";
 import type { Place, WatchSpan } from "../../checkers/watches.ts";
 import type { Prng } from "../../support/prng.ts";
+import { ServiceError } from "../../../server/api/errors.ts";
+import { nodeItself } from "../../../server/api/principal.ts";
+import type { Call } from "../../../server/keyspace/call.ts";
+import type { KeysWatch } from "../../../server/keyspace/keyspace.ts";
+import { withCall } from "./calls.ts";
 import type { Machine, Process } from "./machine.ts";
 import { bytes } from "./simulated-door.ts";
 import { describeChange } from "./oracle.ts";
@@ -41,7 +46,7 @@ export class Watcher {
   #positions: WatchPositions | null = null;
   #heardMs = 0;
   /** The current connection. Items of earlier connections are ignored. */
-  #current: WatchRequest | null = null;
+  #current: KeysWatch | null = null;
   #isStopped = false;
 
   constructor(options: WatcherOptions) {
@@ -77,10 +82,10 @@ export class Watcher {
   #connect(process: Process): Promise<void> {
     const { prefix, isExact, time, random } = this.#options;
     const abort = new AbortController();
-    const request: WatchRequest = {
-      filter: isExact
-        ? { type: "key", key: bytes(prefix) }
-        : { type: "prefix", prefix: bytes(prefix) },
+    const request: KeysWatch = {
+      selectors: [
+        isExact ? { type: "key", key: bytes(prefix) } : { type: "prefix", prefix: bytes(prefix) },
+      ],
       after: this.#positions,
       initial: random.chance(0.3),
       wantPrevious: random.chance(0.3),
@@ -107,14 +112,19 @@ export class Watcher {
       };
       check();
       process.loop.enter("io", () => {
-        void this.#read(process, request).finally(leave);
+        const context = { requestId: "watch", principal: nodeItself, deadlineMs: Infinity };
+        void withCall(process.node, context, abort.signal, (call) =>
+          this.#read(process, request, call),
+        )
+          .catch(passUnlessStarting)
+          .finally(leave);
       });
     });
   }
 
-  async #read(process: Process, request: WatchRequest): Promise<void> {
+  async #read(process: Process, request: KeysWatch, call: Call): Promise<void> {
     const { time, random } = this.#options;
-    for await (const item of process.node.watches.watch(request)) {
+    for await (const item of process.node.keyspace.watch(request, call)) {
       if (this.#current !== request || process.loop.isDead || this.#isStopped) {
         return;
       }
@@ -184,3 +194,10 @@ export class Watcher {
  * kind.
  */
 export const watchedPrefixes = ["", "", "register", "{", "register1", "counter1"];
+
+/** A node refuses watches until it knows whether its clients need a token. */
+function passUnlessStarting(error: unknown): void {
+  if (!(error instanceof ServiceError && error.code === "starting")) {
+    throw error;
+  }
+}

@@ -23,9 +23,9 @@ async function start(context: TestContext) {
 }
 
 /** Resolves when `count` requests are open. */
-function watching({ app }: TestServer, count: number): Promise<true> {
+function watching({ keyspace }: TestServer, count: number): Promise<true> {
   return eventually(`${count} open requests`, 10_000, () =>
-    Promise.resolve(app.admission.load.watchers === count ? true : null),
+    Promise.resolve(keyspace.admission.load.watchers === count ? true : null),
   );
 }
 

@@ -1,40 +1,44 @@
-import type { Revision } from "../../../cluster/types.ts";
-import type { QueryResult } from "../../../storage/commands/queries.ts";
-import type { RouteKit } from "../kit/route-kit.ts";
-import type { RequestContext, Served } from "../../api/service.ts";
-
-type GetResult = Extract<QueryResult, { type: "get" }>;
+import type { Revision } from "../../cluster/types.ts";
+import type { LiveRecord, QueryResultOf } from "../../storage/commands/queries.ts";
+import type { Consistency, RequestContext, Served } from "../api/service.ts";
+import type { Call } from "./call.ts";
+import type { Guard } from "./guard.ts";
 
 /** A read that waits until the key changes. */
-export interface LongPoll {
-  readonly kit: RouteKit;
+export interface WaitRequest {
   readonly key: Uint8Array;
-  /** The result of the first read. */
-  readonly present: Served<GetResult>;
-  readonly hasChanged: (result: GetResult) => boolean;
-  readonly read: () => Promise<Served<GetResult>>;
-  readonly context: RequestContext;
+  readonly consistency: Consistency;
+  /** Returns whether this record ends the wait. Null: the key does not exist. */
+  readonly isAwaited: (record: LiveRecord | null) => boolean;
   /** Ends the wait when it is aborted. */
   readonly signal: AbortSignal;
-  /** See `WatchRequest.nextTurn`. */
-  readonly nextTurn: () => Promise<void> | null;
 }
 
 /**
- * Waits until the key differs from the client's copy, or until `signal` is aborted. Returns the
+ * Waits until the key has the awaited record, or until `signal` is aborted. Returns the
  * result of the last read.
  *
  * A watch reports when the key changes. It begins with the current state, so it cannot miss a
  * change after the first read. The key is read again only if the watch reports a revision that
  * differs from the last read.
  */
-export async function untilChanged(poll: LongPoll): Promise<Served<GetResult>> {
-  const { kit, key, signal, nextTurn } = poll;
-  let latest = poll.present;
+export async function waitForKey(
+  guard: Guard,
+  { key, consistency, isAwaited, signal }: WaitRequest,
+  call: Call,
+): Promise<Served<QueryResultOf<"get">>> {
+  const read = (context: RequestContext): Promise<Served<QueryResultOf<"get">>> =>
+    guard.query([key], { type: "get", key }, consistency, context);
+  let latest = await read(call.context());
+  if (isAwaited(latest.value.record) || signal.aborted) {
+    return latest;
+  }
+  call.becomeWatcher();
   const filter = { type: "key", key } as const;
-  const stream = kit.service.watch(
+  const nextTurn = (): Promise<void> | null => call.nextTurn();
+  const stream = guard.watch(
     { filter, after: null, initial: true, wantPrevious: false, signal, nextTurn },
-    poll.context,
+    call.step(),
   );
   /** The revision of the key according to the watch. Null if the key does not exist. */
   let shown: Revision | null = null;
@@ -49,8 +53,8 @@ export async function untilChanged(poll: LongPoll): Promise<Served<GetResult>> {
     const isShown = item.type === "change" || item.type === "synced";
     const isOther = shown !== (latest.value.record?.modRevision ?? null);
     if (isShown && isOther && !signal.aborted) {
-      latest = await poll.read();
-      if (poll.hasChanged(latest.value)) {
+      latest = await read(call.step());
+      if (isAwaited(latest.value.record)) {
         return latest;
       }
     }

@@ -1,32 +1,14 @@
-import type { Feature } from "../../cluster/feature-level.ts";
-import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import type { Ring } from "../../cluster/sharding/ring.ts";
-import type { NodeId, ShardId } from "../../cluster/types.ts";
+import type { ShardId } from "../../cluster/types.ts";
+import { fencesOf } from "../../storage/commands/command-table.ts";
 import type {
   Command,
   CommandOutcome,
   Fence,
   IdempotencyKey,
 } from "../../storage/commands/commands.ts";
-import type { Query, QueryResult } from "../../storage/commands/queries.ts";
-import { ServiceError } from "../api/errors.ts";
-import type { NodeLoad } from "../api/node-load.ts";
-import type { ClusterOperations } from "../api/operations.ts";
-import type { Principal } from "../api/principal.ts";
-import type {
-  ClusterView,
-  Consistency,
-  KeyValueService,
-  LockRequest,
-  RequestContext,
-  Served,
-  TakenKey,
-  TakeRequest,
-  WatchRequest,
-  WatchStream,
-} from "../api/service.ts";
-import type { AccessControl } from "./access-control.ts";
-import type { AuditLog } from "./audit-log.ts";
+import type { Query, QueryResultOf } from "../../storage/commands/queries.ts";
+import type { AccessControl } from "../access/access-control.ts";
+import type { AuditLog } from "../access/audit-log.ts";
 import {
   authorize,
   authorizeQueue,
@@ -35,17 +17,42 @@ import {
   forbidden,
   noLongerValid,
   notSureYet,
-} from "./authorize.ts";
-import type { Lease, Leases } from "./leases.ts";
-import { fencesOf } from "../../storage/commands/command-table.ts";
-import { type Target, targetsOf, targetsOfWatch } from "./operation-keys.ts";
+} from "../access/authorize.ts";
+import { type Target, targetsOf, targetsOfWatch } from "../access/operation-keys.ts";
+import { notStarted, ServiceError } from "../api/errors.ts";
+import type { Principal } from "../api/principal.ts";
+import type {
+  Consistency,
+  LockRequest,
+  RequestContext,
+  Served,
+  TakenKey,
+  TakeRequest,
+  WatchRequest,
+  WatchStream,
+} from "../api/service.ts";
+import type { LockRequests } from "../locks/lock-requests.ts";
+import type { TakeRequests } from "../queues/take-requests.ts";
+import type { Router } from "../routing/router.ts";
+import type { Timers } from "../runtime/timers.ts";
+import type { WatchService } from "../watch/service.ts";
+import type { Pass, Passes } from "./passes.ts";
+import { firstOfOneShard, routingKeyOf, type ShardMap } from "./shard-rules.ts";
 
-/** The dependencies of a `GuardedService`. */
-export interface GuardedServiceOptions {
-  readonly service: KeyValueService;
+/** The dependencies of a `Guard`. */
+export interface GuardOptions {
+  readonly router: ShardMap & Pick<Router, "hasTable" | "execute" | "query" | "queryShard">;
+  /** Resolves when the router has its first table. */
+  readonly known: Promise<unknown>;
+  readonly watches: Pick<WatchService, "watch">;
+  readonly locks: Pick<LockRequests, "acquire">;
+  readonly takes: Pick<TakeRequests, "take">;
   readonly access: Pick<AccessControl, "catchUp" | "isUnsure" | "renewed">;
-  readonly leases: Leases;
+  readonly passes: Passes;
   readonly audit: AuditLog;
+  /** Returns monotonic milliseconds. */
+  readonly clock: () => number;
+  readonly timers: Timers;
 }
 
 /** An operation of a client, with its rule. */
@@ -60,8 +67,7 @@ interface Guarded {
 type Operation<T> = (present: RequestContext) => Promise<T>;
 
 /**
- * The key-value service with access control. All routes use this class for operations on keys and
- * locks.
+ * Checks each operation on a shard, and passes it on. No other part of the keyspace has the router.
  *
  * - Each operation is checked with the client's present rights. So a long request, such as a stream
  *   of keys, fails when the client loses its rights in the meantime.
@@ -74,25 +80,26 @@ type Operation<T> = (present: RequestContext) => Promise<T>;
  *
  * Operations on the cluster are not checked here, but by the rules of their routes.
  */
-export class GuardedService implements KeyValueService {
-  readonly #options: GuardedServiceOptions;
-  readonly #service: KeyValueService;
+export class Guard {
+  /** Finds shards. Valid after `started`. */
+  readonly map: ShardMap;
+  readonly #options: GuardOptions;
 
-  constructor(options: GuardedServiceOptions) {
+  constructor(options: GuardOptions) {
     this.#options = options;
-    this.#service = options.service;
+    this.map = options.router;
   }
 
+  /** Runs a command on the shard of its keys. */
   execute(
-    routingKey: Uint8Array,
     command: Command,
     context: RequestContext,
     idempotency: IdempotencyKey | null,
   ): Promise<Served<CommandOutcome>> {
     return this.#run(ruleOf(command), context, (present) => {
       const { user } = present.principal;
-      const served = this.#service.execute(
-        routingKey,
+      const served = this.#options.router.execute(
+        routingKeyOf(this.map, command),
         command.type === "acknowledge"
           ? { ...command, idempotencyKey: keyOfUser(user, command.idempotencyKey) }
           : command,
@@ -106,26 +113,31 @@ export class GuardedService implements KeyValueService {
     });
   }
 
-  query(
-    routingKey: Uint8Array,
-    query: Query,
+  /** Runs a query on the shard of `keys`, which are the names that it reads. */
+  query<Type extends Query["type"]>(
+    keys: readonly Uint8Array[],
+    query: Query & { readonly type: Type },
     consistency: Consistency,
     context: RequestContext,
-  ): Promise<Served<QueryResult>> {
-    return this.#run(ruleOf(query), context, (present) =>
-      this.#service.query(routingKey, query, consistency, present),
+  ): Promise<Served<QueryResultOf<Type>>> {
+    const served = this.#run(ruleOf(query), context, (present) =>
+      this.#options.router.query(firstOfOneShard(this.map, keys), query, consistency, present),
     );
+    // A shard answers each query with a result of the same type.
+    return served as Promise<Served<QueryResultOf<Type>>>;
   }
 
-  queryShard(
+  /** Runs a query on the given shard. Scans use it to read every shard. */
+  async queryShard<Type extends Query["type"]>(
     shard: ShardId,
-    query: Query,
+    query: Query & { readonly type: Type },
     consistency: Consistency,
     context: RequestContext,
-  ): Promise<Served<QueryResult>> {
-    return this.#run(ruleOf(query), context, (present) =>
-      this.#service.queryShard(shard, query, consistency, present),
+  ): Promise<QueryResultOf<Type>> {
+    const { value } = await this.#run(ruleOf(query), context, (present) =>
+      this.#options.router.queryShard(shard, query, consistency, present),
     );
+    return value as QueryResultOf<Type>;
   }
 
   acquireLock(request: LockRequest, context: RequestContext): Promise<Served<CommandOutcome>> {
@@ -133,7 +145,7 @@ export class GuardedService implements KeyValueService {
     const rule = { ...ruleOf({ type: "lock", lock }), name: "lock_acquire" };
     return this.#run(rule, context, (present) =>
       this.#wait(rule, present, request, waitMs ?? 0, (gone) =>
-        this.#service.acquireLock({ ...request, gone }, present),
+        this.#options.locks.acquire({ ...request, gone }, present),
       ),
     );
   }
@@ -147,7 +159,7 @@ export class GuardedService implements KeyValueService {
     };
     return this.#run(rule, context, (present) =>
       this.#wait(rule, present, request, waitMs, (gone) =>
-        this.#service.takeKey({ ...request, gone }, present),
+        this.#options.takes.take({ ...request, gone }, present),
       ),
     );
   }
@@ -171,22 +183,21 @@ export class GuardedService implements KeyValueService {
       check: (principal) => authorizeWatch(principal, filter),
     };
     const present = this.#admit(rule, context);
-    const lease = this.#options.leases.begin(present.principal, rule.check);
-    const signal = AbortSignal.any([request.signal, lease.lost]);
+    const pass = this.#options.passes.begin(present.principal, rule.check);
+    const signal = AbortSignal.any([request.signal, pass.lost]);
     try {
-      const stream = this.#service.watch({ ...request, signal }, present);
+      const stream = this.#options.watches.watch({ ...request, signal });
       this.#record(rule, present, null);
-      return untilLost(stream, lease);
+      return untilLost(stream, pass);
     } catch (error) {
-      lease.end();
+      pass.end();
       throw error;
     }
   }
 
   /** Checks an operation, runs it with the client's present rights, and records its outcome. */
   #run<T>(rule: Guarded, context: RequestContext, run: Operation<T>): Promise<T> {
-    const { access, audit } = this.#options;
-    if (access.isUnsure || audit.hasData) {
+    if (!this.#hasStarted || this.#options.audit.hasData) {
       return this.#runAndRecord(rule, context, run);
     }
     // Most requests have nothing to wait for or to record, so they need no promise of their own.
@@ -198,7 +209,7 @@ export class GuardedService implements KeyValueService {
   }
 
   async #runAndRecord<T>(rule: Guarded, context: RequestContext, run: Operation<T>): Promise<T> {
-    if (this.#options.access.isUnsure) {
+    if (!this.#hasStarted) {
       await this.started(context);
     }
     const present = this.#admit(rule, context);
@@ -247,67 +258,42 @@ export class GuardedService implements KeyValueService {
     if (waitMs === 0) {
       return run(request.gone);
     }
-    const lease = this.#options.leases.begin(principal, check);
+    const pass = this.#options.passes.begin(principal, check);
     try {
-      return await run(AbortSignal.any([request.gone, lease.lost]));
+      return await run(AbortSignal.any([request.gone, pass.lost]));
     } finally {
-      lease.end();
+      pass.end();
       // A client that has lost the right while it waited must not get the result either.
-      lease.lost.throwIfAborted();
+      pass.lost.throwIfAborted();
     }
   }
 
-  get operations(): ClusterOperations {
-    return this.#service.operations;
+  get #hasStarted(): boolean {
+    return this.#options.router.hasTable && !this.#options.access.isUnsure;
   }
 
-  get map(): ClusterMap {
-    return this.#service.map;
-  }
-
-  async started(context: RequestContext): Promise<void> {
-    const { access } = this.#options;
-    await this.#service.started(context);
+  /**
+   * Resolves when this node knows the cluster map, and whether clients need a token. A node learns
+   * both soon after its start, so a short wait saves clients an error. Throws `starting` at the
+   * deadline.
+   */
+  async started({ deadlineMs }: RequestContext): Promise<void> {
+    const { router, known, access, clock, timers } = this.#options;
+    if (!router.hasTable) {
+      const tooLate = Promise.withResolvers<void>();
+      const timer = timers.after(Math.max(1, deadlineMs - clock()), tooLate.resolve);
+      await Promise.race([known, tooLate.promise]);
+      timer.cancel();
+    }
+    if (!router.hasTable) {
+      throw notStarted();
+    }
     if (access.isUnsure) {
-      // Throws `starting` if this node still does not know the cluster.
-      this.#service.shards();
       await access.catchUp();
     }
     if (access.isUnsure) {
       throw notSureYet();
     }
-  }
-
-  hasFeature(feature: Feature): boolean {
-    return this.#service.hasFeature(feature);
-  }
-
-  shards(): readonly ShardId[] {
-    return this.#service.shards();
-  }
-
-  shardsOf(prefix: Uint8Array): readonly ShardId[] {
-    return this.#service.shardsOf(prefix);
-  }
-
-  shardOf(routingKey: Uint8Array): ShardId {
-    return this.#service.shardOf(routingKey);
-  }
-
-  ring(): Ring {
-    return this.#service.ring();
-  }
-
-  cluster(): ClusterView {
-    return this.#service.cluster();
-  }
-
-  loads(): Promise<ReadonlyMap<NodeId, NodeLoad | null>> {
-    return this.#service.loads();
-  }
-
-  leaderAddress(shard: ShardId): string | null {
-    return this.#service.leaderAddress(shard);
   }
 }
 
@@ -351,7 +337,7 @@ function withoutHolder(
 }
 
 /** Ends a watch with an error when the client has lost the right to it. */
-async function* untilLost(stream: WatchStream, { lost, end }: Lease): WatchStream {
+async function* untilLost(stream: WatchStream, { lost, end }: Pass): WatchStream {
   try {
     yield* stream;
   } finally {

@@ -1,14 +1,14 @@
 import type { ServiceError } from "../api/errors.ts";
 import type { Principal } from "../api/principal.ts";
 import type { Timer, Timers } from "../runtime/timers.ts";
-import type { AccessControl } from "./access-control.ts";
-import { type Denial, refusalOf } from "./authorize.ts";
+import type { AccessControl } from "../access/access-control.ts";
+import { type Denial, refusalOf } from "../access/authorize.ts";
 
 /** Interval at which the rights of waiting clients are checked. */
 const checkMs = 250;
 
 /** The right of a client to keep a request open: a watch, a long poll, a wait or a stream. */
-export interface Lease {
+export interface Pass {
   /**
    * Aborted when the client has lost the right. The reason is the `ServiceError` for the client.
    */
@@ -17,7 +17,7 @@ export interface Lease {
   end(): void;
 }
 
-interface OpenLease {
+interface OpenPass {
   principal: Principal;
   readonly check: (present: Principal) => Denial | null;
   readonly abort: AbortController;
@@ -27,13 +27,13 @@ interface OpenLease {
  * Ends long-running requests as soon as their clients lose the rights for them. Clients lose rights
  * when a role or a user changes, and when a token is revoked or expires.
  *
- * Leases are checked periodically. A check costs almost nothing while the rights are unchanged, and
+ * Passes are checked periodically. A check costs almost nothing while the rights are unchanged, and
  * needs no timer for each token that will expire.
  */
-export class Leases {
+export class Passes {
   readonly #access: Pick<AccessControl, "renewed">;
   readonly #timers: Timers;
-  readonly #open = new Set<OpenLease>();
+  readonly #open = new Set<OpenPass>();
   #timer: Timer | null = null;
 
   constructor(access: Pick<AccessControl, "renewed">, timers: Timers) {
@@ -41,16 +41,16 @@ export class Leases {
     this.#timers = timers;
   }
 
-  /** Begins a lease. It lasts as long as `check` returns null for the client's present rights. */
-  begin(principal: Principal, check: (present: Principal) => Denial | null): Lease {
-    const lease: OpenLease = { principal, check, abort: new AbortController() };
-    this.#open.add(lease);
+  /** Begins a pass. It lasts as long as `check` returns null for the client's present rights. */
+  begin(principal: Principal, check: (present: Principal) => Denial | null): Pass {
+    const pass: OpenPass = { principal, check, abort: new AbortController() };
+    this.#open.add(pass);
     this.#timer ??= this.#timers.after(checkMs, () => this.#checkAll());
-    return { lost: lease.abort.signal, end: () => this.#end(lease) };
+    return { lost: pass.abort.signal, end: () => this.#end(pass) };
   }
 
-  #end(lease: OpenLease): void {
-    this.#open.delete(lease);
+  #end(pass: OpenPass): void {
+    this.#open.delete(pass);
     if (this.#open.size === 0) {
       this.#timer?.cancel();
       this.#timer = null;
@@ -58,23 +58,23 @@ export class Leases {
   }
 
   #checkAll(): void {
-    for (const lease of this.#open) {
-      const error = this.#objection(lease);
+    for (const pass of this.#open) {
+      const error = this.#objection(pass);
       if (error !== null) {
-        this.#open.delete(lease);
-        lease.abort.abort(error);
+        this.#open.delete(pass);
+        pass.abort.abort(error);
       }
     }
     this.#timer =
       this.#open.size === 0 ? null : this.#timers.after(checkMs, () => this.#checkAll());
   }
 
-  #objection(lease: OpenLease): ServiceError | null {
-    const present = this.#access.renewed(lease.principal);
-    if (present === lease.principal) {
+  #objection(pass: OpenPass): ServiceError | null {
+    const present = this.#access.renewed(pass.principal);
+    if (present === pass.principal) {
       return null;
     }
-    lease.principal = present ?? lease.principal;
-    return refusalOf(present, lease.check);
+    pass.principal = present ?? pass.principal;
+    return refusalOf(present, pass.check);
   }
 }

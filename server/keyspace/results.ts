@@ -1,51 +1,43 @@
-import type { CommandOutcome, CommandResult } from "../../../storage/commands/commands.ts";
-import type { LockParty } from "../../../storage/commands/lock-commands.ts";
-import { noSuchKey, ServiceError } from "../../api/errors.ts";
-import { jsonMetadata, jsonValue } from "./json-values.ts";
-import type { Served } from "../../api/service.ts";
+import type { Command, CommandOutcome, Result, ResultOf } from "../../storage/commands/commands.ts";
+import { noSuchKey, ServiceError } from "../api/errors.ts";
+import type { Served } from "../api/service.ts";
 
-/** Results of commands that the state machine did not refuse. */
-export type Success = Extract<
-  CommandResult,
-  {
-    type:
-      | "put"
-      | "delete"
-      | "update"
-      | "touch"
-      | "transaction"
-      | "lock_held"
-      | "lock_queued"
-      | "lock_busy"
-      | "lock_released"
-      | "group_kept";
-  }
+/** The results with which a shard refuses a command. `refusalOf` has an error for each. */
+type Refusal = Result<
+  | "condition_failed"
+  | "not_found"
+  | "not_a_number"
+  | "value_too_large"
+  | "lock_lost"
+  | "no_group"
+  | "group_full"
 >;
 
-/**
- * Returns the result of a command if its type is one of `types`. Otherwise throws the error that
- * the client gets.
- */
-export function expectResult<Type extends Success["type"]>(
+/** The results of a command of this type that its shard has not refused. */
+export type SuccessOf<Type extends Command["type"]> = Exclude<ResultOf<Type>, Refusal>;
+
+/** The answer to a command of this type that its shard has not refused. */
+export type Executed<Type extends Command["type"]> = Served<
+  Omit<CommandOutcome, "result"> & { readonly result: SuccessOf<Type> }
+>;
+
+/** Returns the answer to a command. Throws the client's error if the shard has refused it. */
+export function successOf<Type extends Command["type"]>(
+  type: Type,
   served: Served<CommandOutcome>,
-  ...types: readonly Type[]
-): Extract<Success, { type: Type }> {
-  const { result } = served.value;
-  if (isOneOf(result, types)) {
-    return result;
+): Executed<Type> {
+  const refusal = refusalOf(type, served);
+  if (refusal !== null) {
+    throw refusal;
   }
-  throw refusalOf(served);
+  // The types of the state machine prove `ResultOf`, but the encoding between nodes loses them.
+  return served as Executed<Type>;
 }
 
-function isOneOf<Type extends Success["type"]>(
-  result: CommandResult,
-  types: readonly Type[],
-): result is Extract<Success, { type: Type }> {
-  return types.some((type) => type === result.type);
-}
-
-/** Converts the result of a refused command to the error that the client gets. */
-export function refusalOf({ value, shard }: Served<CommandOutcome>): ServiceError {
+function refusalOf(
+  type: Command["type"],
+  { value, shard }: Served<CommandOutcome>,
+): ServiceError | null {
   const { result, revision } = value;
   switch (result.type) {
     case "condition_failed":
@@ -54,7 +46,7 @@ export function refusalOf({ value, shard }: Served<CommandOutcome>): ServiceErro
         result.current === null
           ? "the key does not exist"
           : `the key is at revision ${result.current.modRevision}`,
-        { shard, extra: { current: result.current && jsonMetadata(result.current) } },
+        { shard, current: result.current },
       );
     case "not_found":
       return noSuchKey(shard);
@@ -63,14 +55,16 @@ export function refusalOf({ value, shard }: Served<CommandOutcome>): ServiceErro
     case "value_too_large":
       return new ServiceError(
         "value_too_large",
-        `the value would be longer than ${result.bytesMax} bytes`,
+        type === "transaction"
+          ? `the selected branch reads, increments or appends to more than ${result.bytesMax} bytes of values; nothing was changed`
+          : `the value would be longer than ${result.bytesMax} bytes`,
         { shard, extra: { limit_bytes: result.bytesMax } },
       );
     case "lock_lost":
       return new ServiceError(
         "lock_lost",
         result.holder === null ? "nobody holds the lock" : "the lock has another holder or token",
-        { shard, extra: { holder: result.holder && jsonParty(result.holder) } },
+        { shard, holder: result.holder },
       );
     case "no_group":
       return new ServiceError(
@@ -109,16 +103,6 @@ export function refusalOf({ value, shard }: Served<CommandOutcome>): ServiceErro
         { shard, extra: { revision: String(revision) } },
       );
     default:
-      return new ServiceError("internal", `unexpected result ${result.type}`, { shard });
+      return null;
   }
-}
-
-/** Converts the holder of a lock, or a client in its queue, to JSON. */
-export function jsonParty(party: LockParty) {
-  return {
-    owner: party.owner,
-    ...jsonValue(party.value),
-    ttl_ms: party.ttlMs,
-    ...(party.token > 0 ? { token: String(party.token) } : {}),
-  };
 }

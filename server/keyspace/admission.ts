@@ -1,5 +1,5 @@
-import { type ErrorCode, ServiceError, type ServiceErrorOptions } from "../../api/errors.ts";
-import type { Account, Budget, Holding } from "../../budget/budget.ts";
+import { type ErrorCode, ServiceError, type ServiceErrorOptions } from "../api/errors.ts";
+import type { Account, Budget, Holding } from "../budget/budget.ts";
 
 /** Limits of the requests and watchers that a node serves at the same time. */
 export interface AdmissionLimits {

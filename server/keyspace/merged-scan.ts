@@ -1,14 +1,14 @@
-import type { ShardId } from "../../../cluster/types.ts";
-import { InvariantViolation } from "../../../cluster/assert.ts";
-import type { ScanItem } from "../../../storage/commands/queries.ts";
-import { keyAfter } from "../../../storage/disk/key-ranges.ts";
-import type { Consistency, HeldPart, KeyValueService, RequestContext } from "../../api/service.ts";
+import type { ShardId } from "../../cluster/types.ts";
+import type { ScanItem } from "../../storage/commands/queries.ts";
+import { keyAfter } from "../../storage/disk/key-ranges.ts";
+import type { Consistency, HeldPart } from "../api/service.ts";
+import type { Call } from "./call.ts";
+import type { Guard } from "./guard.ts";
 
 /** The range of keys, and how to read it. */
-export interface MergedScanOptions {
-  readonly service: KeyValueService;
-  /** The shards to read. */
-  readonly shards: readonly ShardId[];
+export interface ScanRange {
+  /** All keys of the range begin with it. */
+  readonly prefix: Uint8Array;
   readonly start: Uint8Array;
   /** The first key after the range. Null: the range has no end. */
   readonly end: Uint8Array | null;
@@ -17,13 +17,6 @@ export interface MergedScanOptions {
   readonly limit: number;
   readonly bytesMax: number;
   readonly consistency: Consistency;
-  /** Returns the context of the next query to a shard. Each query gets its own deadline. */
-  readonly context: () => RequestContext;
-  /**
-   * Called once for each shard. Returns the counter of the memory that the shard's current chunk
-   * needs.
-   */
-  readonly part: () => HeldPart;
 }
 
 /**
@@ -48,7 +41,10 @@ const chunkBytesMin = 64 * 1024;
  * moment.
  */
 export class MergedScan {
-  readonly #options: MergedScanOptions;
+  readonly #guard: Guard;
+  readonly #call: Call;
+  readonly #range: ScanRange;
+  readonly #shards: readonly ShardId[];
   readonly #chunkItems: number;
   readonly #chunkBytes: number;
   /**
@@ -57,11 +53,14 @@ export class MergedScan {
    */
   #parts: ShardPart[] | null = null;
 
-  constructor(options: MergedScanOptions) {
-    this.#options = options;
-    const shards = Math.max(1, options.shards.length);
-    this.#chunkItems = Math.min(options.limit, chunkItemsMin + Math.ceil(options.limit / shards));
-    this.#chunkBytes = Math.max(chunkBytesMin, Math.ceil(options.bytesMax / shards));
+  constructor(guard: Guard, call: Call, range: ScanRange) {
+    this.#guard = guard;
+    this.#call = call;
+    this.#range = range;
+    this.#shards = guard.map.shardsOf(range.prefix);
+    const shards = Math.max(1, this.#shards.length);
+    this.#chunkItems = Math.min(range.limit, chunkItemsMin + Math.ceil(range.limit / shards));
+    this.#chunkBytes = Math.max(chunkBytesMin, Math.ceil(range.bytesMax / shards));
   }
 
   /** Returns the next key without removing it. Returns null at the end of the range. */
@@ -98,10 +97,10 @@ export class MergedScan {
 
   async #filled(): Promise<ShardPart[]> {
     if (this.#parts === null) {
-      const { shards, start, part: hold } = this.#options;
-      const parts = shards.map((shard): ShardPart => ({
+      const { start } = this.#range;
+      const parts = this.#shards.map((shard): ShardPart => ({
         shard,
-        held: hold(),
+        held: this.#call.part(),
         items: [],
         at: 0,
         start,
@@ -142,12 +141,12 @@ export class MergedScan {
     if (!part.hasMore) {
       return;
     }
-    const { service, end, keysOnly, consistency, context } = this.#options;
+    const { end, keysOnly, consistency } = this.#range;
     if (end !== null && Buffer.compare(part.start, end) >= 0) {
       part.hasMore = false;
       return;
     }
-    const { value } = await service.queryShard(
+    const value = await this.#guard.queryShard(
       part.shard,
       {
         type: "scan",
@@ -158,11 +157,8 @@ export class MergedScan {
         keysOnly,
       },
       consistency,
-      { ...context(), hold: part.held.hold },
+      { ...this.#call.step(), hold: part.held.hold },
     );
-    if (value.type !== "scan") {
-      throw new InvariantViolation(`a scan was answered with ${value.type}`);
-    }
     const last = value.items.at(-1);
     part.items = value.items;
     part.at = 0;

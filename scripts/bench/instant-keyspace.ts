@@ -1,0 +1,44 @@
+import { newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { ShardId } from "../../cluster/types.ts";
+import type { AccessControl } from "../../server/access/access-control.ts";
+import { AuditLog } from "../../server/access/audit-log.ts";
+import { Budget } from "../../server/budget/budget.ts";
+import { defaultConfig } from "../../server/config/config.ts";
+import { Keyspace } from "../../server/keyspace/keyspace.ts";
+import type { Router } from "../../server/routing/router.ts";
+import { systemTimers as timers } from "../../server/runtime/timers.ts";
+
+/** Stands for a part of a node that a benchmark does not call. */
+export function unused(): never {
+  throw new Error("this benchmark only reads and writes keys");
+}
+
+/** Returns a keyspace without a cluster, whose shards answer with the given functions. */
+export function instantKeyspace(access: AccessControl, answers: Pick<Router, "execute" | "query">) {
+  const config = defaultConfig();
+  const audit = new AuditLog({ output: null, withData: false, onDenied: () => {}, timers });
+  const budget = new Budget(config);
+  const keyspace = new Keyspace({
+    router: {
+      ...answers,
+      hasTable: true,
+      featureLevel: newestFeatureLevel,
+      shardOf: () => ShardId(1),
+      shardsOf: unused,
+      queryShard: unused,
+    },
+    known: Promise.resolve(),
+    watches: { watch: unused },
+    locks: { acquire: unused },
+    takes: { take: unused },
+    access,
+    audit,
+    budget,
+    limits: config,
+    leaderAddress: () => null,
+    onRefused: () => {},
+    clock: () => performance.now(),
+    timers,
+  });
+  return { keyspace, access, audit, budget, config };
+}

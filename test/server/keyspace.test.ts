@@ -1,0 +1,107 @@
+import assert from "node:assert/strict";
+import { after, before, describe, test } from "node:test";
+import { Revision } from "../../cluster/types.ts";
+import type { CommandRequest } from "../../server/keyspace/operations.ts";
+import { make } from "../support/shard-harness.ts";
+import { MemoryAccess } from "./memory-access.ts";
+import { startServer, type TestServer } from "./support.ts";
+
+const bytes = (text: string) => Buffer.from(text);
+const linearizable = { type: "linearizable" } as const;
+
+describe("the keyspace applies its rules without HTTP", () => {
+  let server: TestServer;
+  const execute = (request: CommandRequest) => server.keyspace.execute(request, server.call());
+  /** Returns a key that is not on the shard of `key`. */
+  const awayFrom = (key: string): string => {
+    const shardOf = (name: string) => server.service.shardOf(bytes(name));
+    return ["b", "c", "d", "e", "f", "g"].find((each) => shardOf(each) !== shardOf(key)) ?? key;
+  };
+
+  before(async () => {
+    server = await startServer({ keyBytesMax: 8, valueBytesMax: 4 });
+  });
+  after(() => server.close());
+
+  test("a command and a query need no shard, and have typed results", async () => {
+    const { value } = await server.keyspace.execute(make.put("a", "1"), server.call());
+    assert.equal(value.result.created, true);
+    const query = { type: "get", key: bytes("a") } as const;
+    const read = await server.keyspace.query(query, linearizable, server.call());
+    assert.equal(read.value.record?.modRevision, value.result.revision);
+  });
+
+  test("a failed condition is an error with the present state of the key", async () => {
+    const { value } = await server.keyspace.execute(make.put("a", "1"), server.call());
+    await assert.rejects(execute({ ...make.put("a", "2"), condition: { type: "absent" } }), (e) => {
+      const { code, options } = e as { code: string; options: { current: { version: number } } };
+      return code === "precondition_failed" && options.current.version === value.result.version;
+    });
+  });
+
+  test("keys and values beyond the limits are refused in every operation", async () => {
+    const [key, call] = [bytes("123456789"), server.call()];
+    const tooLong = { code: "key_too_long" };
+    const { keyspace } = server;
+    const large = make.put("a", "12345");
+    const branches = { type: "transaction", compares: [], success: [], fence: null } as const;
+    const batch = { consistency: linearizable, fence: null, idempotency: null };
+    const wanted = { owner: "o", ttlMs: 1, waitMs: 0, value: bytes(""), token: null, stays: false };
+    await assert.rejects(execute(make.put("", "v")), { code: "bad_key" });
+    await assert.rejects(execute({ type: "group_end", group: key }), tooLong);
+    await assert.rejects(keyspace.query({ type: "get", key }, linearizable, call), tooLong);
+    await assert.rejects(keyspace.acquireLock({ ...wanted, lock: key }, call), tooLong);
+    await assert.rejects(keyspace.takeKey({ ...wanted, prefix: key }, call), tooLong);
+    await assert.rejects(execute(large), { code: "value_too_large" });
+    await assert.rejects(execute({ ...branches, failure: [large] }), /value of failure 0/);
+    await assert.rejects(keyspace.batch({ ...batch, operations: [large] }, call), /operation 0/);
+  });
+
+  test("an append stops at the node's limit of values", async () => {
+    const append = { ...make.put("long", "123"), type: "append", ttlMs: "keep" } as const;
+    await execute(append);
+    await assert.rejects(execute(append), { code: "value_too_large" });
+  });
+
+  test("the key, its fence and its TTL group must be on one shard", async () => {
+    const away = bytes(awayFrom("a"));
+    const put = make.put("a", "v");
+    const crossShard = { code: "cross_shard" };
+    await assert.rejects(execute({ ...put, ttlMs: { group: away } }), crossShard);
+    await assert.rejects(
+      execute({ ...put, fence: { lock: away, token: Revision(1) } }),
+      crossShard,
+    );
+    const query = { type: "get_many", keys: [bytes("a"), away], bytesMax: 9 } as const;
+    await assert.rejects(server.keyspace.query(query, linearizable, server.call()), crossShard);
+  });
+
+  test("a command waits for the feature that it needs", async (context) => {
+    const { featureLevel } = server.service;
+    context.after(() => (server.service.featureLevel = featureLevel));
+    server.service.featureLevel = 1;
+    await execute(make.put("a", "v"));
+    const keep = { type: "group_keep", group: bytes("g"), ttlMs: 1000 } as const;
+    await assert.rejects(execute(keep), { code: "upgrade_pending" });
+  });
+});
+
+test("a call without a token is refused when the cluster needs one", async (context) => {
+  const access = new MemoryAccess();
+  access.administrator("root");
+  const server = await startServer({}, { access: access.control });
+  context.after(() => server.close());
+  await assert.rejects(server.keyspace.execute(make.put("a", "v"), server.call()), {
+    code: "unauthenticated",
+  });
+});
+
+test("calls of another protocol count toward the same limit as those of HTTP", async (context) => {
+  const server = await startServer({ inflightRequestsMax: 1 });
+  context.after(() => server.close());
+  const call = server.call();
+  assert.equal(call.admit(0), null);
+  assert.equal((await server.request({ url: "/v1/kv/a" })).statusCode, 503);
+  call.end();
+  assert.equal((await server.request({ url: "/v1/kv/a" })).statusCode, 404);
+});
