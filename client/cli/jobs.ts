@@ -141,6 +141,7 @@ async function follow(input: Input, caller: Caller, first: Job): Promise<Job> {
   const progress = startProgress(`Job ${job.id}`, job.moves);
   while (job.state === "running" || job.state === "cancelling") {
     if (job.waiting !== shown && job.waiting !== "") {
+      progress.end();
       note(`job ${job.id} waits: ${job.waiting}`);
     }
     shown = job.waiting;

@@ -5,7 +5,7 @@ import { timeText } from "./output.ts";
 export interface Progress {
   /** Adds to the count. Pass `position` if the total has another unit, such as bytes. */
   advance(count: number, position?: number): void;
-  /** Removes the bar. */
+  /** Removes the bar, so that other text can be printed. */
   end(): void;
 }
 

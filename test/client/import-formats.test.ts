@@ -75,6 +75,7 @@ describe("import names the line and the cause of", () => {
     "a nested object": ['{"a":"b",\n"c":{"d":1}}', /line 2: the value of "c" must be text/],
     "an object that is cut off": ['{"a":"b",\n"c":"d"', /line 2: .* end of the file/],
     "a list that is cut off": ['[{"key":"a","flags":0,"value":""}\n', /line 2: .* end of the file/],
+    "an indented object": ['[{\n"key":"a",\n"flags":0\n"value":""}]', /line 4: not valid JSON/],
     "a list that may be base64": ['[{"key":"a","value":"abcd"}]', /line 1: use --format consul/],
     "a row with too many cells": ['key,value\r\na,"1\r\n2"\r\n\r\nb,1,5', /line 5: .* has 3/],
     "a row with too few cells": ["key,value\na", /line 2: .* has 1/],

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { writeFile } from "node:fs/promises";
-import { createServer } from "node:http";
+import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { Readable } from "node:stream";
@@ -86,13 +86,13 @@ async function store(url: string, { route, key, value, type, ttl }: Write): Prom
   assert.ok(answer.ok && !body.includes('"code"'), `${route} ${type}: ${body}`);
 }
 
-/** Starts a proxy. `fate` decides for each batch of puts whether it is answered, lost or refused. */
+/** Starts a proxy. `fate` decides what happens to each batch of puts. */
 async function startProxy(
   context: TestContext,
   url: string,
   fate: (body: string) => "answered" | "lost" | "failed",
 ): Promise<string> {
-  const server = createServer(async (request, response) => {
+  const pass = async (request: IncomingMessage, response: ServerResponse) => {
     const body = await buffer(request);
     if (request.url?.startsWith("/v1/cluster") === true) {
       return void response.writeHead(404).end();
@@ -111,7 +111,8 @@ async function startProxy(
     void (what === "lost"
       ? request.socket.destroy()
       : response.writeHead(answer.status).end(answered));
-  });
+  };
+  const server = createServer((request, response) => void pass(request, response));
   await once(server.listen(0, "127.0.0.1"), "listening");
   context.after(() => server.close().closeAllConnections());
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;

@@ -67,6 +67,9 @@ export async function* readCsv(
         throw place.error(`there are two columns ${quoted(twice)}`);
       }
     } else if (cells.some((cell) => cell.trim() !== "")) {
+      if (/^\s|\s$/.test(cells[names.indexOf("key")] ?? "")) {
+        reading.warn("some keys begin or end with a space, which is part of the key");
+      }
       yield itemOf(cells, names, place);
     }
   }

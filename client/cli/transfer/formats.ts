@@ -4,7 +4,7 @@ import { UsageError } from "../input.ts";
 import { decodeStream, FileError, lineFeedsIn } from "../text-file.ts";
 import { findHeader, readCsv } from "./csv.ts";
 import { assignment, comment, readEnv } from "./env.ts";
-import { Place, type Item, type Reading } from "./items.ts";
+import { Place, quoted, type Item, type Reading } from "./items.ts";
 import { readConsul, readEtcd, readExport, readObject } from "./json-formats.ts";
 import { JsonReader } from "./json-reader.ts";
 
@@ -70,20 +70,23 @@ async function recognise(head: string, reading: Reading): Promise<FileFormat> {
   if (/^(\{|\[\s*[{\]]|$)/.test(text)) {
     return recogniseJson(text, place);
   }
+  if (/\.[ct]sv$/i.test(reading.name)) {
+    return "csv";
+  }
   const first = text.split(/[\r\n]/).find((line) => !comment.test(line));
   const isEnv = first === undefined || assignment.test(first);
   // Excel can write the delimiter into a first line, such as `sep=;`.
   if (isEnv && !/^sep=.$/.test(first ?? "")) {
     return "env";
   }
-  if (findHeader(head) !== null || /\.[ct]sv$/i.test(reading.name)) {
+  if (findHeader(head) !== null) {
     return "csv";
   }
   if (/\.env$/i.test(reading.name)) {
     return "env";
   }
   throw place.error(
-    `the format is unknown: this is not valid JSON, NAME=value, or CSV with the columns key and value; --format takes ${formatNames}`,
+    `the format is unknown: ${quoted(text.split(/[\r\n]/, 1)[0])} is not valid JSON, NAME=value, or CSV with the columns key and value; --format takes ${formatNames}`,
   );
 }
 
@@ -97,7 +100,7 @@ async function recogniseJson(text: string, place: Place): Promise<FileFormat> {
   if (has("key") && has("mod_revision")) {
     return "etcd";
   }
-  if (has("key") && /\d/.test(starts.get("flags") ?? "")) {
+  if (has("key") && has("flags") && (isArray || starts.get("flags") !== '"')) {
     return "consul";
   }
   if (!isArray) {

@@ -3,7 +3,7 @@ import { UsageError, type Input } from "../input.ts";
 import { formatOf, note, printJson } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
-import { fileFormatOf, readItems } from "./formats.ts";
+import { fileFormatOf, readItems, type FileFormat } from "./formats.ts";
 import { keysText, Place, type Item, type Reading } from "./items.ts";
 import { Pass, refusal, type OnConflict, type PassOptions } from "./pass.ts";
 import { Source } from "./source.ts";
@@ -59,7 +59,7 @@ class Import {
   readonly #onConflict: OnConflict;
   readonly #skip: number;
   readonly #prefix: Buffer;
-  readonly #format;
+  readonly #format: FileFormat | undefined;
   readonly #reading: Reading;
   readonly #signal: AbortSignal;
   #writing: Pass | null = null;
@@ -120,7 +120,7 @@ class Import {
     });
     // Only the cluster knows its limits.
     for (const item of new Set(Object.values(largest))) {
-      const error = await this.#target.sizeError(item);
+      const error = await this.#target.probe(item);
       if (error !== null) {
         throw refusal(this.#source.name, item, error);
       }

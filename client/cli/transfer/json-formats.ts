@@ -27,9 +27,9 @@ export async function* readExport(
     count++;
     last = place;
     unended += fields["export_start"] === true ? 1 : 0;
-    if (typeof fields["export_count"] === "number") {
+    if (fields["export_count"] !== undefined) {
       unended--;
-      exported = (exported ?? 0) + fields["export_count"];
+      exported = (exported ?? 0) + Number(fields["export_count"]);
     }
   }
   if (unended > 0) {
@@ -51,7 +51,7 @@ export async function* readConsul(
   for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
     // Consul's HTTP API has the same names with capitals.
     const { key = fields["Key"], value = fields["Value"], flags = fields["Flags"] } = fields;
-    if ((flags ?? 0) !== 0) {
+    if (Number(flags ?? 0) !== 0) {
       reading.warn("some keys have flags, which are not stored");
     }
     yield bytesItem(place.text(key, "key"), value, place);

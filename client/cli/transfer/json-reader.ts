@@ -112,12 +112,16 @@ export class JsonReader {
     try {
       return JSON.parse(text);
     } catch (error) {
-      const isCut = !isWhole && /^["[{]/.test(text);
-      const reason = (error as Error).message.replace(
-        /( in JSON)? at position.*|, (\.\.\.)?".*/s,
-        "",
-      );
-      throw this.#error(isCut ? "the value that begins here does not end" : reason);
+      if (text === "" || (!isWhole && /^["[{]/.test(text))) {
+        throw this.#error(
+          text === "" ? "a value is missing" : "the value that begins here does not end",
+        );
+      }
+      const { message } = error as Error;
+      // In an indented object, the mistake is on a later line than the opening brace.
+      const position = /^\{\s*\n/.test(text) ? /at position (\d+)/.exec(message)?.[1] : 0;
+      this.#line += lineFeedsIn(text.slice(0, Number(position ?? 0)));
+      throw this.#error(message.replace(/( in JSON)? at position.*|, (\.\.\.)?".*/s, ""));
     }
   }
 

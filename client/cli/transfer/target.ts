@@ -16,9 +16,9 @@ type Result = Entry | null | FlotillaError;
 /** Maximum size of the keys and values in one batch. A larger value is stored by itself. */
 export const bytesPerBatch = 1024 * 1024;
 const pauseMs = 200;
+const nothing = new Uint8Array();
 /** A revision that no key has. */
 const noRevision = String(Number.MAX_SAFE_INTEGER);
-const sizeCodes = ["key_too_long", "value_too_large", "body_too_large"];
 
 /**
  * The cluster that receives an import. Batches have no idempotency keys: a large import would use
@@ -62,10 +62,10 @@ export class Target {
     );
   }
 
-  /** Returns the error if the cluster refuses the size of a key or its value. Changes nothing. */
-  async sizeError({ key, value }: Item): Promise<FlotillaError | null> {
+  /** Returns the error that a put would get, for example for its size. Changes nothing. */
+  async probe({ key, value }: Item): Promise<FlotillaError | null> {
     const result = await this.#alone({ op: "put", key, value, ifRevision: noRevision });
-    return hasCode(result, ...sizeCodes) ? result : null;
+    return result instanceof FlotillaError && result.code !== "precondition_failed" ? result : null;
   }
 
   async #created(item: Item, result: Result): Promise<Outcome> {
@@ -163,8 +163,6 @@ export class Target {
     return orError(caller.call({ method: "PUT", kind: "repeatable", ...request }).then(() => null));
   }
 }
-
-const nothing = new Uint8Array();
 
 function putOf({ key, value, contentType, ttlMs }: Item): Operation & PutOperation {
   return { op: "put", key, value, contentType, ...(ttlMs === null ? {} : { ttl: ttlMs }) };
