@@ -5,6 +5,7 @@ import { setImmediate } from "node:timers/promises";
 import { Flotilla as BrowserFlotilla } from "../../client/browser.ts";
 import { Flotilla, type Mirror } from "../../client/index.ts";
 import { startServer } from "../server/support.ts";
+import { wakes } from "../support/settled.ts";
 import { put, sends, startScriptedNode } from "./scripted-node.ts";
 
 test("A watch goes on after the last event when its connection ends", async (context) => {
@@ -81,12 +82,12 @@ describe("With a server,", () => {
     assert.deepEqual(warnings, []);
   });
 
-  test("a read can wait until its key exists", async (context) => {
+  test("a read can wait until its key exists", wakes, async (context) => {
     const server = await startServer();
     context.after(() => server.close());
     const { url } = await server.listen();
     await using client = new Flotilla({ endpoints: url });
-    const reading = client.get("later", { wait: "20s" });
+    const reading = client.get("later", { wait: "60s" });
     assert.equal(await client.get("later"), null);
     await client.put("later", "now");
     assert.equal((await reading)?.text(), "now");

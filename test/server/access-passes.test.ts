@@ -3,6 +3,7 @@ import { describe, test, type TestContext } from "node:test";
 import { eventually } from "../support/eventually.ts";
 import { readEvents, type SseEvent } from "../support/sse.ts";
 import { MemoryAccess } from "./memory-access.ts";
+import { wakes } from "../support/settled.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 /**
@@ -121,12 +122,12 @@ describe("an open request ends when its client loses the right to it", () => {
     assert.equal((await fetch(`${url}/v1/kv/a`, { headers })).status, 401);
   });
 
-  test("requests without a token, when the cluster is secured", async (context) => {
+  test("requests without a token, when the cluster is secured", wakes, async (context) => {
     const access = new MemoryAccess();
     const server = await startServer({}, { access: access.control });
     context.after(() => server.close());
     const { url } = await server.listen();
-    const poll = fetch(`${url}/v1/kv/later?wait=30s&timeout=30s`);
+    const poll = fetch(`${url}/v1/kv/later?wait=60s&timeout=60s`);
     await watching(server, 1);
     access.administrator("root");
     assert.equal((await poll).status, 401);

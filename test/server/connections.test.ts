@@ -6,6 +6,7 @@ import { connect as connectWithTls } from "node:tls";
 import { type LiveCertificate, parseCertificate } from "../../cluster/transport/certificate.ts";
 import { Authority } from "../../scripts/lib/authority.ts";
 import type { RequestObserver } from "../../server/telemetry/request-observer.ts";
+import { wakes } from "../support/settled.ts";
 import { startServer } from "./support.ts";
 
 const MiB = 1024 * 1024;
@@ -65,7 +66,7 @@ function connectionTests(isSecure: boolean): void {
     await server.close();
   });
 
-  test("an idle connection is closed, but not while its request waits for longer", async () => {
+  test("an idle connection is closed, but not while its request waits", wakes, async () => {
     const server = await startServer({ keepAliveTimeoutMs: 1 }, { certificate: await certificate });
     const { port } = await server.listen();
     const [idle, waiting] = [connect(port), connect(port)];

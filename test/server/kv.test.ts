@@ -3,6 +3,7 @@ import { randomBytes } from "node:crypto";
 import { after, before, describe, test } from "node:test";
 import { Revision, ShardId } from "../../cluster/types.ts";
 import { parseSession, sessionToken } from "../../server/http/forms/session-token.ts";
+import { wakes } from "../support/settled.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 describe("keys over HTTP", () => {
@@ -392,9 +393,9 @@ describe("keys over HTTP", () => {
     server.service.intercept = () => {};
   });
 
-  test("a long poll ends with the change", async () => {
+  test("a long poll ends with the change", wakes, async () => {
     const { etag } = (await put("poll", "1")).headers;
-    const url = "/v1/kv/poll?wait=20s";
+    const url = "/v1/kv/poll?wait=60s";
     let reads = 0;
     server.service.intercept = (_context, { type }) => void (reads += type === "get" ? 1 : 0);
     const waiting = server.request({ url, headers: { "if-none-match": String(etag) } });
@@ -418,15 +419,15 @@ describe("keys over HTTP", () => {
     assert.equal(server.keyspace.admission.load.watchers, 0);
   });
 
-  test("a long poll without a condition waits for the key to exist", async () => {
-    const waiting = server.request({ url: "/v1/kv/awaited?wait=20s" });
+  test("a long poll without a condition waits for the key to exist", wakes, async () => {
+    const waiting = server.request({ url: "/v1/kv/awaited?wait=60s" });
     while (server.service.watcherCount === 0) {
       await new Promise(setImmediate);
     }
     await put("awaited", "here");
     const answer = await waiting;
     assert.deepEqual([answer.statusCode, answer.payload], [200, "here"]);
-    assert.equal((await server.request({ url: "/v1/kv/awaited?wait=20s" })).payload, "here");
+    assert.equal((await server.request({ url: "/v1/kv/awaited?wait=60s" })).payload, "here");
     assert.equal((await server.request({ url: "/v1/kv/never?wait=10ms" })).statusCode, 404);
     const headers = { "if-match": "1" };
     const url = "/v1/kv/awaited?wait=1s";
@@ -440,10 +441,10 @@ describe("keys over HTTP", () => {
     assert.equal(unchanged.statusCode, 304);
   });
 
-  test("a long poll ends when the key is deleted", async () => {
+  test("a long poll ends when the key is deleted", wakes, async () => {
     const { etag } = (await put("poll", "4")).headers;
     const headers = { "if-none-match": String(etag) };
-    const waiting = server.request({ url: "/v1/kv/poll?wait=20s", headers });
+    const waiting = server.request({ url: "/v1/kv/poll?wait=60s", headers });
     while (server.service.watcherCount === 0) {
       await new Promise(setImmediate);
     }

@@ -4,6 +4,7 @@ import { ServiceError } from "../../server/api/errors.ts";
 import type { RequestContext } from "../../server/api/service.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import type { Query } from "../../storage/commands/queries.ts";
+import { wakes } from "../support/settled.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 interface Lock {
@@ -69,7 +70,7 @@ describe("a request that waits for a lock", () => {
    * Sends a request over a real connection. The returned function closes the connection, and waits
    * until the server has noticed.
    */
-  const acquireAndVanish = (owner: string, query = "?wait=20s") => {
+  const acquireAndVanish = (owner: string, query = "?wait=60s") => {
     const connection = new AbortController();
     const closed = new Promise<void>((resolve) => {
       server.app.fastify.server.once("request", (_request, response) =>
@@ -98,7 +99,7 @@ describe("a request that waits for a lock", () => {
   const release = (owner: string) =>
     server.request({ method: "DELETE", url: `/v1/locks/l?owner=${owner}` });
 
-  test("sends nothing until it has got the lock, however long the queue is", async () => {
+  test("sends nothing until it has got the lock, however long the queue is", wakes, async () => {
     const sent: string[] = [];
     server.service.intercept = ({ requestId }, { type }) => {
       if (requestId.startsWith("by-w")) {
@@ -107,7 +108,7 @@ describe("a request that waits for a lock", () => {
     };
     await acquire("holder");
     const names = Array.from({ length: 100 }, (_, at) => `w${at}`);
-    const answers = names.map((name) => acquire(name, "?wait=20s"));
+    const answers = names.map((name) => acquire(name, "?wait=60s"));
     await isQueued("w99");
     for (let round = 0; round < 100; round++) {
       await server.request({ method: "PUT", url: "/v1/kv/k", payload: "value" });
@@ -164,7 +165,7 @@ describe("a request that waits for a lock", () => {
     ["before it is told that it has the lock", "lock_acquire", "nobody"],
     ["while it claims the lock", "lock_keep_alive", "holder"],
   ] as const) {
-    test(`leaves nothing behind when its client vanishes ${when}`, async () => {
+    test(`leaves nothing behind when its client vanishes ${when}`, wakes, async () => {
       if (before === "holder") {
         await acquire("holder");
       }
@@ -204,13 +205,13 @@ describe("a request that waits for a lock", () => {
     assert.equal((await look()).holder?.token, token);
   });
 
-  test("ends when another request of the same owner takes its place, and does not disturb that request", async () => {
+  test("ends without harm when a request of the same owner takes its place", wakes, async () => {
     await acquire("holder");
-    const first = acquire("w", "?wait=20s");
+    const first = acquire("w", "?wait=60s");
     await isQueued("w");
-    const later = acquire("later", "?wait=20s");
+    const later = acquire("later", "?wait=60s");
     await isQueued("later");
-    const second = acquire("w", "?wait=20s");
+    const second = acquire("w", "?wait=60s");
     assert.equal((await first).statusCode, 423);
     assert.deepEqual(await owners(), ["holder", "w", "later"]);
     await release("holder");
@@ -221,7 +222,7 @@ describe("a request that waits for a lock", () => {
     assert.equal((await later).statusCode, 200);
   });
 
-  test("continues when claiming the lock fails, and claims it later", async () => {
+  test("continues when claiming the lock fails, and claims it later", wakes, async () => {
     await acquire("holder");
     let failed = 0;
     server.service.intercept = (_context, { type }) => {
@@ -230,7 +231,7 @@ describe("a request that waits for a lock", () => {
         throw new ServiceError("no_leader", "for a test");
       }
     };
-    const answer = acquire("w", "?wait=20s");
+    const answer = acquire("w", "?wait=60s");
     await isQueued("w");
     await release("holder");
     assert.equal((await answer).statusCode, 200);

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
+import { wakes } from "../support/settled.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 interface Lock {
@@ -136,24 +137,28 @@ describe("locks over HTTP", () => {
     assert.equal(other.json<{ holder: { owner: string } }>().holder.owner, "a");
   });
 
-  test("releasing hands the lock to the next in the queue, with a higher token", async () => {
-    const { token } = (await acquire("queue", "a")).json<{ token: string }>();
-    const waiting = acquire("queue", "b", "?wait=20s");
-    while ((await look("queue")).waiters.length < 1) {
-      await new Promise(setImmediate);
-    }
-    assert.equal((await release("queue", "a", "1")).statusCode, 412);
-    assert.equal((await release("queue", "a", token)).statusCode, 200);
-    const next = await waiting;
-    assert.equal(next.statusCode, 200);
-    assert.ok(BigInt(next.json<{ token: string }>().token) > BigInt(token));
-  });
+  test(
+    "releasing hands the lock to the next in the queue, with a higher token",
+    wakes,
+    async () => {
+      const { token } = (await acquire("queue", "a")).json<{ token: string }>();
+      const waiting = acquire("queue", "b", "?wait=60s");
+      while ((await look("queue")).waiters.length < 1) {
+        await new Promise(setImmediate);
+      }
+      assert.equal((await release("queue", "a", "1")).statusCode, 412);
+      assert.equal((await release("queue", "a", token)).statusCode, 200);
+      const next = await waiting;
+      assert.equal(next.statusCode, 200);
+      assert.ok(BigInt(next.json<{ token: string }>().token) > BigInt(token));
+    },
+  );
 
-  test("a waiting client that goes away leaves the queue", async () => {
+  test("a waiting client that goes away leaves the queue", wakes, async () => {
     await acquire("left", "a");
     const { url } = await server.listen();
     const abort = new AbortController();
-    const waiting = fetch(`${url}/v1/locks/left?wait=20s`, {
+    const waiting = fetch(`${url}/v1/locks/left?wait=60s`, {
       method: "POST",
       headers: { "content-type": "application/json" },
       body: JSON.stringify({ owner: "b", ttl: "60s" }),

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { afterEach, beforeEach, describe, test } from "node:test";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
+import { wakes } from "../support/settled.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 interface Job {
@@ -89,10 +90,10 @@ describe("Queues over HTTP", () => {
     assert.equal(again.headers["flotilla-replayed"], "true");
   });
 
-  test("takers that wait are woken by new and by returned keys, each by one", async () => {
-    const takers = [take("wait=10s"), take("wait=10s"), take("wait=10s&ttl=5s")];
+  test("takers that wait are woken by new and by returned keys, each by one", wakes, async () => {
+    const takers = [take("wait=60s"), take("wait=60s"), take("wait=60s&ttl=5s")];
     await waiting(3);
-    assert.equal((await take("wait=10s")).json()["code"], "too_many_watchers");
+    assert.equal((await take("wait=60s")).json()["code"], "too_many_watchers");
     const got: Job[] = [];
     takers.forEach((taker) => void taker.then((answer) => got.push(answer.json<Job>())));
     for (const [at, key] of ["{q}/1", "{q}/2", "{q}/3"].entries()) {
@@ -105,18 +106,18 @@ describe("Queues over HTTP", () => {
       got.map(({ key }) => key),
       ["{q}/1", "{q}/2", "{q}/3"],
     );
-    const last = take("wait=10s");
+    const last = take("wait=60s");
     await waiting(1);
     server.service.advance(60_000);
     assert.equal((await last).statusCode, 200);
     await waiting(0);
   });
 
-  test("a wait ends with 404, or with the connection", async () => {
+  test("a wait ends with 404, or with the connection", wakes, async () => {
     assert.equal((await take("wait=20ms")).json()["code"], "queue_empty");
     const { url } = await server.listen();
     const leaving = new AbortController();
-    const gone = fetch(`${url}/v1/queues/%7Bq%7D/?wait=10s`, {
+    const gone = fetch(`${url}/v1/queues/%7Bq%7D/?wait=60s`, {
       method: "POST",
       signal: leaving.signal,
     });

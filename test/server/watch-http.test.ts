@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { get, type IncomingMessage } from "node:http";
 import { afterEach, beforeEach, describe, test } from "node:test";
 import { EventSource } from "eventsource";
+import { wakes } from "../support/settled.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 interface Event {
@@ -280,7 +281,7 @@ describe("watching over HTTP", () => {
     await watched(0);
   });
 
-  test("closing the server ends streams and long polls at once", async () => {
+  test("closing the server ends streams and long polls at once", wakes, async () => {
     const reader = await Reader.open(`${base}/v1/watch`);
     const { etag } = (await put("p", "1")).headers;
     const poll = fetch(`${base}/v1/kv/p?wait=60s`, { headers: { "if-none-match": String(etag) } });

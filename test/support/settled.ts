@@ -16,3 +16,9 @@ export async function settlesAtOnce(promise: Promise<unknown>): Promise<boolean>
   };
   return Promise.race([promise.then(() => true), iterate()]);
 }
+
+/**
+ * Options for a test whose request has `wait=60s` and must be woken. The test fails before the wait
+ * can end by itself.
+ */
+export const wakes = { timeout: 40_000 };
