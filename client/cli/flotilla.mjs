@@ -40,7 +40,10 @@ function followLauncher() {
 }
 
 followLauncher();
-if (!existsSync(sources)) {
+if (!existsSync(sources) && !existsSync(compiled)) {
+  console.error("flotilla was installed without its build script: allow it, or install a tarball");
+  process.exitCode = 1;
+} else if (!existsSync(sources)) {
   nodeModule.enableCompileCache?.();
   await import(compiled.href);
 } else if (process.features.typescript) {
