@@ -15,6 +15,8 @@ export const folderFilesMax = 24;
 export const topEntriesMax = 22;
 /** Maximum median length of the shipped files. */
 export const medianLinesMax = 150;
+/** Maximum width of a table in a Markdown file. */
+export const tableColumnsMax = 120;
 
 const shipped = /^(client|cluster|server|storage)\//;
 
@@ -30,6 +32,8 @@ export const treeRules = {
   layoutTables: checkLayoutTables,
   /** Links in Markdown files must lead to an existing file, folder or heading. */
   links: checkLinks,
+  /** Tables in Markdown files must be readable in an editor. */
+  tableWidth: checkTableWidth,
 } satisfies Record<
   string,
   (files: readonly SourceFile[], parsed: readonly ParsedFile[]) => readonly Finding[]
@@ -176,6 +180,21 @@ function checkLinks(files: readonly SourceFile[]): readonly Finding[] {
         });
       }),
     );
+}
+
+function checkTableWidth(files: readonly SourceFile[]): readonly Finding[] {
+  const what = `a table is wider than ${tableColumnsMax} columns: shorten it, or write a list`;
+  return files
+    .filter(({ path }) => path.endsWith(".md"))
+    .flatMap(({ path, text }) => {
+      const isWide = text
+        .split("\n")
+        .map((line) => /^\s*\|/.test(line) && line.length > tableColumnsMax);
+      // Prettier aligns the rows of a table, so report only the first of them.
+      return isWide.flatMap((wide, index) =>
+        wide && isWide[index - 1] !== true ? [{ path, line: index + 1, what }] : [],
+      );
+    });
 }
 
 /** Returns the anchors of a page's headings, as GitHub generates them. */

@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { join, relative, sep } from "node:path";
 import { describe, test } from "node:test";
 import type { SourceFile } from "./tidy-syntax.ts";
-import { folderFilesMax, medianLinesMax, topEntriesMax } from "./tidy-tree.ts";
+import { folderFilesMax, medianLinesMax, tableColumnsMax, topEntriesMax } from "./tidy-tree.ts";
 import { checkTidy, columnsMax, fileLinesMax, functionLinesMax } from "./tidy.ts";
 import type { Rule, Violation } from "./tidy.ts";
 
@@ -71,6 +71,7 @@ describe("In this repository,", () => {
     readmes: "every folder explains itself in a README.md",
     layoutTables: "README.md and CONTRIBUTING.md list the folders that there are",
     links: "links between pages lead somewhere",
+    tableWidth: `no table is wider than ${tableColumnsMax} columns`,
   };
   for (const [rule, sentence] of Object.entries(sentences)) {
     test(sentence, () => {
@@ -408,6 +409,14 @@ describe("A planted violation in the tree is found:", () => {
     assert.deepEqual(lacks("`server/`", "`test/`", "`attic/`"), [
       "README.md: the layout table lists attic/, which does not exist",
     ]);
+  });
+
+  test("a table with one column too many", () => {
+    const wide = (text: string): number => foundInTree("tableWidth", { "a.md": text }).length;
+    const table = (columns: number): string => `| ${"a".repeat(columns - 4)} |\n`.repeat(3);
+    assert.equal(wide(table(tableColumnsMax)), 0);
+    assert.equal(wide(table(tableColumnsMax + 1)), 1);
+    assert.equal(wide("a ".repeat(tableColumnsMax)), 0);
   });
 
   test("a link that leads nowhere", () => {
