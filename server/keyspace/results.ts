@@ -26,7 +26,7 @@ export function successOf<Type extends Command["type"]>(
   type: Type,
   served: Served<CommandOutcome>,
 ): Executed<Type> {
-  const refusal = refusalOf(type, served);
+  const refusal = refusalOf(type, served) ?? retryRefusalOf(served);
   if (refusal !== null) {
     throw refusal;
   }
@@ -38,7 +38,7 @@ function refusalOf(
   type: Command["type"],
   { value, shard }: Served<CommandOutcome>,
 ): ServiceError | null {
-  const { result, revision } = value;
+  const { result } = value;
   switch (result.type) {
     case "condition_failed":
       return new ServiceError(
@@ -78,6 +78,15 @@ function refusalOf(
         "the TTL group has reached its maximum number of keys; use several groups",
         { shard },
       );
+    default:
+      return null;
+  }
+}
+
+/** Returns the error for a result that any repeated command can have, or null. */
+function retryRefusalOf({ value, shard }: Served<CommandOutcome>): ServiceError | null {
+  const { result, revision } = value;
+  switch (result.type) {
     case "idempotency_mismatch":
       return new ServiceError(
         "idempotency_mismatch",
