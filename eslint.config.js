@@ -9,6 +9,10 @@ export default tseslint.config(
     ignores: ["dist/", "node_modules/", "coverage/", ".data/", "bench-results/", "chaos-results/"],
   },
   {
+    files: ["**/*.mjs"],
+    rules: { curly: "error", eqeqeq: "error", "no-unused-vars": "error" },
+  },
+  {
     files: ["**/*.ts", "server/http/dashboard/page/*.js"],
     extends: [tseslint.configs.base],
     languageOptions: { parserOptions: { projectService: true } },

@@ -1,9 +1,11 @@
-// Runs the tests of one tier: `node test/run.ts quick|system [--list]`. See README.md.
+// Runs the tests of one tier. `--list` only prints its files. `--beside SCRIPT` also runs an npm
+// script such as `lint` meanwhile, which uses the processor time that waiting tests leave.
 import { pipeline } from "node:stream/promises";
 import { run } from "node:test";
 import { spec } from "node:test/reporters";
 import { parseArgs } from "node:util";
 import { runProgram } from "../scripts/lib/program.ts";
+import { run as runCommand } from "./ops/support/run.ts";
 import { root, type Stage, stagesOf, type Tier } from "./tiers.ts";
 
 /** Time limit of a test that has none of its own. It is generous, because machines can be busy. */
@@ -53,32 +55,54 @@ export async function runStage(
   return { hasFailed, skipped };
 }
 
+/** Runs npm scripts one after another. Resolves to a report for each one that has failed. */
+async function runScripts(names: readonly string[]): Promise<readonly string[]> {
+  const reports: string[] = [];
+  for (const name of names) {
+    const options = { cwd: root, timeoutMs: 20 * 60_000 };
+    const { code, stdout, stderr } = await runCommand("npm", ["run", "--silent", name], options);
+    if (code !== 0) {
+      reports.push(`${stdout}${stderr}\nnpm run ${name} has failed`);
+    }
+  }
+  return reports;
+}
+
 async function main(): Promise<void> {
   const { values, positionals } = parseArgs({
     allowPositionals: true,
-    options: { list: { type: "boolean", default: false } },
+    options: {
+      list: { type: "boolean", default: false },
+      beside: { type: "string", multiple: true, default: [] },
+    },
   });
   const [tier] = positionals;
   if ((tier !== "quick" && tier !== "system") || positionals.length > 1) {
-    throw new Error("usage: node test/run.ts quick|system [--list]");
+    throw new Error("usage: node test/run.ts quick|system [--list] [--beside SCRIPT]...");
   }
   const stages = stagesOf(tier);
   if (values.list) {
     console.log(stages.flatMap(({ files }) => files).join("\n"));
     return;
   }
+  const scripts = runScripts(values.beside);
   const outcomes: Outcome[] = [];
   for (const stage of stages) {
     outcomes.push(await runStage(stage, testMinutesMax[tier] * 60_000, process.stdout));
   }
   const skipped = outcomes.flatMap((outcome) => outcome.skipped);
   skipped.forEach((line) => console.log(`skipped: ${line}`));
+  const failures = [...(await scripts)];
   if (outcomes.some(({ hasFailed }) => hasFailed)) {
-    throw new Error(`${tier} tests have failed: see "failing tests" above`);
+    failures.push(`${tier} tests have failed: see "failing tests" above`);
   }
   if (skipped.length > 0 && process.env["FLOTILLA_TEST_SKIPS"] === "fail") {
-    throw new Error("tests were skipped, and FLOTILLA_TEST_SKIPS=fail forbids that");
+    failures.push("tests were skipped, and FLOTILLA_TEST_SKIPS=fail forbids that");
   }
+  if (failures.length > 0) {
+    throw new Error(failures.join("\n"));
+  }
+  values.beside.forEach((name) => console.log(`npm run ${name} has passed`));
 }
 
 if (import.meta.main) {
