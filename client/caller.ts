@@ -4,7 +4,15 @@ import { NotDoneError, OutcomeUnknownError, type Failure } from "./errors.ts";
 import { Session } from "./session.ts";
 import { limit, milliseconds, now, sleep, type Duration } from "./time.ts";
 import { ConnectError, type HttpAnswer, type Transport } from "./transport.ts";
-import { answerNames, headerNames, parseDocument, paths, text, type Document } from "./wire.ts";
+import {
+  answerNames,
+  currentNamesOnly,
+  headerNames,
+  parseDocument,
+  paths,
+  text,
+  type Document,
+} from "./wire.ts";
 
 /** Options of a client. */
 export interface FlotillaOptions {
@@ -285,7 +293,7 @@ export class Caller {
     },
   ): Promise<ApiAnswer | Miss> {
     const time = limit(how.limitMs, how.signals);
-    const headers: Record<string, string> = { ...request.headers };
+    const headers: Record<string, string> = { ...currentNamesOnly, ...request.headers };
     if (how.idempotencyKey !== null) {
       headers[headerNames.idempotencyKey] = how.idempotencyKey;
     }
@@ -385,8 +393,9 @@ export class Caller {
   async #ask(url: string, path: string): Promise<Omit<NodeAnswer, "url">> {
     const time = limit(askMs, [this.closing]);
     try {
+      const headers = { ...currentNamesOnly, ...(await this.#identity()) };
       const answer = await this.#transport.send(
-        { method: "GET", url: `${url}${path}`, headers: await this.#identity(), body: null },
+        { method: "GET", url: `${url}${path}`, headers, body: null },
         time.signal,
       );
       return { status: answer.status, body: await answer.bytes() };

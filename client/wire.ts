@@ -40,6 +40,9 @@ export const headerNames = {
   lastEventId: "last-event-id",
 } as const;
 
+/** Asks a node to leave deprecated members and headers out of its answer. */
+export const currentNamesOnly = { [headerNames.accept]: "*/*; deprecated=no" } as const;
+
 /** Headers of answers. */
 export const answerNames = {
   shard: "flotilla-shard",

@@ -3,6 +3,7 @@ import { readFileSync } from "node:fs";
 import { enableCompileCache } from "node:module";
 import { NodeId } from "../cluster/types.ts";
 import { readConfig } from "./config/config.ts";
+import { deprecationWarnings } from "./config/deprecated.ts";
 import { tuneEngine, warmUpQuickly } from "./runtime/engine.ts";
 import { createLog } from "./runtime/log.ts";
 import { systemTimers } from "./runtime/timers.ts";
@@ -38,6 +39,7 @@ async function main(): Promise<void> {
   // A node that joins might not know its id yet.
   const name = isNamed || join.length === 0 ? settings.nodeId : NodeId("new");
   let log = createLog({ node: name, level, format });
+  deprecationWarnings(settings.given).forEach((warning) => log.warn({}, warning));
   const die = (error: unknown, what: string): void => {
     log.fatal({ error }, what);
     process.exit(1);

@@ -105,6 +105,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
     ["telemetry", "looks at all of the above; nothing above looks back"],
     ["elastic", "moves replicas between nodes"],
     ["member", "joins the above to a node that lacks only its HTTP interface"],
+    ["http/deprecated", "names of earlier releases to the current ones and back"],
     ["http/forms", "text of requests to values and back"],
     ["http/kit", "what every route needs"],
     [

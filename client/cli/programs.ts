@@ -1,6 +1,7 @@
 import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
+import { commonOptions } from "./commands.ts";
 import { Exit, exitCodes } from "./failure.ts";
 
 /** Oldest major version of Node.js that can run a node of the cluster. */
@@ -14,6 +15,34 @@ export function packageVersion(): string {
   // The compiled files are one level deeper, in dist/.
   const path = suffix === "ts" ? "../../package.json" : "../../../package.json";
   return String(JSON.parse(readFileSync(new URL(path, import.meta.url), "utf8")).version);
+}
+
+/** Flags of a node in release 200dab47, and the first words of its other flags. */
+const nodeFlags = (
+  "node-id data zone initial-cluster shards replication-factor print-config http- peer- " +
+  "tick- election- heartbeat- request- headers- body- keep- watch- watchers- shutdown- key- " +
+  "value- batch- page- inflight- append- uncommitted- log- row- snapshot- slow-"
+).split(" ");
+
+/**
+ * Returns whether a call without a command starts a node. This is deprecated: in release 200dab47,
+ * `flotilla` was only the node. Its settings are flags, or variables that a service manager sets.
+ */
+export function startsNode(words: readonly string[]): boolean {
+  if (words.length === 0) {
+    const variables = ["FLOTILLA_NODE_ID", "FLOTILLA_DATA", "FLOTILLA_INITIAL_CLUSTER"];
+    // A person at a terminal wants the help.
+    return variables.some((name) => process.env[name]) && !process.stdin.isTTY;
+  }
+  const own = Object.keys(commonOptions).flatMap((flags) => flags.split(/,? /));
+  // Words that are not flags must be their values.
+  const isSetting = (word: string, at: number): boolean =>
+    word.startsWith("--")
+      ? !own.includes(word.replace(/=.*/s, ""))
+      : /^--[^=]+$/.test(words[at - 1] ?? "");
+  const isNodeFlag = (word: string): boolean =>
+    nodeFlags.some((flag) => word.startsWith(`--${flag}`));
+  return words.every(isSetting) && words.some(isNodeFlag);
 }
 
 /**

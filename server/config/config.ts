@@ -4,12 +4,12 @@ import { accessRules, accessSettings } from "./access.ts";
 import { isAddress, isHost, isLoopback, parseAddresses, parseInitialCluster } from "./addresses.ts";
 import { type LogFormat, logFormats, type LogLevel, logLevels } from "../runtime/log.ts";
 import { type MemoryPlan, planMemory } from "./memory-plan.ts";
+import { deprecatedSettings, effectiveValues } from "./deprecated.ts";
+import { printed, usage } from "./help.ts";
 import { readSettings, type Reading } from "./read-settings.ts";
 import {
   bytes,
   choice,
-  flagOf,
-  helpText,
   integer,
   optionalText,
   parsed,
@@ -343,6 +343,7 @@ export type ConfigReading =
   /** Some settings are not valid. Each line describes one error. */
   | { readonly type: "errors"; readonly lines: readonly string[] };
 
+const allSettings = { ...table, ...deprecatedSettings };
 const commands = ["help", "version", "print-config"] as const;
 
 /**
@@ -354,9 +355,9 @@ export function readConfig(
   env: Readonly<Record<string, string | undefined>>,
   version: string,
 ): ConfigReading {
-  const reading = readSettings(table, commands, argv, env);
+  const reading = readSettings(allSettings, commands, argv, env);
   if (reading.commands.has("help")) {
-    return { type: "print", text: usage() };
+    return { type: "print", text: usage(allSettings) };
   }
   if (reading.commands.has("version")) {
     return { type: "print", text: version };
@@ -380,11 +381,11 @@ export function defaultConfig(changes: Partial<Config> = {}): Config {
 }
 
 /** All settings, from which docs/configuration.md is generated. */
-export const settingsTable: SettingsTable = table;
+export const settingsTable: SettingsTable = allSettings;
 
 function configOf(reading: Reading): Config {
   // `readSettings` parsed each value with the row of the same name, so the types match.
-  const values = Object.fromEntries(reading.values) as ValuesOf<typeof table>;
+  const values = effectiveValues(reading.values) as ValuesOf<typeof table>;
   const nodeId = values.nodeId ?? NodeId("n1");
   const isNamed = values.nodeId !== null;
   const { initialCluster, join } = founderOrGuest(values, nodeId);
@@ -463,25 +464,6 @@ function contradictions(config: Config): readonly string[] {
     ],
   ];
   return rules.filter(([holds]) => !holds).map(([, otherwise]) => otherwise);
-}
-
-function usage(): string {
-  return [
-    "flotilla [flags]: one node of a replicated key-value store",
-    "",
-    "Without any flag it is a store of its own. Every flag is also a variable: --http-port is FLOTILLA_HTTP_PORT.",
-    "",
-    "  --help              show this",
-    "  --version           show the version",
-    "  --print-config      show the settings in force, and where each comes from",
-    helpText(table),
-  ].join("\n");
-}
-
-function printed(reading: Reading): string {
-  return [...reading.texts]
-    .map(([name, { text: written, source }]) => `${flagOf(name)} = ${written}  # ${source}`)
-    .join("\n");
 }
 
 function milliseconds(section: string, help: string, standard: number, min: number, max: number) {

@@ -138,6 +138,11 @@ function declareKeyValue(declare: Declarations) {
       "watch_resets_total",
       "Number of times that a watch had to send the whole current state again.",
     ),
+    watchInterruptions: declare.counter(
+      "watch_interruptions_total",
+      "Deprecated: use flotilla_watch_resets_total, which equals the reason reset. The reason lagged is always 0.",
+      ["reason"],
+    ),
     expiredKeys: declare.plainCounter(
       "expired_keys_total",
       "Keys that expired on replicas of this node. Every replica of a shard counts them, even when it replays its log.",

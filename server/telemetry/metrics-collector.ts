@@ -171,6 +171,9 @@ function collectWatches(into: Instruments, counts: NodeSnapshot["watchCounts"]):
   into.watchEvents.inc(counts.events);
   into.watchResets.reset();
   into.watchResets.inc(counts.resets);
+  into.watchInterruptions.reset();
+  into.watchInterruptions.inc({ reason: "reset" }, counts.resets);
+  into.watchInterruptions.inc({ reason: "lagged" }, 0);
 }
 
 function collectDisk(into: Instruments, disk: DiskSnapshot | null): void {

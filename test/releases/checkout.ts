@@ -65,7 +65,7 @@ export class Checkout {
     if (existsSync(join(this.root, "client"))) {
       await this.#addCommands(surface);
       const entry = (name: string): string => join(this.root, "client", name);
-      addClient(surface, { client: entry("index.ts"), browser: entry("browser.ts") });
+      await addClient(surface, { client: entry("index.ts"), browser: entry("browser.ts") });
     }
     return surface;
   }

@@ -1,11 +1,15 @@
 import assert from "node:assert/strict";
+import { pathToFileURL } from "node:url";
 import ts from "typescript";
 import { add, type Surface } from "./surface.ts";
 
 const depthMax = 3;
 
 /** Adds the exports of the client's entry files, with their methods, parameters and members. */
-export function addClient(surface: Surface, entries: Readonly<Record<string, string>>): void {
+export async function addClient(
+  surface: Surface,
+  entries: Readonly<Record<string, string>>,
+): Promise<void> {
   const program = ts.createProgram(Object.values(entries), {
     strict: true,
     noEmit: true,
@@ -23,12 +27,14 @@ export function addClient(surface: Surface, entries: Readonly<Record<string, str
       const isAlias = (each.flags & ts.SymbolFlags.Alias) !== 0;
       return [each.name, isAlias ? checker.getAliasedSymbol(each) : each] as const;
     });
+    // A class that is exported only as a type has no constructor for users.
+    const values: object = await import(pathToFileURL(path).href);
     const named = new Set(exports.map(([, symbol]) => symbol));
     for (const [name, symbol] of exports) {
       const walk = new Walk(checker, named, (member, ...type) =>
         add(surface, `${entry} export ${name}`, member, ...type),
       );
-      if ((symbol.flags & ts.SymbolFlags.Value) !== 0) {
+      if (name in values) {
         walk.member("value", checker.getTypeOfSymbol(symbol), 0);
       }
       if ((symbol.flags & ts.SymbolFlags.Type) !== 0) {

@@ -8,15 +8,32 @@ import { breaks, formatSurface, parseSurface } from "./surface.ts";
 
 const recorded = join(import.meta.dirname, "recorded");
 
+/** Differences between 200dab47 and 5aaf3e4c that remain. This list must not grow. */
+const accepted = [
+  // Counters are text; see docs/upgrade.md.
+  /\.(version|epoch|term|commit_index|applied_index) was integer( \| absent)?, is string( \| absent)?$/,
+  // These parameters were always required, but the document did not say so.
+  /^(HEAD|PUT|POST|DELETE|GET) \/v1\/(kv|locks|cluster\/ring)(\/\{\})? request: \?(key64|op|owner) was string \| absent, is string$/,
+  // Only the answer to the later `op=acknowledge` has no revision.
+  /^POST \/v1\/kv\S* answer 200: body.revision was string, is string \| absent$/,
+  // The document describes these uses in words. deprecated.test.ts shows that they work.
+  /^DELETE \/v1\/kv (request: (if-match|if-none-match|idempotency-key|x-request-id)|answer 200: body.(deleted|revision|previous)) is gone$/,
+  /^GET \/v1\/kv (request: \?(redirect|wait)|answer 200: line) is gone$/,
+  /^GET \/v1\/locks answer 200: body.(key|key64|holder|waiters) is gone$/,
+];
+
 test("the surface of every release is still there", { timeout: 240_000 }, async (context) => {
   const checkout = new Checkout(join(import.meta.dirname, "../.."));
   const node = await checkout.start(await temporaryDirectory(context));
   const current = await checkout.surface(node.url).finally(node.stop);
   const files = (await readdir(recorded)).filter((name) => name.endsWith(".surface.txt"));
-  assert.ok(files.length >= 1);
+  assert.ok(files.length >= 2);
   for (const file of files) {
     const released = parseSurface(await readFile(join(recorded, file), "utf8"));
-    assert.deepEqual(breaks(released, current), [], `changes since ${file}`);
+    const isAccepted = (line: string): boolean =>
+      file.startsWith("200dab47") && accepted.some((each) => each.test(line));
+    const found = breaks(released, current).filter((line) => !isAccepted(line));
+    assert.deepEqual(found, [], `changes since ${file}:\n${found.join("\n")}`);
   }
 });
 

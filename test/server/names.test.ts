@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, before, describe, test } from "node:test";
+import { currentNamesOnly } from "../../client/wire.ts";
 import { readEvents } from "../support/sse.ts";
 import { startServer, type TestServer } from "./support.ts";
 
@@ -118,6 +119,14 @@ function isOfType(value: unknown, type: string): boolean {
   }
 }
 
+/** Leaves deprecated names out of a document. The table has only the current ones. */
+function withoutDeprecated(_name: string, value: unknown): unknown {
+  if (Array.isArray(value)) {
+    return value.filter((each) => each !== undefined);
+  }
+  return typeof value === "object" && value !== null && "deprecated" in value ? undefined : value;
+}
+
 describe("names, types and units", () => {
   const rows = readTable();
   let server: TestServer;
@@ -125,10 +134,13 @@ describe("names, types and units", () => {
   let operations: readonly (readonly [where: string, operation: Operation])[];
   before(async () => {
     server = await startServer();
-    const { paths, components } = (await server.request({ url: "/openapi.json" })).json<{
+    const { paths, components } = JSON.parse(
+      (await server.request({ url: "/openapi.json" })).payload,
+      withoutDeprecated,
+    ) as {
       paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>;
       components: { schemas: Readonly<Record<string, Schema>> };
-    }>();
+    };
     named = Object.entries(components.schemas);
     operations = Object.entries(paths).flatMap(([path, methods]) =>
       Object.entries(methods).map(
@@ -258,7 +270,11 @@ describe("names, types and units", () => {
       const answer = await server.request({
         method,
         url,
-        headers: { ...(isJson ? { "content-type": "application/json" } : {}), ...headers },
+        headers: {
+          ...(isJson ? { "content-type": "application/json" } : {}),
+          ...currentNamesOnly,
+          ...headers,
+        },
         payload: isJson ? JSON.stringify(body) : (body ?? ""),
       });
       const where = `${method} ${url} ${answer.statusCode}`;

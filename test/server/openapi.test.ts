@@ -111,7 +111,13 @@ describe("the API's description", () => {
       (document.paths[path]?.[method]?.parameters ?? [])
         .filter((each) => each.in === "query")
         .map(({ name }) => name);
-    assert.deepEqual(names("/v1/kv/{key}", "put"), ["timeout", "redirect", "ttl", "previous"]);
+    assert.deepEqual(names("/v1/kv/{key}", "put"), [
+      "timeout",
+      "redirect",
+      "ttl",
+      "previous",
+      "prev",
+    ]);
     assert.ok(names("/v1/kv", "get").includes("delimiter"));
     assert.ok(names("/v1/locks", "put").includes("key64"));
     assert.ok(names("/v1/locks", "get").includes("key64"));

@@ -13,6 +13,7 @@ import { queryForm } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type Routes } from "../kit/route-kit.ts";
 import { compareOf, compareSchema } from "./compares.ts";
+import { withOldHeader, withOldResults } from "../deprecated/answers.ts";
 
 /**
  * Adds the routes for several keys. POST /v1/batch runs independent operations. POST /v1/txn makes
@@ -48,7 +49,7 @@ export const manyRoutes: Routes = (app, kit) => {
       request.exchange.holdAnswer(answer.valueBytes);
       await runWork(answer.valueBytes, () => {
         const results = answer.results.map((each) => jsonBatchResult(each, request.id));
-        sendJson(reply, request.exchange, 200, { results });
+        sendJson(reply, request.exchange, 200, { results: withOldResults(request, results) });
       });
     },
   );
@@ -74,7 +75,7 @@ export const manyRoutes: Routes = (app, kit) => {
       const bytes = result.results.reduce((sum, each) => sum + valueBytesOf(each), 0);
       request.exchange.holdAnswer(bytes);
       if (replayed) {
-        void reply.header("flotilla-replayed", "true");
+        void reply.headers(withOldHeader(request, "Flotilla-Replayed", "true"));
       }
       void reply.type("application/json");
       return runWork(bytes, () => JSON.stringify(jsonTransaction(served, ran)));

@@ -3,6 +3,7 @@ import Type, { type TSchema } from "typebox";
 import { ServiceError } from "../../api/errors.ts";
 import { durationForm, durationPattern, parseDuration } from "./duration.ts";
 import { decodePercent } from "./percent.ts";
+import { currentParameter } from "../deprecated/requests.ts";
 
 /** A query parameter, with its parser and its documentation. */
 export interface Parameter<Value> {
@@ -70,7 +71,7 @@ function readAll(
       continue;
     }
     const mark = pair.indexOf("=");
-    const name = parameterNameOf(pair);
+    const name = currentParameter(parameterNameOf(pair), parameters);
     const parameter = parameters.get(name);
     if (parameter === undefined) {
       throw unknownParameter(name, [...parameters.keys()]);

@@ -1,5 +1,6 @@
 import type { FastifyReply, onSendHookHandler } from "fastify";
 import type { Exchange } from "./exchange.ts";
+import { addOldHeaders } from "../deprecated/answers.ts";
 
 /**
  * Headers as a list of name, value, name, value and so on. Node sends this form without further
@@ -42,6 +43,7 @@ export function sendRaw(
   body: Uint8Array | string | null,
 ): void {
   reply.request.exchange.holdAnswer(body?.length ?? 0);
+  addOldHeaders(reply.request, headers);
   reply.hijack();
   reply.raw.writeHead(status, headers);
   if (body === null) {

@@ -19,6 +19,7 @@ import {
   refuseBody,
   type RouteKit,
 } from "../kit/route-kit.ts";
+import { oldLength } from "../deprecated/answers.ts";
 
 /** Content type of a value if the client sent none. */
 export const defaultContentType = "application/octet-stream";
@@ -177,10 +178,11 @@ export async function append(kit: RouteKit, write: Write<"append">): Promise<voi
     fence: fenceOf(request.headers),
   });
   const { result } = served.value;
+  const { value: bytes } = jsonValue(result.value);
   sendChange(request, reply, served, {
     status: result.created ? 201 : 200,
     etag: result.revision,
-    body: `{${changeMembers(result)},"value_bytes":${jsonValue(result.value).value}}\n`,
+    body: `{${changeMembers(result)},"value_bytes":${bytes}${oldLength(request, bytes)}}\n`,
   });
 }
 

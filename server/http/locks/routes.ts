@@ -22,6 +22,7 @@ import {
 } from "../kit/route-kit.ts";
 import { endOfPrefix } from "../../../storage/disk/key-ranges.ts";
 import { nextLink, readCursor, writeCursor } from "../forms/cursor.ts";
+import { withOldMembers } from "../deprecated/answers.ts";
 
 const bareRoute = "/v1/locks";
 /**
@@ -166,7 +167,8 @@ async function onList(
   await runWork(jsonGrowthMax * locksBytes(locks), () => {
     const items = locks.map(({ name, lock }) => ({ ...jsonKey(name), ...jsonLock(lock) }));
     const rest = { more, ...(cursor === null ? {} : { next_cursor: cursor }) };
-    sendJson(reply, request.exchange, 200, { items, ...rest }, links);
+    const page = withOldMembers(request, "/v1/locks", { items, ...rest });
+    sendJson(reply, request.exchange, 200, page, links);
   });
 }
 

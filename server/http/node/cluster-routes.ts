@@ -15,6 +15,7 @@ import {
 import { loadBoundsMs, type NodeLoad } from "../../api/node-load.ts";
 import type { ClusterView, NodeView, ShardView } from "../../api/service.ts";
 import { tokenRoutes } from "./token-routes.ts";
+import { withOldMembers } from "../deprecated/answers.ts";
 
 const tags = ["cluster"];
 const noForm = queryForm({});
@@ -33,7 +34,7 @@ export const clusterRoutes: Routes = (app, kit) => {
     const key = keyOfRequest(path, ring, key64);
     const { shard, hashed } = kit.service.ring().locate(key);
     const home = view.shards.find(({ id }) => id === shard);
-    return {
+    return withOldMembers(request, ring, {
       ...jsonKey(key),
       shard,
       hash: hashed?.hash ?? null,
@@ -42,12 +43,12 @@ export const clusterRoutes: Routes = (app, kit) => {
       leader_http_address: kit.keyspace.leaderAddressOf(key),
       voters: home?.voters ?? [],
       learners: home?.learners ?? [],
-    };
+    });
   };
   tokenRoutes(app, kit);
   app.get("/v1/cluster", { config: { access: "user", docs: clusterDocs } }, (request) => {
     noForm.parse(splitTarget(request.raw.url ?? "").query);
-    return jsonCluster(kit.service.cluster());
+    return withOldMembers(request, "/v1/cluster", jsonCluster(kit.service.cluster()));
   });
   app.get("/v1/nodes", { config: { access: "metrics", docs: nodesDocs } }, async (request) => {
     noForm.parse(splitTarget(request.raw.url ?? "").query);

@@ -3,6 +3,7 @@ import type { TSchema } from "typebox";
 import type { RouteAccess } from "../kit/route-access.ts";
 import type { ResponseDocs, RouteDocs } from "../kit/route-kit.ts";
 import { type OpenApiObject, OpenApiSchemas } from "./openapi-schemas.ts";
+import { withDeprecatedNames } from "../deprecated/openapi.ts";
 
 /** A route with its description. */
 interface DescribedRoute {
@@ -31,7 +32,10 @@ const tags = [
 const introduction = `Any node answers for any key. Values are bytes of any content type.
 
 Errors are \`application/problem+json\` (RFC 9457) with a stable \`code\`. 503 means that nothing was changed. 504 means that
-the outcome is unknown.`;
+the outcome is unknown.
+
+Answers leave out deprecated members and headers if the request has \`Accept: */*; deprecated=no\`.
+\`/docs/json\` and \`/docs/yaml\` are deprecated addresses of this document, \`/openapi.json\`.`;
 
 /**
  * Collects the routes of a server that have a description. Call this function before any route is
@@ -54,7 +58,7 @@ export function describeRoutes(app: FastifyInstance, version: string): () => Ope
     }
   });
   let document: OpenApiObject | null = null;
-  return () => (document ??= documentOf(routes, version));
+  return () => (document ??= withDeprecatedNames(documentOf(routes, version)));
 }
 
 function documentOf(routes: readonly DescribedRoute[], version: string): OpenApiObject {

@@ -3,6 +3,7 @@ import { readFile } from "node:fs/promises";
 import { createRequire } from "node:module";
 import type { Routes } from "../kit/route-kit.ts";
 import type { OpenApiObject } from "./openapi-schemas.ts";
+import { oldDocumentPaths } from "../deprecated/openapi.ts";
 
 const require = createRequire(import.meta.url);
 
@@ -21,9 +22,14 @@ const viewerFiles = [
  */
 export function referenceRoutes(describe: () => OpenApiObject): Routes {
   return (app) => {
-    app.get("/openapi.json", { config }, (_request, reply) =>
-      reply.header("content-type", "application/json").send(JSON.stringify(describe())),
-    );
+    for (const [url, type] of [
+      ["/openapi.json", "application/json"],
+      ...oldDocumentPaths,
+    ] as const) {
+      app.get(url, { config }, (_request, reply) =>
+        reply.header("content-type", type).send(JSON.stringify(describe())),
+      );
+    }
     for (const url of ["/docs", "/docs/"]) {
       app.get(url, { config }, (_request, reply) => {
         const nonce = randomBytes(16).toString("base64");
