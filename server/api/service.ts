@@ -169,7 +169,7 @@ export interface WatchRequest {
    * Resolves when the client's watch may search for further changes. Returns null if it may do so
    * at once. Watches by the node itself leave it out.
    */
-  readonly nextTurn?: () => Promise<void> | null;
+  readonly nextSlice?: () => Promise<void> | null;
 }
 
 /**

@@ -11,7 +11,7 @@ const drainMaxMs = 2000;
 const drainPollMs = 20;
 
 /** Maximum duration of an iteration of the event loop that counts as idle. */
-const quietTurnMs = 0.2;
+const quietIterationMs = 0.2;
 /**
  * The server closes its listener only after no client has connected for this time; see
  * `quietMoment`.
@@ -141,18 +141,18 @@ async function quietMoment(server: NetServer): Promise<void> {
     acceptedMs = performance.now();
   };
   server.on("connection", note);
-  let turnMs = performance.now();
+  let iterationMs = performance.now();
   for (;;) {
     await new Promise<void>((resolve) => {
       soon(resolve);
     });
     const nowMs = performance.now();
-    const isQuiet = acceptedMs < turnMs && nowMs - turnMs <= quietTurnMs;
+    const isQuiet = acceptedMs < iterationMs && nowMs - iterationMs <= quietIterationMs;
     const isSettled = nowMs - acceptedMs >= settleMs || nowMs - begunMs >= settleMaxMs;
     if ((isQuiet && isSettled) || nowMs - begunMs >= 2 * settleMaxMs) {
       break;
     }
-    turnMs = nowMs;
+    iterationMs = nowMs;
   }
   server.off("connection", note);
 }

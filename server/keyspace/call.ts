@@ -113,7 +113,7 @@ export class Call {
    * as a stream. Returns null if the next part may follow at once. A protocol that shares the
    * processor among its clients overrides it.
    */
-  nextTurn(): Promise<void> | null {
+  nextSlice(): Promise<void> | null {
     return null;
   }
 

@@ -165,7 +165,7 @@ export class Keyspace {
       requireFeature(this.#guard.map, "watch_selectors", "a watch of several keys or prefixes");
     }
     call.becomeWatcher();
-    const pacing = { part: () => call.part(), nextTurn: () => call.nextTurn() };
+    const pacing = { part: () => call.part(), nextSlice: () => call.nextSlice() };
     return this.#guard.watch({ ...request, ...pacing, filter }, call.context());
   }
 

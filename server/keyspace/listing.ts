@@ -60,7 +60,7 @@ export class Listing {
   async next(): Promise<Listed | null> {
     this.#count += 1;
     if (this.#count % resultsPerStep === 0) {
-      await this.#call.nextTurn();
+      await this.#call.nextSlice();
     }
     const item = await this.#scan.peek();
     if (item === null) {

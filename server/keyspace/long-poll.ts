@@ -35,9 +35,9 @@ export async function waitForKey(
   }
   call.becomeWatcher();
   const filter = { type: "key", key } as const;
-  const nextTurn = (): Promise<void> | null => call.nextTurn();
+  const nextSlice = (): Promise<void> | null => call.nextSlice();
   const stream = guard.watch(
-    { filter, after: null, initial: true, wantPrevious: false, signal, nextTurn },
+    { filter, after: null, initial: true, wantPrevious: false, signal, nextSlice },
     call.step(),
   );
   /** The revision of the key according to the watch. Null if the key does not exist. */

@@ -316,9 +316,9 @@ export class MergedStream implements ChangeSink, WatchStream {
     end: Uint8Array,
   ): AsyncGenerator<WatchItem> {
     while (this.#interruption === null && feed.position.index < index) {
-      const turn = this.#turnFor(feed);
-      if (turn !== null) {
-        await turn;
+      const slice = this.#sliceFor(feed);
+      if (slice !== null) {
+        await slice;
       }
       const chunk = feed.take({ hurries: true });
       if (chunk === "gone") {
@@ -340,9 +340,9 @@ export class MergedStream implements ChangeSink, WatchStream {
   async *#tellChanges(feeds: Iterable<ShardFeed>): AsyncGenerator<WatchItem, boolean> {
     let hasTold = false;
     for (const feed of feeds) {
-      const turn = this.#turnFor(feed);
-      if (turn !== null) {
-        await turn;
+      const slice = this.#sliceFor(feed);
+      if (slice !== null) {
+        await slice;
       }
       if (this.#interruption !== null) {
         return true;
@@ -372,8 +372,8 @@ export class MergedStream implements ChangeSink, WatchStream {
    * Resolves when a feed may be read. Returns null if it may be read at once. Do not await null:
    * all watches of a change would then continue before the first one has used any time.
    */
-  #turnFor(feed: ShardFeed): Promise<void> | null {
-    return feed.readsHere ? (this.#options.request.nextTurn?.() ?? null) : null;
+  #sliceFor(feed: ShardFeed): Promise<void> | null {
+    return feed.readsHere ? (this.#options.request.nextSlice?.() ?? null) : null;
   }
 
   *#tellFiller(): Generator<WatchItem> {

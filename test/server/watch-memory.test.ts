@@ -108,17 +108,17 @@ describe("a watch that skips many changes", { timeout: 60_000 }, () => {
         all.write(make.put("other", ""));
       }
       all.write(make.put("a", "1"));
-      const nextTurn = t.mock.fn(() => Promise.resolve());
+      const nextSlice = t.mock.fn(() => Promise.resolve());
       const ask = t.mock.method(all.node(node), "ask");
       const filter = { type: "key", key: bytes("a") } as const;
       const after = new Map([[ShardId(1), firstPosition]]);
-      const stream = all.node(node).watch({ filter, after, nextTurn, signal: t.signal });
+      const stream = all.node(node).watch({ filter, after, nextSlice, signal: t.signal });
       for await (const item of stream) {
         if (item.type === "change") {
           break;
         }
       }
-      assert.equal((node === 1 ? nextTurn : ask).mock.callCount(), 4);
+      assert.equal((node === 1 ? nextSlice : ask).mock.callCount(), 4);
     });
   }
 });

@@ -13,8 +13,8 @@ const freeBytes = 8 * 1024;
 const formsOfBody = 4;
 /** Minimum size of a part whose memory is freed at once. */
 const largePartBytes = 16 * 1024;
-/** Number of bytes of a large body that are read in one turn. */
-const turnBytes = 512 * 1024;
+/** Number of bytes of a large body that are read in one slice. */
+const sliceBytes = 512 * 1024;
 
 /** Maximum size of a body, and the error for a larger body. */
 export interface BodyLimit {
@@ -28,8 +28,8 @@ export interface BodyLimit {
  *
  * Each part of the body counts for the memory limit of the client when it arrives. A client
  * therefore uses its limit only for bytes that it has sent, not for the length that it has
- * announced. Large bodies take turns with other requests. Otherwise one iteration of the event loop
- * would read all bodies that have arrived.
+ * announced. Large bodies are read in slices, between other requests. Otherwise one iteration of
+ * the event loop would read all bodies that have arrived.
  */
 export function readBody(
   { raw, headers, exchange }: FastifyRequest,
@@ -51,7 +51,7 @@ export function readBody(
   const parts: Buffer[] = [];
   const memory = exchange.part();
   let length = 0;
-  let turnEnd = largePartBytes;
+  let sliceEnd = largePartBytes;
   let isOver = false;
   const end = (error: Error | null): void => {
     if (!isOver) {
@@ -74,8 +74,8 @@ export function readBody(
       return;
     }
     parts.push(part);
-    if (length > turnEnd && length !== announced) {
-      turnEnd = length + turnBytes;
+    if (length > sliceEnd && length !== announced) {
+      sliceEnd = length + sliceBytes;
       exchange.pauseBody();
     }
   });

@@ -1,7 +1,7 @@
 import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { Account } from "../../budget/budget.ts";
-import type { RequestTurns } from "./request-turns.ts";
+import type { FairScheduler } from "./fair-scheduler.ts";
 
 /** Maximum number of requests of one connection that are processed at the same time. */
 const underWayMax = 16;
@@ -37,7 +37,7 @@ interface WaitingRequest {
 export class Connection {
   readonly account: Account;
   readonly #socket: Socket;
-  readonly #turns: RequestTurns;
+  readonly #scheduler: FairScheduler;
   readonly #waiting: WaitingRequest[] = [];
   /** Responses of the requests that are processed. */
   readonly #underWay: ServerResponse[] = [];
@@ -48,10 +48,10 @@ export class Connection {
   #takenBytes = 0;
   #takenMs = performance.now();
 
-  constructor(socket: Socket, account: Account, turns: RequestTurns) {
+  constructor(socket: Socket, account: Account, scheduler: FairScheduler) {
     this.#socket = socket;
     this.account = account;
-    this.#turns = turns;
+    this.#scheduler = scheduler;
   }
 
   /**
@@ -68,7 +68,7 @@ export class Connection {
     return oldest === undefined || bufferedBytesOf(oldest.response) === 0;
   }
 
-  /** Makes a request wait for its turn, in which `begin` is called. */
+  /** Makes a request wait for its slice, in which `begin` is called. */
   received(response: ServerResponse, begin: () => void): void {
     const open = this.#underWay.length + this.#waiting.length;
     if (open === 0) {
@@ -76,7 +76,7 @@ export class Connection {
       const request = { response, begin, bodyBytes, headBytes: 0 };
       if (bodyBytes === 0 || this.account.hold(bodyBytes) === null) {
         this.#waiting.push(request);
-        this.#turns.add(this);
+        this.#scheduler.add(this);
       } else {
         // The client has reached its memory limit. Begin at once, so that the body is counted.
         this.#begin(request);
@@ -93,7 +93,7 @@ export class Connection {
     this.#socket.pause();
     this.#isPaused = true;
     if (this.#mayBegin) {
-      this.#turns.add(this);
+      this.#scheduler.add(this);
     }
   }
 
@@ -115,11 +115,15 @@ export class Connection {
     return this.#mayBegin;
   }
 
-  /** Stops reading from the socket until this connection has its turn. */
-  pauseUntilTurn(): void {
+  /** Stops reading from the socket until this connection has its slice. */
+  pauseUntilSlice(): void {
     if (!this.#socket.isPaused()) {
       this.#socket.pause();
-      this.#turns.inTurn(this.account, bufferingMs, () => this.#isPaused || this.#socket.resume());
+      this.#scheduler.inSlice(
+        this.account,
+        bufferingMs,
+        () => this.#isPaused || this.#socket.resume(),
+      );
     }
   }
 
@@ -189,7 +193,7 @@ export class Connection {
     this.#underWay.splice(at, 1);
     this.account.release(headBytes);
     if (this.#mayBegin) {
-      this.#turns.add(this);
+      this.#scheduler.add(this);
     } else if (this.#isOver && this.#underWay.length === 0) {
       this.#socket.destroySoon();
     }

@@ -18,7 +18,7 @@ import type { CutReason } from "../../telemetry/request-observer.ts";
 import { closeWith } from "./broken-requests.ts";
 import { bufferedBytesOf, Connection, connectionBytes } from "./connection.ts";
 import { stopParsingWhen } from "./parser-stop.ts";
-import { RequestTurns } from "./request-turns.ts";
+import { FairScheduler } from "./fair-scheduler.ts";
 
 /** Options that apply to all connections of a server. */
 export interface ConnectionsOptions {
@@ -35,8 +35,8 @@ export interface ConnectionsOptions {
 const tlsBytes = 32 * 1024;
 /** Interval at which the server looks for answers that nobody reads. */
 const lookMs = 1000;
-/** Estimated time for reading the part of a large body that one turn allows; see body-reader.ts. */
-const bodyTurnMs = 2;
+/** Estimated time for reading the part of a large body in one slice; see body-reader.ts. */
+const bodySliceMs = 2;
 /** Size above which a body counts for `uploadsMax`. */
 const uploadBytes = 16 * 1024;
 /** Maximum number of large bodies of one client that an iteration of the event loop reads from. */
@@ -47,14 +47,14 @@ const uploadsMax = 48;
  * client's address, and toward the limits for open files.
  *
  * Only a few pipelined requests of a connection are processed at the same time, so many requests on
- * one connection cannot use up the node's memory. If many requests arrive at once, clients take
- * turns. Clients that do not read their answers are disconnected.
+ * one connection cannot use up the node's memory. If many requests arrive at once, each client gets
+ * a slice of the time. Clients that do not read their answers are disconnected.
  */
 export class Connections {
   readonly #options: ConnectionsOptions;
   readonly #connections = new Map<Socket, Connection>();
   readonly #counts = new ConnectionCounts(planFiles());
-  readonly #turns = new RequestTurns();
+  readonly #scheduler = new FairScheduler();
   /** Number of large bodies from which this iteration of the event loop has read, by client. */
   readonly #uploads = new Map<Account, number>();
   /** Memory account of the requests that tests inject without a connection. */
@@ -113,16 +113,16 @@ export class Connections {
     return this.#connections.get(socket)?.account ?? this.#injected;
   }
 
-  /** Returns null if a stream of a client may continue at once; see `RequestTurns.next`. */
-  nextTurn(account: Account): Promise<void> | null {
-    return this.#turns.next(account);
+  /** Returns null if a stream of a client may continue at once; see `FairScheduler.next`. */
+  nextSlice(account: Account): Promise<void> | null {
+    return this.#scheduler.next(account);
   }
 
-  /** Pauses a large body until the next turn of its client. */
+  /** Pauses a large body until the next slice of its client. */
   pauseBody(request: IncomingMessage): void {
     const account = this.accountOf(request);
     request.pause();
-    this.#turns.inTurn(account, bodyTurnMs, () => request.resume());
+    this.#scheduler.inSlice(account, bodySliceMs, () => request.resume());
     this.#countUpload(account);
   }
 
@@ -139,7 +139,7 @@ export class Connections {
     if (count === uploadsMax) {
       for (const connection of this.#connections.values()) {
         if (connection.account === account) {
-          connection.pauseUntilTurn();
+          connection.pauseUntilSlice();
         }
       }
     }
@@ -160,7 +160,7 @@ export class Connections {
 
   /** Counts the file of a new connection. Returns an error if a limit is reached. */
   #count(socket: Socket): ServiceError | null {
-    this.#turns.accepted();
+    this.#scheduler.accepted();
     const client = clientOf(socket);
     const refusal = this.#counts.open(client);
     if (refusal === null) {
@@ -196,7 +196,7 @@ export class Connections {
   }
 
   #opened(socket: Socket): void {
-    this.#turns.accepted();
+    this.#scheduler.accepted();
     const { budget, onRefused, onCut } = this.#options;
     const account = budget.open(clientOf(socket));
     const refusal = account.hold(connectionBytes);
@@ -206,12 +206,12 @@ export class Connections {
       closeWith(socket, refusal);
       return;
     }
-    const connection = new Connection(socket, account, this.#turns);
+    const connection = new Connection(socket, account, this.#scheduler);
     this.#connections.set(socket, connection);
     stopParsingWhen(socket, () => connection.isOver);
     socket.once("close", () => {
       this.#connections.delete(socket);
-      this.#turns.delete(connection);
+      this.#scheduler.delete(connection);
       connection.closed();
       if (connection.isOver) {
         onCut("pipelining");

@@ -86,12 +86,12 @@ export class Exchange extends Call {
         );
   }
 
-  /** See `RequestTurns.next`. */
-  override nextTurn(): Promise<void> | null {
-    return this.#options.connections.nextTurn(this.#account);
+  /** See `FairScheduler.next`. */
+  override nextSlice(): Promise<void> | null {
+    return this.#options.connections.nextSlice(this.#account);
   }
 
-  /** Pauses the body of the request until the next turn of its client. */
+  /** Pauses the body of the request until the next slice of its client. */
   pauseBody(): void {
     this.#options.connections.pauseBody(this.#request);
   }

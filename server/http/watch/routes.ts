@@ -109,7 +109,7 @@ async function sendEvents(
   heartbeats.add(stream);
   try {
     for await (const item of items) {
-      await request.exchange.nextTurn();
+      await request.exchange.nextSlice();
       if (watch.signal.aborted) {
         break;
       }

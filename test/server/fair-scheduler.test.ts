@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import { test } from "node:test";
 import { Budget } from "../../server/budget/budget.ts";
-import { RequestTurns } from "../../server/http/kit/request-turns.ts";
+import { FairScheduler } from "../../server/http/kit/fair-scheduler.ts";
 import { startServer } from "./support.ts";
 
 const workMs = 10;
@@ -41,13 +41,13 @@ test("a client with many connections does not delay another client", options, as
   assert.ok(begun.indexOf("127.0.0.3") < 10, begun.join(" "));
 });
 
-test("many waiting connections cost little, and each of them has its turn", async (context) => {
+test("many waiting connections cost little, and each of them has its slice", async (context) => {
   const account = new Budget({ heldBytesMax: 1, ownerBytesMax: 1 }).open("a");
-  const turns = new RequestTurns();
+  const scheduler = new FairScheduler();
   const planned = context.mock.method(globalThis, "setImmediate");
   let begun = 0;
   for (let count = 0; count < 2000; count++) {
-    turns.add({ account, isShort: true, beginNext: () => (begun += 1) < 0 });
+    scheduler.add({ account, isShort: true, beginNext: () => (begun += 1) < 0 });
   }
   assert.equal(planned.mock.callCount(), 1);
   while (begun < 2000) {
@@ -55,18 +55,18 @@ test("many waiting connections cost little, and each of them has its turn", asyn
   }
 });
 
-test("a stream continues at once, but waits for its turn if there is much to do", async () => {
+test("a stream continues at once, but waits for its slice if there is much to do", async () => {
   const budget = new Budget({ heldBytesMax: 1, ownerBytesMax: 1 });
   const [busy, calm] = [budget.open("a"), budget.open("b")];
-  const turns = new RequestTurns();
-  assert.equal(turns.next(busy), null);
+  const scheduler = new FairScheduler();
+  assert.equal(scheduler.next(busy), null);
   const begun: string[] = [];
   const endMs = performance.now() + workMs;
   while (performance.now() < endMs) {
     // Use up the time of this iteration of the event loop.
   }
   const waiting = [busy, busy, busy, calm].map(async (account) => {
-    await turns.next(account);
+    await scheduler.next(account);
     begun.push(account === calm ? "calm" : "busy");
   });
   await Promise.all(waiting);
@@ -77,12 +77,12 @@ test("only a round after a full one waits for new connections, and not for ever"
   let nowMs = 0;
   context.mock.method(performance, "now", () => nowMs);
   const account = new Budget({ heldBytesMax: 1, ownerBytesMax: 1 }).open("a");
-  const turns = new RequestTurns();
+  const scheduler = new FairScheduler();
   const begunMs: number[] = [];
-  turns.inTurn(account, workMs, () => begunMs.push(nowMs));
-  turns.inTurn(account, 0, () => begunMs.push(nowMs));
+  scheduler.inSlice(account, workMs, () => begunMs.push(nowMs));
+  scheduler.inSlice(account, 0, () => begunMs.push(nowMs));
   for (; nowMs < 10; nowMs += 1) {
-    turns.accepted();
+    scheduler.accepted();
     await new Promise(setImmediate);
   }
   assert.deepEqual(begunMs, [0, 6]);

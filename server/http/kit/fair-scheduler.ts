@@ -1,7 +1,7 @@
 import type { Account } from "../../budget/budget.ts";
 import { soon } from "../../runtime/timers.ts";
 
-/** Work of a client that waits for its turn, such as the requests of a connection. */
+/** Work of a client that waits for its slice, such as the requests of a connection. */
 interface Waiting {
   readonly account: Account;
   /** Whether the next piece of work is so short that others can begin together with it. */
@@ -13,19 +13,20 @@ interface Waiting {
 /** Time that each iteration of the event loop may spend on requests before others have to wait. */
 const roundMs = 5;
 /** Maximum number of requests that begin together. */
-const groupMax = 64;
+const togetherMax = 64;
 
 /**
  * Decides when requests begin, and when streams continue. If there is much to do, each iteration of
- * the event loop does only a part of it, so messages of other nodes are handled in time. Clients
- * take turns, so a client with many connections does not delay the others.
+ * the event loop does only a part of it, so messages of other nodes are handled in time. Each
+ * client gets a slice of that time, one after another, so a client with many connections does not
+ * delay the others.
  *
- * Requests begin in groups, after the event loop has read all its sockets. Each step then runs for
- * the whole group while its code is in the processor's caches. This saves a fifth of the processor
+ * Many requests begin together, after the event loop has read all its sockets. Each step then runs
+ * for all of them while its code is in the processor's caches. This saves a fifth of the processor
  * time of a write.
  */
-export class RequestTurns {
-  /** Work that can begin. The client whose turn is next comes first. */
+export class FairScheduler {
+  /** Work that can begin. The client whose slice is next comes first. */
   readonly #waiting = new Map<Account, Set<Waiting>>();
   /** Whether a round is planned or running. */
   #hasRound = false;
@@ -37,21 +38,21 @@ export class RequestTurns {
 
   /**
    * Returns null if a stream may continue at once. Otherwise returns a promise that resolves when
-   * its client has the next turn.
+   * its client has the next slice.
    */
   next(account: Account): Promise<void> | null {
     return this.#waiting.size === 0 && this.#haveStreamsTime()
       ? null
-      : new Promise((resolve) => this.inTurn(account, 0, resolve));
+      : new Promise((resolve) => this.inSlice(account, 0, resolve));
   }
 
   /**
-   * Calls `run` in a later turn of the client.
+   * Calls `run` in a later slice of the client.
    *
    * @param laterMs estimated time of the work that `run` causes in the next iteration of the event
    *   loop, such as reading from a socket
    */
-  inTurn(account: Account, laterMs: number, run: () => void): void {
+  inSlice(account: Account, laterMs: number, run: () => void): void {
     const beginNext = (): boolean => {
       this.#roundEndMs -= laterMs;
       run();
@@ -119,12 +120,12 @@ export class RequestTurns {
 
   async #runRound(): Promise<void> {
     this.#roundEndMs = performance.now() + roundMs;
-    this.#beginGroup();
+    this.#beginTogether();
     while (this.#mayContinue) {
-      // Let the group do its asynchronous work first, so that its time counts for this round.
+      // Let these requests do their asynchronous work first, so that it counts for this round.
       await new Promise((resolve) => process.nextTick(resolve));
       if (this.#mayContinue) {
-        this.#beginGroup();
+        this.#beginTogether();
       }
     }
     this.#hasRound = false;
@@ -136,8 +137,8 @@ export class RequestTurns {
   }
 
   /** Begins short pieces of work, and at most one long piece. */
-  #beginGroup(): void {
-    for (let count = 0; count < groupMax; count += 1) {
+  #beginTogether(): void {
+    for (let count = 0; count < togetherMax; count += 1) {
       const work = this.#takeNext();
       if (work === undefined) {
         return;
