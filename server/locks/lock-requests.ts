@@ -6,13 +6,13 @@ import { nodeItself } from "../api/principal.ts";
 import type { LockRequest, RequestContext, Served } from "../api/service.ts";
 import type { Router } from "../routing/router.ts";
 import { pause, type Timers } from "../runtime/timers.ts";
-import type { LockPlace, LockTurns } from "../watch/lock-turns.ts";
+import type { LockPlace, LockWakeups } from "../watch/lock-wakeups.ts";
 
 /** The parts of a node that `LockRequests` uses. */
 export interface LockRequestsOptions {
   readonly node: {
     readonly router: Pick<Router, "execute" | "featureLevel">;
-    readonly watches: { readonly turns: Pick<LockTurns, "turn"> };
+    readonly watches: { readonly wakeups: Pick<LockWakeups, "wait"> };
   };
   /** Identifies this run of the node's process. `incarnation` changes with every start. */
   readonly identity: { readonly nodeId: NodeId; readonly incarnation: number };
@@ -76,11 +76,11 @@ export class LockRequests {
       await commands.leave(first);
       throw error;
     }
-    return waitForTurn(this.#options, commands, first, endMs);
+    return waitInQueue(this.#options, commands, first, endMs);
   }
 }
 
-async function waitForTurn(
+async function waitInQueue(
   { node, clock, timers }: LockRequestsOptions,
   commands: LockCommands,
   first: Outcome,
@@ -91,7 +91,7 @@ async function waitForTurn(
   let latest = first;
   for (;;) {
     const waitMs = Math.min(endMs - clock(), commands.renewMs);
-    await node.watches.turns.turn(commands.place, waitMs, over);
+    await node.watches.wakeups.wait(commands.place, waitMs, over);
     if (over.aborted || clock() >= endMs) {
       return commands.leave(latest);
     }

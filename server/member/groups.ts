@@ -211,7 +211,7 @@ export class Groups {
       onChanges: (index, events) => hub.publish({ shard, index, events }),
       onReplaced: (index) => hub.replaced(shard, index),
       onExpired: () => this.#options.onExpired?.(),
-      onLockTurn: (lock, owner) => hub.lockTurn(shard, lock, owner),
+      onLockWakeup: (lock, owner) => hub.wakeLockWaiter(shard, lock, owner),
     });
   }
 }

@@ -31,10 +31,10 @@ export interface ChangeSink {
  * methods must be fast and must not throw.
  */
 export interface LockWaiter {
-  onTurn(): void;
+  onWakeup(): void;
   /**
    * Called when a snapshot has replaced the state of a replica. The lock may have passed to the
-   * request without a call of `onTurn`.
+   * request without a call of `onWakeup`.
    */
   onReplaced(shard: ShardId): void;
 }
@@ -113,7 +113,7 @@ export class WatchHub {
   }
 
   /** Registers a request that waits for a lock. Returns the function that removes it. */
-  awaitTurn(shard: ShardId, lock: Uint8Array, owner: string, waiter: LockWaiter): () => void {
+  awaitWakeup(shard: ShardId, lock: Uint8Array, owner: string, waiter: LockWaiter): () => void {
     const place = placeOf(shard, lock, owner);
     const waiters = this.#waiters.get(place) ?? new Set();
     this.#waiters.set(place, waiters);
@@ -130,9 +130,9 @@ export class WatchHub {
    * Wakes the requests of an owner that wait for a lock, because the lock has passed to the owner
    * or the owner has lost its place in the queue.
    */
-  lockTurn(shard: ShardId, lock: Uint8Array, owner: string): void {
+  wakeLockWaiter(shard: ShardId, lock: Uint8Array, owner: string): void {
     if (this.#waiters.size > 0) {
-      this.#waiters.get(placeOf(shard, lock, owner))?.forEach((waiter) => waiter.onTurn());
+      this.#waiters.get(placeOf(shard, lock, owner))?.forEach((waiter) => waiter.onWakeup());
     }
   }
 

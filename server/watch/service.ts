@@ -3,7 +3,7 @@ import type { WatchRequest, WatchStream } from "../api/service.ts";
 import type { Timer, Timers } from "../runtime/timers.ts";
 import type { WatchAccess } from "./access.ts";
 import type { WatchHub } from "./hub.ts";
-import { isTurnPoll, LockTurns } from "./lock-turns.ts";
+import { isWakeupPoll, LockWakeups } from "./lock-wakeups.ts";
 import { WatchPolls } from "./polls.ts";
 import { WatchReserve } from "./reserve.ts";
 import { MergedStream, type WatchCounts } from "./merged-stream.ts";
@@ -30,7 +30,7 @@ export class WatchService {
   readonly #polls: WatchPolls;
   readonly #reserve: WatchReserve;
   /** Wakes the requests that wait for a lock. */
-  readonly turns: LockTurns;
+  readonly wakeups: LockWakeups;
   readonly #counts: WatchCounts = { events: 0, resets: 0 };
   readonly #streams = new Set<MergedStream>();
   #progressTimer: Timer | null = null;
@@ -41,7 +41,7 @@ export class WatchService {
     const { access, hub, timers, pollsMax } = options;
     this.#polls = new WatchPolls({ access, hub, timers, waitingMax: pollsMax });
     this.#reserve = new WatchReserve(options.reserveBytes);
-    this.turns = new LockTurns({ access, hub, timers, pollsMax });
+    this.wakeups = new LockWakeups({ access, hub, timers, pollsMax });
   }
 
   /** Number of open watches. */
@@ -56,7 +56,7 @@ export class WatchService {
 
   /** Number of waiting polls from other nodes. */
   get pollCount(): number {
-    return this.#polls.waitingCount + this.turns.pollCount;
+    return this.#polls.waitingCount + this.wakeups.pollCount;
   }
 
   /**
@@ -88,15 +88,15 @@ export class WatchService {
 
   /**
    * Answers a poll from another node for changes (see `WatchPolls`) or for a lock (see
-   * `LockTurns`).
+   * `LockWakeups`).
    */
   answer(
     shard: ShardId,
     poll: Uint8Array,
     hasRoom: (bytes: number) => boolean,
   ): Promise<Uint8Array | null> {
-    return isTurnPoll(poll)
-      ? this.turns.answer(shard, poll)
+    return isWakeupPoll(poll)
+      ? this.wakeups.answer(shard, poll)
       : this.#polls.answer(shard, poll, hasRoom);
   }
 
@@ -116,7 +116,7 @@ export class WatchService {
       stream.end();
     }
     this.#polls.stop();
-    this.turns.stop();
+    this.wakeups.stop();
   }
 
   #planProgress(): void {

@@ -64,7 +64,7 @@ export interface KvStateMachineOptions {
    * Called when a lock passes to a waiting owner, and when an owner loses its place in the queue.
    * Must not throw.
    */
-  readonly onLockTurn?: (lock: Uint8Array, owner: string) => void;
+  readonly onLockWakeup?: (lock: Uint8Array, owner: string) => void;
 }
 
 /**
@@ -119,7 +119,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       deadlines,
       nextRevision,
       features,
-      onTurn: (lock, owner) => options.onLockTurn?.(lock, owner),
+      onWakeup: (lock, owner) => options.onLockWakeup?.(lock, owner),
       onClaimLost: (key) => this.#queues.returned(key),
     });
     this.#state = store;

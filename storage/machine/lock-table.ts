@@ -54,7 +54,7 @@ export interface LockTableOptions {
   /**
    * Called when a lock passes to a waiting owner, and when an owner loses its place in the queue.
    */
-  readonly onTurn: (lock: Uint8Array, owner: string) => void;
+  readonly onWakeup: (lock: Uint8Array, owner: string) => void;
   /** Called when the claim of a key ends, unless it ends because the key was deleted. */
   readonly onClaimLost: (key: Uint8Array) => void;
 }
@@ -331,7 +331,7 @@ export class LockTable {
     if (place >= 0) {
       // The new request has replaced an earlier request of the same owner. Notify the earlier
       // request, so that it ends.
-      this.#options.onTurn(found.name, owner);
+      this.#options.onWakeup(found.name, owner);
     }
     const position = place < 0 ? waiters.length : place + 1;
     return { type: "lock_queued", position, holder: viewOf(lock.holder) };
@@ -366,7 +366,7 @@ export class LockTable {
 
   /** Passes the lock to the next client in the queue, or frees it. */
   #nextHolder(found: FoundLock, lock: StoredLock): void {
-    const { deadlines, nextRevision, onTurn } = this.#options;
+    const { deadlines, nextRevision, onWakeup } = this.#options;
     const { name } = found;
     deadlines.remove({ kind: "lock_holder", key: name, owner: lock.holder.owner });
     const token = nextRevision();
@@ -383,7 +383,7 @@ export class LockTable {
     const forMs = servedBy === "" ? ttlMs : Math.min(ttlMs, lockClaimMs);
     const holder = this.#started(name, "lock_holder", { ...next, token }, token, forMs);
     this.#put(found, { ...lock, holder, waiters });
-    onTurn(name, next.owner);
+    onWakeup(name, next.owner);
   }
 
   /**
@@ -411,7 +411,7 @@ export class LockTable {
 
   #lostPlace(name: Uint8Array, owner: string): void {
     this.#options.deadlines.remove({ kind: "lock_waiter", key: name, owner });
-    this.#options.onTurn(name, owner);
+    this.#options.onWakeup(name, owner);
   }
 
   #isHolder({ holder }: StoredLock, owner: string, token: Revision): boolean {

@@ -24,7 +24,7 @@ import { LockRequests } from "../../server/locks/lock-requests.ts";
 import { TakeRequests } from "../../server/queues/take-requests.ts";
 import { systemTimers } from "../../server/runtime/timers.ts";
 import { WatchHub } from "../../server/watch/hub.ts";
-import { LockTurns } from "../../server/watch/lock-turns.ts";
+import { LockWakeups } from "../../server/watch/lock-wakeups.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import type { Command, CommandOutcome, IdempotencyKey } from "../../storage/commands/commands.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
@@ -97,7 +97,7 @@ export class MemoryService implements ClusterService {
   readonly #shards = new Map<ShardId, Shard>();
   readonly #listeners = new Set<ChangeListener>();
   readonly #hub = new WatchHub();
-  readonly #turns = new LockTurns({
+  readonly #wakeups = new LockWakeups({
     access: {
       shardOf: (key) => this.shardOf(key),
       source: (shard) => this.#shard(shard).machine,
@@ -111,7 +111,7 @@ export class MemoryService implements ClusterService {
     pollsMax: 0,
   });
   readonly locks = new LockRequests({
-    node: { router: this, watches: { turns: this.#turns } },
+    node: { router: this, watches: { wakeups: this.#wakeups } },
     identity: { nodeId, incarnation: 1 },
     clock: () => performance.now(),
     timers: systemTimers,
@@ -304,7 +304,7 @@ export class MemoryService implements ClusterService {
       },
       historyBytes: () => 10_000,
       clusterLevel: () => newestFeatureLevel,
-      onLockTurn: (lock, owner) => this.#hub.lockTurn(shard, lock, owner),
+      onLockWakeup: (lock, owner) => this.#hub.wakeLockWaiter(shard, lock, owner),
       onChanges: (index, events) => {
         for (const listener of this.#listeners) {
           listener(shard, index, events);

@@ -321,7 +321,7 @@ export class WatchNode implements WatchAccess {
     return openMachine(database, shard, this.#all.options.historyBytes ?? 100_000_000, {
       onChanges: (index, events) => this.hub.publish({ shard, index, events }),
       onReplaced: (index) => this.hub.replaced(shard, index),
-      onLockTurn: (lock, owner) => this.hub.lockTurn(shard, lock, owner),
+      onLockWakeup: (lock, owner) => this.hub.wakeLockWaiter(shard, lock, owner),
     });
   }
 }
@@ -341,7 +341,7 @@ async function openMachine(
   told: {
     readonly onChanges: (index: LogIndex, events: readonly ChangeEvent[]) => void;
     readonly onReplaced: (index: LogIndex) => void;
-    readonly onLockTurn?: (lock: Uint8Array, owner: string) => void;
+    readonly onLockWakeup?: (lock: Uint8Array, owner: string) => void;
   },
 ): Promise<KvStateMachine> {
   let store = stores.get(database);

@@ -328,11 +328,11 @@ describe("a request that waits for a lock", () => {
     const harness = await ShardHarness.create();
     harness.run(make.acquire("l", "a"));
     ["b", "c", "d"].forEach((owner) => queue(harness, owner));
-    assert.deepEqual(harness.turns, []);
+    assert.deepEqual(harness.wakeups, []);
     harness.run(release("l", "c", null));
     harness.run(release("l", "a", null));
     queue(harness, "d");
-    assert.deepEqual(harness.turns, ["l c", "l b", "l d"]);
+    assert.deepEqual(harness.wakeups, ["l c", "l b", "l d"]);
   });
 });
 

@@ -91,8 +91,8 @@ export class ShardHarness {
     return this.#store;
   }
 
-  /** Lock and owner of each call of `onLockTurn`, which reports that an owner's turn has come. */
-  readonly turns: string[] = [];
+  /** Lock and owner of each call of `onLockWakeup`, which wakes a waiting owner. */
+  readonly wakeups: string[] = [];
   /** Number of keys that have expired. */
   expiredCount = 0;
 
@@ -115,7 +115,7 @@ export class ShardHarness {
       clusterLevel: () => this.clusterLevel,
       onChanges: (index, events) => this.changes.push({ index, events }),
       onExpired: () => void (this.expiredCount += 1),
-      onLockTurn: (lock, owner) => this.turns.push(`${Buffer.from(lock)} ${owner}`),
+      onLockWakeup: (lock, owner) => this.wakeups.push(`${Buffer.from(lock)} ${owner}`),
     });
   }
 

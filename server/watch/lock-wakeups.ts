@@ -13,8 +13,8 @@ export interface LockPlace {
   readonly asked: Revision;
 }
 
-/** The dependencies of `LockTurns`. */
-export interface LockTurnsOptions {
+/** The dependencies of `LockWakeups`. */
+export interface LockWakeupsOptions {
   readonly access: Pick<
     WatchAccess,
     "shardOf" | "source" | "members" | "isReachable" | "ask" | "pause"
@@ -41,12 +41,12 @@ const pollGraceMs = 5000;
  * has one. The cost does not depend on the length of the queue, because only the request that gets
  * the lock wakes.
  */
-export class LockTurns {
-  readonly #options: LockTurnsOptions;
+export class LockWakeups {
+  readonly #options: LockWakeupsOptions;
   readonly #polls = new Set<() => void>();
   #next = 0;
 
-  constructor(options: LockTurnsOptions) {
+  constructor(options: LockWakeupsOptions) {
     this.#options = options;
   }
 
@@ -60,7 +60,7 @@ export class LockTurns {
    * or when the signal is aborted. The caller must then ask the leader, because the result may be
    * outdated.
    */
-  async turn(place: LockPlace, waitMs: number, signal: AbortSignal): Promise<void> {
+  async wait(place: LockPlace, waitMs: number, signal: AbortSignal): Promise<void> {
     const { access, timers } = this.#options;
     let isOver = waitMs <= 0 || signal.aborted;
     const over = Promise.withResolvers<void>();
@@ -116,13 +116,13 @@ export class LockTurns {
     const { access, hub, timers } = this.#options;
     const told = Promise.withResolvers<boolean>();
     const timer = timers.after(pollWaitMs, () => told.resolve(false));
-    const leave = hub.awaitTurn(shard, place.lock, place.owner, {
-      onTurn: () => told.resolve(true),
+    const leave = hub.awaitWakeup(shard, place.lock, place.owner, {
+      onWakeup: () => told.resolve(true),
       onReplaced: (replaced) => replaced === shard && told.resolve(false),
     });
     const holder = access.source(shard)?.lockHolder(place.lock) ?? null;
-    const isTurn = holder?.owner === place.owner && holder.token > place.asked;
-    const hasCome = isTurn || (await Promise.race([told.promise, over.then(() => false)]));
+    const isHolder = holder?.owner === place.owner && holder.token > place.asked;
+    const hasCome = isHolder || (await Promise.race([told.promise, over.then(() => false)]));
     leave();
     timer.cancel();
     return hasCome;
@@ -151,7 +151,7 @@ export class LockTurns {
 }
 
 /** Returns whether a poll from another node waits for a lock. Other polls wait for changes. */
-export function isTurnPoll(poll: Uint8Array): boolean {
+export function isWakeupPoll(poll: Uint8Array): boolean {
   return poll[0] === pollMark;
 }
 
@@ -167,7 +167,7 @@ function encodePlace({ lock, owner, asked }: LockPlace): Uint8Array {
 function decodePlace(bytes: Uint8Array): LockPlace {
   return decodeWith((reader) => {
     if (reader.u8() !== pollMark) {
-      throw new CodecError("malformed", "not a poll for the turn of a lock");
+      throw new CodecError("malformed", "not a poll that waits for a lock");
     }
     return { lock: reader.bytes(), owner: reader.string(), asked: makeRevision(reader.varuint()) };
   }, bytes);

@@ -46,7 +46,7 @@ function wait(
   const connection = new AbortController();
   context.after(() => connection.abort());
   const place = { lock: bytes("l"), owner, asked: Revision(asked) };
-  const over = node.service.turns.turn(place, 50_000, connection.signal);
+  const over = node.service.wakeups.wait(place, 50_000, connection.signal);
   return { over, abort: () => connection.abort() };
 }
 
