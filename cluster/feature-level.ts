@@ -9,7 +9,8 @@
  * | level | data format | understood since | adds                               |
  * | ----- | ----------- | ---------------- | ---------------------------------- |
  * | 1     | 2           | commit 200dab4   |                                    |
- * | 2     | 3           | 0.1.0            | every feature in `featureLevels`   |
+ * | 2     | 3           | 0.1.0            | its features in `featureLevels`    |
+ * | 3     | 3           | after 5aaf3e4c   | its features in `featureLevels`    |
  *
  * How to add a feature: storage/machine/README.md.
  */
@@ -19,7 +20,7 @@ export type FeatureLevel = number;
 export const firstFeatureLevel: FeatureLevel = 1;
 
 /** Highest level that this program understands. */
-export const newestFeatureLevel: FeatureLevel = 2;
+export const newestFeatureLevel: FeatureLevel = 3;
 
 /** All features, each with the level that turns it on. */
 export const featureLevels = {
@@ -56,6 +57,8 @@ export const featureLevels = {
   initial_ttl: 2,
   /** The meta shard stores users and roles. */
   access: 2,
+  /** A list of keys can name the TTL group of each member. */
+  listed_groups: 3,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -57,7 +57,7 @@ test("a directory keeps the previous release's format until the feature level ha
   assert.equal(again.identity.featureLevel, newestFeatureLevel);
   await again.remember({ featureLevel: newestFeatureLevel + 1 });
   await again.close();
-  await refuses(options, "other_format", /has feature level 3, this release reads levels up to 2/);
+  await refuses(options, "other_format", /has feature level 4, this release reads levels up to 3/);
 });
 
 test("two new directories have different instances", async (context) => {
