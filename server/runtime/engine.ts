@@ -35,8 +35,6 @@ export function engineFlags(nodeMajor: number): readonly string[] {
     // After a burst, V8 would allocate the objects of every request in the old generation, where
     // they keep younger objects alive. Gain: 12 % more writes.
     "--no-allocation-site-pretenuring",
-    // Few objects survive in the young generation, so helper threads cost more than they save.
-    "--no-parallel-scavenge",
     // Shrinking the heap of an idle process discards optimized code. The next load would run at a
     // fifth of the speed for two seconds. Only Node 24 has this option.
     ...(nodeMajor === 24 ? ["--no-memory-reducer-favors-memory"] : []),
