@@ -21,7 +21,10 @@ export interface PutResult {
   readonly revision: string;
   /** Whether the key did not exist before. */
   readonly created: boolean;
-  /** The entry before this call, if `previous` was set. Null if there was none. */
+  /**
+   * The entry before this call, if `previous` was set. Null if there was none. Undefined if it was
+   * too large for the answer of a batch, or for the answer to a repeated request.
+   */
   readonly previous?: Entry | null;
 }
 
@@ -29,7 +32,7 @@ export interface PutResult {
 export interface DeleteResult {
   /** Whether the key existed. */
   readonly deleted: boolean;
-  /** The deleted entry, if `previous` was set. Null if there was none. */
+  /** The deleted entry, if `previous` was set. See `PutResult.previous`. */
   readonly previous?: Entry | null;
 }
 

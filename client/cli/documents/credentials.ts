@@ -1,6 +1,7 @@
 /** Reads the files with tokens, certificates and private keys. */
 import { readFileSync, statSync } from "node:fs";
 import { reasonOf, UsageError } from "../input.ts";
+import { note } from "../output.ts";
 import { decodeText, FileError } from "../text-file.ts";
 
 /** Returns a token, or a function that reads `@file` again for each request. */
@@ -13,6 +14,9 @@ export function tokenOf(token: string | undefined): string | (() => string) | un
   }
   const path = token.slice(1);
   const first = readToken(path);
+  if (first === "") {
+    note(`flotilla: the token file ${path} is empty`);
+  }
   // A pipe can be read only once.
   return statSync(path).isFile() ? () => readToken(path) : first;
 }
