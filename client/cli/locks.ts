@@ -48,6 +48,9 @@ async function holdInTurns(
   onLost: (name: string) => void,
 ): Promise<void> {
   const name = input.argument(0);
+  if (input.rest.length === 0) {
+    input.refuse(["grace"], "needs a command to run");
+  }
   const interrupts = new Interrupts();
   const options = { ...optionsOf(input), signal: interrupts.signal, onConnection: noteConnection };
   const runner = input.rest.length > 0 ? await Runner.start(input) : null;

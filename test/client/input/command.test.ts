@@ -57,6 +57,7 @@ test("In a script, the command", async (context) => {
       "txn -o table": /--output must be/,
       "ls --limit ''": /whole number/,
       "get a --ca large": /--ca needs TLS/,
+      "lock a --grace 1s": /needs a command/,
       "context --token t": /needs a name/,
       "--timeout 1s start": /first word/,
     };
