@@ -33,3 +33,13 @@ test("all routes accept the same content types", async (context) => {
     assert.equal((await write("long", "x".repeat(256))).statusCode, 400, route);
   }
 });
+
+test("a repeated request must have the same content type, however unusual", async (context) => {
+  const server = await startServer();
+  context.after(() => server.close());
+  const put = async (type: string) => {
+    const headers = { "content-type": type, "idempotency-key": "once" };
+    return (await server.request({ method: "PUT", url: "/v1/kv/a", headers })).statusCode;
+  };
+  assert.deepEqual([await put("json"), await put("json"), await put("yaml")], [201, 201, 422]);
+});

@@ -249,7 +249,7 @@ function execute<Request extends CommandRequest>(
     socket: request.raw.socket,
     method: request.method,
     target: request.raw.url ?? "",
-    headers: request.headers,
+    headers: request.raw.headers,
     body: bodyOf(request),
   });
   const served = kit.keyspace.execute(command, callOf(request, form.timeout), idempotency);
