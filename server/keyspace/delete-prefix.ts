@@ -99,11 +99,10 @@ async function deleteKeys(
 ): Promise<readonly (boolean | ServiceError)[]> {
   const part = call.part();
   const context = { ...call.step(), signal: null, hold: part.hold };
-  const deletions = keys.map((key) =>
-    guard
-      .execute({ type: "delete", key, condition: null, fence, wantPrevious: false }, context, null)
-      .then((served) => successOf("delete", served).value.result.deleted)
-      .catch(errorForClient),
-  );
+  const deleteKey = async (key: Uint8Array): Promise<boolean> => {
+    const command = { type: "delete", key, condition: null, fence, wantPrevious: false } as const;
+    return successOf("delete", await guard.execute(command, context, null)).value.result.deleted;
+  };
+  const deletions = keys.map((key) => deleteKey(key).catch(errorForClient));
   return Promise.all(deletions).finally(part.release);
 }

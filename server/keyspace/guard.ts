@@ -90,16 +90,23 @@ export class Guard {
     this.map = options.router;
   }
 
-  /** Runs a command on the shard of its keys. */
+  /**
+   * Runs a command on the shard of its keys. A command that no shard can apply is refused before
+   * the rights are checked, and is not recorded. That error may be thrown at once.
+   */
   execute(
     command: Command,
     context: RequestContext,
     idempotency: IdempotencyKey | null,
   ): Promise<Served<CommandOutcome>> {
+    if (!this.#hasStarted) {
+      return this.started(context).then(() => this.execute(command, context, idempotency));
+    }
+    const routingKey = routingKeyOf(this.map, command);
     return this.#run(ruleOf(command), context, (present) => {
       const { user } = present.principal;
       const served = this.#options.router.execute(
-        routingKeyOf(this.map, command),
+        routingKey,
         command.type === "acknowledge"
           ? { ...command, idempotencyKey: keyOfUser(user, command.idempotencyKey) }
           : command,
