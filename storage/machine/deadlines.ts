@@ -307,7 +307,6 @@ function encode(command: Command): Uint8Array {
 
 type StoredId = Pick<Deadline, "kind" | "name" | "owner">;
 
-/** Returns whether a change can give a key a deadline of its own. */
 /** Memory of a deadline without its texts. */
 const deadlineBytes = 180;
 
