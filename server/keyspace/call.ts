@@ -184,6 +184,11 @@ export class Call {
     this.#gone?.abort();
   }
 
+  /** Counts memory again, for work that begins after `end`. Another `end` must follow. */
+  protected resume(): void {
+    this.#hasEnded = false;
+  }
+
   /** Releases the call's share of all limits. Must be called once, when all its work has ended. */
   end(): void {
     this.#hasEnded = true;

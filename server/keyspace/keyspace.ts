@@ -108,6 +108,7 @@ export class Keyspace {
 
   /** Lets the shard of `key` forget the answer that it keeps for an idempotency key. */
   async acknowledge(key: Uint8Array, idempotencyKey: string, call: Call): Promise<void> {
+    checkedKey(key, this.limits);
     await this.#guard.started(call.context());
     // A cluster without this feature needs no acknowledgements: it drops old answers when it has
     // too many.

@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
+import { connect } from "node:net";
 import { after, before, describe, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import { Revision } from "../../cluster/types.ts";
 import type { CommandRequest } from "../../server/keyspace/operations.ts";
 import { make } from "../support/shard-harness.ts";
@@ -83,6 +85,11 @@ describe("the keyspace applies its rules without HTTP", () => {
     await execute(make.put("a", "v"));
     const keep = { type: "group_keep", group: bytes("g"), ttlMs: 1000 } as const;
     await assert.rejects(execute(keep), { code: "upgrade_pending" });
+    // An acknowledgement does nothing at this level, but its key must be valid.
+    await server.keyspace.acknowledge(bytes("a"), "i", server.call());
+    await assert.rejects(server.keyspace.acknowledge(bytes(""), "i", server.call()), {
+      code: "bad_key",
+    });
   });
 });
 
@@ -105,3 +112,40 @@ test("calls of another protocol count toward the same limit as those of HTTP", a
   call.end();
   assert.equal((await server.request({ url: "/v1/kv/a" })).statusCode, 404);
 });
+
+test("a request counts its memory even if its client has left before it began", async (context) => {
+  let confirmed = Promise.resolve(true);
+  const access = new MemoryAccess({ confirm: () => confirmed });
+  access.administrator("root");
+  const server = await startServer({}, { access: access.control });
+  context.after(() => server.close());
+  const load = () => server.keyspace.admission.load;
+  const counted = Promise.withResolvers<number>();
+  const query = server.service.query.bind(server.service);
+  server.service.query = async (...request) => {
+    const served = await query(...request);
+    const before = load().heldBytes;
+    request[3].hold(100_000);
+    counted.resolve(load().heldBytes - before);
+    return served;
+  };
+  // The node does not know this token yet, so the request waits before its handler.
+  const confirmation = Promise.withResolvers<boolean>();
+  confirmed = confirmation.promise;
+  const socket = connect((await server.listen()).port, "127.0.0.1");
+  const token = `Authorization: Bearer ${access.tokenOf("ann")}`;
+  socket.write(`GET /v1/kv/a HTTP/1.1\r\nHost: 127.0.0.1\r\n${token}\r\n\r\n`);
+  await until(() => load().requests === 1);
+  socket.resetAndDestroy();
+  await until(() => load().requests === 0);
+  access.administrator("ann");
+  confirmation.resolve(true);
+  assert.equal(await counted.promise, 100_000);
+  await until(() => load().heldBytes === 0);
+});
+
+async function until(holds: () => boolean): Promise<void> {
+  while (!holds()) {
+    await setTimeout(5, null, { ref: false });
+  }
+}

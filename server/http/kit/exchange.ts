@@ -147,6 +147,8 @@ export class Exchange extends Call {
       return;
     }
     this.#isHandled = false;
+    // The call has ended already if its client has disconnected before the handler began.
+    this.resume();
     const settled = (): void => {
       this.#isHandled = true;
       if (!this.isOpen) {
