@@ -62,7 +62,10 @@ describe("With a server,", () => {
     await using lock = await client.lock("{a}lock", { ttl: "300ms" });
     await client.put("{a}key", "1", { fence: lock });
     server.service.advance(60_000);
-    await once(lock.signal, "abort");
+    // On a slow machine, the short time to live may have passed already.
+    if (!lock.signal.aborted) {
+      await once(lock.signal, "abort");
+    }
     await assert.rejects(client.put("{a}key", "2", { fence: lock }), { code: "lock_lost" });
   });
 
