@@ -1,3 +1,4 @@
+import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
@@ -15,12 +16,6 @@ import { addClient } from "./client-surface.ts";
 import { addRoutes, type OpenApi } from "./http-surface.ts";
 import { add, type Surface } from "./surface.ts";
 
-/** A running node. */
-export interface RunningNode {
-  readonly url: string;
-  readonly stop: () => Promise<void>;
-}
-
 /** A folder with the sources and dependencies of a release, or of the current version. */
 export class Checkout {
   readonly root: string;
@@ -29,29 +24,32 @@ export class Checkout {
     this.root = root;
   }
 
-  /** Starts the node n1 of a cluster of its own, and waits until it is ready. */
-  async start(data: string, flags: readonly string[] = []): Promise<RunningNode> {
+  /** Starts a single node, calls `use` when it is ready, and then stops it. */
+  async run<Result>(data: string, use: (url: string) => Promise<Result>): Promise<Result> {
     const port = await freePorts(2);
-    const own = [`--data=${data}`, `--http-port=${port}`, `--peer-port=${port + 1}`, "--shards=2"];
+    const flags = [
+      `--data=${data}`,
+      `--http-port=${port}`,
+      `--peer-port=${port + 1}`,
+      "--shards=2",
+    ];
     const main = join(this.root, "server/main.ts");
-    const child = spawn(process.execPath, [main, "--log-level=error", ...own, ...flags], {
+    const child = spawn(process.execPath, [main, "--log-level=error", ...flags], {
       stdio: ["ignore", "inherit", "inherit"],
     });
     const exited = once(child, "exit");
-    const stop = async (): Promise<void> => {
+    const url = `http://127.0.0.1:${port}`;
+    try {
+      await eventually("the node is ready", 120_000, async () => {
+        const answer = await fetch(`${url}/readyz`).catch(() => null);
+        return child.exitCode !== null || answer?.ok === true ? true : null;
+      });
+      assert.equal(child.exitCode, null, "the node has ended");
+      return await use(url);
+    } finally {
       child.kill();
       await exited;
-    };
-    const url = `http://127.0.0.1:${port}`;
-    const state = await eventually("the node is ready", 120_000, async () => {
-      const answer = await fetch(`${url}/readyz`).catch(() => null);
-      return child.exitCode === null ? (answer?.ok === true ? "ready" : null) : "ended";
-    }).catch(() => "is not ready");
-    if (state !== "ready") {
-      await stop();
-      throw new Error(`the node ${state}`);
     }
-    return { url, stop };
   }
 
   /** Returns the surface of this version. `url` is the address of one of its nodes. */

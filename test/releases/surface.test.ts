@@ -24,8 +24,9 @@ const accepted = [
 
 test("the surface of every release is still there", { timeout: 240_000 }, async (context) => {
   const checkout = new Checkout(join(import.meta.dirname, "../.."));
-  const node = await checkout.start(await temporaryDirectory(context));
-  const current = await checkout.surface(node.url).finally(node.stop);
+  const current = await checkout.run(await temporaryDirectory(context), (url) =>
+    checkout.surface(url),
+  );
   const files = (await readdir(recorded)).filter((name) => name.endsWith(".surface.txt"));
   assert.ok(files.length >= 2);
   for (const file of files) {

@@ -1,0 +1,129 @@
+import assert from "node:assert/strict";
+import { send, type Request } from "./directory.ts";
+
+/** A request that finds stored data, with the status that it must get. */
+export type Probe = readonly [status: number, ...request: Request];
+
+type Write = (...request: Request) => Promise<Readonly<Record<string, string>>>;
+
+/** One kind of stored data. A release that stores a new kind adds one. */
+interface Content {
+  /** A route that a release must have for this kind. */
+  readonly route: string;
+  /** Stores the data, and returns the requests that find it. */
+  readonly store: (write: Write) => Promise<readonly Probe[]>;
+}
+
+export const contents: readonly Content[] = [
+  { route: "PUT /v1/kv/{}", store: keys },
+  { route: "POST /v1/locks/{}", store: locks },
+  { route: "POST /v1/txn", store: keptAnswers },
+  { route: "PUT /v1/ttl-groups/{}", store: ttlGroups },
+  { route: "POST /v1/queues/{}", store: queues },
+];
+
+/** Returns a function that sends a request, and throws if it fails. */
+export function writerTo(url: string): Write {
+  return async (...request) => {
+    const { status, body } = await send(url, request);
+    // A request that joins the queue of a lock gets 423.
+    assert.ok(status < 300 || status === 423, `${request[0]}: ${JSON.stringify(body)}`);
+    return body as Record<string, string>;
+  };
+}
+
+async function keys(write: Write): Promise<readonly Probe[]> {
+  for (let at = 0; at < 8; at++) {
+    await write(`PUT /v1/kv/k/${at}`, `value ${at}`);
+  }
+  await write("PUT /v1/kv/k/1", { replaced: true });
+  await write("DELETE /v1/kv/k/2");
+  await write("POST /v1/kv/k/3?op=append", " and more");
+  await write("PUT /v1/kv/k/expiring?ttl=30d", "for a month");
+  await write("PUT /v1/kv/k/empty", "");
+  const binary = { op: "put", key64: "ay__AA", value: "AP/+", encoding: "base64" };
+  await write("POST /v1/batch", { operations: [binary] });
+  const { next_cursor: cursor } = await write("GET /v1/kv?prefix=k/&limit=2");
+  return [
+    [200, "GET /v1/kv?prefix=k/"],
+    [200, `GET /v1/kv?prefix=k/&limit=1&cursor=${cursor}`],
+    [404, "GET /v1/kv/k/2"],
+    [200, "PUT /v1/kv/k/0", "written after the restart"],
+  ];
+}
+
+async function locks(write: Write): Promise<readonly Probe[]> {
+  const { token } = await write("POST /v1/locks/l", { owner: "a", ttl: "1d", value: "here" });
+  const canStay = JSON.stringify(await write("GET /openapi.json")).includes('"name":"stay"');
+  await write(`POST /v1/locks/l?wait=200ms${canStay ? "&stay" : ""}`, { owner: "b", ttl: "1d" });
+  return [
+    [200, "GET /v1/locks"],
+    [201, "PUT /v1/kv/{l}fenced", "", { "flotilla-fence": `l=${token}` }],
+    [200, `DELETE /v1/locks/l?owner=a&token=${token}`],
+    [200, "GET /v1/locks/l"],
+  ];
+}
+
+async function keptAnswers(write: Write): Promise<readonly Probe[]> {
+  const hasPrevious = JSON.stringify(await write("GET /openapi.json")).includes(
+    '"name":"previous"',
+  );
+  const previous = hasPrevious ? "previous" : "prev";
+  const success = [{ op: "put", key: "n/txn", value: "2", [previous]: true }];
+  const requests: readonly Request[] = [
+    ["POST /v1/kv/n/count?op=increment", null, { "idempotency-key": "increment" }],
+    [`PUT /v1/kv/n/put?${previous}=1`, "2", { "idempotency-key": "put" }],
+    ["POST /v1/txn", { success }, { "idempotency-key": "txn" }],
+  ];
+  for (const key of ["count", "put", "txn"]) {
+    await write(`PUT /v1/kv/n/${key}`, "1");
+  }
+  for (const request of requests) {
+    await write(...request);
+  }
+  return [...requests.map((each): Probe => [200, ...each]), [200, "GET /v1/kv?prefix=n/"]];
+}
+
+async function ttlGroups(write: Write): Promise<readonly Probe[]> {
+  await write("PUT /v1/ttl-groups/{g}group?ttl=1d");
+  await write("PUT /v1/kv/{g}member?ttl=group:{g}group", "in the group");
+  return [
+    [200, "GET /v1/kv?prefix={g}"],
+    [200, "DELETE /v1/ttl-groups/{g}group"],
+    [404, "GET /v1/kv/{g}member"],
+  ];
+}
+
+async function queues(write: Write): Promise<readonly Probe[]> {
+  await write("PUT /v1/kv/{q}1", "claimed");
+  await write("PUT /v1/kv/{q}2", "waiting");
+  const { token } = await write("POST /v1/queues/{q}?ttl=1d");
+  return [
+    [200, "POST /v1/queues/{q}?ttl=1d"],
+    [200, `DELETE /v1/queues/{q}1?token=${token}`],
+    [200, "GET /v1/kv?prefix={q}"],
+  ];
+}
+
+/**
+ * Stores users, and returns the header with which an administrator sends all probes. Must be the
+ * last write, because it switches access control on.
+ */
+export async function users(write: Write) {
+  await write("PUT /v1/roles/reader", { grants: [{ prefix: "k/", permissions: ["read"] }] });
+  await write("PUT /v1/users/app", { roles: ["reader"] });
+  await write("PUT /v1/users/root", { roles: ["admin"] });
+  const tokenOf = async (user: string) => {
+    const { token } = await write(`POST /v1/users/${user}/tokens`, {});
+    return { authorization: `Bearer ${token}` };
+  };
+  const app = await tokenOf("app");
+  const probes: readonly Probe[] = [
+    [200, "GET /v1/users"],
+    [200, "GET /v1/roles"],
+    [200, "GET /v1/kv/k/3", null, app],
+    [403, "PUT /v1/kv/k/3", "", app],
+    [401, "GET /v1/kv/k/3", null, { authorization: "" }],
+  ];
+  return { probes, administrator: await tokenOf("root") };
+}
