@@ -12,7 +12,7 @@ export class WireError extends Error {
  * Maximum number of nested messages and items of lists in one message. Each can take two bytes on
  * the wire and a hundred in memory. A full frame of real entries or requests has fewer.
  */
-export const partsMax = 2 ** 19;
+export const partsMax = 2 ** 20;
 
 const wireTypes = { varint: 0, fixed64: 1, delimited: 2, fixed32: 5 } as const;
 const int32Max = 2 ** 31 - 1;

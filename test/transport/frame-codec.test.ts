@@ -3,10 +3,13 @@ import { test } from "node:test";
 import protobuf from "protobufjs";
 import { InvariantViolation } from "../../cluster/assert.ts";
 import { decodeFrame, encodeClose, encodeFrame } from "../../cluster/transport/frame-codec.ts";
+import { defaultLimits } from "../../cluster/transport/limits.ts";
 import { splitFrame } from "../../cluster/transport/split-frame.ts";
 import { peerMethods } from "../../cluster/transport/peer-proto.ts";
 import { partsMax, WireError } from "../../cluster/transport/wire-check.ts";
-import { NodeId } from "../../cluster/types.ts";
+import { NodeId, Revision } from "../../cluster/types.ts";
+import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
+import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import { emptyFrame, fullFrame, largeFrame } from "../support/frames.ts";
 
 const route = { from: NodeId("n1"), to: NodeId("n2") };
@@ -100,6 +103,24 @@ test("a message with very many empty parts is refused before they become objects
   assert.throws(() => decode(raft(11, nested(1, nested(3, many(nested(1)))))), tooMany);
   const hello = Buffer.from(nested(1, many(nested(4))));
   assert.throws(() => peerMethods.hello.requestDeserialize(hello), tooMany);
+});
+
+test("a full frame of the smallest entries is within the limit of parts", () => {
+  const command = encodeCommandEnvelope({
+    level: 1,
+    request: null,
+    idempotency: null,
+    command: {
+      type: "delete",
+      key: Buffer.of(1),
+      condition: null,
+      fence: null,
+      wantPrevious: false,
+    },
+  });
+  const entry = nested(4, uint(1, 1), nested(3, encodeEntryPayload(Revision(0), [command])));
+  const entriesMax = defaultLimits.frameBytesMax / entry.length;
+  assert.ok(entriesMax < partsMax, `a frame can have ${entriesMax} entries`);
 });
 
 test("a frame is split into two that contain all its items in order", () => {
