@@ -73,7 +73,7 @@ test("npm start says how to kill a node, and takes commands from another termina
 
   assert.deepEqual(await finish([data, ...ports]), [
     1,
-    `a cluster runs with ${data}: see npm start -- status`,
+    `a cluster runs with ${data}: see npm start -- ${data} status`,
   ]);
   assert.deepEqual(await finish([`--data=${join(directory, "other")}`, ...ports]), [
     1,
