@@ -11,8 +11,9 @@ import type {
   PutOptions,
   ReadOptions,
 } from "./calls/options.ts";
+import { getEntry, orNull, sessionHeaders } from "./calls/read.ts";
 import { runTransaction } from "./calls/transaction.ts";
-import { hasCode, NotDoneError, type FlotillaError } from "./errors.ts";
+import { NotDoneError, type FlotillaError } from "./errors.ts";
 import { acquire, elect, holder, type Lock, type LockHolder, type LockOptions } from "./lock.ts";
 import { announce, announceAll, type Announcement, type GroupTtl } from "./announce.ts";
 import type { ClaimOptions } from "./claim.ts";
@@ -27,7 +28,7 @@ import type {
   TransactionResult,
   Ttl,
 } from "./operations.ts";
-import { milliseconds, type Duration } from "./time.ts";
+import type { Duration } from "./time.ts";
 import { keyBytes, type Entry, type Key, type Value } from "./values.ts";
 import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
 import * as wire from "./wire.ts";
@@ -54,14 +55,7 @@ export class FlotillaClient implements AsyncDisposable {
     } = {},
   ): Promise<Entry | null> {
     checkOptions("get", options);
-    const { consistency, wait } = options;
-    const waitMs = wait === undefined ? 0 : milliseconds(wait);
-    const path = wire.keyPath(key, { consistency, ...wire.waitQuery(waitMs) });
-    const headers = this.#sessionHeaders(options);
-    const answer = await this.#orNull(
-      this.#read({ path, key: keyBytes(key), headers, waitMs }, options),
-    );
-    return answer && wire.entryOfAnswer(key, answer.body, (name) => answer.header(name));
+    return getEntry(this.#caller, key, options);
   }
 
   /** Stores a value, whether or not the key exists. */
@@ -84,7 +78,7 @@ export class FlotillaClient implements AsyncDisposable {
     const { body, headers } = wire.valueBody(value, options.contentType);
     const conditional = { body, headers: { ...headers, ...wire.conditionHeaders(revision) } };
     const query = { ...wire.ttlQuery(options.ttl), previous: options.previous };
-    const answer = await this.#orNull(this.#write("PUT", key, query, conditional, options));
+    const answer = await orNull(this.#write("PUT", key, query, conditional, options));
     if (answer === null) {
       return { swapped: false };
     }
@@ -117,9 +111,7 @@ export class FlotillaClient implements AsyncDisposable {
     checkOptions("delete", options);
     const { ifRevision, previous } = options;
     const headers = ifRevision === undefined ? {} : wire.conditionHeaders(ifRevision);
-    const answer = await this.#orNull(
-      this.#write("DELETE", key, { previous }, { headers }, options),
-    );
+    const answer = await orNull(this.#write("DELETE", key, { previous }, { headers }, options));
     return answer === null
       ? { deleted: false }
       : wire.deleteResultOf(key, wire.parseDocument(answer.body));
@@ -167,19 +159,22 @@ export class FlotillaClient implements AsyncDisposable {
   async touch(key: Key, ttl: Duration | "none", options: KeyOptions = {}): Promise<boolean> {
     checkOptions("touch", options);
     const query = { op: "touch", ...wire.ttlQuery(ttl) };
-    return (await this.#orNull(this.#write("POST", key, query, {}, options))) !== null;
+    return (await orNull(this.#write("POST", key, query, {}, options))) !== null;
   }
 
   /** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
   async *list(options: ListOptions = {}): AsyncGenerator<Entry> {
     checkOptions("list", options);
     const { prefix, keysOnly, consistency } = options;
-    const headers = this.#sessionHeaders(options);
+    const headers = sessionHeaders(this.#caller, options);
     let cursor: string | undefined;
     do {
       const query = { prefix, keys_only: keysOnly, consistency, cursor };
       const path = wire.pathWith(wire.paths.range, query);
-      const { body } = await this.#read({ path, headers }, options);
+      const { body } = await this.#caller.call(
+        { method: "GET", kind: "repeatable", path, headers },
+        options,
+      );
       const page = wire.parseDocument(body);
       yield* wire.listOf(page["items"]).map((item) => wire.entryOf(item));
       cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
@@ -350,13 +345,6 @@ export class FlotillaClient implements AsyncDisposable {
     return wire.putResultOf(key, wire.parseDocument(answer.body));
   }
 
-  #read(
-    request: Pick<ApiRequest, "path" | "key" | "headers" | "waitMs">,
-    options: CallOptions,
-  ): Promise<ApiAnswer> {
-    return this.#caller.call({ method: "GET", kind: "repeatable", ...request }, options);
-  }
-
   #write(
     method: "PUT" | "POST" | "DELETE",
     key: Key,
@@ -370,23 +358,6 @@ export class FlotillaClient implements AsyncDisposable {
       { method, path, kind: "write", key: keyBytes(key), ...content, headers },
       options,
     );
-  }
-
-  #sessionHeaders({ consistency }: ReadOptions): Readonly<Record<string, string>> {
-    const token = consistency === "session" ? this.#caller.session : null;
-    return token === null ? {} : { [wire.headerNames.session]: token };
-  }
-
-  /** Returns null if there is no such key, or if it does not meet the condition. */
-  async #orNull(answer: Promise<ApiAnswer>): Promise<ApiAnswer | null> {
-    try {
-      return await answer;
-    } catch (error) {
-      if (hasCode(error, "not_found", "precondition_failed")) {
-        return null;
-      }
-      throw error;
-    }
   }
 }
 

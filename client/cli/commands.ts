@@ -18,7 +18,7 @@ export interface CommandDescription {
   readonly load: () => Promise<(input: Input, connection: Connection) => Promise<void>>;
 }
 
-/** A command that needs no cluster. */
+/** A command that needs no cluster, or connects by itself. */
 export interface LocalCommandDescription extends Omit<CommandDescription, "load"> {
   readonly loadLocal: () => Promise<(input: Input) => Promise<void>>;
 }
@@ -44,7 +44,7 @@ const lockOptions = {
   ...graceOption,
 };
 
-const keyCommands: readonly CommandDescription[] = [
+const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
   {
     usage: "put <key> [value]",
     summary: "store a value: text, @file, or the standard input",
@@ -63,7 +63,7 @@ const keyCommands: readonly CommandDescription[] = [
     group: "Keys",
     options: { "--stale": "accept an older value, which the nearest node can return at once" },
     examples: ["flotilla get greeting", "flotilla get greeting -o json"],
-    load: async () => (await import("./keys.ts")).get,
+    loadLocal: async () => (await import("./get.ts")).get,
   },
   {
     usage: "ls [prefix]",

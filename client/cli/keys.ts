@@ -3,39 +3,13 @@ import { OutcomeUnknownError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import type { Entry } from "../values.ts";
 import { Exit, exitCodes } from "./failure.ts";
+import { entryJson } from "./get.ts";
 import { durationOf, readAll, UsageError, type Input } from "./input.ts";
-import {
-  formatOf,
-  print,
-  printJson,
-  printTable,
-  report,
-  timeText,
-  valueText,
-  write,
-} from "./output.ts";
+import { formatOf, print, printTable, report, timeText, valueText, write } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /** Maximum number of requests at the same time that delete single keys. */
 const deletionsMax = 64;
-
-/** Prints the value of a key, byte by byte. */
-export async function get(input: Input, { client }: Connection): Promise<void> {
-  const key = input.argument(0);
-  const consistency = input.has("stale") ? "stale" : "linearizable";
-  const entry = await client.get(key, { consistency });
-  if (entry === null) {
-    throw new Exit(exitCodes.notFound, `there is no key ${key}`);
-  }
-  if (formatOf(input) === "json") {
-    printJson(entryJson(entry));
-    return;
-  }
-  await write(entry.value);
-  if (process.stdout.isTTY) {
-    print("");
-  }
-}
 
 /** Stores a value. */
 export async function put(input: Input, { client }: Connection): Promise<void> {
@@ -207,26 +181,6 @@ export async function ls(input: Input, { client }: Connection): Promise<void> {
   if (format === "table") {
     await printTable(["key", "value", "revision", "expires in"], rows);
   }
-}
-
-/**
- * Returns an entry as JSON. Values that are not text are encoded as base64. Keys that are not text
- * are encoded as base64url.
- */
-export function entryJson(entry: Entry): object {
-  const text = entry.text();
-  const isText = Buffer.from(text).equals(entry.value);
-  const isTextKey = Buffer.from(entry.key).equals(entry.keyBytes);
-  return {
-    ...(isTextKey
-      ? { key: entry.key }
-      : { key64: Buffer.from(entry.keyBytes).toString("base64url") }),
-    value: isText ? text : Buffer.from(entry.value).toString("base64"),
-    encoding: isText ? "utf8" : "base64",
-    content_type: entry.contentType,
-    revision: entry.revision,
-    expires_in_ms: entry.expiresInMs,
-  };
 }
 
 /** Returns the value for an argument: its text, the content of `@file`, or the standard input. */

@@ -1,6 +1,6 @@
 import { connect } from "node:net";
 import { Caller } from "../caller.ts";
-import { FlotillaClient } from "../flotilla.ts";
+import type { FlotillaClient } from "../flotilla.ts";
 import { NodeTransport } from "../node-transport.ts";
 import { after, limit } from "../time.ts";
 import { paths } from "../wire.ts";
@@ -24,11 +24,18 @@ export interface Connection {
   readonly caller: Caller;
 }
 
-/**
- * Connects to the cluster that the options, the environment or the saved context describe. Options
- * and environment variables take precedence over the context.
- */
+/** Connects to the cluster of `callerFor`. */
 export async function connectTo(input: Input): Promise<Connection> {
+  const caller = await callerFor(input);
+  const { FlotillaClient } = await import("../flotilla.ts");
+  return { client: new FlotillaClient(caller), caller };
+}
+
+/**
+ * Returns a caller for the cluster that the options, the environment or the saved context describe.
+ * Options and environment variables take precedence over the context.
+ */
+export async function callerFor(input: Input): Promise<Caller> {
   // An empty variable counts as not set, as it does for a node.
   const given: Context = Object.fromEntries(
     contextMembers.flatMap((name) => (input.text(name) ? [[name, input.text(name)]] : [])),
@@ -36,7 +43,7 @@ export async function connectTo(input: Input): Promise<Connection> {
   const settings = { ...(await savedFor(given, input.text("context") || undefined)), ...given };
   const endpoints = urlsOf(settings.endpoints ?? (await localEndpoint()), settings.ca);
   checkTls(input, settings, endpoints);
-  const caller = new Caller(
+  return new Caller(
     new NodeTransport({
       ca: readPem(settings.ca, "certificate"),
       cert: readPem(settings.cert, "certificate"),
@@ -44,7 +51,6 @@ export async function connectTo(input: Input): Promise<Connection> {
     }),
     { endpoints, token: tokenOf(settings.token), timeout: input.duration("timeout") },
   );
-  return { client: new FlotillaClient(caller), caller };
 }
 
 function urlsOf(endpoints: string, ca: string | undefined): readonly string[] {

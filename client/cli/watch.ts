@@ -1,6 +1,6 @@
 import type { WatchEvent } from "../watch.ts";
 import type { Input } from "./input.ts";
-import { entryJson } from "./keys.ts";
+import { entryJson } from "./get.ts";
 import { formatOf, note, noteConnection, valueText, write } from "./output.ts";
 import type { Connection } from "./settings.ts";
 

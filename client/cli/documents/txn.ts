@@ -7,7 +7,7 @@ import { Entry } from "../../values.ts";
 import type { Document, TransactionJson } from "../../wire.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import { inputName, readAll, type Input } from "../input.ts";
-import { entryJson } from "../keys.ts";
+import { entryJson } from "../get.ts";
 import { printJson } from "../output.ts";
 import type { Connection } from "../settings.ts";
 import { decodeText, FileError } from "../text-file.ts";

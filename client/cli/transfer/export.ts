@@ -1,7 +1,7 @@
 import type { Entry } from "../../values.ts";
 import { describeFailure, Exit } from "../failure.ts";
 import type { Input } from "../input.ts";
-import { entryJson } from "../keys.ts";
+import { entryJson } from "../get.ts";
 import { write } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";

@@ -67,6 +67,16 @@ test("In a script, the command", async (context) => {
     assert.equal((await client.get("a"))?.value.length, 1024 * 1024);
   });
 
+  await context.test("loads for `get` only what it needs", async () => {
+    const hook = `import { registerHooks } from "node:module";
+      registerHooks({ load: (url, how, next) => (console.error(url), next(url, how)) });`;
+    await writeFile(join(folder, "hook.mjs"), hook);
+    const { code, stderr } = await run("node --import ./hook.mjs flotilla get a > /dev/null");
+    assert.equal(code, 0, stderr);
+    assert.match(stderr, /client\/caller\.ts/);
+    assert.doesNotMatch(stderr, /client\/(flotilla|lock|watch)\.ts/);
+  });
+
   await context.test("runs a transaction from Windows, and prints every result", async () => {
     const success = [
       { op: "put", key: "{t}a", value: "aGk=", encoding: "base64", if_none_match: "*" },

@@ -1,0 +1,43 @@
+import type { ApiAnswer, Caller } from "../caller.ts";
+import { hasCode } from "../errors.ts";
+import { milliseconds, type Duration } from "../time.ts";
+import { keyBytes, type Entry, type Key } from "../values.ts";
+import * as wire from "../wire.ts";
+import type { ReadOptions } from "./options.ts";
+
+/** Returns an entry, or null if there is no such key. */
+export async function getEntry(
+  caller: Caller,
+  key: Key,
+  options: ReadOptions & { readonly wait?: Duration },
+): Promise<Entry | null> {
+  const { consistency, wait } = options;
+  const waitMs = wait === undefined ? 0 : milliseconds(wait);
+  const path = wire.keyPath(key, { consistency, ...wire.waitQuery(waitMs) });
+  const request = { path, key: keyBytes(key), headers: sessionHeaders(caller, options), waitMs };
+  const answer = await orNull(
+    caller.call({ method: "GET", kind: "repeatable", ...request }, options),
+  );
+  return answer && wire.entryOfAnswer(key, answer.body, (name) => answer.header(name));
+}
+
+/** Returns the headers that a read with this consistency needs. */
+export function sessionHeaders(
+  caller: Caller,
+  { consistency }: ReadOptions,
+): Readonly<Record<string, string>> {
+  const token = consistency === "session" ? caller.session : null;
+  return token === null ? {} : { [wire.headerNames.session]: token };
+}
+
+/** Returns null if there is no such key, or if it does not meet the condition. */
+export async function orNull(answer: Promise<ApiAnswer>): Promise<ApiAnswer | null> {
+  try {
+    return await answer;
+  } catch (error) {
+    if (hasCode(error, "not_found", "precondition_failed")) {
+      return null;
+    }
+    throw error;
+  }
+}
