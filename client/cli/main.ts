@@ -14,6 +14,8 @@ Exit codes: 0 done, 1 error, 2 wrong usage, 3 not found, 4 condition not met, 5 
 
 /** The options on the command line, with their values. */
 const typed = new Map<string, unknown>();
+/** Options that stand only before the command. An alias or a wrapper puts its defaults there. */
+const leading = new Set<string>();
 
 /** Creates the parser. `words` are the words that the user typed. */
 function createProgram(words: readonly string[]): Command {
@@ -23,7 +25,8 @@ function createProgram(words: readonly string[]): Command {
   program.configureHelp({ subcommandTerm: termOf });
   for (const [flags, text] of Object.entries(commonOptions)) {
     const name = /--([a-z]+)/.exec(flags)?.[1] ?? "";
-    addOption(program, new Option(flags, text).env(`FLOTILLA_${name.toUpperCase()}`));
+    const option = new Option(flags, text).env(`FLOTILLA_${name.toUpperCase()}`);
+    addOption(program, option, countLeading(option, words));
   }
   program.addHelpText("after", exitText);
   // Define only the command that the user typed, which saves time at the start. All commands are
@@ -92,10 +95,30 @@ function addOptions(command: Command, options: Readonly<Record<string, string>>)
   }
 }
 
-/** Refuses a second value for an option, because the parser would drop the first. */
-function addOption(command: Command, option: Option): void {
+/** Returns how often a common option stands before the command. Each of them has a value. */
+function countLeading({ short, long }: Option, words: readonly string[]): number {
+  let count = 0;
+  for (let at = 0; words[at]?.startsWith("-") === true; at++) {
+    const [flag = ""] = /^(--[^=]*|-.?)/.exec(words[at] ?? "") ?? [];
+    count += Number(flag === short || flag === long);
+    at += Number(flag === words[at]);
+  }
+  return count;
+}
+
+/**
+ * Refuses a second value for an option, because the parser would drop the first. Only a value after
+ * the command may replace one of the `leadingCount` before it.
+ */
+function addOption(command: Command, option: Option, leadingCount = 0): void {
+  let count = 0;
   command.addOption(option).on(`option:${option.name()}`, (value: unknown) => {
     const name = option.attributeName();
+    if (++count <= leadingCount) {
+      leading.add(name);
+    } else if (leading.delete(name)) {
+      typed.delete(name);
+    }
     if (typed.has(name) && typed.get(name) !== value && !option.variadic) {
       throw new UsageError(`--${option.name()} is given twice`);
     }
@@ -103,9 +126,9 @@ function addOption(command: Command, option: Option): void {
   });
 }
 
-/** Checks `-o` before the command changes anything. A variable applies only where it can. */
+/** Checks `-o` before the command changes anything. A default applies only where it can. */
 function checkFormat(input: Input, { usage, formats }: (typeof commands)[number]): void {
-  if (formats === undefined) {
+  if (formats === undefined || leading.has("output")) {
     formatOf(input);
   } else if (!formats.includes(input.text("output") ?? "")) {
     input.refuse(["output"], `must be ${formats.join(" or ")} for ${usage.split(" ", 1)[0]}`);

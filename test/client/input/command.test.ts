@@ -52,6 +52,9 @@ test("In a script, the command", async (context) => {
     const lines = {
       "del a --prefix b": /either/,
       "del --prefix a --prefix b": /--prefix is given twice/,
+      "-o json -o raw get a": /--output is given twice/,
+      "-o json get a -o raw -o table": /--output is given twice/,
+      "-o yaml lock a -- true": /-o must be/,
       "put a lost -o yaml": /-o must be/,
       "put a $'caf\\xe9'": /not UTF-8/,
       "txn -o table": /--output must be/,
@@ -65,6 +68,12 @@ test("In a script, the command", async (context) => {
       await expect(`flotilla ${words}`, 2, message);
     }
     assert.equal((await client.get("a"))?.value.length, 1024 * 1024);
+  });
+
+  await context.test("takes options before the command as the defaults of a wrapper", async () => {
+    const wrapper = 'kv() { flotilla -o json --timeout=20s "$@"; }';
+    await expect(`${wrapper}; kv incr wrapped -o raw --timeout 30s`, 0, /^1\n$/);
+    await expect(`${wrapper}; kv lock wrapper -- echo ran`, 0, /^ran\n$/);
   });
 
   await context.test("loads for `get` only what it needs", async () => {
