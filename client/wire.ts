@@ -366,7 +366,9 @@ export function transactionJson(
   };
 }
 
-function comparisonJson(comparison: Comparison): Document {
+function comparisonJson(given: Comparison): Document {
+  const members = Object.entries(given).filter(([, value]) => value !== undefined);
+  const comparison = Object.fromEntries(members) as Comparison;
   const shared = { ...keyJson(comparison.key), op: comparison.is ?? "=" };
   if ("value" in comparison) {
     return { ...shared, target: "value", ...valueJson(comparison.value) };

@@ -25,6 +25,9 @@ const kinds: Readonly<Record<Kind, readonly [text: string, test: (value: unknown
   prefixes: ["a string or strings", (value) => [value].flat().every((p) => typeof p === "string")],
 };
 
+/** Members for which null means "not given", as in the `idempotencyKey` of an error. */
+const nullable = ["idempotencyKey", "by", "onChange", "is"];
+
 const call: Members<CallOptions> = { timeout: "any", signal: "any" };
 /** Writes accept `consistency` too: they are always linearizable, which meets every level. */
 const read: Members<options.ReadOptions> = { ...call, consistency: "string" };
@@ -83,9 +86,47 @@ const targets: Members = {
   exists: "boolean",
 };
 
-/** Throws if a method does not have one of these options, or if an option has the wrong type. */
-export function checkOptions(method: keyof typeof optionsByMethod, given: object): void {
-  checkMembers(`the options of ${method}`, given, optionsByMethod[method]);
+type Method = keyof typeof optionsByMethod;
+
+const optionNames = new Set(Object.values(optionsByMethod).flatMap((each) => Object.keys(each)));
+
+/**
+ * Programs pass one object to several methods, so a method ignores the options of the others. These
+ * are the exceptions: without them, the call would change or return other keys than it was told to.
+ */
+const misleadingByMethod: Readonly<Partial<Record<Method, readonly string[]>>> = {
+  put: ["ifRevision"],
+  update: ["ifRevision"],
+  enqueue: ["ifRevision"],
+  increment: ["ifRevision"],
+  append: ["ifRevision"],
+  touch: ["ifRevision"],
+  delete: ["prefix"],
+  deletePrefix: ["ifRevision"],
+  list: ["key", "after"],
+  txn: ["ifRevision", "ttl"],
+  batch: ["ifRevision", "ttl"],
+};
+
+/** Throws if an option is unknown, must not be ignored by this method, or has the wrong type. */
+export function checkOptions(method: Method, given: object): void {
+  const members = optionsByMethod[method];
+  // The settings of a client often stand in one object with those of the program.
+  const mayIgnore = (name: string): boolean =>
+    method === "Flotilla"
+      ? !["ca", "cert", ...Object.keys(members)].some((known) => resembles(name, known))
+      : optionNames.has(name) && misleadingByMethod[method]?.includes(name) !== true;
+  checkMembers(`the options of ${method}`, given, members, mayIgnore);
+}
+
+/** Returns whether two names differ only in letter case, or in one missing letter. */
+function resembles(name: string, known: string): boolean {
+  const lacksOne = (short: string, long: string): boolean =>
+    [...long].some((_, at) => long.slice(0, at) + long.slice(at + 1) === short);
+  const lower = name.toLowerCase();
+  return (
+    lower === known || (known.length > 4 && (lacksOne(lower, known) || lacksOne(known, lower)))
+  );
 }
 
 /** Throws if a name or a prefix is not text. */
@@ -125,22 +166,28 @@ export function checkTransaction(
 function checkComparison(where: string, comparison: Comparison): void {
   checkMembers(where, comparison, { key: "any", is: "string", ...targets });
   const names = Object.keys(targets);
-  const given = names.filter((name) => name in comparison);
-  if (given.length !== 1 || Reflect.get(comparison, given[0] ?? "") === undefined) {
+  const given = names.filter((name) => Reflect.get(comparison, name) !== undefined);
+  if (given.length !== 1) {
     throw new TypeError(`${where} must have exactly one of ${names.join(", ")}`);
   }
 }
 
-function checkMembers(where: string, given: unknown, members: Members): void {
+function checkMembers(
+  where: string,
+  given: unknown,
+  members: Members,
+  mayIgnore: (name: string) => boolean = () => false,
+): void {
   // An AbortSignal, a Map or a Promise has no members that could be refused below.
   if (Object.prototype.toString.call(given) !== "[object Object]") {
     throw new TypeError(`${where} must be a plain object`);
   }
   for (const [name, value] of Object.entries(given as object)) {
-    if (value === undefined) {
+    const kind = Object.hasOwn(members, name) ? members[name] : undefined;
+    const isUnset = value === undefined || (value === null && nullable.includes(name));
+    if (isUnset || (kind === undefined && mayIgnore(name))) {
       continue;
     }
-    const kind = Object.hasOwn(members, name) ? members[name] : undefined;
     if (kind === undefined) {
       throw new TypeError(`${where}: unknown "${name}"; use ${Object.keys(members).join(", ")}`);
     }

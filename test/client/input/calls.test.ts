@@ -37,7 +37,8 @@ test("The client", async (context) => {
       [/"dryRun"/, () => client.deletePrefix("{x}", { dryRun: true } as never)],
       [/plain object/, () => client.list("a/" as never).next()],
       [/"prefx"/, () => client.watch({ prefx: "a/" } as never)],
-      [/"timeout"/, () => client.lock("a", { timeout: "1s" } as never)],
+      [/"ttl"/, () => client.batch([put], { ttl: "1s" } as never)],
+      [/"key"/, () => client.list({ key } as never).next()],
       [/prefix/, () => client.enqueue(undefined as never, "job")],
       [/surrogate/, () => client.batch([{ ...put, key: "\ud800" }])],
       [/"tokn"/, () => new Flotilla({ endpoints: url, tokn: "t" } as never)],
@@ -46,6 +47,21 @@ test("The client", async (context) => {
       await assert.rejects(async () => call(), { name: "TypeError", message });
     }
     assert.equal((await client.get(key))?.text(), "kept");
+  });
+
+  await context.test("accepts one object of options for several methods", async () => {
+    const shared = { timeout: "20s", ttl: "1h", prefix: "{s}" } as const;
+    await using lock = await client.lock("{s}lock", shared);
+    const fenced = { ...shared, fence: lock, idempotencyKey: null as never };
+    await client.put("{s}a", "1", fenced);
+    assert.equal((await client.get("{s}a", fenced))?.text(), "1");
+    assert.equal((await client.holder("{s}lock", shared))?.token, lock.token);
+    await using mirror = await client.mirror(shared);
+    assert.equal(mirror.get("{s}a")?.text(), "1");
+    const settings = { endpoints: url, port: 3000, timezone: "UTC" };
+    await using other = new Flotilla(settings);
+    const compare = [{ key: "{s}a", value: undefined, exists: true }];
+    assert.equal((await other.txn({ compare, success: [] })).succeeded, true);
   });
 
   await context.test("refuses values that JSON would change", async () => {
