@@ -1,3 +1,4 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import { kvModel } from "../../checkers/kv-model.ts";
 import { checkLinearizable } from "../../checkers/linearizability.ts";
 import { checkLocks } from "../../checkers/locks.ts";
@@ -41,7 +42,8 @@ export function checkHistory({ scenario, history, oracle, watchers, refused }: S
     }
   }
   const { grants, fencedWrites, lostWaits, mortals, jobs } = history;
-  const [lock] = checkLocks(grants, fencedWrites, lostWaits, scenario.oldNodes === 0);
+  const hasClaims = scenario.oldNodes === 0 || hasFeature(scenario.oldLevel, "lock_claims");
+  const [lock] = checkLocks(grants, fencedWrites, lostWaits, hasClaims);
   if (lock !== undefined) {
     throw new Violation("locks", lock);
   }

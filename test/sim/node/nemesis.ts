@@ -1,4 +1,4 @@
-import { firstFeatureLevel, newestFeatureLevel } from "../../../cluster/feature-level.ts";
+import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import { encodeMetaCommand } from "../../../storage/commands/meta-commands.ts";
 import type { Prng } from "../../support/prng.ts";
@@ -290,8 +290,8 @@ export class Nemesis {
    * restart. This is `machine` if all machines already have the wanted release.
    */
   #withRelease(kind: "restart" | "upgrade" | "downgrade", machine: Machine): Machine {
-    const { machines, random } = this.#options;
-    const level = kind === "upgrade" ? newestFeatureLevel : firstFeatureLevel;
+    const { machines, random, scenario } = this.#options;
+    const level = kind === "upgrade" ? newestFeatureLevel : scenario.oldLevel;
     // Do not choose a paused machine. Its process cannot be restarted now, so it would continue
     // with the old value of `featureLevel`.
     const others = machines.filter(

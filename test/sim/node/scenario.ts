@@ -85,6 +85,8 @@ export interface Scenario {
   readonly access: "open" | "steady" | "changing";
   /** Number of nodes that start with the previous release. */
   readonly oldNodes: number;
+  /** Feature level of the previous release. */
+  readonly oldLevel: number;
   /** Time without contact to a node after which its replicas are replaced. */
   readonly replaceAfterMs: number;
 }
@@ -155,6 +157,7 @@ export function drawScenario(seed: number): Scenario {
       "changing",
     ]),
     oldNodes,
+    oldLevel: new Prng(seed ^ 0x01d).pick([firstFeatureLevel, newestFeatureLevel - 1]),
     replaceAfterMs: new Prng(seed ^ 0xdead).pick([300_000, 300_000, 3000, 1000]),
   };
 }
@@ -168,7 +171,7 @@ export function configOf(
   const isOld = Number(nodeId.slice(1)) <= scenario.oldNodes;
   return defaultConfig({
     nodeId,
-    featureLevel: isOld ? firstFeatureLevel : newestFeatureLevel,
+    featureLevel: isOld ? scenario.oldLevel : newestFeatureLevel,
     initialCluster,
     shards: scenario.shards,
     replicationFactor: scenario.replicationFactor,
