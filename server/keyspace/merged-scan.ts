@@ -1,3 +1,4 @@
+import { hasFeature } from "../../cluster/feature-level.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { ScanItem } from "../../storage/commands/queries.ts";
 import { keyAfter } from "../../storage/disk/key-ranges.ts";
@@ -13,6 +14,8 @@ export interface ScanRange {
   /** The first key after the range. Null: the range has no end. */
   readonly end: Uint8Array | null;
   readonly keysOnly: boolean;
+  /** Asks for the TTL groups of the keys. They are left out while older nodes run. */
+  readonly withGroups?: true;
   /** Number of keys that the caller expects to read. */
   readonly limit: number;
   readonly bytesMax: number;
@@ -141,11 +144,12 @@ export class MergedScan {
     if (!part.hasMore) {
       return;
     }
-    const { end, keysOnly, consistency } = this.#range;
+    const { end, keysOnly, withGroups, consistency } = this.#range;
     if (end !== null && Buffer.compare(part.start, end) >= 0) {
       part.hasMore = false;
       return;
     }
+    const hasGroups = hasFeature(this.#guard.map.featureLevel, "listed_groups");
     const value = await this.#guard.queryShard(
       part.shard,
       {
@@ -155,6 +159,7 @@ export class MergedScan {
         limit: this.#chunkItems,
         bytesMax: this.#chunkBytes,
         keysOnly,
+        withGroups: hasGroups ? withGroups : undefined,
       },
       consistency,
       { ...this.#call.step(), hold: part.held.hold },

@@ -22,8 +22,8 @@ export interface GetManyQuery {
 
 /**
  * Reads the keys with `start <= key < end` in byte order. If `end` is null, reads to the last key.
- * Stops at `limit` keys or at `bytesMax` bytes of keys and values, but returns at least one key if
- * there is one.
+ * Stops at `limit` keys or at `bytesMax` bytes of keys, values and names of groups, but returns at
+ * least one key if there is one.
  */
 export interface ScanQuery {
   readonly type: "scan";
@@ -32,6 +32,8 @@ export interface ScanQuery {
   readonly limit: number;
   readonly bytesMax: number;
   readonly keysOnly: boolean;
+  /** Asks for the TTL groups of the keys. Needs the feature `listed_groups`. */
+  readonly withGroups?: true | undefined;
 }
 
 /**
@@ -61,6 +63,8 @@ export interface ScanItem {
   readonly key: Uint8Array;
   /** The record. Its value is empty if the query has `keysOnly`. */
   readonly record: LiveRecord;
+  /** Name of the key's TTL group, if it has one and the query has `withGroups`. */
+  readonly group?: Uint8Array;
 }
 
 /**
@@ -101,8 +105,8 @@ export type QueryResultOf<Type extends Query["type"]> = Extract<QueryResult, { t
 const objectBytes = 400;
 
 /** Returns the estimated memory of an item in addition to its key and its value. */
-export function metadataBytes({ record }: ScanItem): number {
-  return objectBytes + record.contentType.length;
+export function metadataBytes({ record, group }: ScanItem): number {
+  return objectBytes + record.contentType.length + (group?.length ?? 0);
 }
 
 /** A lock in a list. */

@@ -7,6 +7,14 @@ import { liveRecord, lockView, recordBytesMin } from "./record-codec.ts";
 
 const { bool, bytes, list, optional, uint } = field;
 
+const scan = { start: bytes, end: optional(bytes), limit: uint, bytesMax: uint, keysOnly: bool };
+/** Returns a field that takes no bytes, because the code of the form implies its value. */
+const implied = (value: true | undefined): Field<true | undefined> =>
+  new Field(
+    () => {},
+    () => value,
+  );
+
 /*
  * query  := version u8, type u8, fields
  * result := version u8, type u8, revision, applied index, fields
@@ -18,7 +26,12 @@ const queries = field.union<Query>("query", {
   // 2 was the code of a get_many without a limit.
   scan: {
     code: 3,
-    fields: { start: bytes, end: optional(bytes), limit: uint, bytesMax: uint, keysOnly: bool },
+    fields: { ...scan, withGroups: implied(undefined) },
+    later: {
+      code: 8,
+      isNeeded: ({ withGroups }) => withGroups === true,
+      fields: { ...scan, withGroups: implied(true) },
+    },
   },
   lock: { code: 4, fields: { lock: bytes } },
   locks: {
@@ -45,11 +58,31 @@ const item = new Field<ScanItem>(
   },
   (reader) => ({ key: reader.bytes(), record: liveRecord.read(reader) }),
 );
+const groupName = optional(bytes);
+const itemWithGroup = new Field<ScanItem>(
+  (writer, each) => {
+    item.write(writer, each);
+    groupName.write(writer, each.group ?? null);
+  },
+  (reader) => {
+    const each = item.read(reader);
+    const group = groupName.read(reader);
+    return group === null ? each : { ...each, group };
+  },
+);
 const namedLock = field.struct<NamedLock>({ name: bytes, lock: lockView });
 
 const results = field.union<QueryResult>("answer", {
   get: { code: 1, fields: { ...asOf, record: optional(liveRecord) } },
-  scan: { code: 3, fields: { ...asOf, items: list(item, 1 + recordBytesMin), more: bool } },
+  scan: {
+    code: 3,
+    fields: { ...asOf, items: list(item, 1 + recordBytesMin), more: bool },
+    later: {
+      code: 8,
+      isNeeded: ({ items }) => items.some(({ group }) => group !== undefined),
+      fields: { ...asOf, items: list(itemWithGroup, 2 + recordBytesMin), more: bool },
+    },
+  },
   lock: { code: 4, fields: { ...asOf, lock: lockView } },
   locks: { code: 5, fields: { ...asOf, locks: list(namedLock, 3) } },
   get_many: { code: 6, fields: { ...asOf, records: list(optional(liveRecord)) } },

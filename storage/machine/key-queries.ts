@@ -1,6 +1,6 @@
 import { unreachable } from "../../cluster/assert.ts";
 import { groupTtlMs } from "../commands/commands.ts";
-import { decodeStoredRecord, type KeyTable, type StoredRecord } from "./key-table.ts";
+import { decodeStoredRecord, groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
 import { endOfPrefix } from "../disk/key-ranges.ts";
 import { decodeStoredLock } from "./lock-row.ts";
 import { lockView, type LockTable } from "./lock-table.ts";
@@ -83,7 +83,7 @@ export class KeyQueries {
   }
 
   async #scan(query: ScanQuery): Promise<QueryResult> {
-    const { start, end, limit, bytesMax, keysOnly } = query;
+    const { start, end, limit, bytesMax } = query;
     const asOf = this.#asOf();
     const items: ScanItem[] = [];
     if (end !== null && Buffer.compare(start, end) >= 0) {
@@ -91,8 +91,8 @@ export class KeyQueries {
     }
     let bytes = 0;
     const more = await this.#eachRow({ table: stateTable.keys, start, end, limit }, (row) => {
-      const item = this.#item(row, keysOnly);
-      bytes += item.key.length + item.record.value.length;
+      const item = this.#item(row, query);
+      bytes += item.key.length + item.record.value.length + (item.group?.length ?? 0);
       const fits = items.length === 0 || (items.length < limit && bytes <= bytesMax);
       if (fits) {
         items.push(item);
@@ -150,9 +150,12 @@ export class KeyQueries {
     }
   }
 
-  #item({ key, body }: StateRow, keysOnly: boolean): ScanItem {
+  #item({ key, body }: StateRow, { keysOnly, withGroups }: ScanQuery): ScanItem {
     const record = decodeStoredRecord(body);
-    return { key, record: this.#live(key, keysOnly ? { ...record, value: noBytes } : record) };
+    const live = this.#live(key, keysOnly ? { ...record, value: noBytes } : record);
+    const id = withGroups === true ? groupOf(record) : null;
+    const group = id === null ? null : this.#groups.nameOf(id);
+    return group === null ? { key, record: live } : { key, record: live, group };
   }
 
   #live(key: Uint8Array, record: StoredRecord): LiveRecord {

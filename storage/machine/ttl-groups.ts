@@ -143,7 +143,7 @@ export class TtlGroups {
 
   /** Removes a key from the group with this id, because the key no longer expires with it. */
   left(id: Revision, key: Uint8Array): void {
-    const name = this.#nameOf(id);
+    const name = this.nameOf(id);
     const found = name === null ? null : this.#find(name);
     if (found !== null && found.group !== null) {
       const keys = found.group.keys.without(key);
@@ -158,13 +158,19 @@ export class TtlGroups {
   groupOf(key: Uint8Array): Uint8Array | null {
     const { deadlines, keys } = this.#options;
     const id = deadlines.hasGroups ? groupOf(keys.find(key).record) : null;
-    return id === null ? null : this.#nameOf(id);
+    return id === null ? null : this.nameOf(id);
+  }
+
+  /** Returns the name of the group with this id. Returns null if the group has ended. */
+  nameOf(id: Revision): Uint8Array | null {
+    const body = this.#options.store.get(stateTable.groupNames, keyOfId(id));
+    return body === null ? null : decodeWith(readName, body);
   }
 
   /** Returns the time to live of the group with this id, and its remaining milliseconds. */
   timeOf(id: Revision): { readonly ttlMs: number; readonly expiresInMs: number } {
     const { deadlines } = this.#options;
-    const name = this.#nameOf(id) ?? new Uint8Array(0);
+    const name = this.nameOf(id) ?? new Uint8Array(0);
     // Avoid the row of the group, which lists up to 1,000 keys. Only an ending group needs it.
     const knownMs = deadlines.ttlMs(deadlineOf(name)) ?? 0;
     const ttlMs = knownMs > 0 ? knownMs : (this.#read(name).group ?? noGroup).ttlMs;
@@ -219,11 +225,6 @@ export class TtlGroups {
       keys: left,
     });
     deadlines.set(id, 0, deadlineRevision);
-  }
-
-  #nameOf(id: Revision): Uint8Array | null {
-    const body = this.#options.store.get(stateTable.groupNames, keyOfId(id));
-    return body === null ? null : decodeWith(readName, body);
   }
 
   #putName(id: Revision, name: Uint8Array): void {

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { jsonGroup } from "../../server/http/forms/json-values.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 describe("TTL groups over HTTP", () => {
@@ -66,6 +67,40 @@ describe("TTL groups over HTTP", () => {
     assert.ok(answers.some((answer) => answer.json()["code"] === "cross_shard"));
     assert.equal((await keep("")).statusCode, 400);
     assert.equal((await put("{s}a", "group:")).statusCode, 400);
+  });
+
+  test("lists name the group of a member, once no node of level 2 runs", async () => {
+    await keep();
+    await put("{s}listed/in", "group:{s}life");
+    await put("{s}listed/out", "5s");
+    const groups = async () => {
+      const page = await server.request({ url: "/v1/kv?prefix=%7Bs%7Dlisted/&keys_only=true" });
+      return JSON.parse(page.payload).items.map(
+        (item: Record<string, unknown>) => item["ttl_group"],
+      );
+    };
+    assert.deepEqual(await groups(), ["{s}life", undefined]);
+    server.service.featureLevel = 2;
+    const before = await groups();
+    server.service.featureLevel = newestFeatureLevel;
+    assert.deepEqual(before, [undefined, undefined]);
+    assert.deepEqual(jsonGroup(Uint8Array.of(0xff)), { ttl_group64: "_w" });
+  });
+
+  test("PUT and batches accept the same names of groups", async () => {
+    for (const name of ["{s}a\nb", "\u2028{s}"]) {
+      const url = `/v1/ttl-groups/${encodeURIComponent(name)}?ttl=5s`;
+      await server.request({ method: "PUT", url });
+      assert.ok((await put("{s}a", `group:${name}`)).statusCode < 300);
+      const operations = [{ op: "put", key: "{s}a", value: "", ttl: `group:${name}` }];
+      const { payload } = await server.request({
+        method: "POST",
+        url: "/v1/batch",
+        headers: { "content-type": "application/json" },
+        payload: JSON.stringify({ operations }),
+      });
+      assert.doesNotMatch(payload, /"code"/);
+    }
   });
 
   test("groups are refused while older nodes run", async () => {

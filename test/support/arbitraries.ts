@@ -346,6 +346,7 @@ export const anyQuery: fc.Arbitrary<Query> = fc.oneof(
     limit: counted,
     bytesMax: counted,
     keysOnly: fc.boolean(),
+    withGroups: fc.constantFrom(true as const, undefined),
   }),
   fc.record({ type: fc.constant("lock" as const), lock: bytes }),
   fc.record({
@@ -357,7 +358,10 @@ export const anyQuery: fc.Arbitrary<Query> = fc.oneof(
 );
 
 const asOf = { revision, appliedIndex: counted.map(LogIndex) };
-const item: fc.Arbitrary<ScanItem> = fc.record({ key: bytes, record: liveRecord });
+const item: fc.Arbitrary<ScanItem> = fc.record(
+  { key: bytes, record: liveRecord, group: bytes },
+  { requiredKeys: ["key", "record"] },
+);
 
 export const anyQueryResult: fc.Arbitrary<QueryResult> = fc.oneof(
   fc.record({ type: fc.constant("get" as const), ...asOf, record: fc.option(liveRecord) }),

@@ -21,7 +21,7 @@ export const durationForm = "a whole number and a unit: 500ms, 30s, 5m, 1h, 7d";
 export const durationPattern = "^[0-9]{1,12}(ms|s|m|h|d)$";
 
 /** Pattern of the time to live that a write gives to a key. */
-export const ttlPattern = "^(keep|none|group:.+|(new:)?[0-9]{1,12}(ms|s|m|h|d))$";
+export const ttlPattern = "^(keep|none|group:[\\s\\S]+|(new:)?[0-9]{1,12}(ms|s|m|h|d))$";
 
 /**
  * Converts text such as `30s` to milliseconds. Returns null if the text is not a duration or is
@@ -45,7 +45,7 @@ export function parseTtl(text: string): TtlChange | undefined {
   if (text === "keep" || text === "none") {
     return text === "keep" ? text : null;
   }
-  if (/^group:./.test(text)) {
+  if (/^group:./s.test(text) && text.isWellFormed()) {
     return { group: Buffer.from(text.slice("group:".length)) };
   }
   const isInitial = text.startsWith("new:");

@@ -24,6 +24,15 @@ export function jsonKey(key: Uint8Array): { key: string } | { key64: string } {
     : { key64: buffer.toString("base64url") };
 }
 
+/** Converts the name of a key's TTL group to JSON, like a key: to `ttl_group` or `ttl_group64`. */
+export function jsonGroup(name: Uint8Array | undefined): object {
+  if (name === undefined) {
+    return {};
+  }
+  const json = jsonKey(name);
+  return "key" in json ? { ttl_group: json.key } : { ttl_group64: json.key64 };
+}
+
 /** Converts the metadata of a key to JSON. */
 export function jsonMetadata(record: KeyMetadata) {
   return {
@@ -131,6 +140,14 @@ export const liveRecordSchema = Type.Object(
     encoding: Type.Optional(valueSchema.encoding),
     ...metadataSchema,
     expires_in_ms: Type.Union([Type.Integer(), Type.Null()]),
+    ttl_group: Type.Optional(
+      Type.String({ description: "Only in lists: the key's TTL group, if it has one." }),
+    ),
+    ttl_group64: Type.Optional(
+      Type.String({
+        description: "In place of `ttl_group`: a name that is not UTF-8, in base64url.",
+      }),
+    ),
   },
   { title: "Item" },
 );

@@ -2,7 +2,7 @@ import { Readable } from "node:stream";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { problemOf } from "../forms/problem.ts";
 import { metadataBytes, type ScanItem } from "../../../storage/commands/queries.ts";
-import { jsonKey, jsonLiveRecord } from "../forms/json-values.ts";
+import { jsonGroup, jsonKey, jsonLiveRecord } from "../forms/json-values.ts";
 import { type Listed, type Listing, rangeOf } from "../../keyspace/listing.ts";
 import { cursorParameter, nextLink, readCursor, writeCursor } from "../forms/cursor.ts";
 import { runWork } from "../../runtime/long-work.ts";
@@ -63,6 +63,7 @@ export async function scan(
       end,
       delimiter: form.delimiter,
       keysOnly: form.keys_only,
+      withGroups: true,
       limit,
       bytesMax: form.max_bytes,
       consistency: consistencyOf(form.consistency, request.headers),
@@ -165,5 +166,9 @@ function lineOf(listed: Listed, withValue: boolean): string {
 }
 
 function jsonItem(item: ScanItem, withValue: boolean): object {
-  return { ...jsonKey(item.key), ...jsonLiveRecord(item.record, withValue) };
+  return {
+    ...jsonKey(item.key),
+    ...jsonLiveRecord(item.record, withValue),
+    ...jsonGroup(item.group),
+  };
 }
