@@ -104,6 +104,7 @@ export interface EntryFields {
   readonly createRevision: string;
   readonly version: string;
   readonly expiresInMs: number | null;
+  readonly ttlGroup?: Key | undefined;
 }
 
 /** A key with its value, as it was when a node answered. */
@@ -123,6 +124,8 @@ export class Entry {
   readonly version: string;
   /** Time until the key expires. Null if it does not expire. */
   readonly expiresInMs: number | null;
+  /** The key's TTL group, as bytes if its name is not UTF-8. Only `list` gives it. */
+  declare readonly ttlGroup?: Key;
 
   constructor(fields: EntryFields) {
     this.key = textOf(fields.keyBytes);
@@ -133,6 +136,9 @@ export class Entry {
     this.createRevision = fields.createRevision;
     this.version = fields.version;
     this.expiresInMs = fields.expiresInMs;
+    if (fields.ttlGroup !== undefined) {
+      this.ttlGroup = fields.ttlGroup;
+    }
   }
 
   /** Returns the value as text. */

@@ -240,6 +240,8 @@ export function entryOfAnswer(
 /** Reads the entry in a JSON document. Pass `key` if the document does not contain it. */
 export function entryOf(document: Document, key: Uint8Array = keyOf(document)): Entry {
   const expiresIn = document["expires_in_ms"] ?? document["ttl_ms"];
+  const { ttl_group: group, ttl_group64: group64 } = document;
+  const groupBytes = typeof group64 === "string" ? fromBase64(group64) : undefined;
   return new Entry({
     keyBytes: key,
     value: valueOf(document),
@@ -248,6 +250,7 @@ export function entryOf(document: Document, key: Uint8Array = keyOf(document)): 
     createRevision: text(document["create_revision"]),
     version: text(document["version"]),
     expiresInMs: typeof expiresIn === "number" ? expiresIn : null,
+    ttlGroup: typeof group === "string" ? group : groupBytes,
   });
 }
 

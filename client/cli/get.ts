@@ -42,5 +42,8 @@ export function entryJson(entry: Entry): object {
     content_type: entry.contentType,
     revision: entry.revision,
     expires_in_ms: entry.expiresInMs,
+    ...(entry.ttlGroup instanceof Uint8Array
+      ? { ttl_group64: Buffer.from(entry.ttlGroup).toString("base64url") }
+      : { ttl_group: entry.ttlGroup }),
   };
 }

@@ -42,6 +42,8 @@ function numbered(count: number): string[] {
 
 const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString("hex");
 
+const hours = (ms: number | null) => ms && Math.round(ms / 3_600_000);
+
 const awkward = fc.constantFrom(...'\u2028\u2029\u0085\ufeff\ufffd\0\r\n"\\/.%+ {}😀a');
 const bytes = fc.oneof(
   fc.uint8Array().map((each) => Buffer.from(each)),
@@ -49,6 +51,7 @@ const bytes = fc.oneof(
     .string({ unit: fc.oneof(awkward, fc.string({ unit: "binary", maxLength: 1 })) })
     .map((each) => Buffer.from(each)),
 );
+const groups = ["{trip}group", "\u2028{trip}/../é\n"];
 const writes = fc.record({
   route: fc.constantFrom("put", "append", "batch", "txn"),
   key: bytes,
@@ -57,7 +60,7 @@ const writes = fc.record({
     fc.constantFrom("application/x-www-form-urlencoded", "a/b;\tc=é", "x".repeat(255)),
     fc.stringMatching(/^[!-~\xa1-\xff]{1,12}$/),
   ),
-  ttl: fc.constantFrom("none", "1h", "new:2h", "3650d", "group:{trip}group"),
+  ttl: fc.constantFrom("none", "1h", "new:2h", "3650d", ...groups.map((name) => `group:${name}`)),
 });
 
 type Write = typeof writes extends fc.Arbitrary<infer Each> ? Each : never;
@@ -86,20 +89,27 @@ async function store(url: string, { route, key, value, type, ttl }: Write): Prom
   assert.ok(answer.ok && !body.includes('"code"'), `${route} ${type}: ${body}`);
 }
 
+type Fate = "answered" | "lost" | "failed" | "refused";
+
 /** Starts a proxy. `fate` decides what happens to each batch of puts. */
 async function startProxy(
   context: TestContext,
   url: string,
-  fate: (body: string) => "answered" | "lost" | "failed",
+  fate: (body: string) => Fate | Promise<Fate>,
 ): Promise<string> {
   const pass = async (request: IncomingMessage, response: ServerResponse) => {
     const body = await buffer(request);
     if (request.url?.startsWith("/v1/cluster") === true) {
       return void response.writeHead(404).end();
     }
-    const what = body.includes('"op":"put"') ? fate(body.toString()) : "answered";
+    const what = body.includes('"op":"put"') ? await fate(body.toString()) : "answered";
     if (what === "failed") {
       return refuses(500, "internal", { applied: "unknown" })(request, response);
+    }
+    if (what === "refused") {
+      const full = { code: "disk_full", status: 507, detail: "full", applied: "no" };
+      const results = JSON.parse(body.toString()).operations.map(() => full);
+      return answers(200, { results })(request, response);
     }
     const headers = Object.entries(request.headers).filter(([name]) => /type|match/.test(name));
     const answer = await fetch(`${url}${request.url}`, {
@@ -110,7 +120,11 @@ async function startProxy(
     const answered = Buffer.from(await answer.arrayBuffer());
     void (what === "lost"
       ? request.socket.destroy()
-      : response.writeHead(answer.status).end(answered));
+      : response
+          .writeHead(answer.status, {
+            "flotilla-version": answer.headers.get("flotilla-version") ?? "",
+          })
+          .end(answered));
   };
   const server = createServer((request, response) => void pass(request, response));
   await once(server.listen(0, "127.0.0.1"), "listening");
@@ -134,15 +148,20 @@ test("export and import", async (context) => {
     return run(to, ["import", join(directory, "keys"), ...options.split(" ")]);
   };
 
+  const group = (method: string, name: string, query = "") =>
+    fetch(`${url}/v1/ttl-groups?key64=${Buffer.from(name).toString("base64url")}${query}`, {
+      method,
+    });
+
   await context.test(`restore everything that any route accepts (SEED=${seed})`, async () => {
-    await fetch(`${url}/v1/ttl-groups/%7Btrip%7Dgroup?ttl=3h`, { method: "PUT" });
+    await Promise.all(groups.map((name, at) => group("PUT", name, `&ttl=${3 + at}h`)));
     const largest = { key: Buffer.alloc(1024, 0xfe), value: Buffer.alloc(1024 * 1024, 1) };
     const type = "application/x-www-form-urlencoded";
     await store(url, { route: "batch", ...largest, type, ttl: "none" });
     await Promise.all(fc.sample(writes, { seed, numRuns: 250 }).map((each) => store(url, each)));
     const state = async () =>
-      (await listed()).map(({ keyBytes, value, contentType, expiresInMs: left }) => {
-        return [hex(keyBytes), hex(value), contentType, left && Math.round(left / 3_600_000)];
+      (await listed()).map(({ keyBytes, value, contentType, expiresInMs, ttlGroup }) => {
+        return [hex(keyBytes), hex(value), contentType, hours(expiresInMs), ttlGroup];
       });
     const before = await state();
     const { stdout } = await run(url, ["export"]);
@@ -150,11 +169,96 @@ test("export and import", async (context) => {
     const lines = stdout.trimEnd().split(/[\n\r\u0085\u2028\u2029]/);
     assert.equal(lines.filter((line) => "value" in JSON.parse(line)).length, before.length);
     await Promise.all((await listed()).map(({ keyBytes }) => client.delete(keyBytes)));
+    await Promise.all(groups.map((name) => group("DELETE", name)));
     const cut = await importFile([lines.slice(0, -1).join("\n")], "--format ndjson");
     assert.match(cut.stderr, /incomplete.*\nNothing was stored/);
     assert.deepEqual([cut.code, await state()], [2, []]);
     assert.equal((await run(url, ["import"], stdout)).stderr, `${before.length} keys stored\n`);
     assert.deepEqual(await state(), before);
+    for (const name of groups) {
+      assert.ok(before.some((each) => each[4] === name));
+      await group("DELETE", name);
+    }
+    assert.deepEqual(
+      await state(),
+      before.filter((each) => each[4] === undefined),
+    );
+  });
+
+  const member = (key: string, name: string, field = "ttl_group") =>
+    `${JSON.stringify({ key, value: "new", ttl: "2h", [field]: name })}\n`;
+  const members = async (prefix: string) =>
+    (await listed(prefix)).map(({ ttlGroup, expiresInMs }) => [ttlGroup, hours(expiresInMs)]);
+  const existed = async (name: string) =>
+    /"deleted":true/.test(await (await group("DELETE", name)).text());
+
+  await context.test("keep the time of a group that exists, and create none in vain", async () => {
+    await group("PUT", "in/{a}", "&ttl=5h");
+    await client.put("in/{c}1", "old");
+    const lines = ["{a}", "{b}", "{c}"].map((name) => member(`${name}1`, name));
+    await importFile(lines, "--prefix in/ --dry-run");
+    assert.equal(await existed("in/{b}"), false);
+    const { stderr } = await importFile(lines, "--prefix in/ --on-conflict skip");
+    assert.match(stderr, /^.*exist already, such as "in\/\{a\}".*\n2 keys stored, 1 skipped/);
+    assert.deepEqual(await members("in/"), [
+      ["in/{a}", 5],
+      ["in/{b}", 2],
+      [undefined, null],
+    ]);
+    assert.equal(await existed("in/{c}"), false);
+  });
+
+  await context.test("keep the time of keys that cannot join their group, and say so", async () => {
+    const lines = Array.from({ length: 20 }, (_, at) => member(`${at}`, "untagged"));
+    lines.push(member("bytes", "_w", "ttl_group64"));
+    const dry = await importFile(lines, "--prefix apart/ --dry-run");
+    const { stderr } = await importFile(lines, "--prefix apart/");
+    const stored = await members("apart/");
+    const alone = stored.filter(([name]) => name === undefined).length;
+    assert.ok(alone > 1 && alone < 21 && stored.every(([, left]) => left === 2));
+    for (const text of [dry.stderr, stderr]) {
+      assert.match(text, new RegExp(`21 keys .*stored, ${alone} of them without their TTL group`));
+      assert.match(text, /different shards/);
+      assert.match(text, /not UTF-8/);
+    }
+  });
+
+  await context.test(
+    "do not take a refused repetition for a key that is missing",
+    async (inner) => {
+      let batches = 0;
+      const lossy = await startProxy(inner, url, () => (batches++ === 0 ? "lost" : "refused"));
+      const { stderr } = await importFile(numbered(2), "--prefix full/", lossy);
+      assert.equal((await listed("full/")).length, 2);
+      assert.match(stderr, /0 keys stored; 2 keys may or may not be stored/);
+    },
+  );
+
+  await context.test("do not count the key of another client as stored", async (inner) => {
+    const raced = await startProxy(inner, url, async () => {
+      await client.put("race/0", "new");
+      return "answered" as const;
+    });
+    const { code, stderr } = await importFile(
+      numbered(1),
+      "--prefix race/ --on-conflict fail",
+      raced,
+    );
+    assert.equal(code, 4);
+    assert.match(stderr, /exists\nNothing was stored/);
+  });
+
+  await context.test("do not call a key skipped that a lost attempt has stored", async (inner) => {
+    let batches = 0;
+    const lossy = await startProxy(inner, url, async () => {
+      if (batches++ === 0) {
+        return "lost";
+      }
+      await client.put("later/0", "changed");
+      return "answered";
+    });
+    const { stderr } = await importFile(numbered(2), "--prefix later/ --on-conflict skip", lossy);
+    assert.match(stderr, /\n1 key stored; 1 key may or may not be stored/);
   });
 
   await context.test("skip keys that had expired, and let the last of two lines win", async () => {

@@ -7,7 +7,7 @@ import { fileFormatOf, readItems, type FileFormat } from "./formats.ts";
 import { keysText, Place, type Item, type Reading } from "./items.ts";
 import { Pass, refusal, type OnConflict, type PassOptions } from "./pass.ts";
 import { Source } from "./source.ts";
-import { Target } from "./target.ts";
+import { Target, type Outcome } from "./target.ts";
 
 const endSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 const defaultTimeoutMs = 10_000;
@@ -31,8 +31,8 @@ export async function load(input: Input, connection: Connection): Promise<void> 
     const { counts } = await job.run(isDry);
     job.warnings.forEach((warning) => note(warning));
     if (isJson) {
-      const { stored, skipped, expired, repeated } = counts;
-      printJson({ stored, skipped, expired, repeated, dry_run: isDry });
+      const { stored, skipped, expired, repeated, ungrouped } = counts;
+      printJson({ stored, ungrouped, skipped, expired, repeated, dry_run: isDry });
     } else {
       note(summary(counts, isDry));
     }
@@ -69,22 +69,24 @@ class Import {
     this.#onConflict = onConflictOf(input.text("onConflict"));
     this.#skip = input.count("skip", 0);
     this.#prefix = Buffer.from(input.text("prefix") ?? "");
-    this.#target = new Target(connection, input.duration("timeout") ?? defaultTimeoutMs);
     this.#source = new Source(input.args[0]);
     this.#signal = signal;
     const { name } = this.#source;
     const warn = (text: string): void =>
       void (this.warnings.size < warningsMax && this.warnings.add(`warning: ${name}: ${text}`));
     this.#reading = { name, mayBePartial: input.has("partial"), warn };
+    this.#target = new Target(connection, input.duration("timeout") ?? defaultTimeoutMs, warn);
   }
 
   /** Returns the last pass. */
   async run(isDry: boolean): Promise<Pass> {
     if (isDry) {
-      return this.#check(true);
+      return this.#check((items) => this.#rehearse(items));
     }
     if (this.#source.bytes !== null) {
-      await this.#check(this.#onConflict === "fail");
+      await this.#check(async (items) =>
+        this.#onConflict === "fail" ? this.#target.preview(items) : items.map(() => "stored"),
+      );
     }
     const target = this.#target;
     const mayReplace = this.#onConflict === "overwrite";
@@ -105,8 +107,20 @@ class Import {
     return `${summary(pass.counts, false)}${open}.\nTo continue, run the same command with ${options}`;
   }
 
-  /** Reads the whole file without a write. With `findsConflicts`, asks which keys exist. */
-  async #check(findsConflicts: boolean): Promise<Pass> {
+  /** Finds out what a write of these keys would do. */
+  async #rehearse(items: readonly Item[]): Promise<readonly Outcome[]> {
+    const outcomes = await this.#target.preview(items);
+    const mayReplace = this.#onConflict === "overwrite";
+    await this.#target.previewGroups(
+      items.filter(
+        (_, at) => outcomes[at] === "stored" || (mayReplace && outcomes[at] === "exists"),
+      ),
+    );
+    return outcomes;
+  }
+
+  /** Reads the whole file without a write. `preview` predicts the outcomes. */
+  async #check(preview: PassOptions["handle"]): Promise<Pass> {
     const largest: { key?: Item; value?: Item } = {};
     const pass = await this.#pass(false, async (items) => {
       for (const item of items) {
@@ -116,7 +130,7 @@ class Import {
           }
         }
       }
-      return findsConflicts ? this.#target.preview(items) : items.map(() => "stored");
+      return preview(items);
     });
     // Only the cluster knows its limits.
     for (const item of new Set(Object.values(largest))) {
@@ -136,6 +150,7 @@ class Import {
       onConflict: this.#onConflict,
       skip: this.#skip,
       handle,
+      isAlone: (item) => this.#target.groups.isAlone(item),
       onBatch: (count) => progress.advance(count, source.readBytes),
     });
     this.#writing = isWriting ? pass : null;
@@ -153,7 +168,9 @@ class Import {
       if (item.key.length === 0) {
         throw new Place(this.#reading, item.line).error("the key is empty");
       }
-      yield { ...item, key: Buffer.concat([this.#prefix, item.key]) };
+      // The prefix also keeps a copy out of the group of its original.
+      const group = item.group && { group: Buffer.concat([this.#prefix, item.group]) };
+      yield { ...item, key: Buffer.concat([this.#prefix, item.key]), ...group };
     }
   }
 }
@@ -166,9 +183,10 @@ function onConflictOf(text = "overwrite"): OnConflict {
 }
 
 function summary(counts: Pass["counts"], isDry: boolean): string {
-  const { stored, replaced, skipped, expired, repeated } = counts;
+  const { stored, replaced, ungrouped, skipped, expired, repeated } = counts;
   const parts = [
     [replaced, "of them over an existing key"],
+    [ungrouped, "of them without their TTL group"],
     [skipped, "skipped (existing)"],
     [expired, "skipped (expired)"],
     [repeated, "repeated in the file"],

@@ -10,6 +10,8 @@ export interface Item {
   readonly contentType: string;
   /** Null if the key does not expire, 0 if it has expired. */
   readonly ttlMs: number | null;
+  /** Name of the key's TTL group. `ttlMs` is then the remaining time of the group. */
+  readonly group?: Buffer;
   /** The line on which the key begins. */
   readonly line: number;
 }
@@ -42,6 +44,7 @@ const contentTypePattern = /^(?![\t ])[\t\x20-\x7e\x80-\xff]{1,255}(?<![\t ])$/;
 
 const knownNames = new Set([
   ...["key", "key64", "value", "encoding", "content_type", "expires_in_ms", "ttl", "ttl_ms"],
+  ...["ttl_group", "ttl_group64"],
   // The cluster assigns these.
   ...["revision", "create_revision", "version"],
   ...["export_start", "export_count"],
@@ -80,11 +83,13 @@ export class Place {
       throw this.error(`"encoding" must be utf8 or base64, not ${quoted(encoding)}`);
     }
     const isBase64 = form === "base64";
+    const ttlMs = this.#ttlMs(fields);
     return {
       key: key === undefined ? this.base64(key64, "key64") : this.text(key, "key"),
       value: isBase64 ? this.base64(value, "value") : this.text(value, "value"),
       contentType: this.#contentType(fields["content_type"] ?? (isBase64 ? bytesType : textType)),
-      ttlMs: this.#ttlMs(fields),
+      ttlMs,
+      ...this.#group(fields, ttlMs),
       line: this.line,
     };
   }
@@ -114,7 +119,7 @@ export class Place {
   #checkNames(fields: Fields): void {
     for (const name of Object.keys(fields).filter((each) => !knownNames.has(each))) {
       if (meaningfulName.test(name)) {
-        const known = "key, key64, value, encoding, content_type, ttl and expires_in_ms";
+        const known = "key, key64, value, encoding, content_type, ttl, ttl_group and expires_in_ms";
         throw this.error(`the field ${quoted(name)} is unknown; the fields are ${known}`);
       }
       this.#reading.warn(`the field ${quoted(name)} is unknown, and is not stored`);
@@ -126,6 +131,22 @@ export class Place {
       throw this.error(`"content_type" must be an HTTP header of 1 to 255 characters`);
     }
     return field;
+  }
+
+  #group(fields: Fields, ttlMs: number | null): Pick<Item, "group"> {
+    const { ttl_group: text = null, ttl_group64: encoded = null } = fields;
+    if (text === null && encoded === null) {
+      return {};
+    }
+    if (text !== null && encoded !== null) {
+      throw this.error(`there is both "ttl_group" and "ttl_group64"`);
+    }
+    const group =
+      text === null ? this.base64(encoded, "ttl_group64") : this.text(text, "ttl_group");
+    if (group.length === 0 || ttlMs === null) {
+      throw this.error(`a TTL group needs a name, and its time in "expires_in_ms" or "ttl"`);
+    }
+    return { group };
   }
 
   #ttlMs({ ttl = null, expires_in_ms: left, ttl_ms: whole }: Fields): number | null {

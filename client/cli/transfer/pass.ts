@@ -1,7 +1,8 @@
 import { FlotillaError, NotDoneError } from "../../errors.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import { quoted, type Item } from "./items.ts";
-import { bytesPerBatch, type Outcome } from "./target.ts";
+import { bytesPerBatch } from "./sender.ts";
+import type { Outcome } from "./target.ts";
 
 /** What to do with a key that exists. */
 export type OnConflict = "overwrite" | "skip" | "fail";
@@ -14,6 +15,8 @@ export interface PassOptions {
   readonly skip: number;
   /** Writes a batch, or only finds out what a write would do. */
   readonly handle: (items: readonly Item[]) => Promise<readonly Outcome[]>;
+  /** Returns whether a key that was handled is left without the TTL group that the file names. */
+  readonly isAlone: (item: Item) => boolean;
   /** Called with the number of keys after each batch. */
   readonly onBatch: (count: number) => void;
 }
@@ -37,8 +40,19 @@ const seenBytesPerKey = 64;
 
 /** Sends the keys of a file in batches, and counts the outcomes. It runs once. */
 export class Pass {
-  /** Numbers of keys by outcome. Only a dry run knows `replaced`, a part of `stored`. */
-  readonly counts = { stored: 0, replaced: 0, skipped: 0, expired: 0, repeated: 0, unknown: 0 };
+  /**
+   * Numbers of keys by outcome. `replaced` and `ungrouped` are parts of `stored`. Only a dry run
+   * knows `replaced`.
+   */
+  readonly counts = {
+    stored: 0,
+    replaced: 0,
+    ungrouped: 0,
+    skipped: 0,
+    expired: 0,
+    repeated: 0,
+    unknown: 0,
+  };
   readonly #options: PassOptions;
   readonly #sending = new Set<Promise<void>>();
   readonly #pendingIds = new Set<string>();
@@ -150,6 +164,7 @@ export class Pass {
     } else {
       this.counts.stored++;
       this.counts.replaced += outcome === "exists" ? 1 : 0;
+      this.counts.ungrouped += this.#options.isAlone(item) ? 1 : 0;
     }
   }
 

@@ -1,0 +1,147 @@
+import { FlotillaError } from "../../errors.ts";
+import type { GetOperation, PutOperation } from "../../operations.ts";
+import { now, sleep } from "../../time.ts";
+import { Entry } from "../../values.ts";
+import * as wire from "../../wire.ts";
+import type { Connection } from "../settings.ts";
+
+/** A get or a put of an import. */
+export type Operation = (GetOperation | (PutOperation & { readonly value: Uint8Array })) & {
+  /** Called when an attempt may have been applied, whatever the last answer says. */
+  readonly onDoubt?: () => void;
+};
+/** The entry of a get, null for a missing key or a successful put, or the error. */
+export type Result = Entry | null | FlotillaError;
+
+/** Maximum size of the keys and values in one batch. A larger value is stored by itself. */
+export const bytesPerBatch = 1024 * 1024;
+const pauseMs = 200;
+const nothing = new Uint8Array();
+
+/**
+ * Sends operations in batches, and repeats those that fail. Batches have no idempotency keys,
+ * because a large import would use up all that the cluster keeps for this client.
+ */
+export class Sender {
+  readonly #connection: Connection;
+  readonly #timeoutMs: number;
+
+  /** Failed operations are repeated until none has succeeded for `timeoutMs`. */
+  constructor(connection: Connection, timeoutMs: number) {
+    this.#connection = connection;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /** Returns the last answer to each operation. */
+  async run(operations: readonly Operation[]): Promise<readonly Result[]> {
+    const results = new Map<Operation, Result>();
+    let open = operations;
+    let deadlineMs = now() + this.#timeoutMs;
+    while (open.length > 0) {
+      const answers = await this.#send(open);
+      const again = open.filter((operation, at) => {
+        const answer = answers[at] ?? null;
+        results.set(operation, answer);
+        if (answer instanceof FlotillaError && answer.applied === "unknown") {
+          operation.onDoubt?.();
+        }
+        return isRetryable(answer);
+      });
+      deadlineMs = again.length < open.length ? now() + this.#timeoutMs : deadlineMs;
+      open = now() + pauseMs < deadlineMs ? again : [];
+      if (open.length > 0) {
+        await sleep(pauseMs, this.#connection.caller.closing);
+      }
+    }
+    return operations.map((operation) => results.get(operation) ?? null);
+  }
+
+  async #send(operations: readonly Operation[]): Promise<readonly Result[]> {
+    const [first] = operations;
+    const isAlone = first !== undefined && operations.length === 1;
+    if (isAlone && first.op === "put" && first.value.length > bytesPerBatch) {
+      return [await this.alone(first)];
+    }
+    const body = wire.jsonBody({ operations: operations.map(wire.operationJson) });
+    const answer = await orError(
+      this.#connection.caller.call({
+        method: "POST",
+        path: wire.paths.batch,
+        kind: "repeatable",
+        ...body,
+      }),
+    );
+    if (!(answer instanceof FlotillaError)) {
+      if (answer.followsLostAnswer === true) {
+        operations.forEach(({ onDoubt }) => onDoubt?.());
+      }
+      return this.#resultsOf(operations, answer.body);
+    }
+    if (answer.applied === "unknown" || ![400, 413, 414].includes(answer.status ?? 0)) {
+      return operations.map(() => answer);
+    }
+    // The batch is too large for this cluster, or one of its operations is refused.
+    if (isAlone) {
+      return [await this.alone(first)];
+    }
+    const half = Math.ceil(operations.length / 2);
+    const front = await this.#send(operations.slice(0, half));
+    return [...front, ...(await this.#send(operations.slice(half)))];
+  }
+
+  async #resultsOf(operations: readonly Operation[], body: Uint8Array): Promise<readonly Result[]> {
+    const documents = wire.listOf(wire.parseDocument(body)["results"]);
+    const results: Result[] = [];
+    for (const [at, operation] of operations.entries()) {
+      const document = documents[at] ?? { code: "bad_answer", detail: "a result is missing" };
+      if (document["code"] === undefined) {
+        const result = wire.operationResultOf(operation, document);
+        results.push(result instanceof Entry ? result : null);
+      } else if (document["code"] === "value_too_large") {
+        // The answer had no room for this value. Only its existence matters.
+        const result = await this.alone(operation);
+        results.push(result instanceof Entry ? new Entry({ ...result, value: nothing }) : result);
+      } else {
+        results.push(document["code"] === "not_found" ? null : wire.errorOf(document));
+      }
+    }
+    return results;
+  }
+
+  /** Runs an operation without a batch. */
+  async alone(operation: Operation): Promise<Result> {
+    const { client, caller } = this.#connection;
+    if (operation.op === "get") {
+      return orError(client.get(operation.key));
+    }
+    const { key, value, contentType, ttl, ifRevision } = operation;
+    const { body, headers } = wire.valueBody(value, contentType);
+    const condition = ifRevision === undefined ? {} : wire.conditionHeaders(ifRevision);
+    const path = wire.keyPath(key, wire.ttlQuery(ttl));
+    const request = { path, body, headers: { ...headers, ...condition } };
+    // Without an idempotency key, a repeated creation would fail at the key that it has created.
+    const kind = ifRevision === null ? "write" : "repeatable";
+    return orError(caller.call({ method: "PUT", kind, ...request }).then(() => null));
+  }
+}
+
+function isRetryable(result: Result): boolean {
+  // An upgrade takes longer than an import should wait.
+  return (
+    result instanceof FlotillaError &&
+    result.problem["retryable"] === true &&
+    result.code !== "upgrade_pending"
+  );
+}
+
+/** Returns the result of a call, or its error if that is a `FlotillaError`. */
+export async function orError<T>(call: Promise<T>): Promise<T | FlotillaError> {
+  try {
+    return await call;
+  } catch (error) {
+    if (error instanceof FlotillaError) {
+      return error;
+    }
+    throw error;
+  }
+}
