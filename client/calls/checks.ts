@@ -88,7 +88,12 @@ const targets: Members = {
 
 type Method = keyof typeof optionsByMethod;
 
-const optionNames = new Set(Object.values(optionsByMethod).flatMap((each) => Object.keys(each)));
+/** The options of all methods, except `token`: in a call, it stands for a fence or another user. */
+const optionNames = new Set(
+  Object.values(optionsByMethod)
+    .flatMap((each) => Object.keys(each))
+    .filter((name) => name !== "token"),
+);
 
 /**
  * Programs pass one object to several methods, so a method ignores the options of the others. These
@@ -98,7 +103,7 @@ const misleadingByMethod: Readonly<Partial<Record<Method, readonly string[]>>> =
   put: ["ifRevision"],
   update: ["ifRevision"],
   enqueue: ["ifRevision"],
-  increment: ["ifRevision"],
+  increment: ["ifRevision", "value"],
   append: ["ifRevision"],
   touch: ["ifRevision"],
   delete: ["prefix"],
