@@ -91,7 +91,8 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
     ["commands log", "what clients ask for, as bytes; the Raft logs, which carry it unread"],
     ["directory snapshot", "opens what log writes; sends one shard's part of it"],
     ["state", "rows of one shard, which a snapshot can replace"],
-    ["machine", "what commands do to the state: the only folder that knows all others"],
+    ["machine", "what commands do to the state"],
+    ["backup", "the state of all shards as records, and the files that hold them"],
   ],
   server: [
     ["runtime api tracing", "timers and log; what a node can do for a client; spans"],

@@ -1,0 +1,329 @@
+import type { FeatureLevel } from "../../cluster/feature-level.ts";
+import type { Revision } from "../../cluster/types.ts";
+import * as field from "../codec/fields.ts";
+import { ByteWriter, CodecError, decodeWith } from "../codec/wire-codec.ts";
+import { roleField, userField } from "../commands/access-codec.ts";
+import type { Role, User } from "../commands/access.ts";
+import { contentTypeField } from "../commands/content-types.ts";
+
+/**
+ * One item of a backup. Records name no shard, so they fit a cluster with any number of shards.
+ *
+ * A stream has this order: `begin`, `access`, all roles, all users, then for each shard its TTL
+ * groups, its keys in byte order and its kept answers, and `end`.
+ */
+export type BackupRecord =
+  | BeginRecord
+  | AccessRecord
+  | { readonly type: "role"; readonly role: Role }
+  | { readonly type: "user"; readonly user: User }
+  | GroupRecord
+  | KeyBackupRecord
+  | AnswerRecord
+  | EndRecord;
+
+/** Says which moment of which cluster the stream shows. */
+export interface BeginRecord {
+  readonly type: "begin";
+  readonly backupId: string;
+  readonly clusterId: string;
+  /** Wall-clock time of the moment, in milliseconds since 1970. */
+  readonly takenAtMs: number;
+  readonly featureLevel: FeatureLevel;
+  /** The highest revision of all shards. No fencing token given out until then is higher. */
+  readonly revision: Revision;
+  /** All shards, the meta shard first. */
+  readonly shards: readonly ShardCut[];
+}
+
+/** The state of one shard at the moment of a backup. */
+export interface ShardCut {
+  readonly shard: number;
+  readonly appliedIndex: number;
+  readonly revision: Revision;
+  /** The digest of all rows, as 16 hex digits. It includes the rows that a backup leaves out. */
+  readonly digest: string;
+}
+
+/** The state of access control besides users and roles; see `AccessState`. */
+export interface AccessRecord {
+  readonly type: "access";
+  readonly isOn: boolean;
+  readonly epoch: number;
+}
+
+/** A TTL group. It belongs to the shard of its name, and precedes its keys. */
+export interface GroupRecord {
+  readonly type: "group";
+  readonly name: Uint8Array;
+  readonly ttlMs: number;
+  /** Never less than the true remaining time. 0 if the group has ended and is losing its keys. */
+  readonly remainingMs: number;
+}
+
+/** A key. The jobs of a queue are keys, too. */
+export interface KeyBackupRecord {
+  readonly type: "key";
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly contentType: string;
+  readonly version: number;
+  readonly createRevision: Revision;
+  readonly modRevision: Revision;
+  /** The key's own time to live. Null if it does not expire, or expires with `group`. */
+  readonly ttlMs: number | null;
+  /** Never less than the true remaining time. Null exactly if `ttlMs` is null. */
+  readonly remainingMs: number | null;
+  /** Name of the TTL group with which the key expires, or null. */
+  readonly group: Uint8Array | null;
+}
+
+/** The kept answer to an Idempotency-Key; see machine/kept-answers.ts. */
+export interface AnswerRecord {
+  readonly type: "answer";
+  /** The key of the answer's row: a hash of the resource and the Idempotency-Key. */
+  readonly name: Uint8Array;
+  /** Decides the shard; see `resourceOf`. If it is empty, the answer may belong to any shard. */
+  readonly resource: Uint8Array;
+  readonly client: string;
+  readonly fingerprint: string;
+  /** The encoded outcome, with the revisions of the cluster that gave it. */
+  readonly outcome: Uint8Array;
+}
+
+/** The number of records of each kind in a stream. */
+export interface RecordCounts {
+  readonly roles: number;
+  readonly users: number;
+  readonly groups: number;
+  readonly keys: number;
+  readonly answers: number;
+}
+
+/** The last record. A stream without it is incomplete. */
+export interface EndRecord extends RecordCounts {
+  readonly type: "end";
+}
+
+const { bool, bytes, nullable, revision, text, uint } = field;
+
+/** The binary form of a record. */
+export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>("backup record", {
+  begin: {
+    code: 1,
+    fields: {
+      backupId: text,
+      clusterId: text,
+      takenAtMs: uint,
+      featureLevel: uint,
+      revision,
+      shards: field.list(
+        field.struct<ShardCut>({ shard: uint, appliedIndex: uint, revision, digest: text }),
+        4,
+      ),
+    },
+  },
+  access: { code: 2, fields: { isOn: bool, epoch: uint } },
+  role: { code: 3, fields: { role: roleField } },
+  user: { code: 4, fields: { user: userField } },
+  group: { code: 5, fields: { name: bytes, ttlMs: uint, remainingMs: uint } },
+  key: {
+    code: 6,
+    fields: {
+      key: bytes,
+      value: bytes,
+      contentType: contentTypeField,
+      version: uint,
+      createRevision: revision,
+      modRevision: revision,
+      ttlMs: nullable,
+      remainingMs: nullable,
+      group: field.optional(bytes),
+    },
+  },
+  answer: {
+    code: 7,
+    fields: { name: bytes, resource: bytes, client: text, fingerprint: text, outcome: bytes },
+  },
+  end: { code: 8, fields: { roles: uint, users: uint, groups: uint, keys: uint, answers: uint } },
+});
+
+/** Maximum size of an encoded record. It is far above the largest value. */
+export const recordBytesMax = 64 * 1024 * 1024;
+
+/** Size from which a block of records is passed on. */
+export const blockBytes = 256 * 1024;
+
+/** Each record follows its length, a big-endian u32. */
+const lengthBytes = 4;
+
+/** Code of the frame with which a sender says why its stream ends early. Text follows. */
+const failureCode = 0;
+
+/** Says that the sender of a stream has given up, and why. */
+export class BackupAborted extends Error {
+  override readonly name = "BackupAborted";
+}
+
+/** Collects records as a block: a part of a stream that consists of whole records. */
+export class RecordWriter {
+  readonly #writer = new ByteWriter();
+  #starts: number[] = [];
+
+  /** Size of the block so far. */
+  get length(): number {
+    return this.#writer.length;
+  }
+
+  add(record: BackupRecord): void {
+    this.#starts.push(this.#writer.length);
+    this.#writer.u32(0);
+    recordField.write(this.#writer, record);
+  }
+
+  /** Returns the block, and begins the next one. */
+  take(): Buffer {
+    const block = this.#writer.take();
+    this.#starts.forEach((start, at) => {
+      block.writeUInt32BE((this.#starts[at + 1] ?? block.length) - start - lengthBytes, start);
+    });
+    this.#starts = [];
+    return block;
+  }
+}
+
+/** Returns the block that ends a stream early. Its reader throws `BackupAborted` with `reason`. */
+export function encodeFailure(reason: string): Buffer {
+  const block = Buffer.concat([
+    Buffer.alloc(lengthBytes),
+    Buffer.of(failureCode),
+    Buffer.from(reason),
+  ]);
+  block.writeUInt32BE(block.length - lengthBytes, 0);
+  return block;
+}
+
+/** Encodes records as blocks of about `blockBytes`. */
+export async function* encodeRecords(
+  records: AsyncIterable<BackupRecord> | Iterable<BackupRecord>,
+): AsyncGenerator<Uint8Array> {
+  const writer = new RecordWriter();
+  for await (const record of records) {
+    writer.add(record);
+    if (writer.length >= blockBytes) {
+      yield writer.take();
+    }
+  }
+  if (writer.length > 0) {
+    yield writer.take();
+  }
+}
+
+/** The property of `RecordCounts` that counts each kind of record. */
+const countNames = {
+  role: "roles",
+  user: "users",
+  group: "groups",
+  key: "keys",
+  answer: "answers",
+} as const;
+
+/**
+ * Decodes a stream that arrives in chunks of any size. Throws CodecError unless the stream has
+ * `begin` first and `end` last, with true counts. Bytes in records are views of the chunks.
+ */
+export class RecordReader {
+  readonly #counts = { roles: 0, users: 0, groups: 0, keys: 0, answers: 0 };
+  #place: "before" | "inside" | "after" = "before";
+  /** Chunks with the start of the next record, their size, and the size that it needs. */
+  #rest: Uint8Array[] = [];
+  #restBytes = 0;
+  #neededBytes = lengthBytes;
+
+  /** Returns the records that end in this chunk. */
+  push(chunk: Uint8Array): BackupRecord[] {
+    this.#rest.push(chunk);
+    this.#restBytes += chunk.length;
+    if (this.#restBytes < this.#neededBytes) {
+      return [];
+    }
+    const input =
+      this.#rest.length === 1
+        ? Buffer.from(chunk.buffer, chunk.byteOffset, chunk.length)
+        : Buffer.concat(this.#rest);
+    const records: BackupRecord[] = [];
+    let at = 0;
+    while (at + (this.#neededBytes = frameBytesAt(input, at)) <= input.length) {
+      records.push(this.#decode(input.subarray(at + lengthBytes, at + this.#neededBytes)));
+      at += this.#neededBytes;
+    }
+    this.#restBytes = input.length - at;
+    this.#rest = this.#restBytes === 0 ? [] : [input.subarray(at)];
+    return records;
+  }
+
+  /** Throws CodecError if the stream is incomplete. Call it after the last chunk. */
+  end(): void {
+    if (this.#place !== "after") {
+      throw new CodecError("truncated", "the backup stops before its last record");
+    }
+    if (this.#restBytes > 0) {
+      throw new CodecError("trailing", "bytes follow the last record of the backup");
+    }
+  }
+
+  #decode(frame: Buffer): BackupRecord {
+    if (frame[0] === failureCode) {
+      throw new BackupAborted(frame.toString("utf8", 1));
+    }
+    const record = decodeWith(recordField.read, frame);
+    if (this.#place !== (record.type === "begin" ? "before" : "inside")) {
+      throw new CodecError("malformed", `a record of the type ${record.type} is out of place`);
+    }
+    if (record.type === "begin") {
+      this.#place = "inside";
+    } else if (record.type === "end") {
+      this.#place = "after";
+      const wrong = Object.values(countNames).find((name) => record[name] !== this.#counts[name]);
+      if (wrong !== undefined) {
+        const found = `${this.#counts[wrong]} ${wrong}`;
+        throw new CodecError("malformed", `the backup has ${found}, not ${record[wrong]}`);
+      }
+    } else if (record.type !== "access") {
+      this.#counts[countNames[record.type]] += 1;
+    }
+    return record;
+  }
+}
+
+/** Returns the size of the record at an offset with its length, as far as `input` tells it. */
+function frameBytesAt(input: Buffer, at: number): number {
+  const length = at + lengthBytes <= input.length ? input.readUInt32BE(at) : 0;
+  if (length > recordBytesMax) {
+    throw new CodecError("malformed", `a record of a backup claims to have ${length} bytes`);
+  }
+  return lengthBytes + length;
+}
+
+/** Decodes a stream like `RecordReader`, and yields the records of each chunk together. */
+export async function* decodeRecordBatches(
+  chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+): AsyncGenerator<readonly BackupRecord[]> {
+  const reader = new RecordReader();
+  for await (const chunk of chunks) {
+    const records = reader.push(chunk);
+    if (records.length > 0) {
+      yield records;
+    }
+  }
+  reader.end();
+}
+
+/** Decodes a stream like `RecordReader`. `decodeRecordBatches` is faster. */
+export async function* decodeRecords(
+  chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+): AsyncGenerator<BackupRecord> {
+  for await (const records of decodeRecordBatches(chunks)) {
+    yield* records;
+  }
+}
