@@ -59,6 +59,8 @@ export const featureLevels = {
   access: 2,
   /** A list of keys can name the TTL group of each member. */
   listed_groups: 3,
+  /** The meta shard records backups, and gives each scheduled backup to one node. */
+  backup_ledger: 3,
   /** A node can ask the leaders of all shards for the state of one moment. */
   backups: 3,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;

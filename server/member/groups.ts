@@ -12,6 +12,7 @@ import type { Job } from "../../cluster/sharding/jobs.ts";
 import { metaShard, type ShardId } from "../../cluster/types.ts";
 import type { Database } from "../../storage/disk/database.ts";
 import type { AccessState } from "../../storage/commands/access.ts";
+import { type BackupLedger, emptyLedger } from "../../storage/commands/backup-ledger.ts";
 import { mayGrow } from "../../storage/commands/command-table.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import type { CommandEnvelope } from "../../storage/commands/commands.ts";
@@ -156,6 +157,11 @@ export class Groups {
   /** The jobs that change the cluster, as far as this node has applied them. */
   get jobs(): readonly Job[] {
     return this.#meta?.jobs ?? noJobs;
+  }
+
+  /** The ledger of backups, as far as this node has applied its changes. */
+  get backups(): BackupLedger {
+    return this.#meta?.backups ?? emptyLedger;
   }
 
   /**

@@ -1,6 +1,7 @@
 import { metaShard } from "../../cluster/types.ts";
 import type { AccessCommand, AccessOutcome } from "../../storage/commands/access.ts";
 import { decodeAccessOutcome } from "../../storage/commands/access-codec.ts";
+import type { BackupCommand } from "../../storage/commands/backup-ledger.ts";
 import {
   decodeMetaOutcome,
   encodeMetaCommand,
@@ -14,7 +15,7 @@ import type { Router } from "../routing/router.ts";
 
 const proposeTimeoutMs = 5000;
 
-/** Proposes changes of the cluster map, of users and of roles to the leader of the meta shard. */
+/** Proposes changes of the cluster map, users, roles and backups to the leader of the meta shard. */
 export class MapEditor {
   readonly #router: Router;
   readonly #clock: () => number;
@@ -28,7 +29,7 @@ export class MapEditor {
    * Resolves to the decision of the meta shard. Rejects when the meta shard does not answer in
    * time; the change may have been made nevertheless.
    */
-  async propose(command: MapCommand): Promise<MetaOutcome> {
+  async propose(command: MapCommand | BackupCommand): Promise<MetaOutcome> {
     return decodeMetaOutcome(await this.#execute(command));
   }
 

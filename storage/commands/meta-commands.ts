@@ -13,11 +13,12 @@ import { Field } from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import type { AccessCommand } from "./access.ts";
 import { accessChangeField, readAuthor, writeAuthor } from "./access-codec.ts";
+import { type BackupCommand, backupChangeField } from "./backup-ledger.ts";
 import { jobField, nodeIdField, shardIdField } from "./job-codec.ts";
 import { readFeatureLevel } from "./record-codec.ts";
 
 /** A command for the meta shard. It is an entry in the log of shard 0. */
-export type MetaCommand = MapCommand | AccessCommand;
+export type MetaCommand = MapCommand | AccessCommand | BackupCommand;
 
 /** A change of the cluster map or of its jobs. The result is a `MetaOutcome`. */
 export type MapCommand =
@@ -119,6 +120,7 @@ const commands = field.union<MetaCommand>("meta command", {
   change: { code: 2, fields: { ifEpoch: field.nullable, change } },
   job: { code: 3, fields: { ifEpoch: uint, change: field.optional(change), job: jobField } },
   access: { code: 4, fields: accessCommand },
+  backup: { code: 5, fields: { ifStep: uint, change: backupChangeField } },
 });
 
 const outcomes = field.union<MetaOutcome>("meta outcome", {

@@ -13,6 +13,13 @@ import { metaShard } from "../../cluster/types.ts";
 import type { Database } from "../disk/database.ts";
 import type { AccessCommand, AccessOutcome, AccessState } from "../commands/access.ts";
 import { encodeAccessOutcome } from "../commands/access-codec.ts";
+import {
+  type BackupCommand,
+  type BackupLedger,
+  changeLedger,
+  emptyLedger,
+  ledgerField,
+} from "../commands/backup-ledger.ts";
 import { decodeEntryPayload } from "../commands/entry-payload.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import type { DatabaseLogStore } from "../log/database-log-store.ts";
@@ -30,7 +37,7 @@ import { SnapshotReceiver } from "../snapshot/receiver.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import { StateStore } from "../state/state-store.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
-import type { ByteWriter } from "../codec/wire-codec.ts";
+import { ByteReader, type ByteWriter } from "../codec/wire-codec.ts";
 
 /** Dependencies of the state machine of the meta shard. */
 export interface MetaStateMachineOptions {
@@ -47,7 +54,7 @@ export interface MetaStateMachineOptions {
 
 /**
  * State machine of shard 0. Its state is the cluster map, whose epoch grows with every change, the
- * jobs that change it, and the users and roles.
+ * jobs that change it, the users and roles, and the ledger of backups.
  */
 export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotReceiver> {
   readonly #options: MetaStateMachineOptions;
@@ -55,12 +62,14 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   readonly #jobs: JobTable;
   readonly #access: AccessTable;
   #map: ClusterMap | null;
+  #backups: BackupLedger;
 
   /** Opens the state that the database contains; see `StateStore`. */
   constructor(options: MetaStateMachineOptions) {
     this.#options = options;
     this.#state = new StateStore(options.database, metaShard, null);
     this.#map = readMap(this.#state);
+    this.#backups = readLedger(this.#state);
     this.#jobs = new JobTable(this.#state);
     this.#access = new AccessTable(this.#state);
   }
@@ -78,6 +87,11 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   /** The users and roles at `appliedIndex`. Every change creates a new state. */
   get access(): AccessState {
     return this.#access.state;
+  }
+
+  /** The ledger of backups at `appliedIndex`. Every change creates a new ledger. */
+  get backups(): BackupLedger {
+    return this.#backups;
   }
 
   get appliedIndex(): LogIndex {
@@ -113,7 +127,8 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
           const outcome = this.#changeAccess(command);
           return { encode: () => encodeAccessOutcome(outcome) };
         }
-        const outcome = this.#execute(command, floor);
+        const outcome =
+          command.type === "backup" ? this.#changeLedger(command) : this.#execute(command, floor);
         return { encode: () => encodeMetaOutcome(outcome) };
       });
     });
@@ -126,6 +141,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   onDurable(): void {
     if (this.#state.onDurable()) {
       this.#map = readMap(this.#state);
+      this.#backups = readLedger(this.#state);
       this.#jobs.reload();
       this.#access.reload();
       this.#options.onJobs?.();
@@ -173,6 +189,20 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       this.#options.onAccess?.();
     }
     return outcome;
+  }
+
+  #changeLedger(command: BackupCommand): MetaOutcome {
+    const epoch = this.#map?.epoch ?? 0;
+    if (!hasFeature(this.#map?.featureLevel ?? firstFeatureLevel, "backup_ledger")) {
+      return { type: "refused", epoch, reason: upgradeFirst };
+    }
+    const next = changeLedger(this.#backups, command);
+    if (next === null) {
+      return { type: "stale", epoch };
+    }
+    this.#state.put(this.#state.find(stateTable.backupLedger, soleRow), ledgerField.write, next);
+    this.#backups = next;
+    return { type: "changed", epoch };
   }
 
   #execute(command: MapCommand, floor: Revision): MetaOutcome {
@@ -240,6 +270,11 @@ const upgradeFirst =
 
 function writeMap(writer: ByteWriter, map: ClusterMap): void {
   writer.raw(encodeMap(map));
+}
+
+function readLedger(state: StateStore): BackupLedger {
+  const body = state.get(stateTable.backupLedger, soleRow);
+  return body === null ? emptyLedger : ledgerField.read(new ByteReader(body));
 }
 
 function readMap(state: StateStore): ClusterMap | null {

@@ -46,6 +46,8 @@ export const stateTable = {
   users: 20,
   /** Name -> role. Only in the meta shard. */
   roles: 21,
+  /** One row of the meta shard: the last backups, and the one in progress. */
+  backupLedger: 22,
 } as const;
 
 /** Key of the only row in a table with a single row. */

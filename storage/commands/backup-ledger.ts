@@ -1,0 +1,154 @@
+import { unreachable } from "../../cluster/assert.ts";
+import type { NodeId } from "../../cluster/types.ts";
+import * as field from "../codec/fields.ts";
+import { nodeIdField } from "./job-codec.ts";
+
+/** What the cluster knows about its backups. The meta shard stores it in one row. */
+export interface BackupLedger {
+  /** Grows with every change, except with the report of a manual backup. */
+  readonly step: number;
+  /** The scheduled backup that a node has claimed and not ended yet. */
+  readonly running: BackupAttempt | null;
+  /** The last scheduled backup that was verified. */
+  readonly scheduled: VerifiedBackup | null;
+  /** The last backup that a client has verified and reported. */
+  readonly manual: VerifiedBackup | null;
+  /** The last failure of the schedule. A later success does not remove it. */
+  readonly failure: BackupFailure | null;
+  /** Number of attempts that have failed since the last verified one. */
+  readonly failuresInRow: number;
+  /** Names of the latest attempts that have failed, oldest first. Their files may still exist. */
+  readonly failedNames: readonly string[];
+}
+
+/** One attempt to take a scheduled backup. */
+export interface BackupAttempt {
+  /** Name of the backup below the target of the schedule. No two attempts share a name. */
+  readonly name: string;
+  readonly node: NodeId;
+  /** Tells the starts of the node apart. */
+  readonly incarnation: string;
+  /** Wall-clock time of the node at its claim. */
+  readonly atMs: number;
+}
+
+/** A backup that was read back completely after it was written. */
+export interface VerifiedBackup {
+  /** The text that names this backup in `flotilla restore`. */
+  readonly target: string;
+  /** The node that has taken the backup, or that has received its report. */
+  readonly node: NodeId;
+  /** Wall-clock time at which the backup was begun. */
+  readonly atMs: number;
+  readonly bytes: number;
+  readonly keys: number;
+}
+
+/** A failed attempt, or a failure to delete old backups. */
+export interface BackupFailure {
+  readonly node: NodeId;
+  /** Wall-clock time of the node that has noticed the failure. */
+  readonly atMs: number;
+  readonly reason: string;
+}
+
+/** A change of the ledger. */
+export type BackupChange =
+  /** Gives the next scheduled backup to one node. */
+  | { readonly type: "claim"; readonly attempt: BackupAttempt }
+  /** Shows the other nodes that the running attempt is alive. */
+  | { readonly type: "renew" }
+  /** Ends the running attempt. */
+  | { readonly type: "verified"; readonly backup: VerifiedBackup }
+  /** Ends the running attempt, if there is one. */
+  | { readonly type: "failed"; readonly failure: BackupFailure }
+  | { readonly type: "manual"; readonly backup: VerifiedBackup };
+
+/**
+ * Changes the ledger if it is at `ifStep`, so a repeated or late command has no effect. A manual
+ * backup ignores the step. The result is a `MetaOutcome`.
+ */
+export interface BackupCommand {
+  readonly type: "backup";
+  readonly ifStep: number;
+  readonly change: BackupChange;
+}
+
+/** The ledger of a cluster that knows of no backup. */
+export const emptyLedger: BackupLedger = {
+  step: 0,
+  running: null,
+  scheduled: null,
+  manual: null,
+  failure: null,
+  failuresInRow: 0,
+  failedNames: [],
+};
+
+const failedNamesMax = 64;
+
+/** Returns the ledger after a command, or null if the command is out of date. */
+export function changeLedger(
+  ledger: BackupLedger,
+  { ifStep, change }: BackupCommand,
+): BackupLedger | null {
+  if (change.type === "manual") {
+    return { ...ledger, manual: change.backup };
+  }
+  if (ifStep !== ledger.step) {
+    return null;
+  }
+  const { running } = ledger;
+  const next = { ...ledger, step: ledger.step + 1 };
+  switch (change.type) {
+    case "claim":
+      return running === null ? { ...next, running: change.attempt } : null;
+    case "renew":
+      return running === null ? null : next;
+    case "verified":
+      return running && { ...next, running: null, scheduled: change.backup, failuresInRow: 0 };
+    case "failed": {
+      const ended = running && {
+        running: null,
+        failuresInRow: ledger.failuresInRow + 1,
+        failedNames: [...ledger.failedNames, running.name].slice(-failedNamesMax),
+      };
+      return { ...next, ...ended, failure: change.failure };
+    }
+    default:
+      return unreachable(change);
+  }
+}
+
+const { list, optional, struct, text, uint } = field;
+const event = { node: nodeIdField, atMs: uint };
+const attempt = struct<BackupAttempt>({ ...event, name: text, incarnation: text });
+const backup = struct<VerifiedBackup>({ ...event, target: text, bytes: uint, keys: uint });
+const failure = struct<BackupFailure>({ ...event, reason: text });
+
+/** The binary form of a change, in the log. */
+export const backupChangeField: field.Field<BackupChange> = field.union<BackupChange>(
+  "change of the backup ledger",
+  {
+    claim: { code: 1, fields: { attempt } },
+    renew: { code: 2, fields: {} },
+    verified: { code: 3, fields: { backup } },
+    failed: { code: 4, fields: { failure } },
+    manual: { code: 5, fields: { backup } },
+  },
+);
+
+/** The binary form of the ledger, in its row. */
+export const ledgerField: field.Field<BackupLedger> = field.versioned(
+  "the backup ledger",
+  1,
+  struct<BackupLedger>({
+    step: uint,
+    running: optional(attempt),
+    scheduled: optional(backup),
+    manual: optional(backup),
+    failure: optional(failure),
+    failuresInRow: uint,
+    failedNames: list(text),
+  }),
+);
