@@ -13,6 +13,7 @@ process.on("exit", () => rmSync(folder, { recursive: true, force: true }));
 
 compile("scripts/tsconfig.client.json", "--outDir", join(folder, "dist"));
 rmSync(join(folder, "dist/client/cli"), { recursive: true });
+rmSync(join(folder, "dist/storage"), { recursive: true, force: true });
 const { version, license, type, exports } = JSON.parse(read("package.json"));
 const description = "The client for Flotilla, a replicated key-value store.";
 const manifest = { name, version, description, license, type, exports, engines: { node: ">=20" } };

@@ -75,6 +75,8 @@ const arrows: Readonly<Record<string, readonly string[]>> = {
     "cluster/feature-level.ts",
     "cluster/sharding/",
   ],
+  // Only the command reads and writes backups. The client library has no dependencies.
+  "client/cli/": ["client/", "cluster/types.ts", "cluster/sharding/", "storage/backup/"],
   "scripts/": ["client/", "cluster/", "proto/", "server/", "storage/"],
   "test/": [""],
 };

@@ -1,0 +1,111 @@
+import { BackupError, damaged, hasCode } from "./failure.ts";
+import {
+  dataFileName,
+  decodeManifest,
+  manifestBytesMax,
+  manifestFile,
+  type Manifest,
+} from "./manifest.ts";
+import { pathOf, type Target } from "./target.ts";
+
+/** A folder with the files of a backup. */
+export interface ListedBackup {
+  /** The name of the folder. */
+  readonly name: string;
+  readonly target: Target;
+  /** Null exactly if there is a problem. The manifest is not authenticated. */
+  readonly manifest: Manifest | null;
+  /** Has the code `missing` if the backup is still being written, or was interrupted. */
+  readonly problem: BackupError | null;
+}
+
+/** Returns whether this is the name of a file that a writer stores before the manifest. */
+export function isLeftover(name: string): boolean {
+  return dataFileName.test(name) || /^manifest\.json\.[0-9a-f]{16}\.draft$/.test(name);
+}
+
+/** Reads and checks the manifest of a backup. It needs no key, and reads no data file. */
+export async function readManifest(
+  target: Target,
+  signal?: AbortSignal,
+): Promise<{ readonly manifest: Manifest; readonly content: Buffer }> {
+  const path = pathOf(target, manifestFile);
+  const chunks: Uint8Array[] = [];
+  let bytes = 0;
+  try {
+    for await (const chunk of target.read(manifestFile, signal)) {
+      if ((bytes += chunk.length) > manifestBytesMax) {
+        throw damaged(path, `a manifest has at most ${manifestBytesMax} bytes`);
+      }
+      chunks.push(chunk);
+    }
+  } catch (error) {
+    throw hasCode(error, "missing")
+      ? new BackupError("missing", await explainMissing(target, signal))
+      : error;
+  }
+  const content = Buffer.concat(chunks);
+  return { manifest: decodeManifest(path, content), content };
+}
+
+async function explainMissing(target: Target, signal?: AbortSignal): Promise<string> {
+  const listing = await target.list(signal);
+  if (listing === null) {
+    return `there is no backup at ${target.name}: it does not exist`;
+  }
+  const missing = `${pathOf(target, manifestFile)} is missing`;
+  if (listing.files.some(isLeftover)) {
+    return `${missing}: the backup is incomplete. It was interrupted, or is still being written`;
+  }
+  const last = listing.folders.toSorted().at(-1);
+  const hint =
+    last === undefined
+      ? ""
+      : `. If its folders are backups, name one, such as ${pathOf(target, last)}`;
+  return `${missing}: ${target.name} is not a backup${hint}`;
+}
+
+/**
+ * Returns the backups in the folders of a target, sorted by name, with the incomplete and the
+ * unreadable ones. It leaves out folders that have no file of a backup.
+ */
+export async function listBackups(parent: Target, signal?: AbortSignal): Promise<ListedBackup[]> {
+  const found: ListedBackup[] = [];
+  for (const name of (await parent.list(signal))?.folders.toSorted() ?? []) {
+    const target = parent.below(name);
+    try {
+      const { manifest } = await readManifest(target, signal);
+      found.push({ name, target, manifest, problem: null });
+    } catch (problem) {
+      if (!(problem instanceof BackupError)) {
+        throw problem;
+      }
+      const isOurs =
+        problem.code === "missing"
+          ? (await target.list(signal))?.files.some(isLeftover) === true
+          : problem.code !== "foreign";
+      if (isOurs) {
+        found.push({ name, target, manifest: null, problem });
+      }
+    }
+  }
+  return found;
+}
+
+/**
+ * Deletes a complete or an incomplete backup, and leaves all other files. The manifest goes first,
+ * so an interrupted deletion leaves an incomplete backup. Refuses a foreign or a newer manifest.
+ */
+export async function deleteBackup(target: Target, signal?: AbortSignal): Promise<void> {
+  await readManifest(target, signal).catch((error: unknown) => {
+    if (!hasCode(error, "missing") && !hasCode(error, "damaged")) {
+      throw error;
+    }
+  });
+  await target.remove(manifestFile);
+  for (const name of (await target.list(signal))?.files.filter(isLeftover) ?? []) {
+    signal?.throwIfAborted();
+    await target.remove(name);
+  }
+  await target.prune();
+}

@@ -1,0 +1,166 @@
+import { randomBytes } from "node:crypto";
+import { constants } from "node:fs";
+import { link, mkdir, open, readdir, rmdir, unlink, type FileHandle } from "node:fs/promises";
+import { dirname, resolve } from "node:path";
+import { syncDirectory } from "../directory/identity-file.ts";
+import { BackupError, causeOf, damaged } from "./failure.ts";
+import { pathOf, type Listing, type Target } from "./target.ts";
+
+const readBytes = 1024 * 1024;
+/**
+ * A file is synced after this many bytes. A single sync of a whole file would stall the writes of
+ * a node on the same disk.
+ */
+const syncBytes = 16 * 1024 * 1024;
+/** Errors of file systems without hard links, such as FAT and some network shares. */
+const noLinks = ["EPERM", "ENOTSUP", "ENOSYS"];
+
+/** A directory as a target. Only the owner may read the files and directories that it creates. */
+export class DirectoryTarget implements Target {
+  readonly name: string;
+
+  constructor(path: string) {
+    this.name = path;
+  }
+
+  below(folder: string): Target {
+    return new DirectoryTarget(pathOf(this, folder));
+  }
+
+  async list(): Promise<Listing | null> {
+    try {
+      const entries = await readdir(this.name, { withFileTypes: true });
+      return {
+        files: entries.filter((each) => !each.isDirectory()).map(({ name }) => name),
+        folders: entries.filter((each) => each.isDirectory()).map(({ name }) => name),
+      };
+    } catch (error) {
+      return codeOf(error) === "ENOENT" ? null : fail(this.name, "read")(error);
+    }
+  }
+
+  async *read(file: string, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
+    const path = pathOf(this, file);
+    const failed = fail(path, "read");
+    // Without O_NONBLOCK, opening a named pipe would wait for a writer.
+    const handle = await open(path, constants.O_RDONLY | constants.O_NONBLOCK).catch(failed);
+    try {
+      if (!(await handle.stat().catch(failed)).isFile()) {
+        throw damaged(path, "it is not a regular file");
+      }
+      for (;;) {
+        signal?.throwIfAborted();
+        const { buffer, bytesRead } = await handle
+          .read(Buffer.allocUnsafe(readBytes))
+          .catch(failed);
+        if (bytesRead === 0) {
+          return;
+        }
+        yield buffer.subarray(0, bytesRead);
+      }
+    } finally {
+      await handle.close();
+    }
+  }
+
+  async write(file: string, chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    await this.#create().catch(fail(this.name, "created"));
+    await writeNew(pathOf(this, file), chunks);
+    await syncDirectory(this.name).catch(fail(this.name, "written"));
+  }
+
+  async publish(file: string, content: Uint8Array): Promise<void> {
+    const path = pathOf(this, file);
+    const draft = `${path}.${randomBytes(8).toString("hex")}.draft`;
+    await writeNew(draft, [content]);
+    try {
+      // Unlike `rename`, `link` never replaces a file.
+      await link(draft, path);
+    } catch (error) {
+      if (!noLinks.includes(codeOf(error))) {
+        fail(path, "written")(error);
+      }
+      // A crash can leave a part of this file, which its checksum reveals.
+      await writeNew(path, [content]);
+    } finally {
+      await unlink(draft).catch(() => {});
+    }
+    await syncDirectory(this.name).catch(async (error: unknown) => {
+      await unlink(path).catch(() => {
+        throw new BackupError("unknown", `${path} may not be durable: ${causeOf(error)}`, error);
+      });
+      fail(path, "written")(error);
+    });
+  }
+
+  async remove(file: string): Promise<void> {
+    const path = pathOf(this, file);
+    try {
+      await unlink(path);
+      await syncDirectory(this.name);
+    } catch (error) {
+      if (codeOf(error) !== "ENOENT") {
+        fail(path, "deleted")(error);
+      }
+    }
+  }
+
+  async prune(): Promise<void> {
+    // The directory stays if it has other files, or is a mount point.
+    await rmdir(this.name).catch(() => {});
+  }
+
+  /** Creates the directory with its parents, and makes their names durable. */
+  async #create(): Promise<void> {
+    const first = await mkdir(this.name, { recursive: true, mode: 0o700 });
+    if (first === undefined) {
+      return;
+    }
+    const top = dirname(resolve(first));
+    for (let path = resolve(this.name); path.length > top.length; path = dirname(path)) {
+      await syncDirectory(dirname(path));
+    }
+  }
+}
+
+/** Writes and syncs a file that must not exist yet. Deletes it after a failure. */
+async function writeNew(
+  path: string,
+  chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+): Promise<void> {
+  const failed = fail(path, "written");
+  const handle: FileHandle = await open(path, "wx", 0o600).catch(failed);
+  try {
+    let unsynced = 0;
+    for await (const chunk of chunks) {
+      await handle.writeFile(chunk).catch(failed);
+      if ((unsynced += chunk.length) >= syncBytes) {
+        unsynced = 0;
+        await handle.datasync().catch(failed);
+      }
+    }
+    await handle.sync().catch(failed);
+    await handle.close().catch(failed);
+  } catch (error) {
+    await handle.close().catch(() => {});
+    await unlink(path).catch(() => {});
+    throw error;
+  }
+}
+
+function codeOf(error: unknown): string {
+  return (error as NodeJS.ErrnoException).code ?? "";
+}
+
+/** Returns a function that throws an error of the system as a `BackupError`. */
+function fail(
+  path: string,
+  action: "read" | "written" | "created" | "deleted",
+): (error: unknown) => never {
+  return (error) => {
+    const isMissing = action === "read" && codeOf(error) === "ENOENT";
+    const isTaken = action === "written" && codeOf(error) === "EEXIST";
+    const code = isMissing ? "missing" : isTaken ? "exists" : "target";
+    throw new BackupError(code, `${path} cannot be ${action}: ${causeOf(error)}`, error);
+  };
+}

@@ -1,0 +1,43 @@
+import { getSystemErrorMap } from "node:util";
+
+/**
+ * Reason why a backup cannot be written or read.
+ *
+ * - `missing`: the target has no backup, or lacks the file that was asked for.
+ * - `exists`: the target already has a backup.
+ * - `damaged`: a file is changed, truncated or lost.
+ * - `foreign`: the files are not a backup of Flotilla.
+ * - `newer`: a later release wrote the backup.
+ * - `key`: the key is wrong, missing or unusable.
+ * - `target`: the target is misspelled, full or unreachable, or denies access.
+ * - `unknown`: the target may or may not have stored the manifest.
+ */
+export type BackupErrorCode =
+  "missing" | "exists" | "damaged" | "foreign" | "newer" | "key" | "target" | "unknown";
+
+/** A failure of a backup's files. The message names the file and the cause. */
+export class BackupError extends Error {
+  override readonly name = "BackupError";
+  readonly code: BackupErrorCode;
+
+  constructor(code: BackupErrorCode, message: string, cause?: unknown) {
+    super(message, cause === undefined ? {} : { cause });
+    this.code = code;
+  }
+}
+
+/** Returns whether an error is a `BackupError` with this code. */
+export function hasCode(error: unknown, code: BackupErrorCode): error is BackupError {
+  return error instanceof BackupError && error.code === code;
+}
+
+/** Returns the error for a file whose content is wrong. */
+export function damaged(path: string, why: string): BackupError {
+  return new BackupError("damaged", `${path} is damaged: ${why}`);
+}
+
+/** Returns the cause of an error in words, such as "no space left on device". */
+export function causeOf(error: unknown): string {
+  const { errno = 0, message = String(error), code = "" } = error as NodeJS.ErrnoException;
+  return getSystemErrorMap().get(errno)?.[1] ?? (message || code);
+}

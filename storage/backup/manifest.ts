@@ -1,0 +1,187 @@
+import { createHash, timingSafeEqual } from "node:crypto";
+import { Cipher, cipherName, type BackupKey } from "./encryption.ts";
+import { BackupError, damaged } from "./failure.ts";
+import type { RecordCounts } from "./records.ts";
+
+/** The file that makes a backup complete. */
+export const manifestFile = "manifest.json";
+/** The version that this release writes. It reads all versions up to this one. */
+export const formatVersion = 1;
+/** Maximum size of a manifest. It has room for more than 20,000 data files. */
+export const manifestBytesMax = 4 * 1024 * 1024;
+
+const formatName = "flotilla-backup";
+
+/** Matches the names of data files. */
+export const dataFileName = /^data-[0-9a-f]{16}-\d{6}$/;
+
+/** A data file, as the manifest lists it. */
+export interface DataFile {
+  readonly name: string;
+  readonly bytes: number;
+  readonly sha256: string;
+}
+
+/** Describes a complete backup. The properties have the names that they have in the file. */
+export interface Manifest {
+  readonly version: number;
+  readonly backup_id: string;
+  readonly cluster_id: string;
+  /** The moment that the backup shows, in ISO 8601. */
+  readonly taken_at: string;
+  readonly feature_level: number;
+  readonly revision: number;
+  /** Number of data shards. */
+  readonly shards: number;
+  readonly counts: RecordCounts;
+  /** Size of the records before compression. */
+  readonly record_bytes: number;
+  readonly encryption: {
+    readonly cipher: string;
+    readonly salt: string;
+    readonly key_check: string;
+  } | null;
+  readonly files: readonly DataFile[];
+}
+
+/** Returns the size of all data files. */
+export function storedBytesOf({ files }: Pick<Manifest, "files">): number {
+  return files.reduce((sum, { bytes }) => sum + bytes, 0);
+}
+
+/**
+ * Returns the content of a manifest file. Its last two properties, `mac` and `sha256`, each cover
+ * all bytes before their line.
+ */
+export function encodeManifest(manifest: Manifest, cipher: Cipher | null): Buffer {
+  const json = JSON.stringify({ format: formatName, ...manifest }, null, 2);
+  const body = Buffer.from(`${json.slice(0, -"\n}".length)},\n`);
+  const signed = Buffer.concat([body, macLine(body, cipher)]);
+  return Buffer.concat([signed, lastLines(signed)]);
+}
+
+function macLine(body: Buffer, cipher: Cipher | null): Buffer {
+  return Buffer.from(`  "mac": ${JSON.stringify(cipher?.sign(body) ?? null)},\n`);
+}
+
+function lastLines(signed: Buffer): Buffer {
+  return Buffer.from(`  "sha256": "${createHash("sha256").update(signed).digest("hex")}"\n}\n`);
+}
+
+const lastLinesBytes = lastLines(Buffer.alloc(0)).length;
+
+/** Checks and decodes a manifest file. Only `authenticate` proves who wrote it. */
+export function decodeManifest(path: string, content: Buffer): Manifest {
+  const json = parseJson(content);
+  const signed = content.subarray(0, -lastLinesBytes);
+  const start = Buffer.from(`{\n  "format": "${formatName}"`);
+  if (json?.["format"] !== formatName) {
+    // A truncated or changed manifest still has its first lines or its last lines.
+    const isOurs =
+      content.subarray(0, start.length).equals(start.subarray(0, content.length)) ||
+      content.includes('\n  "mac": ');
+    throw isOurs
+      ? damaged(path, "it is truncated or changed")
+      : new BackupError("foreign", `${path} is not the manifest of a Flotilla backup`);
+  }
+  const { version } = json;
+  if (typeof version === "number" && version > formatVersion) {
+    throw new BackupError(
+      "newer",
+      `${path} has format version ${version}, but this release reads only versions up to ` +
+        `${formatVersion}. Use a newer release of Flotilla`,
+    );
+  }
+  if (!content.subarray(-lastLinesBytes).equals(lastLines(signed))) {
+    throw damaged(path, "its checksum is wrong");
+  }
+  const wrong = Object.entries(checks).find(([name, check]) => !check(json[name]));
+  if (wrong !== undefined) {
+    throw damaged(path, `its property ${wrong[0]} is invalid`);
+  }
+  return Object.fromEntries(Object.keys(checks).map((name) => [name, json[name]])) as never;
+}
+
+/**
+ * Returns the cipher of a backup, or null if it is not encrypted. Throws unless `key` is the
+ * backup's key and has signed `content`. With a key, a backup without encryption is refused:
+ * anybody could have put it there.
+ */
+export function authenticate(
+  path: string,
+  content: Buffer,
+  { encryption }: Manifest,
+  key: BackupKey | null,
+): Cipher | null {
+  if (encryption === null && key === null) {
+    return null;
+  }
+  if (key === null) {
+    throw new BackupError("key", `${path} belongs to an encrypted backup: give its key file`);
+  }
+  if (encryption === null) {
+    throw new BackupError(
+      "key",
+      `${path} belongs to a backup that is not encrypted, so the key ${key.source} cannot ` +
+        "prove its origin. If you trust the backup, leave out the key file",
+    );
+  }
+  const cipher = new Cipher(key, encryption.salt);
+  if (cipher.keyCheck !== encryption.key_check) {
+    throw new BackupError("key", `${key.source} is the wrong key for ${path}`);
+  }
+  const signed = content.subarray(0, -lastLinesBytes);
+  const lineBytes = macLine(Buffer.alloc(0), cipher).length;
+  const expected = macLine(signed.subarray(0, -lineBytes), cipher);
+  if (!timingSafeEqual(signed.subarray(-lineBytes), expected)) {
+    throw damaged(path, "it was changed by somebody without the key");
+  }
+  return cipher;
+}
+
+function parseJson(content: Buffer): Readonly<Record<string, unknown>> | null {
+  try {
+    return JSON.parse(content.toString().trimStart()) as Record<string, unknown> | null;
+  } catch {
+    return null;
+  }
+}
+
+type Check = (value: unknown) => boolean;
+
+const isCount: Check = (value) => Number.isSafeInteger(value) && (value as number) >= 0;
+
+function matches(pattern: RegExp): Check {
+  return (value) => typeof value === "string" && pattern.test(value);
+}
+
+function has(properties: Readonly<Record<string, Check>>): Check {
+  return (value) =>
+    typeof value === "object" &&
+    value !== null &&
+    Object.entries(properties).every(([name, check]) => check(Reflect.get(value, name)));
+}
+
+const isHash = matches(/^[0-9a-f]{64}$/);
+/** Commands print these texts, so they must not have control characters. */
+const isLine = matches(/^\P{Cc}{0,256}$/u);
+const isFile = has({ name: matches(dataFileName), bytes: isCount, sha256: isHash });
+const isEncryption = has({
+  cipher: (value) => value === cipherName,
+  salt: isHash,
+  key_check: isHash,
+});
+
+const checks: Readonly<Record<keyof Manifest, Check>> = {
+  version: (value) => value === 1,
+  backup_id: isLine,
+  cluster_id: isLine,
+  taken_at: (value) => isLine(value) && !Number.isNaN(Date.parse(value as string)),
+  feature_level: isCount,
+  revision: isCount,
+  shards: isCount,
+  counts: has({ roles: isCount, users: isCount, groups: isCount, keys: isCount, answers: isCount }),
+  record_bytes: isCount,
+  encryption: (value) => value === null || isEncryption(value),
+  files: (value) => Array.isArray(value) && value.length > 0 && value.every(isFile),
+};

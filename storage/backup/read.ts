@@ -1,0 +1,117 @@
+import { CodecError } from "../codec/wire-codec.ts";
+import { readManifest } from "./catalog.ts";
+import { DataFileReader } from "./data-file.ts";
+import type { BackupKey, Cipher } from "./encryption.ts";
+import { BackupError, damaged } from "./failure.ts";
+import { authenticate, manifestFile, type Manifest } from "./manifest.ts";
+import { BackupAborted, RecordReader, type BackupRecord } from "./records.ts";
+import { pathOf, type Target } from "./target.ts";
+
+/** Options of `readBackup` and `verifyBackup`. */
+export interface ReadOptions {
+  /** Must be given exactly if the backup is encrypted. */
+  readonly key?: BackupKey | null | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** A part of the stream of a backup. */
+export interface Batch {
+  /** At most 1 MiB of the encoded stream. It may begin and end inside a record. */
+  readonly bytes: Uint8Array;
+  /** The records that end in `bytes`. */
+  readonly records: readonly BackupRecord[];
+  /** Number of stored bytes that were read so far; see `storedBytesOf`. */
+  readonly position: number;
+}
+
+/** A backup whose manifest is checked and authenticated. */
+export interface Backup {
+  readonly manifest: Manifest;
+  /**
+   * Reads the backup from its start, at each call. The record `end` follows only after every byte
+   * is checked. Damage is found on the way, so read everything once before you change anything.
+   */
+  batches(): AsyncGenerator<Batch>;
+}
+
+/** Opens a backup. Throws `BackupError` if its manifest or the key is not right. */
+export async function readBackup(target: Target, options: ReadOptions = {}): Promise<Backup> {
+  const { manifest, content } = await readManifest(target, options.signal);
+  const cipher = authenticate(pathOf(target, manifestFile), content, manifest, options.key ?? null);
+  return { manifest, batches: () => readBatches(target, manifest, cipher, options.signal) };
+}
+
+/** Checks every byte and every record of a backup, and returns its manifest. */
+export async function verifyBackup(target: Target, options: ReadOptions = {}): Promise<Manifest> {
+  const backup = await readBackup(target, options);
+  const batches = backup.batches();
+  while ((await batches.next()).done !== true) {
+    // Reading is the check.
+  }
+  return backup.manifest;
+}
+
+async function* readBatches(
+  target: Target,
+  manifest: Manifest,
+  cipher: Cipher | null,
+  signal?: AbortSignal,
+): AsyncGenerator<Batch> {
+  const files = new DataFileReader(target, cipher);
+  const reader = new RecordReader();
+  let path = "";
+  /** The batch with `end`, which waits until nothing can fail any more. */
+  let last: Batch | null = null;
+  try {
+    for (const file of manifest.files) {
+      path = pathOf(target, file.name);
+      for await (const bytes of files.read(file, signal)) {
+        signal?.throwIfAborted();
+        if (last !== null) {
+          throw damaged(path, "bytes follow the last record");
+        }
+        const batch = { bytes, records: reader.push(bytes), position: files.storedBytes };
+        if (![batch.records[0], batch.records.at(-1)].every((each) => agrees(each, manifest))) {
+          throw damaged(path, "its records are not those that the manifest describes");
+        }
+        if (batch.records.at(-1)?.type === "end") {
+          last = batch;
+        } else {
+          yield batch;
+        }
+      }
+    }
+    reader.end();
+  } catch (error) {
+    throw describe(error, path);
+  }
+  if (last !== null) {
+    yield last;
+  }
+}
+
+function agrees(record: BackupRecord | undefined, manifest: Manifest): boolean {
+  if (record?.type === "begin") {
+    return (
+      record.backupId === manifest.backup_id &&
+      record.clusterId === manifest.cluster_id &&
+      record.takenAtMs === Date.parse(manifest.taken_at) &&
+      record.featureLevel === manifest.feature_level &&
+      record.revision === manifest.revision
+    );
+  }
+  const names = ["keys", "groups", "answers", "users", "roles"] as const;
+  return record?.type !== "end" || names.every((name) => record[name] === manifest.counts[name]);
+}
+
+/** Adds the file to an error of the records. */
+function describe(error: unknown, path: string): unknown {
+  if (error instanceof CodecError && error.code === "unsupported_version") {
+    const message = `${path} has records that this release does not know (${error.message})`;
+    return new BackupError("newer", `${message}. Use a newer release of Flotilla`);
+  }
+  if (error instanceof BackupAborted) {
+    return damaged(path, "it holds a stream that its sender gave up");
+  }
+  return error instanceof CodecError ? damaged(path, error.message) : error;
+}

@@ -1,0 +1,36 @@
+/** The names in a target, in no particular order. */
+export interface Listing {
+  readonly files: readonly string[];
+  readonly folders: readonly string[];
+}
+
+/**
+ * A place for the files of one backup, or for folders with one backup each. Methods throw
+ * `BackupError`, or the reason of their signal.
+ */
+export interface Target {
+  /** The path or the address, for messages. It has no credentials. */
+  readonly name: string;
+  /** Returns the target for a folder in this one. The folder need not exist. */
+  below(folder: string): Target;
+  /** Returns null if the target does not exist. */
+  list(signal?: AbortSignal): Promise<Listing | null>;
+  /** Throws the code `missing` if there is no such file. */
+  read(file: string, signal?: AbortSignal): AsyncIterable<Uint8Array>;
+  /** Stores a new file durably. An error of `chunks` is passed on as it is. */
+  write(file: string, chunks: AsyncIterable<Uint8Array>, signal?: AbortSignal): Promise<void>;
+  /**
+   * Stores a small file durably and in one step. Throws the code `exists` instead of replacing a
+   * file. After any error but `unknown`, the file is not stored.
+   */
+  publish(file: string, content: Uint8Array): Promise<void>;
+  /** Deletes a file durably, if it exists. */
+  remove(file: string): Promise<void>;
+  /** Deletes the target itself if it is empty. */
+  prune(): Promise<void>;
+}
+
+/** Returns the path or the address of a file, for messages. */
+export function pathOf(target: Target, file: string): string {
+  return `${target.name.replace(/\/$/, "")}/${file}`;
+}

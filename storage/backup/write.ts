@@ -1,0 +1,204 @@
+import { createHash, randomBytes } from "node:crypto";
+import { assert } from "../../cluster/assert.ts";
+import { isLeftover } from "./catalog.ts";
+import { inPieces } from "./chunk-queue.ts";
+import { dataFileMark, packBlock, plainBytesMax } from "./data-file.ts";
+import { Cipher, cipherName, type BackupKey } from "./encryption.ts";
+import { BackupError, hasCode } from "./failure.ts";
+import {
+  encodeManifest,
+  formatVersion,
+  manifestFile,
+  type DataFile,
+  type Manifest,
+} from "./manifest.ts";
+import { RecordReader, type BeginRecord, type EndRecord } from "./records.ts";
+import { pathOf, type Target } from "./target.ts";
+
+/** Options of `writeBackup`. */
+export interface WriteOptions {
+  /** Encrypts the backup. */
+  readonly key?: BackupKey | null | undefined;
+  /** Give the same signal to the source of the stream, so that a wait for it ends, too. */
+  readonly signal?: AbortSignal | undefined;
+  /** Receives the number of keys in each chunk. */
+  readonly onKeys?: (count: number) => void;
+  /** Size after which the next data file begins. */
+  readonly fileBytes?: number;
+}
+
+/** Small enough for every file system, and for the 10,000 parts of an upload to S3. */
+const defaultFileBytes = 1024 * 1024 * 1024;
+
+/**
+ * Stores a stream of encoded records (see `encodeRecords`) as a backup. When it resolves, the
+ * backup is complete and durable. When it rejects, it has stored no manifest, unless the code of
+ * the error is `unknown`. It does not begin to read the stream if the target has a backup.
+ *
+ * Each writer gives its files names of their own, and only one can publish the manifest. So
+ * writers to one target need no lock.
+ */
+export async function writeBackup(
+  target: Target,
+  stream: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+  options: WriteOptions = {},
+): Promise<Manifest> {
+  const before = await target.list(options.signal);
+  if (before?.files.includes(manifestFile) === true) {
+    throw taken(target);
+  }
+  const writer = new BackupWriter(target, options);
+  try {
+    return await writer.write(stream);
+  } catch (error) {
+    if (!hasCode(error, "unknown")) {
+      await removeAll(target, writer.names);
+    }
+    if (before === null) {
+      await target.prune();
+    }
+    throw hasCode(error, "exists") ? taken(target) : error;
+  }
+}
+
+function taken(target: Target): BackupError {
+  const message = `${target.name} already has a backup, which is never replaced: choose another target`;
+  return new BackupError("exists", message);
+}
+
+/** Deletes files that belong to no backup. Gives up quietly, because they only waste space. */
+async function removeAll(target: Target, names: readonly string[]): Promise<void> {
+  try {
+    for (const name of names) {
+      await target.remove(name);
+    }
+  } catch {
+    // The next backup to this target deletes them, and so does `deleteBackup`.
+  }
+}
+
+class BackupWriter {
+  /** The data files that this writer has begun. */
+  readonly names: string[] = [];
+  readonly #target: Target;
+  readonly #options: WriteOptions;
+  readonly #cipher: Cipher | null;
+  #begin: BeginRecord | null = null;
+  #end: EndRecord | null = null;
+  #recordBytes = 0;
+
+  constructor(target: Target, options: WriteOptions) {
+    this.#target = target;
+    this.#options = options;
+    this.#cipher = options.key ? new Cipher(options.key, randomBytes(32).toString("hex")) : null;
+  }
+
+  async write(stream: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): Promise<Manifest> {
+    const { signal } = this.#options;
+    const manifest = this.#manifestOf(await this.#writeFiles(this.#pack(this.#check(stream))));
+    const present = (await this.#target.list(signal))?.files ?? [];
+    if (present.includes(manifestFile)) {
+      throw taken(this.#target);
+    }
+    const lost = this.names.find((name) => !present.includes(name));
+    if (lost !== undefined) {
+      const path = pathOf(this.#target, lost);
+      throw new BackupError("target", `${path} was deleted while the backup was written`);
+    }
+    signal?.throwIfAborted();
+    await this.#target.publish(manifestFile, encodeManifest(manifest, this.#cipher));
+    // The files of killed and of slower writers can no longer become a backup.
+    const others = present.filter((name) => isLeftover(name) && !this.names.includes(name));
+    await removeAll(this.#target, others);
+    return manifest;
+  }
+
+  /** Passes the stream on, and throws if its records are malformed or incomplete. */
+  async *#check(
+    stream: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+  ): AsyncGenerator<Uint8Array> {
+    const reader = new RecordReader();
+    for await (const chunk of stream) {
+      this.#options.signal?.throwIfAborted();
+      let keys = 0;
+      for (const record of reader.push(chunk)) {
+        if (record.type === "key") {
+          keys++;
+        } else if (record.type === "begin") {
+          this.#begin = record;
+        } else if (record.type === "end") {
+          this.#end = record;
+        }
+      }
+      this.#recordBytes += chunk.length;
+      this.#options.onKeys?.(keys);
+      yield chunk;
+    }
+    reader.end();
+  }
+
+  /** Yields stored blocks. One block is compressed while the next one arrives. */
+  async *#pack(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer, void> {
+    let number = 0;
+    let packing: Promise<Buffer> | null = null;
+    for await (const plain of inPieces(chunks, plainBytesMax)) {
+      const previous = packing;
+      packing = packBlock(plain, number++, this.#cipher);
+      // A failure is thrown when the block's turn comes.
+      packing.catch(() => {});
+      if (previous !== null) {
+        yield await previous;
+      }
+    }
+    if (packing !== null) {
+      yield await packing;
+    }
+  }
+
+  async #writeFiles(blocks: AsyncGenerator<Buffer, void>): Promise<DataFile[]> {
+    const { signal, fileBytes = defaultFileBytes } = this.#options;
+    const writerId = randomBytes(8).toString("hex");
+    const files: DataFile[] = [];
+    try {
+      let next = await blocks.next();
+      while (next.done !== true) {
+        const name = `data-${writerId}-${String(files.length + 1).padStart(6, "0")}`;
+        const hash = createHash("sha256").update(dataFileMark);
+        let bytes = dataFileMark.length;
+        const content = async function* (): AsyncGenerator<Uint8Array> {
+          yield dataFileMark;
+          for (; next.done !== true && bytes < fileBytes; next = await blocks.next()) {
+            hash.update(next.value);
+            bytes += next.value.length;
+            yield next.value;
+          }
+        };
+        this.names.push(name);
+        await this.#target.write(name, content(), signal);
+        files.push({ name, bytes, sha256: hash.digest("hex") });
+      }
+    } finally {
+      await blocks.return();
+    }
+    return files;
+  }
+
+  #manifestOf(files: readonly DataFile[]): Manifest {
+    const [begin, end, cipher] = [this.#begin, this.#end, this.#cipher];
+    assert(begin !== null && end !== null, "a complete stream has `begin` and `end`");
+    const { keys, groups, answers, users, roles } = end;
+    return {
+      version: formatVersion,
+      backup_id: begin.backupId,
+      cluster_id: begin.clusterId,
+      taken_at: new Date(begin.takenAtMs).toISOString(),
+      feature_level: begin.featureLevel,
+      revision: begin.revision,
+      shards: begin.shards.filter(({ shard }) => shard !== 0).length,
+      counts: { keys, groups, answers, users, roles },
+      record_bytes: this.#recordBytes,
+      encryption: cipher && { cipher: cipherName, salt: cipher.salt, key_check: cipher.keyCheck },
+      files,
+    };
+  }
+}
