@@ -14,9 +14,13 @@ import { withCall } from "./calls.ts";
 /** Maximum time that clients wait for a lock. It is shorter than all timeouts of clients. */
 const lockWaitMs = 60;
 
+/** The user that has first sent each idempotency key. */
+type Senders = Map<string, string | null>;
+
 /** Connects clients to a simulated cluster. Each request goes to a random node. */
 export class SimulatedDoors implements Doors {
   readonly #asking: Asking;
+  readonly #senders: Senders = new Map();
 
   constructor(asking: Asking) {
     this.#asking = asking;
@@ -24,7 +28,9 @@ export class SimulatedDoors implements Doors {
 
   ask<T>(writes: boolean, run: (door: Door) => Promise<T>): Promise<Ending<T>> {
     return this.#asking.ask(this.#asking.pickMachine(), writes, (node, context, gone) =>
-      withCall(node, context, gone, (call) => run(new SimulatedDoor(node.keyspace, call))),
+      withCall(node, context, gone, (call) =>
+        run(new SimulatedDoor(node.keyspace, call, this.#senders)),
+      ),
     );
   }
 }
@@ -33,8 +39,10 @@ export class SimulatedDoors implements Doors {
 class SimulatedDoor implements Door {
   readonly #keyspace: Keyspace;
   readonly #call: Call;
+  readonly #senders: Senders;
 
-  constructor(keyspace: Keyspace, call: Call) {
+  constructor(keyspace: Keyspace, call: Call, senders: Senders) {
+    this.#senders = senders;
     this.#keyspace = keyspace;
     this.#call = call;
   }
@@ -45,10 +53,7 @@ class SimulatedDoor implements Door {
   }
 
   async write(key: string, input: KvWrite, idempotencyKey: string | null): Promise<KvOutput> {
-    const idempotency =
-      idempotencyKey === null
-        ? null
-        : { key: idempotencyKey, fingerprint: input.type, client: "c1" };
+    const idempotency = idempotencyKey === null ? null : this.#idempotency(idempotencyKey, input);
     try {
       const { value } = await this.#keyspace.execute(
         commandOf(key, input),
@@ -59,6 +64,20 @@ class SimulatedDoor implements Door {
     } catch (error) {
       return failedCondition(error);
     }
+  }
+
+  /**
+   * Idempotency keys are separate for each user. Simulated clients get their token in the middle of
+   * a run, and must not repeat a request from before as another user.
+   */
+  #idempotency(key: string, input: KvWrite) {
+    const { user } = this.#call.principal;
+    if (!this.#senders.has(key)) {
+      this.#senders.set(key, user);
+    } else if (this.#senders.get(key) !== user) {
+      throw new ServiceError("forbidden", "the first attempt was made by another user");
+    }
+    return { key, fingerprint: input.type, client: "c1" };
   }
 
   async writeMortal(key: string, ttlMs: number): Promise<void> {
