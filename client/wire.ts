@@ -63,6 +63,7 @@ export const paths = {
   nodes: "/v1/nodes",
   events: "/v1/events",
   jobs: "/v1/jobs",
+  restores: "/v1/restores",
   access: "/v1/access",
   users: "/v1/users",
   roles: "/v1/roles",

@@ -59,6 +59,8 @@ export const featureLevels = {
   access: 2,
   /** A list of keys can name the TTL group of each member. */
   listed_groups: 3,
+  /** Shards can close for a restore, and store the records of a backup. */
+  restore: 3,
   /** The meta shard records backups, and gives each scheduled backup to one node. */
   backup_ledger: 3,
   /** A node can ask the leaders of all shards for the state of one moment. */

@@ -30,6 +30,7 @@ const codesByError: Readonly<Record<string, number>> = {
   unreachable: exitCodes.unavailable,
   timeout: exitCodes.unavailable,
   no_leader: exitCodes.unavailable,
+  restoring: exitCodes.unavailable,
   starting: exitCodes.unavailable,
   shutting_down: exitCodes.unavailable,
   overloaded: exitCodes.unavailable,

@@ -31,6 +31,7 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
     watches: { watch: unused },
     locks: { acquire: unused },
     takes: { take: unused },
+    restore: () => null,
     access,
     audit,
     budget,

@@ -72,6 +72,7 @@ export const errorDefinitions = {
     "retryable",
   ),
   upgrade_pending: refusal(503, "Some nodes run a release that cannot do this yet", "retryable"),
+  restoring: refusal(503, "The restore of a backup is not complete", "retryable"),
   starting: refusal(503, "This node is starting", "retryable"),
   shutting_down: refusal(503, "This node is shutting down", "retryable"),
   disk_full: refusal(

@@ -36,6 +36,12 @@ export type ClusterEventKind =
   | "job_waiting"
   /** A job has ended or was cancelled. */
   | "job_ended"
+  /** An attempt to restore a backup into the whole cluster has begun. */
+  | "restore_started"
+  /** Such a restore is complete, or has found that the cluster is not empty. */
+  | "restore_ended"
+  /** This node brings keys with a prefix back from a backup. */
+  | "prefix_restored"
   /** A group has the members that a job has planned. */
   | "replica_moved";
 

@@ -7,6 +7,7 @@ import type { NodeLoad } from "./node-load.ts";
 import type { ServiceError } from "./errors.ts";
 import type { ClusterOperations } from "./operations.ts";
 import type { Principal } from "./principal.ts";
+import type { Restores } from "./restores.ts";
 
 /** Protocols take these numbers from here, so that their key routes need nothing of cluster/. */
 export { Revision, ShardId };
@@ -18,6 +19,7 @@ export { Revision, ShardId };
 export interface ClusterService {
   /** Operations that change the cluster itself. */
   readonly operations: ClusterOperations;
+  readonly restores: Restores<RequestContext>;
   /**
    * Returns the ring that decides which shard a key belongs to. Throws `starting` while this node
    * does not know the cluster map.

@@ -29,6 +29,7 @@ import { kvRoutes } from "./kv/routes.ts";
 import { groupRoutes } from "./groups/routes.ts";
 import { lockRoutes } from "./locks/routes.ts";
 import { queueRoutes } from "./queues/routes.ts";
+import { restoreRoutes } from "./restore/routes.ts";
 import { manyRoutes } from "./batch/routes.ts";
 import { answerMethodNotAllowed } from "./kit/method-not-allowed.ts";
 import { describeRoutes } from "./node/openapi.ts";
@@ -122,7 +123,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const allowed = answerMethodNotAllowed(app);
   // Requests to these routes are counted, and refused when the node has reached a limit. Health
   // checks, metrics and pages always answer.
-  const nodes = [canStopRoutes, scrapeTargetRoutes, jobRoutes, accessRoutes];
+  const nodes = [canStopRoutes, scrapeTargetRoutes, jobRoutes, restoreRoutes, accessRoutes];
   const work = [...keyRoutes, clusterRoutes, ...nodes, eventRoutes(options.insight)];
   const pages = [
     probeRoutes(options.insight),

@@ -7,6 +7,7 @@ import type {
   IdempotencyKey,
 } from "../../storage/commands/commands.ts";
 import type { Query, QueryResultOf } from "../../storage/commands/queries.ts";
+import { isRestoring, type RestoreMark } from "../../storage/commands/restore-commands.ts";
 import type { AccessControl } from "../access/access-control.ts";
 import type { AuditLog } from "../access/audit-log.ts";
 import {
@@ -21,6 +22,7 @@ import {
 import { type Target, targetsOf, targetsOfWatch } from "../access/operation-keys.ts";
 import { notStarted, ServiceError } from "../api/errors.ts";
 import type { Principal } from "../api/principal.ts";
+import { restoreIncomplete } from "../api/restores.ts";
 import type {
   Consistency,
   LockRequest,
@@ -48,6 +50,8 @@ export interface GuardOptions {
   readonly locks: Pick<LockRequests, "acquire">;
   readonly takes: Pick<TakeRequests, "take">;
   readonly access: Pick<AccessControl, "catchUp" | "isUnsure" | "renewed">;
+  /** Returns the latest restore that this node knows, or null. */
+  readonly restore: () => RestoreMark | null;
   readonly passes: Passes;
   readonly audit: AuditLog;
   /** Returns monotonic milliseconds. */
@@ -172,7 +176,7 @@ export class Guard {
   }
 
   watch(request: WatchRequest, context: RequestContext): WatchStream {
-    return this.#options.access.isUnsure
+    return this.#options.access.isUnsure || isRestoring(this.#options.restore())
       ? this.#watchLater(request, context)
       : this.#watch(request, context);
   }
@@ -276,16 +280,17 @@ export class Guard {
   }
 
   get #hasStarted(): boolean {
-    return this.#options.router.hasTable && !this.#options.access.isUnsure;
+    const { router, access, restore } = this.#options;
+    return router.hasTable && !access.isUnsure && !isRestoring(restore());
   }
 
   /**
    * Resolves when this node knows the cluster map, and whether clients need a token. A node learns
    * both soon after its start, so a short wait saves clients an error. Throws `starting` at the
-   * deadline.
+   * deadline, and `restoring` while a restore is incomplete.
    */
   async started({ deadlineMs }: RequestContext): Promise<void> {
-    const { router, known, access, clock, timers } = this.#options;
+    const { router, known, access, restore, clock, timers } = this.#options;
     if (!router.hasTable) {
       const tooLate = Promise.withResolvers<void>();
       const timer = timers.after(Math.max(1, deadlineMs - clock()), tooLate.resolve);
@@ -295,11 +300,15 @@ export class Guard {
     if (!router.hasTable) {
       throw notStarted();
     }
-    if (access.isUnsure) {
+    // The restore may have ended a moment ago.
+    if (access.isUnsure || isRestoring(restore())) {
       await access.catchUp();
     }
     if (access.isUnsure) {
       throw notSureYet();
+    }
+    if (isRestoring(restore())) {
+      throw restoreIncomplete(restore());
     }
   }
 }

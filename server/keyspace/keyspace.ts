@@ -2,6 +2,7 @@ import { hasFeature } from "../../cluster/feature-level.ts";
 import type { Revision, ShardId } from "../../cluster/types.ts";
 import type { IdempotencyKey } from "../../storage/commands/commands.ts";
 import type { Query, QueryResultOf } from "../../storage/commands/queries.ts";
+import { isRestoring } from "../../storage/commands/restore-commands.ts";
 import { type ErrorCode, ServiceError } from "../api/errors.ts";
 import type {
   Consistency,
@@ -70,6 +71,7 @@ export class Keyspace {
   readonly passes: Passes;
   readonly #guard: Guard;
   readonly #clock: () => number;
+  readonly #restore: KeyspaceOptions["restore"];
   readonly #leaderAddress: KeyspaceOptions["leaderAddress"];
 
   constructor(options: KeyspaceOptions) {
@@ -78,7 +80,15 @@ export class Keyspace {
     this.passes = new Passes(options.access, options.timers);
     this.#guard = new Guard({ ...options, passes: this.passes });
     this.#clock = options.clock;
+    this.#restore = options.restore;
     this.#leaderAddress = options.leaderAddress;
+  }
+
+  /** Names the history to which the positions of a new watch belong; see `encodePositions`. */
+  get lineage(): string {
+    const mark = this.#restore();
+    // A restore may end while the watch starts. No earlier position must count then.
+    return isRestoring(mark) ? "0" : (mark?.lineage ?? "");
   }
 
   /** Returns the options for the calls of one listener; see `CallOptions`. */

@@ -15,9 +15,9 @@ import { accessOf } from "./access-source.ts";
 import { AddressBook } from "./address-book.ts";
 import { Groups } from "./groups.ts";
 import { Healing } from "./healing.ts";
-import { ignoredSettings } from "./ignored-settings.ts";
+import { warnOfIgnoredSettings } from "./ignored-settings.ts";
 import { LeaderTable } from "../routing/leader-table.ts";
-import { keyspaceOf } from "./node-service.ts";
+import { keyspaceOf, restorerOf } from "./node-service.ts";
 import { LeaseLimit } from "../routing/lease-limit.ts";
 import { LocalReads } from "../routing/local-reads.ts";
 import { MapEditor } from "./map-editor.ts";
@@ -30,6 +30,8 @@ import { NodeLoads } from "../routing/node-loads.ts";
 import { RecentLoads } from "../routing/recent-loads.ts";
 import { RequestServer } from "../routing/request-server.ts";
 import { RequestWindow } from "../routing/request-window.ts";
+import { restoreReporter } from "../restore/marks.ts";
+import type { Restorer } from "../restore/restorer.ts";
 import { Router } from "../routing/router.ts";
 import { Ticker } from "../runtime/ticker.ts";
 import { pause } from "../runtime/timers.ts";
@@ -65,6 +67,7 @@ export class ClusterNode {
   readonly keyspace: Keyspace;
   readonly loads: NodeLoads;
   readonly elastic: Elastic;
+  readonly restorer: Restorer;
   /** Limits the memory that clients and other nodes can make this node hold. */
   readonly budget: Budget;
   readonly member: Member;
@@ -97,6 +100,7 @@ export class ClusterNode {
       events: this.#events(),
       onMap: (map) => this.reconciler.follow(map),
       onJobs: () => this.elastic.jobsChanged(),
+      onRestore: restoreReporter(options.events),
       onExpired: () => options.events.onExpired?.(),
       clock,
       schedule,
@@ -134,6 +138,7 @@ export class ClusterNode {
     this.loads = this.#makeLoads();
     this.#recentLoads = new RecentLoads(config.nodeId, this.loads, clock);
     this.keyspace = keyspaceOf(this, options);
+    this.restorer = restorerOf(this, options);
     this.elastic = this.#makeElastic();
     this.#requests = this.#makeRequestServer(localReads, freeKeys, rights);
     const { groups, router } = this;
@@ -354,7 +359,7 @@ export class ClusterNode {
   async start(): Promise<boolean> {
     const { home, log } = this.#options;
     const { multiRaft } = this.groups;
-    void this.reconciler.known.then(() => this.#warnOfIgnoredSettings());
+    void this.reconciler.known.then(() => warnOfIgnoredSettings(this.#options, this.reconciler));
     this.#healing.recovered(await multiRaft.start());
     if (!(await this.member.enter())) {
       return false;
@@ -462,14 +467,6 @@ export class ClusterNode {
         }
       },
     };
-  }
-
-  #warnOfIgnoredSettings(): void {
-    const { config, log } = this.#options;
-    const { map } = this.reconciler;
-    for (const sentence of map === null ? [] : ignoredSettings(config, map)) {
-      log.warn({}, sentence);
-    }
   }
 
   /** Handles a report about the leader of a shard, by a replica on this node or by the leader. */

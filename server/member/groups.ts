@@ -16,6 +16,7 @@ import { type BackupLedger, emptyLedger } from "../../storage/commands/backup-le
 import { mayGrow } from "../../storage/commands/command-table.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import type { CommandEnvelope } from "../../storage/commands/commands.ts";
+import type { RestoreMark } from "../../storage/commands/restore-commands.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { DatabaseLogStore, type Witness } from "../../storage/log/database-log-store.ts";
 import type { KnownDamage } from "../../storage/log/known-damage.ts";
@@ -42,6 +43,7 @@ export interface GroupsOptions {
   readonly events: MultiRaftEvents;
   readonly onMap: (map: ClusterMap) => void;
   readonly onJobs: () => void;
+  readonly onRestore?: (mark: RestoreMark, before: RestoreMark | null) => void;
   /** Called when a replica on this node has deleted keys whose time to live has ended. */
   readonly onExpired?: () => void;
   readonly clock: () => number;
@@ -172,6 +174,11 @@ export class Groups {
     return this.map === null ? null : (this.#meta?.access ?? null);
   }
 
+  /** The latest restore, as far as this node has applied its steps. */
+  get restore(): RestoreMark | null {
+    return this.#meta?.restore ?? null;
+  }
+
   /**
    * Returns the maximum size in bytes of a shard's change history, from which watches read. A busy
    * shard may use all memory that the other shards do not need, so its watches do not lose changes.
@@ -192,10 +199,10 @@ export class Groups {
   }
 
   #open(shard: ShardId): StateMachine {
-    const { home, hub, onMap, onJobs, clock } = this.#options;
+    const { home, hub, onMap, onJobs, onRestore = () => {}, clock } = this.#options;
     const { database } = home;
     if (shard === metaShard) {
-      this.#meta = new MetaStateMachine({ database, store: this.store, onMap, onJobs });
+      this.#meta = new MetaStateMachine({ database, store: this.store, onMap, onJobs, onRestore });
       return this.#meta;
     }
     return new KvStateMachine({

@@ -1,5 +1,16 @@
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { Config } from "../config/config.ts";
+import type { ClusterNodeOptions } from "./node-options.ts";
+
+/** Logs the sentences of `ignoredSettings`, if the node knows the cluster map. */
+export function warnOfIgnoredSettings(
+  { config, log }: Pick<ClusterNodeOptions, "config" | "log">,
+  { map }: { readonly map: ClusterMap | null },
+): void {
+  for (const sentence of map === null ? [] : ignoredSettings(config, map)) {
+    log.warn({}, sentence);
+  }
+}
 
 /**
  * Returns a sentence for each setting of this node that has no effect, because it counts only when

@@ -9,13 +9,14 @@ import {
   type MetaCommand,
   type MetaOutcome,
 } from "../../storage/commands/meta-commands.ts";
+import type { RestoreMarkCommand } from "../../storage/commands/restore-commands.ts";
 import { nodeItself } from "../api/principal.ts";
 import { holdFreely } from "../api/service.ts";
 import type { Router } from "../routing/router.ts";
 
 const proposeTimeoutMs = 5000;
 
-/** Proposes changes of the cluster map, users, roles and backups to the leader of the meta shard. */
+/** Proposes commands to the leader of the meta shard. */
 export class MapEditor {
   readonly #router: Router;
   readonly #clock: () => number;
@@ -29,7 +30,7 @@ export class MapEditor {
    * Resolves to the decision of the meta shard. Rejects when the meta shard does not answer in
    * time; the change may have been made nevertheless.
    */
-  async propose(command: MapCommand | BackupCommand): Promise<MetaOutcome> {
+  async propose(command: MapCommand | BackupCommand | RestoreMarkCommand): Promise<MetaOutcome> {
     return decodeMetaOutcome(await this.#execute(command));
   }
 

@@ -1,20 +1,26 @@
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import type { AccessControl } from "../access/access-control.ts";
 import { notStarted } from "../api/errors.ts";
 import type { ClusterService } from "../api/service.ts";
 import type { Elastic } from "../elastic/elastic.ts";
 import { Keyspace, type KeyspaceOptions } from "../keyspace/keyspace.ts";
 import { LockRequests } from "../locks/lock-requests.ts";
 import { TakeRequests } from "../queues/take-requests.ts";
+import { Restorer } from "../restore/restorer.ts";
 import type { LeaderTable } from "../routing/leader-table.ts";
 import type { NodeLoads } from "../routing/node-loads.ts";
 import type { Router } from "../routing/router.ts";
 import type { Observation } from "../telemetry/observation.ts";
 import type { WatchService } from "../watch/service.ts";
+import type { Groups } from "./groups.ts";
+import { MapEditor } from "./map-editor.ts";
 import type { MapReconciler } from "./map-reconciler.ts";
 import type { ClusterNodeOptions } from "./node-options.ts";
 
 /** The parts of a node on which its keyspace is built. */
-export interface KeyspaceParts extends Pick<KeyspaceOptions, "access" | "budget"> {
+export interface KeyspaceParts extends Pick<KeyspaceOptions, "budget"> {
+  readonly access: AccessControl;
+  readonly groups: Pick<Groups, "restore">;
   readonly router: Router;
   readonly watches: WatchService;
   readonly leaders: LeaderTable;
@@ -32,6 +38,7 @@ export function keyspaceOf(node: KeyspaceParts, options: ClusterNodeOptions): Ke
     locks: new LockRequests({ node, identity: home.identity, clock, timers }),
     takes: new TakeRequests({ node, clock, timers }),
     access,
+    restore: () => node.groups.restore,
     audit,
     budget,
     limits: config,
@@ -45,10 +52,31 @@ export function keyspaceOf(node: KeyspaceParts, options: ClusterNodeOptions): Ke
   });
 }
 
+/** Builds the part of a node that restores backups. */
+export function restorerOf(node: KeyspaceParts, options: ClusterNodeOptions): Restorer {
+  const { router, access, groups } = node;
+  const { config, audit, events, clock, wallClock, timers } = options;
+  const editor = new MapEditor(router, clock);
+  return new Restorer({
+    router,
+    mark: () => groups.restore,
+    catchUp: () => access.catchUp(),
+    propose: (command) => editor.propose(command),
+    access: () => access.state,
+    limits: config,
+    audit,
+    onEvent: (event) => events.onEvent?.(event),
+    clock,
+    wallClock,
+    timers,
+  });
+}
+
 /** The parts of a node that know the state of the cluster. */
 export interface ClusterParts extends Pick<KeyspaceParts, "router" | "reconciler"> {
   readonly elastic: Elastic;
   readonly loads: NodeLoads;
+  readonly restorer: Restorer;
 }
 
 /** Returns the state of the cluster and the operations on it, as one node offers them. */
@@ -56,6 +84,7 @@ export function clusterServiceOf(node: ClusterParts, observation: Observation): 
   const { elastic, loads, reconciler, router } = node;
   return {
     operations: elastic.requests,
+    restores: node.restorer,
     get map(): ClusterMap {
       if (reconciler.map === null) {
         throw notStarted();

@@ -8,6 +8,7 @@ import {
   type Query,
   type QueryResult,
 } from "../../storage/commands/queries.ts";
+import { restoreIncomplete } from "../api/restores.ts";
 import type { Consistency, RequestContext } from "../api/service.ts";
 import { runWork } from "../runtime/long-work.ts";
 import { Slots } from "../runtime/slots.ts";
@@ -95,6 +96,15 @@ export class LocalReads {
       !(await this.confirm(shard, terms.deadlineMs))
     ) {
       return null;
+    }
+    if (machine.isLoading) {
+      // The replica may be behind. Only a confirmed state proves that the restore is incomplete.
+      if (!(await this.confirm(shard, terms.deadlineMs))) {
+        return null;
+      }
+      if (machine.isLoading) {
+        throw restoreIncomplete();
+      }
     }
     const stalenessMs = consistency.type === "stale" ? this.#options.stalenessMs(replica) : 0;
     const answer = this.#answer(machine, query, terms);

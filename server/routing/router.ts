@@ -6,6 +6,7 @@ import { mayGrow } from "../../storage/commands/command-table.ts";
 import { outcomeOf } from "../../storage/commands/outcome-codec.ts";
 import type { Query, QueryResult } from "../../storage/commands/queries.ts";
 import { notStarted, ServiceError } from "../api/errors.ts";
+import { restoreIncomplete } from "../api/restores.ts";
 import type { Consistency, RequestContext, Served } from "../api/service.ts";
 import {
   type Attempt,
@@ -100,22 +101,42 @@ export class Router {
   }
 
   /** Runs a command on the shard to which `routingKey` belongs. */
-  async execute(
+  execute(
     routingKey: Uint8Array,
     command: Command,
     context: RequestContext,
     idempotency: IdempotencyKey | null,
   ): Promise<Served<CommandOutcome>> {
+    if (this.#table === null) {
+      return Promise.reject(notStarted());
+    }
+    const shard = this.shardOf(routingKey);
+    this.#options.work?.onKey(shard, routingKey);
+    return this.#write(journeyTo(shard, routingKey, context), command, idempotency);
+  }
+
+  /** Runs a command on the given shard. */
+  executeShard(
+    shard: ShardId,
+    command: Command,
+    context: RequestContext,
+  ): Promise<Served<CommandOutcome>> {
+    return this.#write(journeyTo(shard, null, context), command, null);
+  }
+
+  async #write(
+    journey: Journey,
+    command: Command,
+    idempotency: IdempotencyKey | null,
+  ): Promise<Served<CommandOutcome>> {
     const { clock, work } = this.#options;
     const startedMs = clock();
-    const journey = journeyTo(this.shardOf(routingKey), routingKey, context);
     const write = new Write(this.#options.window, {
       level: this.table.featureLevel,
       idempotency,
       command,
     });
     let result = "internal";
-    work?.onKey(journey.shard, routingKey);
     if (this.#options.majorities.isDiskLow(journey.shard) && mayGrow(command)) {
       throw diskFull(journey.shard);
     }
@@ -129,6 +150,9 @@ export class Router {
       const outcome = outcomeOf(value);
       if (outcome.result.type === "stale_request") {
         throw this.#outcomeUnknown(journey);
+      }
+      if (outcome.result.type === "restoring") {
+        throw restoreIncomplete();
       }
       result = outcome.result.type;
       return { value: outcome, shard: journey.shard, servedBy, stalenessMs: 0 };

@@ -27,25 +27,35 @@ export function indexNeeded({ index, events }: WatchPosition): number {
 }
 
 const mark = "v1";
+const anyMark = /^v1(-[0-9a-f]{1,32})?$/;
+
+function markOf(lineage: string): string {
+  return lineage === "" ? mark : `${mark}-${lineage}`;
+}
 
 /**
  * Encodes positions as the text that clients send back to resume a watch. Clients must not
  * interpret it. The format is `v1`, followed by `~shard.index` or `~shard.index-events` for each
  * shard in ascending order. All characters are safe in a header, in an event id and in a query
  * parameter. Text without any shard (`v1`) makes the watch send the current state again.
+ *
+ * In a restored cluster, the text begins with `v1-` and `RestoreMark.lineage`.
  */
-export function encodePositions(positions: WatchPositions): string {
-  let text = mark;
+export function encodePositions(positions: WatchPositions, lineage = ""): string {
+  let text = markOf(lineage);
   for (const [shard, { index, events }] of [...positions].sort(([a], [b]) => a - b)) {
     text += events === 0 ? `~${shard}.${index}` : `~${shard}.${index}-${events}`;
   }
   return text;
 }
 
-/** Decodes positions that a client has sent. Returns null if the text is not valid. */
-export function decodePositions(text: string): WatchPositions | null {
-  const [first, ...parts] = text.split("~");
-  if (first !== mark) {
+/**
+ * Decodes positions that a client has sent. Returns null if the text is not valid. Returns no
+ * position for text of another lineage, because its indexes belong to other logs.
+ */
+export function decodePositions(text: string, lineage = ""): WatchPositions | null {
+  const [first = "", ...parts] = text.split("~");
+  if (!anyMark.test(first)) {
     return null;
   }
   const positions = new Map<ShardId, WatchPosition>();
@@ -62,5 +72,5 @@ export function decodePositions(text: string): WatchPositions | null {
     last = shard;
     positions.set(makeShardId(shard), { index, events });
   }
-  return positions;
+  return first === markOf(lineage) ? positions : new Map();
 }

@@ -296,6 +296,20 @@ export class RecordReader {
   }
 }
 
+/** Decodes a block of any whole records. Throws CodecError if it is something else. */
+export function decodeBlock(block: Buffer): BackupRecord[] {
+  const records: BackupRecord[] = [];
+  for (let at = 0; at < block.length;) {
+    const end = at + frameBytesAt(block, at);
+    if (end > block.length) {
+      throw new CodecError("truncated", "the last record is incomplete");
+    }
+    records.push(decodeWith(recordField.read, block.subarray(at + lengthBytes, end)));
+    at = end;
+  }
+  return records;
+}
+
 /** Returns the size of the record at an offset with its length, as far as `input` tells it. */
 function frameBytesAt(input: Buffer, at: number): number {
   const length = at + lengthBytes <= input.length ? input.readUInt32BE(at) : 0;

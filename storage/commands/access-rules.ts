@@ -12,6 +12,7 @@ import {
   type Token,
   type User,
 } from "./access.ts";
+import type { RestoredAccess } from "./restore-commands.ts";
 
 /** Result of `changeAccess`: the changed state, or the reason why the change was refused. */
 export type ChangedAccess =
@@ -52,6 +53,25 @@ export function changeAccess(
   }
   const epoch = state.epoch + 1;
   return { ...next, state: { ...next.state, epoch, isOn: state.isOn || isAdministered } };
+}
+
+/**
+ * Returns the state with the users and roles of a backup. Existing users and roles stay as they
+ * are, so the operator of the restore keeps its rights.
+ */
+export function withRestored(state: AccessState, restored: RestoredAccess): AccessState {
+  const named = <T extends User | Role>(all: readonly T[], present: ReadonlyMap<string, T>) =>
+    new Map([...all.map((each) => [each.name, each] as const), ...present]);
+  // New tokens take their ids from the epoch.
+  const epoch = restored.users
+    .flatMap(({ tokens }) => tokens)
+    .reduce((highest, { id }) => Math.max(highest, id), state.epoch);
+  return {
+    epoch: epoch + 1,
+    isOn: state.isOn || restored.isOn,
+    users: named(restored.users, state.users),
+    roles: named(restored.roles, state.roles),
+  };
 }
 
 function mayChange(state: AccessState, by: AccessAuthor, atMs: number): boolean {

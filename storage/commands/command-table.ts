@@ -12,6 +12,7 @@ import {
   type TtlChange,
 } from "./commands.ts";
 import { operationForms, touchFields, transactionFields } from "./key-command-codec.ts";
+import { loadFields, restoreReadBytesMax, stageField } from "./restore-commands.ts";
 import type { ExpireCommand } from "./time-commands.ts";
 
 /** A permission that a client needs. */
@@ -262,6 +263,33 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
     reads: () => 0,
     // Idempotency keys are separate for each user, so a user can only remove its own answers.
     needs: none,
+  },
+  restore_stage: {
+    ...ofNodes,
+    code: 20,
+    fields: { attempt: uint, stage: stageField, revision },
+    targets: none,
+    feature: () => "restore",
+  },
+  restore_load: {
+    ...ofNodes,
+    code: 21,
+    fields: loadFields,
+    targets: none,
+    feature: () => "restore",
+    grows: always,
+    deadline: ({ groups, keys }, shard) =>
+      keys.some(({ key, time }) => time !== null && !shard.hasKey(key))
+        ? "key"
+        : groups.some(({ name }) => !shard.hasGroup(name))
+          ? "group"
+          : null,
+    // A loading shard has a key only if the command is a repetition, which brings the same bytes.
+    reads: ({ attempt, keys }, sizes) =>
+      (attempt === null ? keys : empty).reduce(
+        (sum, { key }) => (sum < restoreReadBytesMax ? sum + sizes.ofKey(key) : sum),
+        0,
+      ),
   },
   expire: {
     ...ofNodes,

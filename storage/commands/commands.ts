@@ -9,6 +9,7 @@ import type {
 } from "./lock-commands.ts";
 import type { GroupEndCommand, GroupKeepCommand } from "./group-commands.ts";
 import type { TakeCommand } from "./queue-commands.ts";
+import type { RestoreLoadCommand, RestoreResult, RestoreStageCommand } from "./restore-commands.ts";
 import type { ExpireCommand, TimePassedCommand, TtlCheckpointCommand } from "./time-commands.ts";
 
 /**
@@ -30,6 +31,8 @@ export type Command =
   | GroupKeepCommand
   | GroupEndCommand
   | AcknowledgeCommand
+  | RestoreStageCommand
+  | RestoreLoadCommand
   | ExpireCommand
   | TtlCheckpointCommand
   | TimePassedCommand;
@@ -52,6 +55,8 @@ interface ResultTypes {
   group_keep: "group_kept" | "no_group";
   group_end: "delete";
   acknowledge: "done";
+  restore_stage: "restore_staged" | "restore_superseded";
+  restore_load: "restored" | "restore_superseded" | "restoring";
   expire: "done";
   ttl_checkpoint: "done";
   time_passed: "done";
@@ -68,9 +73,9 @@ export type Result<Type extends CommandResult["type"]> = Extract<CommandResult, 
 /** The results that applying a command of this type can have. */
 export type ResultOf<Type extends Command["type"]> = Result<ResultTypes[Type]>;
 
-/** The outcome of a command: one of its own results, or one that any retry can have. */
+/** The outcome of a command: one of its own results, or one that any command can have. */
 export interface OutcomeOf<C extends Command> extends CommandOutcome {
-  readonly result: ResultOf<C["type"]> | Result<RetryRefusal>;
+  readonly result: ResultOf<C["type"]> | Result<RetryRefusal | "restoring">;
 }
 
 /** A precondition on one key, checked when the command is applied. */
@@ -411,6 +416,7 @@ export type CommandResult =
   | { readonly type: "stale_request" }
   /** An earlier attempt of this request was applied, but its answer was too large to store. */
   | { readonly type: "answer_not_kept" }
+  | RestoreResult
   /** The result of acknowledge, expire, ttl_checkpoint and time_passed. */
   | { readonly type: "done" };
 

@@ -16,9 +16,10 @@ import { accessChangeField, readAuthor, writeAuthor } from "./access-codec.ts";
 import { type BackupCommand, backupChangeField } from "./backup-ledger.ts";
 import { jobField, nodeIdField, shardIdField } from "./job-codec.ts";
 import { readFeatureLevel } from "./record-codec.ts";
+import { markCommandFields, type RestoreMarkCommand } from "./restore-commands.ts";
 
 /** A command for the meta shard. It is an entry in the log of shard 0. */
-export type MetaCommand = MapCommand | AccessCommand | BackupCommand;
+export type MetaCommand = MapCommand | AccessCommand | RestoreMarkCommand | BackupCommand;
 
 /** A change of the cluster map or of its jobs. The result is a `MetaOutcome`. */
 export type MapCommand =
@@ -120,6 +121,7 @@ const commands = field.union<MetaCommand>("meta command", {
   change: { code: 2, fields: { ifEpoch: field.nullable, change } },
   job: { code: 3, fields: { ifEpoch: uint, change: field.optional(change), job: jobField } },
   access: { code: 4, fields: accessCommand },
+  restore: { code: 8, fields: markCommandFields },
   backup: { code: 5, fields: { ifStep: uint, change: backupChangeField } },
 });
 

@@ -112,6 +112,13 @@ const results = field.union<CommandResult>("result", {
   group_kept: { code: 22, fields: { created: bool, ttlMs: uint } },
   no_group: { code: 23, fields: {} },
   group_full: { code: 24, fields: {} },
+  restoring: { code: 30, fields: {} },
+  restore_superseded: { code: 31, fields: {} },
+  restore_staged: { code: 32, fields: { keys: uint } },
+  restored: {
+    code: 33,
+    fields: { written: uint, unchanged: uint, conflicts: uint, ungrouped: uint },
+  },
 });
 
 /**

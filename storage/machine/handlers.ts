@@ -5,6 +5,7 @@ import type { Deadlines } from "./deadlines.ts";
 import type { Idempotency } from "./idempotency.ts";
 import { KeyCommands } from "./key-commands.ts";
 import type { Queues } from "./queues.ts";
+import type { ShardRestore } from "./shard-restore.ts";
 import { Transactions, type TransactionsOptions } from "./transactions.ts";
 
 /** For each type of command, the function that applies it. */
@@ -18,12 +19,13 @@ interface Tables extends TransactionsOptions {
   readonly deadlines: Deadlines;
   readonly queues: Queues;
   readonly idempotency: Idempotency;
+  readonly restore: ShardRestore;
   readonly onExpired: () => void;
 }
 
 /** Returns the functions that apply commands to these tables. */
 export function handlersOf(tables: Tables): Handlers {
-  const { store, locks, groups, queues, idempotency } = tables;
+  const { store, locks, groups, queues, idempotency, restore } = tables;
   const keyCommands = new KeyCommands(tables);
   const transactions = new Transactions(tables);
   return {
@@ -39,6 +41,8 @@ export function handlersOf(tables: Tables): Handlers {
     take: (command) => queues.take(command),
     group_keep: (command) => groups.keep(command),
     group_end: (command) => groups.end(command),
+    restore_stage: (command) => restore.stage(command),
+    restore_load: (command) => restore.load(command),
     expire: done((command) => store.ending(() => expire(command, tables, keyCommands))),
     ttl_checkpoint: done(({ remaining }) => remaining.forEach((each) => checkpoint(each, tables))),
     acknowledge: done((command) => idempotency.acknowledge(command)),

@@ -1,5 +1,6 @@
 import type { LogIndex } from "../../cluster/types.ts";
 import type { AcknowledgeCommand, Command, IdempotencyKey } from "../commands/commands.ts";
+import type { RestoredAnswer } from "../commands/restore-commands.ts";
 import type { TimePassedCommand } from "../commands/time-commands.ts";
 import { type AppliedOutcome, asReplayed } from "../commands/outcome-codec.ts";
 import { resourceOf } from "../commands/command-table.ts";
@@ -98,6 +99,11 @@ export class Idempotency {
   /** Removes an answer that the client has received. */
   acknowledge({ key, idempotencyKey }: AcknowledgeCommand): void {
     this.#answers.remove(key, idempotencyKey);
+  }
+
+  /** Keeps an answer from a backup. */
+  restore(answer: RestoredAnswer): void {
+    this.#answers.restore(answer);
   }
 
   /** Ends a log entry. Call after its last command. */

@@ -1,5 +1,6 @@
 import { hash } from "node:crypto";
 import type { IdempotencyKey } from "../commands/commands.ts";
+import type { RestoredAnswer } from "../commands/restore-commands.ts";
 import type { TimePassedCommand } from "../commands/time-commands.ts";
 import { writeU64 } from "../disk/keys.ts";
 import type { StateLimits } from "../state/state-limits.ts";
@@ -78,7 +79,7 @@ const shareOfFree = 3;
  * Length of the hash that identifies an answer. Its disk space is not part of `answerBytesMin`,
  * because a page still contains the hash after an answer was removed early.
  */
-const nameBytes = 16;
+export const nameBytes = 16;
 
 /**
  * Keeps the first outcome of each Idempotency-Key for a guaranteed time. An answer is never removed
@@ -161,7 +162,7 @@ export class KeptAnswers {
   record(
     { name, row }: AnswerPlace,
     resource: Uint8Array,
-    { fingerprint, client }: IdempotencyKey,
+    { fingerprint, client }: Omit<IdempotencyKey, "key">,
     outcome: Uint8Array,
   ): void {
     const answer = { page: this.#totals.tail, client, resource, fingerprint, outcome };
@@ -169,6 +170,15 @@ export class KeptAnswers {
     this.#names.push(name);
     this.#totals.bytes += nameBytes;
     this.#count(answer, 1);
+  }
+
+  /** Keeps an answer from a backup for the full time, unless its key has an answer. */
+  restore(answer: RestoredAnswer): void {
+    const { name, resource, outcome } = answer;
+    const row = this.#store.find(stateTable.answers, name);
+    if (row.record === null) {
+      this.record({ name, row }, resource, answer, outcome);
+    }
   }
 
   /** Removes the answer to a key, if there is one. */

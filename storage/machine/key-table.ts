@@ -35,6 +35,8 @@ export interface KeyChange {
   /** The new time to live; see `TtlChange`. `groupId`: the key expires with this TTL group. */
   readonly ttlMs: number | "keep" | null | { readonly groupId: Revision };
   readonly revision: Revision;
+  /** The version if the key is new. Only a restore sets it. */
+  readonly firstVersion?: number;
 }
 
 /**
@@ -81,7 +83,7 @@ export class KeyTable {
       contentType: change.contentType,
       createRevision: previous?.createRevision ?? revision,
       modRevision: revision,
-      version: (previous?.version ?? 0) + 1,
+      version: previous === null ? (change.firstVersion ?? 1) : previous.version + 1,
       ttlMs,
       deadlineRevision: keeps
         ? (previous?.deadlineRevision ?? noRevision)

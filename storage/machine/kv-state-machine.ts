@@ -21,6 +21,7 @@ import { AppliedOutcome, asAbridged, asReplayed } from "../commands/outcome-code
 import type { LiveRecord, Query, QueryResult } from "../commands/queries.ts";
 import type { RowCache } from "../state/row-cache.ts";
 import { type FreeKey, Queues } from "./queues.ts";
+import { ShardRestore } from "./shard-restore.ts";
 import { RetryWindows } from "./retry-windows.ts";
 import { applyReadable, ShardFeatures } from "./shard-features.ts";
 import { createSnapshotReader } from "../snapshot/reader.ts";
@@ -93,6 +94,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   readonly #queries: KeyQueries;
   readonly #retryWindows: RetryWindows;
   readonly #idempotency: Idempotency;
+  readonly #restore: ShardRestore;
   /** `EntryPayload.floor` of the log entry that is being applied. */
   #floor = Revision(0);
   #levelOfferedMs = -Infinity;
@@ -134,7 +136,9 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     this.#queries = new KeyQueries({ store, keys, locks, groups });
     this.#retryWindows = new RetryWindows(store, limits);
     const { clock, reofferMs } = options.deadlines;
-    this.#idempotency = new Idempotency({ store, features, limits, clock, reofferMs });
+    const idempotency = new Idempotency({ store, features, limits, clock, reofferMs });
+    this.#idempotency = idempotency;
+    this.#restore = new ShardRestore({ store, keys, groups, idempotency, nextRevision });
     this.#handlers = handlersOf({
       store,
       deadlines,
@@ -144,7 +148,8 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       nextRevision,
       revision,
       queues: this.#queues,
-      idempotency: this.#idempotency,
+      idempotency,
+      restore: this.#restore,
       transactionAnswerBytesMax: limits.transactionAnswerBytesMax,
       onExpired: () => options.onExpired?.(),
     });
@@ -177,6 +182,11 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return this.#state.unstagedBytes;
   }
 
+  /** Whether a restore has stored only a part of the shard's records. Nobody may read them. */
+  get isLoading(): boolean {
+    return this.#restore.isLoading;
+  }
+
   /** Disk space of the answers that the shard keeps for idempotency keys, in bytes. */
   get keptAnswerBytes(): number {
     return this.#idempotency.bytes;
@@ -202,12 +212,18 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   apply(entry: Entry, configuration: Configuration): readonly AppliedOutcome[] {
     this.#state.advance(entry, configuration);
+    const wasLoading = this.isLoading;
     const results =
       entry.type === "command"
         ? applyReadable(this.shard, entry.index, () => this.#applyPayload(entry))
         : [];
     this.#idempotency.endEntry(entry.index);
     this.#groups.endEntry();
+    if (wasLoading && !this.isLoading) {
+      // Clients could renew nothing during the restore, so the remaining times begin now.
+      this.#deadlines.clear();
+      this.#restoreDeadlines();
+    }
     const events = this.#keys.takeEvents();
     if (events.length > 0) {
       this.history.add(entry.index, events);
@@ -228,6 +244,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       this.#features.reload();
       this.#retryWindows.reload();
       this.#idempotency.reload();
+      this.#restore.reload();
       this.#locks.reload();
       this.#queues.reload();
       this.#deadlines.clear();
@@ -240,6 +257,9 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   dueCommands(limit: number): readonly Uint8Array[] {
     if (this.#restoreFailure !== null) {
       throw this.#restoreFailure;
+    }
+    if (this.isLoading) {
+      return [];
     }
     const first = [...this.#dueRaise(), ...this.#dueTime()];
     const due = this.#deadlines.due(limit - first.length, {
@@ -366,6 +386,9 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   }
 
   #once({ idempotency, command }: CommandEnvelope, index: LogIndex): AppliedOutcome {
+    if (this.#restore.refuses(command)) {
+      return this.#outcome({ type: "restoring" });
+    }
     return idempotency === null
       ? this.#execute(command)
       : this.#idempotency.once(idempotency, command, index, {

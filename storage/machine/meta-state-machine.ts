@@ -29,8 +29,10 @@ import {
   type MapCommand,
   type MetaOutcome,
 } from "../commands/meta-commands.ts";
-import { AccessTable } from "./access-table.ts";
-import { JobTable } from "./job-table.ts";
+import type { RestoreMark, RestoreMarkCommand } from "../commands/restore-commands.ts";
+import { MarkTable } from "../meta/mark-table.ts";
+import { AccessTable } from "../meta/access-table.ts";
+import { JobTable } from "../meta/job-table.ts";
 import { applyReadable } from "./shard-features.ts";
 import { createSnapshotReader } from "../snapshot/reader.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
@@ -50,6 +52,8 @@ export interface MetaStateMachineOptions {
   readonly onJobs?: () => void;
   /** Called when users or roles have changed, by a command or a snapshot. Must not throw. */
   readonly onAccess?: () => void;
+  /** Called when a command has changed the mark of a restore. Must not throw. */
+  readonly onRestore?: (mark: RestoreMark, before: RestoreMark | null) => void;
 }
 
 /**
@@ -61,6 +65,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   readonly #state: StateStore;
   readonly #jobs: JobTable;
   readonly #access: AccessTable;
+  readonly #marks: MarkTable;
   #map: ClusterMap | null;
   #backups: BackupLedger;
 
@@ -72,6 +77,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     this.#backups = readLedger(this.#state);
     this.#jobs = new JobTable(this.#state);
     this.#access = new AccessTable(this.#state);
+    this.#marks = new MarkTable(this.#state);
   }
 
   /** The cluster map at `appliedIndex`, or null before the cluster is founded. */
@@ -92,6 +98,11 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   /** The ledger of backups at `appliedIndex`. Every change creates a new ledger. */
   get backups(): BackupLedger {
     return this.#backups;
+  }
+
+  /** The latest restore at `appliedIndex`, or null. */
+  get restore(): RestoreMark | null {
+    return this.#marks.mark;
   }
 
   get appliedIndex(): LogIndex {
@@ -128,7 +139,11 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
           return { encode: () => encodeAccessOutcome(outcome) };
         }
         const outcome =
-          command.type === "backup" ? this.#changeLedger(command) : this.#execute(command, floor);
+          command.type === "backup"
+            ? this.#changeLedger(command)
+            : command.type === "restore"
+              ? this.#mark(command)
+              : this.#execute(command, floor);
         return { encode: () => encodeMetaOutcome(outcome) };
       });
     });
@@ -144,6 +159,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       this.#backups = readLedger(this.#state);
       this.#jobs.reload();
       this.#access.reload();
+      this.#marks.reload();
       this.#options.onJobs?.();
       this.#options.onAccess?.();
       if (this.#map !== null) {
@@ -202,6 +218,23 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     }
     this.#state.put(this.#state.find(stateTable.backupLedger, soleRow), ledgerField.write, next);
     this.#backups = next;
+    return { type: "changed", epoch };
+  }
+
+  #mark({ mark, access }: RestoreMarkCommand): MetaOutcome {
+    const epoch = this.#map?.epoch ?? 0;
+    const before = this.#marks.mark;
+    if (!hasFeature(this.#map?.featureLevel ?? firstFeatureLevel, "restore")) {
+      return { type: "refused", epoch, reason: upgradeFirst };
+    }
+    if (!this.#marks.replace(mark)) {
+      return { type: "stale", epoch };
+    }
+    if (access !== null) {
+      this.#access.restore(access);
+      this.#options.onAccess?.();
+    }
+    this.#options.onRestore?.(mark, before);
     return { type: "changed", epoch };
   }
 

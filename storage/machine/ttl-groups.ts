@@ -91,6 +91,11 @@ export class TtlGroups {
     return { type: "group_kept", created: group === null, ttlMs };
   }
 
+  /** Returns whether a group exists, for a command of the current log entry. */
+  has(name: Uint8Array): boolean {
+    return this.#find(name).group !== null;
+  }
+
   end({ group: name }: GroupEndCommand): ResultOf<"group_end"> {
     const found = this.#find(name);
     const deleted = found.group !== null;

@@ -46,6 +46,10 @@ export const stateTable = {
   users: 20,
   /** Name -> role. Only in the meta shard. */
   roles: 21,
+  /** One row of a data shard: its stage in the latest restore. Absent before the first. */
+  restoreStage: 24,
+  /** One row of the meta shard: the mark of the latest restore. */
+  restoreMark: 25,
   /** One row of the meta shard: the last backups, and the one in progress. */
   backupLedger: 22,
 } as const;

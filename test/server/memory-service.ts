@@ -19,6 +19,7 @@ import type {
   WatchRequest,
   WatchStream,
 } from "../../server/api/service.ts";
+import { ServiceError } from "../../server/api/errors.ts";
 import type { ClusterOperations } from "../../server/api/operations.ts";
 import { LockRequests } from "../../server/locks/lock-requests.ts";
 import { TakeRequests } from "../../server/queues/take-requests.ts";
@@ -55,6 +56,8 @@ const shardCount = 4;
  */
 const entriesPerFlush = 256;
 
+const noRestore = () => Promise.reject(new ServiceError("cluster_refuses", "no meta shard"));
+
 interface Shard {
   readonly machine: KvStateMachine;
   index: number;
@@ -89,6 +92,14 @@ export class MemoryService implements ClusterService {
     clock: () => performance.now(),
     timers: systemTimers,
   });
+  /** A restore needs a meta shard, so only real and simulated nodes can do one. */
+  readonly restores: ClusterService["restores"] = {
+    mark: null,
+    begin: noRestore,
+    load: noRestore,
+    finish: noRestore,
+    loadPrefix: noRestore,
+  };
   readonly map: ClusterMap;
   readonly operations: ClusterOperations;
   readonly #ring: Ring;

@@ -48,6 +48,7 @@ describe("the API's description", () => {
         "GET /v1/jobs/{id}",
         "DELETE /v1/jobs/{id}",
         "GET /v1/watch",
+        ...["", "/records", "/finish", "/prefix"].map((step) => `POST /v1/restores${step}`),
         ...some.flatMap((method) => [`${method} /v1/locks/{key}`, `${method} /v1/locks`]),
         "POST /v1/queues/{key}",
         "DELETE /v1/queues/{key}",
@@ -96,7 +97,9 @@ describe("the API's description", () => {
 
   test("every operation succeeds with its documented example, in the order of the page", async () => {
     const empty = await startServer();
-    for (const { path, method, operation } of operations()) {
+    // The bodies of a restore are parts of a backup, which no example can show.
+    const all = operations().filter(({ path }) => !path.startsWith("/v1/restores"));
+    for (const { path, method, operation } of all) {
       const request = defaultRequest(path, method, operation);
       const answer = await empty.request(request);
       const where = `${request.method} ${String(request.url)}: ${answer.payload}`;

@@ -51,6 +51,7 @@ function partsOf(
     ...shared,
     router: service,
     watches: service,
+    restore: () => service.restores.mark,
     locks: service.locks,
     takes: service.takes,
     limits: config,

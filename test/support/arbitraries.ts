@@ -147,6 +147,31 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
   increment,
   append,
   fc.record({
+    type: fc.constant("restore_stage" as const),
+    attempt: fc.nat(),
+    stage: fc.constantFrom("closed" as const, "loading" as const, "open" as const),
+    revision,
+  }),
+  fc.record({
+    type: fc.constant("restore_load" as const),
+    attempt: fc.option(fc.nat()),
+    overwrites: fc.boolean(),
+    groups: fc.array(fc.record({ name: bytes, ttlMs: duration, remainingMs: duration })),
+    answers: fc.array(
+      fc.record({ name: bytes, resource: bytes, client: text, fingerprint: text, outcome: bytes }),
+    ),
+    keys: fc.array(
+      fc.record({
+        key: bytes,
+        value: bytes,
+        contentType: text,
+        version: fc.nat(),
+        time: fc.option(fc.record({ ttlMs: duration, remainingMs: duration })),
+        group: fc.option(bytes),
+      }),
+    ),
+  }),
+  fc.record({
     type: fc.constant("touch" as const),
     key: bytes,
     ttlMs: fc.option(duration),

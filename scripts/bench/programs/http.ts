@@ -54,6 +54,7 @@ async function ownHttp(): Promise<FastifyInstance> {
       ring: unused,
       cluster: unused,
       loads: unused,
+      restores: { mark: null, begin: unused, load: unused, finish: unused, loadPrefix: unused },
       get operations() {
         return unused();
       },

@@ -12,6 +12,7 @@ import {
   type Routes,
   withKey64,
 } from "../kit/route-kit.ts";
+import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import { loadBoundsMs, type NodeLoad } from "../../api/node-load.ts";
 import type { ClusterView, NodeView, ShardView } from "../../api/service.ts";
 import { tokenRoutes } from "./token-routes.ts";
@@ -48,7 +49,11 @@ export const clusterRoutes: Routes = (app, kit) => {
   tokenRoutes(app, kit);
   app.get("/v1/cluster", { config: { access: "user", docs: clusterDocs } }, (request) => {
     noForm.parse(splitTarget(request.raw.url ?? "").query);
-    return withOldMembers(request, "/v1/cluster", jsonCluster(kit.service.cluster()));
+    const { mark } = kit.service.restores;
+    return withOldMembers(request, "/v1/cluster", {
+      ...jsonCluster(kit.service.cluster()),
+      ...(isRestoring(mark) ? { restoring_backup_id: mark.backupId } : {}),
+    });
   });
   app.get("/v1/nodes", { config: { access: "metrics", docs: nodesDocs } }, async (request) => {
     noForm.parse(splitTarget(request.raw.url ?? "").query);
@@ -144,6 +149,9 @@ const clusterDocs: RouteDocs = {
         feature_level: Type.Integer({
           description: "Feature level that every node supports; see docs/upgrade.md.",
         }),
+        restoring_backup_id: Type.Optional(
+          Type.String({ description: "Present while the restore of this backup is incomplete." }),
+        ),
         nodes: Type.Array(
           Type.Object({
             node_id: Type.String(),

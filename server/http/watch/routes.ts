@@ -39,7 +39,8 @@ export const watchRoutes: Routes = (app, kit) => {
     "/v1/watch",
     { config: { access: "user", docs: watchDocs(form) } },
     async (request, reply) => {
-      const watch = watchRequestOf(form, request);
+      const { lineage } = kit.keyspace;
+      const watch = { ...watchRequestOf(form, request, lineage), lineage };
       // Start the watch before the status is sent, so that an immediate error still gets its own
       // status.
       const stream = kit.keyspace.watch(watch, callOf(request, null));
@@ -47,6 +48,9 @@ export const watchRoutes: Routes = (app, kit) => {
     },
   );
 };
+
+/** A watch with the lineage that its ids name; see `encodePositions`. */
+type NamedWatch = KeysWatch & { readonly lineage: string };
 
 function watchForm(kit: RouteKit) {
   const { keyBytesMax } = kit.config;
@@ -69,7 +73,11 @@ function watchForm(kit: RouteKit) {
   });
 }
 
-function watchRequestOf(form: ReturnType<typeof watchForm>, request: FastifyRequest): KeysWatch {
+function watchRequestOf(
+  form: ReturnType<typeof watchForm>,
+  request: FastifyRequest,
+  lineage: string,
+): KeysWatch {
   const { prefix, key, key64, initial, previous, after, timeout } = form.parse(
     splitTarget(request.raw.url ?? "").query,
   );
@@ -80,15 +88,15 @@ function watchRequestOf(form: ReturnType<typeof watchForm>, request: FastifyRequ
       ...prefix.map((each) => ({ type: "prefix", prefix: each }) as const),
       ...[...key, ...key64.map(keyOfBase64)].map((each) => ({ type: "key", key: each }) as const),
     ],
-    after: resume === null ? null : positionsOf(resume),
+    after: resume === null ? null : positionsOf(resume, lineage),
     initial,
     wantPrevious: previous,
     signal: streamSignal(request, timeout),
   };
 }
 
-function positionsOf(id: string): WatchPositions {
-  const positions = decodePositions(id);
+function positionsOf(id: string, lineage: string): WatchPositions {
+  const positions = decodePositions(id, lineage);
   if (positions === null) {
     throw new ServiceError(
       "bad_cursor",
@@ -100,7 +108,7 @@ function positionsOf(id: string): WatchPositions {
 
 async function sendEvents(
   items: WatchStream,
-  watch: KeysWatch,
+  watch: NamedWatch,
   request: FastifyRequest,
   reply: FastifyReply,
   heartbeats: Heartbeats,
@@ -113,7 +121,7 @@ async function sendEvents(
       if (watch.signal.aborted) {
         break;
       }
-      await sendItem(stream, item, watch.wantPrevious);
+      await sendItem(stream, item, watch);
     }
   } catch (error) {
     if (!watch.signal.aborted) {
@@ -129,11 +137,15 @@ async function sendEvents(
 async function sendItem(
   stream: EventStream,
   item: WatchItem,
-  wantPrevious: boolean,
+  { wantPrevious, lineage }: NamedWatch,
 ): Promise<void> {
   if (item.type !== "filler") {
     const name = item.type === "change" ? item.event.kind : item.type;
-    await stream.send(name, encodePositions(item.positions), await dataOf(item, wantPrevious));
+    await stream.send(
+      name,
+      encodePositions(item.positions, lineage),
+      await dataOf(item, wantPrevious),
+    );
   }
 }
 

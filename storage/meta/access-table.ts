@@ -12,7 +12,8 @@ import {
   userField,
   writeAccessOutcome,
 } from "../commands/access-codec.ts";
-import { changeAccess } from "../commands/access-rules.ts";
+import { changeAccess, withRestored } from "../commands/access-rules.ts";
+import type { RestoredAccess } from "../commands/restore-commands.ts";
 import {
   ByteReader,
   expectVersion,
@@ -82,14 +83,24 @@ export class AccessTable {
     const { state, created, tokenId } = result;
     const outcome = { type: "changed", epoch: state.epoch, created, tokenId } as const;
     if (state !== before) {
-      this.#state = state;
       this.#answers = new Map([...this.#answers, [id, outcome] as const].slice(-answersMax));
-      this.#write(stateTable.users, before.users, state.users, userField.write);
-      this.#write(stateTable.roles, before.roles, state.roles, roleField.write);
-      const head = { ...state, answers: this.#answers };
-      this.#rows.put(this.#rows.find(stateTable.access, soleRow), writeHead, head);
+      this.#replace(state);
     }
     return outcome;
+  }
+
+  /** Adds the users and roles of a backup; see `withRestored`. */
+  restore(restored: RestoredAccess): void {
+    this.#replace(withRestored(this.#state, restored));
+  }
+
+  #replace(state: AccessState): void {
+    const before = this.#state;
+    this.#state = state;
+    this.#write(stateTable.users, before.users, state.users, userField.write);
+    this.#write(stateTable.roles, before.roles, state.roles, roleField.write);
+    const head = { ...state, answers: this.#answers };
+    this.#rows.put(this.#rows.find(stateTable.access, soleRow), writeHead, head);
   }
 
   /** Writes and deletes the rows in which `next` differs from `before`. */

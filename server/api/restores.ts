@@ -1,0 +1,71 @@
+import type { BackupRecord } from "../../storage/backup/records.ts";
+import type { RestoreMark } from "../../storage/commands/restore-commands.ts";
+import { ServiceError } from "./errors.ts";
+
+/** A request that begins or finishes the restore of a whole cluster. */
+export interface RestoreRequest {
+  /** A name that the client has chosen for this attempt. */
+  readonly run: string;
+  /** The records of the backup without its TTL groups, keys and kept answers. */
+  readonly outline: readonly BackupRecord[];
+  readonly keepsTokens: boolean;
+  /** SHA-256 of the token of a new administrator, or null. */
+  readonly administratorHash: Uint8Array | null;
+  /** Whether `begin` only checks that the restore could begin. */
+  readonly isDryRun: boolean;
+}
+
+/** A request that brings some records back into a cluster that serves clients. */
+export interface PrefixRestoreRequest {
+  readonly backupId: string;
+  readonly prefix: Uint8Array;
+  readonly records: readonly BackupRecord[];
+  readonly overwrites: boolean;
+  readonly isDryRun: boolean;
+}
+
+/** The fate of the keys in one request. */
+export interface RestoreCounts {
+  written: number;
+  /** Keys that exist with the same content. */
+  unchanged: number;
+  /** Keys that exist with other content, and were left alone. */
+  conflicts: number;
+  /** Keys that expire by themselves, because they cannot join their TTL group. */
+  ungrouped: number;
+}
+
+/** The state of a restore after `begin`. */
+export interface RestoreBegun {
+  /** False if all records have arrived, and only `finish` is left. */
+  readonly needsRecords: boolean;
+  /** Users and roles that the cluster has already. They stay as they are. */
+  readonly keptUsers: readonly string[];
+  readonly keptRoles: readonly string[];
+}
+
+/**
+ * Restores backups; see server/restore/README.md. Any node accepts each request, and each request
+ * can be repeated. The methods throw a `ServiceError`.
+ */
+export interface Restores<Context> {
+  /** The latest restore of the whole cluster that this node knows, or null. */
+  readonly mark: RestoreMark | null;
+  /** Closes an empty cluster to clients, or continues an interrupted restore of the backup. */
+  begin(request: RestoreRequest, context: Context): Promise<RestoreBegun>;
+  /** Stores TTL groups, keys and kept answers. The groups of all keys must be among the records. */
+  load(run: string, records: readonly BackupRecord[], context: Context): Promise<RestoreCounts>;
+  /** Checks that all keys have arrived, adds users and roles, and opens the cluster. */
+  finish(request: RestoreRequest, context: Context): Promise<void>;
+  /** Like `load`, but while clients work. */
+  loadPrefix(request: PrefixRestoreRequest, context: Context): Promise<RestoreCounts>;
+}
+
+/** Returns the error for a request that arrives before a restore is complete. */
+export function restoreIncomplete(mark: RestoreMark | null = null): ServiceError {
+  const backup = mark === null ? "a backup" : `the backup ${mark.backupId}`;
+  return new ServiceError(
+    "restoring",
+    `the restore of ${backup} is not complete; wait for it, or if it was interrupted, run \`flotilla restore\` again with the same backup`,
+  );
+}

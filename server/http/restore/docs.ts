@@ -1,0 +1,140 @@
+import Type from "typebox";
+import type { Config } from "../../config/config.ts";
+import {
+  bytesParameter,
+  numberParameter,
+  queryForm,
+  switchParameter,
+  textParameter,
+  wordParameter,
+} from "../forms/query.ts";
+import {
+  commonParameters,
+  commonProblems,
+  json,
+  problem,
+  type RouteDocs,
+} from "../kit/route-kit.ts";
+
+function nameParameter(description: string) {
+  return textParameter({
+    description,
+    allowed: "1 to 128 printable ASCII characters without spaces",
+    otherwise: null,
+    read: (text) => (/^[\x21-\x7e]{1,128}$/.test(text) ? text : undefined),
+  });
+}
+
+function sizeParameter(what: string) {
+  const description = `Size of the backup's largest ${what}. The node checks it against its limit.`;
+  return numberParameter({ description, otherwise: 0, min: 0, max: 2 ** 32 });
+}
+
+/** Returns the query parameters of the routes that restore. */
+export function restoreForms(config: Config) {
+  const load = {
+    ...commonParameters(config),
+    run: nameParameter("A random name, which all requests of one attempt share."),
+  };
+  const finish = {
+    ...load,
+    keep_tokens: switchParameter("Make the tokens in the backup valid, even those revoked since."),
+    administrator_hash: textParameter({
+      description: "Create the administrator `restore-admin`, whose token has this SHA-256.",
+      allowed: "64 hex digits",
+      otherwise: null,
+      read: (text) => (/^[0-9a-f]{64}$/.test(text) ? Buffer.from(text, "hex") : undefined),
+    }),
+  };
+  return {
+    begin: queryForm({
+      ...finish,
+      largest_key_bytes: sizeParameter("key"),
+      largest_value_bytes: sizeParameter("value"),
+      dry_run: switchParameter("Only check that the restore could begin."),
+    }),
+    load: queryForm(load),
+    finish: queryForm(finish),
+    prefix: queryForm({
+      ...commonParameters(config),
+      backup_id: nameParameter("The backup from which the records come, for the events."),
+      prefix: bytesParameter("All keys in the body begin with these bytes.", config.keyBytesMax),
+      on_conflict: wordParameter("For keys that exist and differ.", ["skip", "overwrite"], "skip"),
+      dry_run: switchParameter("Change nothing, and count as if `on_conflict` were `skip`."),
+    }),
+  };
+}
+
+const tags = ["cluster"];
+const names = (what: string) =>
+  Type.Array(Type.String(), { description: `${what} that exist already, and stay as they are.` });
+const refused = { ...commonProblems, 409: problem("`cluster_refuses`: `detail` says why.") };
+const counts = json(
+  "The fate of the keys.",
+  Type.Object({
+    written_keys: Type.Integer(),
+    unchanged_keys: Type.Integer({ description: "They exist with the same content." }),
+    conflicting_keys: Type.Integer({ description: "They exist with other content, and stay." }),
+    ungrouped_keys: Type.Integer({
+      description: "They cannot join their TTL group, and get its time to live as their own.",
+    }),
+  }),
+);
+const outline =
+  "The body has the records `begin`, `access`, `role`, `user` and `end` of the backup; see docs/backup-format.md.";
+const records =
+  "The TTL group of each key must precede the key in the same body. The request can be repeated.";
+
+/** Describes the routes that restore. */
+export function restoreDocs(forms: ReturnType<typeof restoreForms>) {
+  const common = { tags, required: ["run"], example: { run: "7f3a9c" }, body: "" };
+  return {
+    begin: {
+      ...common,
+      id: "beginRestore",
+      summary: "Close an empty cluster for a restore, or continue an interrupted restore",
+      description: `\`flotilla restore\` makes all requests of a restore. ${outline} Until the restore is finished, requests for keys fail with \`restoring\`. After an interruption, the answer takes some seconds.`,
+      query: forms.begin,
+      responses: {
+        ...refused,
+        200: json(
+          "The restore has begun.",
+          Type.Object({
+            needs_records: Type.Boolean({ description: "False if only the finish is left." }),
+            kept_users: names("Users"),
+            kept_roles: names("Roles"),
+          }),
+        ),
+      },
+    },
+    load: {
+      ...common,
+      id: "restoreRecords",
+      summary: "Store TTL groups, keys and kept answers of the restore that has begun",
+      description: records,
+      query: forms.load,
+      responses: { ...refused, 200: counts },
+    },
+    finish: {
+      ...common,
+      id: "finishRestore",
+      summary: "Add the users and roles of the backup, and open the cluster to clients",
+      description: `Fails unless all keys have arrived. ${outline}`,
+      query: forms.finish,
+      responses: {
+        ...refused,
+        200: json("The cluster serves clients.", Type.Object({ complete: Type.Boolean() })),
+      },
+    },
+    prefix: {
+      ...common,
+      id: "restorePrefix",
+      summary: "Bring keys from a backup back while clients work",
+      description: `The body has records of TTL groups and keys. ${records}`,
+      query: forms.prefix,
+      required: ["backup_id", "prefix"],
+      example: { backup_id: "b1", prefix: "users/" },
+      responses: { ...commonProblems, 200: counts },
+    },
+  } satisfies Record<string, RouteDocs>;
+}

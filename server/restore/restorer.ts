@@ -1,0 +1,267 @@
+import { hash } from "node:crypto";
+import type { BackupRecord } from "../../storage/backup/records.ts";
+import type { AccessState } from "../../storage/commands/access.ts";
+import { isRestoring, type RestoreMark } from "../../storage/commands/restore-commands.ts";
+import { startsWith, textOf } from "../../storage/disk/key-ranges.ts";
+import type { AuditLog } from "../access/audit-log.ts";
+import { ServiceError } from "../api/errors.ts";
+import type { ClusterEvent } from "../api/events.ts";
+import {
+  type PrefixRestoreRequest,
+  type RestoreBegun,
+  type RestoreCounts,
+  restoreIncomplete,
+  type RestoreRequest,
+  type Restores,
+} from "../api/restores.ts";
+import type { RequestContext } from "../api/service.ts";
+import type { Limits } from "../keyspace/limits.ts";
+import { requireFeature } from "../keyspace/shard-rules.ts";
+import type { Router } from "../routing/router.ts";
+import { pause, type Timers } from "../runtime/timers.ts";
+import { Loads } from "./loads.ts";
+import { Marks, type MarksOptions } from "./marks.ts";
+import { accessOf, summaryOf } from "./outline.ts";
+import { ShardWork, superseded } from "./shard-work.ts";
+
+/** The parts of a node that restores use. */
+export interface RestorerOptions extends MarksOptions {
+  readonly router: Router;
+  readonly access: () => AccessState;
+  readonly limits: Limits;
+  readonly audit: AuditLog;
+  readonly onEvent: (event: ClusterEvent) => void;
+  readonly clock: () => number;
+  readonly wallClock: () => number;
+  readonly timers: Timers;
+}
+
+/** Interval at which a running attempt changes the mark. */
+const beatMs = 1000;
+/** Time without a change of the mark after which an attempt counts as interrupted. */
+const silenceMs = 3000;
+const lookMs = 250;
+
+/** Restores backups. README.md describes the steps. */
+export class Restorer implements Restores<RequestContext> {
+  readonly #options: RestorerOptions;
+  readonly #marks: Marks;
+  #beatAtMs = -Infinity;
+  /** The restore by prefix for which this node has last reported an event, and when it wrote. */
+  #reported = { name: "", atMs: -Infinity };
+
+  constructor(options: RestorerOptions) {
+    this.#options = options;
+    this.#marks = new Marks(options);
+  }
+
+  get mark(): RestoreMark | null {
+    return this.#options.mark();
+  }
+
+  async begin(request: RestoreRequest, context: RequestContext): Promise<RestoreBegun> {
+    const { router, access, clock, wallClock } = this.#options;
+    requireFeature(router, "restore", "a restore");
+    const summary = summaryOf(request);
+    const found = await this.#marks.read();
+    const present = access();
+    const { users, roles } = accessOf(request, present, context.principal, wallClock());
+    const kept = {
+      keptUsers: users.map(({ name }) => name).filter((name) => present.users.has(name)),
+      keptRoles: roles.map(({ name }) => name).filter((name) => present.roles.has(name)),
+    };
+    if (hasRecords(found) && found.backupId !== summary.backupId) {
+      throw otherBackup(found);
+    }
+    // Look before closing, so that a restore into the wrong cluster does not disturb its clients.
+    if (!isRestoring(found) && !(await new ShardWork(router, context).isEmpty())) {
+      throw notEmpty(found?.phase === "done" && found.backupId === summary.backupId);
+    }
+    if (request.isDryRun) {
+      return { needsRecords: true, ...kept };
+    }
+    const startedMs = clock();
+    const silent = await this.#awaitSilence(found, request.run);
+    const waitedMs = clock() - startedMs;
+    const work = new ShardWork(router, { ...context, deadlineMs: context.deadlineMs + waitedMs });
+    let mark = await this.#marks.change((now) => attemptAfter(now, silent, request.run, summary));
+    if (mark.phase === "checking") {
+      mark = await this.#check(mark, work);
+    }
+    if (mark.phase === "loading") {
+      await work.stage(mark, "loading");
+    }
+    return { needsRecords: mark.phase === "loading", ...kept };
+  }
+
+  /** Gives another attempt time to change the mark. Returns the mark that must have stayed. */
+  async #awaitSilence(found: RestoreMark | null, run: string): Promise<RestoreMark | null> {
+    const { clock, timers } = this.#options;
+    if (!isRestoring(found) || found.run === run) {
+      return found;
+    }
+    // The last requests of an interrupted attempt may still be on their way.
+    await pause(timers, beatMs);
+    const { mark } = this;
+    const last = isRestoring(mark) && mark.attempt === found.attempt ? mark : found;
+    const endMs = clock() + silenceMs;
+    while (clock() < endMs && this.mark?.step === last.step) {
+      await pause(timers, lookMs);
+    }
+    return last;
+  }
+
+  /** Closes all shards. If they are not empty, opens them again and throws. */
+  async #check(checking: RestoreMark, work: ShardWork): Promise<RestoreMark> {
+    await work.stage(checking, "closed");
+    const phase = (await work.isEmpty()) ? "loading" : "withdrawing";
+    const mark = await this.#advance(checking, "checking", phase);
+    if (mark.phase === "withdrawing" || mark.phase === "withdrawn") {
+      await work.stage(mark, "open");
+      await this.#advance(mark, "withdrawing", "withdrawn");
+      throw notEmpty(false);
+    }
+    return mark;
+  }
+
+  async load(run: string, records: readonly BackupRecord[], context: RequestContext) {
+    const { router, limits, clock } = this.#options;
+    const isOwn = (mark: RestoreMark | null) => mark?.run === run && mark.phase === "loading";
+    const mark = isOwn(this.mark) ? this.mark : await this.#marks.read();
+    if (mark === null || !isOwn(mark)) {
+      throw superseded();
+    }
+    const loads = new Loads(records, router.table, limits, () => true);
+    if (clock() - this.#beatAtMs >= beatMs) {
+      this.#beatAtMs = clock();
+      // The answer does not matter: if the mark has changed, another node has done the same.
+      const next = { ...mark, step: mark.step + 1 };
+      await this.#options.propose({ type: "restore", mark: next, access: null });
+    }
+    return new ShardWork(router, context).load(loads, { attempt: mark.attempt, overwrites: false });
+  }
+
+  async finish(request: RestoreRequest, context: RequestContext): Promise<void> {
+    const { router, access, wallClock } = this.#options;
+    const { backupId } = summaryOf(request);
+    const mark = await this.#marks.read();
+    if (mark?.run !== request.run || mark.backupId !== backupId) {
+      throw superseded();
+    }
+    if (mark.phase === "done") {
+      return;
+    }
+    if (!hasRecords(mark)) {
+      throw superseded();
+    }
+    const restored = accessOf(request, access(), context.principal, wallClock());
+    const work = new ShardWork(router, context);
+    if (mark.phase === "loading") {
+      const keys = await work.stage(mark, "loading");
+      if (keys !== mark.keys) {
+        const detail = `the cluster has ${keys} of the backup's ${mark.keys} keys; run \`flotilla restore\` again`;
+        throw new ServiceError("cluster_refuses", detail);
+      }
+      await this.#advance(mark, "loading", "opening");
+    }
+    await work.stage(mark, "open");
+    const lineage = hash("sha256", `${mark.run} ${mark.attempt}`, "hex").slice(0, 10);
+    await this.#marks.change((now) => {
+      const own = ownOf(now, mark);
+      return own.phase === "done" ? own : { ...own, phase: "done", lineage };
+    }, restored);
+  }
+
+  /** Moves an attempt to the next phase, unless a repetition of the request has moved it on. */
+  #advance(mark: RestoreMark, from: RestoreMark["phase"], phase: RestoreMark["phase"]) {
+    return this.#marks.change((now) => {
+      const own = ownOf(now, mark);
+      return own.phase === from ? { ...own, phase } : own;
+    });
+  }
+
+  async loadPrefix(request: PrefixRestoreRequest, context: RequestContext): Promise<RestoreCounts> {
+    const { router, limits } = this.#options;
+    const { prefix, records, overwrites } = request;
+    requireFeature(router, "restore", "a restore");
+    if (isRestoring(this.mark) && isRestoring(await this.#marks.read())) {
+      throw restoreIncomplete(this.mark);
+    }
+    const fits = (each: BackupRecord) =>
+      each.type === "key" ? startsWith(each.key, prefix) : each.type === "group";
+    if (!records.every(fits)) {
+      const detail = "the body may only have TTL groups, and keys with the prefix";
+      throw new ServiceError("bad_request", detail);
+    }
+    const loads = new Loads(records, router.table, limits, (group) => startsWith(group, prefix));
+    const work = new ShardWork(router, context);
+    if (request.isDryRun) {
+      return work.compare(loads);
+    }
+    this.#report(request, context);
+    return work.load(loads, { attempt: null, overwrites });
+  }
+
+  /** Reports a restore by prefix once, although it consists of many requests. */
+  #report({ backupId, prefix }: PrefixRestoreRequest, context: RequestContext): void {
+    const { audit, onEvent, clock } = this.#options;
+    const { principal, client = "", requestId } = context;
+    const name = `${backupId} ${principal.user} ${textOf(prefix)}`;
+    if (name !== this.#reported.name || clock() - this.#reported.atMs > silenceMs) {
+      const keys = `keys with the prefix ${JSON.stringify(Buffer.from(prefix).toString())}`;
+      onEvent({ kind: "prefix_restored", detail: `${keys} return from the backup ${backupId}` });
+      const targets = [{ type: "prefix", name: prefix } as const];
+      audit.record({ principal, operation: "restore", targets, outcome: "ok", client, requestId });
+    }
+    this.#reported = { name, atMs: clock() };
+  }
+}
+
+/** Returns whether shards may hold records of an incomplete restore. */
+function hasRecords(
+  mark: RestoreMark | null,
+): mark is RestoreMark & { phase: "loading" | "opening" } {
+  return mark?.phase === "loading" || mark?.phase === "opening";
+}
+
+/** Returns the mark with which a run begins. `found` is the mark that the request has checked. */
+function attemptAfter(
+  now: RestoreMark | null,
+  found: RestoreMark | null,
+  run: string,
+  summary: ReturnType<typeof summaryOf>,
+): Omit<RestoreMark, "step"> {
+  const isOwn = isRestoring(now) && now.run === run && now.backupId === summary.backupId;
+  if (isOwn && now.phase !== "withdrawing") {
+    return now;
+  }
+  if (!isOwn && now?.step !== found?.step) {
+    const detail = "another restore is running; see `flotilla status`";
+    throw new ServiceError("cluster_refuses", detail);
+  }
+  const phase = hasRecords(now) ? now.phase : "checking";
+  return { ...summary, phase, run, attempt: (now?.attempt ?? 0) + 1, lineage: now?.lineage ?? "" };
+}
+
+/** Returns the present mark. Throws if it belongs to another attempt than `own`. */
+function ownOf(now: RestoreMark | null, own: RestoreMark): RestoreMark {
+  if (now?.attempt !== own.attempt) {
+    throw superseded();
+  }
+  return now;
+}
+
+function otherBackup({ backupId }: RestoreMark): ServiceError {
+  return new ServiceError(
+    "cluster_refuses",
+    `the cluster has a part of another backup, ${backupId}: run \`flotilla restore\` with that backup, or start a new cluster for this one`,
+  );
+}
+
+function notEmpty(isSameBackup: boolean): ServiceError {
+  const why = isSameBackup ? "this backup was already restored completely, so " : "";
+  return new ServiceError(
+    "cluster_refuses",
+    `${why}the cluster has keys or locks; nothing was changed. Restore into a new cluster, or bring keys back into this one with \`flotilla restore --prefix\``,
+  );
+}

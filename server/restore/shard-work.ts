@@ -1,0 +1,159 @@
+import type { ShardId } from "../../cluster/types.ts";
+import type { Command, CommandResult } from "../../storage/commands/commands.ts";
+import type { Query, QueryResultOf } from "../../storage/commands/queries.ts";
+import {
+  type RestoreLoadCommand,
+  type RestoreMark,
+  restoreReadBytesMax,
+  type RestoreStage,
+} from "../../storage/commands/restore-commands.ts";
+import { hasContent } from "../../storage/machine/shard-restore.ts";
+import { ServiceError } from "../api/errors.ts";
+import { nodeItself } from "../api/principal.ts";
+import type { RestoreCounts } from "../api/restores.ts";
+import { holdFreely, type RequestContext } from "../api/service.ts";
+import type { Router } from "../routing/router.ts";
+import { Slots } from "../runtime/slots.ts";
+import type { Load, Loads } from "./loads.ts";
+
+/** The part of the router that a restore uses. */
+export type RestoreRouter = Pick<Router, "table" | "executeShard" | "queryShard">;
+
+/** Maximum number of shards on which one request works at the same time. */
+const shardsAtOnce = 16;
+/** Size of the values that one comparison reads. It is above the largest value of any setting. */
+const comparedBytesMax = 8 * 1024 * 1024 + restoreReadBytesMax;
+const noName = new Uint8Array(0);
+
+/** The work of one request on the data shards. */
+export class ShardWork {
+  readonly #router: RestoreRouter;
+  readonly #context: RequestContext;
+
+  /** The route has checked that the client is an administrator, and has counted the body. */
+  constructor(router: RestoreRouter, context: RequestContext) {
+    this.#router = router;
+    this.#context = { ...context, principal: nodeItself, hold: holdFreely };
+  }
+
+  /** Moves all shards to a stage. Returns the number of keys that they have loaded. */
+  async stage({ attempt, revision }: RestoreMark, stage: RestoreStage): Promise<number> {
+    let keys = 0;
+    await eachOf(this.#router.table.shards, async (shard) => {
+      const command = { type: "restore_stage", attempt, stage, revision } as const;
+      const result = await this.#execute(shard, command, "restore_staged");
+      keys += result.keys;
+    });
+    return keys;
+  }
+
+  /** Returns whether no shard has a key or a lock. */
+  async isEmpty(): Promise<boolean> {
+    let found = 0;
+    await eachOf(this.#router.table.shards, async (shard) => {
+      const range = { start: noName, end: null, limit: 1, bytesMax: 1, keysOnly: true };
+      const { items } = await this.#query(shard, { type: "scan", ...range });
+      const first = { prefix: noName, start: null, limit: 1 };
+      const { locks } = await this.#query(shard, { type: "locks", ...first });
+      found += items.length + locks.length;
+    });
+    return found === 0;
+  }
+
+  /** Stores records. */
+  load(
+    loads: Loads,
+    terms: Pick<RestoreLoadCommand, "attempt" | "overwrites">,
+  ): Promise<RestoreCounts> {
+    return count(loads, async (shard, { groups, answers, keys }, counts) => {
+      let command: RestoreLoadCommand = { type: "restore_load", ...terms, groups, answers, keys };
+      do {
+        const result = await this.#execute(shard, command, "restored");
+        counts.written += result.written;
+        counts.unchanged += result.unchanged;
+        counts.conflicts += result.conflicts;
+        counts.ungrouped += result.ungrouped;
+        const rest = command.keys.slice(result.written + result.unchanged + result.conflicts);
+        command = { ...command, groups: [], answers: [], keys: rest };
+      } while (command.keys.length > 0);
+    });
+  }
+
+  /** Counts like `load` without `overwrites`, but changes nothing. */
+  compare(loads: Loads): Promise<RestoreCounts> {
+    // One shard at a time, because the existing values can be large.
+    const slots = new Slots(1);
+    return count(loads, (shard, load, counts) =>
+      slots.run(() => this.#compare(shard, load, counts)),
+    );
+  }
+
+  async #compare(shard: ShardId, load: Load, counts: RestoreCounts): Promise<void> {
+    for (let rest = load.keys; rest.length > 0;) {
+      const keys = rest.map(({ key }) => key);
+      const query = { type: "get_many", keys, bytesMax: restoreReadBytesMax } as const;
+      let { records } = await this.#query(shard, query);
+      if (records.length === 0) {
+        const large = { ...query, keys: keys.slice(0, 1), bytesMax: comparedBytesMax };
+        ({ records } = await this.#query(shard, large));
+      }
+      for (const [at, restored] of rest.slice(0, records.length).entries()) {
+        const record = records[at] ?? null;
+        const isSame = record !== null && hasContent(record, restored);
+        counts[record === null ? "written" : isSame ? "unchanged" : "conflicts"] += 1;
+      }
+      rest = rest.slice(records.length);
+    }
+  }
+
+  async #execute<Type extends CommandResult["type"]>(shard: ShardId, command: Command, type: Type) {
+    const { result } = (await this.#router.executeShard(shard, command, this.#context)).value;
+    if (result.type !== type) {
+      throw superseded();
+    }
+    return result as Extract<CommandResult, { type: Type }>;
+  }
+
+  async #query<Type extends Query["type"]>(shard: ShardId, query: Query & { type: Type }) {
+    const consistency = { type: "linearizable" } as const;
+    const { value } = await this.#router.queryShard(shard, query, consistency, this.#context);
+    // A shard answers each query with a result of the same type.
+    return value as QueryResultOf<Type>;
+  }
+}
+
+/** Returns the error for a request of an attempt that is not the current one. */
+export function superseded(): ServiceError {
+  return new ServiceError(
+    "cluster_refuses",
+    "this restore is not in progress: it has not begun or has ended, or another one has taken over; see `flotilla status`",
+  );
+}
+
+async function count(
+  { byShard, ungrouped }: Loads,
+  work: (shard: ShardId, load: Load, counts: RestoreCounts) => Promise<void>,
+): Promise<RestoreCounts> {
+  const counts = { written: 0, unchanged: 0, conflicts: 0, ungrouped };
+  await eachOf([...byShard], async ([shard, loads]) => {
+    for (const load of loads) {
+      await work(shard, load, counts);
+    }
+  });
+  return counts;
+}
+
+/** Works on all items. Rejects with the first failure, but only when no work is left running. */
+async function eachOf<T>(items: readonly T[], work: (item: T) => Promise<void>): Promise<void> {
+  const slots = new Slots(shardsAtOnce);
+  const failures: unknown[] = [];
+  const attempt = async (item: T): Promise<void> => {
+    if (failures.length === 0) {
+      await work(item).catch((error: unknown) => failures.push(error));
+    }
+  };
+  await Promise.all(items.map((item) => slots.run(() => attempt(item))));
+  if (failures.length > 0) {
+    throw failures[0];
+  }
+}

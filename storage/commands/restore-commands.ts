@@ -1,0 +1,205 @@
+import type { Revision } from "../../cluster/types.ts";
+import * as field from "../codec/fields.ts";
+import { roleField, userField } from "./access-codec.ts";
+import type { Role, User } from "./access.ts";
+import { contentTypeField } from "./content-types.ts";
+
+/**
+ * The stages of a data shard during one attempt of a restore, in their order.
+ *
+ * - `closed`: refuses the commands of clients, so that an empty shard stays empty.
+ * - `loading`: also refuses reads, takes records, and lets nothing expire.
+ * - `open`: serves clients again.
+ */
+export const restoreStages = ["closed", "loading", "open"] as const;
+
+/** One of `restoreStages`. */
+export type RestoreStage = (typeof restoreStages)[number];
+
+/**
+ * Moves a data shard to a stage. Does nothing if the shard has reached that stage, and returns
+ * `restore_superseded` if it has seen a later attempt. So a late or repeated command is harmless.
+ */
+export interface RestoreStageCommand {
+  readonly type: "restore_stage";
+  readonly attempt: number;
+  readonly stage: RestoreStage;
+  /** When loading begins, the shard's revision rises above this one. */
+  readonly revision: Revision;
+}
+
+/** A time to live, and the part of it that is left. */
+export interface RestoredTime {
+  readonly ttlMs: number;
+  readonly remainingMs: number;
+}
+
+/** A key from a backup. */
+export interface RestoredKey {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly contentType: string;
+  readonly version: number;
+  /** The time of the key, or of its TTL group. Null if the key does not expire. */
+  readonly time: RestoredTime | null;
+  /** The TTL group that the key joins. It is created if it does not exist. */
+  readonly group: Uint8Array | null;
+}
+
+/** A kept answer from a backup. `name` is the key of its row. */
+export interface RestoredAnswer {
+  readonly name: Uint8Array;
+  readonly resource: Uint8Array;
+  readonly client: string;
+  readonly fingerprint: string;
+  readonly outcome: Uint8Array;
+}
+
+/** Stores records from a backup. Repeating it changes nothing. Returns `restored`. */
+export interface RestoreLoadCommand {
+  readonly type: "restore_load";
+  /** The attempt for which the shard must be `loading`. Null: the shard must serve clients. */
+  readonly attempt: number | null;
+  /** Whether a key replaces an existing key that differs from it. */
+  readonly overwrites: boolean;
+  readonly groups: readonly (RestoredTime & { readonly name: Uint8Array })[];
+  readonly answers: readonly RestoredAnswer[];
+  readonly keys: readonly RestoredKey[];
+}
+
+/** The results of these commands, and the refusal that clients get during a restore. */
+export type RestoreResult =
+  | { readonly type: "restore_staged"; readonly keys: number }
+  /**
+   * The three first counts add up to the number of keys that were handled. The sender must repeat
+   * the command with the other keys; see `restoreReadBytesMax`.
+   */
+  | {
+      readonly type: "restored";
+      readonly written: number;
+      readonly unchanged: number;
+      readonly conflicts: number;
+      /** Written keys that got a time to live of their own, because their group took no key. */
+      readonly ungrouped: number;
+    }
+  | { readonly type: "restore_superseded" }
+  | { readonly type: "restoring" };
+
+/**
+ * Size of the existing values after which a `restore_load` handles no further key. Must be equal on
+ * every replica.
+ */
+export const restoreReadBytesMax = 2 * 1024 * 1024;
+
+/**
+ * The phases of the restore of a whole cluster. It passes `checking`, `loading` and `opening`, and
+ * ends as `done`. If the cluster is not empty, `withdrawing` and `withdrawn` follow `checking`.
+ */
+export const restorePhases = [
+  "checking",
+  "loading",
+  "opening",
+  "done",
+  "withdrawing",
+  "withdrawn",
+] as const;
+
+/** The latest restore of the whole cluster, as the meta shard stores it. */
+export interface RestoreMark {
+  /** Grows by one with each change of the mark. */
+  readonly step: number;
+  readonly phase: (typeof restorePhases)[number];
+  readonly backupId: string;
+  /** The name that the client has given to its attempt. */
+  readonly run: string;
+  /** Number of the attempt. Shards refuse the commands of earlier attempts. */
+  readonly attempt: number;
+  /** Number of keys in the backup. */
+  readonly keys: number;
+  /** All new revisions are higher than this one. */
+  readonly revision: Revision;
+  /** Random text that is new after each complete restore, and empty before the first. */
+  readonly lineage: string;
+}
+
+/** Returns whether the cluster must refuse clients because of a restore. */
+export function isRestoring(
+  mark: RestoreMark | null,
+): mark is RestoreMark & { phase: Exclude<RestoreMark["phase"], "done" | "withdrawn"> } {
+  return mark !== null && mark.phase !== "done" && mark.phase !== "withdrawn";
+}
+
+/** Users and roles from a backup. */
+export interface RestoredAccess {
+  readonly isOn: boolean;
+  readonly roles: readonly Role[];
+  readonly users: readonly User[];
+}
+
+/**
+ * Replaces the mark in the meta shard if `mark.step` follows the stored step, and otherwise returns
+ * `stale`. Adds the users and roles of `access` in the same entry.
+ */
+export interface RestoreMarkCommand {
+  readonly type: "restore";
+  readonly mark: RestoreMark;
+  readonly access: RestoredAccess | null;
+}
+
+const { bool, bytes, list, optional, revision, struct, text, uint } = field;
+const timeFields = { ttlMs: uint, remainingMs: uint };
+const optionalTime = optional(struct<RestoredTime>(timeFields));
+const optionalBytes = optional(bytes);
+
+/** Written out, because that is faster; see README.md. */
+const keyField = new field.Field<RestoredKey>(
+  (writer, each) => {
+    writer.bytes(each.key);
+    writer.bytes(each.value);
+    contentTypeField.write(writer, each.contentType);
+    writer.varuint(each.version);
+    optionalTime.write(writer, each.time);
+    optionalBytes.write(writer, each.group);
+  },
+  (reader) => ({
+    key: reader.bytes(),
+    value: reader.bytes(),
+    contentType: contentTypeField.read(reader),
+    version: reader.varuint(),
+    time: optionalTime.read(reader),
+    group: optionalBytes.read(reader),
+  }),
+);
+
+/** The binary form of a stage. */
+export const stageField: field.Field<RestoreStage> = field.oneOf("stage", restoreStages);
+
+/** The binary form of `RestoreLoadCommand`. */
+export const loadFields: field.Fields<Omit<RestoreLoadCommand, "type">> = {
+  attempt: field.nullable,
+  overwrites: bool,
+  groups: list(struct({ name: bytes, ...timeFields }), 3),
+  answers: list(
+    struct({ name: bytes, resource: bytes, client: text, fingerprint: text, outcome: bytes }),
+    5,
+  ),
+  keys: list(keyField, 6),
+};
+
+/** The binary form of a mark. */
+export const markField: field.Field<RestoreMark> = struct({
+  step: uint,
+  phase: field.oneOf("phase of a restore", restorePhases, "unsupported_version"),
+  backupId: text,
+  run: text,
+  attempt: uint,
+  keys: uint,
+  revision,
+  lineage: text,
+});
+
+/** The binary form of `RestoreMarkCommand`. */
+export const markCommandFields: field.Fields<Omit<RestoreMarkCommand, "type">> = {
+  mark: markField,
+  access: optional(struct({ isOn: bool, roles: list(roleField), users: list(userField) })),
+};

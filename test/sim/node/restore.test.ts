@@ -1,0 +1,193 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Revision } from "../../../cluster/types.ts";
+import { ServiceError } from "../../../server/api/errors.ts";
+import type { RestoreRequest } from "../../../server/api/restores.ts";
+import type { RequestContext } from "../../../server/api/service.ts";
+import type { ClusterNode } from "../../../server/member/cluster-node.ts";
+import type { BackupRecord, KeyBackupRecord } from "../../../storage/backup/records.ts";
+import type { Command } from "../../../storage/commands/commands.ts";
+import { ScriptedCluster } from "./scripted-cluster.ts";
+
+const oldRevision = 5000;
+const bytes = (text: string) => Buffer.from(text);
+const keys = Array.from({ length: 30 }, (_, at): KeyBackupRecord => {
+  const revision = Revision(at + 1);
+  const time = { ttlMs: null, remainingMs: null, group: null };
+  const content = { key: bytes(`k${at}`), value: bytes(`v${at}`), contentType: "text/plain" };
+  return {
+    type: "key",
+    ...content,
+    ...time,
+    version: 3,
+    createRevision: revision,
+    modRevision: revision,
+  };
+});
+
+function requestOf(run: string, backupId = "b1"): RestoreRequest {
+  const revision = Revision(oldRevision);
+  const outline: BackupRecord[] = [
+    {
+      type: "begin",
+      backupId,
+      clusterId: "c",
+      takenAtMs: 0,
+      featureLevel: 3,
+      revision,
+      shards: [],
+    },
+    { type: "user", user: { name: "ada", roles: [], tokens: [] } },
+    { type: "end", roles: 0, users: 1, groups: 0, keys: keys.length, answers: 0 },
+  ];
+  return { run, outline, keepsTokens: false, administratorHash: null, isDryRun: false };
+}
+
+function put(key: string): Command {
+  const plain = { ttlMs: null, condition: null, fence: null, wantPrevious: false };
+  return { type: "put", key: bytes(key), value: bytes("client"), contentType: "", ...plain };
+}
+
+const start = () => ScriptedCluster.start(3, { shards: 3, replicationFactor: 3 });
+
+/** Returns the result of work on a node, or its error as `code: detail`. */
+function attempt<T>(
+  cluster: ScriptedCluster,
+  name: string,
+  work: (node: ClusterNode, context: RequestContext) => Promise<T>,
+): Promise<T | string> {
+  return cluster.run(name, (node) => work(node, cluster.context(name)).catch(textOf), 60_000);
+}
+
+function textOf(error: unknown): string {
+  assert.ok(error instanceof ServiceError, String(error));
+  return `${error.code}: ${error.message}`;
+}
+
+async function restore({ restorer }: ClusterNode, context: RequestContext, run: string) {
+  const later = { ...context, deadlineMs: context.deadlineMs + 10_000 };
+  if ((await restorer.begin(requestOf(run), later)).needsRecords) {
+    await restorer.load(run, keys.slice(0, 15), later);
+    await restorer.load(run, keys.slice(15), later);
+  }
+  await restorer.finish(requestOf(run), later);
+  return "restored";
+}
+
+/** Reads past the guard, as a node does that has not seen the mark yet. */
+function read(cluster: ScriptedCluster, name: string, key: Uint8Array) {
+  return attempt(cluster, name, async ({ router }, context) => {
+    const { value } = await router.query(
+      key,
+      { type: "get", key },
+      { type: "linearizable" },
+      context,
+    );
+    return value.type === "get" ? value.record : null;
+  });
+}
+
+async function assertRestored(cluster: ScriptedCluster, name: string): Promise<void> {
+  for (const { key, value } of keys) {
+    const record = await read(cluster, name, key);
+    assert.ok(record !== null && typeof record !== "string", `${key.toString()}: ${record}`);
+    assert.deepEqual([Buffer.from(record.value), record.version], [value, 3]);
+    assert.ok(record.modRevision > oldRevision + 2 ** 32);
+  }
+  assert.deepEqual([...cluster.node(name).access.state.users.keys()], ["ada"]);
+}
+
+test("a restore can be repeated after its node was killed at any moment", async () => {
+  const phases = new Set<string>();
+  for (let afterMs = 1; !phases.has("done"); afterMs += 2) {
+    const cluster = await start();
+    const { loop, node } = cluster.process("n1");
+    loop.enter("io", () => void restore(node, cluster.context("n1"), "first").catch(textOf));
+    await cluster.pass(afterMs);
+    cluster.machine("n1").end("killed");
+    await cluster.pass(3000);
+    const phase = cluster.node("n2").restorer.mark?.phase ?? "none";
+    phases.add(phase);
+    if (phase === "loading") {
+      const found = await read(cluster, "n2", bytes("k0"));
+      assert.ok(found === null || String(found).startsWith("restoring"), `after ${afterMs} ms`);
+    }
+    if (phase !== "done") {
+      assert.equal(await attempt(cluster, "n2", (...on) => restore(...on, "second")), "restored");
+      await cluster.pass(100);
+    }
+    await assertRestored(cluster, "n3");
+  }
+  assert.deepEqual([...phases], ["none", "checking", "loading", "opening", "done"]);
+});
+
+test("a write that races with the start of a restore is refused, or stops the restore", async () => {
+  const outcomes = new Set<string>();
+  for (let afterMs = 0; !outcomes.has("write refused"); afterMs += 0.5) {
+    const cluster = await start();
+    const ended: string[] = [];
+    const { loop, node } = cluster.process("n1");
+    const restoring = () => restore(node, cluster.context("n1"), "r").catch(textOf);
+    loop.enter("io", () => void restoring().then((text) => ended.push(text)));
+    await cluster.pass(afterMs);
+    const write = (key: string) =>
+      attempt(cluster, "n2", ({ router }, context) =>
+        router.execute(bytes(key), put(key), context, null).then(() => "written"),
+      );
+    const written = await write("mine");
+    await cluster.until(() => ended.length > 0, 30_000);
+    const record = await read(cluster, "n2", bytes("mine"));
+    if (written === "written") {
+      assert.match(ended.join(), /^cluster_refuses: the cluster has keys/);
+      assert.notEqual(record, null);
+      assert.equal(await read(cluster, "n2", bytes("k0")), null);
+      outcomes.add(node.restorer.mark?.phase ?? "never closed");
+    } else {
+      assert.match(written, /^restoring/);
+      assert.deepEqual([ended, record], [["restored"], null]);
+      outcomes.add("write refused");
+    }
+    for (const key of ["a", "b", "c", "d", "e", "f"]) {
+      assert.equal(await write(key), "written");
+    }
+  }
+  assert.ok(outcomes.has("withdrawn"), [...outcomes].join());
+});
+
+test("an incomplete restore survives restarts, and refuses other restores and its finish", async () => {
+  const cluster = await start();
+  const begin = (run: string, backup?: string) =>
+    attempt(cluster, "n2", ({ restorer }, context) =>
+      restorer.begin(requestOf(run, backup), context),
+    );
+  const load = (run: string) =>
+    attempt(cluster, "n1", ({ restorer }, context) =>
+      restorer.load(run, keys.slice(0, 9), context),
+    );
+  await begin("first");
+  await load("first");
+  cluster.machines.forEach((machine) => machine.end("killed"));
+  await Promise.all(cluster.machines.map((machine) => machine.start()));
+  await cluster.pass(5000);
+  assert.match(String(await read(cluster, "n3", bytes("k0"))), /^restoring: .*flotilla restore/);
+  assert.match(String(await begin("other", "b2")), /part of another backup, b1/);
+  const finished = attempt(cluster, "n3", ({ restorer }, context) =>
+    restorer.finish(requestOf("first"), context),
+  );
+  assert.match(String(await finished), /has 9 of the backup's 30 keys/);
+
+  const rival: string[] = [];
+  const { loop, node } = cluster.process("n2");
+  const compete = () => restore(node, cluster.context("n2"), "rival").catch(textOf);
+  loop.enter("io", () => void compete().then((text) => rival.push(text)));
+  while (rival.length === 0) {
+    assert.equal(typeof (await load("first")), "object");
+    await cluster.pass(300);
+  }
+  assert.match(rival.join(), /another restore is running/);
+
+  await begin("second");
+  assert.match(String(await load("first")), /another one has taken over/);
+  assert.equal(await attempt(cluster, "n2", (...on) => restore(...on, "second")), "restored");
+  await assertRestored(cluster, "n2");
+});
