@@ -248,8 +248,9 @@ export class Caller {
     path: string,
     headers: Readonly<Record<string, string>>,
     signal: AbortSignal,
+    method: "GET" | "POST" = "GET",
   ): Promise<HttpAnswer> {
-    const request = { method: "GET", url: `${endpoint.url}${path}`, body: null };
+    const request = { method, url: `${endpoint.url}${path}`, body: null };
     const identity = await this.#identity();
     const answer = await this.#transport.send(
       { ...request, headers: { ...identity, ...headers } },

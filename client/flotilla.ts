@@ -12,6 +12,7 @@ import type {
   ReadOptions,
 } from "./calls/options.ts";
 import { getEntry, orNull, sessionHeaders } from "./calls/read.ts";
+import { takeBackup } from "./calls/take-backup.ts";
 import { runTransaction } from "./calls/transaction.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
 import { acquire, elect, holder, type Lock, type LockHolder, type LockOptions } from "./lock.ts";
@@ -324,6 +325,15 @@ export class FlotillaClient implements AsyncDisposable {
   async holder(name: string, options: CallOptions = {}): Promise<LockHolder | null> {
     checkOptions("holder", options);
     return holder(this.#caller, name, options);
+  }
+
+  /**
+   * Reads the whole cluster as it is at one moment, and yields the bytes of its records as they
+   * arrive. They are complete only if the loop ends without an error. Needs the permission `admin`.
+   */
+  backup(options: Pick<CallOptions, "signal"> = {}): AsyncIterable<Uint8Array> {
+    checkOptions("backup", options);
+    return takeBackup(this.#caller, options.signal);
   }
 
   /**

@@ -64,6 +64,7 @@ export const paths = {
   events: "/v1/events",
   jobs: "/v1/jobs",
   restores: "/v1/restores",
+  backups: "/v1/backups",
   access: "/v1/access",
   users: "/v1/users",
   roles: "/v1/roles",

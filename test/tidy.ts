@@ -107,6 +107,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
     ["locks queues", "waits for locks and for keys of queues on behalf of clients"],
     ["keyspace", "the only entrance for every protocol: limits, rights, typed operations"],
     ["telemetry", "looks at all of the above; nothing above looks back"],
+    ["backup", "reads all shards as they are at one moment"],
     ["elastic", "moves replicas between nodes"],
     ["restore", "stores the records of a backup"],
     ["member", "joins the above to a node that lacks only its HTTP interface"],

@@ -66,6 +66,7 @@ const optionsByMethod = {
   take: claim,
   work: claim,
   holder: call,
+  backup: { signal: "any" },
 } satisfies Record<string, Members>;
 
 const keyed = { op: "string", key: "any" } as const;

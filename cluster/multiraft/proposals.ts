@@ -65,6 +65,8 @@ export interface ProposalLimits {
  * because an entry of another leader may take the same index, and must not answer these callers.
  */
 export class Proposals {
+  /** While true, commands stay in the queue. Whoever clears it must wake the replica. */
+  isHeld = false;
   readonly #limits: ProposalLimits;
   #queue: Queued[] = [];
   #queuedBytes = 0;
@@ -82,9 +84,14 @@ export class Proposals {
     return this.#queue.length;
   }
 
-  /** Whether any light command is not in the log yet. */
+  /** Whether any command waits for a turn. */
+  get hasDue(): boolean {
+    return this.#queue.length > 0 && !this.isHeld;
+  }
+
+  /** Whether any light command waits for a turn. */
   get hasLight(): boolean {
-    return this.#queue.some(({ weight }) => !isHeavy(weight));
+    return !this.isHeld && this.#queue.some(({ weight }) => !isHeavy(weight));
   }
 
   /** Number of log entries that callers wait for. */

@@ -176,7 +176,7 @@ export class Replica {
    * larger under load. A replica that does not lead refuses all commands at once.
    */
   proposeQueued(floor: Revision, share: TurnShare): void {
-    if (this.proposals.queuedCount === 0) {
+    if (!this.proposals.hasDue) {
       return;
     }
     if (!this.raft.isLeader) {

@@ -280,8 +280,10 @@ export interface ForwardRequest {
    *   The shard has no meaning. Only nodes of feature level 2 understand it.
    * - `choose`: the payload is the prefix of a queue. The leader answers with the key that the
    *   sender should claim. Only nodes of feature level 2 understand it.
+   * - `backup`: a step of a backup; see server/backup/protocol.ts. The shard has no meaning. Only
+   *   nodes of feature level 3 understand it.
    */
-  readonly kind: "write" | "read" | "watch" | "trace" | "load" | "groups" | "choose";
+  readonly kind: "write" | "read" | "watch" | "trace" | "load" | "groups" | "choose" | "backup";
   readonly epoch: number;
   /** Remaining time in milliseconds. After it, nobody waits for the answer. */
   readonly timeoutMs: number;

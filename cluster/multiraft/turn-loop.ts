@@ -256,13 +256,13 @@ export class TurnLoop {
    */
   #postpone(replicas: readonly Replica[], served: Replica | null): void {
     for (const replica of replicas) {
-      if (replica === served || replica.proposals.queuedCount === 0) {
+      if (replica === served || !replica.proposals.hasDue) {
         this.#postponed.delete(replica);
       } else {
         this.#postponed.add(replica);
       }
     }
-    if (served !== null && served.proposals.queuedCount > 0) {
+    if (served?.proposals.hasDue === true) {
       this.#postponed.add(served);
     }
     if (this.#postponed.size === 0 || this.#writeStartedMs !== null) {

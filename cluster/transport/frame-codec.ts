@@ -35,6 +35,7 @@ const requestKinds = [
   "load",
   "groups",
   "choose",
+  "backup",
 ] as const satisfies readonly ForwardRequest["kind"][];
 const responseStatuses = [
   "ok",

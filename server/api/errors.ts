@@ -39,6 +39,7 @@ export const errorDefinitions = {
   method_not_allowed: refusal(405, "The route does not support this method"),
   request_timeout: refusal(408, "The request was not received in time", "retryable"),
   cluster_refuses: refusal(409, "The cluster cannot be changed in this way now"),
+  backup_running: refusal(409, "This node is taking another backup", "retryable"),
   answer_not_kept: {
     status: 410,
     title: "The request was applied before, but its answer was too large to store",
@@ -71,6 +72,7 @@ export const errorDefinitions = {
     "This node has reached its maximum number of watches",
     "retryable",
   ),
+  backup_failed: refusal(503, "The backup could not be completed", "retryable"),
   upgrade_pending: refusal(503, "Some nodes run a release that cannot do this yet", "retryable"),
   restoring: refusal(503, "The restore of a backup is not complete", "retryable"),
   starting: refusal(503, "This node is starting", "retryable"),

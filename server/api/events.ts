@@ -42,6 +42,10 @@ export type ClusterEventKind =
   | "restore_ended"
   /** This node brings keys with a prefix back from a backup. */
   | "prefix_restored"
+  /** This node has read all records of a backup. Whoever asked for it may still be storing them. */
+  | "backup_read"
+  /** This node has given up reading a backup. `detail` has the reason. */
+  | "backup_aborted"
   /** A group has the members that a job has planned. */
   | "replica_moved";
 

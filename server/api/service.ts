@@ -5,7 +5,7 @@ import { type NodeId, Revision, ShardId } from "../../cluster/types.ts";
 import type { ChangeEvent, KeyRecord } from "../../storage/commands/commands.ts";
 import type { NodeLoad } from "./node-load.ts";
 import type { ServiceError } from "./errors.ts";
-import type { ClusterOperations } from "./operations.ts";
+import type { BackupSource, ClusterOperations } from "./operations.ts";
 import type { Principal } from "./principal.ts";
 import type { Restores } from "./restores.ts";
 
@@ -20,6 +20,7 @@ export interface ClusterService {
   /** Operations that change the cluster itself. */
   readonly operations: ClusterOperations;
   readonly restores: Restores<RequestContext>;
+  readonly backups: BackupSource;
   /**
    * Returns the ring that decides which shard a key belongs to. Throws `starting` while this node
    * does not know the cluster map.

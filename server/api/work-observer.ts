@@ -24,4 +24,10 @@ export interface WorkObserver {
   onReadIndex(durationMs: number, failure: string | null): void;
   /** Another node sent a request here because its cluster map was outdated. */
   onWrongMap(): void;
+  /** A backup that this node coordinates has ended. */
+  onBackup(result: "ok" | "failed"): void;
+  /** This node has passed on a block of a backup that it coordinates. */
+  onBackupBytes(bytes: number): void;
+  /** This node has held back the writes of the shards that it leads, for a backup. */
+  onBackupPause(durationMs: number): void;
 }

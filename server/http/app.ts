@@ -18,6 +18,7 @@ import { BrowserGuard } from "./kit/browsers.ts";
 import { Exchange, type ExchangeOptions, requestIds } from "./kit/exchange.ts";
 import { accessRoutes } from "./access/routes.ts";
 import { scrapeTargetRoutes } from "./node/scrape-targets.ts";
+import { backupRoutes } from "./node/backup-routes.ts";
 import { canStopRoutes } from "./node/can-stop.ts";
 import { clusterRoutes } from "./node/cluster-routes.ts";
 import { dashboardRoutes } from "./dashboard/routes.ts";
@@ -123,7 +124,8 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const allowed = answerMethodNotAllowed(app);
   // Requests to these routes are counted, and refused when the node has reached a limit. Health
   // checks, metrics and pages always answer.
-  const nodes = [canStopRoutes, scrapeTargetRoutes, jobRoutes, restoreRoutes, accessRoutes];
+  const backups = [backupRoutes, restoreRoutes];
+  const nodes = [canStopRoutes, scrapeTargetRoutes, jobRoutes, ...backups, accessRoutes];
   const work = [...keyRoutes, clusterRoutes, ...nodes, eventRoutes(options.insight)];
   const pages = [
     probeRoutes(options.insight),

@@ -5,6 +5,7 @@ import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import { type Estimate, noEstimate } from "../../storage/machine/stored-bytes.ts";
 import type { AccessControl } from "../access/access-control.ts";
+import type { Backups } from "../backup/backups.ts";
 import { Budget } from "../budget/budget.ts";
 import { ClientRights } from "../routing/client-rights.ts";
 import { FreeKeys } from "../routing/free-keys.ts";
@@ -17,7 +18,7 @@ import { Groups } from "./groups.ts";
 import { Healing } from "./healing.ts";
 import { warnOfIgnoredSettings } from "./ignored-settings.ts";
 import { LeaderTable } from "../routing/leader-table.ts";
-import { keyspaceOf, restorerOf } from "./node-service.ts";
+import { backupsOf, keyspaceOf, restorerOf } from "./node-service.ts";
 import { LeaseLimit } from "../routing/lease-limit.ts";
 import { LocalReads } from "../routing/local-reads.ts";
 import { MapEditor } from "./map-editor.ts";
@@ -25,7 +26,7 @@ import { MapReconciler } from "./map-reconciler.ts";
 import { Majorities } from "../routing/majorities.ts";
 import { Member } from "./member.ts";
 import type { ClusterNodeOptions } from "./node-options.ts";
-import { describePlan, reportDifference } from "./reports.ts";
+import { reportDifference, reportedEvents } from "./reports.ts";
 import { NodeLoads } from "../routing/node-loads.ts";
 import { RecentLoads } from "../routing/recent-loads.ts";
 import { RequestServer } from "../routing/request-server.ts";
@@ -68,6 +69,7 @@ export class ClusterNode {
   readonly loads: NodeLoads;
   readonly elastic: Elastic;
   readonly restorer: Restorer;
+  readonly backups: Backups;
   /** Limits the memory that clients and other nodes can make this node hold. */
   readonly budget: Budget;
   readonly member: Member;
@@ -140,6 +142,7 @@ export class ClusterNode {
     this.keyspace = keyspaceOf(this, options);
     this.restorer = restorerOf(this, options);
     this.elastic = this.#makeElastic();
+    this.backups = backupsOf(this, this.#forwarder, options);
     this.#requests = this.#makeRequestServer(localReads, freeKeys, rights);
     const { groups, router } = this;
     this.member = new Member({ node: options, groups, router, addresses: this.#addresses });
@@ -314,6 +317,7 @@ export class ClusterNode {
       work,
       tracing: this.#tracing,
       groupsReport: this.elastic.report,
+      backups: this.backups,
     });
   }
 
@@ -395,7 +399,7 @@ export class ClusterNode {
     this.watches.stop();
     this.#forwarder.stop();
     this.leaders.stop();
-    await this.multiRaft.stop();
+    await Promise.all([this.backups.stop(), this.multiRaft.stop()]);
   }
 
   #events(): MultiRaftEvents {
@@ -441,31 +445,7 @@ export class ClusterNode {
           this.watches.refresh();
         }
       },
-      onLeadershipPlan: (plan) => {
-        const detail = describePlan(plan);
-        log.info({ loads: plan.loads }, detail);
-        events.onEvent?.({ kind: "leaderships_moved", detail });
-      },
-      onElectionDelay: (delayMs, roundTripMs) => {
-        const { electionTicks, tickMs } = this.#options.config;
-        const timeoutMs = electionTicks * tickMs + delayMs;
-        log.debug(
-          { timeoutMs, roundTripMs },
-          "changed the election timeout, because the round trips between nodes have changed",
-        );
-      },
-      onHandOver: (shard, reason) => {
-        events.onHandOver?.(shard, reason);
-        log.debug({ shard, reason }, "handing over the leadership of a shard");
-      },
-      onSnapshot: (shard, operation, error, transfer) => {
-        events.onSnapshot?.(shard, operation, error, transfer);
-        if (error === null) {
-          log.debug({ shard, operation }, "snapshot transfer ended");
-        } else {
-          log.warn({ shard, operation, error }, "snapshot transfer failed");
-        }
-      },
+      ...reportedEvents(this.#options),
     };
   }
 

@@ -1,12 +1,18 @@
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { AccessControl } from "../access/access-control.ts";
+import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
+import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { notStarted } from "../api/errors.ts";
 import type { ClusterService } from "../api/service.ts";
+import { Backups } from "../backup/backups.ts";
 import type { Elastic } from "../elastic/elastic.ts";
 import { Keyspace, type KeyspaceOptions } from "../keyspace/keyspace.ts";
 import { LockRequests } from "../locks/lock-requests.ts";
 import { TakeRequests } from "../queues/take-requests.ts";
 import { Restorer } from "../restore/restorer.ts";
+import { noMajority } from "../routing/failures.ts";
+import type { Forwarder } from "../routing/forwarder.ts";
+import type { Majorities } from "../routing/majorities.ts";
 import type { LeaderTable } from "../routing/leader-table.ts";
 import type { NodeLoads } from "../routing/node-loads.ts";
 import type { Router } from "../routing/router.ts";
@@ -72,9 +78,44 @@ export function restorerOf(node: KeyspaceParts, options: ClusterNodeOptions): Re
   });
 }
 
+/** The parts of a node on which its backups are built. */
+export interface BackupParts extends Pick<KeyspaceParts, "reconciler"> {
+  readonly multiRaft: MultiRaft;
+  readonly majorities: Majorities;
+  readonly leaderOf: (shard: ShardId) => NodeId | null;
+}
+
+/** Builds the part of a node that takes backups. */
+export function backupsOf(
+  node: BackupParts,
+  forwarder: Forwarder,
+  options: ClusterNodeOptions,
+): Backups {
+  const { multiRaft, majorities, reconciler, leaderOf } = node;
+  const { config, events, log, clock, wallClock, random, timers, space, work = null } = options;
+  return new Backups({
+    nodeId: config.nodeId,
+    multiRaft,
+    forwarder,
+    map: () => reconciler.map,
+    leaderOf,
+    lossOf: (shard) =>
+      majorities.isLost(shard) ? noMajority(shard, majorities.missing(shard)) : null,
+    isDiskLow: () => (space?.() ?? "ok") !== "ok",
+    onEvent: (event) => events.onEvent?.(event),
+    work,
+    log,
+    clock,
+    wallClock,
+    random,
+    timers,
+  });
+}
+
 /** The parts of a node that know the state of the cluster. */
 export interface ClusterParts extends Pick<KeyspaceParts, "router" | "reconciler"> {
   readonly elastic: Elastic;
+  readonly backups: Backups;
   readonly loads: NodeLoads;
   readonly restorer: Restorer;
 }
@@ -85,6 +126,7 @@ export function clusterServiceOf(node: ClusterParts, observation: Observation): 
   return {
     operations: elastic.requests,
     restores: node.restorer,
+    backups: node.backups,
     get map(): ClusterMap {
       if (reconciler.map === null) {
         throw notStarted();

@@ -1,7 +1,9 @@
+import type { MultiRaftEvents } from "../../cluster/multiraft/options.ts";
 import type { LeadershipPlan } from "../../cluster/multiraft/leadership.ts";
 import type { Finding } from "../../cluster/multiraft/state-comparison.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { Log } from "../runtime/log.ts";
+import type { ClusterNodeOptions } from "./node-options.ts";
 
 /** Logs that replicas of a shard have different states. */
 export function reportDifference(
@@ -26,7 +28,7 @@ export function reportDifference(
 }
 
 /** Returns what a plan does and why, as a sentence. */
-export function describePlan({ reason, transfers, loads }: LeadershipPlan): string {
+function describePlan({ reason, transfers, loads }: LeadershipPlan): string {
   const targets = [...new Set(transfers.map(({ to }) => to))];
   const shards = transfers.map(({ shard }) => shard).join(", ");
   const because =
@@ -37,4 +39,42 @@ export function describePlan({ reason, transfers, loads }: LeadershipPlan): stri
     ([node, { eventLoop }]) => `${node} ${Math.round(100 * eventLoop)} %`,
   );
   return `handing over shards ${shards} to ${targets.join(", ")}: ${because} (busy: ${busy.join(", ")})`;
+}
+
+/** Returns the handlers for the events of the Raft groups that a node only logs and passes on. */
+export function reportedEvents({
+  config,
+  log,
+  events,
+}: ClusterNodeOptions): Pick<
+  MultiRaftEvents,
+  "onLeadershipPlan" | "onElectionDelay" | "onHandOver" | "onSnapshot"
+> {
+  return {
+    onLeadershipPlan: (plan) => {
+      const detail = describePlan(plan);
+      log.info({ loads: plan.loads }, detail);
+      events.onEvent?.({ kind: "leaderships_moved", detail });
+    },
+    onElectionDelay: (delayMs, roundTripMs) => {
+      const { electionTicks, tickMs } = config;
+      const timeoutMs = electionTicks * tickMs + delayMs;
+      log.debug(
+        { timeoutMs, roundTripMs },
+        "changed the election timeout, because the round trips between nodes have changed",
+      );
+    },
+    onHandOver: (shard, reason) => {
+      events.onHandOver?.(shard, reason);
+      log.debug({ shard, reason }, "handing over the leadership of a shard");
+    },
+    onSnapshot: (shard, operation, error, transfer) => {
+      events.onSnapshot?.(shard, operation, error, transfer);
+      if (error === null) {
+        log.debug({ shard, operation }, "snapshot transfer ended");
+      } else {
+        log.warn({ shard, operation, error }, "snapshot transfer failed");
+      }
+    },
+  };
 }

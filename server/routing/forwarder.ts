@@ -75,10 +75,9 @@ export class Forwarder {
       const id = this.#lastId;
       const { shard, kind, timeoutMs } = call;
       const end = (): void => this.#finish(id, lostByTimeout);
-      // The loss of a shard's majority does not end polls of watches, because any replica can
-      // answer them.
-      const timer =
-        kind === "watch" ? this.#timers.after(timeoutMs, end) : this.#limit(shard, timeoutMs, end);
+      const timer = needsLeader(kind)
+        ? this.#limit(shard, timeoutMs, end)
+        : this.#timers.after(timeoutMs, end);
       this.#pending.set(id, { to, call, done, timer });
       this.#send(to, { id, ...call });
     });
@@ -106,8 +105,7 @@ export class Forwarder {
       return;
     }
     for (const [id, { to, call }] of this.#pending.entries()) {
-      // Do not end polls of watches, because any replica can answer them.
-      if (call.shard === shard && to !== leader && call.kind !== "watch") {
+      if (call.shard === shard && to !== leader && needsLeader(call.kind)) {
         this.#finish(id, { type: "lost", reason: "superseded" });
       }
     }
@@ -125,6 +123,14 @@ export class Forwarder {
     pending?.timer.cancel();
     pending?.done(outcome);
   }
+}
+
+/**
+ * Returns whether a request is in vain when its shard loses its leader or its majority. Any replica
+ * can answer the poll of a watch, and a former leader can still send its part of a backup.
+ */
+function needsLeader(kind: ForwardRequest["kind"]): boolean {
+  return kind !== "watch" && kind !== "backup";
 }
 
 const lostByTimeout: ForwardOutcome = { type: "lost", reason: "timeout" };

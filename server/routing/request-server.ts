@@ -63,6 +63,8 @@ export interface RequestServerOptions {
   readonly tracing: EntryTracing | null;
   /** Returns the encoded report about the groups of this node. */
   readonly groupsReport: () => Uint8Array;
+  /** Answers the encoded requests of nodes that take a backup. */
+  readonly backups: { answer(from: NodeId, request: Uint8Array): Promise<Uint8Array> };
 }
 
 /**
@@ -90,6 +92,13 @@ export class RequestServer {
     }
     if (request.kind === "groups") {
       this.#respond(from, request, "ok", this.#options.groupsReport());
+      return;
+    }
+    if (request.kind === "backup") {
+      this.#options.backups.answer(from, request.payload).then(
+        (answer) => this.#respond(from, request, "ok", answer),
+        () => this.#respond(from, request, "not_ready", nothing),
+      );
       return;
     }
     if (request.epoch < this.#options.ringEpoch()) {

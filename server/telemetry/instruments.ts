@@ -346,6 +346,20 @@ function declareSnapshots(declare: Declarations) {
       "snapshot_pause_seconds_total",
       "Time for which this node paused the sending of snapshots, because it or the receiver was busy with clients.",
     ),
+    backupReads: declare.counter(
+      "backup_reads_total",
+      "Backups that this node was asked to read from the cluster.",
+      ["result"],
+    ),
+    backupReadBytes: declare.plainCounter(
+      "backup_read_bytes_total",
+      "Bytes of these backups, before compression.",
+    ),
+    backupPauseSeconds: declare.plainHistogram(
+      "backup_pause_seconds",
+      "Time for which this node held back writes, so that a backup shows one moment.",
+      outageSeconds,
+    ),
     snapshotsInProgress: declare.gauge("snapshots_in_progress", "Snapshot transfers in progress.", [
       "op",
     ]),

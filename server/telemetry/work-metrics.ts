@@ -46,6 +46,18 @@ export class WorkMetrics implements WorkObserver {
     }
   }
 
+  onBackup(result: "ok" | "failed"): void {
+    this.#into.backupReads.inc({ result }, 1);
+  }
+
+  onBackupBytes(bytes: number): void {
+    this.#into.backupReadBytes.inc(bytes);
+  }
+
+  onBackupPause(durationMs: number): void {
+    this.#into.backupPauseSeconds.observe(durationMs / 1000);
+  }
+
   onWrongMap(): void {
     this.#into.wrongShard.inc(1);
   }

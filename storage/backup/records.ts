@@ -107,6 +107,23 @@ export interface EndRecord extends RecordCounts {
 
 const { bool, bytes, nullable, revision, text, uint } = field;
 
+/** The binary form of a `ShardCut`. */
+export const shardCutField: field.Field<ShardCut> = field.struct({
+  shard: uint,
+  appliedIndex: uint,
+  revision,
+  digest: text,
+});
+
+/** The binary form of `RecordCounts`. */
+export const countFields: field.Fields<RecordCounts> = {
+  roles: uint,
+  users: uint,
+  groups: uint,
+  keys: uint,
+  answers: uint,
+};
+
 /** The binary form of a record. */
 export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>("backup record", {
   begin: {
@@ -117,10 +134,7 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
       takenAtMs: uint,
       featureLevel: uint,
       revision,
-      shards: field.list(
-        field.struct<ShardCut>({ shard: uint, appliedIndex: uint, revision, digest: text }),
-        4,
-      ),
+      shards: field.list(shardCutField, 4),
     },
   },
   access: { code: 2, fields: { isOn: bool, epoch: uint } },
@@ -145,7 +159,7 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
     code: 7,
     fields: { name: bytes, resource: bytes, client: text, fingerprint: text, outcome: bytes },
   },
-  end: { code: 8, fields: { roles: uint, users: uint, groups: uint, keys: uint, answers: uint } },
+  end: { code: 8, fields: countFields },
 });
 
 /** Maximum size of an encoded record. It is far above the largest value. */
@@ -228,12 +242,25 @@ const countNames = {
   answer: "answers",
 } as const;
 
+/** The counts of a stream without records. */
+export const noRecords: RecordCounts = { roles: 0, users: 0, groups: 0, keys: 0, answers: 0 };
+
+/** Adds a record to `counts`, if records of its kind are counted. */
+export function countRecord(
+  counts: Record<keyof RecordCounts, number>,
+  { type }: BackupRecord,
+): void {
+  if (type !== "begin" && type !== "access" && type !== "end") {
+    counts[countNames[type]] += 1;
+  }
+}
+
 /**
  * Decodes a stream that arrives in chunks of any size. Throws CodecError unless the stream has
  * `begin` first and `end` last, with true counts. Bytes in records are views of the chunks.
  */
 export class RecordReader {
-  readonly #counts = { roles: 0, users: 0, groups: 0, keys: 0, answers: 0 };
+  readonly #counts = { ...noRecords };
   #place: "before" | "inside" | "after" = "before";
   /** Chunks with the start of the next record, their size, and the size that it needs. */
   #rest: Uint8Array[] = [];
@@ -289,9 +316,8 @@ export class RecordReader {
         const found = `${this.#counts[wrong]} ${wrong}`;
         throw new CodecError("malformed", `the backup has ${found}, not ${record[wrong]}`);
       }
-    } else if (record.type !== "access") {
-      this.#counts[countNames[record.type]] += 1;
     }
+    countRecord(this.#counts, record);
     return record;
   }
 }

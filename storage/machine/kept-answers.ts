@@ -29,7 +29,7 @@ export interface AnswerPlace {
 }
 
 /** The first outcome of a command with an Idempotency-Key. */
-interface Answer {
+export interface Answer {
   /** Number of the page that lists the answer. */
   readonly page: number;
   readonly client: string;
@@ -336,6 +336,11 @@ function writeAnswer(writer: ByteWriter, answer: Answer): void {
   writer.bytes(answer.resource);
   writer.string(answer.fingerprint);
   writer.bytes(answer.outcome);
+}
+
+/** Decodes a row of the table of answers. Bytes are views of `body`. */
+export function decodeAnswer(body: Uint8Array): Answer {
+  return decodeWith(readAnswer, body);
 }
 
 function readAnswer(reader: ByteReader): Answer {

@@ -27,6 +27,7 @@ import { applyReadable, ShardFeatures } from "./shard-features.ts";
 import { createSnapshotReader } from "../snapshot/reader.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
 import type { StateLimits } from "../state/state-limits.ts";
+import type { FrozenState } from "../state/frozen-state.ts";
 import { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { answerBytesOf, bytesEndedWith, checkpointBytesOf, StoredBytes } from "./stored-bytes.ts";
@@ -308,6 +309,11 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   collectGarbage(): Promise<void> {
     return this.#options.store.collectGarbage();
+  }
+
+  /** Returns all rows as they are now, for a backup. The caller must close the result. */
+  freeze(): FrozenState {
+    return this.#state.freeze();
   }
 
   /** Resolves to the approximate size of the shard on this node's disk in bytes. */

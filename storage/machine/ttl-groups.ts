@@ -168,8 +168,7 @@ export class TtlGroups {
 
   /** Returns the name of the group with this id. Returns null if the group has ended. */
   nameOf(id: Revision): Uint8Array | null {
-    const body = this.#options.store.get(stateTable.groupNames, keyOfId(id));
-    return body === null ? null : decodeWith(readName, body);
+    return groupNameIn(this.#options.store, id);
   }
 
   /** Returns the time to live of the group with this id, and its remaining milliseconds. */
@@ -256,6 +255,12 @@ export class TtlGroups {
   #put(found: FoundGroup, group: StoredGroup | null): void {
     this.#used.set(textOf(found.name), { ...found, group, isChanged: true });
   }
+}
+
+/** Returns the name of the group with this id in a state, or null if it has no such group. */
+export function groupNameIn(state: Pick<StateStore, "get">, id: Revision): Uint8Array | null {
+  const body = state.get(stateTable.groupNames, keyOfId(id));
+  return body === null ? null : decodeWith(readName, body);
 }
 
 const noGroup: StoredGroup = {

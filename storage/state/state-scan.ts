@@ -1,6 +1,7 @@
 import { openRecord } from "../disk/checksum.ts";
 import type { DatabaseIterator, DatabasePair } from "../disk/database.ts";
 import { statePrefixBytes } from "../disk/keys.ts";
+import type { StateDigest } from "./digest.ts";
 import type { OverlayRow } from "./overlay.ts";
 
 /** One row of a state table. */
@@ -17,14 +18,20 @@ export interface StateRow {
 export class StateScan {
   readonly #iterator: DatabaseIterator;
   readonly #overlay: readonly OverlayRow[];
+  readonly #digest: StateDigest | null;
   #at = 0;
   #isDone = false;
 
   /**
    * The iterator and the list of overlay rows must be created in one synchronous step, so that they
-   * show the same moment.
+   * show the same moment. Each row that the scan returns is added to `digest`.
    */
-  constructor(iterator: DatabaseIterator, overlay: readonly OverlayRow[]) {
+  constructor(
+    iterator: DatabaseIterator,
+    overlay: readonly OverlayRow[],
+    digest: StateDigest | null = null,
+  ) {
+    this.#digest = digest;
     this.#iterator = iterator;
     this.#overlay = overlay;
   }
@@ -56,11 +63,11 @@ export class StateScan {
         const same = this.#overlay[this.#at];
         if (same?.id === id) {
           this.#at += 1;
-          pushRow(rows, same);
+          this.#push(rows, same.key, same.record);
           continue;
         }
       }
-      rows.push(openRow(key, record));
+      this.#push(rows, key, record);
     }
     if (this.#isDone) {
       this.#takeOverlay(rows, () => true);
@@ -75,14 +82,15 @@ export class StateScan {
         return;
       }
       this.#at += 1;
-      pushRow(rows, row);
+      this.#push(rows, row.key, row.record);
     }
   }
-}
 
-function pushRow(rows: StateRow[], { key, record }: OverlayRow): void {
-  if (record !== null) {
-    rows.push(openRow(key, record));
+  #push(rows: StateRow[], key: Uint8Array, record: Uint8Array | null): void {
+    if (record !== null) {
+      rows.push(openRow(key, record));
+      this.#digest?.add(record);
+    }
   }
 }
 

@@ -23,6 +23,7 @@ import {
   statePrefixBytes,
   stateRange,
 } from "../disk/keys.ts";
+import { FrozenState } from "./frozen-state.ts";
 import { Overlay } from "./overlay.ts";
 import type { RowCache } from "./row-cache.ts";
 import type { SnapshotReceiver } from "../snapshot/receiver.ts";
@@ -253,6 +254,11 @@ export class StateStore {
       this.#database.iterate(range),
       this.#overlay.range(stateRowId(range.gte), stateRowId(range.lt)),
     );
+  }
+
+  /** Returns all rows as they are now. The caller must close the result. */
+  freeze(): FrozenState {
+    return new FrozenState(this.#database, this.#prefix, this.#overlay.range("", "\uffff"));
   }
 
   /**

@@ -266,6 +266,7 @@ function requestsOf(lone: LoneGroups): RequestServer {
     ringEpoch: () => 1,
     work: null,
     tracing: null,
+    backups: { answer: () => assert.fail("no backup is taken") },
     groupsReport: () => new Uint8Array(0),
   });
 }

@@ -1,3 +1,4 @@
+import { Readable } from "node:stream";
 import assert from "node:assert/strict";
 import { type FeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
@@ -20,7 +21,7 @@ import type {
   WatchStream,
 } from "../../server/api/service.ts";
 import { ServiceError } from "../../server/api/errors.ts";
-import type { ClusterOperations } from "../../server/api/operations.ts";
+import type { BackupSource, ClusterOperations } from "../../server/api/operations.ts";
 import { LockRequests } from "../../server/locks/lock-requests.ts";
 import { TakeRequests } from "../../server/queues/take-requests.ts";
 import { systemTimers } from "../../server/runtime/timers.ts";
@@ -102,6 +103,8 @@ export class MemoryService implements ClusterService {
   };
   readonly map: ClusterMap;
   readonly operations: ClusterOperations;
+  /** Tests replace it. By default, a backup has no bytes but one empty block. */
+  backups: BackupSource = { take: () => Readable.from([new Uint8Array(0)]) };
   readonly #ring: Ring;
   readonly #store: DatabaseLogStore;
   readonly #limits: Partial<StateLimits>;

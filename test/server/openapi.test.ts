@@ -45,6 +45,7 @@ describe("the API's description", () => {
         "DELETE /v1/nodes/{id}",
         "POST /v1/shards/{id}/transfer",
         "GET /v1/jobs",
+        "POST /v1/backups",
         "GET /v1/jobs/{id}",
         "DELETE /v1/jobs/{id}",
         "GET /v1/watch",

@@ -53,6 +53,7 @@ async function ownHttp(): Promise<FastifyInstance> {
     service: {
       ring: unused,
       cluster: unused,
+      backups: { take: unused },
       loads: unused,
       restores: { mark: null, begin: unused, load: unused, finish: unused, loadPrefix: unused },
       get operations() {

@@ -1,0 +1,69 @@
+import type { Caller } from "../caller.ts";
+import type { Endpoint } from "../endpoints.ts";
+import { NotDoneError } from "../errors.ts";
+import { after } from "../time.ts";
+import { currentNamesOnly, paths } from "../wire.ts";
+
+/** Time without bytes after which a node counts as dead. A working node gives up earlier. */
+const silenceMs = 60_000;
+
+/** Errors of one node, which another node may not have. */
+const nodeCodes = new Set(["unreachable", "starting", "shutting_down", "overloaded"]);
+
+/**
+ * Yields the bytes of a backup as they arrive. Until the first bytes, it tries each node once.
+ * Rejects with a `NotDoneError`, or with the reason of `signal`.
+ */
+export async function* takeBackup(
+  caller: Caller,
+  signal?: AbortSignal,
+): AsyncGenerator<Uint8Array> {
+  const ending = AbortSignal.any([caller.closing, ...(signal === undefined ? [] : [signal])]);
+  const tried = new Set<Endpoint>();
+  for (let hasBegun = false; ;) {
+    const endpoint = caller.endpoints.choose(null, tried);
+    tried.add(endpoint);
+    try {
+      for await (const chunk of chunksOf(caller, endpoint, ending)) {
+        hasBegun = true;
+        yield chunk;
+      }
+      return;
+    } catch (error) {
+      ending.throwIfAborted();
+      const failure = error instanceof NotDoneError ? error : lost(endpoint, hasBegun, error);
+      if (hasBegun || !nodeCodes.has(failure.code) || tried.size >= caller.endpoints.urls.length) {
+        throw failure;
+      }
+    }
+  }
+}
+
+async function* chunksOf(
+  caller: Caller,
+  endpoint: Endpoint,
+  ending: AbortSignal,
+): AsyncGenerator<Uint8Array> {
+  const connection = new AbortController();
+  const signal = AbortSignal.any([ending, connection.signal]);
+  const end = (): void => connection.abort(new Error(`no answer for ${silenceMs / 1000} s`));
+  let silence = after(silenceMs, end);
+  try {
+    const answer = await caller.open(endpoint, paths.backups, currentNamesOnly, signal, "POST");
+    for await (const chunk of answer.chunks()) {
+      silence.cancel();
+      yield chunk;
+      silence = after(silenceMs, end);
+    }
+  } catch (error) {
+    throw connection.signal.aborted ? connection.signal.reason : error;
+  } finally {
+    silence.cancel();
+  }
+}
+
+function lost({ url }: Endpoint, hasBegun: boolean, cause: unknown): NotDoneError {
+  const what = hasBegun ? "has broken off the backup" : "cannot be reached";
+  const reason = cause instanceof Error ? cause.message : String(cause);
+  return new NotDoneError({ code: "unreachable", message: `${url} ${what}: ${reason}`, cause });
+}

@@ -1,0 +1,134 @@
+import type { NodeId, ShardId } from "../../cluster/types.ts";
+import type { ShardCut } from "../../storage/backup/records.ts";
+import type { ServiceError } from "../api/errors.ts";
+import { pause, type Timers } from "../runtime/timers.ts";
+import { errorOf, type Setback } from "./failures.ts";
+import { type BackupAnswer, type BackupRequest, confirmMs } from "./protocol.ts";
+
+/** What a coordinator needs to make a cut. */
+export interface CutOptions {
+  /** Sends a request to the holder of a node. Resolves to null if there is no answer in time. */
+  readonly ask: (
+    node: NodeId,
+    request: BackupRequest,
+    timeoutMs: number,
+  ) => Promise<BackupAnswer | null>;
+  readonly leaderOf: (shard: ShardId) => NodeId | null;
+  /** Returns the error for a shard that has lost its majority, otherwise null. */
+  readonly lossOf: (shard: ShardId) => ServiceError | null;
+  readonly clock: () => number;
+  readonly wallClock: () => number;
+  readonly random: () => number;
+  readonly timers: Timers;
+}
+
+/** Frozen states of all shards that were current at one moment. */
+export interface Cut {
+  /** Names the states in requests to their holders. */
+  readonly id: string;
+  readonly takenAtMs: number;
+  readonly shards: readonly ShardCut[];
+  /** The node that has the state of each shard. */
+  readonly holders: ReadonlyMap<ShardId, NodeId>;
+}
+
+/**
+ * The longest pause of writes in each attempt. The next entry applies after an attempt for which
+ * the pause was too short. Without the longer ones, a cluster with slow disks or distant nodes
+ * could never be backed up while clients write.
+ */
+const holdsMs = [80, 80, 80, 80, 80, 80, 80, 80, 160, 320, 640] as const;
+const holdMsMax = 1000;
+/** Time after which no further attempt begins. */
+const patienceMs = 20_000;
+/** Time that a request and its answer may take, besides what the holder waits for. */
+export const travelMs = 2000;
+/** Minimum time between two attempts, so that the held writes are done before the next pause. */
+const restMs = 200;
+
+/**
+ * Makes a cut of these shards. The caller must pass it to `closeCut`. Throws a ServiceError if no
+ * attempt succeeds, or the reason of `signal`.
+ */
+export async function makeCut(
+  options: CutOptions,
+  backupId: string,
+  shards: readonly ShardId[],
+  signal: AbortSignal,
+): Promise<Cut> {
+  const { clock, lossOf, random, timers } = options;
+  const deadlineMs = clock() + patienceMs;
+  for (let attempt = 0, lates = 0; ; attempt++) {
+    signal.throwIfAborted();
+    const loss = shards.map(lossOf).find((each) => each !== null);
+    if (loss !== undefined) {
+      throw loss;
+    }
+    const holdMs = holdsMs[lates] ?? holdMsMax;
+    const result = await tryCut(options, `${backupId}/${attempt}`, shards, holdMs);
+    if (!("reason" in result)) {
+      return result;
+    }
+    if (result.reason === "disk_full" || clock() >= deadlineMs) {
+      throw errorOf(result);
+    }
+    lates += result.reason === "late" ? 1 : 0;
+    await pause(timers, Math.max(restMs, holdMs) * (1 + random()));
+  }
+}
+
+/** Tells the holders to free their states. A holder that does not hear it frees them later. */
+export function closeCut({ ask }: CutOptions, { id, holders }: Pick<Cut, "id" | "holders">): void {
+  for (const node of new Set(holders.values())) {
+    void ask(node, { type: "close", id }, travelMs);
+  }
+}
+
+/** Returns the setback that an unexpected answer of a node means. */
+export function setbackOf(node: NodeId, answer: BackupAnswer | null): Setback {
+  return answer?.type === "miss" ? { ...answer, node } : { reason: "silent", node, shard: null };
+}
+
+async function tryCut(
+  options: CutOptions,
+  id: string,
+  shards: readonly ShardId[],
+  holdMs: number,
+): Promise<Cut | Setback> {
+  const { ask, leaderOf, wallClock } = options;
+  const holders = new Map<ShardId, NodeId>();
+  for (const shard of shards) {
+    const leader = leaderOf(shard);
+    if (leader === null) {
+      return { reason: "not_leader", node: null, shard };
+    }
+    holders.set(shard, leader);
+  }
+  const nodes = [...new Set(holders.values())];
+  const cuts: ShardCut[] = [];
+  const hold = async (node: NodeId): Promise<Setback | null> => {
+    const led = shards.filter((shard) => holders.get(shard) === node);
+    const answer = await ask(node, { type: "hold", id, shards: led, holdMs }, holdMs + travelMs);
+    cuts.push(...(answer?.type === "held" ? answer.cuts : []));
+    return answer?.type === "held" ? null : setbackOf(node, answer);
+  };
+  const confirm = async (node: NodeId): Promise<Setback | null> => {
+    const answer = await ask(node, { type: "confirm", id }, confirmMs + travelMs);
+    return answer?.type === "ok" ? null : setbackOf(node, answer);
+  };
+  const unheld = await firstSetback(nodes.map(hold));
+  // This is the moment: every state is frozen, and none is confirmed yet.
+  const takenAtMs = Math.floor(wallClock());
+  const setback = unheld ?? (await firstSetback(nodes.map(confirm)));
+  if (setback !== null) {
+    closeCut(options, { id, holders });
+    return setback;
+  }
+  return { id, takenAtMs, shards: cuts.sort((a, b) => a.shard - b.shard), holders };
+}
+
+/** Resolves to the first setback at once, or to null when all steps have succeeded. */
+function firstSetback(steps: readonly Promise<Setback | null>[]): Promise<Setback | null> {
+  const all = Promise.all(steps).then((results) => results.find((each) => each !== null) ?? null);
+  return Promise.race(steps.map(async (step) => (await step) ?? all));
+}

@@ -1,0 +1,52 @@
+import type { NodeId, ShardId } from "../../cluster/types.ts";
+import { ServiceError } from "../api/errors.ts";
+import type { Miss } from "./protocol.ts";
+
+/** Why a step of a backup has failed: a holder's answer, or `silent` if there was none. */
+export interface Setback {
+  readonly reason: Miss["reason"] | "silent";
+  /** Null if the shard has no known leader. */
+  readonly node: NodeId | null;
+  readonly shard: ShardId | null;
+}
+
+const retryAfterMs = 5000;
+
+/** Returns the error of a backup that cannot go on, although a later one may succeed. */
+export function backupFailed(detail: string): ServiceError {
+  return new ServiceError("backup_failed", detail, { retryAfterMs });
+}
+
+/** Returns the error of a backup that has given up after this setback. */
+export function errorOf({ reason, node, shard }: Setback): ServiceError {
+  const options = { retryAfterMs, ...(shard === null ? {} : { shard }) };
+  const failed = (detail: string) => new ServiceError("backup_failed", detail, options);
+  switch (reason) {
+    case "not_leader":
+      return new ServiceError(
+        "no_leader",
+        `shard ${shard} has no steady leader, and a backup needs all shards: see flotilla status`,
+        options,
+      );
+    case "disk_full":
+      return new ServiceError(
+        "disk_full",
+        `the disk of ${node} is nearly full, and a backup keeps it from freeing space: give the node more space, or save the keys with flotilla export`,
+        options,
+      );
+    case "late":
+      return failed(
+        `the cluster is too slow to pause the writes of all shards at one moment, last seen at shard ${shard} on ${node}: try again under less load`,
+      );
+    case "busy":
+      return failed(`${node} serves too many other backups: try again when they have ended`);
+    case "forgotten":
+      return failed(`${node} has restarted or was cut off during the backup: try again`);
+    case "silent":
+      return failed(`${node} has stopped answering during the backup: try again`);
+    case "unreadable":
+      return failed(
+        `${node} cannot read its replica of shard ${shard}: see its log, and let another node lead the shard`,
+      );
+  }
+}

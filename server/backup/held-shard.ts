@@ -1,0 +1,121 @@
+import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
+import type { Replica } from "../../cluster/multiraft/replica.ts";
+import type { ShardId, Term } from "../../cluster/types.ts";
+import type { ShardCut } from "../../storage/backup/records.ts";
+import {
+  accessRecords,
+  dataRecords,
+  type RecordBlock,
+  type ShardRecords,
+} from "../../storage/backup/shard-records.ts";
+import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
+import { MetaStateMachine } from "../../storage/machine/meta-state-machine.ts";
+import { assert } from "../../cluster/assert.ts";
+import { type Miss, miss } from "./protocol.ts";
+
+/** The part of one shard in a cut, on the shard's leader. README.md has the steps. */
+export class HeldShard {
+  readonly shard: ShardId;
+  readonly #multiRaft: MultiRaft;
+  readonly #replica: Replica;
+  readonly #term: Term;
+  #isHeld = true;
+  #frozen: { readonly cut: ShardCut; readonly records: ShardRecords } | null = null;
+  /** The block that was asked for last, which may be asked for again, and the block after it. */
+  #number = -1;
+  #block: Promise<RecordBlock | null> = Promise.resolve(null);
+  #ahead: Promise<RecordBlock | null> | null = null;
+
+  /** Holds back the commands of a replica that leads, until `release`. */
+  constructor(multiRaft: MultiRaft, replica: Replica) {
+    this.shard = replica.shard;
+    this.#multiRaft = multiRaft;
+    this.#replica = replica;
+    this.#term = replica.raft.term;
+    replica.proposals.isHeld = true;
+  }
+
+  /** Waits until the entries in the log are applied, and freezes the state. */
+  async freeze(): Promise<ShardCut | Miss> {
+    const { raft, machine, proposals } = this.#replica;
+    this.#replica.catchUp();
+    if (machine.appliedIndex < raft.lastIndex) {
+      await new Promise((applied) => proposals.wait(this.#term, raft.lastIndex, [applied]));
+    }
+    if (!this.#isHeld) {
+      return miss("late", this.shard);
+    }
+    if (!this.#leads) {
+      return miss("not_leader", this.shard);
+    }
+    const { appliedIndex, revision, digest } = machine;
+    const cut = { shard: this.shard, appliedIndex, revision, digest };
+    this.#frozen = { cut, records: recordsOf(this.#replica) };
+    return cut;
+  }
+
+  /** Lets the commands continue. Can be called again. */
+  release(): void {
+    if (this.#isHeld) {
+      this.#isHeld = false;
+      this.#replica.proposals.isHeld = false;
+      this.#multiRaft.wake(this.shard);
+    }
+  }
+
+  /**
+   * Resolves to null if the frozen state was the state of the shard at the time of the call. That
+   * is so if the log has no later entry now, and a quorum then confirms that no other node has led
+   * the shard. So commands need not wait for the quorum.
+   */
+  async confirm(): Promise<Miss | null> {
+    if (this.#replica.raft.lastIndex !== this.#frozen?.cut.appliedIndex) {
+      return miss(this.#leads ? "late" : "not_leader", this.shard);
+    }
+    const isRead = await new Promise<boolean>((resolve) => {
+      if (this.#multiRaft.read(this.shard, (outcome) => resolve(outcome === "ready")) !== null) {
+        resolve(false);
+      }
+    });
+    return isRead && this.#leads ? null : miss("not_leader", this.shard);
+  }
+
+  /**
+   * Returns the block with this number, and begins to read the next one. Returns null unless the
+   * number is that of the last call or the one after it.
+   */
+  pull(number: number): Promise<RecordBlock | null> | null {
+    const records = this.#frozen?.records;
+    if (records !== undefined && number === this.#number + 1) {
+      this.#number = number;
+      this.#block = this.#ahead ?? records.next();
+      this.#ahead = this.#block.then(() => records.next());
+      // The next call gets the error.
+      this.#ahead.catch(() => {});
+    }
+    return number === this.#number ? this.#block : null;
+  }
+
+  /** Releases the shard and frees its frozen state. Never rejects. */
+  async close(): Promise<void> {
+    this.release();
+    const frozen = this.#frozen;
+    this.#frozen = null;
+    // An error here has stopped the database, and the node reports that.
+    await frozen?.records.close().catch(() => {});
+  }
+
+  /** Whether this replica has led the shard ever since the hold began. */
+  get #leads(): boolean {
+    const { raft, isStopped, takesPart } = this.#replica;
+    return raft.isLeader && raft.term === this.#term && takesPart && !isStopped;
+  }
+}
+
+function recordsOf({ machine }: Replica): ShardRecords {
+  if (machine instanceof MetaStateMachine) {
+    return accessRecords(machine.access);
+  }
+  assert(machine instanceof KvStateMachine, "a shard has an unknown state machine");
+  return dataRecords(machine.freeze(), machine.digest);
+}

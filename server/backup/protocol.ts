@@ -1,0 +1,83 @@
+import { ShardId } from "../../cluster/types.ts";
+import { countFields, type ShardCut, shardCutField } from "../../storage/backup/records.ts";
+import type { RecordBlock } from "../../storage/backup/shard-records.ts";
+import * as field from "../../storage/codec/fields.ts";
+
+/** What the coordinator of a backup asks of a holder. `id` names one attempt to make a cut. */
+export type BackupRequest = { readonly id: string } & (
+  | /** Hold back the writes of these shards for at most `holdMs`, and freeze their states. */
+    { readonly type: "hold"; readonly shards: readonly ShardId[]; readonly holdMs: number }
+    /** Let the writes continue, and confirm that the frozen states were current until now. */
+  | { readonly type: "confirm" }
+  /** Send the block with this number, counted from 0 in each shard. Can be repeated. */
+  | { readonly type: "pull"; readonly shard: ShardId; readonly block: number }
+  /** Keep the frozen states for some more time. */
+  | { readonly type: "keep" }
+  | { readonly type: "close" }
+);
+
+/**
+ * Reasons why a holder cannot do what was asked. The position is part of the format: only append.
+ * - `not_leader`: the holder does not lead the shard, or has not led it all the time.
+ * - `late`: the hold has ended too early.
+ * - `busy`: the holder serves too many other backups.
+ * - `forgotten`: the holder has no frozen states for this attempt, for example after a restart.
+ */
+const missReasons = ["not_leader", "late", "busy", "forgotten", "disk_full", "unreadable"] as const;
+
+/** The answer of a holder that cannot do what was asked. */
+export interface Miss {
+  readonly type: "miss";
+  readonly reason: (typeof missReasons)[number];
+  readonly shard: ShardId | null;
+}
+
+/** The answer to a `BackupRequest`. */
+export type BackupAnswer =
+  | { readonly type: "ok" }
+  | { readonly type: "held"; readonly cuts: readonly ShardCut[] }
+  /** Null: the shard has no more records. */
+  | { readonly type: "pulled"; readonly block: RecordBlock | null }
+  | Miss;
+
+/** Returns the answer for a reason. */
+export function miss(reason: Miss["reason"], shard: ShardId | null = null): Miss {
+  return { type: "miss", reason, shard };
+}
+
+const { bytes, list, optional, struct, text: id, uint } = field;
+const shard = field.checked(uint, ShardId);
+
+/** The binary form of a request. */
+export const requestField: field.Field<BackupRequest> = field.union<BackupRequest>(
+  "request for a backup",
+  {
+    hold: { code: 1, fields: { id, shards: list(shard), holdMs: uint } },
+    confirm: { code: 2, fields: { id } },
+    pull: { code: 3, fields: { id, shard, block: uint } },
+    keep: { code: 4, fields: { id } },
+    close: { code: 5, fields: { id } },
+  },
+);
+
+const block = struct<RecordBlock>({ bytes, counts: struct(countFields) });
+
+/** The binary form of an answer. */
+export const answerField: field.Field<BackupAnswer> = field.union<BackupAnswer>(
+  "answer for a backup",
+  {
+    ok: { code: 1, fields: {} },
+    held: { code: 2, fields: { cuts: list(shardCutField) } },
+    pulled: { code: 3, fields: { block: optional(block) } },
+    miss: {
+      code: 4,
+      fields: { reason: field.oneOf("reason", missReasons), shard: optional(shard) },
+    },
+  },
+);
+
+/** Time after which a holder frees the states of a coordinator that has sent nothing. */
+export const leaseMs = 30_000;
+
+/** Maximum time that a holder waits for a quorum to confirm that it leads. */
+export const confirmMs = 2000;

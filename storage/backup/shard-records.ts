@@ -1,0 +1,197 @@
+import type { AccessState } from "../commands/access.ts";
+import { StoreFailure } from "../disk/failure.ts";
+import { decodeAnswer } from "../machine/kept-answers.ts";
+import {
+  decodeKeyDeadline,
+  decodeStoredRecord,
+  groupOf,
+  hasOwnDeadline,
+  type StoredRecord,
+} from "../machine/key-table.ts";
+import { decodeStoredGroup, groupNameIn } from "../machine/ttl-groups.ts";
+import { StateDigest } from "../state/digest.ts";
+import type { FrozenState } from "../state/frozen-state.ts";
+import type { StateRow } from "../state/state-scan.ts";
+import { stateTable } from "../state/state-tables.ts";
+import {
+  type BackupRecord,
+  blockBytes,
+  countRecord,
+  noRecords,
+  type RecordCounts,
+  RecordWriter,
+} from "./records.ts";
+
+/** Some encoded records, and their numbers. */
+export interface RecordBlock {
+  readonly bytes: Uint8Array;
+  readonly counts: RecordCounts;
+}
+
+/** The records of one shard at one moment. */
+export interface ShardRecords {
+  /** Returns the next block, or null after the last. Calls must not overlap. */
+  next(): Promise<RecordBlock | null>;
+  /** Frees the state. Must be called, also after the last block. */
+  close(): Promise<void>;
+}
+
+/** Returns the records of the meta shard. */
+export function accessRecords({ isOn, epoch, roles, users }: AccessState): ShardRecords {
+  const records: BackupRecord[] = [
+    { type: "access", isOn, epoch },
+    ...[...roles.values()].map((role) => ({ type: "role", role }) as const),
+    ...[...users.values()].map((user) => ({ type: "user", user }) as const),
+  ];
+  return inBlocks([records], () => Promise.resolve());
+}
+
+/**
+ * Returns the records of a data shard. `next` rejects with a StoreFailure if a row does not match
+ * its seal, or if all rows together do not match `digest`.
+ */
+export function dataRecords(state: FrozenState, digest: string): ShardRecords {
+  return inBlocks(recordsOf(state, digest), () => state.close());
+}
+
+/** Number of rows per read. Requests wait while the event loop handles them. */
+const rowsPerStep = 500;
+
+const copiedTables: readonly number[] = [
+  stateTable.groups,
+  stateTable.keys,
+  stateTable.deadlines,
+  stateTable.answers,
+];
+
+async function* recordsOf(state: FrozenState, expected: string): AsyncGenerator<BackupRecord[]> {
+  const digest = new StateDigest();
+  for await (const rows of rowsOf(state, stateTable.groups, digest)) {
+    yield rows.map(({ key, body }) => {
+      const { ttlMs, remainingMs } = decodeStoredGroup(body);
+      return { type: "group", name: key, ttlMs, remainingMs };
+    });
+  }
+  yield* keysOf(state, digest);
+  for await (const rows of rowsOf(state, stateTable.answers, digest)) {
+    yield rows.map(({ key, body }) => {
+      const { resource, client, fingerprint, outcome } = decodeAnswer(body);
+      return { type: "answer", name: key, resource, client, fingerprint, outcome };
+    });
+  }
+  // The digest also covers the rows that a backup leaves out.
+  for (const table of Object.values(stateTable).filter((each) => !copiedTables.includes(each))) {
+    for await (const _rows of rowsOf(state, table, digest)) {
+      yield [];
+    }
+  }
+  if (digest.toString() !== expected) {
+    throw new StoreFailure("corrupt", "the rows of the shard do not match its digest");
+  }
+}
+
+/** Joins keys and deadlines. Both tables have the same order, and each deadline has its key. */
+async function* keysOf(state: FrozenState, digest: StateDigest): AsyncGenerator<BackupRecord[]> {
+  const scan = state.scan(stateTable.deadlines, digest);
+  try {
+    let deadlines: readonly StateRow[] = [];
+    let at = 0;
+    for await (const rows of rowsOf(state, stateTable.keys, digest)) {
+      const records: BackupRecord[] = [];
+      for (const { key, body } of rows) {
+        const stored = decodeStoredRecord(body);
+        let remainingMs: number | null = null;
+        if (hasOwnDeadline(stored)) {
+          if (at === deadlines.length) {
+            deadlines = await scan.next(rowsPerStep);
+            at = 0;
+          }
+          remainingMs = remainingOf(key, deadlines[at++]);
+        }
+        records.push(keyRecord(state, key, stored, remainingMs));
+      }
+      yield records;
+    }
+  } finally {
+    await scan.close();
+  }
+}
+
+function remainingOf(key: Uint8Array, deadline: StateRow | undefined): number {
+  if (deadline === undefined || Buffer.compare(deadline.key, key) !== 0) {
+    throw new StoreFailure("corrupt", "the deadlines of the shard do not match its keys");
+  }
+  return decodeKeyDeadline(deadline.body).remainingMs;
+}
+
+function keyRecord(
+  state: FrozenState,
+  key: Uint8Array,
+  stored: StoredRecord,
+  remainingMs: number | null,
+): BackupRecord {
+  const { value, contentType, version, createRevision, modRevision } = stored;
+  const id = groupOf(stored);
+  const group = id === null ? null : groupNameIn(state, id);
+  if (id !== null && group === null) {
+    throw new StoreFailure("corrupt", "a key of the shard is in a TTL group that does not exist");
+  }
+  const ttlMs = id === null ? stored.ttlMs : null;
+  return {
+    type: "key",
+    key,
+    value,
+    contentType,
+    version,
+    createRevision,
+    modRevision,
+    ttlMs,
+    remainingMs,
+    group,
+  };
+}
+
+async function* rowsOf(
+  state: FrozenState,
+  table: number,
+  digest: StateDigest,
+): AsyncGenerator<readonly StateRow[]> {
+  const scan = state.scan(table, digest);
+  try {
+    let rows = await scan.next(rowsPerStep);
+    for (; rows.length > 0; rows = await scan.next(rowsPerStep)) {
+      yield rows;
+    }
+  } finally {
+    await scan.close();
+  }
+}
+
+type Steps = AsyncIterable<readonly BackupRecord[]> | Iterable<readonly BackupRecord[]>;
+
+function inBlocks(steps: Steps, free: () => Promise<void>): ShardRecords {
+  const blocks = blocksOf(steps);
+  return {
+    next: async () => (await blocks.next()).value,
+    close: () => blocks.return(null).then(free, free),
+  };
+}
+
+async function* blocksOf(steps: Steps): AsyncGenerator<RecordBlock, null> {
+  const writer = new RecordWriter();
+  let counts = { ...noRecords };
+  for await (const records of steps) {
+    for (const record of records) {
+      writer.add(record);
+      countRecord(counts, record);
+      if (writer.length >= blockBytes) {
+        yield { bytes: writer.take(), counts };
+        counts = { ...noRecords };
+      }
+    }
+  }
+  if (writer.length > 0) {
+    yield { bytes: writer.take(), counts };
+  }
+  return null;
+}
