@@ -130,6 +130,7 @@ const dependencyPlaces: Readonly<Record<string, string>> = {
   "csv-parse": "client/cli/transfer/csv.ts",
   "@clack/prompts": "client/cli/",
   "@bomb.sh/tab": "client/cli/main.ts",
+  "@aws-sdk/client-s3": "storage/backup/s3-",
   level: "storage/",
   "classic-level": "storage/",
   "@grpc/grpc-js": "cluster/transport/",

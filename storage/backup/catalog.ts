@@ -102,10 +102,10 @@ export async function deleteBackup(target: Target, signal?: AbortSignal): Promis
       throw error;
     }
   });
-  await target.remove(manifestFile);
+  await target.remove(manifestFile, signal);
   for (const name of (await target.list(signal))?.files.filter(isLeftover) ?? []) {
     signal?.throwIfAborted();
-    await target.remove(name);
+    await target.remove(name, signal);
   }
   await target.prune();
 }

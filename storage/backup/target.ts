@@ -25,7 +25,7 @@ export interface Target {
    */
   publish(file: string, content: Uint8Array): Promise<void>;
   /** Deletes a file durably, if it exists. */
-  remove(file: string): Promise<void>;
+  remove(file: string, signal?: AbortSignal): Promise<void>;
   /** Deletes the target itself if it is empty. */
   prune(): Promise<void>;
 }

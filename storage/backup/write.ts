@@ -29,6 +29,8 @@ export interface WriteOptions {
 
 /** Small enough for every file system, and for the 10,000 parts of an upload to S3. */
 const defaultFileBytes = 1024 * 1024 * 1024;
+/** Time limit for deleting files from a target that may be unreachable. */
+const cleanUpMs = 5000;
 
 /**
  * Stores a stream of encoded records (see `encodeRecords`) as a backup. When it resolves, the
@@ -68,9 +70,10 @@ function taken(target: Target): BackupError {
 
 /** Deletes files that belong to no backup. Gives up quietly, because they only waste space. */
 async function removeAll(target: Target, names: readonly string[]): Promise<void> {
+  const signal = AbortSignal.timeout(cleanUpMs);
   try {
     for (const name of names) {
-      await target.remove(name);
+      await target.remove(name, signal);
     }
   } catch {
     // The next backup to this target deletes them, and so does `deleteBackup`.

@@ -1,0 +1,228 @@
+import { createHash } from "node:crypto";
+import {
+  AbortMultipartUploadCommand,
+  CompleteMultipartUploadCommand,
+  CreateMultipartUploadCommand,
+  DeleteObjectCommand,
+  GetObjectCommand,
+  ListObjectsV2Command,
+  PutObjectCommand,
+  UploadPartCommand,
+  type CompletedPart,
+  type S3Client,
+} from "@aws-sdk/client-s3";
+import { inPieces } from "./chunk-queue.ts";
+import { BackupError } from "./failure.ts";
+import { s3CauseOf, type S3Failure } from "./s3-client.ts";
+import { pathOf, type Listing, type Target } from "./target.ts";
+
+/** Size of the parts of an upload. One part is sent while the next one is collected. */
+const partBytes = 8 * 1024 * 1024;
+/** Number of times that a download continues without receiving anything. */
+const resumesMax = 3;
+/** Time limit for cancelling an upload, which often follows an outage. */
+const cancelMs = 5000;
+
+/** The objects of a bucket whose keys begin with a path. */
+export class S3Target implements Target {
+  readonly name: string;
+  readonly #client: S3Client;
+  readonly #bucket: string;
+  /** Empty, or ends with a slash. */
+  readonly #prefix: string;
+
+  constructor(client: S3Client, bucket: string, prefix: string) {
+    this.name = `s3://${bucket}/${prefix}`.slice(0, -1);
+    this.#client = client;
+    this.#bucket = bucket;
+    this.#prefix = prefix;
+  }
+
+  below(folder: string): Target {
+    return new S3Target(this.#client, this.#bucket, `${this.#prefix}${folder}/`);
+  }
+
+  async list(signal?: AbortSignal): Promise<Listing | null> {
+    const [files, folders] = [new Set<string>(), new Set<string>()];
+    const where = { Bucket: this.#bucket, Prefix: this.#prefix, Delimiter: "/" };
+    const start = this.#prefix.length;
+    let token: string | undefined;
+    do {
+      const page = await this.#client
+        .send(new ListObjectsV2Command({ ...where, ContinuationToken: token }), until(signal))
+        .catch(fail(this.name, "read", signal));
+      page.Contents?.forEach(({ Key = "" }) => files.add(Key.slice(start)));
+      page.CommonPrefixes?.forEach(({ Prefix = "" }) => folders.add(Prefix.slice(start, -1)));
+      token = page.IsTruncated === true ? page.NextContinuationToken : undefined;
+    } while (token !== undefined);
+    return files.size + folders.size === 0 ? null : { files: [...files], folders: [...folders] };
+  }
+
+  /** Continues a download whose connection breaks, as it does when the reader pauses for long. */
+  async *read(file: string, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
+    const failed = fail(pathOf(this, file), "read", signal);
+    let offset = 0;
+    for (let resumes = 0; ; resumes++) {
+      const range = offset === 0 ? {} : { Range: `bytes=${offset}-` };
+      const { Body, ContentLength = Infinity } = await this.#client
+        .send(new GetObjectCommand({ ...this.#object(file), ...range }), until(signal))
+        .catch(failed);
+      const end = offset + ContentLength;
+      try {
+        for await (const chunk of Body as AsyncIterable<Uint8Array>) {
+          offset += chunk.length;
+          resumes = 0;
+          yield chunk;
+        }
+        return;
+      } catch (error) {
+        if (offset === end) {
+          return;
+        }
+        if (resumes === resumesMax || signal?.aborted === true) {
+          failed(error);
+        }
+      }
+    }
+  }
+
+  async write(
+    file: string,
+    chunks: AsyncIterable<Uint8Array>,
+    signal?: AbortSignal,
+  ): Promise<void> {
+    const failed = fail(pathOf(this, file), "written", signal);
+    const pieces = inPieces(chunks, partBytes);
+    try {
+      const next = await pieces.next();
+      const first = next.done === true ? Buffer.alloc(0) : next.value;
+      if (first.length < partBytes) {
+        const put = new PutObjectCommand({ ...this.#object(file), ...bodyOf(first) });
+        await this.#client.send(put, until(signal)).catch(failed);
+      } else {
+        await this.#upload(file, first, pieces, signal);
+      }
+    } finally {
+      await pieces.return(undefined);
+    }
+  }
+
+  async publish(file: string, content: Uint8Array): Promise<void> {
+    const path = pathOf(this, file);
+    const put = { ...this.#object(file), ...bodyOf(content), IfNoneMatch: "*" };
+    try {
+      await this.#client.send(new PutObjectCommand(put));
+    } catch (error) {
+      const { httpStatusCode: status = 500, attempts = 1 } = (error as S3Failure).$metadata ?? {};
+      const isRefused = (status < 500 || status === 501) && attempts === 1;
+      if (isRefused && status !== 409 && status !== 412) {
+        fail(path, "written")(error);
+      }
+      // An attempt whose answer was lost may have stored the object.
+      const isOwn = await this.#holds(file, content);
+      if (isOwn === false || (isOwn === null && isRefused)) {
+        throw new BackupError("exists", `${path} exists`, error);
+      }
+      if (isOwn === null) {
+        throw new BackupError(
+          "unknown",
+          `${path} may have been written: ${s3CauseOf(error)}`,
+          error,
+        );
+      }
+    }
+  }
+
+  async remove(file: string, signal?: AbortSignal): Promise<void> {
+    await this.#client
+      .send(new DeleteObjectCommand(this.#object(file)), until(signal))
+      .catch(fail(pathOf(this, file), "deleted", signal));
+  }
+
+  /** Does nothing, because a path exists only through its objects. */
+  prune(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  #object(file: string): { readonly Bucket: string; readonly Key: string } {
+    return { Bucket: this.#bucket, Key: `${this.#prefix}${file}` };
+  }
+
+  /** Returns whether a file has this content, or null if it is missing or cannot be read. */
+  async #holds(file: string, content: Uint8Array): Promise<boolean | null> {
+    let offset = 0;
+    try {
+      for await (const chunk of this.read(file)) {
+        if (Buffer.compare(chunk, content.subarray(offset, (offset += chunk.length))) !== 0) {
+          return false;
+        }
+      }
+    } catch {
+      return null;
+    }
+    return offset === content.length;
+  }
+
+  /** Stores an object in several parts. It becomes visible only with its last request. */
+  async #upload(
+    file: string,
+    first: Buffer,
+    rest: AsyncIterable<Buffer>,
+    signal?: AbortSignal,
+  ): Promise<void> {
+    const client = this.#client;
+    const failed = fail(pathOf(this, file), "written", signal);
+    const { UploadId } = await client
+      .send(new CreateMultipartUploadCommand(this.#object(file)), until(signal))
+      .catch(failed);
+    const upload = { ...this.#object(file), UploadId };
+    const parts: CompletedPart[] = [];
+    const send = (piece: Buffer): Promise<unknown> => {
+      const PartNumber = parts.length + 1;
+      const sent = client
+        .send(new UploadPartCommand({ ...upload, PartNumber, ...bodyOf(piece) }), until(signal))
+        .then(({ ETag }) => parts.push({ PartNumber, ETag }), failed);
+      // A failure is thrown when the next part is ready.
+      sent.catch(() => {});
+      return sent;
+    };
+    let sending = send(first);
+    try {
+      for await (const piece of rest) {
+        await sending;
+        sending = send(piece);
+      }
+      await sending;
+      const complete = { ...upload, MultipartUpload: { Parts: parts } };
+      await client.send(new CompleteMultipartUploadCommand(complete), until(signal)).catch(failed);
+    } catch (error) {
+      await sending.catch(() => {});
+      // If this fails too, the parts stay invisible until a lifecycle rule deletes them.
+      await client
+        .send(new AbortMultipartUploadCommand(upload), until(AbortSignal.timeout(cancelMs)))
+        .catch(() => {});
+      throw error;
+    }
+  }
+}
+
+function bodyOf(Body: Uint8Array): { readonly Body: Uint8Array; readonly ContentMD5: string } {
+  return { Body, ContentMD5: createHash("md5").update(Body).digest("base64") };
+}
+
+function until(signal: AbortSignal | undefined): { readonly abortSignal?: AbortSignal } {
+  return signal === undefined ? {} : { abortSignal: signal };
+}
+
+/** Returns a function that throws an error of the library as a `BackupError`. */
+function fail(
+  path: string,
+  action: "read" | "written" | "deleted",
+  signal?: AbortSignal,
+): (error: unknown) => never {
+  return (error) => {
+    signal?.throwIfAborted();
+    const code = action === "read" && (error as Error).name === "NoSuchKey" ? "missing" : "target";
+    throw new BackupError(code, `${path} cannot be ${action}: ${s3CauseOf(error)}`, error);
+  };
+}
