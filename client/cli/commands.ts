@@ -275,6 +275,30 @@ const clusterCommands: readonly CommandDescription[] = [
   },
 ];
 
+/** The option of all commands that read or write a backup. */
+const keyFileOption = {
+  "--key-file <file>": "key of an encrypted backup; `openssl rand -hex 32` prints a new one",
+};
+
+const backupCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
+  {
+    usage: "backup <target>",
+    summary: "save one moment of the whole cluster in a directory or in s3://bucket/path",
+    group: "Cluster",
+    options: keyFileOption,
+    examples: ["flotilla backup backups/monday"],
+    load: async () => (await import("./backup/take.ts")).backup,
+  },
+  {
+    usage: "verify <target>",
+    summary: "check every byte of a backup and show what it contains; needs no cluster",
+    group: "Cluster",
+    options: keyFileOption,
+    examples: ["flotilla verify backups/monday", "flotilla verify backups/monday -o json"],
+    loadLocal: async () => (await import("./backup/verify.ts")).verify,
+  },
+];
+
 const dryRunOption = { "--dry-run": "only show what would move" };
 
 const changeCommands: readonly CommandDescription[] = [
@@ -436,6 +460,7 @@ export const commands: readonly (CommandDescription | LocalCommandDescription)[]
   ...coordinationCommands,
   ...queueCommands,
   ...clusterCommands,
+  ...backupCommands,
   ...changeCommands,
   ...accessCommands,
   ...localCommands,
