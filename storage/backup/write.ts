@@ -23,7 +23,7 @@ export interface WriteOptions {
   readonly signal?: AbortSignal | undefined;
   /** Receives the number of keys in each chunk. */
   readonly onKeys?: (count: number) => void;
-  /** Size after which the next data file begins. */
+  /** Size of the blocks after which the next data file begins. */
   readonly fileBytes?: number;
 }
 
@@ -170,7 +170,8 @@ class BackupWriter {
         let bytes = dataFileMark.length;
         const content = async function* (): AsyncGenerator<Uint8Array> {
           yield dataFileMark;
-          for (; next.done !== true && bytes < fileBytes; next = await blocks.next()) {
+          const full = bytes + fileBytes;
+          for (; next.done !== true && bytes < full; next = await blocks.next()) {
             hash.update(next.value);
             bytes += next.value.length;
             yield next.value;

@@ -1,9 +1,12 @@
+import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { Revision } from "../../cluster/types.ts";
 import type { BackupKey } from "../../storage/backup/encryption.ts";
-import { readBackup } from "../../storage/backup/read.ts";
+import type { BackupError } from "../../storage/backup/failure.ts";
+import { readBackup, verifyBackup } from "../../storage/backup/read.ts";
 import { encodeRecords, type BackupRecord } from "../../storage/backup/records.ts";
 import type { Target } from "../../storage/backup/target.ts";
+import { writeBackup } from "../../storage/backup/write.ts";
 
 /** Returns the records of a backup. Its values are repeatable, and cannot be compressed. */
 export function sampleRecords(keys: number, valueBytes = 8, backupId = "b1"): BackupRecord[] {
@@ -48,4 +51,44 @@ export async function recordsOf(target: Target, key?: BackupKey): Promise<Backup
     records.push(...batch.records);
   }
   return records;
+}
+
+/** Yields a stream with values of 100 kB, and runs `action` before the key with the number `at`. */
+export function streamWith(keys: number, at: number, action: () => unknown): AsyncGenerator<Uint8Array> {
+  async function* records(): AsyncGenerator<BackupRecord> {
+    for (const [place, record] of sampleRecords(keys, 100_000).entries()) {
+      if (place === at + 2) {
+        await action();
+      }
+      yield record;
+    }
+  }
+  return encodeRecords(records());
+}
+
+/** Lets four writers publish at the same moment, and checks that exactly one backup results. */
+export async function raceWriters(target: Target): Promise<void> {
+  const ids = ["a", "b", "c", "d"];
+  const all = Promise.withResolvers<void>();
+  let waiting = 0;
+  const publish = target.publish.bind(target);
+  target.publish = async (file, content) => {
+    if (++waiting === ids.length) {
+      all.resolve();
+    }
+    await all.promise;
+    await publish(file, content);
+  };
+  const results = await Promise.all(
+    ids.map((id) =>
+      writeBackup(target, sampleStream(3, 8, id)).then(
+        () => id,
+        (error: BackupError) => error.code,
+      ),
+    ),
+  );
+  const manifest = await verifyBackup(target);
+  assert.deepEqual(results, ids.map((id) => (id === manifest.backup_id ? id : "exists")));
+  const names = [...manifest.files.map(({ name }) => name), "manifest.json"];
+  assert.deepEqual((await target.list())?.files.toSorted(), names);
 }

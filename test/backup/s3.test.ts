@@ -1,0 +1,131 @@
+import assert from "node:assert/strict";
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { test } from "node:test";
+import { CreateBucketCommand, ListMultipartUploadsCommand, PutObjectCommand } from "@aws-sdk/client-s3";
+import { deleteBackup, listBackups } from "../../storage/backup/catalog.ts";
+import { openTarget } from "../../storage/backup/open-target.ts";
+import { verifyBackup } from "../../storage/backup/read.ts";
+import { createS3Client } from "../../storage/backup/s3-client.ts";
+import { writeBackup } from "../../storage/backup/write.ts";
+import { eventually } from "../support/eventually.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+import { raceWriters, recordsOf, sampleRecords, sampleStream, streamWith } from "./sample.ts";
+import { credentials, startGateway, startSeaweed, withoutSeaweed } from "./seaweed.ts";
+
+/** Replaces all settings of the AWS library, so that it knows nothing but the test's server. */
+function configure(folder: string, settings: Readonly<Record<string, string>>): void {
+  for (const name of Object.keys(process.env).filter((each) => each.startsWith("AWS_"))) {
+    Reflect.deleteProperty(process.env, name);
+  }
+  Object.assign(process.env, {
+    AWS_EC2_METADATA_DISABLED: "true",
+    AWS_CONFIG_FILE: join(folder, "config"),
+    AWS_SHARED_CREDENTIALS_FILE: join(folder, "credentials"),
+    AWS_MAX_ATTEMPTS: "3",
+    ...settings,
+  });
+}
+
+test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
+  const gateway = await startGateway(context, await startSeaweed(context));
+  const folder = await temporaryDirectory(context);
+  const variables = {
+    AWS_ENDPOINT_URL: gateway.url,
+    AWS_ACCESS_KEY_ID: credentials.accessKey,
+    AWS_SECRET_ACCESS_KEY: credentials.secretKey,
+  };
+  const Bucket = "backups";
+  configure(folder, variables);
+  const client = await createS3Client();
+  const put = (Key: string) => client.send(new PutObjectCommand({ Bucket, Key, Body: "x" }));
+  await eventually("a bucket", 120_000, () => client.send(new CreateBucketCommand({ Bucket })));
+  const root = await openTarget(`s3://${Bucket}/flotilla`);
+  await eventually("a volume", 120_000, () => writeBackup(root.below("first"), sampleStream(1)));
+  const count = (pattern: RegExp) => gateway.requests.filter((line) => pattern.test(line)).length;
+  context.beforeEach(() => {
+    configure(folder, variables);
+    gateway.decide = () => "pass";
+    gateway.requests.length = 0;
+  });
+
+  await context.test("a large backup is uploaded in parts, through a short outage", async () => {
+    const target = root.below("große Sicherung + 1%");
+    const key = { secret: Buffer.alloc(32, 1), source: "key" };
+    gateway.decide = (line) => (/partNumber=2/.test(line) && count(/partNumber=2/) < 3 ? "refuse" : "pass");
+    await writeBackup(target, sampleStream(180, 100_000), { key });
+    assert.deepEqual([count(/partNumber=1/), count(/partNumber=2/), count(/partNumber=3/)], [1, 3, 1]);
+    gateway.decide = (line) => (/^GET .*data-/.test(line) && count(/^GET .*data-/) < 7 ? "cut" : "pass");
+    assert.deepEqual(await recordsOf(target, key), sampleRecords(180, 100_000));
+    assert.equal(count(/^GET .*data-/), 7);
+    await deleteBackup(target);
+    assert.deepEqual((await target.list())?.files ?? [], []);
+  });
+
+  await context.test("a long outage leaves no backup, and a second try works", async () => {
+    const target = root.below("outage");
+    gateway.decide = () => (count(/partNumber=2/) > 0 ? "refuse" : "pass");
+    await assert.rejects(writeBackup(target, sampleStream(100, 100_000)), {
+      code: "target",
+      message: /outage\/data-\S+ cannot be written: the S3 server cannot be reached/,
+    });
+    gateway.decide = () => "pass";
+    await assert.rejects(verifyBackup(target), { code: "missing" });
+    await writeBackup(target, sampleStream(3));
+    assert.equal((await verifyBackup(target)).counts.keys, 3);
+  });
+
+  await context.test("an interrupted upload is cancelled", async () => {
+    const stop = new AbortController();
+    const stream = streamWith(130, 120, () => stop.abort(new Error("stopped")));
+    await assert.rejects(writeBackup(root.below("stop"), stream, { signal: stop.signal }), /stopped/);
+    const { Uploads = [] } = await client.send(new ListMultipartUploadsCommand({ Bucket }));
+    assert.equal(count(/^POST .*stop.*uploads/), 1);
+    assert.deepEqual(Uploads.filter(({ Key }) => Key?.includes("/stop/")), []);
+  });
+
+  await context.test("a lost answer to the manifest does no harm", async () => {
+    gateway.decide = (line) => (/^PUT .*manifest/.test(line) && count(/^PUT .*manifest/) === 1 ? "lose" : "pass");
+    await writeBackup(root.below("lost"), sampleStream(3));
+    assert.equal(count(/^PUT .*manifest/), 2);
+    gateway.decide = () => (count(/^PUT .*unknown.manifest/) > 0 ? "lose" : "pass");
+    await assert.rejects(writeBackup(root.below("unknown"), sampleStream(3)), { code: "unknown" });
+    gateway.decide = () => "pass";
+    assert.equal((await verifyBackup(root.below("lost"))).counts.keys, 3);
+    assert.equal((await verifyBackup(root.below("unknown"))).counts.keys, 3);
+  });
+
+  await context.test("of several writers, one succeeds", () => raceWriters(root.below("race")));
+
+  await context.test("a backup is found on the second page of a listing", async () => {
+    for (let at = 0; at < 1000; at += 20) {
+      await Promise.all(Array.from({ length: 20 }, (_, more) => put(`many/a${at + more}`)));
+    }
+    const parent = await openTarget(`s3://${Bucket}/many/`);
+    await writeBackup(parent.below("z"), sampleStream(1));
+    assert.deepEqual((await listBackups(parent)).map(({ name }) => name), ["z"]);
+    assert.equal(count(/continuation-token/), 1);
+    assert.equal((await parent.list())?.files.length, 1000);
+  });
+
+  await context.test("a wrong bucket and wrong or missing credentials are named", async () => {
+    const verify = async (text: string) => verifyBackup(await openTarget(text));
+    await assert.rejects(verify("s3://other/a"), { code: "target", message: /NoSuchBucket/ });
+    configure(folder, { ...variables, AWS_SECRET_ACCESS_KEY: "wrong" });
+    await assert.rejects(verify(`${root.name}/first`), /first\/manifest.json .*SignatureDoesNotMatch/);
+    configure(folder, { AWS_ENDPOINT_URL: gateway.url });
+    await assert.rejects(verify(`${root.name}/first`), /Set AWS_ACCESS_KEY_ID/);
+  });
+
+  await context.test("credentials and region can come from a profile", async () => {
+    const own = await temporaryDirectory(context);
+    const secrets = `aws_access_key_id=${credentials.accessKey}\naws_secret_access_key=${credentials.secretKey}`;
+    await writeFile(join(own, "credentials"), `[backup]\n${secrets}\n`);
+    await writeFile(join(own, "config"), "[profile backup]\nregion=eu-west-2\n");
+    // With a host name, the library would put the bucket before it.
+    const endpoint = gateway.url.replace("127.0.0.1", "localhost");
+    configure(own, { AWS_PROFILE: "backup", AWS_ENDPOINT_URL_S3: endpoint });
+    gateway.decide = (_line, { headers }) => (headers.authorization?.includes("/eu-west-2/") ? "pass" : "refuse");
+    assert.equal((await verifyBackup(await openTarget(`${root.name}/first`))).counts.keys, 1);
+  });
+});
