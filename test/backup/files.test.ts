@@ -3,6 +3,7 @@ import { createHash } from "node:crypto";
 import { mkdir, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { Readable } from "node:stream";
+import { buffer } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { gzipSync } from "node:zlib";
 import { deleteBackup, listBackups } from "../../storage/backup/catalog.ts";
@@ -47,7 +48,12 @@ for (const options of [{}, { key }]) {
   const kind = options.key === undefined ? "a plain backup" : "an encrypted backup";
 
   test(`${kind} returns its records, also those that span blocks and files`, async (context) => {
-    const { target, manifest, dataPath } = await stored(context, { ...options, fileBytes: 2e6 }, 3, 1.5e6);
+    const { target, manifest, dataPath } = await stored(
+      context,
+      { ...options, fileBytes: 2e6 },
+      3,
+      1.5e6,
+    );
     assert.equal(manifest.files.length, 3);
     assert.deepEqual(await recordsOf(target, options.key), sampleRecords(3, 1.5e6));
     assert.deepEqual(await verifyBackup(target, options), manifest);
@@ -86,12 +92,11 @@ test("a reader never gets the end of a damaged backup", async (context) => {
 });
 
 test("blocks with right checksums are still checked", async (context) => {
-  const streamOf = async (chunks: AsyncIterable<Uint8Array>) => Buffer.concat(await Array.fromAsync(chunks));
   const cases = [
     [Buffer.alloc(20_000_000), "damaged", /expands to more than 1048576 bytes/],
     [Buffer.of(0, 0, 0, 1, 200), "newer", /-000001 has records that this release does not know/],
-    [await streamOf(encodeRecords(sampleRecords(3).slice(0, -1))), "damaged", /stops before/],
-    [await streamOf(sampleStream(3, 8, "other")), "damaged", /not those that the manifest/],
+    [await buffer(encodeRecords(sampleRecords(3).slice(0, -1))), "damaged", /stops before/],
+    [await buffer(sampleStream(3, 8, "other")), "damaged", /not those that the manifest/],
   ] as const;
   for (const [plain, code, message] of cases) {
     await assert.rejects(verifyBackup(await withBlock(context, plain)), { code, message });
@@ -148,7 +153,7 @@ test("a key file may be written in several ways, but is no password", async (con
 
 test("a stream that fails, ends early or is aborted leaves nothing", async (context) => {
   const target = await emptyTarget(context);
-  const start = await Array.fromAsync(encodeRecords(sampleRecords(40, 1e5).slice(0, -1)));
+  const start = [await buffer(encodeRecords(sampleRecords(40, 1e5).slice(0, -1)))];
   await assert.rejects(writeBackup(target, start), /stops before its last record/);
   await assert.rejects(writeBackup(target, [...start, encodeFailure("no leader")]), /no leader/);
   const stop = new AbortController();
@@ -213,7 +218,16 @@ test("a misspelled address does not become a directory", () => {
   for (const path of ["backups/2026-01-02T03:04", "C:/backups", "./s3:"]) {
     assert.equal(parseTarget(path), null);
   }
-  for (const text of ["", "-", "s3:/b", "s3:b", "s3://", "gs://b", "s3://b/..", "s3://id:secret@b"]) {
+  for (const text of [
+    "",
+    "-",
+    "s3:/b",
+    "s3:b",
+    "s3://",
+    "gs://b",
+    "s3://b/..",
+    "s3://id:secret@b",
+  ]) {
     assert.throws(() => parseTarget(text), { code: "target", message: /^(?!.*secret)/ });
   }
 });

@@ -2,7 +2,11 @@ import assert from "node:assert/strict";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import { CreateBucketCommand, ListMultipartUploadsCommand, PutObjectCommand } from "@aws-sdk/client-s3";
+import {
+  CreateBucketCommand,
+  ListMultipartUploadsCommand,
+  PutObjectCommand,
+} from "@aws-sdk/client-s3";
 import { deleteBackup, listBackups } from "../../storage/backup/catalog.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { verifyBackup } from "../../storage/backup/read.ts";
@@ -52,10 +56,15 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
   await context.test("a large backup is uploaded in parts, through a short outage", async () => {
     const target = root.below("große Sicherung + 1%");
     const key = { secret: Buffer.alloc(32, 1), source: "key" };
-    gateway.decide = (line) => (/partNumber=2/.test(line) && count(/partNumber=2/) < 3 ? "refuse" : "pass");
+    gateway.decide = (line) =>
+      /partNumber=2/.test(line) && count(/partNumber=2/) < 3 ? "refuse" : "pass";
     await writeBackup(target, sampleStream(180, 100_000), { key });
-    assert.deepEqual([count(/partNumber=1/), count(/partNumber=2/), count(/partNumber=3/)], [1, 3, 1]);
-    gateway.decide = (line) => (/^GET .*data-/.test(line) && count(/^GET .*data-/) < 7 ? "cut" : "pass");
+    assert.deepEqual(
+      [count(/partNumber=1/), count(/partNumber=2/), count(/partNumber=3/)],
+      [1, 3, 1],
+    );
+    gateway.decide = (line) =>
+      /^GET .*data-/.test(line) && count(/^GET .*data-/) < 7 ? "cut" : "pass";
     assert.deepEqual(await recordsOf(target, key), sampleRecords(180, 100_000));
     assert.equal(count(/^GET .*data-/), 7);
     await deleteBackup(target);
@@ -78,14 +87,21 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
   await context.test("an interrupted upload is cancelled", async () => {
     const stop = new AbortController();
     const stream = streamWith(130, 120, () => stop.abort(new Error("stopped")));
-    await assert.rejects(writeBackup(root.below("stop"), stream, { signal: stop.signal }), /stopped/);
+    await assert.rejects(
+      writeBackup(root.below("stop"), stream, { signal: stop.signal }),
+      /stopped/,
+    );
     const { Uploads = [] } = await client.send(new ListMultipartUploadsCommand({ Bucket }));
     assert.equal(count(/^POST .*stop.*uploads/), 1);
-    assert.deepEqual(Uploads.filter(({ Key }) => Key?.includes("/stop/")), []);
+    assert.deepEqual(
+      Uploads.filter(({ Key }) => Key?.includes("/stop/")),
+      [],
+    );
   });
 
   await context.test("a lost answer to the manifest does no harm", async () => {
-    gateway.decide = (line) => (/^PUT .*manifest/.test(line) && count(/^PUT .*manifest/) === 1 ? "lose" : "pass");
+    gateway.decide = (line) =>
+      /^PUT .*manifest/.test(line) && count(/^PUT .*manifest/) === 1 ? "lose" : "pass";
     await writeBackup(root.below("lost"), sampleStream(3));
     assert.equal(count(/^PUT .*manifest/), 2);
     gateway.decide = () => (count(/^PUT .*unknown.manifest/) > 0 ? "lose" : "pass");
@@ -103,7 +119,10 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
     }
     const parent = await openTarget(`s3://${Bucket}/many/`);
     await writeBackup(parent.below("z"), sampleStream(1));
-    assert.deepEqual((await listBackups(parent)).map(({ name }) => name), ["z"]);
+    assert.deepEqual(
+      (await listBackups(parent)).map(({ name }) => name),
+      ["z"],
+    );
     assert.equal(count(/continuation-token/), 1);
     assert.equal((await parent.list())?.files.length, 1000);
   });
@@ -112,7 +131,10 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
     const verify = async (text: string) => verifyBackup(await openTarget(text));
     await assert.rejects(verify("s3://other/a"), { code: "target", message: /NoSuchBucket/ });
     configure(folder, { ...variables, AWS_SECRET_ACCESS_KEY: "wrong" });
-    await assert.rejects(verify(`${root.name}/first`), /first\/manifest.json .*SignatureDoesNotMatch/);
+    await assert.rejects(
+      verify(`${root.name}/first`),
+      /first\/manifest.json .*SignatureDoesNotMatch/,
+    );
     configure(folder, { AWS_ENDPOINT_URL: gateway.url });
     await assert.rejects(verify(`${root.name}/first`), /Set AWS_ACCESS_KEY_ID/);
   });
@@ -125,7 +147,8 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
     // With a host name, the library would put the bucket before it.
     const endpoint = gateway.url.replace("127.0.0.1", "localhost");
     configure(own, { AWS_PROFILE: "backup", AWS_ENDPOINT_URL_S3: endpoint });
-    gateway.decide = (_line, { headers }) => (headers.authorization?.includes("/eu-west-2/") ? "pass" : "refuse");
+    gateway.decide = (_line, { headers }) =>
+      headers.authorization?.includes("/eu-west-2/") ? "pass" : "refuse";
     assert.equal((await verifyBackup(await openTarget(`${root.name}/first`))).counts.keys, 1);
   });
 });

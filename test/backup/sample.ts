@@ -54,7 +54,11 @@ export async function recordsOf(target: Target, key?: BackupKey): Promise<Backup
 }
 
 /** Yields a stream with values of 100 kB, and runs `action` before the key with the number `at`. */
-export function streamWith(keys: number, at: number, action: () => unknown): AsyncGenerator<Uint8Array> {
+export function streamWith(
+  keys: number,
+  at: number,
+  action: () => unknown,
+): AsyncGenerator<Uint8Array> {
   async function* records(): AsyncGenerator<BackupRecord> {
     for (const [place, record] of sampleRecords(keys, 100_000).entries()) {
       if (place === at + 2) {
@@ -88,7 +92,10 @@ export async function raceWriters(target: Target): Promise<void> {
     ),
   );
   const manifest = await verifyBackup(target);
-  assert.deepEqual(results, ids.map((id) => (id === manifest.backup_id ? id : "exists")));
+  assert.deepEqual(
+    results,
+    ids.map((id) => (id === manifest.backup_id ? id : "exists")),
+  );
   const names = [...manifest.files.map(({ name }) => name), "manifest.json"];
   assert.deepEqual((await target.list())?.files.toSorted(), names);
 }

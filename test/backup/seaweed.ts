@@ -31,7 +31,11 @@ export async function startSeaweed(context: TestContext): Promise<number> {
     ...["-master.raftHashicorp", "-volume.minFreeSpace=0"],
   ];
   const env = { PATH: process.env["PATH"], HOME: folder, TMPDIR: folder };
-  const server = spawn("weed", ["server", ...ports, ...flags], { cwd: folder, env, stdio: "ignore" });
+  const server = spawn("weed", ["server", ...ports, ...flags], {
+    cwd: folder,
+    env,
+    stdio: "ignore",
+  });
   const exited = once(server, "exit");
   context.after(async () => {
     server.kill("SIGKILL");

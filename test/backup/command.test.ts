@@ -1,0 +1,102 @@
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { existsSync } from "node:fs";
+import { readdir, writeFile } from "node:fs/promises";
+import { createServer, type ServerResponse } from "node:http";
+import type { AddressInfo } from "node:net";
+import { join } from "node:path";
+import { buffer, text } from "node:stream/consumers";
+import { test, type TestContext } from "node:test";
+import { fileURLToPath } from "node:url";
+import { encodeFailure } from "../../storage/backup/records.ts";
+import { eventually } from "../support/eventually.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+import { sampleStream } from "./sample.ts";
+
+const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
+const stream = await buffer(sampleStream(40, 100_000));
+
+/** Starts a server that answers like a node. Returns a shell in which `flotilla` uses it. */
+async function shellWith(context: TestContext, answer: (response: ServerResponse) => void) {
+  const server = createServer((_request, response) => answer(response));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  context.after(() => server.close().closeAllConnections());
+  const cwd = await temporaryDirectory(context);
+  const env = {
+    FLOTILLA_ENDPOINTS: `127.0.0.1:${(server.address() as AddressInfo).port}`,
+    FLOTILLA_CONTEXTS: join(cwd, "contexts.json"),
+  };
+  const flotilla = (words: string, before = "") => {
+    const line = `${before} exec "$0" "$1" ${words}`;
+    const child = spawn("/bin/sh", ["-c", line, process.execPath, launcher], { cwd, env });
+    const ended = Promise.all([once(child, "exit"), text(child.stdout), text(child.stderr)]);
+    const result = ended.then(([[code, signal], stdout, stderr]) => ({
+      end: code ?? signal,
+      stdout,
+      stderr,
+    }));
+    return Object.assign(result, { child });
+  };
+  const begun = (name: string) =>
+    eventually("a data file", 60_000, async () => (await readdir(join(cwd, name)))[0] ?? null);
+  return { cwd, flotilla, begun };
+}
+
+test("backup and verify say what an encrypted backup contains", async (context) => {
+  const { cwd, flotilla } = await shellWith(context, (response) => response.end(stream));
+  await writeFile(join(cwd, "key"), "1f".repeat(32));
+  const taken = await flotilla("backup b --key-file key");
+  assert.equal(taken.end, 0, taken.stderr);
+  assert.match(taken.stdout, /2026-01-02T03:04:05.000Z[^]*40 keys, 0 TTL groups[^]*MiB, encrypted/);
+  const { counts, taken_at, encrypted } = JSON.parse(
+    (await flotilla("verify b --key-file key -o json")).stdout,
+  );
+  assert.deepEqual([counts.keys, taken_at, encrypted], [40, "2026-01-02T03:04:05.000Z", true]);
+  const refusals = [
+    ["verify b", 1, /give its key file/],
+    ["backup b", 1, /b already has a backup/],
+    ["backup c --key-file ''", 2, /--key-file needs the path/],
+    ["backup c --key key", 2, /--key/],
+  ] as const;
+  for (const [words, end, message] of refusals) {
+    const refused = await flotilla(words);
+    assert.deepEqual([refused.end, refused.stdout], [end, ""], words);
+    assert.match(refused.stderr, message);
+  }
+});
+
+test("Ctrl-C leaves nothing, and SIGKILL leaves no backup", async (context) => {
+  let isWhole = false;
+  const { cwd, flotilla, begun } = await shellWith(context, (response) =>
+    isWhole ? response.end(stream) : response.write(stream.subarray(0, -1)),
+  );
+  for (const signal of ["SIGINT", "SIGKILL"] as const) {
+    const running = flotilla("backup b");
+    await begun("b");
+    running.child.kill(signal);
+    assert.equal((await running).end, signal);
+    assert.equal(existsSync(join(cwd, "b")), signal === "SIGKILL");
+  }
+  assert.match((await flotilla("verify b")).stderr, /the backup is incomplete/);
+  isWhole = true;
+  assert.equal((await flotilla("backup b")).end, 0);
+  assert.equal((await readdir(join(cwd, "b"))).length, 2);
+});
+
+test("a full target, a lost node and a node that gives up leave nothing", async (context) => {
+  let answer = (response: ServerResponse): unknown => response.end(stream);
+  const { cwd, flotilla } = await shellWith(context, (response) => answer(response));
+  const check = async (before: string, end: number, message: RegExp) => {
+    const failed = await flotilla("backup b", before);
+    assert.equal(failed.end, end, failed.stderr);
+    assert.match(failed.stderr, message);
+    assert.match(failed.stderr, /No backup was stored/);
+    assert.deepEqual(await readdir(cwd), []);
+  };
+  await check("ulimit -f 2000;", 1, /b\/data-\S+ cannot be written: file too large/);
+  answer = (response) => response.write(stream.subarray(0, -1), () => response.destroy());
+  await check("", 5, /has broken off the backup/);
+  answer = (response) => response.write(encodeFailure("shard 3 has lost its leader"));
+  await check("", 5, /shard 3 has lost its leader/);
+});
