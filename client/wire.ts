@@ -65,6 +65,7 @@ export const paths = {
   jobs: "/v1/jobs",
   restores: "/v1/restores",
   backups: "/v1/backups",
+  recovery: "/v1/recovery",
   access: "/v1/access",
   users: "/v1/users",
   roles: "/v1/roles",

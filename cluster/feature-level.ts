@@ -65,6 +65,8 @@ export const featureLevels = {
   backup_ledger: 3,
   /** A node can ask the leaders of all shards for the state of one moment. */
   backups: 3,
+  /** Shards that have lost their majority can be revived. */
+  recovery: 3,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -8,6 +8,7 @@ const folders = [
   "test/sim/core/mutations",
   "test/sim/node/mutations",
   "test/sim/node/mutations/missed",
+  "test/sim/recovery/mutations",
 ];
 
 // Checks only that the bugs can still be planted. `npm run mutate` checks that the simulations find

@@ -110,6 +110,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
     ["backup", "reads all shards as they are at one moment"],
     ["elastic", "moves replicas between nodes"],
     ["restore", "stores the records of a backup"],
+    ["recovery", "revives shards that have lost their majority"],
     ["member", "joins the above to a node that lacks only its HTTP interface"],
     ["http/deprecated", "names of earlier releases to the current ones and back"],
     ["http/forms", "text of requests to values and back"],

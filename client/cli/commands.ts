@@ -353,10 +353,26 @@ const changeCommands: readonly CommandDescription[] = [
     examples: ["flotilla cancel 1"],
     load: async () => (await import("./jobs.ts")).cancel,
   },
+  {
+    usage: "recover plan",
+    summary: "show the shards that have lost their majority, and what a recovery may lose",
+    group: "Changes of the cluster",
+    examples: ["flotilla recover plan"],
+    load: async () => (await import("./recovery/recover.ts")).plan,
+  },
+  {
+    usage: "recover apply <plan>",
+    summary: "ban the lost nodes and restart shards from their survivors; can lose writes",
+    group: "Changes of the cluster",
+    options: { "--empty <shards>": "give up all keys of these shards without a survivor, as 3,7" },
+    examples: ["flotilla recover apply 3fa9c1d2e4b7 || flotilla recover plan"],
+    load: async () => (await import("./recovery/recover.ts")).apply,
+  },
 ];
 
 /** Descriptions of the commands that have two words, by the first word. */
 export const families: Readonly<Record<string, string>> = {
+  recover: "revive shards that have lost their majority for good",
   role: "manage roles: what users may do with which keys",
   user: "manage users and their roles",
   token: "manage the tokens with which programs authenticate",

@@ -2,6 +2,7 @@ import type { ConfChange } from "../raft/ready.ts";
 import type { Message } from "../raft/message.ts";
 import type { NodeId } from "../types.ts";
 import { metaShard } from "../types.ts";
+import { endsOlderEra, isOfOlderEra } from "./eras.ts";
 import { HandOvers, type HandOversHost } from "./hand-overs.ts";
 import { changesMembers } from "./member-changes.ts";
 import type { DesiredReplicas } from "./options.ts";
@@ -26,6 +27,8 @@ export interface HousekeepingHost extends HandOversHost {
   /** Epoch of the cluster map. */
   readonly epoch: number;
   remove(replica: Replica): void;
+  /** Replaces a replica with an empty one, which waits for a snapshot. */
+  quarantine(replica: Replica): void;
   writeAgeMs(nowMs: number): number;
   /** Whether this process is about to stop. */
   readonly isStopping: boolean;
@@ -72,11 +75,19 @@ export class Housekeeping {
   }
 
   /**
-   * Returns whether this node must drop a message. For the sender, the message is lost.
+   * Returns whether this node must drop a message. For the sender, the message is lost. If the
+   * message shows that the group was restarted by force, the replica starts again in quarantine.
    *
    * @param epoch epoch of the sender's cluster map
    */
-  drops({ shard, raft }: Replica, message: Message, epoch: number): boolean {
+  drops(replica: Replica, message: Message, epoch: number): boolean {
+    const { shard, raft } = replica;
+    if (isOfOlderEra(replica, message.term)) {
+      if (endsOlderEra(replica, message)) {
+        this.#host.quarantine(replica);
+      }
+      return true;
+    }
     if (epoch > this.#host.epoch && changesMembers(shard, message)) {
       return true;
     }

@@ -49,7 +49,6 @@ export class MultiRaft {
       replica: (shard) => this.replica(shard),
       created: (replicas) => this.#created(replicas),
       sendSnapshot: (replica, to) => this.#snapshots.send(replica, to),
-      undeliverable: (to, request) => this.#undeliverable(to, request),
       pumped: (replica) => this.#pumped(replica),
       get epoch() {
         return self.#epoch;
@@ -68,6 +67,7 @@ export class MultiRaft {
       desired: (replica) => this.#desired.get(replica.shard) ?? null,
       mark: (replica) => this.#turn.mark(replica),
       remove: (replica) => this.#remove(replica),
+      quarantine: (replica) => this.#quarantine(replica),
       writeAgeMs: (nowMs) => this.#turn.writeAgeMs(nowMs),
       get isStopping() {
         return self.#isStopping;
@@ -432,8 +432,16 @@ export class MultiRaft {
    */
   #quarantine(replica: Replica): void {
     const { configuration, term } = replica.raft;
-    this.#remove(replica);
-    this.create({ shard: replica.shard, configuration, isQuarantined: true, term });
+    this.replace({ shard: replica.shard, configuration, isQuarantined: true, term });
+  }
+
+  /** Creates an empty replica. The same batch deletes the present replica, if there is one. */
+  replace(next: NewReplica): void {
+    const present = this.#replicas.get(next.shard);
+    if (present !== undefined) {
+      this.#remove(present);
+    }
+    this.create(next);
   }
 
   #created(replicas: readonly NewReplica[]): void {
@@ -484,17 +492,4 @@ export class MultiRaft {
     this.#options.events.onProgress?.(replica.shard);
     this.#heartbeats.look(replica);
   }
-
-  /** Answers a request that the transport did not accept, so it was certainly not executed. */
-  #undeliverable(to: NodeId, request: ForwardRequest): void {
-    this.#options.events.onResponse(to, {
-      id: request.id,
-      status: "not_ready",
-      payload: nothing,
-      leader: null,
-      revision: this.floor,
-    });
-  }
 }
-
-const nothing = new Uint8Array(0);

@@ -282,8 +282,11 @@ export interface ForwardRequest {
    *   sender should claim. Only nodes of feature level 2 understand it.
    * - `backup`: a step of a backup; see server/backup/protocol.ts. The shard has no meaning. Only
    *   nodes of feature level 3 understand it.
+   * - `recover`: a step of a recovery from a lost majority. The shard has no meaning. Only nodes of
+   *   feature level 3 understand it.
    */
-  readonly kind: "write" | "read" | "watch" | "trace" | "load" | "groups" | "choose" | "backup";
+  readonly kind:
+    "write" | "read" | "watch" | "trace" | "load" | "groups" | "choose" | "backup" | "recover";
   readonly epoch: number;
   /** Remaining time in milliseconds. After it, nobody waits for the answer. */
   readonly timeoutMs: number;

@@ -5,7 +5,6 @@ import type { NodeLoad } from "./leadership.ts";
 import type { MultiRaftOptions, NewReplica } from "./options.ts";
 import { Outbox } from "./outbox.ts";
 import type { Replica } from "./replica.ts";
-import type { ForwardRequest } from "./transport.ts";
 import { HeavyCommands } from "./turn-limits.ts";
 
 /** Dependencies of `TurnLoop`. */
@@ -17,8 +16,6 @@ export interface TurnHost {
   created(replicas: readonly NewReplica[]): void;
   /** Called when Raft wants to send a snapshot to a peer. */
   sendSnapshot(replica: Replica, to: NodeId): void;
-  /** Called for each request that the transport did not accept. */
-  undeliverable(to: NodeId, request: ForwardRequest): void;
   /** Called after a replica was handled. Its leader or term may have changed. */
   pumped(replica: Replica): void;
   readonly epoch: number;
@@ -403,7 +400,7 @@ export class TurnLoop {
 
   /** Sends the messages in the outbox. */
   flush(): void {
-    const { transport, clock, space } = this.#host.options;
+    const { transport, clock, space, events } = this.#host.options;
     const header = {
       floor: this.#floor,
       epoch: this.#host.epoch,
@@ -412,7 +409,9 @@ export class TurnLoop {
       nowMs: clock(),
     };
     for (const { to, request } of this.outbox.flush(transport, header)) {
-      this.#host.undeliverable(to, request);
+      // The transport did not accept the request, so it was certainly not executed.
+      const refusal = { status: "not_ready", payload: new Uint8Array(0), leader: null } as const;
+      events.onResponse(to, { ...refusal, id: request.id, revision: this.#floor });
     }
   }
 

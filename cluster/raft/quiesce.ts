@@ -1,6 +1,7 @@
 import { armElectionTimer } from "./core.ts";
 import type { Core } from "./core.ts";
 import type { Leader } from "./role.ts";
+import type { Message } from "./message.ts";
 
 /** Returns whether the group is idle: no member has anything left to receive, write or wait for. */
 export function mayQuiesce(core: Core, leader: Leader): boolean {
@@ -44,5 +45,21 @@ export function wakeUp(core: Core, silentTicks = 0): void {
     armElectionTimer(core);
     core.election.elapsed = silentTicks;
     core.contact.ticks = Math.max(core.contact.ticks, silentTicks);
+  }
+}
+
+/**
+ * Returns whether a message wakes an idle replica. Most messages do. The exceptions are the
+ * heartbeat that announces the idle state, and late messages from before it.
+ */
+export function isWaking(core: Core, message: Message): boolean {
+  switch (message.type) {
+    case "Heartbeat":
+      return !message.quiesce;
+    case "HeartbeatResponse":
+    case "CommitNotice":
+      return message.term > core.term;
+    default:
+      return true;
   }
 }

@@ -9,7 +9,7 @@ import {
   stepCandidate,
 } from "./candidate.ts";
 import { isWellFormed } from "./accept.ts";
-import { createCore, isBoundToLeader, isSoleVoter, knownLeader } from "./core.ts";
+import { createCore, isBoundToLeader, isInstalling, isSoleVoter, knownLeader } from "./core.ts";
 import type { Core } from "./core.ts";
 import {
   forwardRead,
@@ -18,6 +18,7 @@ import {
   stepFollower,
   tickElection,
 } from "./follower.ts";
+import { forceAlone } from "./force.ts";
 import { askWhoKnows, isMissed, noteInformed, noteRemoval } from "./leave.ts";
 import {
   cancelTransfer,
@@ -33,7 +34,7 @@ import { checkRaftOptions } from "./options.ts";
 import type { RaftOptions, RestoredState } from "./options.ts";
 import { finishWrite, hasOutput, takeReady } from "./output.ts";
 import { proposeChange, proposePayloads } from "./propose.ts";
-import { mayQuiesce, wakeUp } from "./quiesce.ts";
+import { isWaking, mayQuiesce, wakeUp } from "./quiesce.ts";
 import type {
   ConfChange,
   ConfChangeResult,
@@ -42,8 +43,7 @@ import type {
   UnreachableEvidence,
 } from "./ready.ts";
 import { commitNotices, hasCommittedInTerm, isCommitUntold, sendHeartbeats } from "./replicate.ts";
-import type { Status } from "./status.ts";
-import { describe } from "./describe.ts";
+import { describe, type Status } from "./status.ts";
 
 /**
  * Maximum number of ticks between two calls of `tick()` while the process runs normally. A longer
@@ -119,6 +119,11 @@ export class Raft {
   /** Index of the snapshot that the next write installs, or null. */
   get incomingSnapshotIndex(): LogIndex | null {
     return this.#core.incomingSnapshot?.index ?? null;
+  }
+
+  /** Whether a snapshot is about to replace the log. */
+  get isInstalling(): boolean {
+    return isInstalling(this.#core);
   }
 
   /** The members after the entry at `appliedIndex`. */
@@ -377,6 +382,11 @@ export class Raft {
     }
   }
 
+  /** Restarts a group whose majority is lost for good. This can lose data: see force.ts. */
+  force(term: Term, command: Uint8Array): void {
+    forceAlone(this.#core, term, command);
+  }
+
   /** Removes the entries up to `index` from the log. They must be applied and durable. */
   compact(index: LogIndex): void {
     this.#core.log.compact(index);
@@ -479,21 +489,5 @@ export class Raft {
   /** Gives tests read access to the internal state. */
   inspect<T>(look: (core: Core) => T): T {
     return look(this.#core);
-  }
-}
-
-/**
- * Returns whether a message wakes an idle replica. Most messages do. The exceptions are the
- * heartbeat that announces the idle state, and late messages from before it.
- */
-function isWaking(core: Core, message: Message): boolean {
-  switch (message.type) {
-    case "Heartbeat":
-      return !message.quiesce;
-    case "HeartbeatResponse":
-    case "CommitNotice":
-      return message.term > core.term;
-    default:
-      return true;
   }
 }

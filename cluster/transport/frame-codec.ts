@@ -36,6 +36,7 @@ const requestKinds = [
   "groups",
   "choose",
   "backup",
+  "recover",
 ] as const satisfies readonly ForwardRequest["kind"][];
 const responseStatuses = [
   "ok",

@@ -34,6 +34,8 @@ export type ClusterEventKind =
   | "job_started"
   /** A job cannot continue. `detail` says what is missing. */
   | "job_waiting"
+  /** An operator has revived shards that had lost their majority. Writes may have been lost. */
+  | "recovered"
   /** A job has ended or was cancelled. */
   | "job_ended"
   /** An attempt to restore a backup into the whole cluster has begun. */

@@ -8,6 +8,7 @@ import type { ServiceError } from "./errors.ts";
 import type { BackupSource, ClusterOperations } from "./operations.ts";
 import type { Principal } from "./principal.ts";
 import type { Restores } from "./restores.ts";
+import type { RecoveryService } from "./recovery.ts";
 
 /** Protocols take these numbers from here, so that their key routes need nothing of cluster/. */
 export { Revision, ShardId };
@@ -26,6 +27,7 @@ export interface ClusterService {
    * does not know the cluster map.
    */
   ring(): Ring;
+  readonly recovery: RecoveryService;
   /** The cluster map. Throws `starting` while this node does not know it. */
   readonly map: ClusterMap;
   /** Returns the state of the cluster as this node knows it, for GET /v1/cluster. */

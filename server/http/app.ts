@@ -24,6 +24,7 @@ import { clusterRoutes } from "./node/cluster-routes.ts";
 import { dashboardRoutes } from "./dashboard/routes.ts";
 import { eventRoutes } from "./node/event-routes.ts";
 import { jobRoutes } from "./node/job-routes.ts";
+import { recoveryRoutes } from "./node/recovery-routes.ts";
 import { Heartbeats } from "./kit/heartbeats.ts";
 import { readJsonStrictly } from "./forms/json-body.ts";
 import { kvRoutes } from "./kv/routes.ts";
@@ -124,7 +125,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const allowed = answerMethodNotAllowed(app);
   // Requests to these routes are counted, and refused when the node has reached a limit. Health
   // checks, metrics and pages always answer.
-  const backups = [backupRoutes, restoreRoutes];
+  const backups = [backupRoutes, restoreRoutes, recoveryRoutes];
   const nodes = [canStopRoutes, scrapeTargetRoutes, jobRoutes, ...backups, accessRoutes];
   const work = [...keyRoutes, clusterRoutes, ...nodes, eventRoutes(options.insight)];
   const pages = [

@@ -7,6 +7,7 @@ import { type Estimate, noEstimate } from "../../storage/machine/stored-bytes.ts
 import type { AccessControl } from "../access/access-control.ts";
 import type { Backups } from "../backup/backups.ts";
 import { Budget } from "../budget/budget.ts";
+import type { Coordinator } from "../recovery/coordinator.ts";
 import { ClientRights } from "../routing/client-rights.ts";
 import { FreeKeys } from "../routing/free-keys.ts";
 import type { Keyspace } from "../keyspace/keyspace.ts";
@@ -18,7 +19,7 @@ import { Groups } from "./groups.ts";
 import { Healing } from "./healing.ts";
 import { warnOfIgnoredSettings } from "./ignored-settings.ts";
 import { LeaderTable } from "../routing/leader-table.ts";
-import { backupsOf, keyspaceOf, restorerOf } from "./node-service.ts";
+import { backupsOf, keyspaceOf, recoveryOf, restorerOf } from "./node-service.ts";
 import { LeaseLimit } from "../routing/lease-limit.ts";
 import { LocalReads } from "../routing/local-reads.ts";
 import { MapEditor } from "./map-editor.ts";
@@ -73,6 +74,7 @@ export class ClusterNode {
   /** Limits the memory that clients and other nodes can make this node hold. */
   readonly budget: Budget;
   readonly member: Member;
+  readonly recovery: Coordinator;
   /** Checks the tokens and the rights of clients. */
   readonly access: AccessControl;
   readonly #options: ClusterNodeOptions;
@@ -141,6 +143,7 @@ export class ClusterNode {
     this.#recentLoads = new RecentLoads(config.nodeId, this.loads, clock);
     this.keyspace = keyspaceOf(this, options);
     this.restorer = restorerOf(this, options);
+    this.recovery = recoveryOf(this, this.#forwarder, options);
     this.elastic = this.#makeElastic();
     this.backups = backupsOf(this, this.#forwarder, options);
     this.#requests = this.#makeRequestServer(localReads, freeKeys, rights);
@@ -316,6 +319,7 @@ export class ClusterNode {
       ringEpoch: () => this.reconciler.ringEpoch,
       work,
       tracing: this.#tracing,
+      answerRecovery: this.recovery.answer,
       groupsReport: this.elastic.report,
       backups: this.backups,
     });

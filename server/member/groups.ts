@@ -17,6 +17,7 @@ import { mayGrow } from "../../storage/commands/command-table.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import type { CommandEnvelope } from "../../storage/commands/commands.ts";
 import type { RestoreMark } from "../../storage/commands/restore-commands.ts";
+import type { Recovery } from "../../storage/commands/recovery.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { DatabaseLogStore, type Witness } from "../../storage/log/database-log-store.ts";
 import type { KnownDamage } from "../../storage/log/known-damage.ts";
@@ -164,6 +165,11 @@ export class Groups {
   /** The ledger of backups, as far as this node has applied its changes. */
   get backups(): BackupLedger {
     return this.#meta?.backups ?? emptyLedger;
+  }
+
+  /** The latest recovery from a lost majority that this node has applied, or null. */
+  get recovery(): Recovery | null {
+    return this.#meta?.recovery ?? null;
   }
 
   /**

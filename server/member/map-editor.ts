@@ -10,6 +10,7 @@ import {
   type MetaOutcome,
 } from "../../storage/commands/meta-commands.ts";
 import type { RestoreMarkCommand } from "../../storage/commands/restore-commands.ts";
+import type { BanCommand } from "../../storage/commands/recovery.ts";
 import { nodeItself } from "../api/principal.ts";
 import { holdFreely } from "../api/service.ts";
 import type { Router } from "../routing/router.ts";
@@ -30,7 +31,9 @@ export class MapEditor {
    * Resolves to the decision of the meta shard. Rejects when the meta shard does not answer in
    * time; the change may have been made nevertheless.
    */
-  async propose(command: MapCommand | BackupCommand | RestoreMarkCommand): Promise<MetaOutcome> {
+  async propose(
+    command: MapCommand | BanCommand | BackupCommand | RestoreMarkCommand,
+  ): Promise<MetaOutcome> {
     return decodeMetaOutcome(await this.#execute(command));
   }
 

@@ -1,3 +1,4 @@
+import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { AccessControl } from "../access/access-control.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
@@ -15,6 +16,7 @@ import type { Forwarder } from "../routing/forwarder.ts";
 import type { Majorities } from "../routing/majorities.ts";
 import type { LeaderTable } from "../routing/leader-table.ts";
 import type { NodeLoads } from "../routing/node-loads.ts";
+import { Coordinator } from "../recovery/coordinator.ts";
 import type { Router } from "../routing/router.ts";
 import type { Observation } from "../telemetry/observation.ts";
 import type { WatchService } from "../watch/service.ts";
@@ -118,6 +120,7 @@ export interface ClusterParts extends Pick<KeyspaceParts, "router" | "reconciler
   readonly backups: Backups;
   readonly loads: NodeLoads;
   readonly restorer: Restorer;
+  readonly recovery: Coordinator;
 }
 
 /** Returns the state of the cluster and the operations on it, as one node offers them. */
@@ -133,8 +136,33 @@ export function clusterServiceOf(node: ClusterParts, observation: Observation): 
       }
       return reconciler.map;
     },
+    recovery: node.recovery,
     ring: () => router.table.ring,
     cluster: () => observation.cluster(),
     loads: () => loads.all(),
   };
+}
+
+/** Builds the part of a node that revives shards after the loss of their majority. */
+export function recoveryOf(
+  { groups, router }: { readonly groups: Groups; readonly router: Router },
+  forwarder: Forwarder,
+  { config, home, transport, events, log, clock, timers }: ClusterNodeOptions,
+): Coordinator {
+  const { nodeId, instanceId } = home.identity;
+  return new Coordinator({
+    nodeId,
+    instanceId,
+    groups,
+    forwarder,
+    levelOf: (id) =>
+      id === nodeId
+        ? config.featureLevel
+        : (transport.status().get(id)?.featureLevel ?? firstFeatureLevel),
+    propose: (command) => new MapEditor(router, clock).propose(command),
+    onEvent: (event) => events.onEvent?.(event),
+    log,
+    clock,
+    timers,
+  });
 }

@@ -1,4 +1,5 @@
 import type { Hello } from "../../cluster/multiraft/transport.ts";
+import { bannedId } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { levelObjection } from "./level-check.ts";
 
@@ -19,6 +20,9 @@ export function objectionTo(theirs: Hello, map: ClusterMap | null): string | nul
   const record = map?.nodes.find(({ id }) => id === nodeId);
   if (map === null || record === undefined || record.instanceId === instanceId) {
     return null;
+  }
+  if (record.instanceId === bannedId(instanceId)) {
+    return `a recovery has banned the data directory of ${nodeId} (instance ${instanceId})`;
   }
   return recordedEpoch > map.epoch
     ? null

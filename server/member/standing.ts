@@ -1,4 +1,5 @@
 import type { Hello, HelloResponse } from "../../cluster/multiraft/transport.ts";
+import { bannedId } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { levelObjection } from "./level-check.ts";
 
@@ -75,6 +76,10 @@ export function copyText({ nodeId, clusterId }: Hello): string {
  */
 function lostPlace(own: Hello, members: readonly HelloResponse[]): string | null {
   const records = members.flatMap(({ record }) => record ?? []);
+  // A ban counts whatever the epochs are: the lost nodes may have continued on their own.
+  if (records.some(({ instanceId }) => instanceId === bannedId(own.instanceId))) {
+    return bannedText(own);
+  }
   const [newest] = records.sort((a, b) => b.epoch - a.epoch);
   const levelReason = newest === undefined ? null : levelObjection(own, newest.featureLevel);
   if (levelReason !== null) {
@@ -84,6 +89,13 @@ function lostPlace(own: Hello, members: readonly HelloResponse[]): string | null
   return isNews && newest.instanceId !== own.instanceId
     ? lostPlaceText(own, newest.instanceId)
     : null;
+}
+
+function bannedText({ nodeId, clusterId }: Hello): string {
+  return (
+    `cluster ${clusterId} was recovered without ${nodeId} (flotilla recover apply), which has banned this data directory. ` +
+    `It may hold writes that the cluster has lost, so move it aside. Then start ${nodeId} with an empty directory`
+  );
 }
 
 function lostPlaceText({ nodeId, clusterId, instanceId }: Hello, present: string | null): string {

@@ -1,6 +1,7 @@
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { ForwardRequest, ForwardResponse } from "../../cluster/multiraft/transport.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
+import { CodecError } from "../../storage/codec/wire-codec.ts";
 import { decodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import type { Command, CommandEnvelope } from "../../storage/commands/commands.ts";
 import { decodeMetaCommand } from "../../storage/commands/meta-commands.ts";
@@ -58,6 +59,8 @@ export interface RequestServerOptions {
    * routed by an older map is refused, because its key may now belong to another shard.
    */
   readonly ringEpoch: () => number;
+  /** Answers a request of a recovery. Throws CodecError if it cannot be decoded. */
+  readonly answerRecovery: (request: Uint8Array) => Uint8Array;
   readonly work: WorkObserver | null;
   /** Traces log entries. Null while tracing is off. */
   readonly tracing: EntryTracing | null;
@@ -84,6 +87,10 @@ export class RequestServer {
   onRequest(from: NodeId, request: ForwardRequest): void {
     if (request.kind === "trace") {
       this.#options.tracing?.noted(request);
+      return;
+    }
+    if (request.kind === "recover") {
+      this.#recover(from, request);
       return;
     }
     if (request.kind === "load") {
@@ -114,6 +121,17 @@ export class RequestServer {
       );
     } else {
       this.#serve(from, request, isAllowed);
+    }
+  }
+
+  #recover(from: NodeId, request: ForwardRequest): void {
+    try {
+      this.#respond(from, request, "ok", this.#options.answerRecovery(request.payload));
+    } catch (error) {
+      if (!(error instanceof CodecError)) {
+        throw error;
+      }
+      this.#respond(from, request, "not_ready", nothing);
     }
   }
 

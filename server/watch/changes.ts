@@ -9,7 +9,8 @@ import { positionAt } from "./positions.ts";
 /** A replica of a data shard from which changes can be read. */
 export interface ChangeSource {
   readonly history: ChangeHistory;
-  readonly appliedIndex: LogIndex;
+  /** Index of the last applied entry, as positions of watches count it. */
+  readonly position: LogIndex;
   lockHolder(lock: Uint8Array): LockParty | null;
 }
 
@@ -86,7 +87,7 @@ export function readChanges(
       return { changes, position: positionAt(index) };
     }
   }
-  return { changes, position: positionAt(source.appliedIndex) };
+  return { changes, position: positionAt(source.position) };
 }
 
 /** Size up to which the changes that one watch holds do not count toward memory limits. */

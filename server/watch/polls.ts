@@ -72,14 +72,14 @@ export class WatchPolls {
       return null;
     }
     const { after, filter, waitMs } = poll;
-    if (after === null || indexNeeded(after) > source.appliedIndex) {
+    if (after === null || indexNeeded(after) > source.position) {
       return (await access.confirm(shard)) ? answerFrom(source, poll) : null;
     }
     const answer = answerFrom(source, poll);
     const isAtEnd =
       answer.type === "changes" &&
       answer.chunk.changes.length === 0 &&
-      answer.chunk.position.index === source.appliedIndex;
+      answer.chunk.position.index === source.position;
     if (!isAtEnd || waitMs === 0) {
       return answer;
     }
@@ -115,11 +115,11 @@ export class WatchPolls {
 function answerFrom(source: ChangeSource, poll: WatchPoll): WatchAnswer {
   const { after, bytesMax } = poll;
   if (after === null) {
-    return { type: "changes", chunk: { changes: [], position: positionAt(source.appliedIndex) } };
+    return { type: "changes", chunk: { changes: [], position: positionAt(source.position) } };
   }
   // The replica has all committed entries, so a position after its last entry does not belong to
   // this cluster.
-  const isAlien = indexNeeded(after) > source.appliedIndex;
+  const isAlien = indexNeeded(after) > source.position;
   const chunk = isAlien ? null : readChanges(source, after, poll, bytesMax);
   return chunk === null ? { type: "gone" } : { type: "changes", chunk };
 }

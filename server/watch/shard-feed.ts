@@ -81,7 +81,7 @@ export class ShardFeed {
 
   /** The position up to which all matching changes were read. */
   get position(): WatchPosition {
-    return this.#current === null ? this.#position : positionAt(this.#current.appliedIndex);
+    return this.#current === null ? this.#position : positionAt(this.#current.position);
   }
 
   /** Whether `take` may search the changes of the replica on this node, which takes time. */
@@ -118,7 +118,7 @@ export class ShardFeed {
           return;
         }
       } else if (await access.confirm(this.shard)) {
-        this.seek(positionAt(source.appliedIndex));
+        this.seek(positionAt(source.position));
         return;
       }
       await access.pause(this.shard);
@@ -203,7 +203,7 @@ export class ShardFeed {
   }
 
   #takeHere(source: ChangeSource): ChangeChunk | null {
-    if (indexNeeded(this.#position) > source.appliedIndex) {
+    if (indexNeeded(this.#position) > source.position) {
       this.#inBackground(() => this.#catchUp());
       return null;
     }
@@ -214,7 +214,7 @@ export class ShardFeed {
     }
     this.dropChunk();
     this.#position = chunk.position;
-    if (chunk.position.index === source.appliedIndex) {
+    if (chunk.position.index === source.position) {
       this.#current = source;
     } else {
       this.#options.wake();
@@ -252,7 +252,7 @@ export class ShardFeed {
     if (source !== null && position === this.#position) {
       // A position exists only after its entry was committed. If the replica has all committed
       // entries but not this entry, the position does not belong to this cluster.
-      this.#isGone = indexNeeded(position) > source.appliedIndex;
+      this.#isGone = indexNeeded(position) > source.position;
     }
   }
 

@@ -291,6 +291,7 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
         0,
       ),
   },
+  revive: { ...ofNodes, code: 24, fields: {}, targets: none, feature: () => "recovery" },
   expire: {
     ...ofNodes,
     code: 10,

@@ -10,6 +10,7 @@ import type {
 import type { GroupEndCommand, GroupKeepCommand } from "./group-commands.ts";
 import type { TakeCommand } from "./queue-commands.ts";
 import type { RestoreLoadCommand, RestoreResult, RestoreStageCommand } from "./restore-commands.ts";
+import type { ReviveCommand } from "./recovery.ts";
 import type { ExpireCommand, TimePassedCommand, TtlCheckpointCommand } from "./time-commands.ts";
 
 /**
@@ -33,6 +34,7 @@ export type Command =
   | AcknowledgeCommand
   | RestoreStageCommand
   | RestoreLoadCommand
+  | ReviveCommand
   | ExpireCommand
   | TtlCheckpointCommand
   | TimePassedCommand;
@@ -57,6 +59,7 @@ interface ResultTypes {
   acknowledge: "done";
   restore_stage: "restore_staged" | "restore_superseded";
   restore_load: "restored" | "restore_superseded" | "restoring";
+  revive: "done";
   expire: "done";
   ttl_checkpoint: "done";
   time_passed: "done";
@@ -417,7 +420,7 @@ export type CommandResult =
   /** An earlier attempt of this request was applied, but its answer was too large to store. */
   | { readonly type: "answer_not_kept" }
   | RestoreResult
-  /** The result of acknowledge, expire, ttl_checkpoint and time_passed. */
+  /** The result of acknowledge, revive, expire, ttl_checkpoint and time_passed. */
   | { readonly type: "done" };
 
 /** The result of one operation of a transaction. */

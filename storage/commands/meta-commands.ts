@@ -17,9 +17,11 @@ import { type BackupCommand, backupChangeField } from "./backup-ledger.ts";
 import { jobField, nodeIdField, shardIdField } from "./job-codec.ts";
 import { readFeatureLevel } from "./record-codec.ts";
 import { markCommandFields, type RestoreMarkCommand } from "./restore-commands.ts";
+import { type BanCommand, recoveryField } from "./recovery.ts";
 
 /** A command for the meta shard. It is an entry in the log of shard 0. */
-export type MetaCommand = MapCommand | AccessCommand | RestoreMarkCommand | BackupCommand;
+export type MetaCommand =
+  MapCommand | BanCommand | AccessCommand | RestoreMarkCommand | BackupCommand;
 
 /** A change of the cluster map or of its jobs. The result is a `MetaOutcome`. */
 export type MapCommand =
@@ -120,6 +122,7 @@ const commands = field.union<MetaCommand>("meta command", {
   found: { code: 1, fields: { map } },
   change: { code: 2, fields: { ifEpoch: field.nullable, change } },
   job: { code: 3, fields: { ifEpoch: uint, change: field.optional(change), job: jobField } },
+  ban: { code: 12, fields: { ifEpoch: field.nullable, recovery: recoveryField } },
   access: { code: 4, fields: accessCommand },
   restore: { code: 8, fields: markCommandFields },
   backup: { code: 5, fields: { ifStep: uint, change: backupChangeField } },

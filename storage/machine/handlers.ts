@@ -45,6 +45,7 @@ export function handlersOf(tables: Tables): Handlers {
     restore_load: (command) => restore.load(command),
     expire: done((command) => store.ending(() => expire(command, tables, keyCommands))),
     ttl_checkpoint: done(({ remaining }) => remaining.forEach((each) => checkpoint(each, tables))),
+    revive: done(() => locks.ended.endAll(tables.nextRevision())),
     acknowledge: done((command) => idempotency.acknowledge(command)),
     time_passed: done((command) => idempotency.pass(command)),
   };

@@ -2,7 +2,7 @@ import { unreachable } from "../../cluster/assert.ts";
 import { groupTtlMs } from "../commands/commands.ts";
 import { decodeStoredRecord, groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
 import { endOfPrefix } from "../disk/key-ranges.ts";
-import { decodeStoredLock } from "./lock-row.ts";
+import { decodeHolder, decodeStoredLock } from "./lock-row.ts";
 import { lockView, type LockTable } from "./lock-table.ts";
 import {
   type AsOf,
@@ -109,6 +109,9 @@ export class KeyQueries {
     let bytesBeforeLast = 0;
     const end = endOfPrefix(prefix);
     await this.#eachRow({ table: stateTable.locks, start: start ?? prefix, end, limit }, (row) => {
+      if (this.#locks.ended.has(decodeHolder(row.body))) {
+        return true;
+      }
       const fits = locks.length < limit && (start === null || bytesBeforeLast < lockListBytes);
       if (fits) {
         bytesBeforeLast += locksBytes(locks.slice(-1));
@@ -169,7 +172,7 @@ export class KeyQueries {
   }
 
   #asOf(): AsOf {
-    return { revision: this.#store.revision, appliedIndex: this.#store.appliedIndex };
+    return { revision: this.#store.revision, appliedIndex: this.#store.position };
   }
 }
 

@@ -154,12 +154,17 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       transactionAnswerBytesMax: limits.transactionAnswerBytesMax,
       onExpired: () => options.onExpired?.(),
     });
-    this.history = new ChangeHistory(options.historyBytes, store.appliedIndex, options.isWatched);
+    this.history = new ChangeHistory(options.historyBytes, store.position, options.isWatched);
     this.#restoreDeadlines();
   }
 
   get appliedIndex(): LogIndex {
     return this.#state.appliedIndex;
+  }
+
+  /** The place in the history of changes; see `StateStore.position`. */
+  get position(): LogIndex {
+    return this.#state.position;
   }
 
   get revision(): Revision {
@@ -212,8 +217,15 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   }
 
   apply(entry: Entry, configuration: Configuration): readonly AppliedOutcome[] {
+    const before = this.position;
     this.#state.advance(entry, configuration);
     const wasLoading = this.isLoading;
+    const { position } = this;
+    if (position > before + 1) {
+      // A recovery has begun a new era, so watches must start again.
+      this.history.reset(position);
+      this.#options.onReplaced?.(before);
+    }
     const results =
       entry.type === "command"
         ? applyReadable(this.shard, entry.index, () => this.#applyPayload(entry))
@@ -227,9 +239,9 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     }
     const events = this.#keys.takeEvents();
     if (events.length > 0) {
-      this.history.add(entry.index, events);
+      this.history.add(position, events);
       this.#queues.changed(events);
-      this.#options.onChanges(entry.index, events);
+      this.#options.onChanges(position, events);
     }
     return results;
   }
@@ -240,7 +252,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   }
 
   onDurable(): void {
-    const lastApplied = this.#state.appliedIndex;
+    const lastApplied = this.position;
     if (this.#state.onDurable()) {
       this.#features.reload();
       this.#retryWindows.reload();
@@ -249,7 +261,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       this.#locks.reload();
       this.#queues.reload();
       this.#deadlines.clear();
-      this.history.reset(this.#state.appliedIndex);
+      this.history.reset(this.position);
       this.#restoreDeadlines();
       this.#options.onReplaced?.(lastApplied);
     }

@@ -10,6 +10,7 @@ import {
 } from "../commands/lock-commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import type { Deadlines } from "./deadlines.ts";
+import { EndedLocks } from "./ended-locks.ts";
 import {
   decodeHolder,
   decodeStoredLock,
@@ -72,6 +73,7 @@ export interface LockTableOptions {
  * acquires a lock again keeps its token, and places in the queue do not belong to requests.
  */
 export class LockTable {
+  readonly ended: EndedLocks;
   readonly #options: LockTableOptions;
   /**
    * Locks that changed since the last `flush`, by name. Their rows are written once per turn,
@@ -82,6 +84,7 @@ export class LockTable {
 
   constructor(options: LockTableOptions) {
     this.#options = options;
+    this.ended = new EndedLocks(options.store, () => this.flush());
   }
 
   acquire(command: LockAcquireCommand): ResultOf<"lock_acquire"> {
@@ -185,6 +188,10 @@ export class LockTable {
   ): void {
     const found = this.#find(name);
     const party = partyOf(found.lock, kind, owner);
+    if (found.lock === null && found.row.record !== null) {
+      // A recovery may have ended the lock and left its row.
+      this.#put(found, null);
+    }
     if (found.lock === null || party?.deadlineRevision !== revision) {
       this.#options.deadlines.removeStale({ kind, key: name, owner }, revision);
     } else if (kind === "lock_holder") {
@@ -247,7 +254,8 @@ export class LockTable {
       return changed.lock?.holder ?? null;
     }
     const body = store.get(stateTable.locks, name);
-    return body === null ? null : decodeHolder(body);
+    const holder = body === null ? null : decodeHolder(body);
+    return holder === null || this.ended.has(holder) ? null : holder;
   }
 
   view(name: Uint8Array): LockView {
@@ -265,6 +273,7 @@ export class LockTable {
   /** Drops the unwritten changes, because a snapshot has replaced the state. */
   reload(): void {
     this.#changed.clear();
+    this.ended.reload();
   }
 
   get #hasClaims(): boolean {
@@ -279,7 +288,8 @@ export class LockTable {
     const { store } = this.#options;
     const row = store.find(stateTable.locks, name);
     const body = store.body(row);
-    return { name, row, lock: body === null ? null : decodeStoredLock(body) };
+    const lock = body === null ? null : decodeStoredLock(body);
+    return { name, row, lock: lock === null || this.ended.has(lock.holder) ? null : lock };
   }
 
   /** Stores a changed lock. If `lock` is null, the lock is free and its row is deleted. */

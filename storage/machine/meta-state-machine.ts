@@ -4,6 +4,7 @@ import type {
   StateMachine,
 } from "../../cluster/multiraft/state-machine.ts";
 import { firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
+import { banLost, recoveryJump } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import { changeMap } from "../../cluster/sharding/map-change.ts";
@@ -33,6 +34,7 @@ import type { RestoreMark, RestoreMarkCommand } from "../commands/restore-comman
 import { MarkTable } from "../meta/mark-table.ts";
 import { AccessTable } from "../meta/access-table.ts";
 import { JobTable } from "../meta/job-table.ts";
+import { type BanCommand, type Recovery, recoveryField } from "../commands/recovery.ts";
 import { applyReadable } from "./shard-features.ts";
 import { createSnapshotReader } from "../snapshot/reader.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
@@ -103,6 +105,12 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   /** The latest restore at `appliedIndex`, or null. */
   get restore(): RestoreMark | null {
     return this.#marks.mark;
+  }
+
+  /** The latest recovery from a lost majority, or null. */
+  get recovery(): Recovery | null {
+    const body = this.#state.get(stateTable.recovery, soleRow);
+    return body === null ? null : recoveryField.read(new ByteReader(body));
   }
 
   get appliedIndex(): LogIndex {
@@ -238,7 +246,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return { type: "changed", epoch };
   }
 
-  #execute(command: MapCommand, floor: Revision): MetaOutcome {
+  #execute(command: MapCommand | BanCommand, floor: Revision): MetaOutcome {
     const map = this.#map;
     const epoch = map?.epoch ?? 0;
     if (command.type === "found") {
@@ -255,6 +263,9 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     if (command.ifEpoch !== null && command.ifEpoch !== epoch) {
       return { type: "stale", epoch };
     }
+    if (command.type === "ban") {
+      return this.#ban(map, command.recovery, floor);
+    }
     if (command.type === "job") {
       return this.#executeJob(map, command, floor);
     }
@@ -262,6 +273,20 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return next.type === "ok"
       ? this.#replace(next.map, floor)
       : { type: "refused", epoch, reason: next.reason };
+  }
+
+  #ban(map: ClusterMap, recovery: Recovery, floor: Revision): MetaOutcome {
+    const next = banLost(map, recovery);
+    if (next.type === "refused") {
+      return { type: "refused", epoch: map.epoch, reason: next.reason };
+    }
+    this.#state.put(this.#state.find(stateTable.recovery, soleRow), recoveryField.write, recovery);
+    if (recovery.shards.some(({ shard }) => shard === metaShard)) {
+      // Nodes trust each other's checks of a client if their users have the same epoch.
+      this.#access.raiseEpoch(recoveryJump);
+      this.#options.onAccess?.();
+    }
+    return this.#replace(next.map, floor);
   }
 
   #executeJob(

@@ -94,6 +94,11 @@ export class AccessTable {
     this.#replace(withRestored(this.#state, restored));
   }
 
+  /** Raises the epoch without any other change. */
+  raiseEpoch(by: number): void {
+    this.#replace({ ...this.#state, epoch: this.#state.epoch + by });
+  }
+
   #replace(state: AccessState): void {
     const before = this.#state;
     this.#state = state;

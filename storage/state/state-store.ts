@@ -1,14 +1,9 @@
 import { assert } from "../../cluster/assert.ts";
 import { Slabs } from "../../cluster/multiraft/kept-bytes.ts";
-import type {
-  Configuration,
-  Entry,
-  LogIndex,
-  ShardId,
-  SnapshotMetadata,
-  Term,
-} from "../../cluster/types.ts";
-import { Revision } from "../../cluster/types.ts";
+import { eraOf } from "../../cluster/raft/force.ts";
+import { recoveryJump } from "../../cluster/sharding/ban.ts";
+import type { Configuration, Entry, ShardId, SnapshotMetadata, Term } from "../../cluster/types.ts";
+import { LogIndex, Revision } from "../../cluster/types.ts";
 import type { AppliedRecord } from "../log/applied-record.ts";
 import { decodeAppliedRecord } from "../log/applied-record.ts";
 import { openRecord, sealBytes, sealInPlace, verifyRecord } from "../disk/checksum.ts";
@@ -82,6 +77,15 @@ export class StateStore {
 
   get appliedIndex(): LogIndex {
     return this.#applied.index;
+  }
+
+  /**
+   * The applied index as watches see it. A recovery uses the indexes of lost entries again, so
+   * positions jump with each era. A position from before the recovery is then too old to continue.
+   */
+  get position(): LogIndex {
+    const { index, term } = this.#applied;
+    return LogIndex(index + eraOf(term) * recoveryJump);
   }
 
   get revision(): Revision {

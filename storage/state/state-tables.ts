@@ -52,6 +52,10 @@ export const stateTable = {
   restoreMark: 25,
   /** One row of the meta shard: the last backups, and the one in progress. */
   backupLedger: 22,
+  /** One row of the meta shard: the latest recovery from a lost majority. */
+  recovery: 28,
+  /** One row: the revision at which a recovery has ended all locks. Absent without a recovery. */
+  locksEnded: 29,
 } as const;
 
 /** Key of the only row in a table with a single row. */

@@ -25,7 +25,7 @@ const forMetrics = new Set([
   "get /v1/nodes/can-stop",
   "get /v1/nodes/targets",
 ]);
-const forAdministrators = /^\w+ \/v1\/(users|roles|nodes|shards|jobs|debug\/hot-keys)\b/;
+const forAdministrators = /^\w+ \/v1\/(users|roles|nodes|shards|recovery|jobs|debug\/hot-keys)\b/;
 const forEverybody = new Set(["get /livez", "get /readyz"]);
 
 /** Returns the user with the fewest rights that may use a route. */

@@ -267,6 +267,7 @@ function requestsOf(lone: LoneGroups): RequestServer {
     work: null,
     tracing: null,
     backups: { answer: () => assert.fail("no backup is taken") },
+    answerRecovery: () => new Uint8Array(0),
     groupsReport: () => new Uint8Array(0),
   });
 }

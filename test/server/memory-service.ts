@@ -105,6 +105,10 @@ export class MemoryService implements ClusterService {
   readonly operations: ClusterOperations;
   /** Tests replace it. By default, a backup has no bytes but one empty block. */
   backups: BackupSource = { take: () => Readable.from([new Uint8Array(0)]) };
+  readonly recovery: ClusterService["recovery"] = {
+    plan: () => Promise.resolve({ id: null, bans: [], shards: [] }),
+    apply: (id) => Promise.resolve({ id, banned: [], shards: [] }),
+  };
   readonly #ring: Ring;
   readonly #store: DatabaseLogStore;
   readonly #limits: Partial<StateLimits>;

@@ -48,6 +48,8 @@ describe("the API's description", () => {
         "POST /v1/backups",
         "GET /v1/jobs/{id}",
         "DELETE /v1/jobs/{id}",
+        "GET /v1/recovery/plan",
+        "POST /v1/recovery/plans/{id}/apply",
         "GET /v1/watch",
         ...["", "/records", "/finish", "/prefix"].map((step) => `POST /v1/restores${step}`),
         ...some.flatMap((method) => [`${method} /v1/locks/{key}`, `${method} /v1/locks`]),

@@ -244,7 +244,7 @@ export class WatchNode implements WatchAccess {
         return false;
       }
       const source = this.source(shard);
-      if (source === null || source.appliedIndex >= committed) {
+      if (source === null || source.position >= committed) {
         return source !== null;
       }
       await turn();

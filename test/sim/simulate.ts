@@ -2,7 +2,7 @@ import { parseArgs } from "node:util";
 import { sweep } from "./sweep.ts";
 import { isWorldName, worldOf, type SeedResult, type WorldName } from "./worlds.ts";
 
-const usage = `npm run simulate -- core|node [options]
+const usage = `npm run simulate -- core|node|recovery [options]
 
   core    the Raft core: test/sim/core/README.md
   node    whole nodes: test/sim/node/README.md

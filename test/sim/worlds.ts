@@ -1,5 +1,5 @@
 /** Name of a simulator on the command line. */
-export type WorldName = "core" | "node";
+export type WorldName = "core" | "node" | "recovery";
 
 /** Result of one seed, in a form that can be sent to another process. */
 export interface SeedResult {
@@ -22,13 +22,16 @@ export interface World<Result extends SeedResult = SeedResult> {
 }
 
 /**
- * Loads one simulator. The other simulator is not loaded, because loading whole nodes takes a
+ * Loads one simulator. The others are not loaded, because loading whole nodes takes a
  * moment.
  */
 export async function worldOf(name: WorldName): Promise<World> {
+  if (name === "recovery") {
+    return import("./recovery/run.ts");
+  }
   return name === "core" ? await import("./core/run.ts") : await import("./node/run.ts");
 }
 
 export function isWorldName(name: string | undefined): name is WorldName {
-  return name === "core" || name === "node";
+  return name === "core" || name === "node" || name === "recovery";
 }

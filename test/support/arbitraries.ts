@@ -220,6 +220,7 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
     key: bytes,
     idempotencyKey: text,
   }),
+  fc.record({ type: fc.constant("revive" as const) }),
   fc.record({
     type: fc.constant("time_passed" as const),
     clockMs: counted,

@@ -3,6 +3,7 @@ import { metaShard, Term } from "../../types.ts";
 import type { NodeLoad } from "../leadership.ts";
 import { LogHolds } from "./log-holds.ts";
 import type { MultiRaftEvents, MultiRaftLimits, SnapshotTransfer, SpaceState } from "../options.ts";
+import { isOfOlderEra } from "../eras.ts";
 import type { Replica } from "../replica.ts";
 import { pauseAfterChunk, transferShare } from "./pace.ts";
 import type { SnapshotHeader, Transport } from "../transport.ts";
@@ -156,6 +157,9 @@ export class Snapshots {
     }
     if (header.term < replica.raft.term) {
       throw new Error(`snapshot of term ${header.term} is older than term ${replica.raft.term}`);
+    }
+    if (isOfOlderEra(replica, header.term)) {
+      throw new Error("the receiver has not given up its log from before the recovery yet");
     }
     if (header.shard !== metaShard && header.epoch > this.#host.epoch) {
       // The comment on `changesMembers` says why a snapshot requires a current map.

@@ -56,6 +56,7 @@ async function ownHttp(): Promise<FastifyInstance> {
       backups: { take: unused },
       loads: unused,
       restores: { mark: null, begin: unused, load: unused, finish: unused, loadPrefix: unused },
+      recovery: { plan: unused, apply: unused },
       get operations() {
         return unused();
       },

@@ -91,6 +91,18 @@ export class Gate {
     }
   }
 
+  /**
+   * Like `confirmAdministrator`, but trusts the users that this node knows if the meta shard does
+   * not answer. Only for a recovery, which must work without a majority of the meta shard.
+   */
+  async confirmIfPossible(request: FastifyRequest): Promise<void> {
+    await this.#access.catchUp();
+    const refusal = this.lateRefusal(request);
+    if (refusal !== null) {
+      throw refusal;
+    }
+  }
+
   /** Begins the pass of a stream. The pass ends when the route's rule refuses the client. */
   pass(request: FastifyRequest): Pass {
     const rule = request.routeOptions.config.access;

@@ -38,9 +38,9 @@ export class ScriptedCluster {
   readonly loads = new Loads(this.time, () => this.machines);
   #failure: unknown = null;
 
-  private constructor(count: number, config: Partial<Config>) {
+  private constructor(count: number, config: Partial<Config>, seed: number) {
     const { time } = this;
-    const random = new Prng(1);
+    const random = new Prng(seed);
     this.network = new Network({
       scenario: calm,
       time,
@@ -115,8 +115,8 @@ export class ScriptedCluster {
   }
 
   /** Starts a cluster. Resolves when every replica knows its leader. */
-  static async start(count: number, config: Partial<Config>): Promise<ScriptedCluster> {
-    const cluster = new ScriptedCluster(count, config);
+  static async start(count: number, config: Partial<Config>, seed = 1): Promise<ScriptedCluster> {
+    const cluster = new ScriptedCluster(count, config, seed);
     cluster.#beat();
     await Promise.all(cluster.machines.map((machine) => machine.start()));
     await cluster.until(() => cluster.machines.every(isSettled), foundingMs);

@@ -1,0 +1,54 @@
+import { assert } from "../assert.ts";
+import { type Configuration, LogIndex, Term } from "../types.ts";
+import { becomeFollower, type Core, isInstalling } from "./core.ts";
+import { encodeConfiguration } from "./membership.ts";
+import { wakeUp } from "./quiesce.ts";
+
+/**
+ * The forced restart of a group that has lost its majority for good. It is the only code that
+ * commits entries without a quorum, so it breaks Raft's guarantees: entries that only the lost
+ * members had are gone, and their indexes are used again.
+ *
+ * The history before and after the restart are two **eras**. The era is the high part of the term,
+ * so every message and every entry names its era. A replica of a newer era refuses the leaders of
+ * older eras like any leader of an old term. The host must not pass messages of a newer era to a
+ * replica with a log, because that log may contradict the new one in committed entries.
+ */
+
+/** Number of terms in an era. No group has this many elections. */
+const termsPerEra = 2 ** 32;
+
+/** Returns the era of a term. It is 0 in a group that was never forced. */
+export function eraOf(term: number): number {
+  return Math.floor(term / termsPerEra);
+}
+
+/** Returns the first term of the era after that of `term`. */
+export function nextEra(term: number): Term {
+  return Term((eraOf(term) + 1) * termsPerEra);
+}
+
+/**
+ * Makes this replica the only voter of its group. It commits its whole log, followed by the new
+ * configuration and by `command`, in the first term of a new era. All of this is in one write, so a
+ * crash leaves the replica either unchanged or completely restarted. The replica then elects itself
+ * as usual, and so serves nothing before that write is durable.
+ */
+export function forceAlone(core: Core, term: Term, command: Uint8Array): void {
+  const { log, id } = core;
+  assert(eraOf(term) > eraOf(core.term), "a forced restart begins a new era");
+  assert(!core.isQuarantined && !isInstalling(core), "a forced restart needs a complete log");
+  const alone: Configuration = {
+    voters: [id],
+    votersOutgoing: [],
+    learners: [],
+    learnersNext: [],
+    autoLeave: false,
+  };
+  wakeUp(core);
+  becomeFollower(core, term, null);
+  const payload = encodeConfiguration(alone);
+  log.append({ index: LogIndex(log.lastIndex + 1), term, type: "config", payload });
+  log.append({ index: LogIndex(log.lastIndex + 1), term, type: "command", payload: command });
+  log.commitTo(log.lastIndex);
+}

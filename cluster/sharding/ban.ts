@@ -1,0 +1,68 @@
+import { featureLevels } from "../feature-level.ts";
+import { metaShard, type NodeId, type ShardId } from "../types.ts";
+import type { ClusterMap, MapResult, NodeRecord, ShardRecord } from "./cluster-map.ts";
+import { whatIsWrongBesideTokens } from "./map-check.ts";
+
+/**
+ * Amount by which a recovery raises revisions and epochs. The lost nodes may have used higher
+ * numbers than the survivors know, but not this many.
+ */
+export const recoveryJump = 2 ** 32;
+
+const mark = "banned-";
+const instanceIdLengthMax = 64;
+
+/**
+ * Returns the instance id that the map records in place of a banned one. No data directory has this
+ * id, so the node counts as one whose directory is lost, and a new directory can take its place.
+ */
+export function bannedId(instanceId: string): string {
+  return `${mark}${instanceId}`.slice(0, instanceIdLengthMax);
+}
+
+/** Returns whether a recovery has banned the data directory of a node, and no other has come. */
+export function isBanned({ instanceId }: Pick<NodeRecord, "instanceId">): boolean {
+  return instanceId.startsWith(mark);
+}
+
+/** The change of the cluster map with which a recovery begins. */
+export interface Ban {
+  /** Instances that stay. All others are banned, even those that the plan did not know. */
+  readonly alive: readonly string[];
+  /** The shards that are revived, each with the node on which it starts again. */
+  readonly shards: readonly { readonly shard: ShardId; readonly node: NodeId }[];
+}
+
+/**
+ * Returns the map in which the lost data directories are banned and have no replicas. Groups then
+ * have too few voters, and grow again like the groups of a cluster that gets more nodes.
+ */
+export function banLost(map: ClusterMap, { alive, shards }: Ban): MapResult {
+  const nodes = map.nodes.map((node): NodeRecord => {
+    const stays = alive.includes(node.instanceId) || isBanned(node);
+    return stays ? node : { ...node, instanceId: bannedId(node.instanceId), state: "dead" };
+  });
+  const staying = nodes.filter((node) => !isBanned(node)).map(({ id }) => id);
+  const survivors = new Map(shards.map(({ shard, node }) => [shard, node]));
+  const next: ClusterMap = {
+    ...map,
+    // If the meta shard is revived, the lost nodes may know maps that the survivors do not.
+    epoch: map.epoch + (survivors.has(metaShard) ? recoveryJump : 1),
+    featureLevel: Math.max(map.featureLevel, featureLevels.recovery),
+    nodes,
+    shards: map.shards.map((shard) => placed(shard, staying, survivors.get(shard.id))),
+  };
+  const reason = whatIsWrongBesideTokens(next);
+  return reason === null ? { type: "ok", map: next } : { type: "refused", reason };
+}
+
+function placed(shard: ShardRecord, staying: readonly NodeId[], survivor?: NodeId): ShardRecord {
+  const kept = shard.voters.filter((id) => staying.includes(id));
+  const wanted = survivor === undefined ? kept : [...new Set([survivor, ...kept])];
+  // A shard that was moving to a lost node has no voter left. Its leader moves it to any other.
+  const voters = (wanted.length > 0 ? wanted : staying.slice(0, 1)).slice(0, shard.voters.length);
+  const learners = staying.filter(
+    (id) => !voters.includes(id) && (shard.id === metaShard || shard.learners.includes(id)),
+  );
+  return { ...shard, voters, learners };
+}

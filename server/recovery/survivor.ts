@@ -1,0 +1,155 @@
+import { featureLevels } from "../../cluster/feature-level.ts";
+import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
+import type { Replica } from "../../cluster/multiraft/replica.ts";
+import { eraOf } from "../../cluster/raft/force.ts";
+import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { metaShard, type NodeId, Revision, type ShardId, Term } from "../../cluster/types.ts";
+import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
+import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
+import { encodeMetaCommand } from "../../storage/commands/meta-commands.ts";
+import type { Recovery, Revival } from "../../storage/commands/recovery.ts";
+import type { ClusterEvent } from "../api/events.ts";
+import type { Log } from "../runtime/log.ts";
+import type { NodeState, RecoveryRequest, ReplicaState } from "./messages.ts";
+
+/** The Raft groups of a node, as far as a recovery needs them. */
+export interface SurvivingGroups {
+  readonly multiRaft: MultiRaft;
+  readonly store: { readonly hasLostTurns: boolean };
+  readonly map: ClusterMap | null;
+  readonly recovery: Recovery | null;
+}
+
+/** The dependencies of `Survivor`. */
+export interface SurvivorOptions {
+  readonly nodeId: NodeId;
+  readonly instanceId: string;
+  readonly groups: SurvivingGroups;
+  readonly log: Log;
+  readonly onEvent: (event: ClusterEvent) => void;
+}
+
+/**
+ * The part of each node in a recovery: it reports its replicas, and restarts those that the
+ * recovery has chosen. It checks every condition again itself, in the same step as the restart. So
+ * a late or repeated request does no harm.
+ */
+export class Survivor {
+  readonly #options: SurvivorOptions;
+
+  constructor(options: SurvivorOptions) {
+    this.#options = options;
+  }
+
+  /** Revives the shards that the request names, and returns the state of this node. */
+  answer({ recovery, shards }: RecoveryRequest): NodeState {
+    const { nodeId, instanceId, groups } = this.#options;
+    const { multiRaft, map } = groups;
+    const objections =
+      recovery?.shards
+        .filter(({ shard, node }) => node === nodeId && shards.includes(shard))
+        .flatMap((revival) => this.#revive(recovery, revival) ?? []) ?? [];
+    return {
+      instanceId,
+      epoch: map?.epoch ?? 0,
+      recoveryId: groups.recovery?.id ?? "",
+      floor: multiRaft.floor,
+      mayStartEmpty: !groups.store.hasLostTurns,
+      reachable: map?.nodes.map(({ id }) => id).filter((id) => multiRaft.isReachable(id)) ?? [],
+      replicas: [...multiRaft.replicas()].map(stateOf),
+      objection: objections[0] ?? "",
+    };
+  }
+
+  /** Makes the next step for a shard. Returns why this is not possible, or null. */
+  #revive(recovery: Recovery, revival: Revival): string | null {
+    const { nodeId, groups } = this.#options;
+    const { shard } = revival;
+    const replica = groups.multiRaft.replica(shard);
+    const state = replica && stateOf(replica);
+    if (state?.isIntact === true && eraOf(state.term) >= eraOf(recovery.term)) {
+      return null;
+    }
+    const objection = this.#objectionTo(recovery, shard);
+    if (objection !== null) {
+      return objection;
+    }
+    if (revival.lastIndex === 0 && state?.isIntact !== true) {
+      return this.#startEmpty(shard);
+    }
+    const isAsPlanned =
+      state?.isIntact === true &&
+      state.lastTerm === revival.lastTerm &&
+      state.lastIndex === revival.lastIndex;
+    if (replica === null || !isAsPlanned) {
+      return `the replica of shard ${shard} on ${nodeId} has changed`;
+    }
+    this.#force(replica, recovery);
+    return null;
+  }
+
+  /** Returns why the lost nodes could still reach this node, or null. */
+  #objectionTo(recovery: Recovery, shard: ShardId): string | null {
+    const { nodeId, instanceId, groups } = this.#options;
+    if (!recovery.alive.includes(instanceId)) {
+      return `${nodeId} has another data directory now`;
+    }
+    if (shard !== metaShard) {
+      return groups.recovery?.id === recovery.id ? null : `${nodeId} does not know the ban`;
+    }
+    // The ban is a part of the forced write of the meta shard.
+    const back = groups.map?.nodes.find(
+      (node) => !recovery.alive.includes(node.instanceId) && groups.multiRaft.isReachable(node.id),
+    );
+    return back === undefined ? null : `${back.id} is back`;
+  }
+
+  /** Creates an empty log. It has no voter, so it stays empty until the next request forces it. */
+  #startEmpty(shard: ShardId): string | null {
+    const { nodeId, groups } = this.#options;
+    if (groups.store.hasLostTurns) {
+      return `the store of ${nodeId} was damaged`;
+    }
+    const members = { voters: [], votersOutgoing: [], learners: [nodeId], learnersNext: [] };
+    const configuration = { ...members, autoLeave: false };
+    groups.multiRaft.replace({ shard, configuration, isQuarantined: false });
+    return null;
+  }
+
+  #force({ shard, raft }: Replica, recovery: Recovery): void {
+    const { nodeId, groups, log, onEvent } = this.#options;
+    const { lastIndex } = raft;
+    const command =
+      shard === metaShard
+        ? encodeMetaCommand({ type: "ban", recovery, ifEpoch: null })
+        : encodeCommandEnvelope({
+            level: featureLevels.recovery,
+            request: null,
+            idempotency: null,
+            command: { type: "revive" },
+          });
+    raft.force(Term(recovery.term), encodeEntryPayload(Revision(recovery.floor), [command]));
+    groups.multiRaft.wake(shard);
+    const from = lastIndex === 0 ? "without any data" : `from entry ${lastIndex} of its log`;
+    const detail = `recovery ${recovery.id} restarts shard ${shard} on ${nodeId} ${from}`;
+    log.warn({ shard, lastIndex }, detail);
+    onEvent({ kind: "recovered", detail, nodeId, shard });
+  }
+}
+
+function stateOf(replica: Replica): ReplicaState {
+  const { shard, raft, machine } = replica;
+  const { isLeader, term, lastIndex } = raft;
+  const { voters, votersOutgoing } = raft.configuration;
+  return {
+    shard,
+    isIntact: !raft.isQuarantined && !replica.isOutOfService && !raft.isInstalling,
+    isLeader,
+    term,
+    lastTerm: raft.termAt(lastIndex) ?? 0,
+    lastIndex,
+    revision: machine.revision,
+    voters,
+    votersOutgoing,
+  };
+}
