@@ -1,9 +1,9 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { RecordBlock } from "../../storage/backup/shard-records.ts";
 import { pause, type Timer } from "../runtime/timers.ts";
-import { closeCut, type Cut, type CutOptions, setbackOf, travelMs } from "./cut.ts";
+import { closeCut, type Cut, type CutOptions, setbackOf } from "./cut.ts";
 import { errorOf } from "./failures.ts";
-import { leaseMs } from "./protocol.ts";
+import { leaseMs, travelMs } from "./protocol.ts";
 
 /** Interval at which the holders are told to keep their states. */
 const keepMs = leaseMs / 6;

@@ -3,7 +3,7 @@ import type { ShardCut } from "../../storage/backup/records.ts";
 import type { ServiceError } from "../api/errors.ts";
 import { pause, type Timers } from "../runtime/timers.ts";
 import { errorOf, type Setback } from "./failures.ts";
-import { type BackupAnswer, type BackupRequest, confirmMs } from "./protocol.ts";
+import { type BackupAnswer, type BackupRequest, confirmMs, travelMs } from "./protocol.ts";
 
 /** What a coordinator needs to make a cut. */
 export interface CutOptions {
@@ -41,8 +41,6 @@ const holdsMs = [80, 80, 80, 80, 80, 80, 80, 80, 160, 320, 640] as const;
 const holdMsMax = 1000;
 /** Time after which no further attempt begins. */
 const patienceMs = 20_000;
-/** Time that a request and its answer may take, besides what the holder waits for. */
-export const travelMs = 2000;
 /** Minimum time between two attempts, so that the held writes are done before the next pause. */
 const restMs = 200;
 
@@ -69,7 +67,7 @@ export async function makeCut(
     if (!("reason" in result)) {
       return result;
     }
-    if (result.reason === "disk_full" || clock() >= deadlineMs) {
+    if (result.reason === "disk_full" || result.reason === "restoring" || clock() >= deadlineMs) {
       throw errorOf(result);
     }
     lates += result.reason === "late" ? 1 : 0;

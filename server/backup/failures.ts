@@ -1,5 +1,6 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { ServiceError } from "../api/errors.ts";
+import { restoreIncomplete } from "../api/restores.ts";
 import type { Miss } from "./protocol.ts";
 
 /** Why a step of a backup has failed: a holder's answer, or `silent` if there was none. */
@@ -34,6 +35,8 @@ export function errorOf({ reason, node, shard }: Setback): ServiceError {
         `the disk of ${node} is nearly full, and a backup keeps it from freeing space: give the node more space, or save the keys with flotilla export`,
         options,
       );
+    case "restoring":
+      return restoreIncomplete();
     case "late":
       return failed(
         `the cluster is too slow to pause the writes of all shards at one moment, last seen at shard ${shard} on ${node}: try again under less load`,

@@ -1,3 +1,4 @@
+import { assert } from "../../cluster/assert.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
 import type { ShardId, Term } from "../../cluster/types.ts";
@@ -8,9 +9,9 @@ import {
   type RecordBlock,
   type ShardRecords,
 } from "../../storage/backup/shard-records.ts";
+import { isRestoring } from "../../storage/commands/restore-commands.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { MetaStateMachine } from "../../storage/machine/meta-state-machine.ts";
-import { assert } from "../../cluster/assert.ts";
 import { type Miss, miss } from "./protocol.ts";
 
 /** The part of one shard in a cut, on the shard's leader. README.md has the steps. */
@@ -47,6 +48,9 @@ export class HeldShard {
     }
     if (!this.#leads) {
       return miss("not_leader", this.shard);
+    }
+    if (machine instanceof MetaStateMachine && isRestoring(machine.restore)) {
+      return miss("restoring");
     }
     const { appliedIndex, revision, digest } = machine;
     const cut = { shard: this.shard, appliedIndex, revision, digest };

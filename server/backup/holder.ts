@@ -4,7 +4,14 @@ import type { ShardCut } from "../../storage/backup/records.ts";
 import type { Log } from "../runtime/log.ts";
 import type { Timer, Timers } from "../runtime/timers.ts";
 import { HeldShard } from "./held-shard.ts";
-import { type BackupAnswer, type BackupRequest, confirmMs, leaseMs, miss } from "./protocol.ts";
+import {
+  type BackupAnswer,
+  type BackupRequest,
+  confirmMs,
+  leaseMs,
+  miss,
+  travelMs,
+} from "./protocol.ts";
 
 /** The dependencies of `Holder`. */
 export interface HolderOptions {
@@ -73,7 +80,7 @@ export class Holder {
       return miss("disk_full");
     }
     holding.lease.cancel();
-    holding.lease = this.#lease(from);
+    holding.lease = this.#lease(from, leaseMs);
     if (request.type === "pull") {
       return this.#pull(holding, request.shard, request.block);
     }
@@ -98,7 +105,8 @@ export class Holder {
     if (this.#isStopped || this.#pause !== null || this.#holdings.size >= holdingsMax) {
       return miss("busy");
     }
-    const holding: Holding = { id, shards: new Map(), lease: this.#lease(from) };
+    const lease = this.#lease(from, holdMs + 2 * travelMs);
+    const holding: Holding = { id, shards: new Map(), lease };
     this.#holdings.set(from, holding);
     const { ended } = this.#beginPause(holding, holdMs);
     for (const shard of shards) {
@@ -169,8 +177,8 @@ export class Holder {
     }
   }
 
-  #lease(coordinator: NodeId): Timer {
-    return this.#options.timers.after(leaseMs, () => this.#close(coordinator));
+  #lease(coordinator: NodeId, durationMs: number): Timer {
+    return this.#options.timers.after(durationMs, () => this.#close(coordinator));
   }
 
   #close(coordinator: NodeId): void {

@@ -23,7 +23,15 @@ export type BackupRequest = { readonly id: string } & (
  * - `busy`: the holder serves too many other backups.
  * - `forgotten`: the holder has no frozen states for this attempt, for example after a restart.
  */
-const missReasons = ["not_leader", "late", "busy", "forgotten", "disk_full", "unreadable"] as const;
+const missReasons = [
+  "not_leader",
+  "late",
+  "busy",
+  "forgotten",
+  "disk_full",
+  "unreadable",
+  "restoring",
+] as const;
 
 /** The answer of a holder that cannot do what was asked. */
 export interface Miss {
@@ -78,6 +86,9 @@ export const answerField: field.Field<BackupAnswer> = field.union<BackupAnswer>(
 
 /** Time after which a holder frees the states of a coordinator that has sent nothing. */
 export const leaseMs = 30_000;
+
+/** Time that a request and its answer may take, besides what the holder waits for. */
+export const travelMs = 2000;
 
 /** Maximum time that a holder waits for a quorum to confirm that it leads. */
 export const confirmMs = 2000;

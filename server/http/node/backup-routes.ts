@@ -33,7 +33,9 @@ const docs: RouteDocs = {
       content: { [contentType]: Type.String({ format: "binary" }) },
     },
     409: problem("`backup_running`: this node is taking another backup."),
-    503: problem("`no_leader`, `backup_failed`, `upgrade_pending`, `starting`. See Retry-After."),
+    503: problem(
+      "`no_leader`, `backup_failed`, `upgrade_pending`, `restoring`, `starting`. See Retry-After.",
+    ),
     507: problem("`disk_full`: the disk of a leader is nearly full."),
   },
 };
