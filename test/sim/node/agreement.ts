@@ -1,5 +1,6 @@
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { isActive } from "../../../cluster/sharding/jobs.ts";
+import { Violation } from "../violation.ts";
 import type { Machine } from "./machine.ts";
 
 /** Returns what the nodes do not agree about yet, or null. All nodes must agree after healing. */
@@ -73,4 +74,27 @@ function unrestOf(machines: readonly Machine[]): string | null {
     }
   }
   return null;
+}
+
+/** Computes the digest of each replica again. `settle` advances the time until it is known. */
+export async function checkDigests(
+  machines: readonly Machine[],
+  settle: (digest: Promise<string>) => Promise<string>,
+): Promise<void> {
+  for (const { id, process } of machines) {
+    for (const { shard } of process?.node.multiRaft.replicas() ?? []) {
+      const machine = process?.node.groups.machine(shard);
+      if (machine === null || machine === undefined) {
+        continue;
+      }
+      const { digest } = machine;
+      const anew = await settle(machine.recomputeDigest());
+      if (anew !== digest) {
+        throw new Violation(
+          "digest-is-true",
+          `${id} shard ${shard}: stored ${digest}, computed ${anew}`,
+        );
+      }
+    }
+  }
 }

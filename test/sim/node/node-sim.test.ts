@@ -30,7 +30,10 @@ describe("Whole nodes in simulation", () => {
   test("keep all guarantees, whatever fails", async (context) => {
     const last = first + count - 1;
     context.diagnostic(`seeds ${first} to ${last}; SEED=n runs one, SEEDS=n that many`);
-    const { failures, seeds, operations, watched, digests } = await sweepNodes({ first, last });
+    const { failures, seeds, operations, watched, digests, backups } = await sweepNodes({
+      first,
+      last,
+    });
     const [failure] = failures;
     const text = failure && `seed ${failure.seed}: ${failure.failure}\n${failure.tail.join("\n")}`;
     assert.equal(failures.length, 0, text);
@@ -42,6 +45,7 @@ describe("Whole nodes in simulation", () => {
     );
     assert.ok(watched > 20 * count, `${watched} changes were watched`);
     assert.ok(digests > 10 * count || count === 1, `only ${digests} digests were exchanged`);
+    assert.ok(backups > count || count === 1, `only ${backups} backups were complete`);
   });
 
   test("find a replica with a wrong state, and replace it", async (context) => {

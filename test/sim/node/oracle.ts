@@ -20,6 +20,8 @@ import { text } from "./simulated-door.ts";
 export class Oracle {
   /** The changes of each entry, by shard and index. */
   readonly changes = new Map<number, Map<number, readonly Change[]>>();
+  /** For the changes of each entry, the number of entries that some node had applied before. */
+  readonly #ranks = new Map<readonly Change[], number>();
   /** The replica that was changed on purpose, if any. */
   #odd: { readonly node: NodeId; readonly shard: ShardId } | null = null;
   #isRenewed = false;
@@ -105,10 +107,21 @@ export class Oracle {
     if (now !== then) {
       throw new Violation("same-changes", `${shard}/${index}: ${node} did ${now}, another ${then}`);
     }
-    known.set(index, changes);
     if (before === undefined) {
+      known.set(index, changes);
+      this.#ranks.set(changes, this.#ranks.size);
       this.#noteValues(shard, index, events);
     }
+  }
+
+  /** Number of entries in `changes`. */
+  get entryCount(): number {
+    return this.#ranks.size;
+  }
+
+  /** Returns what `entryCount` was when an entry of `changes` was first applied. */
+  rankOf(changes: readonly Change[]): number {
+    return this.#ranks.get(changes) ?? NaN;
   }
 
   /**

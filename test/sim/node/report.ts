@@ -21,6 +21,8 @@ export interface Report {
   readonly watched: number;
   /** Number of digests that nodes exchanged. */
   readonly digests: number;
+  /** Number of complete backups. */
+  readonly backups: number;
   /**
    * Number of replicas that were changed on purpose, and number of reports that found such a
    * replica.

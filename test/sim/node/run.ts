@@ -14,6 +14,7 @@ export interface NodeResult extends SeedResult {
   readonly undecided: number;
   readonly watched: number;
   readonly digests: number;
+  readonly backups: number;
   readonly odd: Report["odd"];
   readonly faults: Readonly<Record<string, number>>;
   /** Hash of all events. Two runs of the same seed must have the same hash. */
@@ -29,6 +30,7 @@ export interface SweepSummary {
   readonly undecided: number;
   readonly watched: number;
   readonly digests: number;
+  readonly backups: number;
   readonly odd: Report["odd"];
   readonly faults: ReadonlyMap<string, number>;
 }
@@ -51,7 +53,7 @@ export async function runSeed(
 
 function resultOf(report: Report): NodeResult {
   const { failure, tail, events, operations, undecided, watched, faults, scenario } = report;
-  const { digests, odd, traceHash } = report;
+  const { digests, backups, odd, traceHash } = report;
   return {
     seed: scenario.seed,
     failure: failure === null ? null : (failure.stack ?? failure.message),
@@ -61,6 +63,7 @@ function resultOf(report: Report): NodeResult {
     undecided,
     watched,
     digests,
+    backups,
     odd,
     faults: Object.fromEntries(faults),
     traceHash,
@@ -77,6 +80,7 @@ export function summarise(results: readonly NodeResult[]): readonly string[] {
     `operations: ${done} done, ${failed} refused, ${unknown} unknown; ${summary.undecided} histories undecided`,
     `${summary.events} events; ${summary.watched} changes watched; ${summary.digests} digests told; ` +
       `${summary.odd.made} replicas made to differ, ${summary.odd.found} findings of who`,
+    `${summary.backups} backups checked`,
     `faults: ${faults.join(", ")}`,
     ...(results.length === 1 ? [`trace ${first?.traceHash}`] : []),
   ];
@@ -101,6 +105,7 @@ function summaryOf(results: readonly NodeResult[]): SweepSummary {
     undecided: results.reduce((sum, { undecided }) => sum + undecided, 0),
     watched: results.reduce((sum, { watched }) => sum + watched, 0),
     digests: results.reduce((sum, { digests }) => sum + digests, 0),
+    backups: results.reduce((sum, { backups }) => sum + backups, 0),
     odd: {
       made: results.reduce((sum, { odd }) => sum + odd.made, 0),
       found: results.reduce((sum, { odd }) => sum + odd.found, 0),

@@ -81,6 +81,7 @@ export interface Scenario {
   readonly foundingFaults: number;
   readonly clients: ClientScenario;
   readonly watchers: number;
+  readonly takesBackups: boolean;
   /** `steady`: clients need a token. `changing`: users and tokens also change all the time. */
   readonly access: "open" | "steady" | "changing";
   /** Number of nodes that start with the previous release. */
@@ -148,6 +149,7 @@ export function drawScenario(seed: number): Scenario {
       usesLeases: random.chance(0.5),
     },
     watchers: random.between(0, 3),
+    takesBackups: new Prng(seed ^ 0xbac).chance(0.5),
     access: new Prng(seed ^ 0xacce).pick([
       "open",
       "open",

@@ -8,8 +8,9 @@ import { Client } from "../../workload/client.ts";
 import { History } from "../../workload/history.ts";
 import { Administrator, bootstrapHashOf } from "./administrator.ts";
 import { AcknowledgedLogs } from "./acknowledged-logs.ts";
-import { disagreementOf } from "./agreement.ts";
+import { checkDigests, disagreementOf } from "./agreement.ts";
 import { Asking } from "./asking.ts";
+import { BackupTaker } from "./backup-taker.ts";
 import { Disk } from "./disk.ts";
 import { Violation } from "../violation.ts";
 import { Fillers } from "./fillers.ts";
@@ -60,6 +61,7 @@ export class Simulation {
   readonly #heldReads: HeldReads | null;
   /** Additional writes, or null in runs without them. */
   readonly #fillers: Fillers | null;
+  readonly #backups: BackupTaker;
   #failure: Violation | null = null;
   #undecided = 0;
 
@@ -87,6 +89,7 @@ export class Simulation {
     const ids = Array.from({ length: scenario.nodes }, (_, at) => makeNodeId(`n${at + 1}`));
     const addresses = new Map(ids.map((id) => [id, `${id}:7080`]));
     this.#machines = ids.map((id) => this.#makeMachine(id, addresses, random.fork()));
+    this.#backups = this.#makeBackupTaker();
     this.#asking = this.#makeAsking(random.fork());
     this.#administrator = new Administrator({
       scenario,
@@ -134,9 +137,21 @@ export class Simulation {
           doors: new SimulatedDoors(this.#asking),
           history: this.#history,
         });
-    const doors = new SimulatedDoors(this.#asking);
-    this.#fillers =
-      scenario.weights.strand === 0 ? null : new Fillers({ time, random: random.fork(), doors });
+    this.#fillers = scenario.weights.strand === 0 ? null : this.#makeFillers(random.fork());
+  }
+
+  #makeFillers(random: Prng): Fillers {
+    return new Fillers({ time: this.#time, random, doors: new SimulatedDoors(this.#asking) });
+  }
+
+  #makeBackupTaker(): BackupTaker {
+    return new BackupTaker({
+      scenario: this.#scenario,
+      time: this.#time,
+      machines: this.#machines,
+      oracle: this.#oracle,
+      onError: (error) => this.#fail("backups", error),
+    });
   }
 
   #makeAsking(random: Prng): Asking {
@@ -202,6 +217,7 @@ export class Simulation {
       undecided: this.#undecided,
       watched: this.#watchedCount,
       digests: this.#network.digests,
+      backups: this.#backups.count,
       odd: this.#oracle.oddOnes,
     };
   }
@@ -218,6 +234,7 @@ export class Simulation {
     this.#fillers?.start();
     await this.#pass(1500);
     this.#nemesis.start();
+    this.#backups.start();
     this.#loads.disturb(new Prng(this.#scenario.seed ^ 0x10ad));
     await this.#pass(faultMs);
     this.#note("healing");
@@ -225,12 +242,14 @@ export class Simulation {
     this.#loads.calmDown();
     this.#heldReads?.stop();
     this.#fillers?.stop();
+    this.#backups.stop();
     const clientsDone = Promise.all(this.#clients.map((client) => client.stop()));
     await this.#checkLiveness();
     await this.#within(20_000, clientsDone, "clients-end");
     await this.#checkAgreement();
     await this.#within(20_000, this.#administrator.finish(), "revoked");
     await this.#within(20_000, this.#loads.gathered(), "leaderships-gather");
+    await this.#within(60_000, this.#backups.finish(), "backups");
     await this.#readAll();
     this.#watchers.forEach((watcher) => watcher.stop());
     this.#undecided = checkHistory({
@@ -315,22 +334,7 @@ export class Simulation {
       }
       await this.#pass(200);
     }
-    for (const { id, process } of this.#machines) {
-      for (const { shard } of process?.node.multiRaft.replicas() ?? []) {
-        const machine = process?.node.groups.machine(shard);
-        if (machine === null || machine === undefined) {
-          continue;
-        }
-        const { digest } = machine;
-        const anew = await this.#within(100, machine.recomputeDigest(), "digest-is-true");
-        if (anew !== digest) {
-          throw new Violation(
-            "digest-is-true",
-            `${id} shard ${shard}: stored ${digest}, computed ${anew}`,
-          );
-        }
-      }
-    }
+    await checkDigests(this.#machines, (digest) => this.#within(100, digest, "digest-is-true"));
   }
 
   /**
