@@ -35,7 +35,7 @@ ENV NODE_ENV=production \
     GIT_COMMIT=${COMMIT} \
     FLOTILLA_DATA=/var/lib/flotilla \
     FLOTILLA_HTTP_HOST=0.0.0.0
-RUN install -d -o node -g node /var/lib/flotilla
+RUN install -d -o node -g node /var/lib/flotilla /var/backups/flotilla
 WORKDIR /opt/flotilla
 COPY package.json ./
 COPY --from=dependencies /src/node_modules node_modules

@@ -16,6 +16,7 @@ export type {
   ReadOptions,
 } from "./calls/options.ts";
 export type { Announcement, GroupTtl } from "./announce.ts";
+export type { BackupEvent, BackupStatus } from "./calls/backups.ts";
 export type { ClaimOptions } from "./claim.ts";
 export type { ConnectionOptions, ConnectionState } from "./connection.ts";
 export type { Job } from "./queue.ts";

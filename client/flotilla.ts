@@ -1,4 +1,5 @@
 import type { ApiAnswer, ApiRequest, Caller, CallOptions } from "./caller.ts";
+import { backupStatus, type BackupStatus } from "./calls/backups.ts";
 import { runBatch } from "./calls/batch.ts";
 import { checkName, checkOperations, checkOptions, checkTransaction } from "./calls/checks.ts";
 import { PrefixDeletion } from "./calls/delete-prefix.ts";
@@ -325,6 +326,12 @@ export class FlotillaClient implements AsyncDisposable {
   async holder(name: string, options: CallOptions = {}): Promise<LockHolder | null> {
     checkOptions("holder", options);
     return holder(this.#caller, name, options);
+  }
+
+  /** Returns the last backup and the last failure. Needs the permission `metrics`. */
+  async backupStatus(options: CallOptions = {}): Promise<BackupStatus> {
+    checkOptions("backupStatus", options);
+    return backupStatus(this.#caller, options);
   }
 
   /**

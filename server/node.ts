@@ -3,9 +3,11 @@ import { GrpcTransport } from "../cluster/transport/grpc-transport.ts";
 import type { NodeId, ShardId } from "../cluster/types.ts";
 import { DataDirectory } from "../storage/directory/data-directory.ts";
 import { ClusterNode } from "./member/cluster-node.ts";
-import type { ClusterNodeEvents } from "./member/node-options.ts";
+import type { ClusterNodeEvents, ClusterNodeOptions } from "./member/node-options.ts";
 import { AuditFile, standardOutput } from "./access/audit-file.ts";
 import { AuditLog } from "./access/audit-log.ts";
+import type { BackupMonitor } from "./backup/schedule/monitor.ts";
+import type { BackupStore } from "./backup/schedule/store.ts";
 import { readBootstrapToken } from "./config/bootstrap-token.ts";
 import type { Config } from "./config/config.ts";
 import { schemeOf } from "./config/access.ts";
@@ -22,7 +24,7 @@ import { Insight } from "./telemetry/insight.ts";
 import { measureLoad } from "./telemetry/load-meter.ts";
 import { Metrics } from "./telemetry/metrics.ts";
 import { Observation } from "./telemetry/observation.ts";
-import { clusterServiceOf } from "./member/node-service.ts";
+import { backupMonitorOf, clusterServiceOf } from "./member/node-service.ts";
 import { OutageLog } from "./telemetry/outage-log.ts";
 import { ShardObserver } from "./telemetry/shard-observer.ts";
 import { planFiles } from "./budget/open-files.ts";
@@ -45,6 +47,7 @@ interface NodeParts {
   readonly credentials: PeerCredentials;
   /** SHA-256 of the token of the first administrator, or null. */
   readonly bootstrapHash: string | null;
+  readonly backupStore: BackupStore | null;
   readonly log: Log;
   readonly directory: DataDirectory;
   readonly version: string;
@@ -66,6 +69,7 @@ export class Node {
   readonly #directory: DataDirectory;
   readonly #transport: GrpcTransport;
   readonly #cluster: ClusterNode;
+  readonly #backups: BackupMonitor;
   readonly #observation: Observation;
   readonly #http: HttpServer;
   readonly #metrics: Metrics;
@@ -111,7 +115,7 @@ export class Node {
       this.#leaderChanged(shard, leader, leaderlessMs),
     );
     this.#transport = this.#makeTransport(parts.credentials);
-    this.#cluster = new ClusterNode({
+    const options: ClusterNodeOptions = {
       config,
       home: directory,
       transport: this.#transport,
@@ -130,7 +134,9 @@ export class Node {
       events: this.#events(),
       work: new WorkMetrics(metrics, this.#hotKeys),
       ...(tracing === null ? {} : { tracer: tracing.tracer }),
-    });
+    };
+    this.#cluster = new ClusterNode(options);
+    this.#backups = backupMonitorOf(this.#cluster, parts.backupStore, options);
     this.#observation = this.#makeObservation();
     this.#http = this.#makeHttp(parts.version);
   }
@@ -149,6 +155,7 @@ export class Node {
     const certificates = await openCertificates(config, log);
     const credentials = await readCredentials(config, certificates.forNodes);
     const bootstrapHash = await readBootstrapToken(config, log);
+    const backupStore = await openBackupStore(config);
     const metrics = new Metrics();
     metrics.observeProcess();
     metrics.describeBuild(version, process.env["GIT_COMMIT"] ?? "unknown");
@@ -177,6 +184,7 @@ export class Node {
       certificates,
       credentials,
       bootstrapHash,
+      backupStore,
       log,
       directory,
       version,
@@ -241,7 +249,7 @@ export class Node {
     const { shutdownTimeoutMs } = this.#config;
     const startedMs = clock();
     this.#stopWatchingCertificates();
-    await this.#http.drain();
+    await Promise.all([this.#http.drain(), this.#backups.stop()]);
     await this.#cluster.handOver(startedMs + shutdownTimeoutMs / 2);
     await this.#http.stop(Math.max(0, startedMs + shutdownTimeoutMs - clock()));
     await this.#cluster.stop();
@@ -287,6 +295,7 @@ export class Node {
       observer: this.#observer,
       events: this.#eventLog,
       hotKeys: this.#hotKeys,
+      backups: () => this.#backups.status(),
       clock,
     });
     return new HttpServer({
@@ -302,6 +311,7 @@ export class Node {
       observer: insight,
       tracer: this.#tracing?.tracer ?? null,
       insight,
+      backupHistory: this.#backups,
     });
   }
 
@@ -414,6 +424,7 @@ export class Node {
     this.#lastTickMs = nowMs;
     this.#observation.ticked(nowMs);
     this.#spaceWatch.tick();
+    this.#backups.tick();
     fitHeapInto(this.#config.memoryBudget);
     if (this.#ticks % diskMeasureTicks === 0) {
       this.#measureCertificates();
@@ -440,6 +451,18 @@ export class Node {
       peerAdvertise ?? initialCluster.get(nodeId) ?? advertised(peerHost, this.#transport.port)
     );
   }
+}
+
+/** Opens the target of scheduled backups. Without one, their code is not loaded. */
+async function openBackupStore({
+  backupTarget,
+  backupKeyFile,
+}: Config): Promise<BackupStore | null> {
+  if (backupTarget === null) {
+    return null;
+  }
+  const { openStore } = await import("./backup/schedule/target-store.ts");
+  return openStore(backupTarget, backupKeyFile);
 }
 
 /** Opens the audit log that the settings ask for. Rejects if its file cannot be written. */

@@ -108,6 +108,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
     ["keyspace", "the only entrance for every protocol: limits, rights, typed operations"],
     ["telemetry", "looks at all of the above; nothing above looks back"],
     ["backup", "reads all shards as they are at one moment"],
+    ["backup/schedule", "takes backups at an interval, and knows the last one"],
     ["elastic", "moves replicas between nodes"],
     ["restore", "stores the records of a backup"],
     ["recovery", "revives shards that have lost their majority"],

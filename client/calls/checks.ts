@@ -67,6 +67,7 @@ const optionsByMethod = {
   work: claim,
   holder: call,
   backup: { signal: "any" },
+  backupStatus: call,
 } satisfies Record<string, Members>;
 
 const keyed = { op: "string", key: "any" } as const;

@@ -1,4 +1,5 @@
 import { keyOf, listOf, parseDocument, paths, placePath, text } from "../wire.ts";
+import { printBackups, readBackups } from "./backup/history.ts";
 import { judge, readCluster, type ClusterState, type NodeState } from "./cluster.ts";
 import { exitCodes } from "./failure.ts";
 import type { Input } from "./input.ts";
@@ -17,16 +18,18 @@ import type { Connection } from "./settings.ts";
 /** Shows the nodes and shards of the cluster, and a summary of its health. */
 export async function status(input: Input, { caller }: Connection): Promise<void> {
   const state = await readCluster(caller);
+  const backups = await readBackups(caller);
   const verdict = judge(state);
   process.exitCode = { good: exitCodes.ok, warning: exitCodes.error, bad: exitCodes.unavailable }[
     verdict.health
   ];
   if (formatOf(input) === "json") {
-    printJson({ health: verdict.health, verdict: verdict.sentences, ...plain(state) });
+    printJson({ health: verdict.health, verdict: verdict.sentences, ...plain(state), backups });
     return;
   }
   print(`${bold("Cluster")} ${state.clusterId}`);
   verdict.sentences.forEach((sentence) => print(mark(sentence, verdict.health)));
+  printBackups(backups);
   print("");
   await printTable(
     ["node", "state", "address", "leads", "replicas", "behind", "memory", "disk free", "up for"],

@@ -116,6 +116,9 @@ spec:
           ports:
             - { name: http, containerPort: 8080 }
             - { name: peers, containerPort: 7080 }
+          # If this secret exists, its variables turn on scheduled backups; see deploy/README.md.
+          envFrom:
+            - secretRef: { name: flotilla-backups, optional: true }
           env:
             - name: FLOTILLA_NODE_ID
               valueFrom: { fieldRef: { fieldPath: metadata.name } }

@@ -101,6 +101,19 @@ export const overview: Dashboard = {
       ]),
     ),
     row(
+      "Backups",
+      series("Age of the last backup", "Empty: there is none.", "s", [
+        { expr: "min(flotilla_backup_age_seconds)", legend: "age" },
+        { expr: "max(flotilla_backup_interval_seconds) > 0", legend: "interval" },
+      ]),
+      series("Size of the last backup", "After compression.", "bytes", [
+        { expr: "max(flotilla_backup_size_bytes)", legend: "size" },
+      ]),
+      series("Failed attempts", "Since the last verified backup of the schedule.", "short", [
+        { expr: "max(flotilla_backup_consecutive_failures)", legend: "failures" },
+      ]),
+    ),
+    row(
       "Moves",
       series("Jobs", "Jobs that move replicas, and those of them that wait.", "short", [
         { expr: "max by (state) (flotilla_jobs)", legend: "{{state}}" },

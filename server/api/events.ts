@@ -32,6 +32,10 @@ export type ClusterEventKind =
   | "snapshot_received"
   /** A job that changes the cluster has started, by an operator or because a node is dead. */
   | "job_started"
+  /** A scheduled backup was verified, or a client has reported a backup. */
+  | "backup_complete"
+  /** A scheduled backup has failed, or old backups could not be deleted. */
+  | "backup_failed"
   /** A job cannot continue. `detail` says what is missing. */
   | "job_waiting"
   /** An operator has revived shards that had lost their majority. Writes may have been lost. */

@@ -2,6 +2,7 @@ import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-lev
 import { isNodeId, NodeId } from "../../cluster/types.ts";
 import { accessRules, accessSettings } from "./access.ts";
 import { isAddress, isHost, isLoopback, parseAddresses, parseInitialCluster } from "./addresses.ts";
+import { backupRules, backupSettings } from "./backups.ts";
 import { type LogFormat, logFormats, type LogLevel, logLevels } from "../runtime/log.ts";
 import { type MemoryPlan, planMemory } from "./memory-plan.ts";
 import { deprecatedSettings, effectiveValues } from "./deprecated.ts";
@@ -141,6 +142,7 @@ const table = {
     max: 7,
   }),
   ...accessSettings,
+  ...backupSettings,
   tickMs: milliseconds(timing, "Length of a tick, the unit of Raft's time", 50, 5, 1000),
   electionTicks: ticks(
     "Time without a heartbeat after which a follower starts an election; more than two heartbeats",
@@ -421,6 +423,7 @@ function founderOrGuest(
 function contradictions(config: Config): readonly string[] {
   const rules: readonly (readonly [holds: boolean, otherwise: string])[] = [
     ...accessRules(config),
+    ...backupRules(config),
     [
       config.initialCluster.size === 0 || config.join.length === 0,
       "--initial-cluster founds a cluster and --join joins one: give only one of them",

@@ -1,3 +1,5 @@
+import { parseDuration } from "../runtime/duration.ts";
+
 /** One row of a table of settings. `Value` is the type of the parsed setting. */
 export interface Setting<Value> {
   readonly section: string;
@@ -81,6 +83,19 @@ function sizeOf(text: string): number | null {
   const match = /^(\d{1,12})([KMG]iB)?$/.exec(text);
   const factor = byteUnits[match?.[2] ?? ""];
   return match === null || factor === undefined ? null : Number(match[1]) * factor;
+}
+
+/** Declares a setting that is a time with a unit, such as `6h`. Its value is in milliseconds. */
+export function duration(
+  row: Common & { default: string; min: string; max: string },
+): Setting<number> {
+  const min = parseDuration(row.min) ?? 0;
+  const max = parseDuration(row.max) ?? 0;
+  return {
+    ...described(row, "", `a time from ${row.min} to ${row.max}, such as 30m or 6h`),
+    defaultText: row.default,
+    parse: (text) => within(parseDuration(text), min, max),
+  };
 }
 
 /** Declares a setting that is text. `check` decides whether the text is allowed. */

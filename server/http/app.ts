@@ -19,6 +19,8 @@ import { Exchange, type ExchangeOptions, requestIds } from "./kit/exchange.ts";
 import { accessRoutes } from "./access/routes.ts";
 import { scrapeTargetRoutes } from "./node/scrape-targets.ts";
 import { backupRoutes } from "./node/backup-routes.ts";
+import type { BackupHistory } from "../api/backups.ts";
+import { backupHistoryRoutes } from "./node/backup-history.ts";
 import { canStopRoutes } from "./node/can-stop.ts";
 import { clusterRoutes } from "./node/cluster-routes.ts";
 import { dashboardRoutes } from "./dashboard/routes.ts";
@@ -66,6 +68,7 @@ export interface AppOptions {
   readonly observer: RequestObserver | null;
   readonly tracer: Tracer | null;
   readonly insight: NodeInsight;
+  readonly backupHistory: BackupHistory;
 }
 
 /** The HTTP server of a node. */
@@ -125,7 +128,8 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const allowed = answerMethodNotAllowed(app);
   // Requests to these routes are counted, and refused when the node has reached a limit. Health
   // checks, metrics and pages always answer.
-  const backups = [backupRoutes, restoreRoutes, recoveryRoutes];
+  const history = backupHistoryRoutes(options.backupHistory);
+  const backups = [backupRoutes, history, restoreRoutes, recoveryRoutes];
   const nodes = [canStopRoutes, scrapeTargetRoutes, jobRoutes, ...backups, accessRoutes];
   const work = [...keyRoutes, clusterRoutes, ...nodes, eventRoutes(options.insight)];
   const pages = [

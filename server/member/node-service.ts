@@ -2,10 +2,13 @@ import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { AccessControl } from "../access/access-control.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
-import type { NodeId, ShardId } from "../../cluster/types.ts";
+import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
+import { isRestoring } from "../../storage/commands/restore-commands.ts";
 import { notStarted } from "../api/errors.ts";
 import type { ClusterService } from "../api/service.ts";
 import { Backups } from "../backup/backups.ts";
+import { BackupMonitor } from "../backup/schedule/monitor.ts";
+import type { BackupStore } from "../backup/schedule/store.ts";
 import type { Elastic } from "../elastic/elastic.ts";
 import { Keyspace, type KeyspaceOptions } from "../keyspace/keyspace.ts";
 import { LockRequests } from "../locks/lock-requests.ts";
@@ -164,5 +167,37 @@ export function recoveryOf(
     log,
     clock,
     timers,
+  });
+}
+
+/** The parts of a node on which its schedule of backups is built. */
+export interface MonitorParts extends Pick<ClusterParts, "router" | "backups"> {
+  readonly groups: Pick<Groups, "map" | "backups" | "restore">;
+  readonly leaderOf: BackupParts["leaderOf"];
+}
+
+/** Builds the part of a node that knows the last backups. With a store, it also takes them. */
+export function backupMonitorOf(
+  node: MonitorParts,
+  store: BackupStore | null,
+  options: ClusterNodeOptions,
+): BackupMonitor {
+  const { groups, router, backups, leaderOf } = node;
+  const { config, home, events, log, clock, wallClock } = options;
+  const editor = new MapEditor(router, clock);
+  return new BackupMonitor({
+    config,
+    store,
+    incarnation: `${home.identity.instanceId}/${home.identity.incarnation}`,
+    map: () => groups.map,
+    ledger: () => groups.backups,
+    hasLeader: () => leaderOf(metaShard) !== null,
+    obstacle: () => (isRestoring(groups.restore) ? "a restore is not complete" : null),
+    take: (signal) => backups.take(signal),
+    propose: (command) => editor.propose(command),
+    onEvent: (event) => events.onEvent?.(event),
+    log,
+    clock,
+    wallClock,
   });
 }

@@ -1,12 +1,13 @@
 import type { Config } from "../config/config.ts";
 import { type HealthLimits, type HealthReport, liveness, readiness } from "./health.ts";
+import type { BackupStatus } from "../api/backups.ts";
 import type { ErrorCode } from "../api/errors.ts";
 import type { Answer, CutReason, RequestObserver } from "./request-observer.ts";
 import type { RecordedEvent } from "../api/events.ts";
 import type { EventLog } from "./event-log.ts";
 import type { HotKey, HotKeys } from "./hot-keys.ts";
 import type { Log } from "../runtime/log.ts";
-import { MetricsCollector } from "./metrics-collector.ts";
+import { collectBackups, MetricsCollector } from "./metrics-collector.ts";
 import type { Metrics } from "./metrics.ts";
 import type { Observation } from "./observation.ts";
 import type { ShardObserver } from "./shard-observer.ts";
@@ -40,6 +41,7 @@ export interface InsightOptions {
   readonly observer: ShardObserver;
   readonly events: EventLog;
   readonly hotKeys: HotKeys;
+  readonly backups: () => BackupStatus;
   readonly clock: () => number;
 }
 
@@ -83,6 +85,7 @@ export class Insight implements NodeInsight, RequestObserver {
   }
 
   metrics(): Promise<string> {
+    collectBackups(this.#options.metrics.instruments, this.#options.backups());
     return this.#collector.scrape(this.#options.clock());
   }
 

@@ -48,6 +48,7 @@ export function declareAll(declare: Declarations) {
     ...declareSnapshots(declare),
     ...declareStorage(declare),
     ...declareRing(declare),
+    ...declareBackupHistory(declare),
   };
 }
 
@@ -399,6 +400,25 @@ function declareStorage(declare: Declarations) {
     diskSizeBytes: declare.plainGauge(
       "storage_disk_size_bytes",
       "Size of the file system of the data directory.",
+    ),
+  };
+}
+
+function declareBackupHistory(declare: Declarations) {
+  return {
+    backupAgeSeconds: declare.gauge(
+      "backup_age_seconds",
+      "Time since the start of the last backup: a verified scheduled one, or a manual one. Absent if there is none.",
+      ["kind"],
+    ),
+    backupBytes: declare.gauge("backup_size_bytes", "Size of this backup.", ["kind"]),
+    backupIntervalSeconds: declare.plainGauge(
+      "backup_interval_seconds",
+      "Interval of scheduled backups on this node. 0 if it takes none.",
+    ),
+    backupFailures: declare.plainGauge(
+      "backup_consecutive_failures",
+      "Scheduled backups that have failed since the last verified one.",
     ),
   };
 }

@@ -1,3 +1,4 @@
+import type { BackupStatus } from "../api/backups.ts";
 import type {
   DiskSnapshot,
   MetricsSource,
@@ -174,6 +175,19 @@ function collectWatches(into: Instruments, counts: NodeSnapshot["watchCounts"]):
   into.watchInterruptions.reset();
   into.watchInterruptions.inc({ reason: "reset" }, counts.resets);
   into.watchInterruptions.inc({ reason: "lagged" }, 0);
+}
+
+/** Sets the gauges of backups. */
+export function collectBackups(into: Instruments, status: BackupStatus): void {
+  const { last, schedule, failuresInRow } = status;
+  into.backupAgeSeconds.reset();
+  into.backupBytes.reset();
+  if (last !== null) {
+    into.backupAgeSeconds.set({ kind: last.kind }, last.ageMs / 1000);
+    into.backupBytes.set({ kind: last.kind }, last.bytes);
+  }
+  into.backupIntervalSeconds.set((schedule?.intervalMs ?? 0) / 1000);
+  into.backupFailures.set(failuresInRow);
 }
 
 function collectDisk(into: Instruments, disk: DiskSnapshot | null): void {

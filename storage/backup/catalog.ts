@@ -67,11 +67,19 @@ async function explainMissing(target: Target, signal?: AbortSignal): Promise<str
 
 /**
  * Returns the backups in the folders of a target, sorted by name, with the incomplete and the
- * unreadable ones. It leaves out folders that have no file of a backup.
+ * unreadable ones. It leaves out folders that have no file of a backup, and does not open
+ * those that are not wanted.
  */
-export async function listBackups(parent: Target, signal?: AbortSignal): Promise<ListedBackup[]> {
+export async function listBackups(
+  parent: Target,
+  signal?: AbortSignal,
+  isWanted = (_name: string): boolean => true,
+): Promise<ListedBackup[]> {
   const found: ListedBackup[] = [];
   for (const name of (await parent.list(signal))?.folders.toSorted() ?? []) {
+    if (!isWanted(name)) {
+      continue;
+    }
     const target = parent.below(name);
     try {
       const { manifest } = await readManifest(target, signal);

@@ -10,9 +10,9 @@ export interface BackupLedger {
   /** The scheduled backup that a node has claimed and not ended yet. */
   readonly running: BackupAttempt | null;
   /** The last scheduled backup that was verified. */
-  readonly scheduled: VerifiedBackup | null;
-  /** The last backup that a client has verified and reported. */
-  readonly manual: VerifiedBackup | null;
+  readonly scheduled: RecordedBackup | null;
+  /** The last backup that a client has stored and reported. */
+  readonly manual: RecordedBackup | null;
   /** The last failure of the schedule. A later success does not remove it. */
   readonly failure: BackupFailure | null;
   /** Number of attempts that have failed since the last verified one. */
@@ -32,8 +32,8 @@ export interface BackupAttempt {
   readonly atMs: number;
 }
 
-/** A backup that was read back completely after it was written. */
-export interface VerifiedBackup {
+/** A complete backup. */
+export interface RecordedBackup {
   /** The text that names this backup in `flotilla restore`. */
   readonly target: string;
   /** The node that has taken the backup, or that has received its report. */
@@ -59,10 +59,10 @@ export type BackupChange =
   /** Shows the other nodes that the running attempt is alive. */
   | { readonly type: "renew" }
   /** Ends the running attempt. */
-  | { readonly type: "verified"; readonly backup: VerifiedBackup }
+  | { readonly type: "verified"; readonly backup: RecordedBackup }
   /** Ends the running attempt, if there is one. */
   | { readonly type: "failed"; readonly failure: BackupFailure }
-  | { readonly type: "manual"; readonly backup: VerifiedBackup };
+  | { readonly type: "manual"; readonly backup: RecordedBackup };
 
 /**
  * Changes the ledger if it is at `ifStep`, so a repeated or late command has no effect. A manual
@@ -123,7 +123,7 @@ export function changeLedger(
 const { list, optional, struct, text, uint } = field;
 const event = { node: nodeIdField, atMs: uint };
 const attempt = struct<BackupAttempt>({ ...event, name: text, incarnation: text });
-const backup = struct<VerifiedBackup>({ ...event, target: text, bytes: uint, keys: uint });
+const backup = struct<RecordedBackup>({ ...event, target: text, bytes: uint, keys: uint });
 const failure = struct<BackupFailure>({ ...event, reason: text });
 
 /** The binary form of a change, in the log. */

@@ -2,7 +2,7 @@ import fc from "fast-check";
 import { ShardId } from "../../cluster/types.ts";
 import { ServiceError } from "../../server/api/errors.ts";
 import { conditionOf, fenceOf, idempotencyOf } from "../../server/http/forms/conditions.ts";
-import { parseDuration } from "../../server/http/forms/duration.ts";
+import { parseDuration } from "../../server/runtime/duration.ts";
 import { decodeBase64Url, decodePercent } from "../../server/http/forms/percent.ts";
 import { parseSession, sessionToken } from "../../server/http/forms/session-token.ts";
 import { formatTraceparent, parseTraceparent } from "../../server/tracing/trace-context.ts";

@@ -17,6 +17,7 @@ const forUsers = new Set([
 ]);
 const forMetrics = new Set([
   "get /metrics",
+  "get /v1/backups",
   "get /v1/debug/slow",
   "get /v1/events",
   "get /v1/jobs",
@@ -25,7 +26,8 @@ const forMetrics = new Set([
   "get /v1/nodes/can-stop",
   "get /v1/nodes/targets",
 ]);
-const forAdministrators = /^\w+ \/v1\/(users|roles|nodes|shards|recovery|jobs|debug\/hot-keys)\b/;
+const forAdministrators =
+  /^\w+ \/v1\/(backups|users|roles|nodes|shards|recovery|jobs|debug\/hot-keys)\b/;
 const forEverybody = new Set(["get /livez", "get /readyz"]);
 
 /** Returns the user with the fewest rights that may use a route. */

@@ -45,6 +45,8 @@ describe("the API's description", () => {
         "DELETE /v1/nodes/{id}",
         "POST /v1/shards/{id}/transfer",
         "GET /v1/jobs",
+        "GET /v1/backups",
+        "PUT /v1/backups/manual",
         "POST /v1/backups",
         "GET /v1/jobs/{id}",
         "DELETE /v1/jobs/{id}",

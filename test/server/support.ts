@@ -36,6 +36,8 @@ type TestOptions = Partial<AppOptions> & {
   readonly known?: Promise<void>;
 };
 
+const noBackups = { schedule: null, last: null, running: null, failure: null, failuresInRow: 0 };
+
 const healthy = {
   ok: true,
   checks: [{ name: "test", ok: true, required: true, detail: "fine", shard: null }],
@@ -102,6 +104,7 @@ export async function startServer(
     budget,
     observer: null,
     tracer: null,
+    backupHistory: { status: () => noBackups, report: () => Promise.resolve() },
     insight: {
       liveness: () => healthy,
       readiness: () => healthy,

@@ -7,10 +7,11 @@ import type { Input } from "../input.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
 import { targetAndKey } from "./arguments.ts";
+import { reportBackup } from "./report.ts";
 import { printSummary } from "./summary.ts";
 
 /** Takes a backup. The first signal deletes its unfinished files, and a second one ends at once. */
-export async function backup(input: Input, { client }: Connection): Promise<void> {
+export async function backup(input: Input, { caller, client }: Connection): Promise<void> {
   const { target, key } = await targetAndKey(input);
   const interrupts = new Interrupts();
   interrupts.onSignal = (_signal, isFirst) => {
@@ -26,6 +27,7 @@ export async function backup(input: Input, { client }: Connection): Promise<void
     const writing = writeBackup(target, client.backup({ signal }), { key, signal, onKeys });
     const manifest = await writing.finally(() => progress.end());
     printSummary(input, `The backup in ${target.name} is complete`, target, manifest);
+    await reportBackup(caller, target, manifest);
   } catch (error) {
     if (hasCode(error, "unknown")) {
       const advice = "The backup may be complete: check it with `flotilla verify`.";

@@ -229,3 +229,24 @@ groups:
           summary: "Clients are denied access"
           description: "{{ $value | humanize }} requests per second lack a valid token or a permission. A client has an expired token, or somebody tries to get unauthorized access."
           runbook: deploy/README.md#flotillarequestsdenied
+      # `unless` makes both alerts fire without any age, too: then no backup has ever succeeded.
+      - alert: FlotillaBackupOverdue
+        expr: >-
+          max by (job) (flotilla_backup_interval_seconds) > 0 unless min by (job) (flotilla_backup_age_seconds) < 1.5 * max by (job) (flotilla_backup_interval_seconds)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "No verified backup for too long"
+          description: "A backup is due every {{ $value | humanizeDuration }}, but none has succeeded in time. `flotilla status` shows the last failure."
+          runbook: deploy/README.md#flotillabackupoverdue
+      - alert: FlotillaBackupMissing
+        expr: >-
+          max by (job) (flotilla_backup_interval_seconds) == 0 unless min by (job) (flotilla_backup_age_seconds) < 2 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster has no schedule and no recent backup"
+          description: "Set --backup-target, or run `flotilla backup` every day."
+          runbook: deploy/README.md#flotillabackupmissing

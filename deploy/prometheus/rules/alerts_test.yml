@@ -384,3 +384,50 @@ tests:
               summary: Clients are denied access
               description: 4 requests per second lack a valid token or a permission. A client has an expired token, or somebody tries to get unauthorized access.
               runbook: deploy/README.md#flotillarequestsdenied
+
+  - name: A schedule without a recent backup is reported, also if it has never succeeded
+    interval: 1m
+    input_series:
+      - {
+          series: 'flotilla_backup_interval_seconds{job="never",instance="n1"}',
+          values: "3600x180",
+        }
+      - { series: 'flotilla_backup_interval_seconds{job="late",instance="n1"}', values: "3600x180" }
+      - { series: 'flotilla_backup_age_seconds{job="late",instance="n1"}', values: "0+60x180" }
+      - { series: 'flotilla_backup_interval_seconds{job="good",instance="n1"}', values: "3600x180" }
+      - { series: 'flotilla_backup_age_seconds{job="good",instance="n1"}', values: "1800x180" }
+      # This node is cut off, and has missed the last backups.
+      - { series: 'flotilla_backup_age_seconds{job="good",instance="n2"}', values: "90000x180" }
+    alert_rule_test:
+      - { alertname: FlotillaBackupOverdue, eval_time: 20m, exp_alerts: [] }
+      - alertname: FlotillaBackupOverdue
+        eval_time: 1h
+        exp_alerts:
+          - exp_labels: { severity: warning, job: never }
+            exp_annotations: &overdue
+              summary: No verified backup for too long
+              description: A backup is due every 1h 0m 0s, but none has succeeded in time. `flotilla status` shows the last failure.
+              runbook: deploy/README.md#flotillabackupoverdue
+      - alertname: FlotillaBackupOverdue
+        eval_time: 130m
+        exp_alerts:
+          - { exp_labels: { severity: warning, job: never }, exp_annotations: *overdue }
+          - { exp_labels: { severity: warning, job: late }, exp_annotations: *overdue }
+
+  - name: A cluster without a schedule is reported, unless it gets manual backups
+    interval: 1m
+    input_series:
+      - { series: 'flotilla_backup_interval_seconds{job="never",instance="n1"}', values: "0x70" }
+      - { series: 'flotilla_backup_interval_seconds{job="cron",instance="n1"}', values: "0x70" }
+      - { series: 'flotilla_backup_age_seconds{job="cron",instance="n1"}', values: "86400+60x70" }
+    alert_rule_test:
+      - { alertname: FlotillaBackupOverdue, eval_time: 50m, exp_alerts: [] }
+      - { alertname: FlotillaBackupMissing, eval_time: 50m, exp_alerts: [] }
+      - alertname: FlotillaBackupMissing
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: never }
+            exp_annotations:
+              summary: The cluster has no schedule and no recent backup
+              description: Set --backup-target, or run `flotilla backup` every day.
+              runbook: deploy/README.md#flotillabackupmissing

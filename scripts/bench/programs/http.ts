@@ -70,6 +70,7 @@ async function ownHttp(): Promise<FastifyInstance> {
     certificate: null,
     observer: null,
     tracer: null,
+    backupHistory: { status: unused, report: unused },
     insight: {
       liveness: () => healthy,
       readiness: () => healthy,

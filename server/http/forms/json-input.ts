@@ -2,7 +2,7 @@ import Type from "typebox";
 import { Revision } from "../../api/service.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { isRevision } from "./conditions.ts";
-import { parseDuration } from "./duration.ts";
+import { parseDuration } from "../../runtime/duration.ts";
 import { keyOfBase64 } from "./keys.ts";
 
 /** Schemas of the members that describe a value in JSON. */

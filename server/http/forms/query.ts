@@ -1,7 +1,8 @@
 import { isUtf8 } from "node:buffer";
 import Type, { type TSchema } from "typebox";
 import { ServiceError } from "../../api/errors.ts";
-import { durationForm, durationPattern, parseDuration } from "./duration.ts";
+import { parseDuration } from "../../runtime/duration.ts";
+import { durationForm, durationPattern } from "./duration.ts";
 import { decodePercent } from "./percent.ts";
 import { currentParameter } from "../deprecated/requests.ts";
 

@@ -1,7 +1,7 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 import Type from "typebox";
 import { ServiceError } from "../../api/errors.ts";
-import { durationMaxMs } from "../forms/duration.ts";
+import { durationMaxMs } from "../../runtime/duration.ts";
 import { jsonKey, keySchema } from "../forms/json-values.ts";
 import { parseTarget } from "../forms/keys.ts";
 import { durationParameter, queryForm } from "../forms/query.ts";

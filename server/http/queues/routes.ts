@@ -1,7 +1,7 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { clientOf } from "../../api/client-name.ts";
 import { ServiceError } from "../../api/errors.ts";
-import { durationMaxMs } from "../forms/duration.ts";
+import { durationMaxMs } from "../../runtime/duration.ts";
 import { idempotencyOf } from "../forms/conditions.ts";
 import { revisionOf } from "../forms/json-input.ts";
 import { jsonKey, jsonRecord } from "../forms/json-values.ts";

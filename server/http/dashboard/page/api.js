@@ -23,6 +23,9 @@
  *   waiting: string | null }} Move
  * @typedef {{ job_id: number, kind: string, node_id: string | null, state: string,
  *   waiting: string | null, moves: Move[] }} Job
+ * @typedef {{ schedule: { interval_ms: number } | null, failures_in_row: number,
+ *   last_backup: { age_ms: number, target: string, size_bytes: number } | null,
+ *   last_failure: { reason: string } | null }} Backups
  * @typedef {{ code: string, detail: string, title: string }} Problem
  */
 

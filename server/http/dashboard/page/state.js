@@ -2,7 +2,7 @@ import { ApiError, getJson, identity, may, openStream, useToken } from "./api.js
 import { ratesBetween, totalBetween } from "./rates.js";
 
 /**
- * @import { Access } from "./api.js"
+ * @import { Access, Backups } from "./api.js"
  * @import { Cluster, ClusterEvent, Job, Loads } from "./api.js"
  * @import { Rates } from "./rates.js"
  *
@@ -46,6 +46,8 @@ export const state = {
   samples: [],
   /** @type {Job[]} */
   jobs: [],
+  /** @type {Backups | null} */
+  backups: null,
   /**
    * Newest first.
    *
@@ -112,12 +114,15 @@ export function follow(onChange) {
 async function readCluster() {
   state.access = await getJson("/v1/access");
   const isOperator = may(state.access, "metrics");
-  /** @type {[Cluster, Loads | null, { jobs: Job[] }]} */
-  const [cluster, loads, { jobs }] = await Promise.all([
+  /** @type {[Cluster, Loads | null, { jobs: Job[] }, Backups | null]} */
+  const [cluster, loads, { jobs }, backups] = await Promise.all([
     getJson("/v1/cluster"),
     isOperator ? getJson("/v1/nodes") : null,
     isOperator ? getJson("/v1/jobs") : { jobs: [] },
+    // Behind a load balancer, a node of an older release may answer. It lacks this route.
+    isOperator ? getJson("/v1/backups").catch(() => state.backups) : null,
   ]);
+  state.backups = backups;
   const now = Date.now();
   if (loads === null || (state.loads !== null && now - measuredAt < sampleMsMin)) {
     state.cluster = cluster;

@@ -1,0 +1,36 @@
+import type {
+  BackupAttempt,
+  BackupFailure,
+  RecordedBackup,
+} from "../../storage/commands/backup-ledger.ts";
+
+/** What a node knows about the backups of its cluster. */
+export interface BackupHistory {
+  status(): BackupStatus;
+  /** Records a backup that a client has stored. Throws a `ServiceError`. */
+  report(backup: ReportedBackup): Promise<void>;
+}
+
+/** A client's description of a backup. */
+export type ReportedBackup = Omit<RecordedBackup, "node">;
+
+/** Something that has happened, with the time since then. */
+export type Aged<Event> = Event & { readonly ageMs: number };
+
+/** The state of backups. All nodes know the same, except for `schedule`. */
+export interface BackupStatus {
+  /** The settings of this node. Null if it takes no backups. */
+  readonly schedule: {
+    readonly target: string;
+    readonly intervalMs: number;
+    readonly keep: number;
+    /** Why no backup can be taken now, or null. */
+    readonly waiting: string | null;
+  } | null;
+  /** The newest backup, whether scheduled or manual. */
+  readonly last: Aged<RecordedBackup & { readonly kind: "scheduled" | "manual" }> | null;
+  readonly running: Aged<BackupAttempt> | null;
+  readonly failure: Aged<BackupFailure> | null;
+  /** Number of attempts that have failed since the last verified scheduled backup. */
+  readonly failuresInRow: number;
+}

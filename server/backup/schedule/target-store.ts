@@ -1,0 +1,44 @@
+import { resolve } from "node:path";
+import { deleteBackup, listBackups } from "../../../storage/backup/catalog.ts";
+import { readKeyFile } from "../../../storage/backup/encryption.ts";
+import { storedBytesOf } from "../../../storage/backup/manifest.ts";
+import { openTarget, parseTarget } from "../../../storage/backup/open-target.ts";
+import { readBackup } from "../../../storage/backup/read.ts";
+import { writeBackup } from "../../../storage/backup/write.ts";
+import type { BackupStore, StoredBackup } from "./store.ts";
+
+/**
+ * Returns the store for a directory or an S3 address. Rejects if the address or the key file is
+ * wrong. It does not touch the target, so an outage of the target cannot stop a node.
+ */
+export async function openStore(text: string, keyFile: string | null): Promise<BackupStore> {
+  const key = keyFile === null ? null : await readKeyFile(keyFile);
+  const parent = await openTarget(parseTarget(text) === null ? resolve(text) : text);
+  return {
+    targetOf: (name) => parent.below(name).name,
+    async write(name, stream, { signal, onProgress }) {
+      await writeBackup(parent.below(name), stream, { key, signal, onKeys: onProgress });
+    },
+    async verify(name, { signal, onProgress }) {
+      const backup = await readBackup(parent.below(name), { key, signal });
+      for await (const _ of backup.batches()) {
+        onProgress();
+      }
+      return { bytes: storedBytesOf(backup.manifest), keys: backup.manifest.counts.keys };
+    },
+    async list(isWanted, { signal, onProgress }) {
+      const listed = await listBackups(parent, signal, (name) => {
+        onProgress();
+        return isWanted(name);
+      });
+      return listed.map(({ name, manifest, problem }): StoredBackup => {
+        if (manifest === null) {
+          return { name, state: problem?.code === "missing" ? "incomplete" : "unreadable" };
+        }
+        const { cluster_id: clusterId, counts } = manifest;
+        return { name, state: "complete", clusterId, keys: counts.keys };
+      });
+    },
+    delete: (name, { signal }) => deleteBackup(parent.below(name), signal),
+  };
+}

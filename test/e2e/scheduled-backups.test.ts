@@ -1,0 +1,97 @@
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { randomBytes } from "node:crypto";
+import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
+import { basename, join } from "node:path";
+import { test } from "node:test";
+import { Flotilla } from "../../client/index.ts";
+import { readKeyFile } from "../../storage/backup/encryption.ts";
+import { openTarget } from "../../storage/backup/open-target.ts";
+import { verifyBackup } from "../../storage/backup/read.ts";
+import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+import { root } from "../tiers.ts";
+
+const patienceMs = 120_000;
+
+function run(program: string, ...args: string[]) {
+  const options = { cwd: root, encoding: "utf8", timeout: patienceMs } as const;
+  return spawnSync(process.execPath, [program, ...args], options);
+}
+
+test("a cluster takes backups through an outage of its target and the loss of a node", async (context) => {
+  const folder = await temporaryDirectory(context);
+  const [target, keyFile] = [join(folder, "backups"), join(folder, "key")];
+  await writeFile(keyFile, randomBytes(32).toString("hex"));
+  // No folder can be created in a file.
+  await writeFile(target, "");
+  const flags = [`--backup-target=${target}`, `--backup-key-file=${keyFile}`];
+  flags.push("--backup-interval=2s", "--backup-keep=2");
+  const { cluster, urls } = await startCluster(context, { shards: 2, flags });
+  await using client = new Flotilla({ endpoints: urls });
+  await client.put("greeting", "hello");
+  const flotilla = (...args: string[]) =>
+    run("client/cli/flotilla.mjs", `--endpoints=${urls.join()}`, ...args).stdout;
+
+  await eventually("a failure", patienceMs, async () => (await client.backupStatus()).lastFailure);
+  assert.match(flotilla("status"), /No backup yet\.[^]*backups failed on n\d.*not a directory/);
+
+  await rm(target);
+  await mkdir(join(target, "mine"), { recursive: true });
+  const lastBackup = async () => (await client.backupStatus()).lastBackup;
+  const first = await eventually("a backup", patienceMs, lastBackup);
+  await cluster.stop(first.nodeId);
+  await eventually("retention", patienceMs, async () => {
+    const names = await readdir(target);
+    const isRotated = names.length === 3 && !names.includes(basename(first.target));
+    return isRotated && (await lastBackup())?.nodeId !== first.nodeId ? true : null;
+  });
+  assert.match(flotilla("status"), /Last backup: .* ago, verified, 1 key, /);
+  for (const { url } of cluster.nodes.filter(({ id }) => id !== first.nodeId)) {
+    const metrics = await (await fetch(`${url}/metrics`)).text();
+    assert.match(metrics, /^flotilla_backup_age_seconds\{kind="scheduled"\} \d/m);
+    assert.match(metrics, /^flotilla_backup_interval_seconds 2$/m);
+  }
+
+  const last = await lastBackup();
+  assert.ok(last !== null);
+  await cluster.stopAll();
+  const key = await readKeyFile(keyFile);
+  assert.equal((await verifyBackup(await openTarget(last.target), { key })).counts.keys, 1);
+  assert.ok((await readdir(target)).includes("mine"));
+});
+
+test("a cluster without a schedule shows the age of a manual backup", async (context) => {
+  const { urls, directory } = await startCluster(context, { nodes: 1, shards: 1 });
+  const flotilla = (...args: string[]) =>
+    run("client/cli/flotilla.mjs", `--endpoints=${urls.join()}`, ...args).stdout;
+  assert.match(flotilla("status"), /No backup yet: run `flotilla backup/);
+  const good = { target: "/b", taken_at: "2020-01-01T00:00:00Z", size_bytes: 1, key_count: 1 };
+  const changes = [
+    { cluster_id: "other" },
+    { taken_at: "9999-01-01T00:00:00Z" },
+    { taken_at: "1" },
+    { target: "\u001b[2J" },
+    { size_bytes: -1 },
+  ];
+  for (const change of changes) {
+    const body = JSON.stringify({ ...good, ...change });
+    const headers = { "content-type": "application/json" };
+    const answer = await fetch(`${urls[0]}/v1/backups/manual`, { method: "PUT", headers, body });
+    assert.equal(answer.status, 400, await answer.text());
+  }
+  flotilla("backup", join(directory, "by-hand"));
+  assert.match(flotilla("status"), /Last backup: .* ago, manual, 0 keys, .*by-hand/);
+});
+
+test("a node with an unusable key for backups does not start", async (context) => {
+  const folder = await temporaryDirectory(context);
+  await writeFile(join(folder, "key"), "secret");
+  const flags = [`--data=${folder}/data`, "--http-port=0", "--peer-port=0"];
+  flags.push(`--backup-target=${folder}/backups`, `--backup-key-file=${folder}/key`);
+  const { status, stdout } = run("server/main.ts", ...flags);
+  assert.equal(status, 1);
+  assert.match(stdout, /must hold 32 random bytes/);
+  assert.deepEqual(await readdir(folder), ["key"]);
+});

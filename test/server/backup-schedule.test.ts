@@ -1,0 +1,186 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { readConfig } from "../../server/config/config.ts";
+import { backupName } from "../../server/backup/schedule/retention.ts";
+import { Prng } from "../support/prng.ts";
+import { World } from "./schedule-world.ts";
+
+const minute = 60_000;
+const hour = 60 * minute;
+
+test("one node takes each backup, whatever the clocks say, and the oldest are deleted", async () => {
+  const world = new World({ skewsMs: [0, 30 * hour, -30 * hour] });
+  await world.run(5.5 * hour);
+  assert.equal(world.written.length, 6);
+  assert.deepEqual([...world.files.keys()], world.written.slice(-3));
+  for (const node of world.nodes) {
+    const { last, failure } = node.status();
+    assert.equal(last?.target, `/b/${world.written.at(-1)}`);
+    assert.ok(Math.abs(last.ageMs - hour / 2) < minute, `age ${last.ageMs}`);
+    assert.equal(failure, null);
+  }
+});
+
+test("restarts neither repeat a backup nor postpone it", async () => {
+  const world = new World();
+  for (let round = 0; round < 15; round++) {
+    await world.run(10 * minute);
+    world.nodes.forEach((_, at) => world.restart(at));
+  }
+  assert.equal(world.written.length, 3);
+});
+
+test("a backup from a clock in the future does not stop the schedule", async () => {
+  const world = new World({ skewsMs: [1000 * hour] });
+  await world.run(minute);
+  world.restart(0, 0);
+  await world.run(minute);
+  assert.equal(world.written.length, 2);
+  assert.equal(world.files.size, 2);
+});
+
+test("another node replaces a node that dies during a backup, and deletes its leftovers", async () => {
+  const world = new World();
+  world.writeMs = 5 * minute;
+  await world.run(2 * minute);
+  assert.equal(world.written.length, 1, "a long backup keeps its claim");
+  world.kill(0);
+  await world.run(2 * minute);
+  assert.equal(world.ledger.failure?.node, "n1");
+  assert.equal(world.files.size, 2);
+  await world.run(5 * minute);
+  assert.deepEqual([...world.files.keys()], world.written.slice(1));
+  assert.deepEqual(world.events.slice(-1), ["backup_complete"]);
+  assert.ok(world.events.includes("backup_failed"));
+});
+
+test("a node that stops gives its backup to another node at once", async () => {
+  const world = new World();
+  world.writeMs = minute;
+  await world.run(10_000);
+  await world.nodes[0]?.stop();
+  await world.run(15_000);
+  assert.equal(world.ledger.running?.node, "n2");
+});
+
+test("failed attempts delete nothing else, and are repeated ever more rarely", async () => {
+  const world = new World();
+  await world.run(2.9 * hour);
+  const good = [...world.files.keys()];
+  world.fault = "verify";
+  await world.run(2 * hour);
+  assert.deepEqual([...world.files.keys()], good);
+  const { failuresInRow = 0, failure } = world.nodes[2]?.status() ?? {};
+  assert.ok(failuresInRow >= 10 && failuresInRow <= 15, `${failuresInRow} failures`);
+  assert.equal(failure?.reason, "verify has failed");
+  world.fault = null;
+  await world.run(16 * minute);
+  assert.equal(world.ledger.failuresInRow, 0);
+});
+
+test("a target that hangs is reported, and gets one call from each node", async () => {
+  const world = new World();
+  world.fault = "hang";
+  await world.run(hour);
+  assert.match(world.ledger.failure?.reason ?? "", /no data has moved/);
+  assert.equal(world.written.length, 3);
+  assert.equal(world.ledger.running, null);
+});
+
+test("a backup that exceeds its time limit fails", async () => {
+  const world = new World();
+  world.writeMs = hour;
+  await world.run(21 * minute);
+  assert.match(world.ledger.failure?.reason ?? "", /--backup-timeout/);
+});
+
+test("a failure of retention is reported, and does not repeat the backup", async () => {
+  const world = new World();
+  world.fault = "delete";
+  await world.run(3.5 * hour);
+  assert.equal(world.written.length, 4);
+  assert.equal(world.ledger.failuresInRow, 0);
+  assert.match(world.ledger.failure?.reason ?? "", /^old backups could not be deleted/);
+});
+
+test("retention leaves other clusters, other names and unreadable backups", async () => {
+  const world = new World();
+  await world.run(minute);
+  const complete = { state: "complete", clusterId: world.clusterId, keys: 100 } as const;
+  const others = [
+    { ...complete, name: `${world.written[0]}-copy` },
+    { ...complete, name: "before-the-upgrade" },
+    { ...complete, name: backupName("old", 0, 0), clusterId: "old" },
+    { ...complete, name: backupName(world.clusterId, 1, 0), clusterId: "old" },
+    { state: "incomplete", name: backupName("old", 1, 0) },
+    { state: "incomplete", name: backupName(world.clusterId, 9999, 0) },
+    { state: "unreadable", name: backupName(world.clusterId, 0, 0) },
+  ] as const;
+  others.forEach((other) => world.files.set(other.name, other));
+  await world.run(4.5 * hour);
+  const expected = [...others.map(({ name }) => name), ...world.written.slice(-3)];
+  assert.deepEqual([...world.files.keys()], expected);
+});
+
+test("a cluster that has lost its keys keeps the backups that have them", async () => {
+  const world = new World();
+  await world.run(2.5 * hour);
+  const good = [...world.files.keys()];
+  world.keys = 0;
+  await world.run(5 * hour);
+  assert.deepEqual([...world.files.keys()], [...good, ...world.written.slice(-3)]);
+});
+
+test("the schedule waits for the end of a restore, and says so", async () => {
+  const world = new World();
+  world.obstacle = "a restore is incomplete";
+  await world.run(10 * minute);
+  assert.deepEqual(world.written, []);
+  assert.equal(world.nodes[0]?.status().schedule?.waiting, world.obstacle);
+  world.obstacle = null;
+  await world.run(minute);
+  assert.equal(world.written.length, 1);
+});
+
+test("under random faults, the last verified backups are never deleted", async () => {
+  for (let seed = 1; seed <= 10; seed++) {
+    const prng = new Prng(seed);
+    const pick = (count: number) => Math.floor(prng.next() * count);
+    const world = new World({ intervalMs: minute, skewsMs: [0, hour, -hour] });
+    world.isLost = () => pick(4) === 0;
+    for (let round = 0; round < 60; round++) {
+      world.writeMs = pick(40_000);
+      world.fault = ([null, null, null, "write", "verify", "delete"] as const)[pick(6)] ?? null;
+      world.cutOff = pick(6);
+      if (pick(4) === 0) {
+        world.restart(pick(3));
+      }
+      await world.run(1000 * pick(90));
+      for (const name of world.recorded.slice(-3)) {
+        assert.equal(world.files.get(name)?.state, "complete", `seed ${seed}: ${name}`);
+      }
+    }
+    Object.assign(world, { fault: null, cutOff: -1, writeMs: 0, isLost: () => false });
+    await world.run(6 * minute);
+    assert.ok(world.recorded.length > 10, `seed ${seed}`);
+    const complete = [...world.files.values()].filter(({ state }) => state === "complete");
+    assert.ok(complete.length <= 4 && world.files.size <= 5, `seed ${seed}: leftovers`);
+  }
+});
+
+test("bad settings are refused", () => {
+  const errorOf = (...flags: string[]) => {
+    const reading = readConfig(flags, {}, "1");
+    return reading.type === "errors" ? reading.lines.join() : null;
+  };
+  for (const target of ["", "-", "s3://", "s3:/b", "gs://b/c", "s3://id:secret@b/c", "a\nb"]) {
+    assert.match(errorOf(`--backup-target=${target}`) ?? "", /must be the path of/, target);
+  }
+  for (const flag of ["interval=60", "interval=0s", "interval=1w", "keep=0", "timeout=-1s"]) {
+    assert.match(errorOf("--backup-target=/b", `--backup-${flag}`) ?? "", /it must be/, flag);
+  }
+  assert.match(errorOf("--backup-interval=1h") ?? "", /needs --backup-target/);
+  assert.match(errorOf("--data=/d", "--backup-target=/d/b") ?? "", /inside the data directory/);
+  assert.equal(errorOf("--data=/d", "--backup-target=/db", "--backup-interval=1d"), null);
+  assert.equal(errorOf("--backup-target=s3://bucket"), null);
+});

@@ -1,0 +1,132 @@
+import { Readable } from "node:stream";
+import { NodeId } from "../../cluster/types.ts";
+import { BackupMonitor } from "../../server/backup/schedule/monitor.ts";
+import type { BackupStore, StoredBackup } from "../../server/backup/schedule/store.ts";
+import { createLog } from "../../server/runtime/log.ts";
+import { changeLedger, emptyLedger } from "../../storage/commands/backup-ledger.ts";
+import { founding } from "../storage/meta-harness.ts";
+
+const tickMs = 1000;
+const map = founding(3);
+const log = createLog({ node: NodeId("n1"), level: "silent", format: "json" });
+
+/** The schedules of some nodes in virtual time, with one ledger and one target. They keep 3. */
+export class World {
+  readonly clusterId = map.clusterId;
+  readonly nodes: BackupMonitor[] = [];
+  readonly files = new Map<string, StoredBackup>();
+  /** Names of all attempts. */
+  readonly written: string[] = [];
+  /** Names of the backups that the ledger has recorded as verified. */
+  readonly recorded: string[] = [];
+  readonly events: string[] = [];
+  ledger = emptyLedger;
+  keys = 100;
+  writeMs = 2000;
+  fault: "write" | "verify" | "delete" | "hang" | null = null;
+  obstacle: string | null = null;
+  /** Index of the node that reaches the target, but not the other nodes. */
+  cutOff = -1;
+  /** Decides whether a command or its answer is lost. */
+  isLost = () => false;
+  readonly #intervalMs: number;
+  readonly #skewsMs: readonly number[];
+  readonly #alive = new Set<BackupMonitor>();
+  readonly #sleepers: (() => void)[] = [];
+  #nowMs = 0;
+  #starts = 0;
+
+  constructor({ intervalMs = 3_600_000, skewsMs = [0, 0, 0] } = {}) {
+    this.#intervalMs = intervalMs;
+    this.#skewsMs = skewsMs;
+    skewsMs.forEach((_, at) => this.restart(at));
+  }
+
+  async run(ms: number): Promise<void> {
+    for (const endMs = this.#nowMs + ms; this.#nowMs < endMs;) {
+      this.#nowMs += tickMs;
+      const before = this.ledger;
+      const sleepers = this.#sleepers.splice(0);
+      sleepers.forEach((wake) => wake());
+      this.#alive.forEach((node) => node.tick());
+      if (sleepers.length > 0 || this.ledger !== before || this.#nowMs % (5 * tickMs) === 0) {
+        await new Promise(setImmediate);
+      }
+    }
+  }
+
+  kill(at: number): void {
+    this.#alive.delete(this.nodes[at] as BackupMonitor);
+  }
+
+  restart(at: number, skewMs = this.#skewsMs[at] ?? 0): void {
+    this.kill(at);
+    let seen = this.ledger;
+    const node: BackupMonitor = new BackupMonitor({
+      config: {
+        nodeId: NodeId(`n${at + 1}`),
+        backupTarget: "/b",
+        backupInterval: this.#intervalMs,
+        backupKeep: 3,
+        backupTimeout: 20 * 60_000,
+      },
+      incarnation: String(++this.#starts),
+      store: this.#store(() => this.#alive.has(node)),
+      take: () => Readable.from([]),
+      map: () => map,
+      ledger: () => (seen = this.cutOff === at ? seen : this.ledger),
+      hasLeader: () => this.cutOff !== at,
+      obstacle: () => this.obstacle,
+      propose: (command) => {
+        const next =
+          this.cutOff === at || this.isLost() ? null : changeLedger(this.ledger, command);
+        if (next !== null && command.change.type === "verified") {
+          this.recorded.push(this.ledger.running?.name ?? "");
+        }
+        this.ledger = next ?? this.ledger;
+        return this.isLost()
+          ? Promise.reject(new Error("no answer"))
+          : Promise.resolve({ type: next === null ? "stale" : "changed", epoch: 1 });
+      },
+      onEvent: ({ kind }) => this.events.push(kind),
+      log,
+      clock: () => this.#nowMs,
+      wallClock: () => 1_800_000_000_000 + this.#nowMs + skewMs,
+    });
+    this.nodes[at] = node;
+    this.#alive.add(node);
+  }
+
+  #store(isAlive: () => boolean): BackupStore {
+    const step = async (name: string) => {
+      await new Promise<void>((wake) => this.#sleepers.push(wake));
+      if (!isAlive() || this.fault === "hang") {
+        await new Promise(() => {});
+      }
+      if (this.fault === name) {
+        throw new Error(`${name} has failed`);
+      }
+    };
+    return {
+      targetOf: (name) => `/b/${name}`,
+      write: async (name, _stream, { signal, onProgress }) => {
+        this.written.push(name);
+        this.files.set(name, { name, state: "incomplete" });
+        for (const endMs = this.#nowMs + this.writeMs; this.#nowMs < endMs; onProgress()) {
+          await step("write");
+          signal.throwIfAborted();
+        }
+        this.files.set(name, {
+          name,
+          state: "complete",
+          clusterId: map.clusterId,
+          keys: this.keys,
+        });
+      },
+      verify: () => step("verify").then(() => ({ bytes: 1000, keys: this.keys })),
+      list: (isWanted) =>
+        step("list").then(() => [...this.files.values()].filter(({ name }) => isWanted(name))),
+      delete: (name) => step("delete").then(() => void this.files.delete(name)),
+    };
+  }
+}
