@@ -22,12 +22,12 @@ export const contents: readonly Content[] = [
   { route: "POST /v1/queues/{}", store: queues },
 ];
 
-/** Returns a function that sends a request, and throws if it fails. */
-export function writerTo(url: string): Write {
-  return async (...request) => {
-    const { status, body } = await send(url, request);
+/** Returns a function that sends a request with the headers `identity`, and throws if it fails. */
+export function writerTo(url: string, identity: object): Write {
+  return async (line, payload = null, headers = {}) => {
+    const { status, body } = await send(url, [line, payload, { ...identity, ...headers }]);
     // A request that joins the queue of a lock gets 423.
-    assert.ok(status < 300 || status === 423, `${request[0]}: ${JSON.stringify(body)}`);
+    assert.ok(status < 300 || status === 423, `${line}: ${JSON.stringify(body)}`);
     return body as Record<string, string>;
   };
 }
@@ -78,10 +78,16 @@ async function keptAnswers(write: Write): Promise<readonly Probe[]> {
   for (const key of ["count", "put", "txn"]) {
     await write(`PUT /v1/kv/n/${key}`, "1");
   }
+  const revisions = [];
   for (const request of requests) {
-    await write(...request);
+    revisions.push((await write(...request))["revision"]);
   }
-  return [...requests.map((each): Probe => [200, ...each]), [200, "GET /v1/kv?prefix=n/"]];
+  return [
+    ...requests.map((each): Probe => [200, ...each]),
+    [200, "GET /v1/kv?prefix=n/"],
+    // Fails if the increment was applied again.
+    [200, "DELETE /v1/kv/n/count", null, { "if-match": `"${revisions[0]}"` }],
+  ];
 }
 
 async function ttlGroups(write: Write): Promise<readonly Probe[]> {
@@ -106,8 +112,8 @@ async function queues(write: Write): Promise<readonly Probe[]> {
 }
 
 /**
- * Stores users, and returns the header with which an administrator sends all probes. Must be the
- * last write, because it switches access control on.
+ * Stores users, and returns the header with which an administrator sends all further requests. Must
+ * be the first write, because each user has idempotency keys of its own.
  */
 export async function users(write: Write) {
   await write("PUT /v1/roles/reader", { grants: [{ prefix: "k/", permissions: ["read"] }] });

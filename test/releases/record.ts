@@ -22,16 +22,15 @@ async function recordDirectory(
 ): Promise<RecordedDirectory> {
   const has = (route: string): boolean => surface.has(`${route} request`);
   const lists: (readonly Probe[])[] = [];
-  let administrator = {};
+  const access = has("GET /v1/users")
+    ? await checkout.run(data, (url) => users(writerTo(url, {})))
+    : { probes: [], administrator: {} };
+  const { administrator } = access;
   // Each start moves the earlier data from LevelDB's log to its tables, so that both have some.
   for (const { store } of contents.filter(({ route }) => has(route))) {
-    lists.push(await checkout.run(data, (url) => store(writerTo(url))));
+    lists.push(await checkout.run(data, (url) => store(writerTo(url, administrator))));
   }
-  if (has("GET /v1/users")) {
-    const stored = await checkout.run(data, (url) => users(writerTo(url)));
-    lists.push(stored.probes);
-    administrator = stored.administrator;
-  }
+  lists.push(access.probes);
   const files = await pack(data);
   return checkout.run(data, async (url) => {
     const probes = [];
