@@ -1,3 +1,4 @@
+import { performance } from "node:perf_hooks";
 import type { PeerCredentials } from "../cluster/transport/credentials.ts";
 import { GrpcTransport } from "../cluster/transport/grpc-transport.ts";
 import type { NodeId, ShardId } from "../cluster/types.ts";

@@ -1,3 +1,4 @@
+import { Buffer } from "node:buffer";
 import type { Permission } from "../../storage/commands/access.ts";
 import { type Need, needsOf } from "../../storage/commands/command-table.ts";
 import type { Command } from "../../storage/commands/commands.ts";

@@ -127,15 +127,15 @@ export class Keyspace {
     }
   }
 
-  /** Runs one read with the requested consistency. */
-  async query<Type extends KeyQuery["type"]>(
+  /** Runs one read with the requested consistency. Throws at once if a key is not valid. */
+  query<Type extends KeyQuery["type"]>(
     query: KeyQuery & { readonly type: Type },
     consistency: Consistency,
     call: Call,
   ): Promise<Served<QueryResultOf<Type>>> {
     const keys = namesOf(query);
     keys.forEach((key) => checkedKey(key, this.limits));
-    return await this.#guard.query<Type>(keys, query, consistency, call.context());
+    return this.#guard.query<Type>(keys, query, consistency, call.context());
   }
 
   /** Reads a key, and waits until the result is the awaited one or the wait is over. */

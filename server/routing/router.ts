@@ -208,7 +208,11 @@ export class Router {
     const startedMs = clock();
     let result = "ok";
     try {
-      const local = await this.#readHere(shard, query, consistency, context);
+      const reading = this.#readHere(shard, query, consistency, context);
+      const local = await reading;
+      if (reading !== null) {
+        spend(context, "read", clock() - startedMs);
+      }
       return local === null
         ? await this.#readAnywhere(journey, query, consistency)
         : { value: local.value, shard, servedBy: nodeId, stalenessMs: local.stalenessMs };
@@ -254,20 +258,14 @@ export class Router {
   }
 
   /** Reads from the replica on this node. Returns null when the replica cannot serve the read. */
-  async #readHere(
+  #readHere(
     shard: ShardId,
     query: Query,
     consistency: Consistency,
     context: RequestContext,
-  ): Promise<LocalRead | null> {
-    const { localReads, clock } = this.#options;
-    if (!localReads.hosts(shard)) {
-      return null;
-    }
-    const startedMs = clock();
-    const local = await localReads.read(shard, query, consistency, context);
-    spend(context, "read", clock() - startedMs);
-    return local;
+  ): Promise<LocalRead | null> | null {
+    const { localReads } = this.#options;
+    return localReads.hosts(shard) ? localReads.read(shard, query, consistency, context) : null;
   }
 
   /**

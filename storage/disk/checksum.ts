@@ -1,3 +1,4 @@
+import { Buffer } from "node:buffer";
 import { StoreFailure } from "./failure.ts";
 
 /** Number of bytes that a seal adds to a record. */

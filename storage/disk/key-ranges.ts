@@ -1,3 +1,5 @@
+import { Buffer } from "node:buffer";
+
 /**
  * Returns the smallest key above all keys that begin with `prefix`. Returns null if `prefix` has
  * only 0xff bytes, because then no such key exists.

@@ -1,3 +1,4 @@
+import { Buffer } from "node:buffer";
 import { assert } from "../../cluster/assert.ts";
 import type { Brand } from "../../cluster/types.ts";
 import { ShardId } from "../../cluster/types.ts";

@@ -1,3 +1,4 @@
+import { Buffer } from "node:buffer";
 import { LogIndex } from "../../cluster/types.ts";
 import type { ChangeEvent } from "../commands/commands.ts";
 import { eventBytesMin, readEvent, writeEvent } from "../commands/record-codec.ts";

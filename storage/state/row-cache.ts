@@ -1,3 +1,4 @@
+import { Buffer } from "node:buffer";
 import { crc32c } from "../disk/checksum.ts";
 import { RowRing } from "./row-ring.ts";
 

@@ -1,3 +1,5 @@
+import { Buffer } from "node:buffer";
+
 /**
  * Size of the header in front of each row, in bytes. It contains the position of the next older row
  * in the same bucket (f64), and four u32: the hash of the key, and the sizes of the key, the record

@@ -1,3 +1,4 @@
+import { Buffer } from "node:buffer";
 import { IncomingMessage } from "node:http";
 import type { FastifyRequest } from "fastify";
 import { ServiceError } from "../../api/errors.ts";

@@ -1,3 +1,5 @@
+import { Buffer } from "node:buffer";
+
 const percent = 0x25;
 const plus = 0x2b;
 const space = 0x20;

@@ -1,3 +1,5 @@
+import { Buffer } from "node:buffer";
+import { performance } from "node:perf_hooks";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { type ErrorCode, ServiceError } from "../../api/errors.ts";
 import { Call, type CallOptions } from "../../keyspace/call.ts";

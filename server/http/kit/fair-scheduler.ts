@@ -1,3 +1,4 @@
+import { performance } from "node:perf_hooks";
 import type { Account } from "../../budget/budget.ts";
 import { soon } from "../../runtime/timers.ts";
 

@@ -1,3 +1,4 @@
+import { Buffer } from "node:buffer";
 import type { FastifyReply, onSendHookHandler } from "fastify";
 import type { Exchange } from "./exchange.ts";
 import { addOldHeaders } from "../deprecated/answers.ts";

@@ -1,3 +1,4 @@
+import { Buffer } from "node:buffer";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import type { Revision, Served } from "../../api/service.ts";
 import type { LiveRecord } from "../../../storage/commands/queries.ts";
