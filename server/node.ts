@@ -274,6 +274,7 @@ export class Node {
       leaderOf,
       leaderUnknownMs: (shard) => (leaderOf(shard) === null ? leaders.ageMs(shard) : 0),
       missingVoters: (shard) => majorities.missing(shard),
+      emptyVoters: (shard) => majorities.empty(shard),
       map: () => reconciler.map,
       jobs: () => this.#cluster.groups.jobs,
       watcherCount: () => watches.streamCount,

@@ -30,6 +30,8 @@ export interface ShardState {
   readonly leader: string | null;
   readonly voters: readonly string[];
   readonly learners: readonly string[];
+  /** Voters that run without a complete replica. */
+  readonly emptyVoters: readonly string[];
   /** Number of applied entries. `top` computes the writes per second from it. */
   readonly applied: number;
   /** Number of entries that each follower lacks, by node id. */
@@ -74,6 +76,7 @@ function shardOf(shard: Document, views: readonly Document[]): ShardState {
     .filter((each) => Number(each["shard"]) === id)
     .map((each) => ({
       leader: each["leader"],
+      empty: namesOf(each["empty_voters"]),
       local: isObject(each["local"]) ? each["local"] : {},
     }));
   const led = seen.find(({ local }) => local["role"] === "leader");
@@ -84,6 +87,7 @@ function shardOf(shard: Document, views: readonly Document[]): ShardState {
     leader: typeof leader === "string" ? leader : null,
     voters: namesOf(shard["voters"]),
     learners: namesOf(shard["learners"]),
+    emptyVoters: [...new Set(seen.flatMap(({ empty }) => empty))].sort(),
     applied: Math.max(0, ...seen.map(({ local }) => Number(local["applied_index"] ?? 0))),
     lag: new Map(Object.entries(lag).map(([node, entries]) => [node, Number(entries)])),
   };
@@ -126,34 +130,74 @@ export interface Verdict {
 /** Maximum number of entries by which a replica lags in normal operation. */
 const lagMax = 1000;
 
-/** Summarizes the state of a cluster in a few sentences. */
+/** Summarizes the state of a cluster in a few sentences, and says what to do. */
 export function judge({ nodes, shards }: ClusterState): Verdict {
+  const empty = new Set(shards.flatMap(({ emptyVoters }) => emptyVoters));
   const down = nodes.filter(({ isUp }) => !isUp).map(({ id }) => id);
   const isDown = (id: string): boolean => down.includes(id);
+  const away = down.filter((id) => !empty.has(id));
+  const copiesOf = ({ voters, emptyVoters }: ShardState): number =>
+    voters.filter((id) => !isDown(id) && !emptyVoters.includes(id)).length;
   const lost = shards.filter(
-    ({ voters, leader }) =>
-      leader === null || voters.filter((id) => !isDown(id)).length <= voters.length / 2,
+    (shard) =>
+      shard.leader === null ||
+      shard.voters.filter((id) => !isDown(id)).length <= shard.voters.length / 2,
   );
   const atRisk = shards.filter(({ voters }) => voters.some(isDown));
   const lagging = shards.filter(({ lag }) =>
     [...lag].some(([id, entries]) => !isDown(id) && entries > lagMax),
   );
   const sentences = [
-    ...(down.length > 0 ? [`Not reachable: ${down.join(", ")}.`] : []),
-    ...(lost.length > 0
-      ? [`Keys of ${shardNames(lost)} cannot be used until a majority of their nodes is back.`]
-      : []),
+    ...(away.length > 0 ? [`Not reachable: ${away.join(", ")}.`] : []),
+    ...lossSentences(lost, copiesOf),
     ...(lost.length === 0 && atRisk.length > 0
       ? [`All keys can be used, but some replicas of ${shardNames(atRisk)} are not reachable.`]
       : []),
     ...(lagging.length > 0 ? [`Replicas of ${shardNames(lagging)} are catching up.`] : []),
   ];
-  if (lost.length > 0) {
-    return { health: "bad", sentences };
+  // One copy can be what the operator has chosen, so it does not change the health.
+  const single = shards.filter((shard) => copiesOf(shard) === 1);
+  const notes =
+    single.length > 0
+      ? [
+          `No redundancy: only one copy of ${shardNames(single)} is available. Keep all data directories, and take backups.`,
+        ]
+      : [];
+  if (sentences.length === 0) {
+    return { health: "good", sentences: ["All nodes and shards work.", ...notes] };
   }
-  return sentences.length > 0
-    ? { health: "warning", sentences }
-    : { health: "good", sentences: ["All nodes and shards work."] };
+  return { health: lost.length > 0 ? "bad" : "warning", sentences: [...sentences, ...notes] };
+}
+
+/** Says why shards cannot be used, and names the remedy. */
+function lossSentences(
+  lost: readonly ShardState[],
+  copiesOf: (shard: ShardState) => number,
+): readonly string[] {
+  const gone = lost.filter(({ voters, emptyVoters }) => emptyVoters.length * 2 >= voters.length);
+  const rest = lost.filter((shard) => !gone.includes(shard));
+  const waiting = rest.filter((shard) => copiesOf(shard) * 2 <= shard.voters.length);
+  const electing = rest.filter((shard) => !waiting.includes(shard));
+  const empty = [...new Set(lost.flatMap(({ emptyVoters }) => emptyVoters))].sort();
+  const sentences = empty.length > 0 ? [`Running without their data: ${empty.join(", ")}.`] : [];
+  if (gone.length > 0) {
+    sentences.push(
+      `Keys of ${shardNames(gone)} cannot be used: the data of a majority is gone, so waiting does not help.`,
+      "If a node was started with the wrong directory or without its mount, start it with its own directory. Otherwise run `flotilla recover plan`.",
+    );
+  }
+  if (waiting.length > 0) {
+    sentences.push(
+      `Keys of ${shardNames(waiting)} cannot be used until a majority of their nodes is back.`,
+      "Start the nodes that are away. If their data is lost for good, run `flotilla recover plan`.",
+    );
+  }
+  if (electing.length > 0) {
+    sentences.push(
+      `Keys of ${shardNames(electing)} cannot be used until a leader is elected. If this lasts, check the network between the nodes.`,
+    );
+  }
+  return sentences;
 }
 
 function shardNames(shards: readonly ShardState[]): string {

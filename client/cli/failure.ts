@@ -44,7 +44,7 @@ const adviceByError: Readonly<Record<string, string>> = {
   unreachable:
     "Is a node running there? Start one with `flotilla start`, or give other addresses with --endpoints or FLOTILLA_ENDPOINTS. Nodes with TLS need --ca or FLOTILLA_CA.",
   timeout: "See `flotilla status`, or give it more time with --timeout.",
-  no_leader: "See `flotilla status` for the nodes that are missing.",
+  no_leader: "`flotilla status` shows whether nodes are away or have lost their data.",
   disk_full: "Delete keys with `flotilla del`, or give the nodes more space.",
   cross_shard: "Give all keys the same {tag}, such as {user1}name and {user1}mail.",
   unauthenticated:

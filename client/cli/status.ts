@@ -42,9 +42,13 @@ function nodeRow(
   { shards }: ClusterState,
 ): string[] {
   const behind = Math.max(0, ...shards.map(({ lag }) => lag.get(id) ?? 0));
+  const lacksData = shards.some(
+    ({ leader, emptyVoters }) => leader === null && emptyVoters.includes(id),
+  );
+  const presence = isUp ? mark(state === "draining" ? state : "up", "good") : mark("down", "bad");
   return [
     id,
-    isUp ? mark(state === "draining" ? state : "up", "good") : mark("down", "bad"),
+    lacksData ? mark("no data", "bad") : presence,
     address,
     String(shards.filter(({ leader }) => leader === id).length),
     String(shards.filter(({ voters, learners }) => [...voters, ...learners].includes(id)).length),

@@ -141,6 +141,8 @@ export interface HelloRequest {
    * does not ask.
    */
   readonly joins: "named" | "unnamed" | null;
+  /** Instance that may be replaced even if it has the last copy of a shard. */
+  readonly abandons?: string;
 }
 
 /** The answer to a `HelloRequest`. */
@@ -168,6 +170,8 @@ export interface HelloResponse {
    * the map does not contain the instance.
    */
   readonly recordedAs: NodeId | null;
+  /** Shards in which the answering node votes with its whole log. Older releases omit them. */
+  readonly completeShards?: readonly ShardId[];
 }
 
 /** First map of a new cluster, which one node proposes to the others. */

@@ -8,7 +8,7 @@ import type {
   Proposal,
   SnapshotHeader,
 } from "../multiraft/transport.ts";
-import type { NodeId, ShardId } from "../types.ts";
+import { type NodeId, ShardId } from "../types.ts";
 import { toSnapshot, type WireSnapshot } from "./message-codec.ts";
 import { protoPath, required, toBytes, toNodeId, toNumber, WireError, wireType } from "./wire.ts";
 import type { Decoded, Uint64 } from "./wire.ts";
@@ -43,9 +43,11 @@ interface WireHelloRequest {
   readonly proposal: Decoded<Proposal> | null;
   readonly replaces: string | null;
   readonly join: number;
+  readonly abandons: string | null;
 }
 
 interface WireHelloResponse {
+  readonly completeShards: { readonly shards: readonly number[] } | null;
   readonly identity: WireIdentity | null;
   readonly accepted: Decoded<Proposal> | null;
   readonly objection: string | null;
@@ -165,12 +167,18 @@ function toHelloRequest(wire: WireHelloRequest): HelloRequest {
     proposal: wire.proposal && toProposal(wire.proposal),
     replaces: wire.replaces && toText(wire.replaces),
     joins: joins[wire.join] ?? null,
+    ...(wire.abandons ? { abandons: toText(wire.abandons) } : {}),
   };
 }
 
 function fromHelloResponse(response: HelloResponse): object {
-  const { hello, members } = response;
-  return { ...response, identity: fromHello(hello), members: Object.fromEntries(members) };
+  const { hello, members, completeShards: shards } = response;
+  return {
+    ...response,
+    identity: fromHello(hello),
+    members: Object.fromEntries(members),
+    completeShards: shards && { shards },
+  };
 }
 
 function toHelloResponse(wire: WireHelloResponse): HelloResponse {
@@ -188,6 +196,9 @@ function toHelloResponse(wire: WireHelloResponse): HelloResponse {
     },
     members: toTextsByNode(wire.members),
     recordedAs: wire.recordedAs === null ? null : toNodeId(wire.recordedAs),
+    ...(wire.completeShards
+      ? { completeShards: wire.completeShards.shards.map((id) => ShardId(id)) }
+      : {}),
   };
 }
 

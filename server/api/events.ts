@@ -22,6 +22,8 @@ export type ClusterEventKind =
   | "node_connected"
   /** The cluster map records a new node, or a new data directory of a node. */
   | "node_joined"
+  /** Shards cannot elect a leader, because too many of their voters run without their data. */
+  | "majority_lost"
   /** A shard has another leader than before. */
   | "leader_changed"
   /** A leader has begun to hand its shard over to another node, on purpose. */

@@ -257,6 +257,8 @@ export interface ShardView {
   readonly leaderUnknownMs: number;
   readonly voters: readonly NodeId[];
   readonly learners: readonly NodeId[];
+  /** Voters that run without a complete replica, as far as this node knows. */
+  readonly emptyVoters: readonly NodeId[];
   /** State of this node's replica. Null when this node has no replica of the shard. */
   readonly local: {
     readonly role: "follower" | "preCandidate" | "candidate" | "leader";

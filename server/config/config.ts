@@ -50,6 +50,13 @@ const table = {
     allowed: "the path of a directory",
     check: (written) => written.length > 0,
   }),
+  abandonInstance: optionalText({
+    section: node,
+    help: "Let an empty data directory replace this lost one, even if it had the last copy of a shard. The cluster then refuses the lost directory for good. The log of the waiting node has the id",
+    otherwise: "none",
+    allowed: "the instance id of a data directory",
+    check: (written) => /^[\w-]{1,64}$/.test(written),
+  }),
   httpHost: text({
     section: node,
     help: "IP address to listen on for clients; 0.0.0.0 for all",

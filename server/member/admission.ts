@@ -1,6 +1,9 @@
 import type { HelloRequest } from "../../cluster/multiraft/transport.ts";
 import type { ClusterMap, NodeRecord } from "../../cluster/sharding/cluster-map.ts";
+import type { Job } from "../../cluster/sharding/jobs.ts";
 import { NodeId } from "../../cluster/types.ts";
+import type { CensusTaker } from "../copies/census.ts";
+import { lastCopyObjection } from "../copies/last-copy.ts";
 import type { Log } from "../runtime/log.ts";
 import { levelObjection } from "./level-check.ts";
 import type { MapEditor } from "./map-editor.ts";
@@ -10,6 +13,8 @@ export interface AdmissionOptions {
   readonly editor: MapEditor;
   readonly log: Log;
   readonly map: () => ClusterMap | null;
+  readonly jobs: () => readonly Job[];
+  readonly taker: CensusTaker;
   /**
    * Returns whether this node is connected to the instance that the cluster map records for a node.
    */
@@ -37,6 +42,9 @@ const refusalsMax = 16;
  * Replacing an instance is safe even if the old process is alive behind a network partition. The
  * new instance has no log. It neither votes nor acknowledges until its groups have removed the vote
  * of the old instance, made the new instance a learner, and sent it a snapshot.
+ *
+ * An instance that may have the last copy of a shard is replaced only if the operator has abandoned
+ * it. Otherwise one start without a mounted disk would ban that copy.
  */
 export class Admission {
   readonly #options: AdmissionOptions;
@@ -82,11 +90,39 @@ export class Admission {
     if (map === null || isRecorded || this.#busy.has(instanceId)) {
       return;
     }
-    const node = this.#replacement(request, map) ?? newcomer(request, map);
+    const isReplacement = this.#replacement(request, map) !== null;
+    const node = isReplacement ? null : newcomer(request, map);
     if (typeof node === "string") {
       this.#refuse(instanceId, node);
-    } else if (node !== null) {
-      this.#propose(node, map, request.replaces);
+    } else if (isReplacement || node !== null) {
+      const { nodeId: id } = request.hello;
+      this.#busy.add(instanceId);
+      (node === null ? this.#replace(request, map) : this.#propose(node, map, null))
+        .catch((error: unknown) =>
+          this.#options.log.warn({ id, error }, "a data directory could not be admitted yet"),
+        )
+        .finally(() => this.#busy.delete(instanceId));
+    }
+  }
+
+  /** Replaces the recorded instance of a node, unless it may have the last copy of a shard. */
+  async #replace(request: HelloRequest, before: ClusterMap): Promise<void> {
+    const { taker, jobs, log } = this.#options;
+    const { hello, replaces, abandons } = request;
+    const census = await taker.take(before);
+    const map = this.#options.map() ?? before;
+    const node = this.#replacement(request, map);
+    const old = map.nodes.find(({ id }) => id === hello.nodeId);
+    if (node === null || old === undefined) {
+      return;
+    }
+    const objection = abandons === replaces ? null : lastCopyObjection(old, map, jobs(), census);
+    if (objection === null) {
+      this.#refusals.delete(hello.instanceId);
+      await this.#propose(node, map, replaces);
+    } else if (objection !== this.objectionTo(hello.instanceId)) {
+      log.warn({ id: old.id }, `not admitting an empty data directory: ${objection}`);
+      this.#refuse(hello.instanceId, objection);
     }
   }
 
@@ -113,30 +149,22 @@ export class Admission {
     return this.#options.clock() - sinceMs < arrivalMs;
   }
 
-  #propose(node: NodeRecord, map: ClusterMap, replaced: string | null): void {
+  async #propose(node: NodeRecord, map: ClusterMap, replaced: string | null): Promise<void> {
     const { editor, log } = this.#options;
     const { id, instanceId } = node;
-    this.#busy.add(instanceId);
-    editor
-      .propose({
-        type: "change",
-        change: { type: "putNode", node },
-        // Refuse the change if the cluster map has changed since `map` was read. Otherwise, two
-        // nodes could receive the same id.
-        ifEpoch: map.epoch,
-      })
-      .then(
-        (outcome) => {
-          log.info({ id, instanceId, replaced, outcome }, "admitting a new data directory");
-          if (outcome.type === "refused") {
-            this.#refuse(instanceId, outcome.reason);
-          } else {
-            this.#refusals.delete(instanceId);
-          }
-        },
-        (error: unknown) => log.warn({ id, error }, "a data directory could not be admitted yet"),
-      )
-      .finally(() => this.#busy.delete(instanceId));
+    const outcome = await editor.propose({
+      type: "change",
+      change: { type: "putNode", node },
+      // Refuse the change if the cluster map has changed since `map` was read. Otherwise, two
+      // nodes could receive the same id, or the last two copies of a shard could both be replaced.
+      ifEpoch: map.epoch,
+    });
+    log.info({ id, instanceId, replaced, outcome }, "admitting a new data directory");
+    if (outcome.type === "refused") {
+      this.#refuse(instanceId, outcome.reason);
+    } else {
+      this.#refusals.delete(instanceId);
+    }
   }
 
   #refuse(instanceId: string, reason: string): void {

@@ -147,8 +147,9 @@ export class ClusterNode {
     this.elastic = this.#makeElastic();
     this.backups = backupsOf(this, this.#forwarder, options);
     this.#requests = this.#makeRequestServer(localReads, freeKeys, rights);
-    const { groups, router } = this;
-    this.member = new Member({ node: options, groups, router, addresses: this.#addresses });
+    const { groups, router, leaderOf } = this;
+    const addresses = this.#addresses;
+    this.member = new Member({ node: options, groups, router, addresses, leaderOf });
     this.#healing = new Healing(options, this.groups);
     this.#ticker = new Ticker({
       intervalMs: config.tickMs,
@@ -160,16 +161,15 @@ export class ClusterNode {
 
   #makeMajorities(): Majorities {
     const { config, clock, timers } = this.#options;
-    const isReachable = (peer: NodeId): boolean => this.multiRaft.isReachable(peer);
-    const isDiskLow = (voters: readonly NodeId[]): boolean => this.multiRaft.isDiskLow(voters);
     return new Majorities({
       nodeId: config.nodeId,
       groupOf: (shard) => {
         const replica = this.multiRaft.replica(shard);
         return replica?.takesPart === true ? replica.raft.configuration : null;
       },
-      isReachable,
-      isDiskLow,
+      isReachable: (peer) => this.multiRaft.isReachable(peer),
+      isDiskLow: (voters) => this.multiRaft.isDiskLow(voters),
+      emptyVoters: (shard) => this.member.diagnosis.emptyVoters(shard),
       clock,
       timers,
     });

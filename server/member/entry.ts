@@ -28,6 +28,8 @@ export interface EntryOptions {
   readonly others: ReadonlyMap<NodeId, string>;
   /** Peer addresses in `--join`. If there are any, this node never founds a cluster. */
   readonly joins: readonly string[];
+  /** The instance in `--abandon-instance`, or null. */
+  readonly abandons: string | null;
   readonly ask: (address: string, request: HelloRequest) => Promise<HelloResponse>;
   readonly log: Log;
   readonly clock: () => number;
@@ -46,6 +48,13 @@ const patienceMs = 20_000;
  * need a moment to find each other.
  */
 const quietMs = 3000;
+/** Time after which a cluster that has neither admitted nor refused this node causes a warning. */
+const admissionMs = 10_000;
+
+const noAdmission =
+  "the cluster cannot admit this empty data directory while shard 0 has no majority. If the previous " +
+  "directory still exists, check --data and the mount, and start this node with it. Otherwise start " +
+  "the nodes that are away. If the data of a majority is gone, run `flotilla recover plan`";
 
 /**
  * Brings a node with a new data directory into a cluster. The node needs no option that says
@@ -75,6 +84,7 @@ export class Entrance {
    */
   readonly #missing = new Map<string, string>();
   #reported = "";
+  #askingSinceMs: number | null = null;
 
   constructor(options: EntryOptions) {
     this.#options = options;
@@ -120,12 +130,13 @@ export class Entrance {
   }
 
   async #askAll(): Promise<readonly HelloResponse[]> {
-    const { others, joins, own, founding } = this.#options;
+    const { others, joins, abandons, own, founding } = this.#options;
     const request: HelloRequest = {
       hello: own(),
       proposal: this.#isProposer ? founding.accepted : null,
       replaces: this.#replaces,
       joins: joins.length > 0 ? "named" : null,
+      ...(abandons === null ? {} : { abandons }),
     };
     const responses = await Promise.all([
       ...[...others].map(([id, address]) => this.#askOne(id, address, request)),
@@ -217,8 +228,29 @@ export class Entrance {
     }
     this.#obstacle = null;
     this.#replaces = record.instanceId;
-    this.#report({ clusterId, replaces: record.instanceId }, "asking the cluster to be admitted");
+    this.#reportWait({ clusterId, replaces: record.instanceId }, informed);
     return null;
+  }
+
+  /**
+   * Logs why this node is not admitted yet. It keeps waiting, so that the others can see that it
+   * runs without its data, and because a node that returns or a recovery can end the wait.
+   */
+  #reportWait(fields: object, members: readonly HelloResponse[]): void {
+    const nowMs = this.#options.clock();
+    const [objection] = members.flatMap((each) => each.objection ?? []).sort();
+    this.#askingSinceMs ??= nowMs;
+    if (objection !== undefined) {
+      this.#report(
+        fields,
+        `the cluster does not admit this empty data directory: ${objection}`,
+        "warn",
+      );
+    } else if (nowMs - this.#askingSinceMs > admissionMs) {
+      this.#report(fields, noAdmission, "warn");
+    } else {
+      this.#report(fields, "asking the cluster to be admitted");
+    }
   }
 
   /** Handles a cluster map that does not contain this node. With `--join`, the cluster adds it. */
@@ -272,11 +304,11 @@ export class Entrance {
   }
 
   /** Logs a message, unless it is equal to the previous message. */
-  #report(fields: object, message: string): void {
+  #report(fields: object, message: string, level: "info" | "warn" = "info"): void {
     const state = JSON.stringify([fields, message]);
     if (state !== this.#reported) {
       this.#reported = state;
-      this.#options.log.info(fields, message);
+      this.#options.log[level](fields, message);
     }
   }
 }
@@ -291,8 +323,8 @@ function olderRelease(id: NodeId): string {
 function unknownNode(id: NodeId, member: NodeId, clusterId: string): string {
   return (
     `${member} belongs to cluster ${clusterId}, which has no node ${id}: to add it, start it with --join ` +
-    `instead of --initial-cluster; or correct --node-id or --initial-cluster; or, if ${member} was started alone by mistake, stop it, empty its data ` +
-    "directory and start it again with --initial-cluster"
+    `instead of --initial-cluster; or correct --node-id or --initial-cluster; or, if ${member} was started alone by mistake, stop it, move its data ` +
+    "directory aside and start it again with --initial-cluster"
   );
 }
 

@@ -136,6 +136,7 @@ export class FirstStart {
       own: hello,
       others,
       joins: config.join,
+      abandons: config.abandonInstance,
       ask,
       log,
       clock,

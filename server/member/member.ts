@@ -1,6 +1,8 @@
 import type { Hello, HelloRequest, HelloResponse } from "../../cluster/multiraft/transport.ts";
 import type { ClusterMap, NodeRecord } from "../../cluster/sharding/cluster-map.ts";
-import { metaShard, type NodeId } from "../../cluster/types.ts";
+import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
+import { CensusTaker, completeShardsOf } from "../copies/census.ts";
+import { Diagnosis } from "../copies/diagnosis.ts";
 import { loyaltyMs } from "../routing/lease-limit.ts";
 import type { Router } from "../routing/router.ts";
 import type { AddressBook } from "./address-book.ts";
@@ -22,6 +24,7 @@ export interface MemberOptions {
   readonly groups: Groups;
   readonly router: Router;
   readonly addresses: AddressBook;
+  readonly leaderOf: (shard: ShardId) => NodeId | null;
 }
 
 const helloTimeoutMs = 1000;
@@ -32,6 +35,7 @@ const helloTimeoutMs = 1000;
  * cluster.
  */
 export class Member {
+  readonly diagnosis: Diagnosis;
   readonly #node: ClusterNodeOptions;
   readonly #groups: Groups;
   readonly #firstStart: FirstStart;
@@ -41,7 +45,7 @@ export class Member {
   #isStopping = false;
   #isForgetting = false;
 
-  constructor({ node, groups, router, addresses }: MemberOptions) {
+  constructor({ node, groups, router, addresses, leaderOf }: MemberOptions) {
     this.#node = node;
     this.#groups = groups;
     const { config, home, transport, log, clock, timers, events } = node;
@@ -77,16 +81,13 @@ export class Member {
       ...surroundings,
     });
     const editor = new MapEditor(router, clock);
-    this.#admission = new Admission({
-      editor,
-      log,
-      map,
-      isConnected,
-      clock,
-      onArrival: (id, isNewNode) => {
-        const how = isNewNode ? "has joined the cluster" : "has replaced its lost data directory";
-        events.onEvent?.({ kind: "node_joined", nodeId: id, detail: `${id} ${how}` });
-      },
+    const copies = { taker: this.#makeTaker(ask), map, jobs: () => groups.jobs, log, clock };
+    const onArrival = (id: NodeId, isNewNode: boolean): void => this.#arrived(id, isNewNode);
+    this.#admission = new Admission({ ...copies, editor, isConnected, onArrival });
+    this.diagnosis = new Diagnosis({
+      ...copies,
+      hasLeader: (shard) => leaderOf(shard) !== null,
+      onEvent: (event) => events.onEvent?.(event),
     });
     this.#announcer = new Announcer({
       editor,
@@ -98,6 +99,22 @@ export class Member {
       ownLevel: config.featureLevel,
       peers: () => transport.status(),
     });
+  }
+
+  #makeTaker(ask: (address: string, request: HelloRequest) => Promise<HelloResponse>): CensusTaker {
+    const { config, clock } = this.#node;
+    return new CensusTaker({
+      clock,
+      ask: ({ id, peerAddress }) => {
+        const request = { hello: this.hello(), proposal: null, replaces: null, joins: null };
+        return id === config.nodeId ? this.answer(request) : ask(peerAddress, request);
+      },
+    });
+  }
+
+  #arrived(id: NodeId, isNewNode: boolean): void {
+    const how = isNewNode ? "has joined the cluster" : "has replaced its lost data directory";
+    this.#node.events.onEvent?.({ kind: "node_joined", nodeId: id, detail: `${id} ${how}` });
   }
 
   /**
@@ -156,6 +173,7 @@ export class Member {
       record,
       members: new Map(nodes.map(({ id, peerAddress }) => [id, peerAddress])),
       recordedAs: nodes.find((node) => node.instanceId === instanceId)?.id ?? null,
+      completeShards: completeShardsOf(multiRaft, this.#node.config.nodeId),
     };
   }
 
@@ -186,6 +204,7 @@ export class Member {
   tick(): void {
     this.#announcer.check();
     this.#lookout.check();
+    this.diagnosis.check();
     this.#forgetFounding();
   }
 

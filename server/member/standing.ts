@@ -66,7 +66,7 @@ export function isCopyOf(own: Hello, { record }: HelloResponse): boolean {
 export function copyText({ nodeId, clusterId }: Hello): string {
   return (
     `another process runs as ${nodeId} of cluster ${clusterId} with a copy of this data directory: ` +
-    "keep only one of them, and never start a node from a copy. Empty this directory to use it for another node"
+    "keep only one of them, and never start a node from a copy. To run another node here, move this directory aside"
   );
 }
 
@@ -98,12 +98,15 @@ function bannedText({ nodeId, clusterId }: Hello): string {
   );
 }
 
+const keepText =
+  "Keep its files until `flotilla status` shows that all shards work: they may be the last copy";
+
 function lostPlaceText({ nodeId, clusterId, instanceId }: Hello, present: string | null): string {
   return present === null
-    ? `${nodeId} was removed from cluster ${clusterId}: this data directory must not be used any more`
+    ? `${nodeId} was removed from cluster ${clusterId}: this data directory must not be used any more. ${keepText}`
     : `another data directory (instance ${present}) has replaced this one (${instanceId}) as ${nodeId} ` +
         `of cluster ${clusterId}: this one must not be used any more. Keep only the process with the new ` +
-        "directory, or empty this one to replace that one in turn";
+        `directory, or stop that process, move this directory aside and start again. ${keepText}`;
 }
 
 /**
@@ -126,7 +129,7 @@ function otherCluster(
     `the data directory of ${own.nodeId} belongs to cluster ${own.clusterId}, but ` +
     `${strangers.map(({ nodeId }) => nodeId).join(", ")} of --initial-cluster to cluster ${first.clusterId}`;
   return known.size === 1
-    ? `${what}: ${own.nodeId} was once started alone. Empty the directory to let it join the others; ` +
-        "what it holds is lost. Or start it without --initial-cluster to keep it as a cluster of its own"
+    ? `${what}: ${own.nodeId} was once started alone. Move the directory aside to let it join the others; ` +
+        "its keys stay in that directory only. Or start it without --initial-cluster to keep it as a cluster of its own"
     : `${what}: correct --initial-cluster, or start with the --data directory of that cluster`;
 }

@@ -11,6 +11,8 @@ export interface MajoritiesOptions {
    * Returns whether the disks of these voters are so full that no majority could store more data.
    */
   readonly isDiskLow: (voters: readonly NodeId[]) => boolean;
+  /** Returns the voters of a shard without a leader that run without their data. */
+  readonly emptyVoters: (shard: ShardId) => readonly NodeId[];
   readonly clock: () => number;
   readonly timers: Timers;
 }
@@ -104,31 +106,45 @@ export class Majorities {
 
   /**
    * Returns the missing voters of a shard that has lost its majority, in alphabetical order.
-   * Returns an empty list if a majority can be reached.
+   * Returns an empty list if a majority can be reached. A voter without its data is missing, too.
    */
   missing(shard: ShardId): readonly NodeId[] {
-    if (this.#missing.size === 0) {
+    const empty = this.empty(shard);
+    if (this.#missing.size === 0 && empty.length === 0) {
       return none;
     }
     // While replicas move, the cluster map contains the planned voters, which might not be voters
     // yet.
     const group = this.#options.groupOf(shard);
     return group === null
-      ? this.#missingOf(this.#voters.get(shard) ?? none)
+      ? this.#missingOf(this.#voters.get(shard) ?? none, empty)
       : [group.voters, group.votersOutgoing]
-          .map((voters) => this.#missingOf(voters))
+          .map((voters) => this.#missingOf(voters, empty))
           .reduce((found, next) => (found.length > 0 ? found : next));
+  }
+
+  /** Returns the voters of a shard without a leader that run without their data. */
+  empty(shard: ShardId): readonly NodeId[] {
+    return this.#options.emptyVoters(shard);
+  }
+
+  /** Whether so many voters run without their data that the return of others cannot help. */
+  isGone(shard: ShardId): boolean {
+    const { length } = this.empty(shard);
+    return length > 0 && length * 2 >= (this.#voters.get(shard) ?? none).length;
   }
 
   /**
    * Returns the missing voters if the remaining voters are too few for a majority. Otherwise
    * returns an empty list.
    */
-  #missingOf(voters: readonly NodeId[]): readonly NodeId[] {
+  #missingOf(voters: readonly NodeId[], empty: readonly NodeId[]): readonly NodeId[] {
     const { nodeId, isReachable } = this.#options;
     // A node may have returned since the last tick.
-    const absent = voters.filter((voter) => voter !== nodeId && !isReachable(voter));
-    const missing = absent.filter((voter) => this.#missing.has(voter));
+    const absent = voters.filter(
+      (voter) => empty.includes(voter) || (voter !== nodeId && !isReachable(voter)),
+    );
+    const missing = absent.filter((voter) => empty.includes(voter) || this.#missing.has(voter));
     return voters.length > 0 && missing.length * 2 >= voters.length ? absent.sort() : none;
   }
 

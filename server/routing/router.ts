@@ -322,7 +322,7 @@ export class Router {
    * leader.
    */
   #target(shard: ShardId): NodeId | null {
-    const { leaders, isReachable, multiRaft } = this.#options;
+    const { leaders, isReachable, multiRaft, majorities } = this.#options;
     const leader = leaders.leader(shard);
     if (leader !== null && this.#isReachable(leader)) {
       return leader;
@@ -333,7 +333,10 @@ export class Router {
       const followed = multiRaft.replica(shard)?.raft.leader ?? null;
       return followed !== null && this.#isReachable(followed) ? followed : null;
     }
-    const members = (this.table.members.get(shard) ?? []).filter(isReachable);
+    const empty = majorities.empty(shard);
+    const members = (this.table.members.get(shard) ?? []).filter(
+      (id) => isReachable(id) && !empty.includes(id),
+    );
     this.#next += 1;
     return members[this.#next % Math.max(1, members.length)] ?? null;
   }
@@ -367,7 +370,8 @@ export class Router {
     }
     const missing = majorities.missing(shard);
     if (missing.length > 0) {
-      return noMajority(shard, missing);
+      const empty = majorities.empty(shard);
+      return noMajority(shard, { missing, empty, isGone: majorities.isGone(shard) });
     }
     return this.#isHopeless(shard) ? shuttingDown(shard) : noLeader(shard, leader);
   }

@@ -32,6 +32,8 @@ export interface ShardHealth {
   readonly leader: NodeId | null;
   /** The missing voters, if the shard has lost its majority. */
   readonly missingVoters: readonly NodeId[];
+  /** The voters that run without their data, while the shard has no leader. */
+  readonly emptyVoters?: readonly NodeId[];
 }
 
 /** The state of one replica on this node. */
@@ -163,7 +165,12 @@ function progressOf(replica: ReplicaHealth | undefined): string {
     : `, applied ${replica.appliedIndex} of ${replica.commitIndex} entries`;
 }
 
-function whyUnserved({ leader, missingVoters }: ShardHealth): string | null {
+function whyUnserved({ leader, missingVoters, emptyVoters = [] }: ShardHealth): string | null {
+  if (missingVoters.length > 0 && emptyVoters.length > 0) {
+    const away = missingVoters.filter((id) => !emptyVoters.includes(id));
+    const also = away.length > 0 ? `, and this node cannot reach ${away.join(", ")}` : "";
+    return `no majority: the data is gone from ${emptyVoters.join(", ")}${also}; see \`flotilla status\` and \`flotilla recover plan\``;
+  }
   if (missingVoters.length > 0) {
     return `no majority: this node cannot reach ${missingVoters.join(", ")}`;
   }

@@ -40,6 +40,7 @@ export interface ObservationOptions {
   readonly leaderUnknownMs: (shard: ShardId) => number;
   /** Returns the missing voters of a shard that has lost its majority. See `Majorities`. */
   readonly missingVoters: (shard: ShardId) => readonly NodeId[];
+  readonly emptyVoters: (shard: ShardId) => readonly NodeId[];
   readonly map: () => ClusterMap | null;
   readonly jobs: () => readonly Job[];
   readonly watcherCount: () => number;
@@ -150,7 +151,7 @@ export class Observation implements MetricsSource, HealthSource {
   }
 
   health(): HealthSnapshot {
-    const { nodeId, clock, map, multiRaft, leaderOf, missingVoters } = this.#options;
+    const { nodeId, clock, map, multiRaft, leaderOf, missingVoters, emptyVoters } = this.#options;
     return {
       nodeId,
       storeFailure: this.#storeFailure,
@@ -160,7 +161,12 @@ export class Observation implements MetricsSource, HealthSource {
       hasCaughtUp: this.#hasCaughtUp,
       shards: (map()?.shards ?? [])
         .filter(({ tokens }) => tokens.length > 0)
-        .map(({ id }) => ({ shard: id, leader: leaderOf(id), missingVoters: missingVoters(id) })),
+        .map(({ id }) => ({
+          shard: id,
+          leader: leaderOf(id),
+          missingVoters: missingVoters(id),
+          emptyVoters: emptyVoters(id),
+        })),
       replicas: [...multiRaft.replicas()].map((replica) => ({
         shard: replica.shard,
         leader: replica.raft.leader,
@@ -205,12 +211,17 @@ export class Observation implements MetricsSource, HealthSource {
   }
 
   #shardView(id: ShardId, voters: readonly NodeId[], learners: readonly NodeId[]): ShardView {
-    const { multiRaft, leaderOf } = this.#options;
+    const { nodeId, multiRaft, leaderOf } = this.#options;
     const replica = multiRaft.replica(id);
     const leader = leaderOf(id);
     const leaderUnknownMs = Math.round(this.#options.leaderUnknownMs(id));
+    const empty = this.#options.emptyVoters(id);
+    const isEmptyHere = replica !== null && (replica.raft.isQuarantined || replica.isOutOfService);
+    const emptyVoters = voters.filter((each) =>
+      each === nodeId ? isEmptyHere : empty.includes(each),
+    );
     if (replica === null) {
-      return { id, leader, leaderUnknownMs, voters, learners, local: null };
+      return { id, leader, leaderUnknownMs, voters, learners, emptyVoters, local: null };
     }
     const { raft, machine } = replica;
     const status = raft.status();
@@ -223,6 +234,7 @@ export class Observation implements MetricsSource, HealthSource {
       leaderUnknownMs,
       voters: status.configuration.voters,
       learners: status.configuration.learners,
+      emptyVoters,
       local: {
         role: status.role,
         term: status.term,

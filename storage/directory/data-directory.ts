@@ -5,7 +5,7 @@ import { assert } from "../../cluster/assert.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import { openRecord, sealRecord } from "../disk/checksum.ts";
 import type { DatabaseBatch } from "../disk/database.ts";
-import { StoreFailure, storeFailure } from "../disk/failure.ts";
+import { rejoinAdvice, StoreFailure, storeFailure } from "../disk/failure.ts";
 import type { Identity, Membership, StoredIdentity } from "./identity-file.ts";
 import {
   createIdentity,
@@ -168,7 +168,7 @@ async function readChecked(options: DataDirectoryOptions): Promise<StoredIdentit
     if (await exists(join(path, "store", "CURRENT"))) {
       throw new StoreFailure(
         "corrupt",
-        `${path} contains a store, but flotilla.json is missing, so the node of the store is unknown: restore the file, or empty the directory`,
+        `${path} contains a store, but flotilla.json is missing, so the node of the store is unknown: restore the file, or ${rejoinAdvice}`,
       );
     }
     return null;
@@ -278,7 +278,7 @@ async function checkInstance(
     throw new StoreFailure(
       "corrupt",
       `the store in ${path} belongs to another data directory (instance ${instance}, not ${identity.instanceId}): ` +
-        "restore the store of this directory, or empty the directory and let the node rejoin",
+        `restore the store of this directory, or ${rejoinAdvice}`,
     );
   }
   if (instance === null) {

@@ -9,7 +9,7 @@ import type { Proposal } from "../../cluster/multiraft/transport.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import { isNodeId, NodeId as makeNodeId } from "../../cluster/types.ts";
 import { crc32c } from "../disk/checksum.ts";
-import { StoreFailure, storeFailure } from "../disk/failure.ts";
+import { rejoinAdvice, StoreFailure, storeFailure } from "../disk/failure.ts";
 
 /**
  * The identity of a data directory. It is in a small text file outside of the database, so that the
@@ -166,7 +166,7 @@ function parse(path: string, text: string): StoredIdentity {
   const damaged = (why: string): StoreFailure =>
     new StoreFailure(
       "corrupt",
-      `${path} is damaged (${why}): restore it from a backup, or empty the directory and let the node rejoin`,
+      `${path} is damaged (${why}): restore it from a backup, or ${rejoinAdvice}`,
     );
   let content: unknown;
   try {
@@ -200,7 +200,7 @@ function otherFormat(path: string, found: string, known: string): StoreFailure {
   return new StoreFailure(
     "other_format",
     `${path} has ${found}, this release reads ${known}: another release wrote it; ` +
-      "start the release that the other nodes run, or empty the directory and let the node rejoin",
+      `start the release that the other nodes run, or ${rejoinAdvice}`,
   );
 }
 

@@ -55,13 +55,16 @@ export function storeFailure(doing: string, error: unknown): StoreFailure {
   return new StoreFailure(code, `${doing} failed: ${advice[code]} (${detail})`, error);
 }
 
+/** Advice for a data directory that cannot be used. It may hold the last copy of a shard. */
+export const rejoinAdvice =
+  "move the directory aside and let the node rejoin; keep the files until `flotilla status` shows that all shards work";
+
 const advice: Readonly<Record<StoreFailureCode, string>> = {
   disk_full: "the disk is full; free space, then start the node again",
   read_only: "the file system is mounted read-only; check the disk, remount it, then start again",
   no_permission: "this user may not write there; fix the owner or mode of the directory",
   io_error: "the disk reported an error; check the system's log and the disk before starting again",
-  corrupt:
-    "bytes on disk are not what was written; replace the disk, empty the directory and let the node rejoin",
+  corrupt: `bytes on disk are not what was written; check the disk, then ${rejoinAdvice}`,
   locked: "another process uses this directory; stop it, or choose another directory",
   wrong_cluster: "the directory belongs to another cluster; choose another directory",
   wrong_node: "the directory belongs to another node; choose another directory",

@@ -12,7 +12,7 @@ import { LogIndex, Revision, Term as makeTerm } from "../../cluster/types.ts";
 import type { AppliedRecord } from "./applied-record.ts";
 import { encodeAppliedRecord } from "./applied-record.ts";
 import type { DatabaseBatch, KeyRange } from "../disk/database.ts";
-import { StoreFailure } from "../disk/failure.ts";
+import { rejoinAdvice, StoreFailure } from "../disk/failure.ts";
 import type { LogChange, TurnChanges } from "./journal.ts";
 import type { Generation } from "../disk/keys.ts";
 import { appliedKey, generationPrefix, prefixRange, recordKind } from "../disk/keys.ts";
@@ -99,7 +99,7 @@ export class DatabaseTurnBatch implements TurnBatch {
       throw new StoreFailure(
         "corrupt",
         `this store has lost data, perhaps a replica of shard ${shard}. A new replica could contradict votes and acknowledgements of the lost replica: ` +
-          "empty the data directory and let the node rejoin",
+          rejoinAdvice,
       );
     }
     this.#begin(shard, newShardHead(isQuarantined));

@@ -135,6 +135,7 @@ class Founder {
       own,
       others,
       joins: [],
+      abandons: null,
       ask: async (address, request) => {
         await this.#world.delay();
         const answer = this.#world.nodes.get(NodeId(address))?.answer(request);

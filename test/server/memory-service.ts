@@ -272,6 +272,7 @@ export class MemoryService implements ClusterService {
         id,
         leader: nodeId,
         leaderUnknownMs: 0,
+        emptyVoters: [],
         voters: [nodeId],
         learners: [],
         local: {

@@ -103,7 +103,10 @@ test("a node stops if its peers belong to another cluster, unless they are a min
     founderCount: 3,
     isAlone: true,
   };
-  assert.match(whatForbids(alone, [stranger("n2")]) ?? "", /once started alone. Empty the dir/);
+  assert.match(
+    whatForbids(alone, [stranger("n2")]) ?? "",
+    /once started alone. Move the directory aside/,
+  );
   const settled: Standing = { ...alone, own: hello(n1), map: founded };
   assert.equal(whatForbids(settled, [stranger("n2")]), null, "n2 must stop, not n1");
   assert.match(

@@ -202,6 +202,9 @@ export const problemSchema = Type.Object(
     missing_voters: Type.Optional(
       Type.Array(Type.String(), { description: "Nodes without which the shard has no majority." }),
     ),
+    empty_voters: Type.Optional(
+      Type.Array(Type.String(), { description: "Missing voters that run without their data." }),
+    ),
     retry_after_ms: Type.Optional(Type.Integer()),
     limit_bytes: Type.Optional(Type.Integer({ description: "The limit that was exceeded." })),
     parameter: Type.Optional(Type.String({ description: "The query parameter that is wrong." })),

@@ -115,6 +115,7 @@ function jsonShard(shard: ShardView) {
     leader_unknown_ms: shard.leaderUnknownMs,
     voters: shard.voters,
     learners: shard.learners,
+    empty_voters: shard.emptyVoters,
     local:
       local === null
         ? null
@@ -182,6 +183,10 @@ const clusterDocs: RouteDocs = {
             }),
             voters: nodeIds,
             learners: nodeIds,
+            empty_voters: Type.Array(Type.String(), {
+              description:
+                "Voters that run without a complete replica, as far as the answering node knows.",
+            }),
             local: Type.Union([
               Type.Object({
                 role: Type.String(),

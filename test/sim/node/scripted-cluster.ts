@@ -59,9 +59,9 @@ export class ScriptedCluster {
    *
    * @param place name of the machine in the network, if another machine has the same node id
    */
-  add(name: string, through: string, place = name): Machine {
+  add(name: string, through: string, place = name, config: Partial<Config> = {}): Machine {
     const join = [`${through}:7080`];
-    const machine = this.#machine(NodeId(name), NodeId(place), { join });
+    const machine = this.#machine(NodeId(name), NodeId(place), { ...config, join });
     this.machines.push(machine);
     return machine;
   }

@@ -9,6 +9,7 @@
  * @typedef {{ role: string, term: string, applied_index: string, commit_index: string,
  *   lag_entries: Record<string, number> }} LocalReplica
  * @typedef {{ shard: number, leader: string | null, voters: string[], learners: string[],
+ *   empty_voters: string[],
  *   local: LocalReplica | null }} Shard
  * @typedef {{ cluster_id: string, node_id: string, epoch: string, nodes: ClusterNode[],
  *   shards: Shard[] }} Cluster

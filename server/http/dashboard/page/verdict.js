@@ -25,12 +25,28 @@ export function verdictOf({ cluster, failure, refusal }) {
   }
   const away = cluster.nodes.filter((node) => !isUp(node, cluster.node_id));
   const leaderless = cluster.shards.filter(({ leader }) => leader === null);
-  if (leaderless.length > 0) {
-    return verdict("bad", `${plural(leaderless.length, "shard")} without a leader`);
+  const gone = leaderless.filter(
+    ({ voters, empty_voters }) => empty_voters.length * 2 >= voters.length,
+  );
+  if (gone.length > 0) {
+    const empty = [...new Set(gone.flatMap(({ empty_voters }) => empty_voters))].sort().join(", ");
+    return verdict(
+      "bad",
+      `${plural(gone.length, "shard")} lost the data of a majority: check the directories of ${empty}, or run flotilla recover plan`,
+    );
   }
   const names = away.map(({ node_id }) => node_id).join(", ");
+  const absence = `${names} ${away.length === 1 ? "is" : "are"} away`;
+  if (leaderless.length > 0) {
+    const remedy = `: ${absence}. If lost for good, run flotilla recover plan`;
+    const needsNodes = away.length > 0 && spareNodes(cluster) < 0;
+    return verdict(
+      "bad",
+      `${plural(leaderless.length, "shard")} without a leader${needsNodes ? remedy : ""}`,
+    );
+  }
   return away.length > 0
-    ? verdict("warn", `${names} ${away.length === 1 ? "is" : "are"} away; every shard has a leader`)
+    ? verdict("warn", `${absence}; every shard has a leader`)
     : verdict("good", `${plural(cluster.nodes.length, "node")} up, every shard has a leader`);
 }
 
@@ -60,9 +76,11 @@ export function isUp({ node_id, is_connected }, answering) {
  */
 export function spareNodes({ shards, nodes, node_id: answering }) {
   const up = new Set(nodes.filter((node) => isUp(node, answering)).map(({ node_id }) => node_id));
-  const spares = shards.map(({ voters }) => {
+  const spares = shards.map(({ voters, empty_voters }) => {
     const majority = Math.floor(voters.length / 2) + 1;
-    return voters.filter((voter) => up.has(voter)).length - majority;
+    return (
+      voters.filter((voter) => up.has(voter) && !empty_voters.includes(voter)).length - majority
+    );
   });
   return Math.min(...spares);
 }

@@ -1,0 +1,83 @@
+import assert from "node:assert/strict";
+import { rename, rm } from "node:fs/promises";
+import { join } from "node:path";
+import { test } from "node:test";
+import { startShell } from "../client/input/shell.ts";
+import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+
+const patienceMs = 60_000;
+const keyCount = 60;
+const fill = `seq ${keyCount} | sed 's/.*/{"key":"k&","value":"v"}/' | flotilla import -`;
+
+type Run = Awaited<ReturnType<typeof startShell>>["run"];
+
+/** Repeats `flotilla status` until its output matches, and returns the result. */
+function statusWith(run: Run, pattern: RegExp) {
+  return eventually(`status matches ${pattern}`, patienceMs, async () => {
+    const result = await run("flotilla status");
+    assert.match(result.stdout, pattern);
+    return result;
+  });
+}
+
+function logged(lines: readonly string[], pattern: RegExp): Promise<string> {
+  return eventually(`a log line matches ${pattern}`, patienceMs, () =>
+    Promise.resolve(lines.find((line) => pattern.test(line)) ?? null),
+  );
+}
+
+test("after a start without its mount at factor 1, the messages lead back to all data", async (context) => {
+  const options = { nodes: 3, shards: 3, replicationFactor: 1 };
+  const { cluster, urls, directory, lines } = await startCluster(context, options);
+  const { run } = await startShell(context, urls[0] ?? "");
+  assert.equal((await run(fill)).code, 0);
+  const healthy = await statusWith(run, /All nodes and shards work/);
+  assert.match(healthy.stdout, /No redundancy: only one copy of shards/);
+  assert.equal(healthy.code, 0);
+
+  const [mountPoint, disk] = [join(directory, "n3"), join(directory, "disk")];
+  await cluster.stop("n3");
+  await rename(mountPoint, disk);
+  await cluster.restart("n3");
+  const advice = /^n3 .*does not admit this empty.*stop n3, check --data and the mount/;
+  await logged(lines, advice);
+  const broken = await statusWith(run, /data of a majority is gone/);
+  assert.match(broken.stdout, /without its mount, start it with its own directory/);
+  assert.match(broken.stdout, /^n3 +no data/m);
+  assert.equal(broken.code, 5);
+
+  await cluster.stop("n3");
+  await rm(mountPoint, { recursive: true });
+  await rename(disk, mountPoint);
+  await cluster.restart("n3");
+  await statusWith(run, /All nodes and shards work/);
+  assert.equal((await run("flotilla export | wc -l")).stdout.trim(), String(keyCount));
+});
+
+test("after two of five disks are wiped, all messages name the recovery", async (context) => {
+  const { cluster, urls, directory, lines } = await startCluster(context, { nodes: 5 });
+  const { run } = await startShell(context, urls[0] ?? "");
+  assert.equal((await run(fill)).code, 0);
+  const shards = JSON.parse((await run("flotilla shards --json")).stdout) as { voters: string[] }[];
+  const wiped =
+    shards
+      .at(-1)
+      ?.voters.filter((id) => id !== "n1")
+      .slice(0, 2) ?? [];
+  await Promise.all(wiped.map((id) => cluster.kill(id)));
+  const away = await statusWith(run, /until a majority of their nodes is back/);
+  assert.doesNotMatch(away.stdout, /is gone/);
+
+  for (const id of wiped) {
+    await rm(join(directory, id), { recursive: true });
+    await cluster.restart(id);
+  }
+  const gone = await statusWith(run, /data of a majority is gone.*\n.*`flotilla recover plan`/);
+  assert.match(gone.stdout, new RegExp(`Running without their data: ${wiped.sort().join(", ")}`));
+  assert.doesNotMatch(gone.stdout, /is back|Not reachable/);
+  await logged(lines, /^n1 .*data of a majority is gone.*flotilla recover plan/);
+  const listing = await run("flotilla export --timeout 2s");
+  assert.match(listing.stderr, /data of a majority is gone.*`flotilla recover plan`/);
+  context.diagnostic(gone.stdout + listing.stderr);
+});
