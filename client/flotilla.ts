@@ -131,7 +131,7 @@ export class FlotillaClient implements AsyncDisposable {
       throw new NotDoneError({ code: "bad_request", message, status: 400 });
     }
     const keys = this.list({ ...callOptionsOf(options), prefix, keysOnly: true });
-    return new PrefixDeletion(this.#caller, options).run(keys);
+    return new PrefixDeletion(this.#caller, prefix, options).run(keys);
   }
 
   /** Adds `by` (default 1) to a decimal number, and returns the sum. A missing key counts as 0. */

@@ -36,6 +36,7 @@ export const headerNames = {
   ifNoneMatch: "if-none-match",
   idempotencyKey: "idempotency-key",
   fence: "flotilla-fence",
+  deletion: "flotilla-deletion",
   session: "flotilla-session",
   lastEventId: "last-event-id",
 } as const;

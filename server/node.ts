@@ -257,6 +257,7 @@ export class Node {
     await this.#transport.stop();
     await this.#directory.close();
     await this.#tracing?.stop();
+    this.#cluster.keyspace.deletions.flush();
     await this.#audit.close();
     this.#log.info({}, "node stopped");
   }

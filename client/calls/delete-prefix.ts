@@ -12,14 +12,17 @@ const keysPerBatch = 100;
  *
  * It names each key instead of using `DELETE /v1/kv?prefix=`, whose count is lost with its answer.
  * It sends no idempotency keys, because a large deletion would use up the client's share of them.
+ * A header names the prefix, so that the cluster can record the deletion.
  */
 export class PrefixDeletion {
   readonly #caller: Caller;
   readonly #options: DeletePrefixOptions;
+  readonly #prefix: string;
   #batchSize = keysPerBatch;
   #count = 0;
 
-  constructor(caller: Caller, options: DeletePrefixOptions) {
+  constructor(caller: Caller, prefix: string, options: DeletePrefixOptions) {
+    this.#prefix = prefix;
     this.#caller = caller;
     this.#options = options;
   }
@@ -29,11 +32,13 @@ export class PrefixDeletion {
     try {
       const keys: Uint8Array[] = [];
       for await (const { keyBytes } of entries) {
-        if (keys.push(keyBytes) >= this.#batchSize) {
-          await this.#delete(keys.splice(0));
+        // A full batch waits for the next key, so that the last batch is known as such.
+        if (keys.length >= this.#batchSize) {
+          await this.#delete(keys.splice(0), true);
         }
+        keys.push(keyBytes);
       }
-      await this.#delete(keys);
+      await this.#delete(keys, false);
       return this.#count;
     } catch (error) {
       // Earlier pages are deleted, so the call has changed something.
@@ -43,14 +48,14 @@ export class PrefixDeletion {
     }
   }
 
-  async #delete(keys: readonly Uint8Array[]): Promise<void> {
+  async #delete(keys: readonly Uint8Array[], hasMore: boolean): Promise<void> {
     /** Listed keys that an attempt may have deleted. They count if they turn out to be gone. */
     const uncertain = new Set<Uint8Array>();
     for (let left = keys, attempt = 1; left.length > 0; attempt++) {
-      const { body, followsLostAnswer } = await this.#send(left, uncertain.size > 0);
+      const { body, followsLostAnswer } = await this.#send(left, uncertain.size > 0, hasMore);
       if (body === null) {
-        await this.#delete(left.slice(0, this.#batchSize));
-        return this.#delete(left.slice(this.#batchSize));
+        await this.#delete(left.slice(0, this.#batchSize), true);
+        return this.#delete(left.slice(this.#batchSize), hasMore);
       }
       const results = wire.listOf(wire.parseDocument(body)["results"]);
       const failed: wire.Document[] = [];
@@ -79,13 +84,19 @@ export class PrefixDeletion {
   async #send(
     keys: readonly Uint8Array[],
     isUncertain: boolean,
+    hasMore: boolean,
   ): Promise<Pick<ApiAnswer, "followsLostAnswer"> & { readonly body: Uint8Array | null }> {
     const operations = keys.map((key) => wire.operationJson({ op: "delete", key }));
     const { body, headers } = wire.jsonBody({ operations });
-    const fenced = { ...headers, ...wire.fenceHeaders(this.#options.fence) };
+    const deletion = `prefix=${encodeURIComponent(this.#prefix)}&more=${hasMore}`;
+    const all = {
+      ...headers,
+      ...wire.fenceHeaders(this.#options.fence),
+      [wire.headerNames.deletion]: deletion,
+    };
     const request = { method: "POST", path: wire.paths.batch, kind: "repeatable" } as const;
     try {
-      return await this.#caller.call({ ...request, body, headers: fenced }, this.#options);
+      return await this.#caller.call({ ...request, body, headers: all }, this.#options);
     } catch (error) {
       if (!(error instanceof NotDoneError)) {
         throw error;

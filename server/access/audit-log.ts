@@ -13,6 +13,8 @@ export interface AuditEntry {
   readonly operation: string;
   readonly targets: readonly Target[];
   readonly outcome: "ok" | ErrorCode;
+  /** Number of keys that a deletion by prefix has certainly deleted. */
+  readonly deletedKeys?: number;
   /** IP address from which the request came. */
   readonly client: string;
   readonly requestId: string;
@@ -100,7 +102,8 @@ export class AuditLog {
   }
 }
 
-function lineOf({ principal, operation, targets, outcome, client, requestId }: AuditEntry) {
+function lineOf(entry: AuditEntry) {
+  const { principal, operation, targets, outcome, deletedKeys, client, requestId } = entry;
   const omitted = targets.length - targetsMax;
   return {
     user: principal?.user ?? null,
@@ -110,6 +113,7 @@ function lineOf({ principal, operation, targets, outcome, client, requestId }: A
     on: targets.slice(0, targetsMax).map(jsonTarget),
     ...(omitted > 0 ? { omitted_targets: omitted } : {}),
     outcome,
+    ...(deletedKeys === undefined ? {} : { deleted_keys: deletedKeys }),
     client,
     request_id: requestId,
   };

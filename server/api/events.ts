@@ -10,6 +10,12 @@ export interface ClusterEvent {
   readonly shard?: ShardId;
   /** Duration of the event. For a new leader, the time for which the shard had no leader. */
   readonly durationMs?: number;
+  /** For a deletion by prefix: who has deleted how many keys. */
+  readonly deletion?: {
+    readonly user: string | null;
+    readonly prefix: Uint8Array;
+    readonly count: number;
+  };
 }
 
 /** Kinds of events: */
@@ -24,6 +30,8 @@ export type ClusterEventKind =
   | "node_joined"
   /** Shards cannot elect a leader, because too many of their voters run without their data. */
   | "majority_lost"
+  /** A client has deleted the keys with a prefix through this node. */
+  | "prefix_deleted"
   /** A shard has another leader than before. */
   | "leader_changed"
   /** A leader has begun to hand its shard over to another node, on purpose. */

@@ -21,6 +21,15 @@ export interface BatchRequest {
   readonly fence: Fence | null;
   /** Each write gets a key of its own, which consists of this key and the write's position. */
   readonly idempotency: IdempotencyKey | null;
+  /** Set if the batch is part of a deletion by prefix, which is recorded. */
+  readonly deletion?: DeletionPart | undefined;
+}
+
+/** The deletion by prefix of which a request is a part. */
+export interface DeletionPart {
+  readonly prefix: Uint8Array;
+  /** Whether further requests follow. */
+  readonly hasMore: boolean;
 }
 
 type Write = Exclude<Operation, { type: "get" }>;

@@ -2,6 +2,7 @@ import type { Fence } from "../../storage/commands/commands.ts";
 import { endOfPrefix, keyAfter } from "../../storage/disk/key-ranges.ts";
 import { ServiceError, errorForClient } from "../api/errors.ts";
 import type { Call } from "./call.ts";
+import { isUnknown } from "./deletion-log.ts";
 import type { Guard } from "./guard.ts";
 import type { Limits } from "./limits.ts";
 import { MergedScan } from "./merged-scan.ts";
@@ -44,6 +45,7 @@ export async function deletePrefix(
   limits: Limits,
   { prefix, start, limit, fence }: DeletePrefixRequest,
   call: Call,
+  onDeleted: (count: number, isExact: boolean) => void,
 ): Promise<Deleted> {
   // An empty prefix would delete everything, and is usually a variable without a value in a script.
   if (prefix.length === 0) {
@@ -74,11 +76,13 @@ export async function deletePrefix(
     }
     left -= keys.length;
     const results = await deleteKeys(guard, call, keys, fence);
-    count += results.filter((result) => result === true).length;
+    const deleted = results.filter((result) => result === true).length;
+    count += deleted;
+    onDeleted(deleted, !results.some(isUnknown));
     const errors = results.filter((result) => result instanceof ServiceError);
     // Report an unknown outcome before any other error. Otherwise the client would conclude that
     // nothing has changed.
-    const failure = errors.find(({ code }) => code === "outcome_unknown") ?? errors[0];
+    const failure = errors.find(isUnknown) ?? errors[0];
     if (failure !== undefined && count === 0) {
       throw failure;
     }

@@ -21,6 +21,7 @@ import { Admission, type AdmissionLimits } from "./admission.ts";
 import { Batch, type BatchAnswer, type BatchRequest } from "./batch.ts";
 import type { Call, CallOptions } from "./call.ts";
 import { type Deleted, deletePrefix, type DeletePrefixRequest } from "./delete-prefix.ts";
+import { checkDeletion, DeletionLog, type DeletionLogOptions } from "./deletion-log.ts";
 import { Guard, type GuardOptions } from "./guard.ts";
 import { checkedKey, checkLockValue, checkSizes, type Limits } from "./limits.ts";
 import { Listing, type ScanRequest } from "./listing.ts";
@@ -45,6 +46,7 @@ export interface KeyspaceOptions extends Omit<GuardOptions, "passes"> {
   readonly leaderAddress: (shard: ShardId) => string | null;
   /** Called for each request that is refused because the node has reached a limit. */
   readonly onRefused: (code: ErrorCode) => void;
+  readonly onEvent?: DeletionLogOptions["onEvent"];
 }
 
 /** A query that reads from one shard, because it names one key or keys with one `{tag}`. */
@@ -69,6 +71,8 @@ export class Keyspace {
   readonly admission: Admission;
   /** Ends open calls whose clients have lost their rights. */
   readonly passes: Passes;
+  /** Records deletions by prefix. */
+  readonly deletions: DeletionLog;
   readonly #guard: Guard;
   readonly #clock: () => number;
   readonly #restore: KeyspaceOptions["restore"];
@@ -79,6 +83,7 @@ export class Keyspace {
     this.admission = new Admission(options.limits, options.budget, options.onRefused);
     this.passes = new Passes(options.access, options.timers);
     this.#guard = new Guard({ ...options, passes: this.passes });
+    this.deletions = new DeletionLog({ onEvent: () => {}, ...options });
     this.#clock = options.clock;
     this.#restore = options.restore;
     this.#leaderAddress = options.leaderAddress;
@@ -153,14 +158,34 @@ export class Keyspace {
   }
 
   /** Runs independent operations; see `Batch`. */
-  batch(request: BatchRequest, call: Call): Promise<BatchAnswer> {
-    return new Batch(this.#guard, this.limits, request, call).run();
+  async batch(request: BatchRequest, call: Call): Promise<BatchAnswer> {
+    const { operations, deletion } = request;
+    if (deletion !== undefined) {
+      checkDeletion(operations, deletion);
+    }
+    const answer = await new Batch(this.#guard, this.limits, request, call).run();
+    if (deletion !== undefined) {
+      this.deletions.addBatch(call, deletion, answer);
+    }
+    return answer;
   }
 
   /** Deletes the first keys with a prefix, each by a command of its own. */
-  deletePrefix(request: DeletePrefixRequest, call: Call): Promise<Deleted> {
+  async deletePrefix(request: DeletePrefixRequest, call: Call): Promise<Deleted> {
     const limit = Math.min(request.limit, this.limits.pageItemsMax);
-    return deletePrefix(this.#guard, this.limits, { ...request, limit }, call);
+    const { prefix } = request;
+    // Count each step, because a later step may fail after keys are gone.
+    const onDeleted = (count: number, isExact: boolean): void =>
+      this.deletions.add(call, { prefix, hasMore: true }, count, isExact);
+    const deleted = await deletePrefix(
+      this.#guard,
+      this.limits,
+      { ...request, limit },
+      call,
+      onDeleted,
+    );
+    this.deletions.add(call, { prefix, hasMore: deleted.next !== null }, 0, true);
+    return deleted;
   }
 
   /** Starts a watch and returns its stream of changes. Throws at once if it cannot start. */

@@ -53,6 +53,11 @@ export class Listing {
     this.#scan = new MergedScan(guard, call, { ...request, ...range });
   }
 
+  /** The shards that a partial scan has left out so far, in ascending order. */
+  get missingShards(): readonly number[] {
+    return this.#scan.missing.toSorted((a, b) => a - b);
+  }
+
   async hasMore(): Promise<boolean> {
     return (await this.#scan.peek()) !== null;
   }

@@ -2,6 +2,7 @@ import { hasFeature } from "../../cluster/feature-level.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { ScanItem } from "../../storage/commands/queries.ts";
 import { keyAfter } from "../../storage/disk/key-ranges.ts";
+import { ServiceError } from "../api/errors.ts";
 import type { Consistency, HeldPart } from "../api/service.ts";
 import type { Call } from "./call.ts";
 import type { Guard } from "./guard.ts";
@@ -20,6 +21,8 @@ export interface ScanRange {
   readonly limit: number;
   readonly bytesMax: number;
   readonly consistency: Consistency;
+  /** If set, the scan leaves out the shards in `skipped`, and those that it cannot read. */
+  readonly partial?: { readonly skipped: readonly number[] } | undefined;
 }
 
 /**
@@ -44,6 +47,8 @@ const chunkBytesMin = 64 * 1024;
  * moment.
  */
 export class MergedScan {
+  /** The shards whose keys a partial scan has left out, wholly or from some key on. */
+  readonly missing: ShardId[];
   readonly #guard: Guard;
   readonly #call: Call;
   readonly #range: ScanRange;
@@ -60,7 +65,9 @@ export class MergedScan {
     this.#guard = guard;
     this.#call = call;
     this.#range = range;
-    this.#shards = guard.map.shardsOf(range.prefix);
+    const all = guard.map.shardsOf(range.prefix);
+    this.missing = all.filter((shard) => range.partial?.skipped.includes(shard));
+    this.#shards = all.filter((shard) => !this.missing.includes(shard));
     const shards = Math.max(1, this.#shards.length);
     this.#chunkItems = Math.min(range.limit, chunkItemsMin + Math.ceil(range.limit / shards));
     this.#chunkBytes = Math.max(chunkBytesMin, Math.ceil(range.bytesMax / shards));
@@ -140,6 +147,19 @@ export class MergedScan {
     if (part.at < part.items.length) {
       return;
     }
+    try {
+      await this.#read(part);
+    } catch (error) {
+      const isUnreachable = error instanceof ServiceError && error.code === "no_leader";
+      if (this.#range.partial === undefined || !isUnreachable) {
+        throw error;
+      }
+      part.hasMore = false;
+      this.missing.push(part.shard);
+    }
+  }
+
+  async #read(part: ShardPart): Promise<void> {
     part.held.release();
     if (!part.hasMore) {
       return;

@@ -58,6 +58,7 @@ export function keyspaceOf(node: KeyspaceParts, options: ClusterNodeOptions): Ke
       return reconciler.map?.nodes.find(({ id }) => id === leader)?.httpAddress ?? null;
     },
     onRefused: (code) => events.onRefused?.(code),
+    onEvent: (event) => events.onEvent?.(event),
     clock,
     timers,
   });
@@ -104,8 +105,7 @@ export function backupsOf(
     forwarder,
     map: () => reconciler.map,
     leaderOf,
-    lossOf: (shard) =>
-      majorities.isLost(shard) ? noMajority(shard, majorities.missing(shard)) : null,
+    lossOf: (shard) => (majorities.isLost(shard) ? noMajority(shard, majorities) : null),
     isDiskLow: () => (space?.() ?? "ok") !== "ok",
     onEvent: (event) => events.onEvent?.(event),
     work,

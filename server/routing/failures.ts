@@ -1,5 +1,6 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { ServiceError } from "../api/errors.ts";
+import type { Majorities } from "./majorities.ts";
 
 /* The errors for requests that a shard did not serve in time. */
 
@@ -22,24 +23,19 @@ export function noLeader(shard: ShardId, leader: NodeId | null): ServiceError {
  * Returns the error for a request that was not applied because the shard has lost the majority of
  * its voters.
  */
-export function noMajority(shard: ShardId, { missing, empty, isGone }: Loss): ServiceError {
+export function noMajority(shard: ShardId, majorities: Majorities): ServiceError {
+  const missing = majorities.missing(shard);
+  const empty = majorities.empty(shard);
   const away = missing.filter((id) => !empty.includes(id));
   const without = `${empty.join(", ")} ${empty.length === 1 ? "runs" : "run"} without the shard's data`;
   const also = empty.length > 0 ? `, and ${without}` : "";
-  const detail = isGone
+  const detail = majorities.isGone(shard)
     ? `shard ${shard} cannot have a leader, because the data of a majority is gone: ${without}; nothing was done. ` +
       "If a node was started with the wrong directory, start it with its own. Otherwise run `flotilla recover plan`"
     : `shard ${shard} cannot have a leader until more of its nodes are back: this node cannot reach ${away.join(", ")}${also}; nothing was done. ` +
       "Start the nodes that are away. If their data is lost for good, run `flotilla recover plan`";
   const extra = { missing_voters: missing, ...(empty.length > 0 && { empty_voters: empty }) };
   return new ServiceError("no_leader", detail, { shard, retryAfterMs, extra });
-}
-
-/** The voters without which a shard has no majority; see `Majorities`. */
-export interface Loss {
-  readonly missing: readonly NodeId[];
-  readonly empty: readonly NodeId[];
-  readonly isGone: boolean;
 }
 
 /**

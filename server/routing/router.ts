@@ -368,10 +368,8 @@ export class Router {
     if (isUncertain) {
       return outcomeUnknown(shard, leader);
     }
-    const missing = majorities.missing(shard);
-    if (missing.length > 0) {
-      const empty = majorities.empty(shard);
-      return noMajority(shard, { missing, empty, isGone: majorities.isGone(shard) });
+    if (majorities.isLost(shard)) {
+      return noMajority(shard, majorities);
     }
     return this.#isHopeless(shard) ? shuttingDown(shard) : noLeader(shard, leader);
   }

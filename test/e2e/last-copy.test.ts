@@ -46,6 +46,14 @@ test("after a start without its mount at factor 1, the messages lead back to all
   assert.match(broken.stdout, /without its mount, start it with its own directory/);
   assert.match(broken.stdout, /^n3 +no data/m);
   assert.equal(broken.code, 5);
+  const salvage = await run("flotilla export --stale --timeout 3s > rest.ndjson");
+  assert.equal(salvage.code, 5);
+  const [, saved] =
+    /no replica of shard \d can be read\n.* it has (\d+) keys/.exec(salvage.stderr) ?? [];
+  assert.ok(Number(saved) > 0 && Number(saved) < keyCount, salvage.stderr);
+  const refused = await run("wc -l < rest.ndjson; flotilla import rest.ndjson");
+  assert.equal(refused.stdout.split("\n")[0], saved);
+  assert.match(refused.stderr, /the export is incomplete/);
 
   await cluster.stop("n3");
   await rm(mountPoint, { recursive: true });
@@ -79,5 +87,6 @@ test("after two of five disks are wiped, all messages name the recovery", async 
   await logged(lines, /^n1 .*data of a majority is gone.*flotilla recover plan/);
   const listing = await run("flotilla export --timeout 2s");
   assert.match(listing.stderr, /data of a majority is gone.*`flotilla recover plan`/);
-  context.diagnostic(gone.stdout + listing.stderr);
+  const salvage = await run("flotilla export --stale | wc -l");
+  assert.deepEqual([salvage.code, salvage.stdout.trim()], [0, String(keyCount)]);
 });

@@ -57,6 +57,38 @@ describe("the audit log", () => {
     assert.deepEqual(entries(), []);
   });
 
+  test("has one line for each deletion by prefix, also without data", async (context) => {
+    const { entries, request, server, access } = await start(context, false);
+    for (const key of ["a1", "a2", "a3", "b1", "b2"]) {
+      await request("ann", "PUT", `/v1/kv/app/${key}`, "x");
+    }
+    await request("ann", "DELETE", "/v1/kv?prefix=app/a&limit=2");
+    await request("ann", "DELETE", "/v1/kv?prefix=app/a");
+    await request("ann", "DELETE", "/v1/kv?prefix=app/none");
+    const batch = (key: string, deletion: string) =>
+      server.request({
+        method: "POST",
+        url: "/v1/batch",
+        payload: { operations: [{ op: "delete", key }] },
+        headers: {
+          authorization: `Bearer ${access.tokenOf("ann")}`,
+          "flotilla-deletion": deletion,
+        },
+      });
+    for (const wrong of ["prefix=other", "prefix=", "more=1", "prefix=%"]) {
+      assert.equal((await batch("app/b1", wrong)).statusCode, 400, wrong);
+    }
+    await batch("app/b1", "prefix=app%2Fb&more=1");
+    await batch("app/b2", "prefix=app%2Fb");
+    assert.deepEqual(
+      entries().map(({ user, operation, on, deleted_keys }) => [user, operation, on, deleted_keys]),
+      [
+        ["ann", "delete_prefix", [{ prefix: "app/a" }], 3],
+        ["ann", "delete_prefix", [{ prefix: "app/b" }], 2],
+      ],
+    );
+  });
+
   test("has denials and changes of the cluster, but no data", async (context) => {
     const { entries, request, denied } = await start(context, false);
     await request("ann", "PUT", "/v1/kv/app/a", "x");

@@ -90,7 +90,7 @@ export async function startServer(
     known: Promise.resolve(known).then(() => (service.hasTable = true)),
   };
   const parts = partsOf(service, config, shared, options.observer);
-  const keyspace = new Keyspace(parts);
+  const keyspace = new Keyspace({ ...parts, onEvent: (event) => events.add(event) });
   const app = await buildApp({
     keyspace,
     service,

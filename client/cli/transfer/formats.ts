@@ -104,7 +104,7 @@ async function recogniseJson(text: string, place: Place): Promise<FileFormat> {
     return "consul";
   }
   if (!isArray) {
-    return text === "" || has("key", "key64", "value") ? "ndjson" : "json";
+    return text === "" || has("key", "key64", "value", "export_start") ? "ndjson" : "json";
   }
   if (has("key") && !has("encoding", "content_type", "export_start", "ttl", "expires_in_ms")) {
     throw place.error("use --format consul if the values are base64, or --format ndjson for text");

@@ -23,8 +23,11 @@ export async function* readExport(
   let exported: number | null = null;
   let last = new Place(reading, 1);
   for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
-    yield place.item(fields);
-    count++;
+    // An incomplete export without keys has only its first mark.
+    if (fields["export_start"] !== true || Object.keys(fields).length > 1) {
+      yield place.item(fields);
+      count++;
+    }
     last = place;
     unended += fields["export_start"] === true ? 1 : 0;
     if (fields["export_count"] !== undefined) {
@@ -33,7 +36,7 @@ export async function* readExport(
     }
   }
   if (unended > 0) {
-    const cause = `the export is incomplete: it was cut off, and its last line is missing`;
+    const cause = `the export is incomplete: it was cut off, and its last line is missing, or it lacks shards`;
     if (!reading.mayBePartial) {
       throw last.error(`${cause}; --partial accepts such a file`);
     }

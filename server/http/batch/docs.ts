@@ -49,6 +49,8 @@ export function batchDocs(form: AnyQueryForm): RouteDocs {
       ...idempotencyHeader,
       "Flotilla-Fence":
         "lock=token: each write has the status 412, `lock_lost`, once the lock has moved on. Reads are not fenced.",
+      "Flotilla-Deletion":
+        "prefix=P, percent-encoded, with &more=1 if further batches follow: the batch only deletes keys with this prefix, and the events and the audit log record the deletion.",
     },
     responses: {
       ...commonProblems,

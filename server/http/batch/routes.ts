@@ -3,13 +3,14 @@ import Type, { type Static } from "typebox";
 import type { IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { runWork } from "../../runtime/long-work.ts";
+import type { DeletionPart } from "../../keyspace/batch.ts";
 import type { Operation } from "../../keyspace/operations.ts";
 import { jsonBatchResult, jsonTransaction, valueBytesOf } from "./results.ts";
 import { fenceOf, idempotencyKeyOf, idempotencyOf } from "../forms/conditions.ts";
 import { batchDocs, txnDocs } from "./docs.ts";
 import { type JsonOperation, operationOf, operationSchema } from "./operations.ts";
 import { splitTarget } from "../forms/percent.ts";
-import { queryForm } from "../forms/query.ts";
+import { bytesParameter, queryForm, switchParameter } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type Routes } from "../kit/route-kit.ts";
 import { compareOf, compareSchema } from "./compares.ts";
@@ -44,6 +45,7 @@ export const manyRoutes: Routes = (app, kit) => {
         consistency: consistencyOf(query.consistency, request.headers),
         fence: fenceOf(request.headers),
         idempotency: idempotencyFor(request),
+        deletion: deletionOf(request),
       };
       const answer = await kit.keyspace.batch(batch, callOf(request, query.timeout));
       request.exchange.holdAnswer(answer.valueBytes);
@@ -82,6 +84,21 @@ export const manyRoutes: Routes = (app, kit) => {
     },
   );
 };
+
+/** The form of `Flotilla-Deletion`. Older nodes ignore a header, but refuse a parameter. */
+const deletionForm = queryForm({
+  prefix: bytesParameter("The prefix of all keys.", Infinity),
+  more: switchParameter("Further batches follow."),
+});
+
+function deletionOf({ headers }: FastifyRequest): DeletionPart | undefined {
+  const header = headers["flotilla-deletion"];
+  if (header === undefined) {
+    return undefined;
+  }
+  const { prefix, more } = deletionForm.parse(String(header));
+  return { prefix: prefix ?? new Uint8Array(0), hasMore: more };
+}
 
 function operationsOf(json: readonly JsonOperation[], list: string): readonly Operation[] {
   return json.map((each, at) => operationOf(each, `${list} ${at}`));

@@ -156,6 +156,7 @@ function scanDocs(read: ReturnType<typeof getForm>, range: ReturnType<typeof sca
             items: Type.Array(liveRecordSchema),
             prefixes: Type.Optional(Type.Array(Type.Object(keySchema))),
             more: Type.Boolean(),
+            missing_shards: Type.Optional(Type.Array(Type.Integer())),
             next_cursor: Type.Optional(Type.String()),
           }),
         },

@@ -7,7 +7,14 @@ import { type Listed, type Listing, rangeOf } from "../../keyspace/listing.ts";
 import { cursorParameter, nextLink, readCursor, writeCursor } from "../forms/cursor.ts";
 import { runWork } from "../../runtime/long-work.ts";
 import { asServiceError } from "../kit/problems.ts";
-import { bytesParameter, numberParameter, queryForm, switchParameter } from "../forms/query.ts";
+import { ServiceError } from "../../api/errors.ts";
+import {
+  bytesParameter,
+  listParameter,
+  numberParameter,
+  queryForm,
+  switchParameter,
+} from "../forms/query.ts";
 import type { Exchange } from "../kit/exchange.ts";
 import { commonHeaders, sendJson } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type RouteKit } from "../kit/route-kit.ts";
@@ -37,6 +44,18 @@ export function scanForm(kit: RouteKit) {
       max: pageBytesMax,
     }),
     keys_only: switchParameter("Leave out the values."),
+    partial: switchParameter(
+      "Leave out the shards that cannot be read, and name them in `missing_shards`.",
+    ),
+    skip_shard: listParameter(
+      numberParameter({
+        description:
+          "With `partial`: a shard to leave out without trying it, such as one that an earlier page has named.",
+        otherwise: null,
+        min: 1,
+        max: 2 ** 31 - 1,
+      }),
+    ),
     cursor: cursorParameter(),
   });
 }
@@ -67,6 +86,7 @@ export async function scan(
       limit,
       bytesMax: form.max_bytes,
       consistency: consistencyOf(form.consistency, request.headers),
+      partial: partialOf(form, wantsLines),
     },
     callOf(request, form.timeout),
   );
@@ -103,10 +123,22 @@ export async function scan(
     items,
     ...(form.delimiter === null ? {} : { prefixes }),
     more,
+    ...(form.partial ? { missing_shards: listing.missingShards } : {}),
     ...(cursor === null ? {} : { next_cursor: cursor }),
   };
   const links = cursor === null ? [] : [...nextLink(request.raw.url ?? "", cursor)];
   await runWork(bytes, () => sendJson(reply, request.exchange, 200, page, links));
+}
+
+/** Refuses the requests whose answer could not say that shards are missing. */
+function partialOf({ partial, skip_shard: skipped }: ScanForm, wantsLines: boolean) {
+  if (partial ? wantsLines : skipped.length > 0) {
+    throw new ServiceError(
+      "bad_request",
+      "skip_shard needs partial, and partial needs pages of JSON",
+    );
+  }
+  return partial ? { skipped } : undefined;
 }
 
 /**

@@ -1,3 +1,4 @@
+import { isUtf8 } from "node:buffer";
 import Type from "typebox";
 import type { RecordedEvent } from "../../api/events.ts";
 import type { NodeInsight } from "../../telemetry/insight.ts";
@@ -39,7 +40,7 @@ export function eventRoutes(insight: NodeInsight): Routes {
   };
 }
 
-function jsonEvent({ kind, at, detail, nodeId, shard, durationMs }: RecordedEvent) {
+function jsonEvent({ kind, at, detail, nodeId, shard, durationMs, deletion }: RecordedEvent) {
   return {
     kind,
     at: at.toISOString(),
@@ -47,7 +48,16 @@ function jsonEvent({ kind, at, detail, nodeId, shard, durationMs }: RecordedEven
     ...(nodeId === undefined ? {} : { node_id: nodeId }),
     ...(shard === undefined ? {} : { shard }),
     ...(durationMs === undefined ? {} : { duration_ms: Math.round(durationMs) }),
+    ...(deletion === undefined ? {} : jsonDeletion(deletion)),
   };
+}
+
+function jsonDeletion({ user, prefix, count }: NonNullable<RecordedEvent["deletion"]>) {
+  const bytes = Buffer.from(prefix);
+  const named = isUtf8(bytes)
+    ? { prefix: bytes.toString() }
+    : { prefix64: bytes.toString("base64url") };
+  return { user, ...named, deleted_keys: count };
 }
 
 const eventDocs: RouteDocs = {
@@ -55,7 +65,7 @@ const eventDocs: RouteDocs = {
   summary: "Watch what happens in the cluster, as server-sent events",
   example: { timeout: "1s" },
   description:
-    "First the latest events that this node has seen since its start, then each new one: nodes that are lost or connected, new leaders and for how long their shards had none. The data is JSON with `kind`, `at`, `detail` (a sentence) and, where they apply, `node_id`, `shard` and `duration_ms`.",
+    "First the latest events that this node has seen since its start, then each new one: nodes that are lost or connected, new leaders and for how long their shards had none. The data is JSON with `kind`, `at`, `detail` (a sentence) and, where they apply, `node_id`, `shard` and `duration_ms`. A deletion by prefix through this node has `user`, `prefix` (or `prefix64`) and `deleted_keys`.",
   tags: ["cluster"],
   query: form,
   headers: { "Last-Event-ID": "Continue after this event." },
