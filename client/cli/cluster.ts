@@ -42,6 +42,8 @@ export interface ShardState {
 export interface ClusterState {
   readonly clusterId: string;
   readonly epoch: string;
+  /** The backup whose restore is not complete, if there is one. */
+  readonly restoringBackupId?: string;
   readonly nodes: readonly NodeState[];
   readonly shards: readonly ShardState[];
 }
@@ -66,7 +68,14 @@ export async function readCluster(caller: Caller): Promise<ClusterState> {
     return { id, address, isUp, state, load: isObject(load) ? loadOf(load) : null };
   });
   const shards = listOf(view["shards"]).map((shard) => shardOf(shard, views));
-  return { clusterId: text(view["cluster_id"]), epoch: text(view["epoch"]), nodes, shards };
+  const restoring = view["restoring_backup_id"];
+  return {
+    clusterId: text(view["cluster_id"]),
+    epoch: text(view["epoch"]),
+    nodes,
+    shards,
+    ...(typeof restoring === "string" ? { restoringBackupId: restoring } : {}),
+  };
 }
 
 function shardOf(shard: Document, views: readonly Document[]): ShardState {
@@ -131,7 +140,17 @@ export interface Verdict {
 const lagMax = 1000;
 
 /** Summarizes the state of a cluster in a few sentences, and says what to do. */
-export function judge({ nodes, shards }: ClusterState): Verdict {
+export function judge(state: ClusterState): Verdict {
+  const verdict = judgeReplicas(state);
+  if (state.restoringBackupId === undefined) {
+    return verdict;
+  }
+  const restore = `The restore of the backup ${state.restoringBackupId} is not complete, so no key can be used. If it was interrupted, run \`flotilla restore\` again with the same backup.`;
+  const others = verdict.health === "good" ? [] : verdict.sentences;
+  return { health: "bad", sentences: [restore, ...others] };
+}
+
+function judgeReplicas({ nodes, shards }: ClusterState): Verdict {
   const empty = new Set(shards.flatMap(({ emptyVoters }) => emptyVoters));
   const down = nodes.filter(({ isUp }) => !isUp).map(({ id }) => id);
   const isDown = (id: string): boolean => down.includes(id);

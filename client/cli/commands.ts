@@ -1,3 +1,4 @@
+import { backupCommands } from "./backup/commands.ts";
 import type { Input } from "./input.ts";
 import type { Connection } from "./settings.ts";
 
@@ -272,30 +273,6 @@ const clusterCommands: readonly CommandDescription[] = [
     group: "Cluster",
     examples: ["flotilla doctor report.json"],
     load: async () => (await import("./doctor.ts")).doctor,
-  },
-];
-
-/** The option of all commands that read or write a backup. */
-const keyFileOption = {
-  "--key-file <file>": "key of an encrypted backup; `openssl rand -hex 32` prints a new one",
-};
-
-const backupCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
-  {
-    usage: "backup <target>",
-    summary: "save one moment of the whole cluster in a directory or in s3://bucket/path",
-    group: "Cluster",
-    options: keyFileOption,
-    examples: ["flotilla backup backups/monday"],
-    load: async () => (await import("./backup/take.ts")).backup,
-  },
-  {
-    usage: "verify <target>",
-    summary: "check every byte of a backup and show what it contains; needs no cluster",
-    group: "Cluster",
-    options: keyFileOption,
-    examples: ["flotilla verify backups/monday", "flotilla verify backups/monday -o json"],
-    loadLocal: async () => (await import("./backup/verify.ts")).verify,
   },
 ];
 

@@ -1,7 +1,7 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { SnapshotReader, StateMachine } from "../../cluster/multiraft/state-machine.ts";
-import type { Configuration, Entry, LogIndex, ShardId } from "../../cluster/types.ts";
-import { Revision } from "../../cluster/types.ts";
+import type { Configuration, Entry, ShardId } from "../../cluster/types.ts";
+import { LogIndex, Revision } from "../../cluster/types.ts";
 import { ChangeHistory } from "./change-history.ts";
 import { decodeCommandEnvelope, encodeCommandEnvelope } from "../commands/command-codec.ts";
 import { deadlineOf, type ShardView } from "../commands/command-table.ts";
@@ -55,9 +55,9 @@ export interface KvStateMachineOptions {
   /** Called after a log entry that changed keys was applied. Must not throw. */
   readonly onChanges: (index: LogIndex, events: readonly ChangeEvent[]) => void;
   /**
-   * Called after a snapshot has replaced the state. `index` is the last log entry that was applied
-   * to the old state. `onChanges` is not called for the changes between `index` and the snapshot.
-   * Must not throw.
+   * Called after a snapshot or a restore has replaced the state. `index` is the last log entry that
+   * was applied to the old state. `onChanges` is not called for the changes that the new state has
+   * brought. Must not throw.
    */
   readonly onReplaced?: (index: LogIndex) => void;
   /** Called when a key was removed because its time to live had passed. Must not throw. */
@@ -232,13 +232,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
         : [];
     this.#idempotency.endEntry(entry.index);
     this.#groups.endEntry();
-    if (wasLoading && !this.isLoading) {
-      // Clients could renew nothing during the restore, so the remaining times begin now.
-      this.#deadlines.clear();
-      this.#restoreDeadlines();
-    }
     const events = this.#keys.takeEvents();
-    if (events.length > 0) {
+    if (wasLoading && !this.isLoading) {
+      // Watchers read the restored state anew. Clients could renew nothing during the restore, so
+      // the remaining times begin now.
+      this.#beginAnew(LogIndex(position - 1));
+    } else if (events.length > 0 && !this.isLoading) {
       this.history.add(position, events);
       this.#queues.changed(events);
       this.#options.onChanges(position, events);
@@ -259,12 +258,17 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       this.#idempotency.reload();
       this.#restore.reload();
       this.#locks.reload();
-      this.#queues.reload();
-      this.#deadlines.clear();
-      this.history.reset(this.position);
-      this.#restoreDeadlines();
-      this.#options.onReplaced?.(lastApplied);
+      this.#beginAnew(lastApplied);
     }
+  }
+
+  /** Forgets what this replica has derived from the changes up to `lastApplied`. */
+  #beginAnew(lastApplied: LogIndex): void {
+    this.#queues.reload();
+    this.#deadlines.clear();
+    this.history.reset(this.position);
+    this.#restoreDeadlines();
+    this.#options.onReplaced?.(lastApplied);
   }
 
   dueCommands(limit: number): readonly Uint8Array[] {

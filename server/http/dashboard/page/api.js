@@ -12,6 +12,7 @@
  *   empty_voters: string[],
  *   local: LocalReplica | null }} Shard
  * @typedef {{ cluster_id: string, node_id: string, epoch: string, nodes: ClusterNode[],
+ *   restoring_backup_id?: string,
  *   shards: Shard[] }} Cluster
  * @typedef {{ latency_buckets: number[] }} Work
  * @typedef {{ uptime_ms: number, event_loop_busy_ms: number, processor_ms: number,

@@ -23,6 +23,9 @@ export function verdictOf({ cluster, failure, refusal }) {
       failure === null ? "Connecting" : "No answer",
     );
   }
+  if (cluster.restoring_backup_id !== undefined) {
+    return verdict("bad", "The restore of a backup is not complete");
+  }
   const away = cluster.nodes.filter((node) => !isUp(node, cluster.node_id));
   const leaderless = cluster.shards.filter(({ leader }) => leader === null);
   const gone = leaderless.filter(

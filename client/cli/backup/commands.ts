@@ -1,0 +1,39 @@
+/** The option of all commands that read or write a backup. */
+const keyFileOption = {
+  "--key-file <file>": "key of an encrypted backup; `openssl rand -hex 32` prints a new one",
+};
+
+/** The commands for backups, as `--help` shows them; see `CommandDescription`. */
+export const backupCommands = [
+  {
+    usage: "backup <target>",
+    summary: "save one moment of the whole cluster in a directory or in s3://bucket/path",
+    group: "Cluster",
+    options: keyFileOption,
+    examples: ["flotilla backup backups/monday"],
+    load: async () => (await import("./take.ts")).backup,
+  },
+  {
+    usage: "verify <target>",
+    summary: "check every byte of a backup and show what it contains; needs no cluster",
+    group: "Cluster",
+    options: keyFileOption,
+    examples: ["flotilla verify backups/monday", "flotilla verify backups/monday -o json"],
+    loadLocal: async () => (await import("./verify.ts")).verify,
+  },
+  {
+    usage: "restore <target>",
+    summary: "restore a backup into an empty cluster, or bring some of its keys back",
+    group: "Cluster",
+    options: {
+      "--prefix <text>": "restore only the keys that begin with this text, while clients work",
+      "--on-conflict <action>": "if such keys have changed: fail (the default), skip or overwrite",
+      "--dry-run": "check the backup and the cluster, but change nothing",
+      "--keep-tokens": "make the tokens in the backup valid, even those revoked since",
+      "--recover-administrator": "create an administrator, and print its token",
+      ...keyFileOption,
+    },
+    examples: ["flotilla restore backups/monday --prefix settings/ --on-conflict skip"],
+    load: async () => (await import("../restore/restore.ts")).restore,
+  },
+] as const;

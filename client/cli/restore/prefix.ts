@@ -1,0 +1,87 @@
+import type { Backup } from "../../../storage/backup/read.ts";
+import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { Caller } from "../../caller.ts";
+import { paths, pathWith } from "../../wire.ts";
+import { describeFailure, Exit, exitCodes } from "../failure.ts";
+import type { Input } from "../input.ts";
+import { report } from "../output.ts";
+import { type Counts, recordsOf, send } from "./sender.ts";
+import { noteUngrouped, quantity } from "./words.ts";
+
+/** The choices of `--on-conflict`. */
+export const conflictActions = ["fail", "skip", "overwrite"] as const;
+
+/** The keys that a restore brings back, and what happens to keys that have changed. */
+export interface Selection {
+  readonly prefix: string;
+  readonly onConflict: (typeof conflictActions)[number];
+}
+
+const choose = "Add --on-conflict skip to keep them, or --on-conflict overwrite to replace them.";
+
+/** Brings the keys with a prefix back into a cluster that serves clients. */
+export async function restorePrefix(
+  input: Input,
+  caller: Caller,
+  backup: Backup,
+  { prefix, onConflict }: Selection,
+): Promise<void> {
+  const { backup_id: id, taken_at: takenAt } = backup.manifest;
+  const isWanted = wanted(Buffer.from(prefix));
+  const route = (query: { dry_run: true } | { on_conflict: string }) =>
+    pathWith(`${paths.restores}/prefix`, { backup_id: id, prefix, ...query });
+  const isDryRun = input.has("dryRun");
+  if ((await countOf(backup, isWanted)) === 0) {
+    throw new Exit(exitCodes.notFound, `the backup has no key that begins with "${prefix}"`);
+  }
+  let counts: Counts | null = null;
+  if (isDryRun || onConflict === "fail") {
+    const path = route({ dry_run: true });
+    counts = await send(caller, backup, { title: "Compared", path, isWanted });
+    refuseConflicts(counts, onConflict, "Nothing was changed.");
+    if (onConflict === "overwrite") {
+      const written = counts.written_keys + counts.conflicting_keys;
+      counts = { ...counts, written_keys: written, conflicting_keys: 0 };
+    }
+  }
+  if (counts === null || !isDryRun) {
+    const path = route({ on_conflict: onConflict === "overwrite" ? onConflict : "skip" });
+    counts = await send(caller, backup, { title: "Restored", path, isWanted }).catch(withAdvice);
+    refuseConflicts(counts, onConflict, "Clients wrote them meanwhile; the others are restored.");
+  }
+  noteUngrouped(counts.ungrouped_keys);
+  const { written_keys: written, unchanged_keys: unchanged, conflicting_keys: skipped } = counts;
+  report(
+    input,
+    { backup_id: id, taken_at: takenAt, ...counts, dry_run: isDryRun },
+    `${isDryRun ? "Would restore" : "Restored"} ${quantity(written, "key")} as of ${takenAt}; ${unchanged} unchanged, ${skipped} skipped.`,
+  );
+}
+
+function wanted(prefix: Buffer): (record: BackupRecord) => boolean {
+  const matches = (name: Uint8Array) => prefix.equals(name.subarray(0, prefix.length));
+  return (record) =>
+    record.type === "key" ? matches(record.key) : record.type === "group" && matches(record.name);
+}
+
+/** Checks every byte of a backup, and counts the wanted records. */
+async function countOf(backup: Backup, isWanted: (record: BackupRecord) => boolean) {
+  let count = 0;
+  for await (const records of recordsOf(backup, "Verified")) {
+    count += records.filter(isWanted).length;
+  }
+  return count;
+}
+
+function refuseConflicts(counts: Counts, onConflict: Selection["onConflict"], state: string): void {
+  if (onConflict === "fail" && counts.conflicting_keys > 0) {
+    const found = `the cluster has other values for ${quantity(counts.conflicting_keys, "key")}`;
+    const missing = `and lacked ${counts.written_keys}`;
+    throw new Exit(exitCodes.preconditionFailed, `${found}, ${missing}. ${state}\n${choose}`);
+  }
+}
+
+function withAdvice(error: unknown): never {
+  const { code, text } = describeFailure(error);
+  throw new Exit(code, `${text}\nSome keys may be restored. Run the same command again.`);
+}

@@ -1,0 +1,138 @@
+import type { Backup } from "../../../storage/backup/read.ts";
+import { storedBytesOf } from "../../../storage/backup/manifest.ts";
+import {
+  type BackupRecord,
+  type GroupRecord,
+  RecordWriter,
+} from "../../../storage/backup/records.ts";
+import type { Caller } from "../../caller.ts";
+import { type Document, parseDocument } from "../../wire.ts";
+import { startProgress } from "../progress.ts";
+
+/** The fate of the keys that were sent, with the names that the nodes use. */
+export interface Counts {
+  written_keys: number;
+  unchanged_keys: number;
+  conflicting_keys: number;
+  ungrouped_keys: number;
+}
+
+/** One pass over a backup. */
+export interface Pass {
+  /** Shown with the progress. */
+  readonly title: string;
+  /** The route with its query. */
+  readonly path: string;
+  readonly isWanted: (record: BackupRecord) => boolean;
+}
+
+/** Limits of one request, and the number of requests in flight. */
+const requestBytesMax = 256 * 1024;
+const requestRecordsMax = 4000;
+const requestsMax = 4;
+/** Time that a node gets for a request, in addition to the usual limit. */
+const workMs = 8000;
+
+/** Sends records in one request, which may be repeated. Returns the answer. */
+export async function post(caller: Caller, path: string, body: Uint8Array): Promise<Document> {
+  const headers = { "content-type": "application/octet-stream" };
+  const request = { path, headers, body, waitMs: workMs };
+  return parseDocument(
+    (await caller.call({ ...request, method: "POST", kind: "repeatable" })).body,
+  );
+}
+
+/** Reads a backup, and yields its records. Shows the progress under `title`. */
+export async function* recordsOf(
+  backup: Backup,
+  title: string,
+): AsyncGenerator<readonly BackupRecord[]> {
+  const progress = startProgress(title, storedBytesOf(backup.manifest));
+  try {
+    for await (const { records, position } of backup.batches()) {
+      yield records;
+      progress.advance(records.length, position);
+    }
+  } finally {
+    progress.end();
+  }
+}
+
+/** Sends the wanted records of a backup. No request is in flight when it resolves or rejects. */
+export async function send(caller: Caller, backup: Backup, pass: Pass): Promise<Counts> {
+  const counts = { written_keys: 0, unchanged_keys: 0, conflicting_keys: 0, ungrouped_keys: 0 };
+  const inFlight = new Set<Promise<unknown>>();
+  const failures: unknown[] = [];
+  const add = (answer: Document): void => {
+    for (const name of Object.keys(counts) as (keyof Counts)[]) {
+      counts[name] += Number(answer[name]);
+    }
+  };
+  try {
+    for await (const body of bodiesOf(recordsOf(backup, pass.title), pass.isWanted)) {
+      const request: Promise<unknown> = post(caller, pass.path, body)
+        .then(add, (error: unknown) => failures.push(error))
+        .finally(() => inFlight.delete(request));
+      inFlight.add(request);
+      if (inFlight.size >= requestsMax) {
+        await Promise.race(inFlight);
+      }
+      if (failures.length > 0) {
+        break;
+      }
+    }
+  } finally {
+    await Promise.all(inFlight);
+  }
+  if (failures.length > 0) {
+    throw failures[0];
+  }
+  return counts;
+}
+
+/** Yields bodies that stand alone: each has the TTL groups of its keys. */
+async function* bodiesOf(
+  batches: AsyncIterable<readonly BackupRecord[]>,
+  isWanted: Pass["isWanted"],
+): AsyncGenerator<Uint8Array> {
+  const writer = new RecordWriter();
+  /** The groups of the present shard of the backup. They precede its keys. */
+  const groups = new Map<string, GroupRecord>();
+  const included = new Set<GroupRecord>();
+  let lastType = "";
+  let count = 0;
+  for await (const records of batches) {
+    for (const record of records) {
+      if (record.type === "group") {
+        if (lastType !== "group") {
+          groups.clear();
+        }
+        // The copy does not keep the whole batch in memory.
+        groups.set(textOf(record.name), { ...record, name: new Uint8Array(record.name) });
+      }
+      lastType = record.type;
+      if (!isWanted(record)) {
+        continue;
+      }
+      const group = record.type === "key" && record.group && groups.get(textOf(record.group));
+      if (group && !included.has(group)) {
+        included.add(group);
+        writer.add(group);
+      }
+      writer.add(record);
+      count += 1;
+      if (writer.length >= requestBytesMax || count >= requestRecordsMax) {
+        yield writer.take();
+        included.clear();
+        count = 0;
+      }
+    }
+  }
+  if (count > 0) {
+    yield writer.take();
+  }
+}
+
+function textOf(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString("latin1");
+}

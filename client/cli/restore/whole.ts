@@ -1,0 +1,129 @@
+import { hash, randomBytes } from "node:crypto";
+import type { Backup } from "../../../storage/backup/read.ts";
+import { RecordWriter } from "../../../storage/backup/records.ts";
+import type { Caller } from "../../caller.ts";
+import { randomName } from "../../encoding.ts";
+import { FlotillaError } from "../../errors.ts";
+import { type Document, paths, pathWith } from "../../wire.ts";
+import { describeFailure, Exit } from "../failure.ts";
+import type { Input } from "../input.ts";
+import { finishOutput, formatOf, note, print, report } from "../output.ts";
+import { post, recordsOf, send } from "./sender.ts";
+import { noteUngrouped, quantity } from "./words.ts";
+
+const dataTypes: ReadonlySet<string> = new Set(["group", "key", "answer"]);
+const repeat = "Run the same command again. Until the restore is complete, clients are refused.";
+
+/** Restores a whole backup into an empty cluster. */
+export async function restoreWhole(input: Input, caller: Caller, backup: Backup): Promise<void> {
+  const { backup_id: id, taken_at: takenAt, counts } = backup.manifest;
+  const { outline, largest, hasTokens } = await survey(backup);
+  const isDryRun = input.has("dryRun");
+  const token = input.has("recoverAdministrator") && !isDryRun ? newToken() : null;
+  const run = randomName();
+  const terms = {
+    run,
+    keep_tokens: input.has("keepTokens"),
+    administrator_hash: input.has("recoverAdministrator") && hash("sha256", token ?? "", "hex"),
+  };
+  const path = pathWith(paths.restores, { ...terms, ...largest, dry_run: isDryRun });
+  const begun = await post(caller, path, outline);
+  noteKept(begun);
+  const facts = { backup_id: id, taken_at: takenAt, ...counts, dry_run: isDryRun };
+  const what = `${quantity(counts.keys, "key")} and ${quantity(counts.users, "user")} as of ${takenAt}`;
+  if (isDryRun) {
+    return report(input, facts, `The backup ${id} can be restored, with ${what}.`);
+  }
+  let ungrouped = 0;
+  await withAdvice(async () => {
+    if (begun["needs_records"] === true) {
+      const sent = await send(caller, backup, {
+        title: "Restored",
+        path: pathWith(`${paths.restores}/records`, { run }),
+        isWanted: ({ type }) => dataTypes.has(type),
+      });
+      ungrouped = sent.ungrouped_keys;
+    }
+    if (token !== null) {
+      // Show the token before it is needed, so that no interruption can lock the operator out.
+      await showToken(input, token);
+    }
+    await post(caller, pathWith(`${paths.restores}/finish`, terms), outline);
+  });
+  noteUngrouped(ungrouped);
+  if (hasTokens && !terms.keep_tokens) {
+    note("The tokens in the backup are not valid: create new ones with `flotilla token create`.");
+  }
+  const document = { ...facts, ungrouped_keys: ungrouped, ...(token === null ? {} : { token }) };
+  report(input, document, `Restored the backup ${id}, with ${what}.`);
+}
+
+/** Checks every byte of a backup. Returns what the cluster must know before it takes records. */
+async function survey(backup: Backup) {
+  const outline = new RecordWriter();
+  const largest = { largest_key_bytes: 0, largest_value_bytes: 0 };
+  let hasTokens = false;
+  for await (const records of recordsOf(backup, "Verified")) {
+    for (const record of records) {
+      if (record.type === "key") {
+        largest.largest_key_bytes = Math.max(largest.largest_key_bytes, record.key.length);
+        largest.largest_value_bytes = Math.max(largest.largest_value_bytes, record.value.length);
+      } else if (record.type === "group") {
+        largest.largest_key_bytes = Math.max(largest.largest_key_bytes, record.name.length);
+      } else if (record.type !== "answer") {
+        hasTokens ||= record.type === "user" && record.user.tokens.length > 0;
+        outline.add(record);
+      }
+    }
+  }
+  return { outline: outline.take(), largest, hasTokens };
+}
+
+function newToken(): string {
+  return `flt_${randomBytes(32).toString("base64url")}`;
+}
+
+async function showToken(input: Input, token: string): Promise<void> {
+  const sentence = "The token of the new administrator works when the restore is complete:";
+  if (formatOf(input) === "json") {
+    note(`${sentence} ${token}`);
+  } else {
+    note(sentence);
+    print(token);
+    await finishOutput();
+  }
+}
+
+function noteKept(begun: Document): void {
+  for (const what of ["users", "roles"]) {
+    const names = begun[`kept_${what}`];
+    if (Array.isArray(names) && names.length > 0) {
+      note(`These ${what} exist already, and stay as they are: ${names.join(", ")}`);
+    }
+  }
+}
+
+/** Runs the steps during which the cluster is closed. Their failure says how to go on. */
+async function withAdvice(steps: () => Promise<void>): Promise<void> {
+  const interrupted = (): void => {
+    note(`\nflotilla: the restore was interrupted. ${repeat}`);
+    process.kill(process.pid, "SIGINT");
+  };
+  process.once("SIGINT", interrupted);
+  try {
+    await steps();
+  } catch (error) {
+    const { code, text } = describeFailure(error);
+    if (error instanceof FlotillaError && error.code === "cluster_refuses") {
+      throw error;
+    }
+    // The last request turns access control on, so its repetition can lack a token.
+    const mayBeDone = error instanceof FlotillaError && error.code === "unauthenticated";
+    const advice = mayBeDone
+      ? "The restore may be complete, and have turned access control on: see `flotilla status`."
+      : repeat;
+    throw new Exit(code, `${text}\n${advice}`);
+  } finally {
+    process.off("SIGINT", interrupted);
+  }
+}

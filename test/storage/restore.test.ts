@@ -1,0 +1,125 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { Revision } from "../../cluster/types.ts";
+import type { Command } from "../../storage/commands/commands.ts";
+import {
+  type RestoredKey,
+  type RestoreLoadCommand,
+  restoreReadBytesMax,
+  type RestoreStage,
+} from "../../storage/commands/restore-commands.ts";
+import { bytes, make, ShardHarness } from "../support/shard-harness.ts";
+
+function stage(attempt: number, to: RestoreStage): Command {
+  return { type: "restore_stage", attempt, stage: to, revision: Revision(2 ** 32) };
+}
+
+function key(name: string, more: Partial<RestoredKey> = {}): RestoredKey {
+  const content = { value: bytes("old"), contentType: "text/plain", version: 7 };
+  return { key: bytes(name), ...content, time: null, group: null, ...more };
+}
+
+function load(attempt: number | null, keys: RestoredKey[], overwrites = false): RestoreLoadCommand {
+  return { type: "restore_load", attempt, overwrites, groups: [], answers: [], keys };
+}
+
+const none = { type: "restored", written: 0, unchanged: 0, conflicts: 0, ungrouped: 0 };
+
+test("a closed shard refuses a write, and does not keep the refusal as its answer", async () => {
+  const shard = await ShardHarness.create();
+  const idempotency = { key: "once", fingerprint: "f", client: "c" };
+  const write = {
+    level: newestFeatureLevel,
+    request: null,
+    idempotency,
+    command: make.put("a", "1"),
+  };
+  shard.run(stage(1, "closed"));
+  assert.equal(shard.apply([write])[0]?.result.type, "restoring");
+  assert.equal(shard.run(load(null, [key("a")])).type, "restoring");
+  shard.run(stage(1, "open"));
+  assert.equal(shard.apply([write])[0]?.result.type, "put");
+  assert.equal(shard.machine.revision, 1, "a withdrawn restore raises no revision");
+});
+
+test("late and repeated commands of a restore change nothing", async () => {
+  const shard = await ShardHarness.create();
+  shard.run(stage(1, "loading"), load(1, [key("a")]), stage(2, "loading"));
+  assert.equal(shard.run(load(1, [key("b")])).type, "restore_superseded");
+  assert.equal(shard.run(stage(1, "open")).type, "restore_superseded");
+  assert.deepEqual(shard.run(load(2, [key("a"), key("b")])), { ...none, written: 1, unchanged: 1 });
+  assert.deepEqual(shard.run(stage(2, "open")), { type: "restore_staged", keys: 2 });
+  shard.run(make.delete("a"), stage(2, "closed"), stage(2, "loading"));
+  assert.equal(shard.run(load(2, [key("a")])).type, "restore_superseded");
+  assert.equal(shard.machine.get(bytes("a")), null);
+  assert.equal(shard.run(make.put("c", "1")).type, "put");
+});
+
+test("watchers get no change of a loading shard, and cannot resume from before its opening", async () => {
+  const shard = await ShardHarness.create();
+  shard.run(stage(1, "loading"), load(1, [key("a")]));
+  const position = shard.machine.appliedIndex;
+  shard.run(stage(1, "open"));
+  assert.deepEqual([shard.changes, shard.machine.history.since(position)], [[], null]);
+});
+
+test("a snapshot carries the stage of a shard", async () => {
+  const [shard, other] = [await ShardHarness.create(), await ShardHarness.create()];
+  shard.run(stage(1, "loading"), load(1, [key("a")]));
+  await shard.persist();
+  await shard.sendSnapshot(other);
+  assert.equal(other.machine.isLoading, true);
+  assert.deepEqual(other.run(stage(1, "open")), { type: "restore_staged", keys: 1 });
+});
+
+test("remaining times stand still until the shard opens", async () => {
+  const shard = await ShardHarness.create();
+  const time = { ttlMs: 60_000, remainingMs: 5000 };
+  const keys = [key("own", { time }), key("member", { time, group: bytes("g") })];
+  const present = () => keys.map((each) => shard.machine.get(each.key) !== null);
+  shard.run(stage(1, "loading"), load(1, keys));
+  shard.lead(100_000);
+  shard.run(stage(1, "open"));
+  await shard.machine.deadlinesRestored();
+  assert.equal(shard.machine.get(bytes("own"))?.ttlMs, 60_000);
+  shard.lead(104_900);
+  assert.deepEqual(present(), [true, true]);
+  shard.lead(106_000);
+  assert.deepEqual(present(), [false, false]);
+});
+
+test("a live shard keeps or replaces keys that differ, and tells watchers", async () => {
+  const shard = await ShardHarness.create();
+  shard.run(make.put("changed", "new"), make.put("same", "old", { contentType: "text/plain" }));
+  const keys = [key("changed"), key("gone"), key("same")];
+  const before = shard.changes.length;
+  assert.deepEqual(shard.run(load(null, keys)), {
+    ...none,
+    written: 1,
+    unchanged: 1,
+    conflicts: 1,
+  });
+  assert.deepEqual(shard.run(load(null, keys, true)), { ...none, written: 1, unchanged: 2 });
+  const events = shard.changes.slice(before).flatMap((change) => change.events);
+  assert.deepEqual(
+    events.map((event) => `${Buffer.from(event.key)} ${event.record?.version}`),
+    ["gone 7", "changed 2"],
+  );
+});
+
+test("a key whose TTL group is full expires by itself", async () => {
+  const shard = await ShardHarness.create();
+  const member = { time: { ttlMs: 9000, remainingMs: 2000 }, group: bytes("g") };
+  const keys = Array.from({ length: 1001 }, (_, at) => key(`k${at}`, member));
+  assert.deepEqual(shard.run(load(null, keys)), { ...none, written: 1001, ungrouped: 1 });
+  assert.equal(shard.machine.get(bytes("k1000"))?.expiresInMs, 2000);
+});
+
+test("one command replaces a limited amount of existing values", async () => {
+  const shard = await ShardHarness.create();
+  const names = ["a", "b", "c"];
+  shard.run(...names.map((name) => make.put(name, "x".repeat(restoreReadBytesMax / 2))));
+  const keys = names.map((name) => key(name));
+  assert.deepEqual(shard.run(load(null, keys, true)), { ...none, written: 2 });
+});
