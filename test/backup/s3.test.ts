@@ -7,11 +7,13 @@ import {
   ListMultipartUploadsCommand,
   PutObjectCommand,
 } from "@aws-sdk/client-s3";
+import { Flotilla } from "../../client/index.ts";
 import { deleteBackup, listBackups } from "../../storage/backup/catalog.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { verifyBackup } from "../../storage/backup/read.ts";
 import { createS3Client } from "../../storage/backup/s3-client.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
+import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { raceWriters, recordsOf, sampleRecords, sampleStream, streamWith } from "./sample.ts";
@@ -138,6 +140,35 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
     configure(folder, { AWS_ENDPOINT_URL: gateway.url });
     await assert.rejects(verify(`${root.name}/first`), /Set AWS_ACCESS_KEY_ID/);
   });
+
+  await context.test(
+    "a node's schedule outlasts an outage, and rotates its backups",
+    async (inner) => {
+      const target = root.below("scheduled");
+      gateway.decide = () => "refuse";
+      const flags = [`--backup-target=${target.name}`, "--backup-interval=1s", "--backup-keep=1"];
+      const env = { ...variables, AWS_EC2_METADATA_DISABLED: "true" };
+      const { urls } = await startCluster(inner, { nodes: 1, shards: 1, flags, env });
+      await using cluster = new Flotilla({ endpoints: urls });
+      const failure = await eventually(
+        "a failure",
+        120_000,
+        async () => (await cluster.backupStatus()).lastFailure,
+      );
+      assert.match(failure.reason, /S3 server cannot be reached/);
+      gateway.decide = () => "pass";
+      const first = await eventually(
+        "a backup",
+        120_000,
+        async () => (await cluster.backupStatus()).lastBackup,
+      );
+      await eventually("retention", 120_000, async () => {
+        const names = (await listBackups(target)).map((backup) => backup.target.name);
+        return names.length > 0 && !names.includes(first.target) ? true : null;
+      });
+      assert.ok(first.target.startsWith(`${target.name}/`), first.target);
+    },
+  );
 
   await context.test("credentials and region can come from a profile", async () => {
     const own = await temporaryDirectory(context);

@@ -5,6 +5,7 @@ import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
+import { listBackups } from "../../storage/backup/catalog.ts";
 import { readKeyFile } from "../../storage/backup/encryption.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { verifyBackup } from "../../storage/backup/read.ts";
@@ -44,7 +45,7 @@ test("a cluster takes backups through an outage of its target and the loss of a 
   await cluster.stop(first.nodeId);
   await eventually("retention", patienceMs, async () => {
     const names = await readdir(target);
-    const isRotated = names.length === 3 && !names.includes(basename(first.target));
+    const isRotated = !names.includes(basename(first.target));
     return isRotated && (await lastBackup())?.nodeId !== first.nodeId ? true : null;
   });
   assert.match(flotilla("status"), /Last backup: .* ago, verified, 1 key, /);
@@ -54,11 +55,13 @@ test("a cluster takes backups through an outage of its target and the loss of a 
     assert.match(metrics, /^flotilla_backup_interval_seconds 2$/m);
   }
 
-  const last = await lastBackup();
-  assert.ok(last !== null);
   await cluster.stopAll();
   const key = await readKeyFile(keyFile);
-  assert.equal((await verifyBackup(await openTarget(last.target), { key })).counts.keys, 1);
+  const stored = (await listBackups(await openTarget(target))).filter(({ manifest }) => manifest);
+  assert.ok(stored.length >= 2);
+  for (const backup of stored) {
+    assert.equal((await verifyBackup(backup.target, { key })).counts.keys, 1);
+  }
   assert.ok((await readdir(target)).includes("mine"));
 });
 

@@ -327,3 +327,18 @@ test("no file for operators contains a secret", () => {
     }
   }
 });
+
+test("backups.yml gives all nodes the same target, on a volume that the image prepares", () => {
+  const { services, volumes } = parse(read("deploy/backups.yml")) as ComposeFile;
+  const nodes = Object.keys(compose.services).filter((name) => /^n\d$/.test(name));
+  assert.deepEqual(Object.keys(services), nodes);
+  assert.ok("backups" in volumes);
+  for (const service of Object.values(services)) {
+    assert.deepEqual(service.volumes, ["backups:/var/backups/flotilla"]);
+    assert.match(
+      service.environment?.["FLOTILLA_BACKUP_TARGET"] ?? "",
+      /-\/var\/backups\/flotilla}/,
+    );
+  }
+  assert.match(read("Dockerfile"), /install -d -o node .* \/var\/backups\/flotilla/);
+});

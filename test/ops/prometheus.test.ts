@@ -7,6 +7,7 @@ import { clusterSeenBy, keyOfEachShard } from "../support/cluster-view.ts";
 import { whyNoProgram } from "./support/debian-program.ts";
 import { PrometheusServer } from "./support/prometheus-server.ts";
 import { eventually } from "../support/eventually.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 import { writersOf } from "../support/writers.ts";
 
 const reason = await whyNoProgram("prometheus");
@@ -56,7 +57,8 @@ test(
     timeout: 300_000,
   },
   async (context) => {
-    const { cluster, urls } = await startCluster(context);
+    const flags = [`--backup-target=${await temporaryDirectory(context)}`];
+    const { cluster, urls } = await startCluster(context, { flags });
     const prometheus = await PrometheusServer.start(
       new Map(cluster.nodes.map(({ id, http }) => [id, http])),
     );
