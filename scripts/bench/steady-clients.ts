@@ -142,6 +142,21 @@ export class SteadyClients {
   }
 }
 
+/** Finds a prefix for each shard. All keys with this prefix belong to the shard. */
+export async function prefixOfEachShard(url: string, shards: number): Promise<readonly string[]> {
+  const prefixes = new Map<number, string>();
+  for (let count = 0; prefixes.size < shards; count += 1) {
+    const prefix = `{s${count}}`;
+    const response = await fetch(`${url}/v1/cluster/ring/${encodeURIComponent(prefix)}`);
+    if (!response.ok) {
+      throw new Error(`${url} does not tell the shard of a key: ${await response.text()}`);
+    }
+    const { shard } = (await response.json()) as { shard: number };
+    prefixes.set(shard, prefixes.get(shard) ?? prefix);
+  }
+  return [...prefixes.values()];
+}
+
 /** An answer. Its status is 0 if the connection broke. */
 interface Reply {
   readonly status: number;

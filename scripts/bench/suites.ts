@@ -40,6 +40,10 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "requests while nodes join, leave and die [--clients N --keys N --rate N --only LIST]",
     program: "elastic.ts",
   },
+  backup: {
+    about: "backup and export under load, restore and import [--keys N --shards N --rate N]",
+    program: "backup.ts",
+  },
   tail: { about: "causes of slow writes [--connections N --slow-ms N]", program: "tail.ts" },
   watch: {
     about: "idle watchers, and one write that all of them receive [--watchers N]",

@@ -5,7 +5,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { LocalCluster } from "../../lib/local-cluster.ts";
 import { preload } from "../preload.ts";
-import { type Period, SteadyClients } from "../steady-clients.ts";
+import { type Period, prefixOfEachShard, SteadyClients } from "../steady-clients.ts";
 import { ms } from "../table.ts";
 
 /**
@@ -150,7 +150,7 @@ async function inScene(nodes: number, use: (scene: Scene) => Promise<void>): Pro
     cluster.nodes.forEach(({ id }) => serving.add(id));
     const urls = (): readonly string[] =>
       cluster.nodes.filter(({ id, pid }) => pid !== null && serving.has(id)).map(({ url }) => url);
-    const prefixes = await prefixOfEachShard();
+    const prefixes = await prefixOfEachShard(`http://127.0.0.1:${basePort}`, shards);
     const keysOfEach = Math.floor(keys / shards);
     for (const prefix of prefixes) {
       const store = { dialect: "flotilla", urls: urls(), pids: () => [] } as const;
@@ -288,20 +288,6 @@ async function until<T>(find: () => Promise<T | null>): Promise<T> {
     }
     await delay(200);
   }
-}
-
-/** Finds a prefix for each shard. All keys with this prefix belong to the shard. */
-async function prefixOfEachShard(): Promise<readonly string[]> {
-  const prefixes = new Map<number, string>();
-  for (let count = 0; prefixes.size < shards; count += 1) {
-    const prefix = `{s${count}}`;
-    const { shard } = await ask<{ shard: number }>(
-      "GET",
-      `/v1/cluster/ring/${encodeURIComponent(prefix)}`,
-    );
-    prefixes.set(shard, prefixes.get(shard) ?? prefix);
-  }
-  return [...prefixes.values()];
 }
 
 /** Asks the first node, which no change affects. */

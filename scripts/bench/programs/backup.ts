@@ -1,0 +1,156 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtemp, open, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { setTimeout as delay } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { parseArgs } from "node:util";
+import { usageOf } from "../../lib/process-usage.ts";
+import { preload } from "../preload.ts";
+import { prefixOfEachShard, SteadyClients } from "../steady-clients.ts";
+import { type Store, withFlotilla } from "../store.ts";
+import { ms } from "../table.ts";
+
+/**
+ * Runs `flotilla backup` and `export` against three nodes under load, and then `restore` and
+ * `import` against new clusters without load. Half of the requests are writes. Each client sends
+ * its next request as soon as it has an answer, unless `--rate` limits all requests per second.
+ */
+
+const { values } = parseArgs({
+  options: {
+    keys: { type: "string", default: "1000000" },
+    shards: { type: "string", default: "8" },
+    clients: { type: "string", default: "64" },
+    rate: { type: "string", default: "0" },
+    calm: { type: "string", default: "10" },
+    "port-offset": { type: "string", default: "0" },
+  },
+});
+
+const shards = Number(values.shards);
+const keysOfEach = Math.floor(Number(values.keys) / shards);
+const valueBytes = 256;
+const command = fileURLToPath(new URL("../../../client/cli/flotilla.mjs", import.meta.url));
+const directory = await mkdtemp(join(tmpdir(), "flotilla-backup-"));
+const [target, exported] = [join(directory, "backup"), join(directory, "keys.ndjson")];
+const rows: string[] = [];
+
+try {
+  const [backupMs, exportMs] = await inCluster(save);
+  const restoreMs = await inCluster((store) => step("restore", store, null, ["restore", target]));
+  const importMs = await inCluster((store) => step("import", store, null, ["import", exported]));
+  console.log(
+    `\n${shards * keysOfEach} keys of ${valueBytes} B in ${shards} shards. Memory is the largest in the first / second half of a step.\n`,
+  );
+  console.log(
+    "| step | took | requests | failed | p99 | longest pause of a shard | MiB of a node | MiB of the command |",
+  );
+  console.log(`${"| --- ".repeat(8)}|\n${rows.join("\n")}\n`);
+  console.log(`backup is ${(exportMs / backupMs).toFixed(1)} times as fast as export`);
+  console.log(`restore is ${(importMs / restoreMs).toFixed(1)} times as fast as import`);
+} finally {
+  await rm(directory, { recursive: true, force: true });
+}
+
+function inCluster<T>(use: (store: Store) => Promise<T>): Promise<T> {
+  const portOffset = Number(values["port-offset"]);
+  return withFlotilla({ directory: join(directory, "cluster"), shards, portOffset }, use);
+}
+
+/** Fills the cluster, and returns the durations of a backup and of an export under load. */
+async function save(store: Store): Promise<readonly [number, number]> {
+  const prefixes = await prefixOfEachShard(store.urls[0] ?? "", shards);
+  for (const prefix of prefixes) {
+    await preload(store, { prefix, from: 1, to: keysOfEach, valueBytes });
+  }
+  const clients = new SteadyClients({
+    clients: Number(values.clients),
+    rate: Number(values.rate),
+    prefixes,
+    keysOfEach,
+    valueBytes,
+    urls: () => store.urls,
+  });
+  try {
+    // The nodes warm up first.
+    await delay(1000 * Number(values.calm));
+    await step("load alone", store, clients, null);
+    const backupMs = await step("backup", store, clients, ["backup", target]);
+    await reportHolds(store);
+    return [backupMs, await step("export", store, clients, ["export"])];
+  } finally {
+    await clients.stop();
+    console.log(`lost writes: ${(await clients.lost()).length}`);
+    clients.failures.slice(0, 20).forEach((failure) => console.log(failure));
+  }
+}
+
+/** Runs the command, or waits if `args` is null. Adds a row, and returns the duration. */
+async function step(
+  name: string,
+  store: Store,
+  clients: SteadyClients | null,
+  args: readonly string[] | null,
+): Promise<number> {
+  const output = name === "export" ? await open(exported, "w") : null;
+  const failedBefore = clients?.failures.length ?? 0;
+  const startMs = performance.now();
+  const child =
+    args &&
+    spawn(process.execPath, [command, ...args, "--endpoints", store.urls.join()], {
+      stdio: ["ignore", output?.fd ?? "inherit", "inherit"],
+    });
+  const [ofNodes, ofCommand]: [number[], number[]] = [[], []];
+  const sampler = setInterval(() => {
+    ofNodes.push(Math.max(...store.pids().map((pid) => usageOf(pid).ownMiB)));
+    ofCommand.push(child?.pid === undefined || child.exitCode !== null ? 0 : commandMiB(child.pid));
+  }, 100);
+  await (child === null ? delay(1000 * Number(values.calm)) : once(child, "exit"));
+  const endMs = performance.now();
+  clearInterval(sampler);
+  await output?.close();
+  if (child !== null && child.exitCode !== 0) {
+    throw new Error(`flotilla ${name} has failed`);
+  }
+  const period = clients?.between(startMs, endMs);
+  const failed = (clients?.failures.length ?? 0) - failedBefore;
+  const load = period
+    ? [period.requests, failed, ms(period.p99Ms), ms(period.pauseMaxMs)]
+    : ["", "", "", ""];
+  const memory = [halves(ofNodes), child === null ? "" : halves(ofCommand)];
+  rows.push(`| ${[name, ms(endMs - startMs), ...load, ...memory].join(" | ")} |`);
+  return endMs - startMs;
+}
+
+function commandMiB(pid: number): number {
+  try {
+    return usageOf(pid).ownMiB;
+  } catch {
+    // The command has just ended.
+    return 0;
+  }
+}
+
+function halves(samples: readonly number[]): string {
+  const middle = Math.ceil(samples.length / 2);
+  const parts = [samples.slice(0, middle), samples.slice(middle)];
+  return parts.map((part) => Math.max(0, ...part).toFixed(0)).join(" / ");
+}
+
+/** Prints for how long each node has held back writes, by its own measurement. */
+async function reportHolds({ urls }: Store): Promise<void> {
+  for (const url of urls) {
+    const metrics = await (await fetch(`${url}/metrics`)).text();
+    const value = (part: string): number =>
+      Number(
+        new RegExp(`^flotilla_backup_pause_seconds_${part}\\S* (\\S+)$`, "m").exec(metrics)?.[1] ??
+          0,
+      );
+    const long = value("count") - value('bucket\\S*le="0.1"');
+    console.log(
+      `${url} held back writes ${value("count")} times, ${ms(1000 * value("sum"))} in all, ${long} times for more than 100 ms`,
+    );
+  }
+}
