@@ -1,3 +1,4 @@
+import assert from "node:assert/strict";
 import { ServiceError } from "../../../server/api/errors.ts";
 import { pause } from "../../../server/runtime/timers.ts";
 import { type BackupRecord, RecordReader } from "../../../storage/backup/records.ts";
@@ -58,14 +59,14 @@ export class BackupTaker {
   }
 
   async #take(signal: AbortSignal): Promise<void> {
-    const { machines, oracle } = this.#options;
+    const { machines, oracle, time } = this.#options;
     const { process } = this.#random.pick(machines.slice(0, coordinatorsMax));
     if (process === null) {
       return;
     }
     await new Promise<void>((resolve) => process.loop.enter("io", resolve));
-    const before = oracle.entryCount;
-    checkBackup(await this.#read(process, signal), oracle, before);
+    const startedMs = time.now;
+    checkBackup(await this.#read(process, signal), oracle, startedMs);
     this.count += 1;
   }
 
@@ -92,34 +93,30 @@ export class BackupTaker {
 }
 
 /**
- * Checks that a backup has exactly the changes up to the index that it names for each shard, and
- * that these were all changes of the cluster at some moment after the backup began.
- *
- * @param before the oracle's `entryCount` when the backup began
+ * Checks that a backup has exactly the changes that some node had applied at one moment. The moment
+ * must lie after the backup has started, and in the millisecond that the backup names.
  */
-function checkBackup(records: readonly BackupRecord[], oracle: Oracle, before: number): void {
+function checkBackup(records: readonly BackupRecord[], oracle: Oracle, startedMs: number): void {
   const [begin] = records;
+  assert.ok(begin?.type === "begin");
   const expected = new Map<string, string>();
-  let lastIn = { rank: before - 1, name: "the last entry before the backup began" };
-  let firstOut = { rank: Infinity, name: "" };
-  for (const { shard, appliedIndex } of begin?.type === "begin" ? begin.shards : []) {
-    for (const [index, changes] of [...(oracle.changes.get(shard) ?? [])].sort(
-      ([a], [b]) => a - b,
-    )) {
-      const entry = { rank: oracle.rankOf(changes), name: `${shard}/${index}` };
+  let from = { ms: Math.max(startedMs, begin.takenAtMs), why: "its start or its time" };
+  let until = { ms: begin.takenAtMs + 1, why: "its time" };
+  for (const { shard, appliedIndex } of begin.shards) {
+    const entries = [...(oracle.changes.get(shard) ?? [])].sort(([a], [b]) => a - b);
+    for (const [index, changes] of entries) {
+      const entry = { ms: oracle.appliedAtMs.get(changes) ?? NaN, why: `entry ${shard}/${index}` };
       if (index > appliedIndex) {
-        firstOut = entry.rank < firstOut.rank ? entry : firstOut;
+        until = entry.ms < until.ms ? entry : until;
       } else {
-        lastIn = entry.rank > lastIn.rank ? entry : lastIn;
+        from = entry.ms > from.ms ? entry : from;
         changes.forEach((change) => expected.set(change.key, change.text));
       }
     }
   }
-  if (firstOut.rank <= lastIn.rank) {
-    throw new Violation(
-      "backups",
-      `${firstOut.name} is missing, but not later than ${lastIn.name}`,
-    );
+  if (until.ms < from.ms) {
+    const detail = `after ${from.ms} by ${from.why}, but before ${until.ms} by ${until.why}`;
+    throw new Violation("backups", `the moment is ${detail}`);
   }
   const wanted = new Set([...expected.values()].filter((change) => change.startsWith("put ")));
   for (const record of records.filter((each) => each.type === "key")) {

@@ -20,8 +20,8 @@ import { text } from "./simulated-door.ts";
 export class Oracle {
   /** The changes of each entry, by shard and index. */
   readonly changes = new Map<number, Map<number, readonly Change[]>>();
-  /** For the changes of each entry, the number of entries that some node had applied before. */
-  readonly #ranks = new Map<readonly Change[], number>();
+  /** For each entry of `changes`, the simulated time at which a node first applied it. */
+  readonly appliedAtMs = new Map<readonly Change[], number>();
   /** The replica that was changed on purpose, if any. */
   #odd: { readonly node: NodeId; readonly shard: ShardId } | null = null;
   #isRenewed = false;
@@ -98,7 +98,7 @@ export class Oracle {
     }
   }
 
-  applied(node: NodeId, { shard, index, events }: ShardChanges): void {
+  applied(node: NodeId, { shard, index, events }: ShardChanges, nowMs: number): void {
     const known = this.changes.get(shard) ?? new Map<number, readonly Change[]>();
     this.changes.set(shard, known);
     const changes = events.map((event) => ({ key: text(event.key), text: describeChange(event) }));
@@ -109,19 +109,9 @@ export class Oracle {
     }
     if (before === undefined) {
       known.set(index, changes);
-      this.#ranks.set(changes, this.#ranks.size);
+      this.appliedAtMs.set(changes, nowMs);
       this.#noteValues(shard, index, events);
     }
-  }
-
-  /** Number of entries in `changes`. */
-  get entryCount(): number {
-    return this.#ranks.size;
-  }
-
-  /** Returns what `entryCount` was when an entry of `changes` was first applied. */
-  rankOf(changes: readonly Change[]): number {
-    return this.#ranks.get(changes) ?? NaN;
   }
 
   /**

@@ -445,7 +445,8 @@ export class Simulation {
       note: (what) => this.#note(what),
       onUncaught: (node, error) => this.#fail(`no-uncaught-exception at ${node}`, error),
       onFatal: (node, error) => this.#fatal(node, error),
-      onChanges: (node, changes) => this.#ask(() => this.#oracle.applied(node, changes)),
+      onChanges: (node, changes) =>
+        this.#ask(() => this.#oracle.applied(node, changes, this.#time.now)),
       onStatesDiffer: (node, shard, finding) =>
         this.#ask(() => this.#differs(node, shard, finding)),
       onSnapshot: (node, shard) => this.#oracle.renewed(node, shard),
