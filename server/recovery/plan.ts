@@ -24,7 +24,12 @@ export function intactReplicas({ nodes }: Census, shard: ShardId): readonly Inta
       const replica = replicas.find((each) => each.shard === shard);
       return replica?.isIntact === true ? [{ ...replica, node }] : [];
     })
-    .sort((a, b) => b.lastTerm - a.lastTerm || b.lastIndex - a.lastIndex);
+    .sort((a, b) => b.lastTerm - a.lastTerm || b.lastIndex - a.lastIndex || votes(b) - votes(a));
+}
+
+/** Of equal logs, that of a voter is preferred. A removed replica is about to be deleted. */
+function votes({ node, voters }: IntactReplica): number {
+  return Number(voters.includes(node));
 }
 
 /** Returns the nodes that do not answer and are not banned yet. */

@@ -1,0 +1,137 @@
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { readFile, rm, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { startCluster } from "../support/cluster.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+
+const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
+const keys = Array.from({ length: 24 }, (_, at) => `key-${at}`);
+const patienceMs = 90_000;
+
+/** An operator who uses one node. */
+function operatorOf(url: string, token: string) {
+  const headers = { authorization: `Bearer ${token}` };
+  const request = (path: string, init: RequestInit = {}) => fetch(url + path, { headers, ...init });
+  const flotilla = (...args: string[]) =>
+    new Promise<{ isOk: boolean; text: string }>((resolve) => {
+      const all = [launcher, ...args, "--endpoints", url, "--token", token, "--timeout", "60s"];
+      execFile(process.execPath, all, (error, stdout, stderr) =>
+        resolve({ isOk: error === null, text: stdout + stderr }),
+      );
+    });
+  const write = async (key: string): Promise<bigint> => {
+    const response = await request(`/v1/kv/${key}`, { method: "PUT", body: key });
+    assert.ok(response.ok, await response.text());
+    return BigInt(JSON.parse(response.headers.get("etag") ?? ""));
+  };
+  /** Runs the command that the plan prints, as soon as a plan can be applied. */
+  const recover = async (): Promise<string> => {
+    let text = "";
+    await until("a plan is applied", async () => {
+      const plan = await flotilla("recover", "plan");
+      const command = /^ {2}flotilla (recover apply .*)$/m.exec(plan.text)?.[1];
+      const applied = command === undefined ? null : await flotilla(...command.split(" "));
+      text = plan.text + (applied?.text ?? "");
+      return applied?.isOk === true;
+    });
+    return text;
+  };
+  const checkKeys = async (): Promise<void> => {
+    for (const key of keys) {
+      assert.equal(await (await request(`/v1/kv/${key}`)).text(), key);
+    }
+  };
+  /** Waits until every node in turn could be stopped, which needs all replicas. */
+  const redundant = (): Promise<void> =>
+    until("the redundancy is back", async () => {
+      const answer = await (await request("/v1/nodes/can-stop?id=n1")).json();
+      const { nodes } = (await (await request("/v1/nodes")).json()) as { nodes: unknown[] };
+      return (answer as { can_stop_alone?: string[] }).can_stop_alone?.length === nodes.length;
+    });
+  return { request, flotilla, write, recover, checkKeys, redundant };
+}
+
+async function until(what: string, isSo: () => boolean | Promise<boolean>): Promise<void> {
+  const deadlineMs = performance.now() + patienceMs;
+  while (!(await isSo())) {
+    assert.ok(performance.now() < deadlineMs, `not in time: ${what}`);
+    await delay(200);
+  }
+}
+
+test("two of three machines are lost, return, and are replaced", async (context) => {
+  const folder = await temporaryDirectory(context);
+  const token = "the-first-administrator-of-this-test";
+  await writeFile(join(folder, "token"), token, { mode: 0o600 });
+  const audit = join(folder, "audit");
+  const { cluster, urls, directory, lines } = await startCluster(context, {
+    shards: 4,
+    flags: ["--bootstrap-token-file", join(folder, "token"), "--audit-log", audit],
+    onExit: () => {},
+  });
+  const url = urls[0] ?? "";
+  const operator = operatorOf(url, token);
+  const before = await Promise.all(keys.map(operator.write));
+  // A read through n1 proves that n1 has the write.
+  await operator.checkKeys();
+  await Promise.all(["n2", "n3"].map((id) => cluster.kill(id)));
+  await cluster.kill("n1");
+  await cluster.restart("n1");
+  const status = () => operator.request("/v1/recovery/plan").then(({ status }) => status, () => 0);
+  await until("n1 answers", async () => (await status()) === 200);
+  assert.equal((await fetch(`${url}/v1/recovery/plan`)).status, 401);
+
+  const text = await operator.recover();
+  context.diagnostic(text);
+  assert.match(text, /^0 +n1 .*users, roles and tokens that only n2, n3 had received$/m);
+  assert.match(text, /start n2, n3 with empty data directories/);
+  await operator.checkKeys();
+  const after = await operator.write("key-0");
+  assert.ok(before.every((revision) => after > revision + 2n ** 31n));
+  assert.match(await (await operator.request("/v1/events")).text(), /has revived shards 0, 1, 2/);
+  await until("the audit log has the recovery", async () =>
+    /recovery\/plans.*"outcome":"ok"/.test(await readFile(audit, "utf8")),
+  );
+
+  await Promise.all(["n2", "n3"].map((id) => cluster.restart(id).catch(() => {})));
+  for (const id of ["n2", "n3"]) {
+    const isTold = (line: string) => line.startsWith(id) && line.includes(`recovered without ${id}`);
+    await until(`${id} stops`, () => lines.some(isTold));
+    await cluster.kill(id);
+    await rm(join(directory, id), { recursive: true });
+    await cluster.restart(id);
+  }
+  await operator.redundant();
+  await cluster.kill("n1");
+  await operatorOf(urls[1] ?? "", token).checkKeys();
+});
+
+test("two of five disks are wiped", async (context) => {
+  const { cluster, urls, directory } = await startCluster(context, { nodes: 5 });
+  const operator = operatorOf(urls[0] ?? "", "none");
+  await Promise.all(keys.map(operator.write));
+  const { shards } = (await (await operator.request("/v1/cluster")).json()) as {
+    shards: { shard: number; voters: string[] }[];
+  };
+  const wiped = (shards.at(-1)?.voters ?? []).filter((id) => id !== "n1").slice(0, 2);
+  // Each node reads from its own replicas, which then have all writes.
+  await Promise.all(urls.map((url) => operatorOf(url, "none").checkKeys()));
+  await Promise.all(wiped.map((id) => cluster.kill(id)));
+  for (const id of wiped) {
+    await rm(join(directory, id), { recursive: true });
+    await cluster.restart(id);
+  }
+  await until("the empty nodes are admitted", async () => {
+    const events = await (await operator.request("/v1/events")).text();
+    return wiped.every((id) => events.includes(`${id} has replaced its lost data directory`));
+  });
+  context.diagnostic(await operator.recover());
+  await operator.checkKeys();
+  await operator.redundant();
+  await Promise.all(keys.map(operator.write));
+  assert.match((await operator.flotilla("recover", "plan")).text, /nothing to recover/);
+});

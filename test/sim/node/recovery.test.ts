@@ -1,0 +1,196 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { nextEra } from "../../../cluster/raft/force.ts";
+import { isBanned, recoveryJump } from "../../../cluster/sharding/ban.ts";
+import { metaShard, NodeId, Revision, ShardId } from "../../../cluster/types.ts";
+import { ServiceError } from "../../../server/api/errors.ts";
+import type { Config } from "../../../server/config/config.ts";
+import { bareShards, Operator } from "../recovery/operator.ts";
+import { runSeed } from "../recovery/run.ts";
+import { ask, ended, place } from "./moving.ts";
+import { ScriptedCluster } from "./scripted-cluster.ts";
+
+const ids = (...names: string[]) => names.map(NodeId);
+const first = ShardId(1);
+
+/** Starts a cluster with the key `a`, and ends the nodes in `lost`. */
+async function afterLoss(count: number, lost: readonly string[], config: Partial<Config> = {}) {
+  const cluster = await ScriptedCluster.start(count, { shards: 1, replicationFactor: 3, ...config });
+  const operator = new Operator(cluster);
+  await cluster.pass(1000);
+  assert.ok(await operator.put("n1", "a", "kept"));
+  await cluster.pass(500);
+  lost.forEach((name) => cluster.machine(name).end("power"));
+  await cluster.pass(3000);
+  return { cluster, operator };
+}
+
+function accepted<T>(result: T | ServiceError): T {
+  return result instanceof ServiceError ? assert.fail(result.message) : result;
+}
+
+function assertRefused(result: unknown, text: RegExp): void {
+  assert.ok(result instanceof ServiceError, JSON.stringify(result));
+  assert.equal(result.code, "cluster_refuses");
+  assert.match(result.message, text);
+}
+
+const banned = (cluster: ScriptedCluster) =>
+  cluster.node("n1").groups.map?.nodes.filter(isBanned).map(({ id }) => id);
+
+test("nothing is recovered while a majority is alive, or after a node has returned", async () => {
+  const { cluster, operator } = await afterLoss(3, ["n3"]);
+  assert.deepEqual(await operator.plan("n1"), { id: null, bans: [], shards: [] });
+  cluster.machine("n2").end("power");
+  await cluster.pass(3000);
+  const plan = accepted(await operator.plan("n1"));
+  assert.deepEqual(plan.bans, ["n2", "n3"]);
+  assert.deepEqual(await operator.plan("n1"), plan);
+  assertRefused(await operator.apply("n1", "0123456789ab"), /no such plan/);
+  await cluster.machine("n2").start();
+  await cluster.pass(3000);
+  assertRefused(await operator.apply("n1", plan.id), /every shard has a majority/);
+  cluster.machine("n2").end("power");
+  await cluster.pass(3000);
+  assertRefused(await operator.apply("n1", plan.id), /has changed since plan/);
+  assert.deepEqual(banned(cluster), []);
+});
+
+test("a node that another survivor still hears is not lost", async () => {
+  const { cluster, operator } = await afterLoss(5, ["n4", "n5"], { replicationFactor: 5 });
+  operator.part(ids("n1"), ids("n3"));
+  await cluster.pass(5000);
+  assertRefused(await operator.plan("n1"), /n3 does not answer n1, but it runs/);
+});
+
+test("epochs jump, locks and claims end, and other nodes bring the redundancy back", async () => {
+  const { cluster, operator } = await afterLoss(3, []);
+  const execute = async (owner: string) => {
+    const key = Buffer.from("a");
+    const take = { type: "take", key, owner, ttlMs: 5000 } as const;
+    const context = cluster.context("n1");
+    const served = cluster.run("n1", ({ router }) => router.execute(key, take, context, null), 9000);
+    return (await served).value.result.type;
+  };
+  assert.equal(await execute("old"), "taken");
+  assert.ok(await operator.lock("n1", "lock", "old"));
+  await cluster.pass(200);
+  ["n2", "n3"].forEach((name) => cluster.machine(name).end("power"));
+  await cluster.pass(1000);
+  accepted(await operator.recover("n1"));
+  const { groups } = cluster.node("n1");
+  assert.ok((groups.map?.epoch ?? 0) > recoveryJump);
+  assert.ok((groups.access?.epoch ?? 0) >= recoveryJump);
+  const query = { type: "locks", prefix: Buffer.of(), start: null, limit: 9 } as const;
+  const listed = await cluster.run("n1", async () => groups.machine(first)?.query(query), 1000);
+  assert.deepEqual(listed?.type === "locks" && listed.locks, []);
+  assert.equal(await execute("new"), "taken");
+  await Promise.all(["n4", "n5"].map((name) => cluster.add(name, "n1").start()));
+  await cluster.until(() => operator.isRedundant(3), 60_000);
+  for (const id of ids("n2", "n3")) {
+    const job = await ask(cluster, "n1", (requests, at) => requests.vacate(id, true, at));
+    assert.equal((await ended(cluster, job.id)).state, "done");
+  }
+  assert.deepEqual(banned(cluster), []);
+  // The new replicas have the end of the locks from a snapshot.
+  cluster.machine("n1").end("power");
+  await cluster.pass(2000);
+  assert.ok(await operator.lock("n4", "lock", "new"));
+  assert.equal(await operator.get("n5", "a"), "kept");
+});
+
+test("the same plan can be applied again, whenever all survivors lose power", async () => {
+  for (const delayMs of [0.5, 1.2, 2, 4, 55, 250, 700]) {
+    const lost = ["n3", "n4", "n5"];
+    const { cluster, operator } = await afterLoss(5, lost, { replicationFactor: 5 });
+    const { id } = accepted(await operator.plan("n2"));
+    operator.begin("n2", id ?? "", []);
+    await cluster.pass(delayMs);
+    const survivors = ["n1", "n2"].map((name) => cluster.machine(name));
+    survivors.forEach((machine) => machine.end("power"));
+    await Promise.all(survivors.map((machine) => machine.start()));
+    await cluster.pass(3000);
+    assert.deepEqual(accepted(await operator.apply("n1", id)).banned, lost, `${delayMs} ms`);
+    assert.ok(await operator.lock("n2", "lock", "first"));
+    accepted(await operator.apply("n2", id));
+    assert.equal(await operator.lock("n2", "lock", "second"), null, "a repetition ends no lock");
+    assert.equal(await operator.get("n2", "a"), "kept");
+  }
+});
+
+test("another survivor gives up its log for the new leader, and for nobody else", async () => {
+  const { cluster, operator } = await afterLoss(5, ["n3", "n4", "n5"], { replicationFactor: 5 });
+  const { shards } = accepted(await operator.plan("n1"));
+  const chosen = shards.find(({ shard }) => shard === first)?.survivor?.node ?? assert.fail();
+  const other = NodeId(chosen === "n1" ? "n2" : "n1");
+  const { multiRaft } = cluster.node(other);
+  const old = multiRaft.replica(first) ?? assert.fail();
+  const { term } = old.raft;
+  const answer = { type: "HeartbeatResponse", from: chosen, to: other, round: 0 } as const;
+  multiRaft.onFrame(chosen, {
+    ...{ requests: [], responses: [], digests: [], leads: [], floor: Revision(0), epoch: 0 },
+    ...{ isStopping: false, isDiskLow: false, sentMs: 0, echoMs: 0 },
+    messages: [{ shard: first, message: { ...answer, term: nextEra(term) } }],
+  });
+  assert.deepEqual([old.isStopped, old.raft.term], [false, term]);
+  accepted(await operator.recover("n1"));
+  await cluster.until(() => operator.isRedundant(2), 20_000);
+  assert.equal(old.isStopped, true);
+  assert.ok(cluster.node(other).groups.machine(first)?.get(Buffer.from("a")));
+});
+
+test("wiped voters are never the survivor, and shard 0 keeps its history", async () => {
+  const { cluster, operator } = await afterLoss(5, []);
+  await place(cluster, first, ids("n1", "n2", "n5"));
+  for (const machine of ["n1", "n2"].map((name) => cluster.machine(name))) {
+    machine.end("power");
+    machine.disk.wipe();
+    await machine.start();
+  }
+  await cluster.pass(10_000);
+  const { shards } = accepted(await operator.plan("n3"));
+  assert.deepEqual(
+    shards.map(({ shard, survivor, lostVoters }) => [shard, survivor?.node, lostVoters]),
+    [[1, "n5", ["n1", "n2"]]],
+  );
+  accepted(await operator.recover("n3"));
+  assert.ok((cluster.node("n3").multiRaft.replica(metaShard)?.raft.term ?? 0) < recoveryJump);
+  assert.equal(await operator.get("n3", "a"), "kept");
+});
+
+test("a shard without a survivor starts empty only by name", async () => {
+  const { cluster, operator } = await afterLoss(3, [], { replicationFactor: 1 });
+  await place(cluster, first, ids("n3"));
+  await cluster.pass(5000);
+  const holder = cluster.machines.find(({ process }) => process?.node.multiRaft.replica(first));
+  const via = holder?.id === "n1" ? "n2" : "n1";
+  holder?.end("power");
+  await cluster.pass(3000);
+  const plan = accepted(await operator.plan(via));
+  assert.deepEqual(bareShards(plan), [1]);
+  assertRefused(await operator.apply(via, plan.id), /--empty 1$/);
+  assertRefused(await operator.apply(via, plan.id, [metaShard, first]), /not 0$/);
+  assert.equal(cluster.node(via).groups.recovery, null);
+  accepted(await operator.apply(via, plan.id, [first]));
+  assert.equal(await operator.get(via, "a"), null);
+  assert.ok(((await operator.put(via, "a", "new")) ?? 0) > recoveryJump);
+});
+
+test("a cluster of the previous release recovers once its survivor is upgraded", async () => {
+  const { cluster, operator } = await afterLoss(3, ["n2", "n3"], { featureLevel: 2 });
+  assertRefused(await operator.plan("n1"), /upgrade it first/);
+  const machine = cluster.machine("n1");
+  machine.end("killed");
+  machine.featureLevel = 3;
+  await machine.start();
+  await cluster.pass(3000);
+  accepted(await operator.recover("n1"));
+  assert.equal(cluster.node("n1").groups.map?.featureLevel, 3);
+  assert.equal(await operator.get("n1", "a"), "kept");
+});
+
+test("seeded disasters keep all promises", async () => {
+  for (let seed = 1; seed <= 4; seed++) {
+    assert.equal((await runSeed(seed)).failure, null, `seed ${seed}`);
+  }
+});
