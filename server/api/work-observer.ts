@@ -24,6 +24,8 @@ export interface WorkObserver {
   onReadIndex(durationMs: number, failure: string | null): void;
   /** Another node sent a request here because its cluster map was outdated. */
   onWrongMap(): void;
+  /** A recovery has restarted a shard on this node. */
+  onRevived(): void;
   /** A backup that this node coordinates has ended. */
   onBackup(result: "ok" | "failed"): void;
   /** This node has passed on a block of a backup that it coordinates. */

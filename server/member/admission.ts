@@ -1,4 +1,5 @@
 import type { HelloRequest } from "../../cluster/multiraft/transport.ts";
+import { isBanned } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../cluster/sharding/cluster-map.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import { NodeId } from "../../cluster/types.ts";
@@ -71,7 +72,7 @@ export class Admission {
     }
     const ids = new Set(this.#map?.nodes.map(({ id }) => id));
     for (const { id, instanceId } of this.#map === null ? [] : map.nodes) {
-      if (!known.has(instanceId)) {
+      if (!known.has(instanceId) && !isBanned({ instanceId })) {
         this.#arriving.set(instanceId, nowMs);
         this.#options.onArrival(id, !ids.has(id));
       }

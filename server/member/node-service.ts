@@ -150,7 +150,7 @@ export function clusterServiceOf(node: ClusterParts, observation: Observation): 
 export function recoveryOf(
   { groups, router }: { readonly groups: Groups; readonly router: Router },
   forwarder: Forwarder,
-  { config, home, transport, events, log, clock, timers }: ClusterNodeOptions,
+  { config, home, transport, events, log, clock, timers, work }: ClusterNodeOptions,
 ): Coordinator {
   const { nodeId, instanceId } = home.identity;
   return new Coordinator({
@@ -164,6 +164,7 @@ export function recoveryOf(
         : (transport.status().get(id)?.featureLevel ?? firstFeatureLevel),
     propose: (command) => new MapEditor(router, clock).propose(command),
     onEvent: (event) => events.onEvent?.(event),
+    work: work ?? null,
     log,
     clock,
     timers,

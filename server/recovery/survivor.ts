@@ -9,6 +9,7 @@ import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import { encodeMetaCommand } from "../../storage/commands/meta-commands.ts";
 import type { Recovery, Revival } from "../../storage/commands/recovery.ts";
 import type { ClusterEvent } from "../api/events.ts";
+import type { WorkObserver } from "../api/work-observer.ts";
 import type { Log } from "../runtime/log.ts";
 import type { NodeState, RecoveryRequest, ReplicaState } from "./messages.ts";
 
@@ -27,6 +28,7 @@ export interface SurvivorOptions {
   readonly groups: SurvivingGroups;
   readonly log: Log;
   readonly onEvent: (event: ClusterEvent) => void;
+  readonly work: WorkObserver | null;
 }
 
 /**
@@ -117,7 +119,7 @@ export class Survivor {
   }
 
   #force({ shard, raft }: Replica, recovery: Recovery): void {
-    const { nodeId, groups, log, onEvent } = this.#options;
+    const { nodeId, groups, log, onEvent, work } = this.#options;
     const { lastIndex } = raft;
     const command =
       shard === metaShard
@@ -133,6 +135,7 @@ export class Survivor {
     const from = lastIndex === 0 ? "without any data" : `from entry ${lastIndex} of its log`;
     const detail = `recovery ${recovery.id} restarts shard ${shard} on ${nodeId} ${from}`;
     log.warn({ shard, lastIndex }, detail);
+    work?.onRevived();
     onEvent({ kind: "recovered", detail, nodeId, shard });
   }
 }

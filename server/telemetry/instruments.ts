@@ -347,6 +347,10 @@ function declareSnapshots(declare: Declarations) {
       "snapshot_pause_seconds_total",
       "Time for which this node paused the sending of snapshots, because it or the receiver was busy with clients.",
     ),
+    revivedShards: declare.plainCounter(
+      "recovery_revived_shards_total",
+      "Shards that a recovery from a lost majority has restarted on this node.",
+    ),
     backupReads: declare.counter(
       "backup_reads_total",
       "Backups that this node was asked to read from the cluster.",

@@ -50,6 +50,10 @@ export class WorkMetrics implements WorkObserver {
     this.#into.backupReads.inc({ result }, 1);
   }
 
+  onRevived(): void {
+    this.#into.revivedShards.inc(1);
+  }
+
   onBackupBytes(bytes: number): void {
     this.#into.backupReadBytes.inc(bytes);
   }

@@ -81,7 +81,11 @@ test("two of three machines are lost, return, and are replaced", async (context)
   await Promise.all(["n2", "n3"].map((id) => cluster.kill(id)));
   await cluster.kill("n1");
   await cluster.restart("n1");
-  const status = () => operator.request("/v1/recovery/plan").then(({ status }) => status, () => 0);
+  const status = () =>
+    operator.request("/v1/recovery/plan").then(
+      ({ status }) => status,
+      () => 0,
+    );
   await until("n1 answers", async () => (await status()) === 200);
   assert.equal((await fetch(`${url}/v1/recovery/plan`)).status, 401);
 
@@ -92,14 +96,18 @@ test("two of three machines are lost, return, and are replaced", async (context)
   await operator.checkKeys();
   const after = await operator.write("key-0");
   assert.ok(before.every((revision) => after > revision + 2n ** 31n));
-  assert.match(await (await operator.request("/v1/events")).text(), /has revived shards 0, 1, 2/);
+  const events = await (await operator.request("/v1/events")).text();
+  assert.match(events, /has revived shards 0, 1, 2/);
+  assert.doesNotMatch(events, /has replaced its lost data directory/);
+  assert.match(await (await operator.request("/metrics")).text(), /revived_shards_total\S* 5$/m);
   await until("the audit log has the recovery", async () =>
     /recovery\/plans.*"outcome":"ok"/.test(await readFile(audit, "utf8")),
   );
 
   await Promise.all(["n2", "n3"].map((id) => cluster.restart(id).catch(() => {})));
   for (const id of ["n2", "n3"]) {
-    const isTold = (line: string) => line.startsWith(id) && line.includes(`recovered without ${id}`);
+    const isTold = (line: string) =>
+      line.startsWith(id) && line.includes(`recovered without ${id}`);
     await until(`${id} stops`, () => lines.some(isTold));
     await cluster.kill(id);
     await rm(join(directory, id), { recursive: true });

@@ -15,7 +15,11 @@ const first = ShardId(1);
 
 /** Starts a cluster with the key `a`, and ends the nodes in `lost`. */
 async function afterLoss(count: number, lost: readonly string[], config: Partial<Config> = {}) {
-  const cluster = await ScriptedCluster.start(count, { shards: 1, replicationFactor: 3, ...config });
+  const cluster = await ScriptedCluster.start(count, {
+    shards: 1,
+    replicationFactor: 3,
+    ...config,
+  });
   const operator = new Operator(cluster);
   await cluster.pass(1000);
   assert.ok(await operator.put("n1", "a", "kept"));
@@ -36,7 +40,10 @@ function assertRefused(result: unknown, text: RegExp): void {
 }
 
 const banned = (cluster: ScriptedCluster) =>
-  cluster.node("n1").groups.map?.nodes.filter(isBanned).map(({ id }) => id);
+  cluster
+    .node("n1")
+    .groups.map?.nodes.filter(isBanned)
+    .map(({ id }) => id);
 
 test("nothing is recovered while a majority is alive, or after a node has returned", async () => {
   const { cluster, operator } = await afterLoss(3, ["n3"]);
@@ -69,7 +76,11 @@ test("epochs jump, locks and claims end, and other nodes bring the redundancy ba
     const key = Buffer.from("a");
     const take = { type: "take", key, owner, ttlMs: 5000 } as const;
     const context = cluster.context("n1");
-    const served = cluster.run("n1", ({ router }) => router.execute(key, take, context, null), 9000);
+    const served = cluster.run(
+      "n1",
+      ({ router }) => router.execute(key, take, context, null),
+      9000,
+    );
     return (await served).value.result.type;
   };
   assert.equal(await execute("old"), "taken");
