@@ -1,3 +1,4 @@
+import { isBanned } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../cluster/sharding/cluster-map.ts";
 import { isActive, isOpen, type Job, type JobMove } from "../../cluster/sharding/jobs.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
@@ -8,7 +9,8 @@ const namedMax = 8;
 
 /**
  * Returns why the recorded data directory of a node must not be replaced, or null. It may be
- * replaced only if other nodes have confirmed a complete replica of each of its shards.
+ * replaced only if other nodes have confirmed a complete replica of each of its shards, or
+ * if a recovery has banned it already.
  */
 export function lastCopyObjection(
   { id, instanceId }: NodeRecord,
@@ -16,6 +18,9 @@ export function lastCopyObjection(
   jobs: readonly Job[],
   census: Census,
 ): string | null {
+  if (isBanned({ instanceId })) {
+    return null;
+  }
   const others = map.nodes.map((node) => node.id).filter((other) => other !== id);
   const moves = openMoves(jobs);
   const needed = map.shards
@@ -25,7 +30,11 @@ export function lastCopyObjection(
       return { shard: shard.id, holders: [...shard.voters, ...sources] };
     })
     .filter(({ holders }) => holders.includes(id))
-    .filter(({ shard }) => !others.some((each) => census.copyOn(map, each, shard) === "complete"));
+    // A replica on any other node has left its group, perhaps without knowing it, and is outdated.
+    .filter(
+      ({ shard, holders }) =>
+        !holders.some((each) => each !== id && census.copyOn(map, each, shard) === "complete"),
+    );
   if (needed.length === 0) {
     return null;
   }

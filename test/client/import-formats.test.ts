@@ -134,6 +134,7 @@ test("import notices an export whose end is missing, also before another export"
   await assert.rejects(read(lines(first)), /incomplete/);
   await assert.rejects(read(lines(first, first, last)), /incomplete/);
   assert.match((await read(lines(first), undefined, true)).warnings, /incomplete/);
+  await assert.rejects(read(lines({ export_start: true })), /incomplete/);
   const edited = await read(lines(first, { ...last, export_count: 3 }));
   assert.match(edited.warnings, /had 3 keys, but this file has 2/);
 });

@@ -67,7 +67,9 @@ test("after two of five disks are wiped, all messages name the recovery", async 
   const { cluster, urls, directory, lines } = await startCluster(context, { nodes: 5 });
   const { run } = await startShell(context, urls[0] ?? "");
   assert.equal((await run(fill)).code, 0);
-  const shards = JSON.parse((await run("flotilla shards --json")).stdout) as { voters: string[] }[];
+  const shards = JSON.parse((await run("flotilla shards -o json")).stdout) as {
+    voters: string[];
+  }[];
   const wiped =
     shards
       .at(-1)

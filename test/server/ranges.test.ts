@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
+import { ServiceError } from "../../server/api/errors.ts";
 import { Guard } from "../../server/keyspace/guard.ts";
 import { MergedScan } from "../../server/keyspace/merged-scan.ts";
 import { startServer, type TestServer } from "./support.ts";
@@ -22,6 +23,28 @@ describe("ranges of keys", () => {
     }
   });
   after(() => server.close());
+
+  test("a partial list leaves out the shards that cannot be read, and names them", async (context) => {
+    const list = (query: string) => server.request({ url: `/v1/kv?prefix=k/&limit=1000&${query}` });
+    type Partial = Page & { readonly missing_shards: readonly number[] };
+    const whole = (await list("partial=1")).json<Partial>();
+    assert.deepEqual([whole.items.length, whole.missing_shards], [names.length, []]);
+    const rest = (await list("partial=1&skip_shard=1")).json<Partial>();
+    assert.deepEqual(rest.missing_shards, [1]);
+    assert.deepEqual(
+      rest.items.map(({ key }) => key),
+      names.filter((name) => server.service.shardOf(Buffer.from(name)) !== 1),
+    );
+    assert.equal((await list("skip_shard=1")).statusCode, 400);
+
+    context.after(() => (server.service.intercept = () => {}));
+    server.service.intercept = () => Promise.reject(new ServiceError("no_leader", "no replica"));
+    assert.equal((await list("")).statusCode, 503);
+    const nothing = (await list("partial=1")).json<Partial>();
+    assert.deepEqual([nothing.items, nothing.missing_shards[0]], [[], 1]);
+    server.service.intercept = () => Promise.reject(new ServiceError("overloaded", "busy"));
+    assert.equal((await list("partial=1")).statusCode, 503);
+  });
 
   const page = async (url: string): Promise<Page> => {
     const response = await server.request({ url });
