@@ -109,7 +109,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
     ["telemetry", "looks at all of the above; nothing above looks back"],
     ["backup", "reads all shards as they are at one moment"],
     ["backup/schedule", "takes backups at an interval, and knows the last one"],
-    ["copies", "asks which nodes have a complete replica of a shard"],
+    ["recovery/copies", "asks which nodes have a complete replica of a shard"],
     ["elastic", "moves replicas between nodes"],
     ["restore", "stores the records of a backup"],
     ["recovery", "revives shards that have lost their majority"],

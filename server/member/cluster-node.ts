@@ -115,18 +115,17 @@ export class ClusterNode {
       space: options.space ?? (() => "ok"),
     });
     const { multiRaft } = this.groups;
-    const majorities = this.#makeMajorities();
-    this.majorities = majorities;
+    this.majorities = this.#makeMajorities();
     this.#forwarder = new Forwarder(
       timers,
-      majorities.limit,
+      this.majorities.limit,
       (to, request) => multiRaft.request(to, request),
       idsOfStart(home.identity),
     );
     const localReads = new LocalReads({
       multiRaft,
       machine: (shard) => this.groups.machine(shard),
-      majorities,
+      majorities: this.majorities,
       clock,
       overdueTicks: () => this.#ticker.overdueTicks + this.#leaseLimit.missingTicks,
       stalenessMs: options.stalenessMs,

@@ -1,8 +1,8 @@
 import type { Hello, HelloRequest, HelloResponse } from "../../cluster/multiraft/transport.ts";
 import type { ClusterMap, NodeRecord } from "../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
-import { CensusTaker, completeShardsOf } from "../copies/census.ts";
-import { Diagnosis } from "../copies/diagnosis.ts";
+import { CensusTaker, completeShardsOf } from "../recovery/copies/census.ts";
+import { Diagnosis } from "../recovery/copies/diagnosis.ts";
 import { loyaltyMs } from "../routing/lease-limit.ts";
 import type { Router } from "../routing/router.ts";
 import type { AddressBook } from "./address-book.ts";
@@ -28,6 +28,8 @@ export interface MemberOptions {
 }
 
 const helloTimeoutMs = 1000;
+/** A busy node must not count as away, so a census waits longer. */
+const censusTimeoutMs = 3000;
 
 /**
  * This node as a member of its cluster. It joins the cluster, decides which peers to accept,
@@ -81,7 +83,7 @@ export class Member {
       ...surroundings,
     });
     const editor = new MapEditor(router, clock);
-    const copies = { taker: this.#makeTaker(ask), map, jobs: () => groups.jobs, log, clock };
+    const copies = { taker: this.#makeTaker(), map, jobs: () => groups.jobs, log, clock };
     const onArrival = (id: NodeId, isNewNode: boolean): void => this.#arrived(id, isNewNode);
     this.#admission = new Admission({ ...copies, editor, isConnected, onArrival });
     this.diagnosis = new Diagnosis({
@@ -101,13 +103,15 @@ export class Member {
     });
   }
 
-  #makeTaker(ask: (address: string, request: HelloRequest) => Promise<HelloResponse>): CensusTaker {
-    const { config, clock } = this.#node;
+  #makeTaker(): CensusTaker {
+    const { config, transport, clock } = this.#node;
     return new CensusTaker({
       clock,
       ask: ({ id, peerAddress }) => {
         const request = { hello: this.hello(), proposal: null, replaces: null, joins: null };
-        return id === config.nodeId ? this.answer(request) : ask(peerAddress, request);
+        return id === config.nodeId
+          ? this.answer(request)
+          : transport.hello(peerAddress, request, censusTimeoutMs);
       },
     });
   }

@@ -6,7 +6,7 @@ import { startShell } from "../client/input/shell.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 
-const patienceMs = 60_000;
+const patienceMs = 120_000;
 const keyCount = 60;
 const fill = `seq ${keyCount} | sed 's/.*/{"key":"k&","value":"v"}/' | flotilla import -`;
 

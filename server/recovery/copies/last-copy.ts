@@ -1,7 +1,7 @@
-import { isBanned } from "../../cluster/sharding/ban.ts";
-import type { ClusterMap, NodeRecord } from "../../cluster/sharding/cluster-map.ts";
-import { isActive, isOpen, type Job, type JobMove } from "../../cluster/sharding/jobs.ts";
-import type { NodeId, ShardId } from "../../cluster/types.ts";
+import { isBanned } from "../../../cluster/sharding/ban.ts";
+import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
+import { isActive, isOpen, type Job, type JobMove } from "../../../cluster/sharding/jobs.ts";
+import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { Census } from "./census.ts";
 
 /** Maximum number of shards that a message names. */

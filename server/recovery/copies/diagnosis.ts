@@ -1,8 +1,8 @@
-import type { ClusterMap, ShardRecord } from "../../cluster/sharding/cluster-map.ts";
-import type { Job } from "../../cluster/sharding/jobs.ts";
-import type { NodeId, ShardId } from "../../cluster/types.ts";
-import type { ClusterEvent } from "../api/events.ts";
-import type { Log } from "../runtime/log.ts";
+import type { ClusterMap, ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
+import type { Job } from "../../../cluster/sharding/jobs.ts";
+import type { NodeId, ShardId } from "../../../cluster/types.ts";
+import type { ClusterEvent } from "../../api/events.ts";
+import type { Log } from "../../runtime/log.ts";
 import type { Census, CensusTaker, Copy } from "./census.ts";
 import { openMoves, shardNames } from "./last-copy.ts";
 

@@ -1,7 +1,7 @@
-import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
-import type { HelloResponse } from "../../cluster/multiraft/transport.ts";
-import type { ClusterMap, NodeRecord } from "../../cluster/sharding/cluster-map.ts";
-import type { NodeId, ShardId } from "../../cluster/types.ts";
+import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
+import type { HelloResponse } from "../../../cluster/multiraft/transport.ts";
+import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
+import type { NodeId, ShardId } from "../../../cluster/types.ts";
 
 /**
  * What a node has of a shard. `complete`: a voter with its whole log. `empty`: the node runs
