@@ -1,7 +1,7 @@
 import { randomBytes } from "node:crypto";
 import { constants } from "node:fs";
 import { link, mkdir, open, readdir, rmdir, unlink, type FileHandle } from "node:fs/promises";
-import { dirname, resolve } from "node:path";
+import { dirname } from "node:path";
 import { syncDirectory } from "../directory/identity-file.ts";
 import { BackupError, causeOf, damaged } from "./failure.ts";
 import { pathOf, type Listing, type Target } from "./target.ts";
@@ -64,7 +64,7 @@ export class DirectoryTarget implements Target {
   }
 
   async write(file: string, chunks: AsyncIterable<Uint8Array>): Promise<void> {
-    await this.#create().catch(fail(this.name, "created"));
+    await createDirectory(this.name).catch(fail(this.name, "created"));
     await writeNew(pathOf(this, file), chunks);
     await syncDirectory(this.name).catch(fail(this.name, "written"));
   }
@@ -109,16 +109,26 @@ export class DirectoryTarget implements Target {
     // The directory stays if it has other files, or is a mount point.
     await rmdir(this.name).catch(() => {});
   }
+}
 
-  /** Creates the directory with its parents, and makes their names durable. */
-  async #create(): Promise<void> {
-    const first = await mkdir(this.name, { recursive: true, mode: 0o700 });
-    if (first === undefined) {
-      return;
-    }
-    const top = dirname(resolve(first));
-    for (let path = resolve(this.name); path.length > top.length; path = dirname(path)) {
-      await syncDirectory(dirname(path));
+/**
+ * Creates a directory with its parents, and makes their names durable. The option `recursive` of
+ * `mkdir` would never return where an existing parent refuses children with ENOENT.
+ */
+async function createDirectory(path: string): Promise<void> {
+  const parent = dirname(path);
+  try {
+    await mkdir(path, 0o700).catch(async (error: unknown) => {
+      if (codeOf(error) !== "ENOENT" || parent === path) {
+        throw error;
+      }
+      await createDirectory(parent);
+      await mkdir(path, 0o700);
+    });
+    await syncDirectory(parent);
+  } catch (error) {
+    if (codeOf(error) !== "EEXIST") {
+      throw error;
     }
   }
 }

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
-import { mkdir, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, rm, stat, symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
@@ -230,4 +230,11 @@ test("a misspelled address does not become a directory", () => {
   ]) {
     assert.throws(() => parseTarget(text), { code: "target", message: /^(?!.*secret)/ });
   }
+});
+
+test("a directory that cannot be created is refused", async (context) => {
+  const folder = await temporaryDirectory(context);
+  await symlink(join(folder, "unmounted"), join(folder, "link"));
+  const target = await openTarget(join(folder, "link/a/b"));
+  await assert.rejects(writeBackup(target, sampleStream(1)), /link\/a\/b cannot be created/);
 });
