@@ -150,6 +150,8 @@ async function tryOldNode(flotilla: Installation, url: string): Promise<void> {
   await writeFile(join(cwd, "keys.ndjson"), await invoke(connected, "export"));
   await invoke(connected, "del", "greeting");
   await invoke(connected, "import", "keys.ndjson");
+  await invoke(connected, "backup", "backup");
+  assert.match(await invoke(connected, "verify", "backup"), /complete and intact/);
   assert.match(await invoke(connected, "lock", "l", "--", command, "get", "greeting"), /^hello/);
   const { code, stderr } = await run(command, ["dev"], { cwd, env: flotilla.env, timeoutMs });
   assert.equal(code, 1);
