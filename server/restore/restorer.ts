@@ -239,6 +239,10 @@ function attemptAfter(
     const detail = "another restore is running; see `flotilla status`";
     throw new ServiceError("cluster_refuses", detail);
   }
+  // The other attempt may have begun to load while this request waited for its silence.
+  if (hasRecords(now) && now.backupId !== summary.backupId) {
+    throw otherBackup(now);
+  }
   const phase = hasRecords(now) ? now.phase : "checking";
   return { ...summary, phase, run, attempt: (now?.attempt ?? 0) + 1, lineage: now?.lineage ?? "" };
 }

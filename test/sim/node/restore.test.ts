@@ -191,3 +191,31 @@ test("an incomplete restore survives restarts, and refuses other restores and it
   assert.equal(await attempt(cluster, "n2", (...on) => restore(...on, "second")), "restored");
   await assertRestored(cluster, "n2");
 });
+
+test("a restore does not continue another backup that began to load while it waited", async () => {
+  const cluster = await start();
+  const ended: string[] = [];
+  const launch = (name: string, work: (node: ClusterNode) => Promise<unknown>) => {
+    const { loop, node } = cluster.process(name);
+    loop.enter(
+      "io",
+      () =>
+        void work(node)
+          .then(String, textOf)
+          .then((text) => ended.push(text)),
+    );
+  };
+  launch("n1", async ({ restorer }) => {
+    await restorer.begin(requestOf("first"), cluster.context("n1"));
+    await restorer.load("first", keys.slice(0, 9), cluster.context("n1"));
+    return "interrupted";
+  });
+  while (cluster.node("n2").restorer.mark === null) {
+    await cluster.pass(0.1);
+  }
+  assert.equal(cluster.node("n2").restorer.mark?.phase, "checking");
+  launch("n2", ({ restorer }) => restorer.begin(requestOf("other", "b2"), cluster.context("n2")));
+  await cluster.until(() => ended.length === 2, 30_000);
+  assert.match(ended.join(), /^interrupted,cluster_refuses: .*part of another backup, b1/);
+  assert.equal(cluster.node("n3").restorer.mark?.backupId, "b1");
+});
