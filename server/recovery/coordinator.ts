@@ -94,7 +94,7 @@ export class Coordinator implements RecoveryService {
       return;
     }
     this.#checkAgreement(census);
-    const recovery = recoveryOf(census, id, empty);
+    const recovery = recoveryOf(census, id, empty, this.#options.groups.recovery);
     const meta = recovery.shards.find(({ shard }) => shard === metaShard);
     if (meta !== undefined) {
       return this.#revive(recovery, [meta]);

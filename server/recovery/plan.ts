@@ -86,7 +86,12 @@ function lostShard(census: Census, { id: shard, voters: planned }: ShardRecord):
  * Returns the recovery that carries out the plan with this id. Throws `cluster_refuses` if that is
  * not the present plan, or if `empty` are not exactly the shards without a survivor.
  */
-export function recoveryOf(census: Census, id: string, empty: readonly ShardId[]): Recovery {
+export function recoveryOf(
+  census: Census,
+  id: string,
+  empty: readonly ShardId[],
+  previous: Recovery | null,
+): Recovery {
   const plan = planOf(census);
   if (plan.id === null) {
     throw refusal("every shard has a majority of its voters, so there is nothing to recover");
@@ -109,8 +114,9 @@ export function recoveryOf(census: Census, id: string, empty: readonly ShardId[]
   const terms = states.map(({ replicas }) => Math.max(0, ...replicas.map(({ term }) => term)));
   return {
     id,
-    term: nextEra(Math.max(...terms)),
-    floor: Math.max(...states.map(({ floor }) => floor)) + recoveryJump,
+    // Every replica that has used the numbers of the previous recovery may be lost.
+    term: nextEra(Math.max(previous?.term ?? 0, ...terms)),
+    floor: Math.max(previous?.floor ?? 0, ...states.map(({ floor }) => floor)) + recoveryJump,
     alive: states.map(({ instanceId }) => instanceId),
     shards: plan.shards.map((lost) => revivalOf(census, lost)),
   };

@@ -69,8 +69,10 @@ export class Survivor {
     const { shard } = revival;
     const replica = groups.multiRaft.replica(shard);
     const state = replica && stateOf(replica);
-    if (state?.isIntact === true && eraOf(state.term) >= eraOf(recovery.term)) {
-      return null;
+    const changed = `the replica of shard ${shard} on ${nodeId} has changed`;
+    if (state !== null && eraOf(state.term) >= eraOf(recovery.term)) {
+      // The shard has started again already. A fault since then needs a new plan.
+      return state.isIntact ? null : changed;
     }
     const objection = this.#objectionTo(recovery, shard);
     if (objection !== null) {
@@ -84,7 +86,7 @@ export class Survivor {
       state.lastTerm === revival.lastTerm &&
       state.lastIndex === revival.lastIndex;
     if (replica === null || !isAsPlanned) {
-      return `the replica of shard ${shard} on ${nodeId} has changed`;
+      return changed;
     }
     this.#force(replica, recovery);
     return null;

@@ -1,0 +1,52 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { eraOf } from "../../../cluster/raft/force.ts";
+import { NodeId, ShardId } from "../../../cluster/types.ts";
+import { ServiceError } from "../../../server/api/errors.ts";
+import { place } from "../node/moving.ts";
+import { ScriptedCluster } from "../node/scripted-cluster.ts";
+import { Operator } from "./operator.ts";
+
+const shard = ShardId(1);
+
+/** Loses the only replica of a shard, and starts the shard empty. Shard 0 keeps its majority. */
+async function startedEmpty() {
+  const cluster = await ScriptedCluster.start(5, { shards: 1, replicationFactor: 1 });
+  const operator = new Operator(cluster);
+  await cluster.pass(1000);
+  await place(cluster, shard, [NodeId("n5")]);
+  await cluster.pass(5000);
+  const lose = async (id: string) => {
+    cluster.machine(id).end("power");
+    await cluster.pass(3000);
+  };
+  const recover = async (via: string) => {
+    const result = await operator.recover(via);
+    return result instanceof ServiceError ? assert.fail(result.message) : result;
+  };
+  await lose("n5");
+  const { id, shards } = await recover("n4");
+  const holder = shards.find((each) => each.shard === shard)?.node ?? assert.fail();
+  return { cluster, operator, lose, recover, id, holder };
+}
+
+test("a second recovery begins a new era, although no replica has seen the first", async () => {
+  const { cluster, operator, lose, recover, holder } = await startedEmpty();
+  const before = (await operator.put(holder, "a", "first")) ?? assert.fail();
+  await lose(holder);
+  const { shards } = await recover("n4");
+  const next = shards.find((each) => each.shard === shard)?.node ?? assert.fail();
+  const after = (await operator.put("n4", "a", "second")) ?? assert.fail();
+  assert.ok(after > before, `revision ${after} follows ${before}`);
+  assert.equal(eraOf(cluster.node(next).multiRaft.replica(shard)?.raft.term ?? 0), 2);
+});
+
+test("an old plan does not empty its shard a second time", async () => {
+  const { cluster, operator, id, holder } = await startedEmpty();
+  assert.ok(await operator.put(holder, "a", "kept"));
+  const replica = cluster.node(holder).multiRaft.replica(shard) ?? assert.fail();
+  await cluster.run(holder, async () => replica.leaveService(), 1000);
+  const result = await operator.apply("n4", id);
+  assert.match(result instanceof ServiceError ? result.message : "applied", /has changed/);
+  assert.ok(cluster.node(holder).groups.machine(shard)?.get(Buffer.from("a")));
+});
