@@ -64,7 +64,7 @@ test("after a start without its mount at factor 1, the messages lead back to all
 });
 
 test("after two of five disks are wiped, all messages name the recovery", async (context) => {
-  const { cluster, urls, directory, lines } = await startCluster(context, { nodes: 5 });
+  const { cluster, urls, directory, lines } = await startCluster(context, { nodes: 5, shards: 4 });
   const { run } = await startShell(context, urls[0] ?? "");
   assert.equal((await run(fill)).code, 0);
   const shards = JSON.parse((await run("flotilla shards -o json")).stdout) as {
