@@ -60,14 +60,45 @@ export class BackupTaker {
 
   async #take(signal: AbortSignal): Promise<void> {
     const { machines, oracle, time } = this.#options;
-    const { process } = this.#random.pick(machines.slice(0, coordinatorsMax));
+    const machine = this.#random.pick(machines.slice(0, coordinatorsMax));
+    const { process } = machine;
     if (process === null) {
       return;
     }
+    this.#depose(machine);
     await new Promise<void>((resolve) => process.loop.enter("io", resolve));
     const startedMs = time.now;
+    this.#disturb(machine);
     checkBackup(await this.#read(process, signal), oracle, startedMs);
     this.count += 1;
+  }
+
+  /** Sometimes lets the request wait at a stalled node until others have taken over its shards. */
+  #depose(machine: Machine): void {
+    const { scenario, time } = this.#options;
+    const { weights, tickMs, electionTicks, electionJitterTicks } = scenario;
+    const mayStall = weights.stallLeader > 0 && !this.#stopping.signal.aborted;
+    if (mayStall && this.#random.chance(0.05) && machine.process?.loop.isPaused === false) {
+      machine.pause();
+      time.after(2 * tickMs * (electionTicks + electionJitterTicks), () => machine.resume("io"));
+    }
+  }
+
+  /**
+   * Sometimes pauses the coordinator in the middle of its cut, for longer than the leaders hold
+   * back writes. Random pauses rarely hit these milliseconds.
+   */
+  #disturb(machine: Machine): void {
+    const { scenario, time } = this.#options;
+    const { weights, network } = scenario;
+    if (weights.pause + weights.pauseLeader > 0 && this.#random.chance(0.15)) {
+      time.after(this.#random.next() * 2 * network.delayMs, () => {
+        if (!this.#stopping.signal.aborted && machine.process?.loop.isPaused === false) {
+          machine.pause();
+          time.after(100 + this.#random.next() * 100, () => machine.resume());
+        }
+      });
+    }
   }
 
   /** Some readers are slow, so that faults also happen between two blocks. */
@@ -102,8 +133,9 @@ function checkBackup(records: readonly BackupRecord[], oracle: Oracle, startedMs
   const expected = new Map<string, string>();
   let from = { ms: Math.max(startedMs, begin.takenAtMs), why: "its start or its time" };
   let until = { ms: begin.takenAtMs + 1, why: "its time" };
-  for (const { shard, appliedIndex } of begin.shards) {
-    const entries = [...(oracle.changes.get(shard) ?? [])].sort(([a], [b]) => a - b);
+  for (const [shard, known] of oracle.changes) {
+    const appliedIndex = begin.shards.find((cut) => cut.shard === shard)?.appliedIndex ?? 0;
+    const entries = [...known].sort(([a], [b]) => a - b);
     for (const [index, changes] of entries) {
       const entry = { ms: oracle.appliedAtMs.get(changes) ?? NaN, why: `entry ${shard}/${index}` };
       if (index > appliedIndex) {

@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { metaShard, NodeId } from "../../../cluster/types.ts";
+import type { BackupRequest } from "../../../server/backup/protocol.ts";
 import type { Config } from "../../../server/config/config.ts";
 import { type BackupRecord, RecordReader } from "../../../storage/backup/records.ts";
 import { make } from "../../support/shard-harness.ts";
@@ -163,6 +165,40 @@ test("a backup ends when a holder restarts or its disk fills, and frees all stat
   assert.match(await cut.rest(), new RegExp(`^backup_failed: ${restarted.id} has restarted`));
   assert.ok(cut.records.every(({ type }) => type !== "end"));
   await cluster.until(() => holdings(cluster) === 0, 1000);
+});
+
+test("a leader that was replaced while it stalled gives no outdated backup", async () => {
+  const cluster = await start({ shards: 1 }, 3);
+  const leadsAll = () =>
+    [...cluster.node("n1").multiRaft.replicas()].every(({ raft }) => raft.isLeader);
+  await cluster.until(leadsAll, 20_000);
+  await cluster.pass(100);
+  cluster.machine("n1").pause();
+  await cluster.pass(3000);
+  const put = make.put("later", "1");
+  await cluster.run(
+    "n2",
+    ({ router }) => router.execute(put.key, put, cluster.context("n2"), null),
+    10_000,
+  );
+  cluster.time.after(1, () => cluster.machine("n1").resume("io"));
+  const reading = new Reading(cluster);
+  assert.equal(await reading.rest(), "done");
+  assert.ok(reading.records.some(({ type }) => type === "key"));
+});
+
+test("a holder sends the same block again if its answer was lost", async () => {
+  const cluster = await start({ shards: 1 }, 1);
+  const ask = (request: BackupRequest) =>
+    cluster.run("n1", ({ backups }) => backups.holder.answer(NodeId("n2"), request), 1000);
+  const pull = (block: number) => ask({ type: "pull", id: "a", shard: metaShard, block });
+  await ask({ type: "hold", id: "a", shards: [metaShard], holdMs: 80 });
+  const first = await pull(0);
+  assert.ok(first.type === "pulled" && first.block !== null);
+  assert.deepEqual(await pull(0), first);
+  assert.equal((await pull(2)).type, "miss");
+  assert.deepEqual(await pull(1), { type: "pulled", block: null });
+  assert.deepEqual(await pull(1), { type: "pulled", block: null });
 });
 
 test("a backup that nobody reads is given up", async () => {
