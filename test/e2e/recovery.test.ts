@@ -46,10 +46,10 @@ function operatorOf(url: string, token: string) {
     }
   };
   /** Waits until every node in turn could be stopped, which needs all replicas. */
-  const redundant = (): Promise<void> =>
+  const redundant = (nodes: readonly { readonly id: string }[]): Promise<void> =>
     until("the redundancy is back", async () => {
-      const answer = await (await request("/v1/nodes/can-stop?id=n1")).json();
-      const { nodes } = (await (await request("/v1/nodes")).json()) as { nodes: unknown[] };
+      const query = nodes.map(({ id }) => `id=${id}`).join("&");
+      const answer = await (await request(`/v1/nodes/can-stop?${query}`)).json();
       return (answer as { can_stop_alone?: string[] }).can_stop_alone?.length === nodes.length;
     });
   return { request, flotilla, write, recover, checkKeys, redundant };
@@ -90,13 +90,12 @@ test("two of three machines are lost, return, and are replaced", async (context)
   assert.equal((await fetch(`${url}/v1/recovery/plan`)).status, 401);
 
   const text = await operator.recover();
-  context.diagnostic(text);
   assert.match(text, /^0 +n1 .*users, roles and tokens that only n2, n3 had received$/m);
   assert.match(text, /start n2, n3 with empty data directories/);
   await operator.checkKeys();
   const after = await operator.write("key-0");
   assert.ok(before.every((revision) => after > revision + 2n ** 31n));
-  const events = await (await operator.request("/v1/events")).text();
+  const events = await (await operator.request("/v1/events?timeout=1s")).text();
   assert.match(events, /has revived shards 0, 1, 2/);
   assert.doesNotMatch(events, /has replaced its lost data directory/);
   assert.match(await (await operator.request("/metrics")).text(), /revived_shards_total\S* 5$/m);
@@ -113,7 +112,7 @@ test("two of three machines are lost, return, and are replaced", async (context)
     await rm(join(directory, id), { recursive: true });
     await cluster.restart(id);
   }
-  await operator.redundant();
+  await operator.redundant(cluster.nodes);
   await cluster.kill("n1");
   await operatorOf(urls[1] ?? "", token).checkKeys();
 });
@@ -134,12 +133,12 @@ test("two of five disks are wiped", async (context) => {
     await cluster.restart(id);
   }
   await until("the empty nodes are admitted", async () => {
-    const events = await (await operator.request("/v1/events")).text();
+    const events = await (await operator.request("/v1/events?timeout=1s")).text();
     return wiped.every((id) => events.includes(`${id} has replaced its lost data directory`));
   });
-  context.diagnostic(await operator.recover());
+  assert.match(await operator.recover(), /now copies these shards to its other nodes/);
   await operator.checkKeys();
-  await operator.redundant();
+  await operator.redundant(cluster.nodes);
   await Promise.all(keys.map(operator.write));
   assert.match((await operator.flotilla("recover", "plan")).text, /nothing to recover/);
 });
