@@ -16,21 +16,26 @@ import type { RestoreRequest } from "../api/restores.ts";
  * cluster may have given out revisions and fencing tokens after the backup.
  */
 const revisionGap = 2 ** 32;
-/** Highest revision of a backup that leaves room for the revisions of a cluster's life. */
+/**
+ * The first revision also grows with the time of day. The old cluster may have skipped revisions
+ * after the backup, by a recovery, or because it was itself restored from this backup.
+ */
+const revisionsPerMs = 256;
+/** Highest revision or token id of a backup that leaves room for those of a cluster's life. */
 const revisionMax = 2 ** 52;
 
 /** The user that `--recover-administrator` creates. */
 const administrator = "restore-admin";
 
 /** Returns the facts about a backup that the mark keeps. */
-export function summaryOf({ outline }: RestoreRequest) {
+export function summaryOf({ outline }: RestoreRequest, atMs: number) {
   const [begin] = outline;
   const end = outline.at(-1);
   if (begin?.type !== "begin" || end?.type !== "end" || begin.revision > revisionMax) {
     const detail = "the body must have the first and the last record of a backup, and its users";
     throw new ServiceError("bad_request", detail);
   }
-  const revision = Revision(begin.revision + revisionGap);
+  const revision = Revision(Math.max(begin.revision + revisionGap, Math.floor(atMs) * revisionsPerMs));
   return { backupId: begin.backupId, keys: end.keys, revision };
 }
 
@@ -49,6 +54,9 @@ export function accessOf(
   const users = outline
     .flatMap((each) => (each.type === "user" ? [each.user] : []))
     .map((user): User => (keepsTokens ? user : { ...user, tokens: [] }));
+  if (users.some(({ tokens }) => tokens.some(({ id }) => id > revisionMax))) {
+    throw new ServiceError("bad_request", "the id of a token is too high");
+  }
   let isOn = outline.some((each) => each.type === "access" && each.isOn);
   if (hash !== null) {
     const tokens = [{ id: 1, hash, createdAtMs: atMs, expiresAtMs: null }];

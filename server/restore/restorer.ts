@@ -62,7 +62,7 @@ export class Restorer implements Restores<RequestContext> {
   async begin(request: RestoreRequest, context: RequestContext): Promise<RestoreBegun> {
     const { router, access, clock, wallClock } = this.#options;
     requireFeature(router, "restore", "a restore");
-    const summary = summaryOf(request);
+    const summary = summaryOf(request, wallClock());
     const found = await this.#marks.read();
     const present = access();
     const { users, roles } = accessOf(request, present, context.principal, wallClock());
@@ -143,7 +143,7 @@ export class Restorer implements Restores<RequestContext> {
 
   async finish(request: RestoreRequest, context: RequestContext): Promise<void> {
     const { router, access, wallClock } = this.#options;
-    const { backupId } = summaryOf(request);
+    const { backupId } = summaryOf(request, wallClock());
     const mark = await this.#marks.read();
     if (mark?.run !== request.run || mark.backupId !== backupId) {
       throw superseded();

@@ -5,6 +5,7 @@ import { ServiceError } from "../../../server/api/errors.ts";
 import type { RestoreRequest } from "../../../server/api/restores.ts";
 import type { RequestContext } from "../../../server/api/service.ts";
 import type { ClusterNode } from "../../../server/member/cluster-node.ts";
+import { summaryOf } from "../../../server/restore/outline.ts";
 import type { BackupRecord, KeyBackupRecord } from "../../../storage/backup/records.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
@@ -152,6 +153,13 @@ test("a write that races with the start of a restore is refused, or stops the re
     }
   }
   assert.ok(outcomes.has("withdrawn"), [...outcomes].join());
+});
+
+test("a later restore of the same backup has higher revisions than an earlier one", () => {
+  const atMs = Date.UTC(2026, 0, 1);
+  const revisionAt = (ms: number) => summaryOf(requestOf("r"), ms).revision;
+  assert.ok(revisionAt(atMs + 60_000) > revisionAt(atMs) + 10_000_000);
+  assert.equal(revisionAt(0), oldRevision + 2 ** 32);
 });
 
 test("an incomplete restore survives restarts, and refuses other restores and its finish", async () => {
