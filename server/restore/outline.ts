@@ -35,7 +35,9 @@ export function summaryOf({ outline }: RestoreRequest, atMs: number) {
     const detail = "the body must have the first and the last record of a backup, and its users";
     throw new ServiceError("bad_request", detail);
   }
-  const revision = Revision(Math.max(begin.revision + revisionGap, Math.floor(atMs) * revisionsPerMs));
+  const revision = Revision(
+    Math.max(begin.revision + revisionGap, Math.floor(atMs) * revisionsPerMs),
+  );
   return { backupId: begin.backupId, keys: end.keys, revision };
 }
 

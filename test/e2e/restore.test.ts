@@ -151,7 +151,7 @@ async function assertRestored(site: Site, facts: Awaited<ReturnType<typeof backU
 }
 
 test("A backup of 3 nodes with 8 shards", async (context) => {
-  const old = new Site(context, await startCluster(context));
+  const old = new Site(context, await startCluster(context, { flags: ["--audit-log=-"] }));
   const target = join(old.started.directory, "backup");
   const facts = await backUp(old, target);
 
@@ -170,6 +170,7 @@ test("A backup of 3 nodes with 8 shards", async (context) => {
     assert.match(await summary("--on-conflict=overwrite"), /1 key .* 15 unchanged/);
     assert.match(await summary(), /0 keys .* 16 unchanged/);
     assert.equal((await old.run("restore", target, "--prefix", "none/")).code, 3);
+    assert.match(old.started.lines.join(), /"operation":"restore","on":\[{"prefix":"counter\/"/);
     assert.match(
       (await old.run("restore", target)).stderr,
       /has keys or locks; nothing was changed/,

@@ -2,11 +2,12 @@ import type { Backup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { Caller } from "../../caller.ts";
 import { paths, pathWith } from "../../wire.ts";
+import { counted } from "../backup/summary.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { report } from "../output.ts";
 import { type Counts, recordsOf, send } from "./sender.ts";
-import { noteUngrouped, quantity } from "./words.ts";
+import { noteUngrouped } from "./ungrouped.ts";
 
 /** The choices of `--on-conflict`. */
 export const conflictActions = ["fail", "skip", "overwrite"] as const;
@@ -54,7 +55,7 @@ export async function restorePrefix(
   report(
     input,
     { backup_id: id, taken_at: takenAt, ...counts, dry_run: isDryRun },
-    `${isDryRun ? "Would restore" : "Restored"} ${quantity(written, "key")} as of ${takenAt}; ${unchanged} unchanged, ${skipped} skipped.`,
+    `${isDryRun ? "Would restore" : "Restored"} ${counted(written, "key")} as of ${takenAt}; ${unchanged} unchanged, ${skipped} skipped.`,
   );
 }
 
@@ -75,7 +76,7 @@ async function countOf(backup: Backup, isWanted: (record: BackupRecord) => boole
 
 function refuseConflicts(counts: Counts, onConflict: Selection["onConflict"], state: string): void {
   if (onConflict === "fail" && counts.conflicting_keys > 0) {
-    const found = `the cluster has other values for ${quantity(counts.conflicting_keys, "key")}`;
+    const found = `the cluster has other values for ${counted(counts.conflicting_keys, "key")}`;
     const missing = `and lacked ${counts.written_keys}`;
     throw new Exit(exitCodes.preconditionFailed, `${found}, ${missing}. ${state}\n${choose}`);
   }

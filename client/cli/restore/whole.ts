@@ -5,11 +5,12 @@ import type { Caller } from "../../caller.ts";
 import { randomName } from "../../encoding.ts";
 import { FlotillaError } from "../../errors.ts";
 import { type Document, paths, pathWith } from "../../wire.ts";
+import { counted } from "../backup/summary.ts";
 import { describeFailure, Exit } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { finishOutput, formatOf, note, print, report } from "../output.ts";
 import { post, recordsOf, send } from "./sender.ts";
-import { noteUngrouped, quantity } from "./words.ts";
+import { noteUngrouped } from "./ungrouped.ts";
 
 const dataTypes: ReadonlySet<string> = new Set(["group", "key", "answer"]);
 const repeat = "Run the same command again. Until the restore is complete, clients are refused.";
@@ -30,7 +31,7 @@ export async function restoreWhole(input: Input, caller: Caller, backup: Backup)
   const begun = await post(caller, path, outline);
   noteKept(begun);
   const facts = { backup_id: id, taken_at: takenAt, ...counts, dry_run: isDryRun };
-  const what = `${quantity(counts.keys, "key")} and ${quantity(counts.users, "user")} as of ${takenAt}`;
+  const what = `${counted(counts.keys, "key")} and ${counted(counts.users, "user")} as of ${takenAt}`;
   if (isDryRun) {
     return report(input, facts, `The backup ${id} can be restored, with ${what}.`);
   }
