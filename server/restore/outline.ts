@@ -1,3 +1,4 @@
+import { recoveryJump } from "../../cluster/sharding/ban.ts";
 import { Revision } from "../../cluster/types.ts";
 import { hasAdministrator, withRestored } from "../../storage/commands/access-rules.ts";
 import {
@@ -13,12 +14,13 @@ import type { RestoreRequest } from "../api/restores.ts";
 
 /**
  * Distance between the last revision of a backup and the first of the restored cluster. The old
- * cluster may have given out revisions and fencing tokens after the backup.
+ * cluster may have given out revisions and fencing tokens after the backup, and each of its
+ * recoveries has skipped some. This leaves room for 15 recoveries.
  */
-const revisionGap = 2 ** 32;
+const revisionGap = 16 * recoveryJump;
 /**
- * The first revision also grows with the time of day. The old cluster may have skipped revisions
- * after the backup, by a recovery, or because it was itself restored from this backup.
+ * The first revision also grows with time, because another cluster may have been restored from this
+ * backup, or from another one, before.
  */
 const revisionsPerMs = 256;
 /** Highest revision or token id of a backup that leaves room for those of a cluster's life. */
@@ -35,8 +37,10 @@ export function summaryOf({ outline }: RestoreRequest, atMs: number) {
     const detail = "the body must have the first and the last record of a backup, and its users";
     throw new ServiceError("bad_request", detail);
   }
+  const nowMs = Math.floor(atMs);
+  const ageMs = Math.max(0, nowMs - begin.takenAtMs);
   const revision = Revision(
-    Math.max(begin.revision + revisionGap, Math.floor(atMs) * revisionsPerMs),
+    Math.max(begin.revision + revisionGap + ageMs * revisionsPerMs, nowMs * revisionsPerMs),
   );
   return { backupId: begin.backupId, keys: end.keys, revision };
 }

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { recoveryJump } from "../../../cluster/sharding/ban.ts";
 import { Revision } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/api/errors.ts";
 import type { RestoreRequest } from "../../../server/api/restores.ts";
@@ -159,7 +160,19 @@ test("a later restore of the same backup has higher revisions than an earlier on
   const atMs = Date.UTC(2026, 0, 1);
   const revisionAt = (ms: number) => summaryOf(requestOf("r"), ms).revision;
   assert.ok(revisionAt(atMs + 60_000) > revisionAt(atMs) + 10_000_000);
-  assert.equal(revisionAt(0), oldRevision + 2 ** 32);
+  assert.ok(revisionAt(0) >= oldRevision + 2 ** 32);
+});
+
+test("revisions also rise if the backup is of a cluster that was restored a moment ago", () => {
+  const takenAtMs = Date.UTC(2026, 0, 1);
+  const request = requestOf("r");
+  const { revision } = summaryOf(request, takenAtMs);
+  const outline = request.outline.map((each) =>
+    each.type === "begin" ? { ...each, revision, takenAtMs } : each,
+  );
+  const after = (ms: number) => summaryOf({ ...request, outline }, takenAtMs + ms).revision;
+  assert.ok(after(60_000) > revision + 2 * recoveryJump, "after two recoveries");
+  assert.ok(after(120_000) > after(60_000) + 10_000_000, "after another restore");
 });
 
 test("an incomplete restore survives restarts, and refuses other restores and its finish", async () => {
