@@ -32,6 +32,8 @@ const { values } = parseArgs({
 const shards = Number(values.shards);
 const keysOfEach = Math.floor(Number(values.keys) / shards);
 const valueBytes = 256;
+/** On a busy machine, a command should be slow, not fail. */
+const patience = ["--timeout", "60s"];
 const command = fileURLToPath(new URL("../../../client/cli/flotilla.mjs", import.meta.url));
 const directory = await mkdtemp(join(tmpdir(), "flotilla-backup-"));
 const [target, exported] = [join(directory, "backup"), join(directory, "keys.ndjson")];
@@ -99,7 +101,7 @@ async function step(
   const startMs = performance.now();
   const child =
     args &&
-    spawn(process.execPath, [command, ...args, "--endpoints", store.urls.join()], {
+    spawn(process.execPath, [command, ...args, ...patience, "--endpoints", store.urls.join()], {
       stdio: ["ignore", output?.fd ?? "inherit", "inherit"],
     });
   const [ofNodes, ofCommand]: [number[], number[]] = [[], []];
