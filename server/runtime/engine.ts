@@ -35,10 +35,6 @@ export function engineFlags(nodeMajor: number): readonly string[] {
     // After a burst, V8 would allocate the objects of every request in the old generation, where
     // they keep younger objects alive. Gain: 12 % more writes.
     "--no-allocation-site-pretenuring",
-    // V8 forgets the shape of objects that happen not to exist during two full collections, and
-    // then creates them slowly for ever. `process.nextTick`, which every request calls about seven
-    // times, would take four times as long.
-    "--retain-maps-for-n-gc=1000000",
     // Shrinking the heap of an idle process discards optimized code. The next load would run at a
     // fifth of the speed for two seconds. Only Node 24 has this option.
     ...(nodeMajor === 24 ? ["--no-memory-reducer-favors-memory"] : []),

@@ -28,7 +28,6 @@ const knownEverywhere = [
   "invocation-count-for-maglev",
   "invocation-count-for-turbofan",
   "maglev",
-  "retain-maps-for-n-gc",
 ];
 
 test("other versions of Node get only V8 options that every supported version knows", () => {
