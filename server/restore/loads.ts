@@ -73,6 +73,9 @@ export class Loads {
       const detail = `a value has ${value.length} bytes; this node accepts up to ${this.#limits.valueBytesMax}`;
       throw new ServiceError("value_too_large", detail);
     }
+    if (/[^\t\x20-\x7e\x80-\xff]/.test(contentType)) {
+      throw malformed("a key has a content type that cannot be a header");
+    }
     if (version < 1 || version > countMax) {
       throw malformed(`a key has the version ${version}`);
     }

@@ -1,3 +1,4 @@
+import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { recoveryJump } from "../../cluster/sharding/ban.ts";
 import { Revision } from "../../cluster/types.ts";
 import { hasAdministrator, withRestored } from "../../storage/commands/access-rules.ts";
@@ -36,6 +37,10 @@ export function summaryOf({ outline }: RestoreRequest, atMs: number) {
   if (begin?.type !== "begin" || end?.type !== "end" || begin.revision > revisionMax) {
     const detail = "the body must have the first and the last record of a backup, and its users";
     throw new ServiceError("bad_request", detail);
+  }
+  if (begin.featureLevel > newestFeatureLevel) {
+    const detail = `the backup is of a newer release, with the feature level ${begin.featureLevel}; upgrade this cluster first`;
+    throw new ServiceError("cluster_refuses", detail);
   }
   const nowMs = Math.floor(atMs);
   const ageMs = Math.max(0, nowMs - begin.takenAtMs);

@@ -198,8 +198,9 @@ export class Restorer implements Restores<RequestContext> {
     if (request.isDryRun) {
       return work.compare(loads);
     }
+    const counts = await work.load(loads, { attempt: null, overwrites });
     this.#report(request, context);
-    return work.load(loads, { attempt: null, overwrites });
+    return counts;
   }
 
   /** Reports a restore by prefix once, although it consists of many requests. */

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { recoveryJump } from "../../../cluster/sharding/ban.ts";
 import { Revision } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/api/errors.ts";
@@ -239,4 +240,22 @@ test("a restore does not continue another backup that began to load while it wai
   await cluster.until(() => ended.length === 2, 30_000);
   assert.match(ended.join(), /^interrupted,cluster_refuses: .*part of another backup, b1/);
   assert.equal(cluster.node("n3").restorer.mark?.backupId, "b1");
+});
+
+test("a backup of a newer release is refused before anything changes", () => {
+  const request = requestOf("run");
+  const outline = request.outline.map((each) =>
+    each.type === "begin" ? { ...each, featureLevel: newestFeatureLevel + 1 } : each,
+  );
+  assert.throws(() => summaryOf({ ...request, outline }, 0), /of a newer release/);
+});
+
+test("a restore refuses a content type that cannot be a header", async () => {
+  const cluster = await start();
+  const records = keys.map((each) => ({ ...each, contentType: "text/plain\r\nSet-Cookie: a" }));
+  const answer = await attempt(cluster, "n1", async ({ restorer }, context) => {
+    await restorer.begin(requestOf("run"), context);
+    return restorer.load("run", records, context);
+  });
+  assert.match(String(answer), /^bad_request: .*content type/);
 });
