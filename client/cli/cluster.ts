@@ -202,7 +202,7 @@ function lossSentences(
   if (gone.length > 0) {
     sentences.push(
       `Keys of ${shardNames(gone)} cannot be used: the data of a majority is gone, so waiting does not help.`,
-      "If a node was started with the wrong directory or without its mount, start it with its own directory. Otherwise run `flotilla recover plan`.",
+      "If a node was started with the wrong directory or without its mount, start it with its own directory. If the cluster refuses that one, keep it. Then, or if the data is lost, run `flotilla recover plan`.",
     );
   }
   if (waiting.length > 0) {

@@ -31,7 +31,7 @@ export function noMajority(shard: ShardId, majorities: Majorities): ServiceError
   const also = empty.length > 0 ? `, and ${without}` : "";
   const detail = majorities.isGone(shard)
     ? `shard ${shard} cannot have a leader, because the data of a majority is gone: ${without}; nothing was done. ` +
-      "If a node was started with the wrong directory, start it with its own. Otherwise run `flotilla recover plan`"
+      "If a node was started with the wrong directory, start it with its own. If the cluster refuses that one, keep it. Then, or if the data is lost, run `flotilla recover plan`"
     : `shard ${shard} cannot have a leader until more of its nodes are back: this node cannot reach ${away.join(", ")}${also}; nothing was done. ` +
       "Start the nodes that are away. If their data is lost for good, run `flotilla recover plan`";
   const extra = { missing_voters: missing, ...(empty.length > 0 && { empty_voters: empty }) };
