@@ -20,7 +20,10 @@ export async function reportBackup(
     key_count: manifest.counts.keys,
   });
   try {
-    await caller.call({ method: "PUT", path: "/v1/backups/manual", kind: "repeatable", ...body }, { timeout: "5s" });
+    await caller.call(
+      { method: "PUT", path: "/v1/backups/manual", kind: "repeatable", ...body },
+      { timeout: "5s" },
+    );
   } catch (error) {
     note(`\`flotilla status\` may not show this backup: ${describeFailure(error).text}`);
   }
