@@ -109,7 +109,10 @@ describe("the access rule of every route", () => {
       }
       const answer = await server.request(as(request, least));
       const where = `${route} as ${least}: ${answer.statusCode} ${answer.payload}`;
-      assert.ok(answer.statusCode >= 200 && answer.statusCode < 300, where);
+      // A restore needs a binary body and a meta shard. Here it can only get past the gate.
+      const isDone = answer.statusCode >= 200 && answer.statusCode < 300;
+      const isPastGate = answer.statusCode === 400 || answer.statusCode === 409;
+      assert.ok(path.startsWith("/v1/restores") ? isPastGate : isDone, where);
     }
   });
 });

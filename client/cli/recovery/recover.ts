@@ -74,7 +74,7 @@ export async function apply(input: Input, { caller }: Connection): Promise<void>
     (await caller.call({ method: "POST", path, kind: "repeatable" })).body,
   );
   const lines = listOf(answer["shards"]).map(
-    ({ shard, node_id: node, empty: isEmpty }) =>
+    ({ shard, node_id: node, is_empty: isEmpty }) =>
       `shard ${text(shard)} works again on ${text(node)}${isEmpty === true ? ", without any keys" : ""}`,
   );
   const banned = namesOf(answer["banned"]);

@@ -2,6 +2,7 @@ import Type from "typebox";
 import { ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../api/errors.ts";
 import type { LostShard } from "../../api/recovery.ts";
+import { counterSchema, revisionSchema } from "../forms/json-values.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { listParameter, numberParameter, queryForm } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
@@ -40,9 +41,9 @@ const planDocs: RouteDocs = {
             survivor: Type.Union([
               Type.Object({
                 node_id: Type.String(),
-                last_term: Type.String(),
-                last_index: Type.String(),
-                revision: Type.String(),
+                last_term: counterSchema("Term of its last log entry."),
+                last_index: counterSchema("Index of its last log entry."),
+                revision: revisionSchema,
               }),
               Type.Null(),
             ]),
@@ -72,7 +73,7 @@ const applyDocs: RouteDocs = {
         plan_id: Type.String(),
         banned: nodeIds("Nodes that can return only with an empty data directory."),
         shards: Type.Array(
-          Type.Object({ shard: Type.Integer(), node_id: Type.String(), empty: Type.Boolean() }),
+          Type.Object({ shard: Type.Integer(), node_id: Type.String(), is_empty: Type.Boolean() }),
         ),
       }),
     ),
@@ -115,7 +116,11 @@ export const recoveryRoutes: Routes = (app, kit) => {
     sendJson(reply, request.exchange, 200, {
       plan_id: id,
       banned,
-      shards: shards.map(({ shard, node, isEmpty }) => ({ shard, node_id: node, empty: isEmpty })),
+      shards: shards.map(({ shard, node, isEmpty }) => ({
+        shard,
+        node_id: node,
+        is_empty: isEmpty,
+      })),
     });
   });
 };
