@@ -126,6 +126,8 @@ describe("the examples in the documentation", () => {
       return `${method ?? implied} ${path}`;
     });
     const missing = Object.entries(paths)
+      // Their bodies are selected binary records, which `flotilla restore` sends but curl cannot.
+      .filter(([path]) => !path.startsWith("/v1/restores"))
       .flatMap(([path, methods]) =>
         Object.entries(methods)
           // These routes do the same as others, but take the key as `key64`.

@@ -81,7 +81,7 @@ export async function apply(input: Input, { caller }: Connection): Promise<void>
   lines.push(
     banned === ""
       ? "The cluster now copies these shards to its other nodes. Follow it with: flotilla status"
-      : `Replicas are missing. To get them back, start ${banned} with empty data directories. ` +
+      : `Replicas are missing. To get them back, start ${banned} with empty data directories, and keep their old ones aside. ` +
           "Or add other nodes with --join, and run flotilla remove for each lost node. Then check: flotilla status",
   );
   report(input, answer, lines.join("\n"));
