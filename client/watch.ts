@@ -50,7 +50,7 @@ const openMsMax = 10_000;
 const pauseMsMin = 10;
 const pauseMsMax = 1000;
 
-/** What the connections of one watch share. */
+/** The state that the connections of one watch share. */
 interface Watching {
   readonly caller: Caller;
   readonly options: WatchOptions;

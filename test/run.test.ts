@@ -38,6 +38,7 @@ describe("The runner of tests", { concurrency: true }, () => {
     return { outcome: JSON.parse(stdout), report: stderr };
   }
 
+  // The skips below are in a fixture that the runner must report. This test skips nothing.
   test("reports every way of skipping", async (context) => {
     const code = `
       test("runs", { skip: false }, () => {});

@@ -11,7 +11,7 @@ import { root, type Stage, stagesOf, type Tier } from "./tiers.ts";
 /** Time limit of a test that has none of its own. It is generous, because machines can be busy. */
 const testMinutesMax: Readonly<Record<Tier, number>> = { quick: 3, system: 15 };
 
-/** What went wrong in a stage. */
+/** The failures and skips of a stage. */
 export interface Outcome {
   readonly hasFailed: boolean;
   /** Names of the skipped tests, each with its reason. */

@@ -11,7 +11,7 @@ import { keyBytes } from "../values.ts";
 import type { WatchOptions } from "../watch.ts";
 import type * as options from "./options.ts";
 
-/** What a member must be. The node checks the members that may be `any`. */
+/** The required type of a member. The node checks the members that may be `any`. */
 type Kind = "any" | "boolean" | "string" | "function" | "integer" | "list" | "prefixes";
 type Members<Of = Record<string, unknown>> = { readonly [Name in keyof Of]-?: Kind };
 

@@ -4,7 +4,7 @@ import type {
   RecordedBackup,
 } from "../../storage/commands/backup-ledger.ts";
 
-/** What a node knows about the backups of its cluster. */
+/** The state of a cluster's backups, as one node knows it. */
 export interface BackupHistory {
   status(): BackupStatus;
   /** Records a backup that a client has stored. Throws a `ServiceError`. */

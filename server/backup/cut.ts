@@ -5,7 +5,7 @@ import { pause, type Timers } from "../runtime/timers.ts";
 import { errorOf, type Setback } from "./failures.ts";
 import { type BackupAnswer, type BackupRequest, confirmMs, travelMs } from "./protocol.ts";
 
-/** What a coordinator needs to make a cut. */
+/** The parts that a coordinator needs to make a cut. */
 export interface CutOptions {
   /** Sends a request to the holder of a node. Resolves to null if there is no answer in time. */
   readonly ask: (

@@ -3,7 +3,7 @@ import { countFields, type ShardCut, shardCutField } from "../../storage/backup/
 import type { RecordBlock } from "../../storage/backup/shard-records.ts";
 import * as field from "../../storage/codec/fields.ts";
 
-/** What the coordinator of a backup asks of a holder. `id` names one attempt to make a cut. */
+/** A request from a backup's coordinator to a holder. `id` names one attempt to make a cut. */
 export type BackupRequest = { readonly id: string } & (
   | /** Hold back the writes of these shards for at most `holdMs`, and freeze their states. */
     { readonly type: "hold"; readonly shards: readonly ShardId[]; readonly holdMs: number }

@@ -89,7 +89,7 @@ function tooManyDeadlines(shard: ShardId): ServiceError {
   );
 }
 
-/** What a shard lacks to apply a command. This text is the payload of a response `overloaded`. */
+/** The resource that a shard lacks for a command. It is the payload of a response `overloaded`. */
 export type Shortage = "disk" | "deadlines";
 
 /** Returns the error for a `Shortage`. Any other reason means that too much work is queued. */

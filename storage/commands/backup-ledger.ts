@@ -3,7 +3,7 @@ import type { NodeId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { nodeIdField } from "./job-codec.ts";
 
-/** What the cluster knows about its backups. The meta shard stores it in one row. */
+/** The cluster's record of its backups. The meta shard stores it in one row. */
 export interface BackupLedger {
   /** Grows with every change, except with the report of a manual backup. */
   readonly step: number;

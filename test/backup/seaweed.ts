@@ -45,7 +45,7 @@ export async function startSeaweed(context: TestContext): Promise<number> {
   return first;
 }
 
-/** What happens to a request: `lose` drops the answer, `cut` drops all but the answer's start. */
+/** The fate of a request: `lose` drops the answer, `cut` drops all but the answer's start. */
 export type Fate = "pass" | "refuse" | "lose" | "cut";
 
 /** The way to the S3 server, on which a test can watch requests and cause faults. */

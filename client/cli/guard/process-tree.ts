@@ -4,7 +4,7 @@ import { environmentOf, listProcesses, openPathOf, type ProcessRow } from "./pro
 /** The descriptor of `Marks.path`. Shell scripts use lower numbers for their own files. */
 export const markDescriptor = 19;
 
-/** What the processes of one program inherit, and no other process has. */
+/** The marks that the processes of one program inherit, and no other process has. */
 export interface Marks {
   /** A text in the environment. */
   readonly id: string;

@@ -13,7 +13,7 @@ const termShare = 0.25;
 /** Without a renewal, a program gets SIGKILL when this share of the time to live remains. */
 const killShare = 0.125;
 
-/** What a run needs besides the claim. */
+/** The inputs of a run besides the claim. */
 export interface RunOptions {
   /** Variables that the program gets in addition to `FLOTILLA_LOCK_TOKEN`. */
   readonly env: Readonly<Record<string, string>>;

@@ -99,7 +99,7 @@ export class Groups {
     const answer = await orError(
       this.#connection.caller.call({ method: "PUT", path, kind: "repeatable" }),
     );
-    // Whatever has happened to the group, this request has stored no key.
+    // This request has stored no key, even if it has created the group.
     return answer instanceof FlotillaError ? new NotDoneError(answer) : null;
   }
 

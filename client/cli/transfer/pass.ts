@@ -4,7 +4,7 @@ import { quoted, type Item } from "./items.ts";
 import { bytesPerBatch } from "./sender.ts";
 import type { Outcome } from "./target.ts";
 
-/** What to do with a key that exists. */
+/** The action for a key that exists. */
 export type OnConflict = "overwrite" | "skip" | "fail";
 
 /** Options of a pass. */

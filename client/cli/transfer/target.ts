@@ -5,7 +5,7 @@ import { Groups } from "./groups.ts";
 import type { Item } from "./items.ts";
 import { Sender, type Operation, type Result } from "./sender.ts";
 
-/** What happened to a key. `exists` means that the key was there before, and is unchanged. */
+/** The outcome for a key. `exists` means that the key was there before, and is unchanged. */
 export type Outcome = "stored" | "exists" | FlotillaError;
 
 /** A revision that no key has. A put with this condition changes nothing. */

@@ -17,7 +17,7 @@ export function stepOf(name: string, clusterId: string): number | null {
   return match?.[1] === clusterId.slice(0, clusterCharacters) ? Number(match[2]) : null;
 }
 
-/** What retention knows besides the content of the target. */
+/** The inputs of retention besides the content of the target. */
 export interface Retention {
   readonly clusterId: string;
   /** The backup that has just been verified. */

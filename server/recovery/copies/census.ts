@@ -4,7 +4,7 @@ import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-m
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 
 /**
- * What a node has of a shard. `complete`: a voter with its whole log. `empty`: the node runs
+ * A node's copy of a shard. `complete`: a voter with its whole log. `empty`: the node runs
  * without such a replica, or with another data directory than the recorded one. `away`: the node
  * does not answer.
  */

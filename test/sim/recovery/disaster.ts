@@ -16,7 +16,7 @@ const healMs = 120_000;
 
 /** One seeded run: a cluster works, loses a majority, is recovered under faults, and grows back. */
 export class Disaster {
-  /** What has happened, for the report of a failure and for the summary. */
+  /** The events so far, for the report of a failure and for the summary. */
   readonly notes: string[] = [];
   readonly #random: Prng;
   readonly #cluster: ScriptedCluster;
