@@ -74,12 +74,30 @@ function checkOperation(
   } else if ("key" in operation) {
     checkedKey(operation.key, limits);
   }
-  if ("value" in operation && operation.value.length > limits.valueBytesMax) {
-    throw valueTooLarge(
-      `the value of ${where} has ${operation.value.length} bytes; this node accepts up to`,
-      limits.valueBytesMax,
-    );
+  if ("value" in operation) {
+    checkValue(operation.value, where, limits);
   }
+}
+
+/** Throws if a value is too large. The error calls it the value of `where`. */
+export function checkValue({ length }: Uint8Array, where: string, limits: Limits): void {
+  if (length > limits.valueBytesMax) {
+    const detail = `the value of ${where} has ${length} bytes; this node accepts up to`;
+    throw valueTooLarge(detail, limits.valueBytesMax);
+  }
+}
+
+/** Returns the error for a value that was refused before its end arrived. */
+export function unreadValueTooLarge({ valueBytesMax }: Limits): ServiceError {
+  return valueTooLarge("this node accepts values of up to", valueBytesMax, " bytes");
+}
+
+/**
+ * Returns whether text can be the value of a header. It may contain the visible characters of
+ * Latin-1, and spaces and tabs between them. A PUT can have the same content types.
+ */
+export function isHeaderValue(text: string): boolean {
+  return /^(?![\t ])[\t\x20-\x7e\x80-\xff]+(?<![\t ])$/.test(text);
 }
 
 /**
@@ -93,7 +111,7 @@ export function checkLockValue({ length }: Uint8Array): void {
   }
 }
 
-function valueTooLarge(detail: string, bytesMax: number): ServiceError {
+function valueTooLarge(detail: string, bytesMax: number, unit = ""): ServiceError {
   const extra = { limit_bytes: bytesMax };
-  return new ServiceError("value_too_large", `${detail} ${bytesMax}`, { extra });
+  return new ServiceError("value_too_large", `${detail} ${bytesMax}${unit}`, { extra });
 }

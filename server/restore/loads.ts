@@ -11,7 +11,7 @@ import type {
 import { textOf } from "../../storage/disk/key-ranges.ts";
 import { nameBytes } from "../../storage/machine/kept-answers.ts";
 import { ServiceError } from "../api/errors.ts";
-import { checkedKey, type Limits } from "../keyspace/limits.ts";
+import { checkedKey, checkValue, isHeaderValue, type Limits } from "../keyspace/limits.ts";
 import type { RoutingTable } from "../routing/router.ts";
 
 /** The records for one command of a shard. */
@@ -37,6 +37,8 @@ export class Loads {
   readonly #table: RoutingTable;
   readonly #limits: Limits;
   readonly #groups = new Map<string, GroupRecord>();
+  /** The content type of the last key. Most keys have that of their predecessor. */
+  #checkedType = "";
 
   /** `isWanted` says whether a TTL group is created even if none of its keys is written. */
   constructor(
@@ -69,13 +71,11 @@ export class Loads {
     const { key, value, contentType, version, ttlMs, remainingMs } = record;
     const { ring } = this.#table;
     const shard = ring.shardOf(checkedKey(key, this.#limits));
-    if (value.length > this.#limits.valueBytesMax) {
-      const detail = `a value has ${value.length} bytes; this node accepts up to ${this.#limits.valueBytesMax}`;
-      throw new ServiceError("value_too_large", detail);
-    }
-    if (/[^\t\x20-\x7e\x80-\xff]/.test(contentType)) {
+    checkValue(value, "a key", this.#limits);
+    if (contentType !== this.#checkedType && contentType !== "" && !isHeaderValue(contentType)) {
       throw malformed("a key has a content type that cannot be a header");
     }
+    this.#checkedType = contentType;
     if (version < 1 || version > countMax) {
       throw malformed(`a key has the version ${version}`);
     }

@@ -1,6 +1,7 @@
 import Type, { type Static } from "typebox";
 import type { Condition, IncrementCommand, TtlChange } from "../../../storage/commands/commands.ts";
 import { numberDigitsMax } from "../../../storage/commands/commands.ts";
+import { isHeaderValue } from "../../keyspace/limits.ts";
 import type { Operation } from "../../keyspace/operations.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";
@@ -169,14 +170,6 @@ function contentTypeOf(
     throw new ServiceError("bad_request", `the content_type of ${where} cannot be a header`);
   }
   return type;
-}
-
-/**
- * Returns whether text can be the value of a header. It may contain the visible characters of
- * Latin-1, and spaces and tabs between them. A PUT can have the same content types.
- */
-function isHeaderValue(text: string): boolean {
-  return /^(?![\t ])[\t\x20-\x7e\x80-\xff]+(?<![\t ])$/.test(text);
 }
 
 function ttlOf(ttl: string | undefined, where: string): TtlChange {

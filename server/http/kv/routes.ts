@@ -1,6 +1,7 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import { ServiceError } from "../../api/errors.ts";
 import { schemeOf } from "../../config/access.ts";
+import { unreadValueTooLarge } from "../../keyspace/limits.ts";
 import { deletePrefix, deletePrefixForm } from "./delete-prefix.ts";
 import { get, getForm } from "./reads.ts";
 import { kvDocs } from "./docs.ts";
@@ -98,7 +99,10 @@ export const kvRoutes: Routes = (app, kit) => {
 
 /** Makes the routes read bodies of every content type as bytes. */
 function readRawBodies(app: FastifyInstance, kit: RouteKit): void {
-  const limit = { bytesMax: kit.keyspace.limits.valueBytesMax, refusal: () => valueTooLarge(kit) };
+  const limit = {
+    bytesMax: kit.keyspace.limits.valueBytesMax,
+    refusal: () => unreadValueTooLarge(kit.config),
+  };
   app.removeAllContentTypeParsers();
   // Do not use "*", but a pattern that matches every content type. Fastify remembers a parser that
   // it has found by a pattern. With "*", it repeats the search for every request.
@@ -112,14 +116,6 @@ function readRawBodies(app: FastifyInstance, kit: RouteKit): void {
     }
     next();
   });
-}
-
-function valueTooLarge({ config: { valueBytesMax } }: RouteKit): ServiceError {
-  return new ServiceError(
-    "value_too_large",
-    `this node accepts values of up to ${valueBytesMax} bytes`,
-    { extra: { limit_bytes: valueBytesMax } },
-  );
 }
 
 interface KeyChoice {
