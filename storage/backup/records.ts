@@ -124,6 +124,35 @@ export const countFields: field.Fields<RecordCounts> = {
   answers: uint,
 };
 
+const optionalBytes = field.optional(bytes);
+
+/** Written out, because that is faster, and nearly all records are keys. */
+const keyField = new field.Field<KeyBackupRecord>(
+  (writer, record) => {
+    writer.bytes(record.key);
+    writer.bytes(record.value);
+    contentTypeField.write(writer, record.contentType);
+    writer.varuint(record.version);
+    revision.write(writer, record.createRevision);
+    revision.write(writer, record.modRevision);
+    nullable.write(writer, record.ttlMs);
+    nullable.write(writer, record.remainingMs);
+    optionalBytes.write(writer, record.group);
+  },
+  (reader) => ({
+    type: "key",
+    key: reader.bytes(),
+    value: reader.bytes(),
+    contentType: contentTypeField.read(reader),
+    version: reader.varuint(),
+    createRevision: revision.read(reader),
+    modRevision: revision.read(reader),
+    ttlMs: nullable.read(reader),
+    remainingMs: nullable.read(reader),
+    group: optionalBytes.read(reader),
+  }),
+);
+
 /** The binary form of a record. */
 export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>("backup record", {
   begin: {
@@ -141,20 +170,7 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
   role: { code: 3, fields: { role: roleField } },
   user: { code: 4, fields: { user: userField } },
   group: { code: 5, fields: { name: bytes, ttlMs: uint, remainingMs: uint } },
-  key: {
-    code: 6,
-    fields: {
-      key: bytes,
-      value: bytes,
-      contentType: contentTypeField,
-      version: uint,
-      createRevision: revision,
-      modRevision: revision,
-      ttlMs: nullable,
-      remainingMs: nullable,
-      group: field.optional(bytes),
-    },
-  },
+  key: { code: 6, fields: keyField },
   answer: {
     code: 7,
     fields: { name: bytes, resource: bytes, client: text, fingerprint: text, outcome: bytes },

@@ -62,13 +62,9 @@ export class ByteWriter {
     const buffer = this.#buffer;
     let rest = value;
     while (rest >= 0x80) {
-      if (rest < 0x80000000) {
-        buffer[this.#length++] = (rest & 0x7f) | 0x80;
-        rest >>>= 7;
-      } else {
-        buffer[this.#length++] = (rest % 0x80) | 0x80;
-        rest = Math.floor(rest / 0x80);
-      }
+      // `&` sees the low 32 bits of any safe integer, and is much faster than `%`.
+      buffer[this.#length++] = (rest & 0x7f) | 0x80;
+      rest = rest < 0x80000000 ? rest >>> 7 : Math.floor(rest / 0x80);
     }
     buffer[this.#length++] = rest;
   }

@@ -12,6 +12,7 @@ import {
   restoreStages,
   stageField,
 } from "../commands/restore-commands.ts";
+import { KeyFilter } from "../state/key-filter.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import type { Idempotency } from "./idempotency.ts";
@@ -56,6 +57,11 @@ const ownCommands: ReadonlySet<Command["type"]> = new Set([
 export class ShardRestore {
   readonly #options: ShardRestoreOptions;
   #progress = neverRestored;
+  /**
+   * All keys of the shard, if this replica has seen each of them arrive. It only saves reads of
+   * keys that do not exist, so replicas with and without it reach the same state.
+   */
+  #loaded: KeyFilter | null = null;
 
   constructor(options: ShardRestoreOptions) {
     this.#options = options;
@@ -71,6 +77,8 @@ export class ShardRestore {
   reload(): void {
     const body = this.#options.store.get(stateTable.restoreStage, soleRow);
     this.#progress = body === null ? neverRestored : decodeWith(progressField.read, body);
+    this.#loaded = null;
+    this.#options.store.useCache(!this.isLoading);
   }
 
   /** Returns whether the shard must refuse a command, because it is closed to clients. */
@@ -89,6 +97,11 @@ export class ShardRestore {
         this.#options.store.nextRevision(revision);
       }
       this.#put({ attempt, stage, keys: stage === "closed" ? 0 : before.keys });
+      // Loading follows `closed` in the same attempt only if the shard was found empty.
+      const isEmpty = attempt === before.attempt && before.stage === "closed";
+      this.#loaded = this.isLoading ? (isEmpty ? new KeyFilter() : this.#loaded) : null;
+      // Nobody reads the loaded rows soon.
+      this.#options.store.useCache(!this.isLoading);
     }
     return { type: "restore_staged", keys: this.#progress.keys };
   }
@@ -117,7 +130,7 @@ export class ShardRestore {
       if (readBytes >= restoreReadBytesMax) {
         break;
       }
-      const found = this.#options.keys.find(each.key);
+      const found = this.#find(each.key);
       const { record } = found;
       readBytes += record?.value.length ?? 0;
       if (record === null || (overwrites && !this.#isEqual(record, each))) {
@@ -130,6 +143,13 @@ export class ShardRestore {
       }
     }
     return counts;
+  }
+
+  #find(key: Uint8Array): FoundKey {
+    const { store, keys } = this.#options;
+    return this.#loaded?.add(key) === true
+      ? { key, row: store.missing(stateTable.keys, key), record: null }
+      : keys.find(key);
   }
 
   /** Returns whether a key has the content and the kind of expiry that the backup has. */

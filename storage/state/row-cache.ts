@@ -84,6 +84,13 @@ export class RowCache {
     this.#set(key, hash, record, this.#main.lengthOf(key, hash) !== undefined);
   }
 
+  /** Forgets all rows. */
+  clear(): void {
+    this.#main.clear();
+    this.#recent.clear();
+    this.#largeLengths.clear();
+  }
+
   #set(key: Uint8Array, hash: number, record: Uint8Array | null, isForMain: boolean): void {
     this.#setLength(key, hash, record?.length ?? 0);
     if (!isForMain || !this.#main.set(key, hash, record)) {

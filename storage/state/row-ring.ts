@@ -120,6 +120,11 @@ export class RowRing {
     return true;
   }
 
+  /** Forgets all rows. */
+  clear(): void {
+    this.#buckets.fill(0);
+  }
+
   /** Returns the offset in the buffer of the newest row with this key, or null. */
   #find(key: Uint8Array, hash: number): number | null {
     const oldest = this.#next - this.#size;

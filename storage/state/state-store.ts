@@ -46,7 +46,8 @@ export interface FoundRow {
 export class StateStore {
   readonly shard: ShardId;
   readonly #database: Database;
-  readonly #cache: RowCache | null;
+  readonly #sharedCache: RowCache | null;
+  #cache: RowCache | null;
   readonly #overlay = new Overlay();
   #applied: AppliedRecord;
   #prefix: Uint8Array;
@@ -64,6 +65,7 @@ export class StateStore {
   constructor(database: Database, shard: ShardId, cache: RowCache | null) {
     this.shard = shard;
     this.#database = database;
+    this.#sharedCache = cache;
     this.#cache = cache;
     const record = database.getSync(appliedKey(shard));
     if (record === undefined) {
@@ -145,6 +147,23 @@ export class StateStore {
     const changed = this.#overlay.get(id);
     const record = changed === undefined ? this.#stored(rowKey) : changed.record;
     return { id, key: rowKey, record };
+  }
+
+  /** Like `find`, but reads nothing. The caller must know that the row does not exist. */
+  missing(table: number, key: Uint8Array): FoundRow {
+    const rowKey = stateKey(this.#prefix, table, key);
+    return { id: stateRowId(rowKey), key: rowKey, record: null };
+  }
+
+  /**
+   * Turns the cache on or off for this state. Turning it off empties the cache of the whole node,
+   * because the rows of this state would go out of date there.
+   */
+  useCache(isUsed: boolean): void {
+    if (!isUsed) {
+      this.#cache?.clear();
+    }
+    this.#cache = isUsed ? this.#sharedCache : null;
   }
 
   /** Returns the size of the row's sealed record in bytes, or 0 if the row does not exist. */

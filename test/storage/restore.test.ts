@@ -56,6 +56,23 @@ test("late and repeated commands of a restore change nothing", async () => {
   assert.equal(shard.run(make.put("c", "1")).type, "put");
 });
 
+test("a replica that saw the shard empty loads the same state as one that began later", async () => {
+  const [early, late] = [await ShardHarness.create(), await ShardHarness.create()];
+  const keys = Array.from({ length: 900 }, (_, at) => key(`k${at}`));
+  // The cache learns that a key is missing.
+  assert.equal(early.machine.get(bytes("k0")), null);
+  early.run(stage(1, "closed"), stage(1, "loading"), load(1, keys.slice(0, 600)));
+  await early.persist();
+  await early.sendSnapshot(late);
+  for (const shard of [early, late]) {
+    const result = shard.run(load(1, [...keys, key("k899")]));
+    assert.deepEqual(result, { ...none, written: 300, unchanged: 601 });
+    shard.run(stage(1, "open"));
+    assert.equal(shard.machine.get(bytes("k0"))?.version, 7);
+    assert.equal(await shard.machine.recomputeDigest(), shard.machine.digest);
+  }
+});
+
 test("watchers get no change of a loading shard, and cannot resume from before its opening", async () => {
   const shard = await ShardHarness.create();
   shard.run(stage(1, "loading"), load(1, [key("a")]));

@@ -29,7 +29,7 @@ export interface Pass {
 /** Limits of one request, and the number of requests in flight. */
 const requestBytesMax = 256 * 1024;
 const requestRecordsMax = 4000;
-const requestsMax = 4;
+const requestsMax = 8;
 /** Time that a node gets for a request, in addition to the usual limit. */
 const workMs = 8000;
 
