@@ -173,12 +173,8 @@ export class Node {
     const tracing = await startTracing({
       nodeId: config.nodeId,
       version,
-      onResult: (result, spans, error) => {
-        metrics.instruments.traceSpans.inc({ result }, spans);
-        if (error !== null) {
-          log.warn({ spans, error }, "spans could not be exported");
-        }
-      },
+      warn: (message) => log.warn({}, message),
+      onResult: (result, spans) => metrics.instruments.traceSpans.inc({ result }, spans),
     });
     const node = new Node({
       config: fitted,

@@ -1,11 +1,12 @@
 import {
+  diag,
+  DiagLogLevel,
   SpanKind,
   SpanStatusCode,
   TraceFlags,
   type HrTime,
   type SpanContext,
 } from "@opentelemetry/api";
-import { OTLPTraceExporter } from "@opentelemetry/exporter-trace-otlp-http";
 import {
   defaultResource,
   detectResources,
@@ -13,23 +14,54 @@ import {
   resourceFromAttributes,
   type Resource,
 } from "@opentelemetry/resources";
-import { BatchSpanProcessor, type ReadableSpan, type SpanExporter } from "@opentelemetry/sdk-trace";
+import {
+  BatchSpanProcessor,
+  ConsoleSpanExporter,
+  type ReadableSpan,
+  type SpanExporter,
+} from "@opentelemetry/sdk-trace";
+import type { TracingSettings } from "./tracing-settings.ts";
 import type { FinishedSpan } from "./tracing.ts";
 
 /**
- * Sends finished spans to an OpenTelemetry collector over OTLP/HTTP. No other file imports the
+ * Sends finished spans to an OpenTelemetry collector over OTLP. No other file imports the
  * OpenTelemetry SDK, whose import takes 100 ms and 60 MB of memory. So `tracing-start.ts` imports
  * this file only when a collector is configured.
  *
- * The SDK batches, queues and retries, and reads the standard environment variables
- * (OTEL_EXPORTER_OTLP_*, OTEL_BSP_*, OTEL_SERVICE_NAME, OTEL_RESOURCE_ATTRIBUTES). The spans come
- * from Flotilla's own `Tracer`, which creates no objects for requests that are not sampled.
+ * The SDK batches, queues and retries, and reads OTEL_EXPORTER_OTLP_* (except the protocol),
+ * OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES. The spans come from Flotilla's own `Tracer`,
+ * which creates no spans for requests that are not sampled.
  */
 export class OtlpExporter {
-  readonly #processor: BatchSpanProcessor;
+  readonly #settings: TracingSettings;
+  readonly #processors: readonly BatchSpanProcessor[];
   readonly #resource: Resource;
 
-  constructor(options: OtlpExporterOptions) {
+  /** Loads and starts the exporters that the settings name. */
+  static async open(
+    settings: TracingSettings,
+    options: OtlpExporterOptions,
+  ): Promise<OtlpExporter> {
+    // The SDK reports invalid variables to this logger. It would repeat later failures.
+    const warn = (message: string): void => options.warn(`OpenTelemetry: ${message}`);
+    diag.setLogger(
+      { error: warn, warn, info: warn, debug: warn, verbose: warn },
+      DiagLogLevel.WARN,
+    );
+    try {
+      const exporters = await Promise.all(settings.exporters.map(exporterOf));
+      return new OtlpExporter(exporters, settings, options);
+    } finally {
+      diag.disable();
+    }
+  }
+
+  private constructor(
+    exporters: readonly SpanExporter[],
+    settings: TracingSettings,
+    options: OtlpExporterOptions,
+  ) {
+    this.#settings = settings;
     this.#resource = defaultResource()
       .merge(
         resourceFromAttributes({
@@ -39,31 +71,55 @@ export class OtlpExporter {
         }),
       )
       .merge(detectResources({ detectors: [envDetector] }));
-    const exporter = new CountingExporter(new OTLPTraceExporter(), options.onResult);
-    this.#processor = new BatchSpanProcessor({ exporter });
+    const { maxQueueSize, maxExportBatchSize } = settings.batches;
+    this.#processors = exporters.map(
+      (exporter) =>
+        new BatchSpanProcessor({
+          ...settings.batches,
+          maxExportBatchSize: Math.min(maxExportBatchSize, maxQueueSize),
+          exporter: new CountingExporter(exporter, options),
+        }),
+    );
   }
 
   /**
    * Queues a span. If the queue is full because the collector is too slow, the SDK drops the span.
    */
   export(span: FinishedSpan): void {
-    this.#processor.onEnd(readable(span, this.#resource));
+    const converted = readable(span, this.#resource, this.#settings);
+    for (const processor of this.#processors) {
+      processor.onEnd(converted);
+    }
   }
 
   /**
    * Sends the queued spans and stops the exporter. Never rejects: `onResult` receives the failures.
    */
   async stop(): Promise<void> {
-    await this.#processor.shutdown().catch(() => undefined);
+    await Promise.allSettled(this.#processors.map((processor) => processor.shutdown()));
   }
 }
 
-/** The identity of the node, and a callback for the results. */
+async function exporterOf(name: TracingSettings["exporters"][number]): Promise<SpanExporter> {
+  switch (name) {
+    case "console":
+      return new ConsoleSpanExporter();
+    case "grpc":
+      return new (await import("@opentelemetry/exporter-trace-otlp-grpc")).OTLPTraceExporter();
+    case "http/protobuf":
+      return new (await import("@opentelemetry/exporter-trace-otlp-proto")).OTLPTraceExporter();
+    case "http/json":
+      return new (await import("@opentelemetry/exporter-trace-otlp-http")).OTLPTraceExporter();
+  }
+}
+
+/** The identity of the node, and callbacks for warnings and results. */
 export interface OtlpExporterOptions {
   readonly nodeId: string;
   readonly version: string;
+  readonly warn: (message: string) => void;
   /** Called with the result of each batch of spans. */
-  readonly onResult: (result: SpanFate, spans: number, error: Error | null) => void;
+  readonly onResult: (result: SpanFate, spans: number) => void;
 }
 
 /**
@@ -74,11 +130,12 @@ export type SpanFate = "exported" | "failed";
 
 class CountingExporter implements SpanExporter {
   readonly #exporter: SpanExporter;
-  readonly #onResult: OtlpExporterOptions["onResult"];
+  readonly #options: OtlpExporterOptions;
+  #isFailing = false;
 
-  constructor(exporter: SpanExporter, onResult: OtlpExporterOptions["onResult"]) {
+  constructor(exporter: SpanExporter, options: OtlpExporterOptions) {
     this.#exporter = exporter;
-    this.#onResult = onResult;
+    this.#options = options;
   }
 
   export(...[spans, done]: Parameters<SpanExporter["export"]>): void {
@@ -86,7 +143,11 @@ class CountingExporter implements SpanExporter {
       // 0 is `ExportResultCode.SUCCESS`. Flotilla does not depend on the package that exports this
       // enum.
       const fate = result.code === 0 ? "exported" : "failed";
-      this.#onResult(fate, spans.length, result.error ?? null);
+      this.#options.onResult(fate, spans.length);
+      if (fate === "failed" && !this.#isFailing) {
+        this.#options.warn(`spans could not be exported: ${String(result.error)}`);
+      }
+      this.#isFailing = fate === "failed";
       done(result);
     });
   }
@@ -106,7 +167,15 @@ const kinds = {
   client: SpanKind.CLIENT,
 } as const;
 
-function readable(span: FinishedSpan, resource: Resource): ReadableSpan {
+function readable(
+  span: FinishedSpan,
+  resource: Resource,
+  { attributesMax, attributeLengthMax }: TracingSettings,
+): ReadableSpan {
+  const attributes = Object.entries(span.attributes).map(
+    ([name, value]) =>
+      [name, typeof value === "string" ? value.slice(0, attributeLengthMax) : value] as const,
+  );
   const context = (spanId: string): SpanContext => ({
     traceId: span.traceId,
     spanId,
@@ -124,13 +193,13 @@ function readable(span: FinishedSpan, resource: Resource): ReadableSpan {
       span.error === null
         ? { code: SpanStatusCode.UNSET }
         : { code: SpanStatusCode.ERROR, message: span.error },
-    attributes: span.attributes,
+    attributes: Object.fromEntries(attributes.slice(0, attributesMax)),
     links: [],
     events: [],
     ended: true,
     resource,
     instrumentationScope: { name: "flotilla" },
-    droppedAttributesCount: 0,
+    droppedAttributesCount: Math.max(0, attributes.length - attributesMax),
     droppedEventsCount: 0,
     droppedLinksCount: 0,
   };

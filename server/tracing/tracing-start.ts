@@ -1,3 +1,4 @@
+import { readTracingSettings } from "./tracing-settings.ts";
 import { Tracer } from "./tracing.ts";
 
 /** The tracer of a node, and a function that stops it. */
@@ -7,51 +8,45 @@ export interface Tracing {
   stop(): Promise<void>;
 }
 
-/** The identity of the node, and a callback for the results of exports. */
+/** The identity of the node, and callbacks for warnings and the results of exports. */
 export interface TracingOptions {
   readonly nodeId: string;
   readonly version: string;
-  readonly onResult: (result: "exported" | "failed", spans: number, error: Error | null) => void;
+  /** Called for each variable that is ignored, and when exports begin to fail. */
+  readonly warn: (message: string) => void;
+  readonly onResult: (result: "exported" | "failed", spans: number) => void;
 }
 
 /**
- * Starts tracing if the environment configures a collector, with OTEL_EXPORTER_OTLP_ENDPOINT or
- * OTEL_EXPORTER_OTLP_TRACES_ENDPOINT. Otherwise returns null without importing OpenTelemetry.
- * Throws if the OpenTelemetry packages are not installed.
+ * Starts tracing if the environment names a collector or an exporter. Otherwise returns null
+ * without importing OpenTelemetry. Throws only if the OpenTelemetry packages are not installed.
  */
 export async function startTracing(options: TracingOptions): Promise<Tracing | null> {
-  // These variables are not part of `server/config/config.ts`, because OpenTelemetry defines them
-  // and its SDK reads them.
-  const endpoints = ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"];
-  if (endpoints.every((name) => (process.env[name] ?? "") === "")) {
+  // These variables are not part of `server/config/config.ts`, because OpenTelemetry defines them,
+  // and an invalid one must not stop the node.
+  const settings = readTracingSettings(process.env, options.warn);
+  if (settings === null) {
     return null;
   }
   const { OtlpExporter } = await import("./otlp-exporter.ts").catch((cause: unknown) => {
     throw new Error(
-      "OTEL_EXPORTER_OTLP_ENDPOINT is set but the OpenTelemetry packages are missing: install Flotilla again",
+      "tracing is configured but the OpenTelemetry packages are missing: install Flotilla again",
       { cause },
     );
   });
-  const exporter = new OtlpExporter(options);
+  const exporter = await OtlpExporter.open(settings, options).catch((error: unknown) => {
+    options.warn(`tracing is off, because its exporter cannot start: ${String(error)}`);
+    return null;
+  });
+  if (exporter === null) {
+    return null;
+  }
   const tracer = new Tracer({
     export: (span) => exporter.export(span),
-    sampleRatio: sampleRatio(process.env["OTEL_TRACES_SAMPLER_ARG"] ?? ""),
+    sampleRatio: settings.sampleRatio,
+    ignoresParent: settings.ignoresParent,
     random: Math.random,
     now: () => performance.timeOrigin + performance.now(),
   });
   return { tracer, stop: () => exporter.stop() };
-}
-
-/**
- * Returns the fraction of requests to trace among those without a traceparent header. The default
- * is 1, as in the OpenTelemetry standard.
- */
-function sampleRatio(written: string): number {
-  const ratio = written === "" ? 1 : Number(written);
-  if (!(ratio >= 0 && ratio <= 1)) {
-    throw new Error(
-      `OTEL_TRACES_SAMPLER_ARG is ${JSON.stringify(written)}; it must be a number from 0 to 1`,
-    );
-  }
-  return ratio;
 }

@@ -25,12 +25,18 @@ export interface FinishedSpan {
   readonly error: string | null;
 }
 
+/** Decides which traces are recorded. */
+export interface Sampling {
+  /** Fraction of the traces to record, among those for which no caller decides. */
+  readonly sampleRatio: number;
+  /** Whether the fraction also applies to requests with a traceparent header. */
+  readonly ignoresParent: boolean;
+}
+
 /** The settings and dependencies of a tracer. */
-export interface TracerOptions {
+export interface TracerOptions extends Sampling {
   /** Receives finished spans. Must not block. */
   readonly export: (span: FinishedSpan) => void;
-  /** Fraction of requests to trace among those without a traceparent header. */
-  readonly sampleRatio: number;
   /** Returns a random number from 0 (inclusive) to 1 (exclusive). */
   readonly random: () => number;
   /** Returns the milliseconds since 1970, with fractions. */
@@ -51,18 +57,21 @@ export class Tracer {
 
   /**
    * Starts the first span for a request of a client. If the client sent a valid `traceparent`, the
-   * span belongs to that trace, and the client decides about sampling. Otherwise the span starts a
-   * new trace, for a random sample of requests.
+   * span belongs to that trace. Otherwise the span starts a new trace.
    */
   beginRequest(name: string, traceparent: string): Span | null {
-    if (parseTraceparent(traceparent) !== null) {
+    const { random, sampleRatio, ignoresParent } = this.#options;
+    const parent = parseTraceparent(traceparent);
+    if (parent !== null && !ignoresParent) {
       return this.begin(name, "server", traceparent);
     }
-    const { random, sampleRatio } = this.#options;
-    if (random() >= sampleRatio) {
+    if (sampleRatio === 0) {
       return null;
     }
-    return this.#span(name, "server", randomId(32, random), null);
+    const traceId = parent?.traceId ?? randomId(32, random);
+    return this.#isInSample(traceId)
+      ? this.#span(name, "server", traceId, parent?.spanId ?? null)
+      : null;
   }
 
   /**
@@ -74,7 +83,16 @@ export class Tracer {
     if (context === null || !context.isSampled) {
       return null;
     }
+    // The header of a client is passed on even if its request is not traced.
+    if (this.#options.ignoresParent && !this.#isInSample(context.traceId)) {
+      return null;
+    }
     return this.#span(name, kind, context.traceId, context.spanId);
+  }
+
+  /** Decides by the random end of the id, so that all nodes decide alike. */
+  #isInSample(traceId: string): boolean {
+    return Number.parseInt(traceId.slice(-13), 16) / 2 ** 52 < this.#options.sampleRatio;
   }
 
   #span(name: string, kind: SpanKind, traceId: string, parentSpanId: string | null): Span {

@@ -21,6 +21,7 @@ function tracerThatCollects(sampleRatio: number): { tracer: Tracer; spans: Finis
   const tracer = new Tracer({
     export: (span) => spans.push(span),
     sampleRatio,
+    ignoresParent: false,
     random: Math.random,
     now: () => (nowMs += 1),
   });
