@@ -36,7 +36,9 @@ const MiB = 1024 * 1024;
 export function spaceLimits(sizeBytes: number): SpaceLimits {
   const writeBufferBytes = Math.min(16 * MiB, Math.max(MiB, Math.floor(sizeBytes / 64)));
   // Usually, LevelDB merges at most 4 files of the size of its buffer with 10 MiB of older data.
-  const reserveBytes = Math.min(4 * writeBufferBytes + 12 * MiB, Math.floor(sizeBytes / 4));
+  // A file has at least one whole turn, which can be larger than a small buffer.
+  const fileBytes = Math.max(writeBufferBytes, 3 * MiB);
+  const reserveBytes = Math.min(4 * fileBytes + 12 * MiB, Math.floor((3 / 8) * sizeBytes));
   // After many fast writes, LevelDB merges up to 12 such files, and deletes them only after the
   // merge.
   const compactionBytes = Math.min(12 * writeBufferBytes + 12 * MiB, (3 / 8) * sizeBytes);
@@ -114,6 +116,9 @@ export class DiskSpace {
       this.#state = "low";
     } else {
       this.#state = "ok";
+    }
+    // A compaction may have used the reserve only for a moment, on a disk that stays nearly full.
+    if (this.#state !== "full" && usableBytes >= lowBytes / 2) {
       await this.#makeReserve(freeBytes);
     }
     return size;

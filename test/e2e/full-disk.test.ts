@@ -1,11 +1,12 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { execFile } from "node:child_process";
-import { mkdtemp, rm, statfs, writeFile } from "node:fs/promises";
+import { mkdtemp, rm, stat, statfs, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
+import { spaceLimits } from "../../storage/directory/disk-space.ts";
 import { Client, documentOf } from "../support/client.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
@@ -13,7 +14,8 @@ import { eventually } from "../support/eventually.ts";
 const run = promisify(execFile);
 const valueBytes = 64 * 1024;
 const writesMax = 4000;
-const clients = 16;
+/** So many that turns are larger than the write buffer, at any speed of the machine. */
+const clients = 32;
 
 /** Mounts a file system of 64 MiB. */
 async function mountSmall(directory: string): Promise<void> {
@@ -79,6 +81,10 @@ test("a node whose disk is filled by writes keeps its promises and recovers", as
   context.diagnostic(`${stored.length} values of ${valueBytes} bytes fit`);
   await checkAll(stored);
 
+  await eventually("a compaction has returned the space of the reserve", 60_000, async () => {
+    const reserve = await stat(join(directory, "n1", "reserve")).catch(() => null);
+    return reserve?.size === spaceLimits(64 * 1024 * 1024).reserveBytes ? true : null;
+  });
   await cluster.kill("n1");
   const { bavail, bsize } = await statfs(directory);
   const filler = join(directory, "filler");

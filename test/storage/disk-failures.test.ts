@@ -164,6 +164,24 @@ test("a full disk stays full when the reserve is deleted, until there is room fo
   assert.equal((await stat(join(mount, "reserve"))).size, reserveBytes);
 });
 
+test("a reserve that a compaction has used returns while the disk is still nearly full", async (context) => {
+  const mount = await mountTmpfs(context, "size=64m");
+  if (mount === null) {
+    return;
+  }
+  const MiB = 1024 * 1024;
+  const space = await DiskSpace.open(mount);
+  const tables = join(mount, "tables");
+  await writeFile(tables, Buffer.alloc((await space.look()).freeBytes - MiB));
+  await space.look();
+  await assert.rejects(stat(join(mount, "reserve")), { code: "ENOENT" });
+
+  await truncate(tables, 24 * MiB);
+  await space.look();
+  assert.equal(space.state, "low");
+  assert.equal((await stat(join(mount, "reserve"))).size, space.limits.reserveBytes);
+});
+
 test("a nearly full disk with the smaller reserve of an earlier release can be compacted", async (context) => {
   const mount = await mountTmpfs(context, "size=1g");
   if (mount === null) {
