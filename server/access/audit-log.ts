@@ -4,6 +4,7 @@ import type { ErrorCode } from "../api/errors.ts";
 import type { Principal } from "../api/principal.ts";
 import type { Timer, Timers } from "../runtime/timers.ts";
 import type { AuditOutput } from "./audit-file.ts";
+import { NameTally } from "./name-tally.ts";
 import type { Target } from "./operation-keys.ts";
 
 /** One operation of a client. */
@@ -15,6 +16,8 @@ export interface AuditEntry {
   readonly outcome: "ok" | ErrorCode;
   /** Number of keys that a deletion by prefix has certainly deleted. */
   readonly deletedKeys?: number;
+  /** The content of a change of users or roles, as JSON. It must not contain secrets. */
+  readonly change?: object | undefined;
   /** IP address from which the request came. */
   readonly client: string;
   readonly requestId: string;
@@ -31,27 +34,42 @@ export interface AuditLogOptions {
   readonly timers: Timers;
 }
 
-/**
- * Maximum number of denials that are written for each client in a second. Further denials are only
- * counted.
- */
+/** Maximum number of denials in a second that get a line each, for one user at one address. */
 const denialsMax = 10;
+/**
+ * Maximum number of pairs of user and address in a second. Beyond it, each user has one summary for
+ * all further addresses. A cluster has a limited number of users.
+ */
+const sourcesMax = 100;
 /**
  * Maximum number of targets that are written for one operation. A transaction can have thousands.
  */
 const targetsMax = 20;
 
+/** The denials of one user at one address in the current second. */
+interface Source {
+  readonly user: string | null;
+  /** The name of the client (see `clientOf`), or null for several clients. */
+  readonly client: string | null;
+  written: number;
+  /** The other members describe the denials that got no line. */
+  omitted: number;
+  readonly operations: Record<string, number>;
+  readonly outcomes: Record<string, number>;
+  readonly names: NameTally;
+}
+
 /**
  * Records who did what, as one JSON object per line.
  *
  * A client that sends many requests without rights must not fill the disk. So only its first
- * denials in a second are written, followed by the number of the others.
+ * denials in a second get a line each, followed by a summary of the others.
  */
 export class AuditLog {
   readonly hasData: boolean;
   readonly #options: AuditLogOptions;
-  /** The number of denials since `#timer` was set, by the name of the client; see `clientOf`. */
-  readonly #denials = new Map<string, number>();
+  /** The denials since `#timer` was set. */
+  readonly #sources = new Map<string, Source>();
   #timer: Timer | null = null;
 
   constructor(options: AuditLogOptions) {
@@ -64,18 +82,28 @@ export class AuditLog {
     this.#write(lineOf(entry));
   }
 
-  /** Counts and records an operation that was denied. */
+  /** Counts and records an operation that was denied because of its first target. */
   denied(entry: AuditEntry & { readonly outcome: ErrorCode }): void {
     this.#options.onDenied(entry.outcome);
     if (this.#options.output === null) {
       return;
     }
-    const client = clientOf({ remoteAddress: entry.client });
-    const count = (this.#denials.get(client) ?? 0) + 1;
-    this.#denials.set(client, count);
     this.#timer ??= this.#options.timers.after(1000, () => this.#summarise());
-    if (count <= denialsMax) {
+    const { principal, operation, outcome, targets } = entry;
+    const source = this.#sourceOf(
+      principal?.user ?? null,
+      clientOf({ remoteAddress: entry.client }),
+    );
+    if (source.client !== null && source.written < denialsMax) {
+      source.written += 1;
       this.#write(lineOf(entry));
+      return;
+    }
+    source.omitted += 1;
+    source.operations[operation] = (source.operations[operation] ?? 0) + 1;
+    source.outcomes[outcome] = (source.outcomes[outcome] ?? 0) + 1;
+    if (targets[0] !== undefined) {
+      source.names.add(targets[0]);
     }
   }
 
@@ -86,14 +114,30 @@ export class AuditLog {
     await this.#options.output?.flush();
   }
 
+  #sourceOf(user: string | null, client: string | null): Source {
+    const name = JSON.stringify([user, client]);
+    const known = this.#sources.get(name);
+    if (known !== undefined) {
+      return known;
+    }
+    if (client !== null && this.#sources.size >= sourcesMax) {
+      return this.#sourceOf(user, null);
+    }
+    const names = new NameTally();
+    const source = { user, client, written: 0, omitted: 0, operations: {}, outcomes: {}, names };
+    this.#sources.set(name, source);
+    return source;
+  }
+
   #summarise(): void {
     this.#timer = null;
-    for (const [client, count] of this.#denials) {
-      if (count > denialsMax) {
-        this.#write({ client, omitted_denials: count - denialsMax });
+    for (const { user, client, omitted, operations, outcomes, names } of this.#sources.values()) {
+      if (omitted > 0) {
+        const on = names.counts().map((each) => ({ ...jsonTarget(each), denials: each.count }));
+        this.#write({ user, client, omitted_denials: omitted, operations, outcomes, on });
       }
     }
-    this.#denials.clear();
+    this.#sources.clear();
   }
 
   #write(line: object): void {
@@ -103,7 +147,7 @@ export class AuditLog {
 }
 
 function lineOf(entry: AuditEntry) {
-  const { principal, operation, targets, outcome, deletedKeys, client, requestId } = entry;
+  const { principal, operation, targets, outcome, deletedKeys, change, client, requestId } = entry;
   const omitted = targets.length - targetsMax;
   return {
     user: principal?.user ?? null,
@@ -112,6 +156,7 @@ function lineOf(entry: AuditEntry) {
     operation,
     on: targets.slice(0, targetsMax).map(jsonTarget),
     ...(omitted > 0 ? { omitted_targets: omitted } : {}),
+    ...(change === undefined ? {} : { change }),
     outcome,
     ...(deletedKeys === undefined ? {} : { deleted_keys: deletedKeys }),
     client,
@@ -120,7 +165,7 @@ function lineOf(entry: AuditEntry) {
 }
 
 /** Converts a target to JSON: to text if it is UTF-8, otherwise to base64url. */
-function jsonTarget({ type, name }: Target): object {
+function jsonTarget({ type, name }: { readonly type: string; readonly name: Uint8Array }): object {
   const bytes = Buffer.from(name.buffer, name.byteOffset, name.byteLength);
   return isUtf8(bytes)
     ? { [type]: bytes.toString() }

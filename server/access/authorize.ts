@@ -1,6 +1,6 @@
 import { Buffer } from "node:buffer";
 import type { Permission } from "../../storage/commands/access.ts";
-import { type Need, needsOf } from "../../storage/commands/command-table.ts";
+import { fencesOf, type Need, needsOf } from "../../storage/commands/command-table.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import type { Query } from "../../storage/commands/queries.ts";
 import { endOfPrefix, startsWith } from "../../storage/disk/key-ranges.ts";
@@ -28,8 +28,23 @@ export function authorize(principal: Principal, operation: Command | Query): Den
     case "locks":
       return lacks(principal, "lock", operation.prefix);
     default:
-      return first(needsOf(operation), ({ permission, on }) => lacks(principal, permission, on));
+      return (
+        first(needsOf(operation), ({ permission, on }) => lacks(principal, permission, on)) ??
+        first(fencesOf(operation), ({ lock }) => lacksFence(principal, lock))
+      );
   }
+}
+
+/**
+ * Returns null if the client may use a lock as a fence, which tells whether a token is right. The
+ * holder may pass its token to a process without `lock`, so `read` or `write` suffices, too.
+ */
+function lacksFence(principal: Principal, lock: Uint8Array): Denial | null {
+  return (
+    lacks(principal, "write", lock) &&
+    lacks(principal, "read", lock) &&
+    lacks(principal, "lock", lock)
+  );
 }
 
 /**

@@ -39,6 +39,15 @@ export function targetsOfWatch(filter: WatchFilter): readonly Target[] {
   );
 }
 
+/**
+ * Returns the targets of a denied operation, beginning with the name for which a permission is
+ * missing. That name may also be a fence or a TTL group.
+ */
+export function deniedFirst(targets: readonly Target[], denied: Uint8Array): readonly Target[] {
+  const first = targets.find(({ name }) => Buffer.compare(name, denied) === 0) ?? keyTarget(denied);
+  return [first, ...targets.filter((each) => each !== first)];
+}
+
 function keyTarget(name: Uint8Array): Target {
   return { type: "key", name };
 }

@@ -1,11 +1,5 @@
 import type { ShardId } from "../../cluster/types.ts";
-import { fencesOf } from "../../storage/commands/command-table.ts";
-import type {
-  Command,
-  CommandOutcome,
-  Fence,
-  IdempotencyKey,
-} from "../../storage/commands/commands.ts";
+import type { Command, CommandOutcome, IdempotencyKey } from "../../storage/commands/commands.ts";
 import type { Query, QueryResultOf } from "../../storage/commands/queries.ts";
 import { isRestoring, type RestoreMark } from "../../storage/commands/restore-commands.ts";
 import type { AccessControl } from "../access/access-control.ts";
@@ -19,7 +13,8 @@ import {
   noLongerValid,
   notSureYet,
 } from "../access/authorize.ts";
-import { type Target, targetsOf, targetsOfWatch } from "../access/operation-keys.ts";
+import { concealed } from "../access/concealment.ts";
+import { deniedFirst, type Target, targetsOf, targetsOfWatch } from "../access/operation-keys.ts";
 import { notStarted, ServiceError } from "../api/errors.ts";
 import type { Principal } from "../api/principal.ts";
 import { restoreIncomplete } from "../api/restores.ts";
@@ -80,7 +75,7 @@ type Operation<T> = (present: RequestContext) => Promise<T>;
  *   need a token.
  * - Idempotency keys are separate for each user. Otherwise a user could repeat a request of another
  *   user, and get its answer.
- * - Errors do not reveal the holder of a lock to a client that may not see it.
+ * - Answers and errors reveal nothing that the client may not see; see `concealed`.
  *
  * Operations on the cluster are not checked here, but by the rules of their routes.
  */
@@ -117,10 +112,7 @@ export class Guard {
         present,
         idempotency && { ...idempotency, key: keyOfUser(user, idempotency.key) },
       );
-      const fences = fencesOf(command);
-      return fences.length === 0
-        ? served
-        : served.then((outcome) => withoutHolder(present.principal, fences, outcome));
+      return concealed(present.principal, command, served);
     });
   }
 
@@ -243,10 +235,9 @@ export class Guard {
     }
     const error =
       principal === null || denial === null ? noLongerValid() : forbidden(principal, denial);
-    this.#options.audit.denied({
-      ...entryOf(rule, context),
-      outcome: error.code,
-    });
+    const entry = entryOf(rule, context);
+    const targets = denial === null ? entry.targets : deniedFirst(entry.targets, denial.on);
+    this.#options.audit.denied({ ...entry, targets, outcome: error.code });
     throw error;
   }
 
@@ -331,25 +322,6 @@ function entryOf({ name, targets }: Guarded, { principal, client, requestId }: R
  */
 function keyOfUser(user: string | null, key: string): string {
   return user === null ? key : `${user} ${key}`;
-}
-
-/**
- * Returns the outcome of a command with fences. If a fence has failed, the result contains the
- * holder of the lock. If the client has no right to see the holder, throws an error that does not
- * contain the holder.
- */
-function withoutHolder(
-  principal: Principal,
-  fences: readonly Fence[],
-  served: Served<CommandOutcome>,
-): Served<CommandOutcome> {
-  const maySee = ({ lock }: Fence): boolean =>
-    authorize(principal, { type: "lock", lock }) === null;
-  if (served.value.result.type === "lock_lost" && !fences.every(maySee)) {
-    const { shard } = served;
-    throw new ServiceError("lock_lost", "the lock is not held with this token", { shard });
-  }
-  return served;
 }
 
 /** Ends a watch with an error when the client has lost the right to it. */

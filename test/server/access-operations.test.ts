@@ -179,6 +179,69 @@ describe("with access control", () => {
     assert.ok(!refused.payload.includes("current"));
   });
 
+  test("a fence outside the prefixes is refused, whether its token is right or not", async () => {
+    const held = await post("root", "/v1/locks/{a}foreign", { owner: "root", ttl: "1h" });
+    access.grant("ann", [["{a}own", ...keyPermissions]]);
+    const put = [{ op: "put", key: "{a}own", value: "x" }];
+    for (const token of [held.json<{ token: string }>().token, "999999"]) {
+      const headers = { "flotilla-fence": `{a}foreign=${token}` };
+      for (const each of [
+        { method: "PUT", url: "/v1/kv/{a}own", payload: "x" },
+        { method: "DELETE", url: "/v1/kv/{a}own" },
+        { method: "POST", url: "/v1/kv/{a}own?op=touch&ttl=1h" },
+        { method: "POST", url: "/v1/txn", payload: { success: put } },
+        { method: "POST", url: "/v1/txn", payload: { success: [{ op: "get", key: "{a}own" }] } },
+        { method: "POST", url: "/v1/batch", payload: { operations: put } },
+      ] as const) {
+        const { payload } = await request("ann", { ...each, headers });
+        assert.match(payload, /"code":"forbidden"/, each.url);
+      }
+    }
+  });
+
+  test("an append tells the length only to a client that may read the key", async () => {
+    await request("root", { method: "PUT", url: "/v1/kv/{a}log", payload: "12345" });
+    const append = { op: "append", key: "{a}log", value: "" };
+    const never = [{ key: "{a}own", target: "version", op: "=", value: "999999" }];
+    for (const mayRead of [false, true]) {
+      access.grant("ann", [
+        ["{a}", "write"],
+        [mayRead ? "{a}" : "{a}own", "read"],
+      ]);
+      for (const { statusCode, payload } of [
+        await request("ann", { method: "POST", url: "/v1/kv/{a}log?op=append" }),
+        await post("ann", "/v1/txn", { success: [append] }),
+        await post("ann", "/v1/txn", { compare: never, failure: [append] }),
+        await post("ann", "/v1/batch", { operations: [append] }),
+      ]) {
+        assert.equal(statusCode, 200, payload);
+        assert.match(payload, /"version"/);
+        assert.equal(/"value_bytes":5/.test(payload), mayRead, payload);
+        assert.equal(/"value_bytes"|"length"/.test(payload), mayRead, payload);
+      }
+    }
+  });
+
+  test("a failing transaction does not tell whether its append would fit", async () => {
+    const value = "x".repeat(600_000);
+    await request("root", { method: "PUT", url: "/v1/kv/{a}log", payload: value });
+    await request("root", { method: "PUT", url: "/v1/kv/{a}own", payload: "no number" });
+    access.grant("ann", [
+      ["{a}", "write"],
+      ["{a}own", "read"],
+    ]);
+    const probe = async (user: string, value: string) => {
+      const success = [
+        { op: "append", key: "{a}log", value },
+        { op: "increment", key: "{a}own" },
+      ];
+      const { code, detail, limit_bytes } = (await post(user, "/v1/txn", { success })).json();
+      return { code, detail, limit_bytes };
+    };
+    assert.notDeepEqual(await probe("root", "x"), await probe("root", value));
+    assert.deepEqual(await probe("ann", "x"), await probe("ann", value));
+  });
+
   test("idempotency keys of two users are different", async () => {
     access.grant("ann", [["", ...keyPermissions]]);
     access.grant("bob", [["", ...keyPermissions]]);

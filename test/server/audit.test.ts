@@ -166,6 +166,67 @@ describe("the audit log", () => {
     assert.match(lines.at(-1) ?? "", /"client":"2001:db8:0:0::\/64","omitted_denials":40/);
   });
 
+  test("names users and keys in a flood of denials, in few lines", async () => {
+    const lines: string[] = [];
+    const output = { write: (line: string) => void lines.push(line), flush: async () => {} };
+    const audit = new AuditLog({ output, withData: false, onDenied: () => {}, timers });
+    const access = new MemoryAccess();
+    access.administrator("root");
+    const deny = (user: string, key: string, client = "10.0.0.1") => {
+      const principal = access.control.principalOf(access.tokenOf(user));
+      const targets = [{ type: "key", name: Buffer.from(key) }] as const;
+      const entry = { principal, operation: "get", targets, client, requestId: "r1" };
+      audit.denied({ ...entry, outcome: "forbidden" });
+    };
+    access.grant("ann", []);
+    access.grant("bob", []);
+    for (let count = 0; count < 1000; count++) {
+      deny("ann", count === 500 ? "payroll" : `orders/${String.fromCodePoint(0x4e00 + count)}`);
+    }
+    deny("bob", "shares the address");
+    for (let host = 0; host < 5000; host++) {
+      deny("bob", `${host}${"x".repeat(1000)}`, `10.1.${host >> 8}.${host % 256}`);
+    }
+    await audit.close();
+    assert.ok(lines.length < 150 && lines.every((line) => line.length < 8000));
+    assert.match(lines[10] ?? "", /"user":"bob".*shares the address/);
+    const [ann, bob] = lines.slice(-2).map((line) => JSON.parse(line));
+    assert.deepEqual(
+      [ann.user, ann.client, ann.omitted_denials, ann.operations, ann.outcomes],
+      ["ann", "10.0.0.1", 990, { get: 990 }, { forbidden: 990 }],
+    );
+    assert.deepEqual(ann.on.pop(), { key: "payroll", denials: 1 });
+    let denials = 0;
+    for (const each of ann.on) {
+      assert.match(each.key ?? each.prefix, /^orders\//);
+      denials += each.denials;
+    }
+    assert.equal(denials, 989);
+    assert.deepEqual([bob.user, bob.client, bob.omitted_denials], ["bob", null, 4902]);
+  });
+
+  test("names the denied key of a long transaction", async (context) => {
+    const { entries, request, access } = await start(context, false);
+    access.grant("ann", [["{a}own", "read"]]);
+    const keys = [...Array<string>(30).fill("{a}own"), "{a}other"];
+    const success = keys.map((key) => ({ op: "get", key }));
+    await request("ann", "POST", "/v1/txn", JSON.stringify({ success }));
+    assert.match(JSON.stringify(entries()), /"on":\[\{"key":"\{a\}other"/);
+  });
+
+  test("has the content of changes of roles, users and tokens", async (context) => {
+    const { entries, request } = await start(context, false);
+    const grants = [{ prefix: "cart/", permissions: ["read", "write"] }];
+    await request("root", "PUT", "/v1/roles/shop", JSON.stringify({ grants }));
+    await request("root", "PUT", "/v1/users/bob", '{"roles":["shop"]}');
+    const created = await request("root", "POST", "/v1/users/bob/tokens", '{"ttl":"1h"}');
+    const { id, expires_at } = created.json<{ id: string; expires_at: string }>();
+    assert.deepEqual(
+      entries().map(({ change }) => change),
+      [{ grants }, { roles: ["shop"] }, { token_id: id, expires_at }],
+    );
+  });
+
   test("has no secrets, and neither has the log of the node", async (context) => {
     const { access, lines, request, server } = await start(context, true);
     const created = await request("root", "POST", "/v1/users/ann/tokens", "{}");

@@ -4,6 +4,7 @@ import { test } from "node:test";
 import { queryObjects } from "node:v8";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import { EventLog } from "../../server/telemetry/event-log.ts";
+import { MemoryAccess } from "./memory-access.ts";
 import { startServer } from "./support.ts";
 
 const lost = (node: string) =>
@@ -82,4 +83,32 @@ test("a stream that has ended leaves no signals or promises behind", async (cont
   const before = await objectsAfterStreams();
   const added = (await objectsAfterStreams()) - before;
   assert.ok(added < streams / 2, `${added} more objects`);
+});
+
+test("the event of a deletion names its prefix only to users who may read it", async (context) => {
+  const access = new MemoryAccess();
+  const server = await startServer({}, { access: access.control });
+  context.after(() => server.close());
+  access.administrator("root");
+  access.grant("monitor", [["", "metrics"]]);
+  access.grant("ann", [
+    ["", "metrics"],
+    ["payroll/", "read"],
+  ]);
+  const deletion = { user: "root", prefix: Buffer.from("payroll/"), count: 1 };
+  server.events.add({ kind: "prefix_deleted", detail: "root has deleted payroll/", deletion });
+  const { url } = await server.listen();
+  for (const user of ["root", "ann", "monitor"]) {
+    const headers = { authorization: `Bearer ${access.tokenOf(user)}` };
+    const answer = await fetch(`${url}/v1/events`, { headers });
+    let text = "";
+    for await (const chunk of answer.body?.pipeThrough(new TextDecoderStream()) ?? []) {
+      text += chunk;
+      if (/prefix_deleted.*\n/.test(text)) {
+        break;
+      }
+    }
+    assert.match(text, /prefix_deleted/);
+    assert.equal(/payroll|root/.test(text), user !== "monitor", text);
+  }
 });

@@ -52,6 +52,7 @@ const userRoutes: Routes = (app, kit) => {
     async (request, reply) => {
       const { name } = request.params;
       const { roles } = request.body;
+      kit.gate.noteChange(request, { roles });
       const { created } = await change(kit, request, { type: "put_user", name, roles });
       sendJson(reply, request.exchange, created ? 201 : 200, jsonUser(userOf(kit, name)));
     },
@@ -75,12 +76,14 @@ const tokenRoutes: Routes = (app, kit) => {
       const expiresAtMs = ttl === undefined ? null : Date.now() + durationOf(ttl, "ttl");
       const { token, hash } = newToken();
       const user = request.params.name;
+      kit.gate.noteChange(request, { expires_at: timeOf(expiresAtMs) });
       const { tokenId } = await change(kit, request, {
         type: "create_token",
         user,
         hash,
         expiresAtMs,
       });
+      kit.gate.noteChange(request, { token_id: String(tokenId) });
       sendJson(reply, request.exchange, 201, {
         id: String(tokenId),
         token,
@@ -112,6 +115,7 @@ const roleRoutes: Routes = (app, kit) => {
     { schema: { body: roleBody }, config: admin(accessDocs.putRole) },
     async (request, reply) => {
       const { name } = request.params;
+      kit.gate.noteChange(request, { grants: request.body.grants });
       const grants = request.body.grants.map((grant) => ({
         prefix: Buffer.from(grant.prefix),
         permissions: grant.permissions,

@@ -81,7 +81,9 @@ export function jsonUpdate(
   { created, version, value }: { created: boolean; version: number; value: Uint8Array },
 ): object {
   const text = asBuffer(value).toString("latin1");
-  const now = type === "increment" ? { value: text } : { value_bytes: Number(text) };
+  // The length is empty for a client that may not read the key.
+  const length = text === "" ? {} : { value_bytes: Number(text) };
+  const now = type === "increment" ? { value: text } : length;
   return { created, version: String(version), ...now };
 }
 

@@ -28,6 +28,7 @@ export class Gate {
   readonly #access: AccessControl;
   readonly #passes: Passes;
   readonly #audit: AuditLog;
+  readonly #changes = new WeakMap<FastifyRequest, object>();
   /** The next question to the meta shard. All requests with unknown tokens wait for it. */
   #question: Promise<unknown> | null = null;
   /** Resolves when the next question may begin. */
@@ -103,6 +104,11 @@ export class Gate {
     }
   }
 
+  /** Adds JSON to the line that the audit log writes about a request of an administrator. */
+  noteChange(request: FastifyRequest, change: object): void {
+    this.#changes.set(request, { ...this.#changes.get(request), ...change });
+  }
+
   /** Begins the pass of a stream. The pass ends when the route's rule refuses the client. */
   pass(request: FastifyRequest): Pass {
     const rule = request.routeOptions.config.access;
@@ -139,7 +145,13 @@ export class Gate {
   #recordAnswer(request: FastifyRequest, principal: Principal): void {
     const entry = entryOf(request, principal);
     const { exchange } = request;
-    exchange.afterAnswer(() => this.#audit.record({ ...entry, outcome: exchange.outcome }));
+    exchange.afterAnswer(() =>
+      this.#audit.record({
+        ...entry,
+        change: this.#changes.get(request),
+        outcome: exchange.outcome,
+      }),
+    );
   }
 
   async #askMetaShard(): Promise<void> {

@@ -179,10 +179,12 @@ export async function append(kit: RouteKit, write: Write<"append">): Promise<voi
   });
   const { result } = served.value;
   const { value: bytes } = jsonValue(result.value);
+  // The length is empty for a client that may not read the key.
+  const length = bytes === "" ? "" : `,"value_bytes":${bytes}${oldLength(request, bytes)}`;
   sendChange(request, reply, served, {
     status: result.created ? 201 : 200,
     etag: result.revision,
-    body: `{${changeMembers(result)},"value_bytes":${bytes}${oldLength(request, bytes)}}\n`,
+    body: `{${changeMembers(result)}${length}}\n`,
   });
 }
 

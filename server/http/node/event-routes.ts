@@ -1,5 +1,7 @@
 import { isUtf8 } from "node:buffer";
 import Type from "typebox";
+import { authorize, authorizeCluster } from "../../access/authorize.ts";
+import type { Principal } from "../../api/principal.ts";
 import type { RecordedEvent } from "../../api/events.ts";
 import type { NodeInsight } from "../../telemetry/insight.ts";
 import { splitTarget } from "../forms/percent.ts";
@@ -31,13 +33,25 @@ export function eventRoutes(insight: NodeInsight): Routes {
         const resume = typeof header === "string" && header !== "" ? header : after;
         const send = async (stream: EventStream, signal: AbortSignal): Promise<void> => {
           for await (const event of insight.events(resume, signal)) {
-            await stream.send("message", event.id, JSON.stringify(jsonEvent(event)));
+            const shown = visibleTo(kit.access.renewed(request.exchange.principal), event);
+            await stream.send("message", event.id, JSON.stringify(jsonEvent(shown)));
           }
         };
         await sendLiveEvents({ kit, request, reply, timeoutMs: timeout, send });
       },
     );
   };
+}
+
+/** Removes the user and the prefix from the event of a deletion if the client may not see them. */
+function visibleTo(principal: Principal | null, event: RecordedEvent): RecordedEvent {
+  const { deletion, ...rest } = event;
+  const isVisible =
+    deletion === undefined ||
+    (principal !== null &&
+      (authorizeCluster(principal, "admin") === null ||
+        authorize(principal, { type: "get", key: deletion.prefix }) === null));
+  return isVisible ? event : { ...rest, detail: "a client has deleted keys by prefix" };
 }
 
 function jsonEvent({ kind, at, detail, nodeId, shard, durationMs, deletion }: RecordedEvent) {
@@ -65,7 +79,7 @@ const eventDocs: RouteDocs = {
   summary: "Watch what happens in the cluster, as server-sent events",
   example: { timeout: "1s" },
   description:
-    "First the latest events that this node has seen since its start, then each new one: nodes that are lost or connected, new leaders and for how long their shards had none. The data is JSON with `kind`, `at`, `detail` (a sentence) and, where they apply, `node_id`, `shard` and `duration_ms`. A deletion by prefix through this node has `user`, `prefix` (or `prefix64`) and `deleted_keys`.",
+    "First the latest events that this node has seen since its start, then each new one: nodes that are lost or connected, new leaders and for how long their shards had none. The data is JSON with `kind`, `at`, `detail` (a sentence) and, where they apply, `node_id`, `shard` and `duration_ms`. A deletion by prefix through this node has `user`, `prefix` (or `prefix64`) and `deleted_keys`, for administrators and for clients that may read the prefix.",
   tags: ["cluster"],
   query: form,
   headers: { "Last-Event-ID": "Continue after this event." },
