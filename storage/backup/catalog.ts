@@ -1,3 +1,4 @@
+import { basename, dirname } from "node:path";
 import { BackupError, damaged, hasCode } from "./failure.ts";
 import {
   dataFileName,
@@ -18,6 +19,9 @@ export interface ListedBackup {
   /** Has the code `missing` if the backup is still being written, or was interrupted. */
   readonly problem: BackupError | null;
 }
+
+/** Number of folders in which `explainMissing` looks for a backup to suggest. */
+const hintFoldersMax = 20;
 
 /** Returns whether this is the name of a file that a writer stores before the manifest. */
 export function isLeftover(name: string): boolean {
@@ -40,15 +44,28 @@ export async function readManifest(
       chunks.push(chunk);
     }
   } catch (error) {
-    throw hasCode(error, "missing")
-      ? new BackupError("missing", await explainMissing(target, signal))
+    const isBelowFile =
+      ((error as Error).cause as NodeJS.ErrnoException | undefined)?.code === "ENOTDIR";
+    throw hasCode(error, "missing") || isBelowFile
+      ? new BackupError("missing", await explainMissing(target, isBelowFile, signal))
       : error;
   }
   const content = Buffer.concat(chunks);
   return { manifest: decodeManifest(path, content), content };
 }
 
-async function explainMissing(target: Target, signal?: AbortSignal): Promise<string> {
+async function explainMissing(
+  target: Target,
+  isBelowFile: boolean,
+  signal?: AbortSignal,
+): Promise<string> {
+  const file = basename(target.name);
+  if (file === manifestFile || isLeftover(file)) {
+    return `${target.name} is a file of a backup: name its folder, ${dirname(target.name)}`;
+  }
+  if (isBelowFile) {
+    return `${target.name} is a file, but a backup is a folder. For an export, use \`flotilla import\``;
+  }
   const listing = await target.list(signal);
   if (listing === null) {
     return `there is no backup at ${target.name}: it does not exist`;
@@ -57,12 +74,18 @@ async function explainMissing(target: Target, signal?: AbortSignal): Promise<str
   if (listing.files.some(isLeftover)) {
     return `${missing}: the backup is incomplete. It was interrupted, or is still being written`;
   }
-  const last = listing.folders.toSorted().at(-1);
-  const hint =
-    last === undefined
-      ? ""
-      : `. If its folders are backups, name one, such as ${pathOf(target, last)}`;
-  return `${missing}: ${target.name} is not a backup${hint}`;
+  const refusal = `${missing}: ${target.name} is not a backup`;
+  // The last folder of a schedule may be an attempt that is running or has failed.
+  for (const folder of listing.folders.toSorted().slice(-hintFoldersMax).reverse()) {
+    const inner = await target
+      .below(folder)
+      .list(signal)
+      .catch(() => null);
+    if (inner?.files.includes(manifestFile) === true) {
+      return `${refusal}. If its folders are backups, name one, such as ${pathOf(target, folder)}`;
+    }
+  }
+  return refusal;
 }
 
 /**

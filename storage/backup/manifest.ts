@@ -70,10 +70,13 @@ function lastLines(signed: Buffer): Buffer {
 
 const lastLinesBytes = lastLines(Buffer.alloc(0)).length;
 
+function hasRightChecksum(content: Buffer): boolean {
+  return content.subarray(-lastLinesBytes).equals(lastLines(content.subarray(0, -lastLinesBytes)));
+}
+
 /** Checks and decodes a manifest file. Only `authenticate` proves who wrote it. */
 export function decodeManifest(path: string, content: Buffer): Manifest {
   const json = parseJson(content);
-  const signed = content.subarray(0, -lastLinesBytes);
   const start = Buffer.from(`{\n  "format": "${formatName}"`);
   if (json?.["format"] !== formatName) {
     // A truncated or changed manifest still has its first lines or its last lines.
@@ -92,8 +95,11 @@ export function decodeManifest(path: string, content: Buffer): Manifest {
         `${formatVersion}. Use a newer release of Flotilla`,
     );
   }
-  if (!content.subarray(-lastLinesBytes).equals(lastLines(signed))) {
-    throw damaged(path, "its checksum is wrong");
+  if (!hasRightChecksum(content)) {
+    const why = hasRightChecksum(Buffer.from(`${JSON.stringify(json, null, 2)}\n`))
+      ? "its spaces or line ends were changed. Copy it again, or replace it with the output of `jq .`"
+      : "its checksum is wrong";
+    throw damaged(path, why);
   }
   const wrong = Object.entries(checks).find(([name, check]) => !check(json[name]));
   if (wrong !== undefined) {
@@ -117,7 +123,10 @@ export function authenticate(
     return null;
   }
   if (key === null) {
-    throw new BackupError("key", `${path} belongs to an encrypted backup: give its key file`);
+    throw new BackupError(
+      "key",
+      `${path} belongs to an encrypted backup: give its key file with --key-file`,
+    );
   }
   if (encryption === null) {
     throw new BackupError(

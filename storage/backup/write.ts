@@ -1,6 +1,6 @@
 import { createHash, randomBytes } from "node:crypto";
 import { assert } from "../../cluster/assert.ts";
-import { isLeftover } from "./catalog.ts";
+import { isLeftover, readManifest } from "./catalog.ts";
 import { inPieces } from "./chunk-queue.ts";
 import { dataFileMark, packBlock, plainBytesMax } from "./data-file.ts";
 import { Cipher, cipherName, type BackupKey } from "./encryption.ts";
@@ -47,7 +47,13 @@ export async function writeBackup(
 ): Promise<Manifest> {
   const before = await target.list(options.signal);
   if (before?.files.includes(manifestFile) === true) {
-    throw taken(target);
+    const problem = await readManifest(target, options.signal).catch((error: unknown) => error);
+    throw hasCode(problem, "foreign")
+      ? new BackupError(
+          "exists",
+          `${problem.message}, and is never replaced: choose another target`,
+        )
+      : taken(target);
   }
   const writer = new BackupWriter(target, options);
   try {

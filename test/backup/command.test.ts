@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
-import { readdir, writeFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { createServer, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
@@ -99,4 +99,51 @@ test("a full target, a lost node and a node that gives up leave nothing", async 
   await check("", 5, /has broken off the backup/);
   answer = (response) => response.write(encodeFailure("shard 3 has lost its leader"));
   await check("", 5, /shard 3 has lost its leader/);
+});
+
+test("a backup to a full disk leaves nothing, and frees the space", async (context) => {
+  const { cwd, flotilla } = await shellWith(context, (response) => response.end(stream));
+  const disk = join(cwd, "disk");
+  await mkdir(disk);
+  if (spawnSync("mount", ["-t", "tmpfs", "-o", "size=6m", "tmpfs", disk]).status !== 0) {
+    return context.skip("mounting a small file system is not permitted here");
+  }
+  try {
+    assert.equal((await flotilla("backup disk/first")).end, 0);
+    const failed = await flotilla("backup disk/second");
+    assert.deepEqual([failed.end, failed.stdout], [1, ""]);
+    assert.match(failed.stderr, /second\/data-\S+ cannot be written: no space left.*\nNo backup/);
+    assert.deepEqual(await readdir(disk), ["first"]);
+    assert.equal((await flotilla("verify disk/first")).end, 0);
+  } finally {
+    spawnSync("umount", ["-l", disk]);
+  }
+});
+
+test("a wrong path or a changed manifest is refused with the remedy", async (context) => {
+  const { cwd, flotilla } = await shellWith(context, (response) => response.end(stream));
+  await flotilla("backup all/monday");
+  const manifest = await readFile(join(cwd, "all/monday/manifest.json"), "utf8");
+  const files = {
+    "all/tuesday/data-0123456789abcdef-000001": "",
+    "app/manifest.json": "{}",
+    "windows/manifest.json": manifest.replaceAll("\n", "\r\n"),
+    "old/export.jsonl": "{}",
+  };
+  for (const [path, content] of Object.entries(files)) {
+    await mkdir(join(cwd, path, ".."));
+    await writeFile(join(cwd, path), content);
+  }
+  const refusals = [
+    ["verify all", /is not a backup.* such as all\/monday$/m],
+    ["verify all/monday/manifest.json", /is a file of a backup: name its folder, all\/monday$/m],
+    ["verify old/export.jsonl", /export.jsonl is a file, but a backup is a folder.*import/],
+    ["verify windows", /spaces or line ends were changed.*jq/],
+    ["backup app", /app\/manifest.json is not the manifest of a Flotilla backup/],
+  ] as const;
+  for (const [words, message] of refusals) {
+    const { end, stderr } = await flotilla(words);
+    assert.match(stderr, message);
+    assert.equal(end, 1, words);
+  }
 });
