@@ -8,6 +8,7 @@ import {
   RecordWriter,
 } from "../../storage/backup/records.ts";
 import { decodeWith, encodeWith } from "../../storage/codec/wire-codec.ts";
+import { backupUnreadMs } from "../api/backups.ts";
 import { notStarted, ServiceError } from "../api/errors.ts";
 import type { ClusterEvent } from "../api/events.ts";
 import type { BackupSource } from "../api/operations.ts";
@@ -38,9 +39,6 @@ interface Run {
   reader: CutReader | null;
 }
 
-/** Time after which a backup whose blocks nobody takes is given up, because it holds disk space. */
-const unreadMs = 5 * 60_000;
-
 /** Takes backups of the cluster, and takes part in the backups of other nodes. */
 export class Backups implements BackupSource {
   readonly holder: Holder;
@@ -62,7 +60,7 @@ export class Backups implements BackupSource {
     try {
       for await (const block of this.#blocks(run)) {
         this.#options.work?.onBackupBytes(block.length);
-        const timer = this.#options.timers.after(unreadMs, stall);
+        const timer = this.#options.timers.after(backupUnreadMs, stall);
         try {
           yield block;
         } finally {

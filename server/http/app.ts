@@ -110,6 +110,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
     config,
     access,
     gate,
+    connections,
     advertisedAddress: options.advertisedAddress,
     heartbeats: new Heartbeats(config.watchHeartbeatMs),
   };

@@ -4,16 +4,17 @@ import type { Target } from "./target.ts";
 
 /**
  * Returns the target for a path or for `s3://bucket/path`. It neither reads nor creates anything,
- * and needs no closing. The S3 library is loaded only for a target that needs it.
+ * and needs no closing. The S3 library is loaded only for a target that needs it. `onOutage`
+ * receives a line for people when the target begins to wait for its server.
  */
-export async function openTarget(text: string): Promise<Target> {
+export async function openTarget(text: string, onOutage?: (line: string) => void): Promise<Target> {
   const address = parseTarget(text);
   if (address === null) {
     return new DirectoryTarget(text);
   }
   const { createS3Client } = await import("./s3-client.ts");
   const { S3Target } = await import("./s3-target.ts");
-  return new S3Target(await createS3Client(), address.bucket, address.prefix);
+  return new S3Target(await createS3Client(onOutage), address.bucket, address.prefix);
 }
 
 /** Returns the parts of an S3 address, or null for a directory. Throws if the text is neither. */

@@ -1,15 +1,19 @@
-import { S3Client } from "@aws-sdk/client-s3";
+import { S3Client, type S3ClientConfig } from "@aws-sdk/client-s3";
 
-/** With the library's pauses, these attempts bridge an outage of a few seconds. */
-const attemptsMax = 7;
+/** Attempts of each request. With their pauses, they bridge a few seconds. */
+const attemptsMin = 7;
+/** Time for which a request is repeated if the server has answered before. */
+const outageMs = 90_000;
+const pauseMs = { first: 100, max: 2000 };
 const connectMs = 10_000;
 const silenceMs = 30_000;
 
 /**
  * Returns a client that takes credentials, region and endpoint from the variables and files of the
- * AWS tools. Its idle connections do not keep the process alive.
+ * AWS tools. Its idle connections do not keep the process alive. `onOutage` receives a line for
+ * people when a request is still repeated after its first attempts.
  */
-export async function createS3Client(): Promise<S3Client> {
+export async function createS3Client(onOutage = (_line: string): void => {}): Promise<S3Client> {
   const { env } = process;
   // On Node.js 20, the library would print a notice about its own future releases.
   env["AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED"] ??= "true";
@@ -21,7 +25,7 @@ export async function createS3Client(): Promise<S3Client> {
   return new S3Client({
     region,
     followRegionRedirects: true,
-    ...(env["AWS_MAX_ATTEMPTS"] ? {} : { maxAttempts: attemptsMax }),
+    ...(env["AWS_MAX_ATTEMPTS"] ? {} : { retryStrategy: patientRetries(onOutage) }),
     requestHandler: { connectionTimeout: connectMs, socketTimeout: silenceMs },
     // Most servers besides Amazon's have no host name for each bucket, and some lack the newer
     // checksums. Uploads carry Content-MD5 instead, and backups have checksums of their own.
@@ -33,6 +37,42 @@ export async function createS3Client(): Promise<S3Client> {
     requestChecksumCalculation: "WHEN_REQUIRED",
     responseChecksumValidation: "WHEN_REQUIRED",
   });
+}
+
+/**
+ * Returns a strategy that repeats requests through an outage. The library's own strategies count
+ * only attempts, so they would either end too early or wait long for a misspelled address.
+ */
+function patientRetries(
+  onOutage: (line: string) => void,
+): NonNullable<S3ClientConfig["retryStrategy"]> {
+  let hasAnswered = false;
+  const tokenOf = (retries: number, startedMs: number) => ({
+    startedMs,
+    getRetryCount: () => retries,
+    getRetryDelay: () =>
+      Math.min(pauseMs.first * 2 ** (retries - 1), pauseMs.max) * (1 - Math.random() / 2),
+  });
+  return {
+    acquireInitialRetryToken: () => Promise.resolve(tokenOf(0, performance.now())),
+    refreshRetryTokenForRetry(token, { errorType, error }) {
+      const { startedMs } = token as ReturnType<typeof tokenOf>;
+      const attempts = token.getRetryCount() + 1;
+      const leftMs = hasAnswered ? startedMs + outageMs - performance.now() : 0;
+      const isTemporary = errorType === "TRANSIENT" || errorType === "THROTTLING";
+      if (!isTemporary || (attempts >= attemptsMin && leftMs <= 0)) {
+        // The library throws the error of the last attempt instead.
+        return Promise.reject(new Error("no further attempt"));
+      }
+      if (attempts === attemptsMin) {
+        onOutage(`${s3CauseOf(error)}; trying again for ${Math.ceil(leftMs / 1000)} s`);
+      }
+      return Promise.resolve(tokenOf(attempts, startedMs));
+    },
+    recordSuccess() {
+      hasAnswered = true;
+    },
+  };
 }
 
 /** An error of the library. */
@@ -47,6 +87,9 @@ export function s3CauseOf(error: unknown): string {
   const status = $metadata?.httpStatusCode ?? 0;
   if (name === "CredentialsProviderError") {
     return `${line}. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE`;
+  }
+  if (code === "ERR_INVALID_URL" || line.startsWith("Custom endpoint")) {
+    return "the address of the S3 server is invalid. Set AWS_ENDPOINT_URL like https://host:port";
   }
   if (status >= 300) {
     return `${line} (${name}, status ${status})`;

@@ -5,6 +5,7 @@ import {
   CreateMultipartUploadCommand,
   DeleteObjectCommand,
   GetObjectCommand,
+  HeadObjectCommand,
   ListObjectsV2Command,
   PutObjectCommand,
   UploadPartCommand,
@@ -194,7 +195,13 @@ export class S3Target implements Target {
       }
       await sending;
       const complete = { ...upload, MultipartUpload: { Parts: parts } };
-      await client.send(new CompleteMultipartUploadCommand(complete), until(signal)).catch(failed);
+      await client
+        .send(new CompleteMultipartUploadCommand(complete), until(signal))
+        .catch(async (error: unknown) => {
+          // An attempt whose answer was lost may have stored the object, whose name is unique.
+          const head = new HeadObjectCommand(this.#object(file));
+          await client.send(head, until(signal)).catch(() => failed(error));
+        });
     } catch (error) {
       await sending.catch(() => {});
       // If this fails too, the parts stay invisible until a lifecycle rule deletes them.

@@ -1,7 +1,10 @@
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 import {
   CreateBucketCommand,
   ListMultipartUploadsCommand,
@@ -9,6 +12,7 @@ import {
 } from "@aws-sdk/client-s3";
 import { Flotilla } from "../../client/index.ts";
 import { deleteBackup, listBackups } from "../../storage/backup/catalog.ts";
+import { readKeyFile } from "../../storage/backup/encryption.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { verifyBackup } from "../../storage/backup/read.ts";
 import { createS3Client } from "../../storage/backup/s3-client.ts";
@@ -18,6 +22,9 @@ import { eventually } from "../support/eventually.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { raceWriters, recordsOf, sampleRecords, sampleStream, streamWith } from "./sample.ts";
 import { credentials, startGateway, startSeaweed, withoutSeaweed } from "./seaweed.ts";
+
+const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
+const run = promisify(execFile);
 
 /** Replaces all settings of the AWS library, so that it knows nothing but the test's server. */
 function configure(folder: string, settings: Readonly<Record<string, string>>): void {
@@ -86,6 +93,46 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
     assert.equal((await verifyBackup(target)).counts.keys, 3);
   });
 
+  await context.test("an outage may outlast the attempts for an unknown server", async () => {
+    configure(folder, { ...variables, AWS_MAX_ATTEMPTS: "" });
+    const notes: string[] = [];
+    const target = await openTarget(`${root.name}/restart`, (text) => notes.push(text));
+    gateway.decide = (line) =>
+      /^PUT .*data-/.test(line) && count(/^PUT .*data-/) <= 8 ? "refuse" : "pass";
+    await writeBackup(target, sampleStream(3));
+    assert.equal((await verifyBackup(target)).counts.keys, 3);
+    assert.match(notes.join("\n"), /^the S3 server cannot be reached .*trying again[^\n]*$/);
+  });
+
+  await context.test("a lost answer to the end of an upload does no harm", async () => {
+    const end = /^POST .*uploadId/;
+    gateway.decide = (line) => (end.test(line) ? "lose" : "pass");
+    await writeBackup(root.below("ended"), sampleStream(90, 100_000));
+    assert.equal((await verifyBackup(root.below("ended"))).counts.keys, 90);
+    gateway.decide = (line) => (end.test(line) ? "refuse" : "pass");
+    await assert.rejects(writeBackup(root.below("open"), sampleStream(90, 100_000)), /reached/);
+  });
+
+  await context.test("an encrypted backup in S3 is restored, only with its key", async (inner) => {
+    const [keyFile, wrongFile] = [join(folder, "key"), join(folder, "wrong")];
+    await writeFile(keyFile, "1f".repeat(32));
+    await writeFile(wrongFile, "2e".repeat(32));
+    const target = root.below("restored");
+    await writeBackup(target, sampleStream(5), { key: await readKeyFile(keyFile) });
+    const { urls } = await startCluster(inner, { nodes: 1, shards: 2 });
+    await using cluster = new Flotilla({ endpoints: urls, timeout: "60s" });
+    const command = [launcher, `--endpoints=${urls.join()}`, "restore", target.name];
+    const restore = (...flags: string[]) => run(process.execPath, [...command, ...flags]);
+    await assert.rejects(restore(), /encrypted backup: give its key file/);
+    await assert.rejects(restore("--key-file", wrongFile), /wrong is the wrong key/);
+    await restore("--key-file", keyFile);
+    await cluster.delete("key/3");
+    await restore("--key-file", keyFile, "--prefix", "key/3");
+    for (const { key, value } of sampleRecords(5).filter((each) => each.type === "key")) {
+      assert.deepEqual(Buffer.from((await cluster.get(key))?.value ?? []), value);
+    }
+  });
+
   await context.test("an interrupted upload is cancelled", async () => {
     const stop = new AbortController();
     const stream = streamWith(130, 120, () => stop.abort(new Error("stopped")));
@@ -129,7 +176,7 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
     assert.equal((await parent.list())?.files.length, 1000);
   });
 
-  await context.test("a wrong bucket and wrong or missing credentials are named", async () => {
+  await context.test("a wrong bucket, address or credential is named", async () => {
     const verify = async (text: string) => verifyBackup(await openTarget(text));
     await assert.rejects(verify("s3://other/a"), { code: "target", message: /NoSuchBucket/ });
     configure(folder, { ...variables, AWS_SECRET_ACCESS_KEY: "wrong" });
@@ -137,6 +184,11 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
       verify(`${root.name}/first`),
       /first\/manifest.json .*SignatureDoesNotMatch/,
     );
+    const { port } = new URL(gateway.url);
+    for (const address of [`127.0.0.1:${port}`, `localhost:${port}`]) {
+      configure(folder, { ...variables, AWS_ENDPOINT_URL: address });
+      await assert.rejects(verify(`${root.name}/first`), /AWS_ENDPOINT_URL.*https:/);
+    }
     configure(folder, { AWS_ENDPOINT_URL: gateway.url });
     await assert.rejects(verify(`${root.name}/first`), /Set AWS_ACCESS_KEY_ID/);
   });

@@ -2,6 +2,7 @@ import { readKeyFile, type BackupKey } from "../../../storage/backup/encryption.
 import { openTarget } from "../../../storage/backup/open-target.ts";
 import type { Target } from "../../../storage/backup/target.ts";
 import { UsageError, type Input } from "../input.ts";
+import { note } from "../output.ts";
 
 /** Returns the target that the first argument names, and the key of `--key-file`. */
 export async function targetAndKey(
@@ -12,7 +13,7 @@ export async function targetAndKey(
   if (path === "") {
     throw new UsageError("--key-file needs the path of a file");
   }
-  const target = await openTarget(input.argument(0)).catch((error: Error) => {
+  const target = await openTarget(input.argument(0), note).catch((error: Error) => {
     throw new UsageError(error.message);
   });
   return { target, key: path === undefined ? null : await readKeyFile(path) };

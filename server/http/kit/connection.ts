@@ -47,6 +47,8 @@ export class Connection {
   #isOver = false;
   #takenBytes = 0;
   #takenMs = performance.now();
+  /** Time for which the client may leave the current answer unread, if it exceeds the limit. */
+  #patienceMs = 0;
 
   constructor(socket: Socket, account: Account, scheduler: FairScheduler) {
     this.#socket = socket;
@@ -139,6 +141,12 @@ export class Connection {
     }
   }
 
+  /** Lets the client read nothing for `ms` at a time, until `response` has ended. */
+  allowStall(response: ServerResponse, ms: number): void {
+    this.#patienceMs = ms;
+    response.once("close", () => (this.#patienceMs = 0));
+  }
+
   /**
    * Returns whether the client has read nothing for `timeoutMs` although bytes are waiting for it.
    */
@@ -149,7 +157,7 @@ export class Connection {
       this.#takenBytes = takenBytes;
       this.#takenMs = nowMs;
     }
-    return nowMs - this.#takenMs >= timeoutMs;
+    return nowMs - this.#takenMs >= Math.max(timeoutMs, this.#patienceMs);
   }
 
   /**

@@ -113,6 +113,11 @@ export class Connections {
     return this.#connections.get(socket)?.account ?? this.#injected;
   }
 
+  /** Lets the client of one answer read nothing for `ms` at a time. */
+  allowStall(response: ServerResponse, ms: number): void {
+    this.#connections.get(response.req.socket)?.allowStall(response, ms);
+  }
+
   /** Returns null if a stream of a client may continue at once; see `FairScheduler.next`. */
   nextSlice(account: Account): Promise<void> | null {
     return this.#scheduler.next(account);

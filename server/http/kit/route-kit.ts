@@ -6,6 +6,7 @@ import type { Call } from "../../keyspace/call.ts";
 import type { Keyspace } from "../../keyspace/keyspace.ts";
 import type { AccessControl } from "../../access/access-control.ts";
 import type { Exchange } from "./exchange.ts";
+import type { Connections } from "./connections.ts";
 import type { Gate } from "./gate.ts";
 import type { Heartbeats } from "./heartbeats.ts";
 import type { AnyQueryForm, Parameter } from "../forms/query.ts";
@@ -94,6 +95,7 @@ export interface RouteKit {
   readonly gate: Gate;
   /** Keeps open streams of events alive. */
   readonly heartbeats: Heartbeats;
+  readonly connections: Pick<Connections, "allowStall">;
   /** Returns the `host:port` at which clients reach this node. */
   readonly advertisedAddress: () => string;
 }

@@ -2,6 +2,7 @@ import type { ServerResponse } from "node:http";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import Type from "typebox";
 import { encodeFailure } from "../../../storage/backup/records.ts";
+import { backupUnreadMs } from "../../api/backups.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { systemTimers } from "../../runtime/timers.ts";
 import { splitTarget } from "../forms/percent.ts";
@@ -64,7 +65,7 @@ export const backupRoutes: Routes = (app, kit) => {
 };
 
 async function send(
-  { service, gate }: RouteKit,
+  { service, gate, connections }: RouteKit,
   request: FastifyRequest,
   reply: FastifyReply,
   signal: AbortSignal,
@@ -79,6 +80,7 @@ async function send(
       }
       if (!response.headersSent) {
         reply.hijack();
+        connections.allowStall(response, backupUnreadMs);
         const headers = ["Content-Type", contentType, "X-Accel-Buffering", "no"];
         response.writeHead(200, [...commonHeaders(request.exchange), ...headers]);
       }
