@@ -8,6 +8,14 @@ export interface BackupEvent {
   readonly ageMs: number;
 }
 
+/** A complete backup. Only a scheduled one is known to be verified. */
+interface KnownBackup extends BackupEvent {
+  readonly kind: "scheduled" | "manual";
+  readonly target: string;
+  readonly sizeBytes: number;
+  readonly keyCount: number;
+}
+
 /** The state of the backups of a cluster. */
 export interface BackupStatus {
   /** The settings of the node that has answered. Null if it takes no backups. */
@@ -19,14 +27,9 @@ export interface BackupStatus {
     readonly waiting: string | null;
   } | null;
   /** The newest backup: a scheduled one that is verified, or one that `flotilla backup` stored. */
-  readonly lastBackup:
-    | (BackupEvent & {
-        readonly kind: "scheduled" | "manual";
-        readonly target: string;
-        readonly sizeBytes: number;
-        readonly keyCount: number;
-      })
-    | null;
+  readonly lastBackup: KnownBackup | null;
+  /** The newest scheduled backup. */
+  readonly lastVerified: KnownBackup | null;
   /** The scheduled backup in progress. */
   readonly running: BackupEvent | null;
   /** The last failure of the schedule, even if a backup has succeeded since. */
@@ -50,19 +53,24 @@ export async function backupStatus(caller: Caller, options?: CallOptions): Promi
       keep: Number(part["keep"]),
       waiting: text(part["waiting"]) || null,
     })),
-    lastBackup: member("last_backup", (part) => ({
-      ...eventOf(part),
-      kind: part["kind"] === "manual" ? "manual" : "scheduled",
-      target: text(part["target"]),
-      sizeBytes: Number(part["size_bytes"]),
-      keyCount: Number(part["key_count"]),
-    })),
+    lastBackup: member("last_backup", backupOf),
+    lastVerified: member("last_verified", backupOf),
     running: member("running", eventOf),
     lastFailure: member("last_failure", (part) => ({
       ...eventOf(part),
       reason: text(part["reason"]),
     })),
     failuresInRow: Number(document["failures_in_row"]),
+  };
+}
+
+function backupOf(part: Document): KnownBackup {
+  return {
+    ...eventOf(part),
+    kind: part["kind"] === "manual" ? "manual" : "scheduled",
+    target: text(part["target"]),
+    sizeBytes: Number(part["size_bytes"]),
+    keyCount: Number(part["key_count"]),
   };
 }
 

@@ -412,10 +412,10 @@ function declareBackupHistory(declare: Declarations) {
   return {
     backupAgeSeconds: declare.gauge(
       "backup_age_seconds",
-      "Time since the start of the last backup: a verified scheduled one, or a manual one. Absent if there is none.",
+      "Time since the start of the last scheduled backup, which is verified, and of a newer manual one, which need not be. Absent if there is none.",
       ["kind"],
     ),
-    backupBytes: declare.gauge("backup_size_bytes", "Size of this backup.", ["kind"]),
+    backupBytes: declare.gauge("backup_size_bytes", "Size of these backups.", ["kind"]),
     backupIntervalSeconds: declare.plainGauge(
       "backup_interval_seconds",
       "Interval of scheduled backups on this node. 0 if it takes none.",

@@ -179,12 +179,12 @@ function collectWatches(into: Instruments, counts: NodeSnapshot["watchCounts"]):
 
 /** Sets the gauges of backups. */
 export function collectBackups(into: Instruments, status: BackupStatus): void {
-  const { last, schedule, failuresInRow } = status;
+  const { last, verified, schedule, failuresInRow } = status;
   into.backupAgeSeconds.reset();
   into.backupBytes.reset();
-  if (last !== null) {
-    into.backupAgeSeconds.set({ kind: last.kind }, last.ageMs / 1000);
-    into.backupBytes.set({ kind: last.kind }, last.bytes);
+  for (const { kind, ageMs, bytes } of [last, verified].filter((each) => each !== null)) {
+    into.backupAgeSeconds.set({ kind }, ageMs / 1000);
+    into.backupBytes.set({ kind }, bytes);
   }
   into.backupIntervalSeconds.set((schedule?.intervalMs ?? 0) / 1000);
   into.backupFailures.set(failuresInRow);

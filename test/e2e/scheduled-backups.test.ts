@@ -88,6 +88,24 @@ test("a cluster without a schedule shows the age of a manual backup", async (con
   assert.match(flotilla("status"), /Last backup: .* ago, manual, 0 keys, .*by-hand/);
 });
 
+test("a manual backup does not hide the age of the last verified one", async (context) => {
+  const folder = await temporaryDirectory(context);
+  const flags = [`--backup-target=${folder}/scheduled`];
+  const { urls } = await startCluster(context, { nodes: 1, shards: 1, flags });
+  await using client = new Flotilla({ endpoints: urls });
+  const flotilla = (...args: string[]) =>
+    run("client/cli/flotilla.mjs", `--endpoints=${urls.join()}`, ...args).stdout;
+  const lastBackup = async () => (await client.backupStatus()).lastBackup;
+  const { target } = await eventually("a backup", patienceMs, lastBackup);
+  flotilla("backup", join(folder, "by-hand"));
+  assert.match(flotilla("status"), /Last backup: .* manual, .*\nLast verified backup: .*scheduled/);
+  assert.equal((await client.backupStatus()).lastVerified?.target, target);
+  await eventually("both ages", patienceMs, async () => {
+    const metrics = await (await fetch(`${urls[0]}/metrics`)).text();
+    return metrics.match(/^flotilla_backup_age_seconds\{kind=/gm)?.length === 2 ? true : null;
+  });
+});
+
 test("a node with an unusable key for backups does not start", async (context) => {
   const folder = await temporaryDirectory(context);
   await writeFile(join(folder, "key"), "secret");

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { recoveryJump } from "../../cluster/sharding/ban.ts";
 import { readConfig } from "../../server/config/config.ts";
 import { backupName } from "../../server/backup/schedule/retention.ts";
 import { Prng } from "../support/prng.ts";
@@ -129,6 +130,36 @@ test("a cluster that has lost its keys keeps the backups that have them", async 
   world.keys = 0;
   await world.run(5 * hour);
   assert.deepEqual([...world.files.keys()], [...good, ...world.written.slice(-3)]);
+});
+
+test("retention keeps its order after a recovery of shard 0 has turned the ledger back", async () => {
+  const world = new World();
+  await world.run(minute);
+  const survivor = world.ledger;
+  await world.run(4.5 * hour);
+  world.ledger = survivor;
+  world.epoch += recoveryJump;
+  world.nodes.forEach((_, at) => world.restart(at));
+  for (let round = 0; round < 5; round++) {
+    await world.run(round === 0 ? minute : hour);
+    assert.deepEqual([...world.files.keys()], world.written.slice(-3));
+  }
+});
+
+test("a backup stays if a recovery of shard 0 has lost the record of its success", async () => {
+  const world = new World();
+  world.writeMs = minute;
+  await world.run(30_000);
+  const survivor = world.ledger;
+  await world.run(5 * minute);
+  world.ledger = survivor;
+  world.epoch += recoveryJump;
+  world.nodes.forEach((_, at) => world.restart(at));
+  await world.run(5 * minute);
+  assert.equal(world.recorded.length, 2);
+  assert.deepEqual([...world.files.keys()], world.recorded);
+  await world.run(2.5 * hour);
+  assert.deepEqual([...world.files.keys()], world.recorded.slice(1));
 });
 
 test("the schedule waits for the end of a restore, and says so", async () => {

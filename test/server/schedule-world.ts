@@ -21,6 +21,7 @@ export class World {
   readonly recorded: string[] = [];
   readonly events: string[] = [];
   ledger = emptyLedger;
+  epoch = map.epoch;
   keys = 100;
   writeMs = 2000;
   fault: "write" | "verify" | "delete" | "hang" | null = null;
@@ -73,7 +74,7 @@ export class World {
       incarnation: String(++this.#starts),
       store: this.#store(() => this.#alive.has(node)),
       take: () => Readable.from([]),
-      map: () => map,
+      map: () => ({ ...map, epoch: this.epoch }),
       ledger: () => (seen = this.cutOff === at ? seen : this.ledger),
       hasLeader: () => this.cutOff !== at,
       obstacle: () => this.obstacle,

@@ -36,7 +36,14 @@ type TestOptions = Partial<AppOptions> & {
   readonly known?: Promise<void>;
 };
 
-const noBackups = { schedule: null, last: null, running: null, failure: null, failuresInRow: 0 };
+const noBackups = {
+  schedule: null,
+  last: null,
+  verified: null,
+  running: null,
+  failure: null,
+  failuresInRow: 0,
+};
 
 const healthy = {
   ok: true,

@@ -27,8 +27,14 @@ export function printBackups(backups: BackupStatus | null): void {
     const content = `${last.keyCount} ${last.keyCount === 1 ? "key" : "keys"}, ${sizeText(last.sizeBytes)}`;
     const kind = last.kind === "manual" ? "manual" : "verified";
     const line = `Last backup: ${timeText(last.ageMs)} ago, ${kind}, ${content}, in ${last.target}`;
-    const isLate = schedule !== null && last.ageMs > 1.5 * schedule.intervalMs;
-    print(isLate ? mark(line, "warning") : line);
+    const { lastVerified: verified } = backups;
+    const lines = [line];
+    if (last.kind === "manual" && schedule !== null) {
+      const when = verified && `${timeText(verified.ageMs)} ago, in ${verified.target}`;
+      lines.push(`Last verified backup: ${when ?? "none yet"}`);
+    }
+    const isLate = schedule !== null && (verified?.ageMs ?? Infinity) > 1.5 * schedule.intervalMs;
+    lines.forEach((each) => print(isLate ? mark(each, "warning") : each));
   }
   if (running !== null) {
     print(`${running.nodeId} has been taking a backup for ${timeText(running.ageMs)}.`);

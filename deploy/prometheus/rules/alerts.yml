@@ -232,7 +232,7 @@ groups:
       # `unless` makes both alerts fire without any age, too: then no backup has ever succeeded.
       - alert: FlotillaBackupOverdue
         expr: >-
-          max by (job) (flotilla_backup_interval_seconds) > 0 unless min by (job) (flotilla_backup_age_seconds) < 1.5 * max by (job) (flotilla_backup_interval_seconds)
+          max by (job) (flotilla_backup_interval_seconds) > 0 unless min by (job) (flotilla_backup_age_seconds{kind="scheduled"}) < 1.5 * max by (job) (flotilla_backup_interval_seconds)
         for: 30m
         labels:
           severity: warning

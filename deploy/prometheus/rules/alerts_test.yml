@@ -393,11 +393,19 @@ tests:
           values: "3600x180",
         }
       - { series: 'flotilla_backup_interval_seconds{job="late",instance="n1"}', values: "3600x180" }
-      - { series: 'flotilla_backup_age_seconds{job="late",instance="n1"}', values: "0+60x180" }
+      - { series: 'flotilla_backup_age_seconds{job="late",kind="scheduled"}', values: "0+60x180" }
+      # Nobody has verified this backup.
+      - { series: 'flotilla_backup_age_seconds{job="late",kind="manual"}', values: "60x180" }
       - { series: 'flotilla_backup_interval_seconds{job="good",instance="n1"}', values: "3600x180" }
-      - { series: 'flotilla_backup_age_seconds{job="good",instance="n1"}', values: "1800x180" }
+      - {
+          series: 'flotilla_backup_age_seconds{job="good",instance="n1",kind="scheduled"}',
+          values: "1800x180",
+        }
       # This node is cut off, and has missed the last backups.
-      - { series: 'flotilla_backup_age_seconds{job="good",instance="n2"}', values: "90000x180" }
+      - {
+          series: 'flotilla_backup_age_seconds{job="good",instance="n2",kind="scheduled"}',
+          values: "90000x180",
+        }
     alert_rule_test:
       - { alertname: FlotillaBackupOverdue, eval_time: 20m, exp_alerts: [] }
       - alertname: FlotillaBackupOverdue

@@ -2,7 +2,13 @@ import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { BackupCommand, BackupLedger } from "../../../storage/commands/backup-ledger.ts";
 import type { MetaOutcome } from "../../../storage/commands/meta-commands.ts";
-import type { Aged, BackupHistory, BackupStatus, ReportedBackup } from "../../api/backups.ts";
+import type {
+  Aged,
+  BackupHistory,
+  BackupStatus,
+  KnownBackup,
+  ReportedBackup,
+} from "../../api/backups.ts";
 import { notStarted, ServiceError } from "../../api/errors.ts";
 import type { ClusterEvent } from "../../api/events.ts";
 import type { Config } from "../../config/config.ts";
@@ -49,6 +55,7 @@ export class BackupMonitor implements BackupHistory {
         keep: config.backupKeep,
         timeoutMs: config.backupTimeout,
         clusterId: () => map()?.clusterId ?? "",
+        epoch: () => map()?.epoch ?? 0,
         obstacle: () => this.#obstacle(),
         watch: this.#watch,
       });
@@ -76,10 +83,8 @@ export class BackupMonitor implements BackupHistory {
       ...event,
       ageMs: watch.ageMs(event),
     });
-    const known: NonNullable<BackupStatus["last"]>[] = [];
-    if (scheduled !== null) {
-      known.push({ ...aged(scheduled), kind: "scheduled" });
-    }
+    const verified = scheduled && { ...aged(scheduled), kind: "scheduled" as const };
+    const known: KnownBackup[] = verified === null ? [] : [verified];
     if (manual !== null) {
       known.push({ ...manual, ageMs: watch.ageByTimeOfDay(manual), kind: "manual" });
     }
@@ -89,6 +94,7 @@ export class BackupMonitor implements BackupHistory {
           ? null
           : { target, intervalMs, keep: backupKeep, waiting: this.#obstacle() },
       last: known.sort((a, b) => a.ageMs - b.ageMs)[0] ?? null,
+      verified,
       running: running && aged(running),
       failure: failure && aged(failure),
       failuresInRow,

@@ -8,7 +8,7 @@ import type {
 } from "../../../storage/commands/backup-ledger.ts";
 import type { Log } from "../../runtime/log.ts";
 import type { LedgerWatch } from "./ledger-watch.ts";
-import { backupName, expired, stepOf } from "./retention.ts";
+import { backupName, backupNumber, expired, numberOf } from "./retention.ts";
 import type { BackupStore, Work } from "./store.ts";
 import { Task } from "./task.ts";
 
@@ -21,6 +21,8 @@ export interface ScheduleOptions {
   /** Differs for each start of this node. */
   readonly incarnation: string;
   readonly clusterId: () => string;
+  /** Returns the epoch of the cluster map. */
+  readonly epoch: () => number;
   /** Returns why no backup may be taken now, or null. */
   readonly obstacle: () => string | null;
   /** Returns the encoded records of the cluster at one moment. */
@@ -166,9 +168,9 @@ export class Schedule {
   }
 
   #claim({ step }: BackupLedger): BackupChange {
-    const { nodeId: node, incarnation, clusterId, wallClock } = this.#options;
+    const { nodeId: node, incarnation, clusterId, epoch, wallClock } = this.#options;
     const atMs = Math.round(wallClock());
-    const name = backupName(clusterId(), step, atMs);
+    const name = backupName(clusterId(), backupNumber(epoch(), step), atMs);
     return { type: "claim", attempt: { name, node, incarnation, atMs } };
   }
 
@@ -220,7 +222,7 @@ export class Schedule {
   async #deleteOld(newest: string, { failedNames }: BackupLedger, work: Work): Promise<void> {
     const { store, keep, log } = this.#options;
     const clusterId = this.#options.clusterId();
-    const stored = await store.list((name) => stepOf(name, clusterId) !== null, work);
+    const stored = await store.list((name) => numberOf(name, clusterId) !== null, work);
     const errors: unknown[] = [];
     for (const name of expired(stored, { clusterId, newest, failedNames, keep })) {
       work.signal.throwIfAborted();

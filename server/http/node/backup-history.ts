@@ -1,5 +1,5 @@
 import Type, { type Static, type TSchema } from "typebox";
-import type { BackupHistory, BackupStatus } from "../../api/backups.ts";
+import type { BackupHistory, BackupStatus, KnownBackup } from "../../api/backups.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
@@ -41,11 +41,18 @@ export function backupHistoryRoutes(history: BackupHistory): Routes {
   };
 }
 
-function jsonStatus({ schedule, last, running, failure, failuresInRow }: BackupStatus) {
+function jsonStatus({ schedule, last, verified, running, failure, failuresInRow }: BackupStatus) {
   const event = ({ node, atMs, ageMs }: { node: string; atMs: number; ageMs: number }) => ({
     node_id: node,
     at: new Date(atMs).toISOString(),
     age_ms: Math.round(ageMs),
+  });
+  const backup = (known: KnownBackup) => ({
+    ...event(known),
+    kind: known.kind,
+    target: known.target,
+    size_bytes: known.bytes,
+    key_count: known.keys,
   });
   return {
     schedule: schedule && {
@@ -54,13 +61,8 @@ function jsonStatus({ schedule, last, running, failure, failuresInRow }: BackupS
       keep: schedule.keep,
       waiting: schedule.waiting,
     },
-    last_backup: last && {
-      ...event(last),
-      kind: last.kind,
-      target: last.target,
-      size_bytes: last.bytes,
-      key_count: last.keys,
-    },
+    last_backup: last && backup(last),
+    last_verified: verified && backup(verified),
     running: running && event(running),
     last_failure: failure && { ...event(failure), reason: failure.reason },
     failures_in_row: failuresInRow,
@@ -70,6 +72,15 @@ function jsonStatus({ schedule, last, running, failure, failuresInRow }: BackupS
 const orNull = (description: string, schema: TSchema) =>
   Type.Union([schema, Type.Null()], { description });
 const eventSchema = { node_id: Type.String(), at: Type.String(), age_ms: Type.Integer() };
+const backupSchema = Type.Object({
+  ...eventSchema,
+  kind: Type.String({
+    description: "scheduled: a node has verified it. manual: a client has reported it.",
+  }),
+  target: Type.String(),
+  size_bytes: Type.Integer(),
+  key_count: Type.Integer(),
+});
 const amount = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 
 const reportBody = Type.Object(
@@ -102,18 +113,8 @@ const showDocs: RouteDocs = {
             waiting: orNull("Why no backup can be taken now.", Type.String()),
           }),
         ),
-        last_backup: orNull(
-          "The newest backup. Its age counts from its start.",
-          Type.Object({
-            ...eventSchema,
-            kind: Type.String({
-              description: "scheduled: a node has verified it. manual: a client has reported it.",
-            }),
-            target: Type.String(),
-            size_bytes: Type.Integer(),
-            key_count: Type.Integer(),
-          }),
-        ),
+        last_backup: orNull("The newest backup. Its age counts from its start.", backupSchema),
+        last_verified: orNull("The newest scheduled backup.", backupSchema),
         running: orNull("The scheduled backup in progress.", Type.Object(eventSchema)),
         last_failure: orNull(
           "The last failure of the schedule, even if a backup has succeeded since.",

@@ -27,6 +27,7 @@
  *   waiting: string | null, moves: Move[] }} Job
  * @typedef {{ schedule: { interval_ms: number } | null, failures_in_row: number,
  *   last_backup: { age_ms: number, target: string, size_bytes: number } | null,
+ *   last_verified: { age_ms: number } | null,
  *   last_failure: { reason: string } | null }} Backups
  * @typedef {{ code: string, detail: string, title: string }} Problem
  */

@@ -40,7 +40,9 @@ function backupFigure() {
   if (last === null) {
     return figure(name, "none", isFailing ? "bad" : "warn", cause);
   }
-  const isLate = last.age_ms > (schedule === null ? 2 * dayMs : 1.5 * schedule.interval_ms);
+  const verifiedMs = state.backups.last_verified?.age_ms ?? Infinity;
+  const isLate =
+    schedule === null ? last.age_ms > 2 * dayMs : verifiedMs > 1.5 * schedule.interval_ms;
   const level = isFailing ? "bad" : isLate ? "warn" : "good";
   const place = `${last.target}, ${formatBytes(last.size_bytes)}`;
   const age = last.age_ms < 120_000 ? `${Math.round(last.age_ms / 1000)} s` : formatMs(last.age_ms);
