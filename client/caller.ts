@@ -108,6 +108,9 @@ const finalCodes = new Set<string>([
   "not_a_number",
 ]);
 
+/** Errors that say less than an earlier `no_leader`, which names the cause and the remedy. */
+const vagueCodes = new Set<string>(["timeout", "unreachable", "starting"]);
+
 /**
  * Time limit of the first attempt. Then the client asks another node. Each further attempt has
  * twice the limit of the previous attempt.
@@ -201,6 +204,7 @@ export class Caller {
     const signal = options.signal ?? closing;
     const tried = new Set<Endpoint>();
     let isUnknown = false;
+    let noLeader: Failure | null = null;
     for (let attempt = 0; ; attempt++) {
       const hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
       const endpoint = this.endpoints.choose(request.key ?? null, tried);
@@ -218,6 +222,7 @@ export class Caller {
       signal.throwIfAborted();
       closing.throwIfAborted();
       isUnknown ||= outcome.applied === "unknown" && request.method !== "GET";
+      noLeader = outcome.failure.code === "no_leader" ? outcome.failure : noLeader;
       const pauseMs = this.#pauseAfter(endpoint, tried, attempt, outcome.retryAfterMs);
       const mayRetry = outcome.isRetryable && (!isWrite || hasKey || !isUnknown);
       if (!mayRetry || now() + pauseMs >= lastStartMs) {
@@ -225,7 +230,7 @@ export class Caller {
         const isAnswered = finalCodes.has(outcome.failure.code);
         throw isUnknown && !isAnswered
           ? new OutcomeUnknownError(outcome.failure, hasKey ? idempotencyKey : null)
-          : new NotDoneError(outcome.failure);
+          : new NotDoneError((vagueCodes.has(outcome.failure.code) && noLeader) || outcome.failure);
       }
       await sleep(pauseMs, signal);
     }

@@ -44,6 +44,7 @@ export class Member {
   readonly #admission: Admission;
   readonly #announcer: Announcer;
   readonly #lookout: Lookout;
+  #hasReplicas = false;
   #isStopping = false;
   #isForgetting = false;
 
@@ -89,6 +90,8 @@ export class Member {
     this.diagnosis = new Diagnosis({
       ...copies,
       hasLeader: (shard) => leaderOf(shard) !== null,
+      lacks: ({ id, voters }) =>
+        voters.includes(config.nodeId) && !multiRaft.replica(id)?.takesPart,
       onEvent: (event) => events.onEvent?.(event),
     });
     this.#announcer = new Announcer({
@@ -126,6 +129,7 @@ export class Member {
    * Must be called after the groups have started.
    */
   async enter(): Promise<boolean> {
+    this.#hasReplicas = true;
     if (this.#node.home.identity.clusterId !== null) {
       await this.#lookout.lookAtStart();
     }
@@ -154,9 +158,13 @@ export class Member {
 
   /**
    * Answers the hello of another node, which may contain a proposal for the founding or a request
-   * to replace a lost data directory.
+   * to replace a lost data directory. Rejects while this node still reads its log, because the
+   * answer would show a node without data.
    */
   async answer(request: HelloRequest): Promise<HelloResponse> {
+    if (!this.#hasReplicas && this.#node.home.identity.clusterId !== null) {
+      throw new Error(`${this.#node.config.nodeId} is still reading its log`);
+    }
     const { founding } = this.#firstStart;
     const objection = request.proposal && (await founding.consider(request.proposal));
     this.#admission.consider(request);

@@ -100,3 +100,11 @@ test("A node that refuses connections is skipped", async (context) => {
   await using client = new Flotilla({ endpoints: ["http://127.0.0.1:1", node.url] });
   assert.equal((await client.put("a", "1")).revision, "7");
 });
+
+test("a read reports why its shard has no leader, although later attempts learn nothing", async (context) => {
+  for (const later of [isSilent, refuses(503, "starting", { retryable: true })]) {
+    const node = await startScriptedNode(context, noLeader, later);
+    await using client = new Flotilla({ endpoints: node.url });
+    await assert.rejects(client.get("a", { timeout: "2s" }), { code: "no_leader" });
+  }
+});

@@ -8,7 +8,7 @@ import { eventually } from "../support/eventually.ts";
 
 const patienceMs = 120_000;
 const keyCount = 60;
-const fill = `seq ${keyCount} | sed 's/.*/{"key":"k&","value":"v"}/' | flotilla import -`;
+const fill = `seq ${keyCount} | sed 's/.*/{"key":"k&","value":"v"}/' | flotilla import - --timeout 50s`;
 
 type Run = Awaited<ReturnType<typeof startShell>>["run"];
 
@@ -18,6 +18,23 @@ function statusWith(run: Run, pattern: RegExp) {
     const result = await run("flotilla status");
     assert.match(result.stdout, pattern);
     return result;
+  });
+}
+
+/**
+ * Runs a command that repeats its request until the time is up. A short time keeps the test quick,
+ * and a machine that gives no answer in that time gets more.
+ */
+async function answered(run: Run, command: string, seconds = 2): ReturnType<Run> {
+  const result = await run(`${command} --timeout ${seconds}s`);
+  const isTooSlow = result.stderr.includes("has not answered in time") && seconds < 30;
+  return isTooSlow ? answered(run, command, seconds * 4) : result;
+}
+
+function listAll(url: string): Promise<unknown> {
+  return eventually(`${url} lists all keys`, patienceMs, async () => {
+    const response = await fetch(`${url}/v1/kv`);
+    return response.ok ? response.text() : null;
   });
 }
 
@@ -46,7 +63,7 @@ test("after a start without its mount at factor 1, the messages lead back to all
   assert.match(broken.stdout, /without its mount, start it with its own directory/);
   assert.match(broken.stdout, /^n3 +no data/m);
   assert.equal(broken.code, 5);
-  const salvage = await run("flotilla export --stale --timeout 3s > rest.ndjson");
+  const salvage = await answered(run, "flotilla export --stale > rest.ndjson");
   assert.equal(salvage.code, 5);
   const [, saved] =
     /no replica of shard \d can be read\n.* it has (\d+) keys/.exec(salvage.stderr) ?? [];
@@ -60,14 +77,19 @@ test("after a start without its mount at factor 1, the messages lead back to all
   await rename(disk, mountPoint);
   await cluster.restart("n3");
   await statusWith(run, /All nodes and shards work/);
-  assert.equal((await run("flotilla export | wc -l")).stdout.trim(), String(keyCount));
+  assert.equal(
+    (await run("flotilla export --timeout 50s | wc -l")).stdout.trim(),
+    String(keyCount),
+  );
 });
 
 test("after two of five disks are wiped, all messages name the recovery", async (context) => {
   const { cluster, urls, directory, lines } = await startCluster(context, { nodes: 5, shards: 4 });
   const { run } = await startShell(context, urls[0] ?? "");
   assert.equal((await run(fill)).code, 0);
-  const shards = JSON.parse((await run("flotilla shards -o json")).stdout) as {
+  // Each node reads from its own replicas, which then have all writes.
+  await Promise.all(urls.map((url) => listAll(url)));
+  const shards = JSON.parse((await run("flotilla shards -o json --timeout 50s")).stdout) as {
     voters: string[];
   }[];
   const wiped =
@@ -83,12 +105,16 @@ test("after two of five disks are wiped, all messages name the recovery", async 
     await rm(join(directory, id), { recursive: true });
     await cluster.restart(id);
   }
-  const gone = await statusWith(run, /data of a majority is gone.*\n.*`flotilla recover plan`/);
-  assert.match(gone.stdout, new RegExp(`Running without their data: ${wiped.sort().join(", ")}`));
-  assert.doesNotMatch(gone.stdout, /is back|Not reachable/);
+  await eventually("status names both nodes and the remedy", patienceMs, async () => {
+    const { stdout } = await run("flotilla status");
+    assert.match(stdout, /data of a majority is gone.*\n.*`flotilla recover plan`/);
+    assert.match(stdout, new RegExp(`Running without their data: ${wiped.sort().join(", ")}`));
+    assert.doesNotMatch(stdout, /is back|Not reachable/);
+    return stdout;
+  });
   await logged(lines, /^n1 .*data of a majority is gone.*flotilla recover plan/);
-  const listing = await run("flotilla export --timeout 2s");
+  const listing = await answered(run, "flotilla export");
   assert.match(listing.stderr, /data of a majority is gone.*`flotilla recover plan`/);
-  const salvage = await run("flotilla export --stale | wc -l");
+  const salvage = await run("flotilla export --stale --timeout 50s | wc -l");
   assert.deepEqual([salvage.code, salvage.stdout.trim()], [0, String(keyCount)]);
 });

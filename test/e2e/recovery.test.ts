@@ -6,6 +6,7 @@ import { test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
@@ -16,6 +17,13 @@ const patienceMs = 90_000;
 function operatorOf(url: string, token: string) {
   const headers = { authorization: `Bearer ${token}` };
   const request = (path: string, init: RequestInit = {}) => fetch(url + path, { headers, ...init });
+  /** Repeats a request while the node says that it cannot serve it yet, as a client does. */
+  const served = (path: string, init: RequestInit = {}) =>
+    eventually(`${path} is served`, patienceMs, async () => {
+      const response = await request(path, init);
+      assert.ok(response.status < 500, await response.clone().text());
+      return response;
+    });
   const flotilla = (...args: string[]) =>
     new Promise<{ isOk: boolean; text: string }>((resolve) => {
       const all = [launcher, ...args, "--endpoints", url, "--token", token, "--timeout", "60s"];
@@ -24,7 +32,7 @@ function operatorOf(url: string, token: string) {
       );
     });
   const write = async (key: string): Promise<bigint> => {
-    const response = await request(`/v1/kv/${key}`, { method: "PUT", body: key });
+    const response = await served(`/v1/kv/${key}`, { method: "PUT", body: key });
     assert.ok(response.ok, await response.text());
     return BigInt(JSON.parse(response.headers.get("etag") ?? ""));
   };
@@ -42,7 +50,7 @@ function operatorOf(url: string, token: string) {
   };
   const checkKeys = async (): Promise<void> => {
     for (const key of keys) {
-      assert.equal(await (await request(`/v1/kv/${key}`)).text(), key);
+      assert.equal(await (await served(`/v1/kv/${key}`)).text(), key);
     }
   };
   /** Waits until every node in turn could be stopped, which needs all replicas. */
@@ -95,8 +103,10 @@ test("two of three machines are lost, return, and are replaced", async (context)
   await operator.checkKeys();
   const after = await operator.write("key-0");
   assert.ok(before.every((revision) => after > revision + 2n ** 31n));
-  const events = await (await operator.request("/v1/events?timeout=1s")).text();
-  assert.match(events, /has revived shards 0, 1, 2/);
+  const events = await eventually("the event of the recovery", patienceMs, async () => {
+    const listed = await (await operator.request("/v1/events?timeout=1s")).text();
+    return listed.includes("has revived shards 0, 1, 2") ? listed : null;
+  });
   assert.doesNotMatch(events, /has replaced its lost data directory/);
   assert.match(await (await operator.request("/metrics")).text(), /revived_shards_total\S* 5$/m);
   await until("the audit log has the recovery", async () =>
@@ -140,5 +150,7 @@ test("two of five disks are wiped", async (context) => {
   await operator.checkKeys();
   await operator.redundant(cluster.nodes);
   await Promise.all(keys.map(operator.write));
-  assert.match((await operator.flotilla("recover", "plan")).text, /nothing to recover/);
+  await until("nothing is left to recover", async () =>
+    (await operator.flotilla("recover", "plan")).text.includes("nothing to recover"),
+  );
 });

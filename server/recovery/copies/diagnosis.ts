@@ -12,12 +12,17 @@ export interface DiagnosisOptions {
   readonly map: () => ClusterMap | null;
   readonly jobs: () => readonly Job[];
   readonly hasLeader: (shard: ShardId) => boolean;
+  /** Returns whether the map makes this node a voter of the shard, although it lacks the data. */
+  readonly lacks: (shard: ShardRecord) => boolean;
   readonly log: Log;
   readonly onEvent: (event: ClusterEvent) => void;
   readonly clock: () => number;
 }
 
-/** Interval of the checks. A shard is examined if it has no leader at two checks in a row. */
+/**
+ * Interval of the checks. A shard is examined if it has no leader at two checks in a row. One check
+ * is enough if this node lacks its data.
+ */
 const intervalMs = 1000;
 /** Time after which absent nodes cause a warning. A restart takes less. */
 const patienceMs = 10_000;
@@ -30,7 +35,7 @@ const none: readonly NodeId[] = [];
  */
 export class Diagnosis {
   readonly #options: DiagnosisOptions;
-  #checkedMs: number;
+  #checkedMs = -Infinity;
   #isBusy = false;
   /** The time since which each shard has had no leader. */
   #sinceMs: ReadonlyMap<ShardId, number> = new Map();
@@ -40,7 +45,6 @@ export class Diagnosis {
 
   constructor(options: DiagnosisOptions) {
     this.#options = options;
-    this.#checkedMs = options.clock();
   }
 
   /** Returns the voters that run without their data. Empty while the shard has a leader. */
@@ -51,7 +55,7 @@ export class Diagnosis {
 
   /** Examines the shards without a leader, if a check is due. Must be called with each tick. */
   check(): void {
-    const { taker, clock, hasLeader, log } = this.#options;
+    const { taker, clock, hasLeader, lacks, log } = this.#options;
     const map = this.#options.map();
     const nowMs = clock();
     if (map === null || this.#isBusy || nowMs - this.#checkedMs < intervalMs) {
@@ -61,7 +65,7 @@ export class Diagnosis {
     const before = this.#sinceMs;
     const leaderless = map.shards.filter(({ id }) => !hasLeader(id));
     this.#sinceMs = new Map(leaderless.map(({ id }) => [id, before.get(id) ?? nowMs]));
-    const stuck = leaderless.filter(({ id }) => before.has(id));
+    const stuck = leaderless.filter((shard) => before.has(shard.id) || lacks(shard));
     if (stuck.length === 0) {
       this.#empty = new Map();
       this.#reported = { gone: "", away: "" };

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { metaShard, type NodeId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/api/errors.ts";
+import { DatabaseLogStore } from "../../../storage/log/database-log-store.ts";
 import { moveMs, start, votersOf } from "./moving.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 
@@ -106,4 +107,30 @@ test("errors name the wiped voters, and the last complete replica is not replace
   await wipe(cluster, [last]);
   const isKept = voters.map((id, at) => instanceOf(cluster, id) === before[at]);
   assert.deepEqual(isKept, [false, false, true]);
+});
+
+test("a node that has come back empty refuses requests as soon as it has the map", async () => {
+  const cluster = await start(7, { shards: 16, replaceAfterMs: 300_000 });
+  const { shard, voters } = shardAwayFromN1(cluster);
+  const [first, second] = voters;
+  cluster.machine(second).end("killed");
+  await wipe(cluster, [first]);
+  const abandonInstance = instanceOf(cluster, second);
+  const machine = cluster.add(second, "n1", "new", { abandonInstance });
+  await machine.start();
+  await cluster.until(() => machine.process?.node.router.hasTable === true, moveMs);
+  await cluster.until(() => machine.process?.node.majorities.isGone(shard) === true, 900);
+});
+
+test("nodes that still read their logs are away, not empty", async (context) => {
+  const cluster = await start(3, { replaceAfterMs: 300_000 });
+  const slow = ["n2", "n3"].map((id) => cluster.machine(id));
+  context.mock.method(DatabaseLogStore.prototype, "recover", () => new Promise(() => {}));
+  for (const machine of slow) {
+    machine.end("killed");
+    void machine.start();
+  }
+  await cluster.pass(settleMs);
+  const error = await readError(cluster, Buffer.from("a"));
+  assert.match(error?.message ?? "", /until more of its nodes are back/);
 });
