@@ -22,6 +22,7 @@ import { HttpServer } from "./http/server.ts";
 import type { Log } from "./runtime/log.ts";
 import { GroupMetrics } from "./telemetry/group-metrics.ts";
 import { Insight } from "./telemetry/insight.ts";
+import { isRestoring } from "../storage/commands/restore-commands.ts";
 import { measureLoad } from "./telemetry/load-meter.ts";
 import { Metrics } from "./telemetry/metrics.ts";
 import { Observation } from "./telemetry/observation.ts";
@@ -274,6 +275,7 @@ export class Node {
       emptyVoters: (shard) => majorities.empty(shard),
       map: () => reconciler.map,
       jobs: () => this.#cluster.groups.jobs,
+      isRestoring: () => isRestoring(this.#cluster.groups.restore),
       watcherCount: () => watches.streamCount,
       watchCounts: () => watches.counts,
       budget,

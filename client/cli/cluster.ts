@@ -145,7 +145,7 @@ export function judge(state: ClusterState): Verdict {
   if (state.restoringBackupId === undefined) {
     return verdict;
   }
-  const restore = `The restore of the backup ${state.restoringBackupId} is not complete, so no key can be used. If it was interrupted, run \`flotilla restore\` again with the same backup.`;
+  const restore = `The restore of the backup ${state.restoringBackupId} is not complete, so no key can be used. If it was interrupted, run \`flotilla restore\` again with the same backup, or give up with \`flotilla restore --abandon\`.`;
   const others = verdict.health === "good" ? [] : verdict.sentences;
   return { health: "bad", sentences: [restore, ...others] };
 }

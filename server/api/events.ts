@@ -54,7 +54,7 @@ export type ClusterEventKind =
   | "job_ended"
   /** An attempt to restore a backup into the whole cluster has begun. */
   | "restore_started"
-  /** Such a restore is complete, or has found that the cluster is not empty. */
+  /** Such a restore is complete, was abandoned, or has found that the cluster is not empty. */
   | "restore_ended"
   /** This node brings keys with a prefix back from a backup. */
   | "prefix_restored"

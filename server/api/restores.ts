@@ -13,7 +13,23 @@ export interface RestoreRequest {
   readonly administratorHash: Uint8Array | null;
   /** Whether `begin` only checks that the restore could begin. */
   readonly isDryRun: boolean;
+  /** If given, `begin` refuses a backup that does not fit. */
+  readonly size?: RestoreSize;
 }
+
+/** The room that one copy of a backup needs. */
+export interface RestoreSize {
+  readonly diskBytes: number;
+  /** Number of TTL groups and of keys with their own time to live, and the size of their names. */
+  readonly deadlines: number;
+  readonly deadlineKeyBytes: number;
+}
+
+/** The form of the id of a backup, and of the name of an attempt. Both appear in messages. */
+export const restoreNames = {
+  pattern: /^[\x21-\x7e]{1,128}$/,
+  rule: "1 to 128 printable ASCII characters without spaces",
+} as const;
 
 /** A request that brings some records back into a cluster that serves clients. */
 export interface PrefixRestoreRequest {
@@ -57,6 +73,11 @@ export interface Restores<Context> {
   load(run: string, records: readonly BackupRecord[], context: Context): Promise<RestoreCounts>;
   /** Checks that all keys have arrived, adds users and roles, and opens the cluster. */
   finish(request: RestoreRequest, context: Context): Promise<void>;
+  /**
+   * Deletes the records of an interrupted restore, and opens the cluster. Resolves to false if it
+   * must be called again, because records are left.
+   */
+  abandon(context: Context): Promise<boolean>;
   /** Like `load`, but while clients work. */
   loadPrefix(request: PrefixRestoreRequest, context: Context): Promise<RestoreCounts>;
 }
@@ -64,8 +85,9 @@ export interface Restores<Context> {
 /** Returns the error for a request that arrives before a restore is complete. */
 export function restoreIncomplete(mark: RestoreMark | null = null): ServiceError {
   const backup = mark === null ? "a backup" : `the backup ${mark.backupId}`;
-  return new ServiceError(
-    "restoring",
-    `the restore of ${backup} is not complete; wait for it, or if it was interrupted, run \`flotilla restore\` again with the same backup`,
-  );
+  const next =
+    mark?.phase === "discarding"
+      ? "it is being abandoned, and if that was interrupted, run `flotilla restore --abandon` again"
+      : "wait for it, or if it was interrupted, run `flotilla restore` again with the same backup, or give up with `flotilla restore --abandon`";
+  return new ServiceError("restoring", `the restore of ${backup} is not complete; ${next}`);
 }

@@ -16,7 +16,7 @@ import { type BackupLedger, emptyLedger } from "../../storage/commands/backup-le
 import { mayGrow } from "../../storage/commands/command-table.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import type { CommandEnvelope } from "../../storage/commands/commands.ts";
-import type { RestoreMark } from "../../storage/commands/restore-commands.ts";
+import { hasRecords, type RestoreMark } from "../../storage/commands/restore-commands.ts";
 import type { Recovery } from "../../storage/commands/recovery.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { DatabaseLogStore, type Witness } from "../../storage/log/database-log-store.ts";
@@ -65,7 +65,7 @@ export interface GroupsOptions {
 const journalPerRetainedLog = 6;
 
 /** Part of `deadlineBytesMax` that keys may fill. The rest is for locks, claims and TTL groups. */
-const keyDeadlineShare = 0.9;
+export const keyDeadlineShare = 0.9;
 
 const noJobs: readonly Job[] = [];
 
@@ -204,10 +204,23 @@ export class Groups {
     return Math.max(equalShare / 2, allBytes - otherBytes);
   }
 
+  #onRestore(mark: RestoreMark, before: RestoreMark | null): void {
+    if (mark.phase === "done") {
+      // The shards may have opened long ago, if the restore was interrupted in its last step.
+      for (const { machine } of this.multiRaft.replicas()) {
+        if (machine instanceof KvStateMachine) {
+          machine.restartDeadlines();
+        }
+      }
+    }
+    this.#options.onRestore?.(mark, before);
+  }
+
   #open(shard: ShardId): StateMachine {
-    const { home, hub, onMap, onJobs, onRestore = () => {}, clock } = this.#options;
+    const { home, hub, onMap, onJobs, clock } = this.#options;
     const { database } = home;
     if (shard === metaShard) {
+      const onRestore = this.#onRestore.bind(this);
       this.#meta = new MetaStateMachine({ database, store: this.store, onMap, onJobs, onRestore });
       return this.#meta;
     }
@@ -226,6 +239,7 @@ export class Groups {
       },
       historyBytes: () => this.#historyBytes(shard),
       isWatched: () => hub.sinkCount > 0,
+      isTimeStopped: () => hasRecords(this.restore),
       clusterLevel: () => this.map?.featureLevel ?? firstFeatureLevel,
       onChanges: (index, events) => hub.publish({ shard, index, events }),
       onReplaced: (index) => hub.replaced(shard, index),

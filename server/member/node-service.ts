@@ -23,7 +23,7 @@ import { Coordinator } from "../recovery/coordinator.ts";
 import type { Router } from "../routing/router.ts";
 import type { Observation } from "../telemetry/observation.ts";
 import type { WatchService } from "../watch/service.ts";
-import type { Groups } from "./groups.ts";
+import { type Groups, keyDeadlineShare } from "./groups.ts";
 import { MapEditor } from "./map-editor.ts";
 import type { MapReconciler } from "./map-reconciler.ts";
 import type { ClusterNodeOptions } from "./node-options.ts";
@@ -65,7 +65,10 @@ export function keyspaceOf(node: KeyspaceParts, options: ClusterNodeOptions): Ke
 }
 
 /** Builds the part of a node that restores backups. */
-export function restorerOf(node: KeyspaceParts, options: ClusterNodeOptions): Restorer {
+export function restorerOf(
+  node: KeyspaceParts & Pick<ClusterParts, "loads">,
+  options: ClusterNodeOptions,
+): Restorer {
   const { router, access, groups } = node;
   const { config, audit, events, clock, wallClock, timers } = options;
   const editor = new MapEditor(router, clock);
@@ -75,6 +78,8 @@ export function restorerOf(node: KeyspaceParts, options: ClusterNodeOptions): Re
     catchUp: () => access.catchUp(),
     propose: (command) => editor.propose(command),
     access: () => access.state,
+    loads: () => node.loads.all(),
+    keyDeadlineBytesMax: keyDeadlineShare * config.deadlineBytesMax,
     limits: config,
     audit,
     onEvent: (event) => events.onEvent?.(event),

@@ -74,6 +74,9 @@ export function restoreReporter(events: { readonly onEvent?: (event: ClusterEven
 
 function eventOf(mark: RestoreMark, before: RestoreMark | null): ClusterEvent | null {
   const restore = `the restore of the backup ${mark.backupId}`;
+  if (mark.phase === "discarding" || mark.phase === "withdrawing") {
+    return null;
+  }
   if (mark.attempt !== before?.attempt) {
     return { kind: "restore_started", detail: `${restore} has begun; clients are refused` };
   }
@@ -81,6 +84,6 @@ function eventOf(mark: RestoreMark, before: RestoreMark | null): ClusterEvent | 
     return { kind: "restore_ended", detail: `${restore} is complete, with ${mark.keys} keys` };
   }
   return mark.phase === "withdrawn"
-    ? { kind: "restore_ended", detail: `${restore} has changed nothing: the cluster is not empty` }
+    ? { kind: "restore_ended", detail: `${restore} was given up, and has left no key` }
     : null;
 }

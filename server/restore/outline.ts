@@ -1,7 +1,11 @@
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { recoveryJump } from "../../cluster/sharding/ban.ts";
 import { Revision } from "../../cluster/types.ts";
-import { hasAdministrator, withRestored } from "../../storage/commands/access-rules.ts";
+import {
+  hasAdministrator,
+  objectionToRestored,
+  withRestored,
+} from "../../storage/commands/access-rules.ts";
 import {
   accessLimits,
   type AccessState,
@@ -11,7 +15,7 @@ import {
 import type { RestoredAccess } from "../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../api/errors.ts";
 import type { Principal } from "../api/principal.ts";
-import type { RestoreRequest } from "../api/restores.ts";
+import { restoreNames, type RestoreRequest } from "../api/restores.ts";
 
 /**
  * Distance between the last revision of a backup and the first of the restored cluster. The old
@@ -37,6 +41,9 @@ export function summaryOf({ outline }: RestoreRequest, atMs: number) {
   if (begin?.type !== "begin" || end?.type !== "end" || begin.revision > revisionMax) {
     const detail = "the body must have the first and the last record of a backup, and its users";
     throw new ServiceError("bad_request", detail);
+  }
+  if (!restoreNames.pattern.test(begin.backupId)) {
+    throw new ServiceError("bad_request", `the id of a backup must have ${restoreNames.rule}`);
   }
   if (begin.featureLevel > newestFeatureLevel) {
     const detail = `the backup is of a newer release, with the feature level ${begin.featureLevel}; upgrade this cluster first`;
@@ -69,6 +76,10 @@ export function accessOf(
     throw new ServiceError("bad_request", "the id of a token is too high");
   }
   let isOn = outline.some((each) => each.type === "access" && each.isOn);
+  const objection = objectionToRestored({ isOn, roles, users });
+  if (objection !== null) {
+    throw new ServiceError("bad_request", `the backup has an invalid ${objection}`);
+  }
   if (hash !== null) {
     const tokens = [{ id: 1, hash, createdAtMs: atMs, expiresAtMs: null }];
     users.push({ name: freeName(users, present), roles: [adminRole], tokens });

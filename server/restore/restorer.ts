@@ -1,7 +1,11 @@
 import { hash } from "node:crypto";
 import type { BackupRecord } from "../../storage/backup/records.ts";
 import type { AccessState } from "../../storage/commands/access.ts";
-import { isRestoring, type RestoreMark } from "../../storage/commands/restore-commands.ts";
+import {
+  hasRecords,
+  isRestoring,
+  type RestoreMark,
+} from "../../storage/commands/restore-commands.ts";
 import { startsWith, textOf } from "../../storage/disk/key-ranges.ts";
 import type { AuditLog } from "../access/audit-log.ts";
 import { ServiceError } from "../api/errors.ts";
@@ -17,11 +21,13 @@ import {
 import type { RequestContext } from "../api/service.ts";
 import type { Limits } from "../keyspace/limits.ts";
 import { requireFeature } from "../keyspace/shard-rules.ts";
+import type { Loads as NodeLoads } from "../routing/node-loads.ts";
 import type { Router } from "../routing/router.ts";
 import { pause, type Timers } from "../runtime/timers.ts";
 import { Loads } from "./loads.ts";
 import { Marks, type MarksOptions } from "./marks.ts";
 import { accessOf, summaryOf } from "./outline.ts";
+import { checkRoom } from "./room.ts";
 import { ShardWork, superseded } from "./shard-work.ts";
 
 /** The parts of a node that restores use. */
@@ -29,6 +35,9 @@ export interface RestorerOptions extends MarksOptions {
   readonly router: Router;
   readonly access: () => AccessState;
   readonly limits: Limits;
+  readonly loads: () => Promise<NodeLoads>;
+  /** Memory of a node for the deadlines of keys. */
+  readonly keyDeadlineBytesMax: number;
   readonly audit: AuditLog;
   readonly onEvent: (event: ClusterEvent) => void;
   readonly clock: () => number;
@@ -60,7 +69,7 @@ export class Restorer implements Restores<RequestContext> {
   }
 
   async begin(request: RestoreRequest, context: RequestContext): Promise<RestoreBegun> {
-    const { router, access, clock, wallClock } = this.#options;
+    const { router, access, loads, keyDeadlineBytesMax, wallClock } = this.#options;
     requireFeature(router, "restore", "a restore");
     const summary = summaryOf(request, wallClock());
     const found = await this.#marks.read();
@@ -70,20 +79,20 @@ export class Restorer implements Restores<RequestContext> {
       keptUsers: users.map(({ name }) => name).filter((name) => present.users.has(name)),
       keptRoles: roles.map(({ name }) => name).filter((name) => present.roles.has(name)),
     };
-    if (hasRecords(found) && found.backupId !== summary.backupId) {
-      throw otherBackup(found);
-    }
+    refuseOtherRecords(found, summary.backupId);
     // Look before closing, so that a restore into the wrong cluster does not disturb its clients.
     if (!isRestoring(found) && !(await new ShardWork(router, context).isEmpty())) {
       throw notEmpty(found?.phase === "done" && found.backupId === summary.backupId);
     }
+    // A restore that continues has filled a part of the room itself.
+    if (request.size !== undefined && !hasRecords(found)) {
+      checkRoom(request.size, router.table, await loads(), keyDeadlineBytesMax);
+    }
     if (request.isDryRun) {
       return { needsRecords: true, ...kept };
     }
-    const startedMs = clock();
-    const silent = await this.#awaitSilence(found, request.run);
-    const waitedMs = clock() - startedMs;
-    const work = new ShardWork(router, { ...context, deadlineMs: context.deadlineMs + waitedMs });
+    const { silent, later } = await this.#takeOver(found, request.run, context);
+    const work = new ShardWork(router, later);
     let mark = await this.#marks.change((now) => attemptAfter(now, silent, request.run, summary));
     if (mark.phase === "checking") {
       mark = await this.#check(mark, work);
@@ -92,6 +101,33 @@ export class Restorer implements Restores<RequestContext> {
       await work.stage(mark, "loading");
     }
     return { needsRecords: mark.phase === "loading", ...kept };
+  }
+
+  async abandon(context: RequestContext): Promise<boolean> {
+    const { router, clock } = this.#options;
+    const { silent, later } = await this.#takeOver(await this.#marks.read(), "", context);
+    const work = new ShardWork(router, later);
+    let mark = await this.#marks.change((now) => abandoned(now, silent));
+    if (mark.phase === "discarding") {
+      await work.stage(mark, "closed");
+      const halfwayMs = (clock() + later.deadlineMs) / 2;
+      if (!(await work.discard(mark, () => clock() < halfwayMs))) {
+        return false;
+      }
+      mark = await this.#advance(mark, "discarding", "withdrawing");
+    }
+    if (mark.phase === "withdrawing") {
+      await this.#withdraw(mark, work);
+    }
+    return true;
+  }
+
+  /** Like `#awaitSilence`, but also returns a context whose deadline does not count the wait. */
+  async #takeOver(found: RestoreMark | null, run: string, context: RequestContext) {
+    const { clock } = this.#options;
+    const startedMs = clock();
+    const silent = await this.#awaitSilence(found, run);
+    return { silent, later: { ...context, deadlineMs: context.deadlineMs + clock() - startedMs } };
   }
 
   /** Gives another attempt time to change the mark. Returns the mark that must have stayed. */
@@ -117,11 +153,15 @@ export class Restorer implements Restores<RequestContext> {
     const phase = (await work.isEmpty()) ? "loading" : "withdrawing";
     const mark = await this.#advance(checking, "checking", phase);
     if (mark.phase === "withdrawing" || mark.phase === "withdrawn") {
-      await work.stage(mark, "open");
-      await this.#advance(mark, "withdrawing", "withdrawn");
+      await this.#withdraw(mark, work);
       throw notEmpty(false);
     }
     return mark;
+  }
+
+  async #withdraw(mark: RestoreMark, work: ShardWork): Promise<void> {
+    await work.stage(mark, "open");
+    await this.#advance(mark, "withdrawing", "withdrawn");
   }
 
   async load(run: string, records: readonly BackupRecord[], context: RequestContext) {
@@ -218,11 +258,24 @@ export class Restorer implements Restores<RequestContext> {
   }
 }
 
-/** Returns whether shards may hold records of an incomplete restore. */
-function hasRecords(
-  mark: RestoreMark | null,
-): mark is RestoreMark & { phase: "loading" | "opening" } {
-  return mark?.phase === "loading" || mark?.phase === "opening";
+/** Returns the mark with which a restore is abandoned. `found` is the mark that has stood still. */
+function abandoned(now: RestoreMark | null, found: RestoreMark | null): Omit<RestoreMark, "step"> {
+  if (now === null || now.phase === "done") {
+    throw new ServiceError("cluster_refuses", "no restore is in progress; nothing was changed");
+  }
+  if (now.phase === "opening") {
+    const detail = `all keys of the backup ${now.backupId} have arrived, and clients may have seen them: run \`flotilla restore\` again to complete it`;
+    throw new ServiceError("cluster_refuses", detail);
+  }
+  if (now.phase !== "checking" && now.phase !== "loading") {
+    return now;
+  }
+  if (now.step !== found?.step) {
+    throw new ServiceError("cluster_refuses", "the restore is still running; stop it first");
+  }
+  // Keys are deleted only after `checking` has proved that none of them is a client's.
+  const phase = now.phase === "loading" ? "discarding" : "withdrawing";
+  return { ...now, phase, run: "", attempt: now.attempt + 1 };
 }
 
 /** Returns the mark with which a run begins. `found` is the mark that the request has checked. */
@@ -241,9 +294,7 @@ function attemptAfter(
     throw new ServiceError("cluster_refuses", detail);
   }
   // The other attempt may have begun to load while this request waited for its silence.
-  if (hasRecords(now) && now.backupId !== summary.backupId) {
-    throw otherBackup(now);
-  }
+  refuseOtherRecords(now, summary.backupId);
   const phase = hasRecords(now) ? now.phase : "checking";
   return { ...summary, phase, run, attempt: (now?.attempt ?? 0) + 1, lineage: now?.lineage ?? "" };
 }
@@ -256,11 +307,16 @@ function ownOf(now: RestoreMark | null, own: RestoreMark): RestoreMark {
   return now;
 }
 
-function otherBackup({ backupId }: RestoreMark): ServiceError {
-  return new ServiceError(
-    "cluster_refuses",
-    `the cluster has a part of another backup, ${backupId}: run \`flotilla restore\` with that backup, or start a new cluster for this one`,
-  );
+/** Throws if the shards have records that a restore of this backup cannot continue. */
+function refuseOtherRecords(mark: RestoreMark | null, backupId: string): void {
+  if (mark?.phase === "discarding") {
+    const detail = `the restore of the backup ${mark.backupId} is half abandoned: run \`flotilla restore --abandon\` first`;
+    throw new ServiceError("cluster_refuses", detail);
+  }
+  if (hasRecords(mark) && mark.backupId !== backupId) {
+    const detail = `the cluster has a part of another backup, ${mark.backupId}: run \`flotilla restore\` with that backup, or delete that part with \`flotilla restore --abandon\``;
+    throw new ServiceError("cluster_refuses", detail);
+  }
 }
 
 function notEmpty(isSameBackup: boolean): ServiceError {

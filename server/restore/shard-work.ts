@@ -23,6 +23,8 @@ export type RestoreRouter = Pick<Router, "table" | "executeShard" | "queryShard"
 const shardsAtOnce = 16;
 /** Size of the values that one comparison reads. It is above the largest value of any setting. */
 const comparedBytesMax = 8 * 1024 * 1024 + restoreReadBytesMax;
+/** Limits of the keys that one command deletes. */
+const discardedMax = { limit: 1000, bytesMax: 256 * 1024 };
 const noName = new Uint8Array(0);
 
 /** The work of one request on the data shards. */
@@ -77,6 +79,31 @@ export class ShardWork {
         command = { ...command, groups: [], answers: [], keys: rest };
       } while (command.keys.length > 0);
     });
+  }
+
+  /**
+   * Deletes the keys and kept answers of shards that are closed for this attempt. Returns whether
+   * none is left. Each shard takes one step, and further ones while `hasTime` returns true.
+   */
+  async discard({ attempt }: RestoreMark, hasTime: () => boolean): Promise<boolean> {
+    let unfinished = 0;
+    await eachOf(this.#router.table.shards, async (shard) => {
+      let start: Uint8Array = noName;
+      do {
+        const range = { start, end: null, ...discardedMax, keysOnly: true };
+        const { items } = await this.#query(shard, { type: "scan", ...range });
+        const keys: readonly Uint8Array[] = items.map(({ key }) => key);
+        const command = { type: "restore_discard", attempt, keys } as const;
+        const result = await this.#execute(shard, command, "restore_staged");
+        if (keys.length + result.keys === 0) {
+          return;
+        }
+        // The command may have stopped before the last key.
+        start = keys[0] ?? start;
+      } while (hasTime());
+      unfinished += 1;
+    });
+    return unfinished === 0;
   }
 
   /** Counts like `load` without `overwrites`, but changes nothing. */

@@ -360,6 +360,10 @@ function declareSnapshots(declare: Declarations) {
       "backup_read_bytes_total",
       "Bytes of these backups, before compression.",
     ),
+    restoreIncomplete: declare.plainGauge(
+      "restore_incomplete",
+      "1 while clients are refused because the restore of a backup is not complete, otherwise 0.",
+    ),
     backupPauseSeconds: declare.plainHistogram(
       "backup_pause_seconds",
       "Time for which this node held back writes, so that a backup shows one moment.",

@@ -48,6 +48,7 @@ export class MetricsCollector {
     into.snapshotsInProgress.set({ op: "receive" }, snapshot.snapshotsReceiving);
     into.jobs.set({ state: "active" }, snapshot.jobs.active);
     into.jobs.set({ state: "waiting" }, snapshot.jobs.waiting);
+    into.restoreIncomplete.set(Number(snapshot.isRestoring));
     into.ringOwnership.reset();
     for (const [node, ratio] of snapshot.ownership) {
       into.ringOwnership.set({ node }, ratio);

@@ -29,6 +29,8 @@ export interface NodeSnapshot {
   readonly shards: readonly ShardSnapshot[];
   /** Number of jobs that change the cluster, and how many of them wait for something. */
   readonly jobs: { readonly active: number; readonly waiting: number };
+  /** Whether a restore of the whole cluster has begun and not ended. */
+  readonly isRestoring: boolean;
   /**
    * Shards of the cluster whose leader this node does not know, including shards without a replica
    * on this node.

@@ -43,6 +43,7 @@ export interface ObservationOptions {
   readonly emptyVoters: (shard: ShardId) => readonly NodeId[];
   readonly map: () => ClusterMap | null;
   readonly jobs: () => readonly Job[];
+  readonly isRestoring: () => boolean;
   readonly watcherCount: () => number;
   readonly watchCounts: () => Readonly<WatchCounts>;
   readonly budget: Budget;
@@ -142,6 +143,7 @@ export class Observation implements MetricsSource, HealthSource {
       snapshotsReceiving: receiving,
       shards: [...multiRaft.replicas()].map((replica) => this.#shard(replica)),
       jobs: countJobs(this.#options.jobs()),
+      isRestoring: this.#options.isRestoring(),
       leaderless: (map()?.shards ?? [])
         .map(({ id }) => id)
         .filter((id) => this.#options.leaderOf(id) === null),

@@ -150,6 +150,32 @@ function makeChange(state: AccessState, change: AccessChange, atMs: number): Cha
   }
 }
 
+/** Returns why users and roles from a backup break the rules for new ones, or null. */
+export function objectionToRestored({ users, roles }: RestoredAccess): string | null {
+  const { rolesOfUser, tokensOfUser, nameLength } = accessLimits;
+  const quoted = (name: string) => JSON.stringify(name.slice(0, nameLength));
+  for (const role of roles) {
+    const objection = objectionToRole(role);
+    if (objection !== null) {
+      return `role ${quoted(role.name)}: ${objection}`;
+    }
+  }
+  const known = new Set([adminRole, ...roles.map(({ name }) => name)]);
+  for (const { name, roles: own, tokens } of users) {
+    const missing = own.find((role) => !known.has(role));
+    if (!isName(name)) {
+      return `user ${quoted(name)}: ${nameRule}`;
+    }
+    if (missing !== undefined) {
+      return `user ${name}: there is no role ${quoted(missing)}`;
+    }
+    if (own.length > rolesOfUser || tokens.length > tokensOfUser) {
+      return `user ${name}: a user has at most ${rolesOfUser} roles and ${tokensOfUser} tokens`;
+    }
+  }
+  return null;
+}
+
 function putUser(state: AccessState, name: string, roles: readonly string[]): ChangedAccess {
   const { users } = state;
   const known = users.get(name);

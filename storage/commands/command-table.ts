@@ -291,6 +291,14 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
         0,
       ),
   },
+  restore_discard: {
+    ...ofNodes,
+    code: 22,
+    fields: { attempt: uint, keys: field.list(bytes) },
+    targets: none,
+    feature: () => "restore",
+    reads: () => restoreReadBytesMax,
+  },
   revive: { ...ofNodes, code: 24, fields: {}, targets: none, feature: () => "recovery" },
   expire: {
     ...ofNodes,

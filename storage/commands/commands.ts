@@ -9,7 +9,12 @@ import type {
 } from "./lock-commands.ts";
 import type { GroupEndCommand, GroupKeepCommand } from "./group-commands.ts";
 import type { TakeCommand } from "./queue-commands.ts";
-import type { RestoreLoadCommand, RestoreResult, RestoreStageCommand } from "./restore-commands.ts";
+import type {
+  RestoreDiscardCommand,
+  RestoreLoadCommand,
+  RestoreResult,
+  RestoreStageCommand,
+} from "./restore-commands.ts";
 import type { ReviveCommand } from "./recovery.ts";
 import type { ExpireCommand, TimePassedCommand, TtlCheckpointCommand } from "./time-commands.ts";
 
@@ -34,6 +39,7 @@ export type Command =
   | AcknowledgeCommand
   | RestoreStageCommand
   | RestoreLoadCommand
+  | RestoreDiscardCommand
   | ReviveCommand
   | ExpireCommand
   | TtlCheckpointCommand
@@ -59,6 +65,7 @@ interface ResultTypes {
   acknowledge: "done";
   restore_stage: "restore_staged" | "restore_superseded";
   restore_load: "restored" | "restore_superseded" | "restoring";
+  restore_discard: "restore_staged" | "restore_superseded";
   revive: "done";
   expire: "done";
   ttl_checkpoint: "done";

@@ -67,6 +67,16 @@ export interface RestoreLoadCommand {
   readonly keys: readonly RestoredKey[];
 }
 
+/**
+ * Deletes keys of an abandoned restore, and some kept answers. The shard must be `closed` for this
+ * attempt. Returns `restore_staged`, whose `keys` counts both. See `restoreReadBytesMax`.
+ */
+export interface RestoreDiscardCommand {
+  readonly type: "restore_discard";
+  readonly attempt: number;
+  readonly keys: readonly Uint8Array[];
+}
+
 /** The results of these commands, and the refusal that clients get during a restore. */
 export type RestoreResult =
   | { readonly type: "restore_staged"; readonly keys: number }
@@ -86,14 +96,15 @@ export type RestoreResult =
   | { readonly type: "restoring" };
 
 /**
- * Size of the existing values after which a `restore_load` handles no further key. Must be equal on
- * every replica.
+ * Size of the existing values after which a command of a restore handles no further key. Must be
+ * equal on every replica.
  */
 export const restoreReadBytesMax = 2 * 1024 * 1024;
 
 /**
  * The phases of the restore of a whole cluster. It passes `checking`, `loading` and `opening`, and
  * ends as `done`. If the cluster is not empty, `withdrawing` and `withdrawn` follow `checking`.
+ * A restore that is abandoned while `loading` reaches them through `discarding`.
  */
 export const restorePhases = [
   "checking",
@@ -102,6 +113,7 @@ export const restorePhases = [
   "done",
   "withdrawing",
   "withdrawn",
+  "discarding",
 ] as const;
 
 /** The latest restore of the whole cluster, as the meta shard stores it. */
@@ -127,6 +139,13 @@ export function isRestoring(
   mark: RestoreMark | null,
 ): mark is RestoreMark & { phase: Exclude<RestoreMark["phase"], "done" | "withdrawn"> } {
   return mark !== null && mark.phase !== "done" && mark.phase !== "withdrawn";
+}
+
+/** Returns whether a restore has stored records that it still wants to complete. */
+export function hasRecords(
+  mark: RestoreMark | null,
+): mark is RestoreMark & { phase: "loading" | "opening" } {
+  return mark?.phase === "loading" || mark?.phase === "opening";
 }
 
 /** Users and roles from a backup. */

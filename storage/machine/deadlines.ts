@@ -308,7 +308,7 @@ function encode(command: Command): Uint8Array {
 type StoredId = Pick<Deadline, "kind" | "name" | "owner">;
 
 /** Memory of a deadline without its texts. */
-const deadlineBytes = 180;
+export const deadlineBytes = 180;
 
 function memoryOf({ kind, name, owner }: StoredId): number {
   // Other kinds repeat their texts in their id, and a character of these can need two bytes.

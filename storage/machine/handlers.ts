@@ -43,6 +43,7 @@ export function handlersOf(tables: Tables): Handlers {
     group_end: (command) => groups.end(command),
     restore_stage: (command) => restore.stage(command),
     restore_load: (command) => restore.load(command),
+    restore_discard: (command) => restore.discard(command),
     expire: done((command) => store.ending(() => expire(command, tables, keyCommands))),
     ttl_checkpoint: done(({ remaining }) => remaining.forEach((each) => checkpoint(each, tables))),
     revive: done(() => locks.ended.endAll(tables.nextRevision())),

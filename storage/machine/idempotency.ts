@@ -106,6 +106,11 @@ export class Idempotency {
     this.#answers.restore(answer);
   }
 
+  /** Removes some answers of an abandoned restore. Returns 0 if there are none. */
+  discard(): number {
+    return this.#answers.discard();
+  }
+
   /** Ends a log entry. Call after its last command. */
   endEntry(index: LogIndex): void {
     if (this.#keepsAnswers) {

@@ -65,6 +65,8 @@ export const timePassedMsMax = 30_000;
  * Maximum number of answers that one `time_passed` command removes, so that applying it stays fast.
  */
 const removedMax = 128;
+/** The same limit for a shard that serves no clients. */
+const discardedMax = 1000;
 /**
  * Estimated disk space of an answer without its strings: the row's key and checksum, and numbers.
  */
@@ -179,6 +181,15 @@ export class KeptAnswers {
     if (row.record === null) {
       this.record({ name, row }, resource, answer, outcome);
     }
+  }
+
+  /** Removes some answers although they have not expired. Returns 0 if there are none. */
+  discard(): number {
+    let count = 0;
+    while (count < discardedMax && !this.isEmpty) {
+      count += this.#removeOldest(discardedMax - count);
+    }
+    return count;
   }
 
   /** Removes the answer to a key, if there is one. */

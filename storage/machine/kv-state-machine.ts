@@ -50,6 +50,8 @@ export interface KvStateMachineOptions {
   readonly historyBytes: () => number;
   /** Returns whether the node has watches. Without this function, it counts as watched. */
   readonly isWatched?: () => boolean;
+  /** Returns whether nothing may expire, because a restore keeps clients out of the cluster. */
+  readonly isTimeStopped?: () => boolean;
   /** Returns the feature level of the newest cluster map on this node. */
   readonly clusterLevel: () => FeatureLevel;
   /** Called after a log entry that changed keys was applied. Must not throw. */
@@ -265,17 +267,22 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   /** Forgets what this replica has derived from the changes up to `lastApplied`. */
   #beginAnew(lastApplied: LogIndex): void {
     this.#queues.reload();
-    this.#deadlines.clear();
     this.history.reset(this.position);
-    this.#restoreDeadlines();
+    this.restartDeadlines();
     this.#options.onReplaced?.(lastApplied);
+  }
+
+  /** Lets every deadline begin now, with the remaining time that the state has recorded. */
+  restartDeadlines(): void {
+    this.#deadlines.clear();
+    this.#restoreDeadlines();
   }
 
   dueCommands(limit: number): readonly Uint8Array[] {
     if (this.#restoreFailure !== null) {
       throw this.#restoreFailure;
     }
-    if (this.isLoading) {
+    if (this.isLoading || this.#options.isTimeStopped?.() === true) {
       return [];
     }
     const first = [...this.#dueRaise(), ...this.#dueTime()];

@@ -3,6 +3,7 @@ import * as field from "../codec/fields.ts";
 import { decodeWith } from "../codec/wire-codec.ts";
 import type { Command, ResultOf } from "../commands/commands.ts";
 import {
+  type RestoreDiscardCommand,
   type RestoredKey,
   type RestoredTime,
   type RestoreLoadCommand,
@@ -48,6 +49,7 @@ const neverRestored: Progress = { attempt: 0, stage: "open", keys: 0 };
 const ownCommands: ReadonlySet<Command["type"]> = new Set([
   "restore_stage",
   "restore_load",
+  "restore_discard",
   "expire",
   "ttl_checkpoint",
   "time_passed",
@@ -114,13 +116,35 @@ export class ShardRestore {
     if (command.attempt !== null && (command.attempt !== attempt || stage !== "loading")) {
       return { type: "restore_superseded" };
     }
-    command.groups.forEach((group) => this.#createGroup(group.name, group));
+    // A whole restore replaces the time of a group that an abandoned restore has left.
+    command.groups.forEach((group) => this.#keepGroup(group.name, group, command.attempt !== null));
     command.answers.forEach((answer) => this.#options.idempotency.restore(answer));
     const counts = this.#loadKeys(command);
     if (command.attempt !== null && counts.written > 0) {
       this.#put({ attempt, stage, keys: this.#progress.keys + counts.written });
     }
     return { type: "restored", ...counts };
+  }
+
+  discard(command: RestoreDiscardCommand): ResultOf<"restore_discard"> {
+    const { keys, idempotency, nextRevision } = this.#options;
+    if (command.attempt !== this.#progress.attempt || this.#progress.stage !== "closed") {
+      return { type: "restore_superseded" };
+    }
+    let count = idempotency.discard();
+    let readBytes = 0;
+    for (const key of command.keys) {
+      if (readBytes >= restoreReadBytesMax) {
+        break;
+      }
+      const found = keys.find(key);
+      if (found.record !== null) {
+        readBytes += found.record.value.length;
+        count += 1;
+        keys.delete(found, "delete", nextRevision());
+      }
+    }
+    return { type: "restore_staged", keys: count };
   }
 
   #loadKeys({ keys, overwrites }: RestoreLoadCommand) {
@@ -168,7 +192,7 @@ export class ShardRestore {
     const { keys, groups, nextRevision } = this.#options;
     const { key, value, contentType, version: firstVersion, time, group } = restored;
     if (group !== null && time !== null) {
-      this.#createGroup(group, time);
+      this.#keepGroup(group, time, false);
     }
     const joins = group !== null && groups.refusal(group, found.record) === null;
     const ttlMs = joins ? { groupId: groups.join(group, key) } : (time?.ttlMs ?? null);
@@ -180,10 +204,10 @@ export class ShardRestore {
     return joins || group === null;
   }
 
-  /** Creates a TTL group. An existing group keeps its time. */
-  #createGroup(group: Uint8Array, { ttlMs, remainingMs }: RestoredTime): void {
+  /** Creates a TTL group. An existing group gets the time only if `replaces` is true. */
+  #keepGroup(group: Uint8Array, { ttlMs, remainingMs }: RestoredTime, replaces: boolean): void {
     const { groups, store } = this.#options;
-    if (!groups.has(group)) {
+    if (replaces || !groups.has(group)) {
       groups.keep({ type: "group_keep", group, ttlMs });
       groups.checkpoint(group, store.revision, remainingMs);
     }

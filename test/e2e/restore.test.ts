@@ -184,6 +184,10 @@ test("A backup of 3 nodes with 8 shards", async (context) => {
       own,
       await startCluster(own, { nodes: 1, shards: 3, replicationFactor: 1 }),
     );
+    await beginOnly(site, target);
+    assert.equal((await site.run("restore", target, "--abandon")).code, 2);
+    await site.succeed("restore", "--abandon");
+    assert.equal((await site.send("GET", "/v1/kv/doc")).status, 404);
     const damaged = `${target}-damaged`;
     await cp(target, damaged, { recursive: true });
     const file = join(
@@ -217,6 +221,8 @@ test("A backup of 3 nodes with 8 shards", async (context) => {
       (await site.run("backup", `${target}-half`, "--timeout=3s")).stderr,
       /not complete/,
     );
+    const metrics = async () => (await site.send("GET", "/metrics")).text();
+    assert.match(await metrics(), /^flotilla_restore_incomplete\S* 1$/m);
     const { stdout } = await site.succeed("restore", target, "--recover-administrator");
     site.token = old.token;
     assert.equal((await site.send("GET", "/v1/kv/doc")).status, 401);

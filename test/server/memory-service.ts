@@ -99,6 +99,7 @@ export class MemoryService implements ClusterService {
     begin: noRestore,
     load: noRestore,
     finish: noRestore,
+    abandon: noRestore,
     loadPrefix: noRestore,
   };
   readonly map: ClusterMap;

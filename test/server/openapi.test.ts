@@ -53,7 +53,9 @@ describe("the API's description", () => {
         "GET /v1/recovery/plan",
         "POST /v1/recovery/plans/{id}/apply",
         "GET /v1/watch",
-        ...["", "/records", "/finish", "/prefix"].map((step) => `POST /v1/restores${step}`),
+        ...["", "/records", "/finish", "/abandon", "/prefix"].map(
+          (step) => `POST /v1/restores${step}`,
+        ),
         ...some.flatMap((method) => [`${method} /v1/locks/{key}`, `${method} /v1/locks`]),
         "POST /v1/queues/{key}",
         "DELETE /v1/queues/{key}",

@@ -140,3 +140,29 @@ test("one command replaces a limited amount of existing values", async () => {
   const keys = names.map((name) => key(name));
   assert.deepEqual(shard.run(load(null, keys, true)), { ...none, written: 2 });
 });
+
+test("an abandoned restore leaves no key, no kept answer and no time of a TTL group", async () => {
+  const shard = await ShardHarness.create();
+  const discard = (attempt: number): Command => ({
+    type: "restore_discard",
+    attempt,
+    keys: [bytes("a")],
+  });
+  const inGroup = (attempt: number, ttlMs: number): RestoreLoadCommand => {
+    const time = { ttlMs, remainingMs: ttlMs };
+    const command = load(attempt, [key("a", { time, group: bytes("g") })]);
+    return { ...command, groups: [{ name: bytes("g"), ...time }] };
+  };
+  const answer = { name: new Uint8Array(16), resource: bytes("a"), client: "c", fingerprint: "f" };
+  const answers = [{ ...answer, outcome: bytes("") }];
+  shard.run(stage(1, "closed"), stage(1, "loading"), { ...inGroup(1, 1000), answers });
+  assert.equal(shard.run(discard(1)).type, "restore_superseded");
+  shard.run(stage(2, "closed"));
+  assert.deepEqual(shard.run(discard(2)), { type: "restore_staged", keys: 2 });
+  assert.deepEqual([shard.machine.get(bytes("a")), shard.machine.keptAnswerBytes], [null, 0]);
+  shard.run(stage(3, "closed"), stage(3, "loading"), inGroup(3, 60_000), stage(3, "open"));
+  assert.equal(shard.run(discard(2)).type, "restore_superseded");
+  await shard.machine.deadlinesRestored();
+  shard.lead(10_000);
+  assert.notEqual(shard.machine.get(bytes("a")), null);
+});

@@ -153,6 +153,11 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
     revision,
   }),
   fc.record({
+    type: fc.constant("restore_discard" as const),
+    attempt: fc.nat(),
+    keys: fc.array(bytes),
+  }),
+  fc.record({
     type: fc.constant("restore_load" as const),
     attempt: fc.option(fc.nat()),
     overwrites: fc.boolean(),

@@ -22,7 +22,7 @@ export const backupCommands = [
     loadLocal: async () => (await import("./verify.ts")).verify,
   },
   {
-    usage: "restore <target>",
+    usage: "restore [target]",
     summary: "restore a backup into an empty cluster, or bring some of its keys back",
     group: "Cluster",
     options: {
@@ -31,6 +31,9 @@ export const backupCommands = [
       "--dry-run": "check the backup and the cluster, but change nothing",
       "--keep-tokens": "make the tokens in the backup valid, even those revoked since",
       "--recover-administrator": "create an administrator, and print its token",
+      "--skip-size-check": "begin although a node seems to lack disk space or memory",
+      "--abandon":
+        "delete the keys of an interrupted restore, and open the cluster; needs no target",
       ...keyFileOption,
     },
     examples: ["flotilla restore backups/monday --prefix settings/ --on-conflict skip"],

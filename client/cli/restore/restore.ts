@@ -1,27 +1,54 @@
 import { readBackup } from "../../../storage/backup/read.ts";
+import type { Caller } from "../../caller.ts";
 import { parseDocument, paths } from "../../wire.ts";
 import { targetAndKey } from "../backup/arguments.ts";
 import { type Input, UsageError } from "../input.ts";
 import type { Connection } from "../settings.ts";
+import { abandonRestore } from "./abandon.ts";
 import { conflictActions, restorePrefix, type Selection } from "./prefix.ts";
 import { restoreWhole } from "./whole.ts";
 
 /** The feature level from which a cluster has the routes for a restore. */
 const featureLevelMin = 3;
 
+const otherOptions = [
+  "prefix",
+  "onConflict",
+  "dryRun",
+  "keepTokens",
+  "recoverAdministrator",
+  "skipSizeCheck",
+  "keyFile",
+] as const;
+
 /** Restores a backup into an empty cluster, or the keys with a prefix into any cluster. */
 export async function restore(input: Input, { caller }: Connection): Promise<void> {
+  if (input.has("abandon")) {
+    const isAlone = input.args[0] === undefined && !otherOptions.some((name) => input.has(name));
+    if (!isAlone) {
+      throw new UsageError("--abandon takes no target and no other option of a restore");
+    }
+    await checkRelease(caller);
+    return abandonRestore(input, caller);
+  }
+  if (input.args[0] === undefined) {
+    throw new UsageError("name the target that has the backup");
+  }
   const selection = selectionOf(input);
   const { target, key } = await targetAndKey(input);
   const backup = await readBackup(target, { key });
   // Checking a backup can take long. A wrong address or token should fail before that.
+  await checkRelease(caller);
+  await (selection === null
+    ? restoreWhole(input, caller, backup)
+    : restorePrefix(input, caller, backup, selection));
+}
+
+async function checkRelease(caller: Caller): Promise<void> {
   const { body } = await caller.call({ method: "GET", path: paths.cluster, kind: "repeatable" });
   if (!(Number(parseDocument(body)["feature_level"]) >= featureLevelMin)) {
     throw new Error("some nodes run a release that cannot restore; see docs/upgrade.md");
   }
-  await (selection === null
-    ? restoreWhole(input, caller, backup)
-    : restorePrefix(input, caller, backup, selection));
 }
 
 function selectionOf(input: Input): Selection | null {

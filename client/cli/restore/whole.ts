@@ -1,4 +1,5 @@
 import { hash, randomBytes } from "node:crypto";
+import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import { RecordWriter } from "../../../storage/backup/records.ts";
 import type { Caller } from "../../caller.ts";
@@ -13,12 +14,13 @@ import { post, recordsOf, send } from "./sender.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 
 const dataTypes: ReadonlySet<string> = new Set(["group", "key", "answer"]);
-const repeat = "Run the same command again. Until the restore is complete, clients are refused.";
+const repeat =
+  "Clients are refused until you run the same command again, or give up with `flotilla restore --abandon`.";
 
 /** Restores a whole backup into an empty cluster. */
 export async function restoreWhole(input: Input, caller: Caller, backup: Backup): Promise<void> {
   const { backup_id: id, taken_at: takenAt, counts } = backup.manifest;
-  const { outline, largest, hasTokens } = await survey(backup);
+  const { outline, largest, times, hasTokens } = await survey(backup);
   const isDryRun = input.has("dryRun");
   const token = input.has("recoverAdministrator") && !isDryRun ? newToken() : null;
   const run = randomName();
@@ -27,7 +29,10 @@ export async function restoreWhole(input: Input, caller: Caller, backup: Backup)
     keep_tokens: input.has("keepTokens"),
     administrator_hash: input.has("recoverAdministrator") && hash("sha256", token ?? "", "hex"),
   };
-  const path = pathWith(paths.restores, { ...terms, ...largest, dry_run: isDryRun });
+  const room = input.has("skipSizeCheck")
+    ? {}
+    : { ...times, disk_bytes: diskBytesOf(backup.manifest) };
+  const path = pathWith(paths.restores, { ...terms, ...largest, ...room, dry_run: isDryRun });
   const begun = await post(caller, path, outline);
   noteKept(begun);
   const facts = { backup_id: id, taken_at: takenAt, ...counts, dry_run: isDryRun };
@@ -63,21 +68,40 @@ export async function restoreWhole(input: Input, caller: Caller, backup: Backup)
 async function survey(backup: Backup) {
   const outline = new RecordWriter();
   const largest = { largest_key_bytes: 0, largest_value_bytes: 0 };
+  const times = { ttl_count: 0, ttl_key_bytes: 0 };
+  const addTime = (name: Uint8Array): void => {
+    times.ttl_count += 1;
+    times.ttl_key_bytes += name.length;
+  };
   let hasTokens = false;
   for await (const records of recordsOf(backup, "Verified")) {
     for (const record of records) {
       if (record.type === "key") {
         largest.largest_key_bytes = Math.max(largest.largest_key_bytes, record.key.length);
         largest.largest_value_bytes = Math.max(largest.largest_value_bytes, record.value.length);
+        if (record.ttlMs !== null) {
+          addTime(record.key);
+        }
       } else if (record.type === "group") {
         largest.largest_key_bytes = Math.max(largest.largest_key_bytes, record.name.length);
+        addTime(record.name);
       } else if (record.type !== "answer") {
         hasTokens ||= record.type === "user" && record.user.tokens.length > 0;
         outline.add(record);
       }
     }
   }
-  return { outline: outline.take(), largest, hasTokens };
+  return { outline: outline.take(), largest, times, hasTokens };
+}
+
+/** Disk space of a row that no compression removes: its checksum, revisions and LevelDB's data. */
+const rowBytes = 24;
+
+/** Estimates the disk space of a backup's data. LevelDB compresses about half as well as gzip. */
+function diskBytesOf(manifest: Manifest): number {
+  const { keys, groups, answers } = manifest.counts;
+  const content = Math.min(manifest.record_bytes, 2 * storedBytesOf(manifest));
+  return content + rowBytes * (keys + groups + answers);
 }
 
 function newToken(): string {

@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { mkdtemp, open, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { monitorEventLoopDelay } from "node:perf_hooks";
 import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
@@ -14,8 +15,12 @@ import { ms } from "../table.ts";
 
 /**
  * Runs `flotilla backup` and `export` against three nodes under load, and then `restore` and
- * `import` against new clusters without load. Half of the requests are writes. Each client sends
- * its next request as soon as it has an answer, unless `--rate` limits all requests per second.
+ * `import` against new clusters without load. Half of the requests are writes. `--rate` limits all
+ * requests per second. With `--rate 0`, each client sends its next request as soon as it has an
+ * answer, so the load takes all processors that it can get.
+ *
+ * The pause of a shard is the longest time in which it acknowledged no write. The clients cannot
+ * see answers while this program stalls, so its longest stall is shown next to the pause.
  */
 
 const { values } = parseArgs({
@@ -23,7 +28,7 @@ const { values } = parseArgs({
     keys: { type: "string", default: "1000000" },
     shards: { type: "string", default: "8" },
     clients: { type: "string", default: "64" },
-    rate: { type: "string", default: "0" },
+    rate: { type: "string", default: "2000" },
     calm: { type: "string", default: "10" },
     "port-offset": { type: "string", default: "0" },
   },
@@ -37,19 +42,20 @@ const patience = ["--timeout", "60s"];
 const command = fileURLToPath(new URL("../../../client/cli/flotilla.mjs", import.meta.url));
 const directory = await mkdtemp(join(tmpdir(), "flotilla-backup-"));
 const [target, exported] = [join(directory, "backup"), join(directory, "keys.ndjson")];
-const rows: string[] = [];
+/** Rows are computed at the end, because that would stall the clients. */
+const rows: (() => string)[] = [];
 
 try {
   const [backupMs, exportMs] = await inCluster(save);
   const restoreMs = await inCluster((store) => step("restore", store, null, ["restore", target]));
   const importMs = await inCluster((store) => step("import", store, null, ["import", exported]));
   console.log(
-    `\n${shards * keysOfEach} keys of ${valueBytes} B in ${shards} shards. Memory is the largest in the first / second half of a step.\n`,
+    `\n${shards * keysOfEach} keys of ${valueBytes} B in ${shards} shards, ${values.clients} clients, --rate ${values.rate}. Memory is the largest in the first / second half of a step.\n`,
   );
   console.log(
-    "| step | took | requests | failed | p99 | longest pause of a shard | MiB of a node | MiB of the command |",
+    "| step | took | requests | failed | p99 | longest pause of a shard | longest stall of the clients | MiB of a node | MiB of the command |",
   );
-  console.log(`${"| --- ".repeat(8)}|\n${rows.join("\n")}\n`);
+  console.log(`${"| --- ".repeat(9)}|\n${rows.map((row) => row()).join("\n")}\n`);
   console.log(`backup is ${(exportMs / backupMs).toFixed(1)} times as fast as export`);
   console.log(`restore is ${(importMs / restoreMs).toFixed(1)} times as fast as import`);
 } finally {
@@ -104,25 +110,34 @@ async function step(
     spawn(process.execPath, [command, ...args, ...patience, "--endpoints", store.urls.join()], {
       stdio: ["ignore", output?.fd ?? "inherit", "inherit"],
     });
+  const ended = child === null ? delay(1000 * Number(values.calm)) : once(child, "exit");
+  // Starting a process blocks this one, which is no pause of the cluster.
+  await delay(child === null ? 0 : 50);
+  const observedMs = performance.now();
+  const stalls = monitorEventLoopDelay({ resolution: 1 });
+  stalls.enable();
   const [ofNodes, ofCommand]: [number[], number[]] = [[], []];
   const sampler = setInterval(() => {
     ofNodes.push(Math.max(...store.pids().map((pid) => usageOf(pid).ownMiB)));
     ofCommand.push(child?.pid === undefined || child.exitCode !== null ? 0 : commandMiB(child.pid));
   }, 100);
-  await (child === null ? delay(1000 * Number(values.calm)) : once(child, "exit"));
+  await ended;
   const endMs = performance.now();
   clearInterval(sampler);
+  stalls.disable();
   await output?.close();
   if (child !== null && child.exitCode !== 0) {
     throw new Error(`flotilla ${name} has failed`);
   }
-  const period = clients?.between(startMs, endMs);
   const failed = (clients?.failures.length ?? 0) - failedBefore;
-  const load = period
-    ? [period.requests, failed, ms(period.p99Ms), ms(period.pauseMaxMs)]
-    : ["", "", "", ""];
-  const memory = [halves(ofNodes), child === null ? "" : halves(ofCommand)];
-  rows.push(`| ${[name, ms(endMs - startMs), ...load, ...memory].join(" | ")} |`);
+  rows.push(() => {
+    const period = clients?.between(observedMs, endMs);
+    const load = period
+      ? [period.requests, failed, ms(period.p99Ms), ms(period.pauseMaxMs), ms(stalls.max / 1e6)]
+      : ["", "", "", "", ""];
+    const memory = [halves(ofNodes), child === null ? "" : halves(ofCommand)];
+    return `| ${[name, ms(endMs - startMs), ...load, ...memory].join(" | ")} |`;
+  });
   return endMs - startMs;
 }
 

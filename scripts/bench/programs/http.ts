@@ -55,7 +55,14 @@ async function ownHttp(): Promise<FastifyInstance> {
       cluster: unused,
       backups: { take: unused },
       loads: unused,
-      restores: { mark: null, begin: unused, load: unused, finish: unused, loadPrefix: unused },
+      restores: {
+        mark: null,
+        begin: unused,
+        load: unused,
+        finish: unused,
+        abandon: unused,
+        loadPrefix: unused,
+      },
       recovery: { plan: unused, apply: unused },
       get operations() {
         return unused();

@@ -43,6 +43,7 @@ const snapshot: NodeSnapshot = {
   snapshotsSending: 0,
   snapshotsReceiving: 0,
   jobs: { active: 0, waiting: 0 },
+  isRestoring: false,
   shards: shards.map(snapshotOf),
   leaderless: [],
   peers: [],

@@ -1,4 +1,5 @@
 import Type from "typebox";
+import { restoreNames } from "../../api/restores.ts";
 import type { Config } from "../../config/config.ts";
 import {
   bytesParameter,
@@ -19,15 +20,20 @@ import {
 function nameParameter(description: string) {
   return textParameter({
     description,
-    allowed: "1 to 128 printable ASCII characters without spaces",
+    allowed: restoreNames.rule,
     otherwise: null,
-    read: (text) => (/^[\x21-\x7e]{1,128}$/.test(text) ? text : undefined),
+    read: (text) => (restoreNames.pattern.test(text) ? text : undefined),
   });
 }
 
 function sizeParameter(what: string) {
   const description = `Size of the backup's largest ${what}. The node checks it against its limit.`;
   return numberParameter({ description, otherwise: 0, min: 0, max: 2 ** 32 });
+}
+
+function roomParameter(what: string) {
+  const description = `${what}. The restore is refused if a node lacks the room for its part.`;
+  return numberParameter({ description, otherwise: 0, min: 0, max: 10 ** 15 - 1 });
 }
 
 /** Returns the query parameters of the routes that restore. */
@@ -51,10 +57,14 @@ export function restoreForms(config: Config) {
       ...finish,
       largest_key_bytes: sizeParameter("key"),
       largest_value_bytes: sizeParameter("value"),
+      disk_bytes: roomParameter("Disk space that one copy of the backup's data needs"),
+      ttl_count: roomParameter("Number of TTL groups and of keys with their own time to live"),
+      ttl_key_bytes: roomParameter("Size of the names of these groups and keys"),
       dry_run: switchParameter("Only check that the restore could begin."),
     }),
     load: queryForm(load),
     finish: queryForm(finish),
+    abandon: queryForm(commonParameters(config)),
     prefix: queryForm({
       ...commonParameters(config),
       backup_id: nameParameter("The backup from which the records come, for the events."),
@@ -124,6 +134,17 @@ export function restoreDocs(forms: ReturnType<typeof restoreForms>) {
       responses: {
         ...refused,
         200: json("The cluster serves clients.", Type.Object({ complete: Type.Boolean() })),
+      },
+    },
+    abandon: {
+      tags,
+      id: "abandonRestore",
+      summary: "Delete the keys of an interrupted restore, and open the cluster to clients",
+      description: "Repeat the request until `complete` is true. The first one takes some seconds.",
+      query: forms.abandon,
+      responses: {
+        ...refused,
+        200: json("Keys were deleted.", Type.Object({ complete: Type.Boolean() })),
       },
     },
     prefix: {

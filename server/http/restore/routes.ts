@@ -33,7 +33,12 @@ export const restoreRoutes: Routes = (app, kit) => {
     const query = forms.begin.parse(queryOf(request));
     checkLargest(query.largest_key_bytes, kit.config.keyBytesMax, "key");
     checkLargest(query.largest_value_bytes, kit.config.valueBytesMax, "value");
-    const restore = { ...restoreOf(request, query), isDryRun: query.dry_run };
+    const size = {
+      diskBytes: query.disk_bytes,
+      deadlines: query.ttl_count,
+      deadlineKeyBytes: query.ttl_key_bytes,
+    };
+    const restore = { ...restoreOf(request, query), isDryRun: query.dry_run, size };
     const begun = await restores.begin(restore, await contextOf(request, query.timeout));
     const { needsRecords, keptUsers, keptRoles } = begun;
     return { needs_records: needsRecords, kept_users: keptUsers, kept_roles: keptRoles };
@@ -47,6 +52,10 @@ export const restoreRoutes: Routes = (app, kit) => {
     const query = forms.finish.parse(queryOf(request));
     await restores.finish(restoreOf(request, query), await contextOf(request, query.timeout));
     return { complete: true };
+  });
+  app.post("/v1/restores/abandon", admin(docs.abandon), async (request) => {
+    const { timeout } = forms.abandon.parse(queryOf(request));
+    return { complete: await restores.abandon(await contextOf(request, timeout)) };
   });
   app.post("/v1/restores/prefix", admin(docs.prefix), async (request) => {
     const query = forms.prefix.parse(queryOf(request));

@@ -65,6 +65,7 @@ export function nodeSnapshot(shards: number): NodeSnapshot {
     snapshotsSending: 0,
     snapshotsReceiving: 0,
     jobs: { active: 0, waiting: 0 },
+    isRestoring: false,
     shards: Array.from({ length: shards }, (_, id) =>
       id % 3 === 0
         ? replicaSnapshot({

@@ -8,8 +8,10 @@ import type { RestoreRequest } from "../../../server/api/restores.ts";
 import type { RequestContext } from "../../../server/api/service.ts";
 import type { ClusterNode } from "../../../server/member/cluster-node.ts";
 import { summaryOf } from "../../../server/restore/outline.ts";
+import { checkRoom } from "../../../server/restore/room.ts";
 import type { BackupRecord, KeyBackupRecord } from "../../../storage/backup/records.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
+import { idleLoad } from "../../support/loads.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
 
 const oldRevision = 5000;
@@ -258,4 +260,121 @@ test("a restore refuses a content type that cannot be a header", async () => {
     return restorer.load("run", records, context);
   });
   assert.match(String(answer), /^bad_request: .*content type/);
+});
+
+const abandon = (cluster: ScriptedCluster, name: string) =>
+  attempt(cluster, name, ({ restorer }, context) => restorer.abandon(context));
+
+/** Begins a restore and loads records, like a command that is killed afterwards. */
+function loadOnly(cluster: ScriptedCluster, records: readonly BackupRecord[], backupId = "b1") {
+  return attempt(cluster, "n1", async ({ restorer }, context) => {
+    await restorer.begin(requestOf("first", backupId), context);
+    await restorer.load("first", records, context);
+  });
+}
+
+/** Runs work on n1, and kills that node as soon as the mark has a phase. */
+async function killAt(
+  cluster: ScriptedCluster,
+  isReached: (node: ClusterNode) => boolean,
+  work: (node: ClusterNode, context: RequestContext) => Promise<unknown>,
+): Promise<void> {
+  const { loop, node } = cluster.process("n1");
+  loop.enter("io", () => void work(node, cluster.context("n1")).catch(textOf));
+  for (let steps = 0; !isReached(node); steps++) {
+    assert.ok(steps < 100_000, "the work has not reached that point");
+    await cluster.pass(0.2);
+  }
+  cluster.machine("n1").end("killed");
+  await cluster.pass(3000);
+}
+
+test("an abandoned restore leaves no key, even if that was interrupted too", async () => {
+  const cluster = await start();
+  assert.match(String(await abandon(cluster, "n2")), /no restore is in progress/);
+  const more = keys.flatMap((each) =>
+    Array.from({ length: 120 }, (_, at) => ({
+      ...each,
+      key: bytes(`${each.key.toString()}/${at}`),
+    })),
+  );
+  await loadOnly(cluster, more, "wrong");
+  const isDiscarding = (node: ClusterNode) => node.restorer.mark?.phase === "discarding";
+  await killAt(cluster, isDiscarding, ({ restorer }, context) => restorer.abandon(context));
+  const again = () => attempt(cluster, "n2", (...on) => restore(...on, "second"));
+  assert.match(await again(), /half abandoned: run `flotilla restore --abandon`/);
+  assert.equal(await abandon(cluster, "n2"), true);
+  assert.equal(await abandon(cluster, "n3"), true, "a repeated request");
+  // Only an empty cluster accepts this.
+  assert.equal(await again(), "restored");
+  await assertRestored(cluster, "n3");
+  assert.match(String(await abandon(cluster, "n2")), /no restore is in progress/);
+});
+
+test("a running restore cannot be abandoned", async () => {
+  const cluster = await start();
+  await loadOnly(cluster, []);
+  const ended: string[] = [];
+  const { loop, node } = cluster.process("n2");
+  const abandoning = () => node.restorer.abandon(cluster.context("n2")).then(String, textOf);
+  loop.enter("io", () => void abandoning().then((text) => ended.push(text)));
+  while (ended.length === 0) {
+    await attempt(cluster, "n1", ({ restorer }, context) => restorer.load("first", keys, context));
+    await cluster.pass(300);
+  }
+  assert.match(ended.join(), /still running/);
+});
+
+test("times to live begin when the restore is complete, not when the shards open", async () => {
+  const cluster = await start();
+  await loadOnly(
+    cluster,
+    keys.map((each) => ({ ...each, ttlMs: 60_000, remainingMs: 10_000 })),
+  );
+  const isOpen = ({ groups, router }: ClusterNode) =>
+    router.table.shards.every((shard) => groups.machine(shard)?.isLoading === false);
+  await killAt(cluster, isOpen, ({ restorer }, context) =>
+    restorer.finish(requestOf("first"), context),
+  );
+  await cluster.pass(30_000);
+  assert.equal(cluster.node("n2").restorer.mark?.phase, "opening");
+  assert.match(String(await abandon(cluster, "n2")), /run `flotilla restore` again/);
+  assert.equal(await attempt(cluster, "n2", (...on) => restore(...on, "second")), "restored");
+  await cluster.pass(8000);
+  await assertRestored(cluster, "n2");
+  await cluster.pass(5000);
+  assert.equal(await read(cluster, "n2", bytes("k0")), null);
+});
+
+test("a backup that does not fit or breaks a rule is refused before anything changes", async () => {
+  const cluster = await start();
+  const begin = async (request: RestoreRequest) =>
+    String(await attempt(cluster, "n1", ({ restorer }, on) => restorer.begin(request, on)));
+  const request = requestOf("run");
+  const withRecord = (record: BackupRecord) =>
+    begin({ ...request, outline: request.outline.toSpliced(1, 0, record) });
+  const user = { name: "bob", roles: [], tokens: [] };
+  assert.match(
+    await withRecord({ type: "user", user: { ...user, name: "a\nb" } }),
+    /"a\\nb": a name/,
+  );
+  assert.match(await withRecord({ type: "user", user: { ...user, roles: ["x"] } }), /no role "x"/);
+  assert.match(
+    await withRecord({ type: "role", role: { name: "admin", grants: [] } }),
+    /cannot be/,
+  );
+  for (const id of ["", "a b", "\x1b[2J", "x".repeat(129)]) {
+    assert.match(await begin(requestOf("run", id)), /^bad_request: the id of a backup/);
+  }
+  const size = { diskBytes: 0, deadlines: 10 ** 9, deadlineKeyBytes: 0 };
+  assert.match(await begin({ ...request, size }), /^cluster_refuses: .*--memory-budget/);
+  assert.equal(cluster.node("n1").restorer.mark, null);
+
+  const { table } = cluster.node("n1").router;
+  const disk = { sizeBytes: 2 ** 40, freeBytes: 3 * 2 ** 30 };
+  const loads = new Map([[cluster.machine("n2").id, { ...idleLoad, disk }]]);
+  const check = (diskBytes: number) => () =>
+    checkRoom({ ...size, deadlines: 0, diskBytes }, table, loads, 1);
+  assert.doesNotThrow(check(1.9 * 2 ** 30));
+  assert.throws(check(2.1 * 2 ** 30), /node n2 needs about 2150.4 MiB .* can use 2048.0 MiB/);
 });
