@@ -216,8 +216,12 @@ function endpointAt(url: string): Endpoint {
   return { url, nodeId: null, avoidUntilMs: 0 };
 }
 
-/** Accepts `host:port` as well as complete URLs. */
+/** Accepts `host:port` as well as complete URLs, also with a path prefix. */
 function normalUrl(url: string): string {
   const trimmed = url.trim();
+  if (/[?#]/.test(trimmed)) {
+    // The path of every request would become part of the query or the fragment.
+    throw new TypeError(`the address of a node cannot contain ? or #: ${trimmed}`);
+  }
   return (/^https?:\/\//.test(trimmed) ? trimmed : `http://${trimmed}`).replace(/\/+$/, "");
 }

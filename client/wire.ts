@@ -1,6 +1,7 @@
 import type { Ring } from "../cluster/sharding/ring.ts";
 import type { RoutingRule } from "../cluster/sharding/routing.ts";
 import type { ShardId } from "../cluster/types.ts";
+import { segmentOf, survivesInPath } from "./calls/path-names.ts";
 import { fromBase64, toBase64 } from "./encoding.ts";
 import { NotDoneError, OutcomeUnknownError, type FlotillaError } from "./errors.ts";
 import type {
@@ -100,27 +101,27 @@ export function groupPath(name: string, query: Query): string {
 
 /** Returns the path of a node, or of an action on the node. */
 export function nodePath(id: string, action: "" | "/drain" | "/undrain" = ""): string {
-  return `${paths.nodes}/${encodeURIComponent(id)}${action}`;
+  return `${paths.nodes}/${segmentOf(id)}${action}`;
 }
 
 /** Returns the path of a user, or of its tokens. */
 export function userPath(name: string, part: "" | `/tokens${string}` = ""): string {
-  return `${paths.users}/${encodeURIComponent(name)}${part}`;
+  return `${paths.users}/${segmentOf(name)}${part}`;
 }
 
 /** Returns the path of a role. */
 export function rolePath(name: string): string {
-  return `${paths.roles}/${encodeURIComponent(name)}`;
+  return `${paths.roles}/${segmentOf(name)}`;
 }
 
 /** Returns the path of a job. */
 export function jobPath(id: string): string {
-  return `${paths.jobs}/${encodeURIComponent(id)}`;
+  return `${paths.jobs}/${segmentOf(id)}`;
 }
 
 /** Returns the path of an action on a shard. */
 export function shardPath(shard: string, action: "/transfer"): string {
-  return `/v1/shards/${encodeURIComponent(shard)}${action}`;
+  return `/v1/shards/${segmentOf(shard)}${action}`;
 }
 
 /** Returns the path of a lock. */
@@ -139,15 +140,13 @@ export function pathWith(path: string, query: Query): string {
 }
 
 /**
- * Returns a path that ends with a name. A name that cannot be part of a path goes into the query.
- * Such names are bytes, the empty name, and names with a segment `.` or `..`.
+ * Returns the path of a key, lock, queue or group. A name that a proxy might change in a path goes
+ * into the query.
  */
 function namedPath(route: string, name: Key, query: Query): string {
-  const bytes = keyBytes(name);
-  const isPlain = typeof name === "string" && name !== "" && !/(^|\/)\.\.?(\/|$)/.test(name);
-  return isPlain
-    ? pathWith(`${route}/${encodeURIComponent(name)}`, query)
-    : pathWith(route, { key64: toBase64(bytes, "base64url"), ...query });
+  return typeof name === "string" && survivesInPath(name)
+    ? pathWith(`${route}/${name}`, query)
+    : pathWith(route, { key64: toBase64(keyBytes(name), "base64url"), ...query });
 }
 
 /** Returns the path of a watch. `isNew` is false if the watch continues an earlier one. */

@@ -1,4 +1,5 @@
 import type { Caller } from "../caller.ts";
+import { segmentOf } from "../calls/path-names.ts";
 import {
   jsonBody,
   listOf,
@@ -110,7 +111,7 @@ export async function createToken(input: Input, { caller }: Connection): Promise
 /** Revokes a token. */
 export async function revokeToken(input: Input, { caller }: Connection): Promise<void> {
   const [user = "", id = ""] = input.args;
-  await remove(input, caller, userPath(user, `/tokens/${encodeURIComponent(id)}`));
+  await remove(input, caller, userPath(user, `/tokens/${segmentOf(id)}`));
 }
 
 /** Lists all roles with their permissions. */
