@@ -51,7 +51,7 @@ export const errorDefinitions = {
   value_too_large: refusal(413, "The value is too large for this node or for one answer"),
   body_too_large: refusal(413, "The body is larger than this node accepts"),
   key_too_long: refusal(414, "The key is longer than this node accepts"),
-  unsupported_media_type: refusal(415, "The route does not support this content type"),
+  unsupported_media_type: refusal(415, "The route does not support this content type or encoding"),
   cross_shard: refusal(422, "The keys are on several shards"),
   not_a_number: refusal(422, "The value is not a decimal integer"),
   ttl_group_full: refusal(422, "The TTL group takes no more keys"),

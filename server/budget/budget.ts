@@ -49,12 +49,12 @@ export class Budget {
 
   /**
    * Returns the account of an owner, and creates it if necessary. The caller must call
-   * `Account.close` when it no longer needs the account.
+   * `Account.close` when it no longer needs the account. `bytesMax` is the limit of a new account.
    */
-  open(owner: string): Account {
+  open(owner: string, bytesMax = this.#limits.ownerBytesMax): Account {
     let account = this.#accounts.get(owner);
     if (account === undefined) {
-      account = new Account(this.#limits.ownerBytesMax, {
+      account = new Account(bytesMax, {
         hold: (bytes, share) => this.#hold(bytes, share),
         release: (bytes) => (this.#heldBytes -= bytes),
         unused: (unused) => {

@@ -52,11 +52,14 @@ export class ConnectionCounts {
     this.#plan = plan;
   }
 
-  /** Counts a new connection. Returns an error, and counts nothing, if a limit is reached. */
-  open(client: string): ServiceError | null {
+  /**
+   * Counts a new connection. Returns an error, and counts nothing, if a limit is reached. A proxy
+   * connects for many clients, so only the limit of all clients applies to it.
+   */
+  open(client: string, isProxy = false): ServiceError | null {
     const { connectionsMax, clientConnectionsMax } = this.#plan;
     const count = this.#ofClient.get(client) ?? 0;
-    if (count >= clientConnectionsMax) {
+    if (count >= clientConnectionsMax && !isProxy) {
       return new ServiceError(
         "client_limit",
         `one client may have ${clientConnectionsMax} connections to this node: reuse them, or raise the node's limit of open files (ulimit -Hn)`,

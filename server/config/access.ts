@@ -1,4 +1,5 @@
 import { isLoopback, parseNames, parseOrigins } from "./addresses.ts";
+import { parseNetworks } from "./networks.ts";
 import {
   optionalText,
   parsed,
@@ -58,6 +59,13 @@ export const accessSettings = {
     allowed:
       "origins separated by commas, such as https://app.example.com or http://localhost:3000",
     parse: parseOrigins,
+  }),
+  httpTrustedProxies: parsed({
+    section,
+    help: "Proxies whose X-Forwarded-For header names the client. Limits and the audit log then use the client's address instead of the proxy's",
+    default: "",
+    allowed: "IP addresses or networks separated by commas, such as 10.0.0.5,fd00::/64",
+    parse: parseNetworks,
   }),
   bootstrapTokenFile: optionalText({
     section,

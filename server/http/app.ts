@@ -28,6 +28,7 @@ import { eventRoutes } from "./node/event-routes.ts";
 import { jobRoutes } from "./node/job-routes.ts";
 import { recoveryRoutes } from "./node/recovery-routes.ts";
 import { Heartbeats } from "./kit/heartbeats.ts";
+import { codingRefusal } from "./forms/body-coding.ts";
 import { readJsonStrictly } from "./forms/json-body.ts";
 import { kvRoutes } from "./kv/routes.ts";
 import { groupRoutes } from "./groups/routes.ts";
@@ -41,6 +42,7 @@ import { referenceRoutes } from "./node/reference-routes.ts";
 import { BrokenRequests } from "./kit/broken-requests.ts";
 import { Connections } from "./kit/connections.ts";
 import { answerProblem } from "./kit/problems.ts";
+import { TrustedProxies } from "./kit/proxies.ts";
 import { holdPayload } from "./kit/responses.ts";
 import { probeRoutes } from "./node/probe-routes.ts";
 import { requireAccessRules } from "./kit/route-access.ts";
@@ -97,6 +99,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const connections = new Connections({
     certificate: options.certificate,
     budget,
+    proxies: new TrustedProxies(config.httpTrustedProxies),
     stalledMs: config.bodyTimeoutMs,
     onRefused,
     onCut: (reason) => observer?.onCut(reason),
@@ -263,12 +266,14 @@ async function addRoutes(
       const { url: route = "none", config } = request.routeOptions;
       const exchange = new Exchange(request.id, request.raw, reply.raw, route, exchanges);
       request.exchange = exchange;
-      const foreign = browsers.refusal(request.raw);
-      if (foreign !== null) {
-        next(foreign);
+      const { method, headers } = request.raw;
+      const hasContent = method === "PUT" || method === "POST";
+      const unfit = browsers.refusal(request.raw) ?? (hasContent ? codingRefusal(headers) : null);
+      if (unfit !== null) {
+        next(unfit);
         return;
       }
-      const announcedBytes = Number(request.headers["content-length"] ?? 0);
+      const announcedBytes = Number(headers["content-length"] ?? 0);
       const full = admittance === "always" ? null : exchange.admit(announcedBytes);
       const refusal = full ?? gate.refusal(request, config.access);
       const proceed = (final: ServiceError | null): void => next(final ?? undefined);

@@ -84,7 +84,7 @@ export const textDecoders = [
       const body = new Uint8Array(0);
       return (
         idempotencyOf({
-          socket: { remoteAddress: "127.0.0.1" },
+          client: "127.0.0.1",
           method: "PUT",
           target: "/",
           headers,

@@ -1,11 +1,16 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { connect as connectPlainly, type Socket } from "node:net";
+import { type AddressInfo, connect as connectPlainly, createServer, type Socket } from "node:net";
 import { describe, test } from "node:test";
-import { connect as connectWithTls } from "node:tls";
+import { connect as connectWithTls, createServer as createTlsServer } from "node:tls";
 import { type LiveCertificate, parseCertificate } from "../../cluster/transport/certificate.ts";
 import { Authority } from "../../scripts/lib/authority.ts";
+import { Budget } from "../../server/budget/budget.ts";
+import { defaultConfig } from "../../server/config/config.ts";
+import { Connection } from "../../server/http/kit/connection.ts";
+import { FairScheduler } from "../../server/http/kit/fair-scheduler.ts";
 import type { RequestObserver } from "../../server/telemetry/request-observer.ts";
+import { eventually } from "../support/eventually.ts";
 import { wakes } from "../support/settled.ts";
 import { startServer } from "./support.ts";
 
@@ -36,6 +41,37 @@ async function newCertificate(): Promise<LiveCertificate> {
 
 for (const scheme of ["http", "https"]) {
   describe(`With ${scheme},`, () => connectionTests(scheme === "https"));
+}
+
+for (const isSecure of [false, true]) {
+  test(`a client that reads a part of one write is not stalled, TLS: ${isSecure}`, async (context) => {
+    const accepted = Promise.withResolvers<Socket>();
+    const server = isSecure
+      ? createTlsServer((await newCertificate()).current.context, accepted.resolve)
+      : createServer(accepted.resolve);
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    const target = { port: (server.address() as AddressInfo).port, host: "127.0.0.1" };
+    const reader = isSecure
+      ? connectWithTls({ ...target, rejectUnauthorized: false })
+      : connectPlainly(target);
+    const socket = await accepted.promise;
+    context.after(() => [socket.destroy(), reader.destroy(), server.close()]);
+    const account = new Budget(defaultConfig({})).open("reader");
+    const connection = new Connection(socket, account, new FairScheduler());
+    let nowMs = performance.now();
+    const isStalled = () => connection.isStalled((nowMs += 2000), 1000);
+    socket.write(Buffer.alloc(80 * MiB));
+    await eventually("the buffers are full", 60_000, async () => isStalled() || null);
+    // The buffers of the operating system hold less than this, so the server must send more.
+    for await (const _ of reader.iterator({ destroyOnReturn: false })) {
+      if (reader.bytesRead > 24 * MiB) {
+        break;
+      }
+    }
+    assert.equal(socket.writableLength, 80 * MiB);
+    assert.equal(isStalled(), false);
+    await eventually("the reader has stopped", 60_000, async () => isStalled() || null);
+  });
 }
 
 function connectionTests(isSecure: boolean): void {

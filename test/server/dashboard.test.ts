@@ -18,7 +18,9 @@ test("the dashboard comes from the node alone, and is small", async (context) =>
         .filter(([each]) => name === each || (each.endsWith("/") && name.startsWith(each)))
         .at(-1) ?? [];
     const target = prefix === undefined ? name : `${to}${name.slice(prefix.length)}`;
-    const { host, pathname } = new URL(target, `http://node${from}`);
+    // The import map is relative to the page.
+    const base = prefix === undefined ? from : "/";
+    const { host, pathname } = new URL(target, `http://node${base}`);
     assert.equal(host, "node", `${from} loads ${name}`);
     return pathname;
   };

@@ -172,7 +172,7 @@ describe("the API's description", () => {
     assert.ok(scripts.every((script) => script.includes(`nonce="${nonce}"`)));
     const again = await server.request({ url: "/docs" });
     assert.ok(!again.payload.includes(nonce));
-    const assets = [...page.payload.matchAll(/(?:src|href)="(\/docs\/[^"]+)"/g)];
+    const assets = [...page.payload.matchAll(/(?:src|href)="\.(\/docs\/[^"]+)"/g)];
     assert.equal(assets.length, 2);
     for (const [, asset = ""] of assets) {
       assert.equal((await server.request({ url: asset })).statusCode, 200, asset);

@@ -123,7 +123,7 @@ function idempotencyFor(request: FastifyRequest): IdempotencyKey | null {
     return null;
   }
   return idempotencyOf({
-    socket: request.raw.socket,
+    client: request.exchange.client,
     method: request.method,
     target: request.raw.url ?? "",
     headers: request.headers,

@@ -4,7 +4,7 @@ import { extname } from "node:path";
 import { gzipSync } from "node:zlib";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { ServiceError } from "../../api/errors.ts";
-import type { Routes } from "../kit/route-kit.ts";
+import { addPage, type Routes } from "../kit/route-kit.ts";
 
 const types: Readonly<Record<string, string>> = {
   ".css": "text/css; charset=utf-8",
@@ -25,11 +25,16 @@ interface Asset {
 
 /**
  * Adds the dashboard: a page at `/`, and its files below `/dashboard/`. Files are read when the
- * first browser asks for them.
+ * first browser asks for them. All URLs of the page are relative, so that a proxy can serve it
+ * below a path prefix.
  */
 export const dashboardRoutes: Routes = (app) => {
   let assets: ReadonlyMap<string, Asset> | null = null;
-  app.get("/", { config }, (_request, reply) => {
+  // HAProxy checks a server with this request unless it is configured otherwise.
+  app.options("/", { config }, (_request, reply) =>
+    reply.header("allow", "GET, HEAD, OPTIONS").send(),
+  );
+  addPage(app, "/", (_request, reply) => {
     // Only scripts with this number run. Stored values below /v1/kv/ have the same origin as the
     // page, so the page must not allow all scripts of its origin.
     const nonce = randomBytes(16).toString("base64url");

@@ -2,6 +2,7 @@ import { Buffer } from "node:buffer";
 import { IncomingMessage } from "node:http";
 import type { FastifyRequest } from "fastify";
 import { ServiceError } from "../../api/errors.ts";
+import { codingOf, decodeBody, decoderBytes } from "./body-coding.ts";
 
 /**
  * Maximum size of a body that needs no counting, because `requestBytes` in admission.ts covers it.
@@ -23,24 +24,77 @@ export interface BodyLimit {
   readonly refusal: () => ServiceError;
 }
 
+type Done = (error: Error | null, body?: Buffer) => void;
+
 /**
- * Reads the body of a request. Calls `done` once: with the body, or with an error if the body is
- * too large or does not arrive completely.
+ * Reads the body of a request, and decompresses it if necessary. Calls `done` once: with the body,
+ * or with an error if the body is too large or does not arrive completely.
+ */
+export function readBody(request: FastifyRequest, limit: BodyLimit, done: Done): void {
+  const coding = codingOf(request.headers);
+  if (coding === null) {
+    receive(request, limit, done);
+    return;
+  }
+  receive(request, limit, (error, body) => {
+    if (body === undefined || body.length === 0) {
+      done(error, body);
+    } else {
+      decode(request, limit, body, coding).then((decoded) => done(null, decoded), done);
+    }
+  });
+}
+
+/** Decompresses a body in slices. The result has the same limits as a body that was sent plain. */
+async function decode(
+  { exchange }: FastifyRequest,
+  { bytesMax, refusal }: BodyLimit,
+  body: Buffer,
+  coding: string,
+): Promise<Buffer> {
+  const memory = exchange.part();
+  const hold = (bytes: number): void => {
+    const error = memory.hold(bytes);
+    if (error !== null) {
+      throw error;
+    }
+  };
+  let length = 0;
+  hold(decoderBytes);
+  return decodeBody(body, coding, async (bytes) => {
+    length += bytes;
+    if (length > bytesMax) {
+      throw refusal();
+    }
+    hold(formsOfBody * bytes);
+    await exchange.nextSlice();
+    if (!exchange.isOpen) {
+      throw new ServiceError("bad_request", "the client has disconnected");
+    }
+  });
+}
+
+/**
+ * Receives the bytes of a body. A client that waits for `100 Continue` gets it only here, when the
+ * head of its request has passed all checks.
  *
  * Each part of the body counts for the memory limit of the client when it arrives. A client
  * therefore uses its limit only for bytes that it has sent, not for the length that it has
  * announced. Large bodies are read in slices, between other requests. Otherwise one iteration of
  * the event loop would read all bodies that have arrived.
  */
-export function readBody(
+function receive(
   { raw, headers, exchange }: FastifyRequest,
   { bytesMax, refusal }: BodyLimit,
-  done: (error: Error | null, body?: Buffer) => void,
+  done: Done,
 ): void {
   const announced = Number(headers["content-length"]);
   if (announced > bytesMax) {
     done(refusal());
     return;
+  }
+  if (headers.expect !== undefined) {
+    exchange.askForBody();
   }
   const isFree = announced <= freeBytes;
   // Node ends a request that announces no body at once, and emits no events for it.

@@ -1,6 +1,5 @@
 import { hash } from "node:crypto";
 import type { IncomingHttpHeaders } from "node:http";
-import type { Socket } from "node:net";
 import { Revision } from "../../api/service.ts";
 import type { Condition, Fence, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { clientOf } from "../../api/client-name.ts";
@@ -89,11 +88,11 @@ export function fenceOf(headers: IncomingHttpHeaders): Fence | null {
 
 /**
  * A request that may have an idempotency key. A repetition must have the same method, target, body,
- * type, conditions and fence. `socket` is not compared. It only determines which client's limit the
- * stored answer counts toward.
+ * type, conditions and fence. `client`, an address, is not compared. It only determines which
+ * client's limit the stored answer counts toward.
  */
 export interface RequestIdentity {
-  readonly socket: Pick<Socket, "remoteAddress">;
+  readonly client: string;
   readonly method: string;
   readonly target: string;
   readonly headers: IncomingHttpHeaders;
@@ -149,5 +148,9 @@ export function idempotencyOf(request: RequestIdentity): IdempotencyKey | null {
     Buffer.concat([Buffer.from(`${head}\n`), request.body]),
     "base64url",
   );
-  return { key, fingerprint: digest.slice(0, 22), client: clientOf(request.socket) };
+  return {
+    key,
+    fingerprint: digest.slice(0, 22),
+    client: clientOf({ remoteAddress: request.client }),
+  };
 }

@@ -1,5 +1,7 @@
+import type { IncomingMessage } from "node:http";
 import { ServiceError } from "../../api/errors.ts";
-import { decodeBase64Url } from "./percent.ts";
+import { forwardedPrefix } from "./forwarded-prefix.ts";
+import { decodeBase64Url, splitTarget } from "./percent.ts";
 import { type Parameter, parameterNameOf, textParameter } from "./query.ts";
 
 const cursorVersion = 1;
@@ -41,11 +43,12 @@ export function readCursor(cursor: string, start: Uint8Array, end: Uint8Array | 
 }
 
 /** Returns the `Link` header of a page, which leads to the next page of the same query. */
-export function nextLink(target: string, cursor: string): readonly [string, string] {
-  const mark = target.indexOf("?");
-  const path = mark < 0 ? target : target.slice(0, mark);
-  const kept = (mark < 0 ? "" : target.slice(mark + 1))
-    .split("&")
-    .filter((pair) => pair !== "" && parameterNameOf(pair) !== "cursor");
-  return ["Link", `<${path}?${[...kept, `cursor=${cursor}`].join("&")}>; rel="next"`];
+export function nextLink(
+  { url = "", headers }: IncomingMessage,
+  cursor: string,
+): readonly [string, string] {
+  const { path, query } = splitTarget(url);
+  const kept = query.split("&").filter((pair) => pair !== "" && parameterNameOf(pair) !== "cursor");
+  const nextQuery = [...kept, `cursor=${cursor}`].join("&");
+  return ["Link", `<${forwardedPrefix(headers)}${path}?${nextQuery}>; rel="next"`];
 }

@@ -46,6 +46,7 @@ export class Connection {
   #isPaused = false;
   #isOver = false;
   #takenBytes = 0;
+  #unsentBytes = 0;
   #takenMs = performance.now();
   /** Time for which the client may leave the current answer unread, if it exceeds the limit. */
   #patienceMs = 0;
@@ -153,7 +154,10 @@ export class Connection {
   isStalled(nowMs: number, timeoutMs: number): boolean {
     const { bytesWritten, writableLength } = this.#socket;
     const takenBytes = bytesWritten - writableLength;
-    if (writableLength === 0 || takenBytes !== this.#takenBytes) {
+    const unsentBytes = writableLength === 0 ? 0 : unsentBytesOf(this.#socket);
+    const hasRead = takenBytes !== this.#takenBytes || unsentBytes !== this.#unsentBytes;
+    if (writableLength === 0 || hasRead) {
+      this.#unsentBytes = unsentBytes;
       this.#takenBytes = takenBytes;
       this.#takenMs = nowMs;
     }
@@ -206,6 +210,21 @@ export class Connection {
       this.#socket.destroySoon();
     }
   }
+}
+
+/** The fields of a socket's handle that `unsentBytesOf` reads. With TLS, the parent is TCP. */
+interface Handle {
+  readonly _parent?: Handle;
+  readonly writeQueueSize?: number;
+}
+
+/**
+ * Returns how many bytes of the current write the operating system has not accepted yet. Node has
+ * no public field for this: `writableLength` falls only when a whole write has ended.
+ */
+function unsentBytesOf(socket: Socket): number {
+  const handle = Reflect.get(socket, "_handle") as Handle | null;
+  return (handle?._parent ?? handle)?.writeQueueSize ?? 0;
 }
 
 function headBytesOf({ req: { url = "", rawHeaders } }: ServerResponse): number {

@@ -19,12 +19,14 @@ import { closeWith } from "./broken-requests.ts";
 import { bufferedBytesOf, Connection, connectionBytes } from "./connection.ts";
 import { stopParsingWhen } from "./parser-stop.ts";
 import { FairScheduler } from "./fair-scheduler.ts";
+import type { TrustedProxies } from "./proxies.ts";
 
 /** Options that apply to all connections of a server. */
 export interface ConnectionsOptions {
   /** Null for a server without TLS. */
   readonly certificate: LiveCertificate | null;
   readonly budget: Budget;
+  readonly proxies: TrustedProxies;
   /** Time after which a client is disconnected if it reads nothing of its answer. */
   readonly stalledMs: number;
   readonly onRefused: (code: ErrorCode) => void;
@@ -79,6 +81,8 @@ export class Connections {
     };
     const onExpectation: RequestListener = (_request, response) =>
       this.#received(response, refusing(417));
+    // Node would send `100 Continue` at once, even if the request is then refused; see `readBody`.
+    server.on("checkContinue", (request, response) => server.emit("request", request, response));
     return server.on("request", onRequest).on("checkExpectation", onExpectation);
   }
 
@@ -108,7 +112,19 @@ export class Connections {
     return server.on("secureConnection", (socket) => this.#opened(socket));
   }
 
-  /** Returns the account whose memory limit applies to a request. */
+  /**
+   * Returns the client for which a trusted proxy has sent a request, or null for other requests.
+   * The caller must close the account.
+   */
+  openForwarded(request: IncomingMessage): { address: string; account: Account } | null {
+    const { proxies, budget } = this.#options;
+    const address = proxies.clientBehind(request);
+    return address === null
+      ? null
+      : { address, account: budget.open(clientOf({ remoteAddress: address })) };
+  }
+
+  /** Returns the account of a request's connection. */
   accountOf({ socket }: IncomingMessage): Account {
     return this.#connections.get(socket)?.account ?? this.#injected;
   }
@@ -124,8 +140,7 @@ export class Connections {
   }
 
   /** Pauses a large body until the next slice of its client. */
-  pauseBody(request: IncomingMessage): void {
-    const account = this.accountOf(request);
+  pauseBody(request: IncomingMessage, account: Account): void {
     request.pause();
     this.#scheduler.inSlice(account, bodySliceMs, () => request.resume());
     this.#countUpload(account);
@@ -167,11 +182,19 @@ export class Connections {
   #count(socket: Socket): ServiceError | null {
     this.#scheduler.accepted();
     const client = clientOf(socket);
-    const refusal = this.#counts.open(client);
+    const refusal = this.#counts.open(client, this.#options.proxies.has(socket.remoteAddress));
     if (refusal === null) {
       socket.once("close", () => this.#counts.close(client));
     }
     return refusal;
+  }
+
+  /** Opens the account of a connection. Only the limit of the whole node applies to a proxy. */
+  #openAccount(socket: Socket): Account {
+    const { budget, proxies } = this.#options;
+    return proxies.has(socket.remoteAddress)
+      ? budget.open(`proxy ${clientOf(socket)}`, Infinity)
+      : budget.open(clientOf(socket));
   }
 
   #beganPlain(socket: Socket): void {
@@ -186,7 +209,7 @@ export class Connections {
 
   /** Counts the memory that TLS needs for a connection, from the handshake to the end. */
   #beganTls(socket: Socket): void {
-    const account = this.#options.budget.open(clientOf(socket));
+    const account = this.#openAccount(socket);
     const refusal = this.#count(socket) ?? account.hold(tlsBytes);
     socket.once("close", () => {
       if (refusal === null) {
@@ -202,8 +225,8 @@ export class Connections {
 
   #opened(socket: Socket): void {
     this.#scheduler.accepted();
-    const { budget, onRefused, onCut } = this.#options;
-    const account = budget.open(clientOf(socket));
+    const { onRefused, onCut } = this.#options;
+    const account = this.#openAccount(socket);
     const refusal = account.hold(connectionBytes);
     if (refusal !== null) {
       account.close();

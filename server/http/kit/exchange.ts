@@ -58,8 +58,13 @@ export class Exchange extends Call {
     const traceparent = typeof header === "string" ? header : "";
     const span = options.tracer?.beginRequest(`HTTP ${request.method}`, traceparent) ?? null;
     const trace = span?.traceparent ?? soundTraceparent(traceparent);
-    const account = options.connections.accountOf(request);
-    super({ id, client: request.socket.remoteAddress ?? "", account, trace }, options);
+    const forwarded = options.connections.openForwarded(request);
+    const account = forwarded?.account ?? options.connections.accountOf(request);
+    const client = forwarded?.address ?? request.socket.remoteAddress ?? "";
+    super({ id, client, account, trace }, options);
+    if (forwarded !== null) {
+      response.once("close", () => account.close());
+    }
     this.#request = request;
     this.#response = response;
     this.#options = options;
@@ -95,7 +100,15 @@ export class Exchange extends Call {
 
   /** Pauses the body of the request until the next slice of its client. */
   pauseBody(): void {
-    this.#options.connections.pauseBody(this.#request);
+    this.#options.connections.pauseBody(this.#request, this.#account);
+  }
+
+  /** Sends `100 Continue`. Call it if the request has `Expect`, before its body is read. */
+  askForBody(): void {
+    // HTTP/1.0 has no interim answers.
+    if (this.#request.httpVersion === "1.1" && !this.#response.headersSent) {
+      this.#response.writeContinue();
+    }
   }
 
   /** How the request has ended. Valid after the answer. */

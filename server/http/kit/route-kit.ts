@@ -1,4 +1,4 @@
-import type { FastifyInstance, FastifyRequest } from "fastify";
+import type { FastifyInstance, FastifyRequest, RouteHandlerMethod } from "fastify";
 import Type, { type TSchema } from "typebox";
 import type { Config } from "../../config/config.ts";
 import { ServiceError } from "../../api/errors.ts";
@@ -267,4 +267,9 @@ export function refuseBody(body: unknown, what: string): void {
   if (body instanceof Uint8Array && body.length > 0) {
     throw new ServiceError("bad_request", `${what} takes no body`);
   }
+}
+
+/** Adds a page that everybody may load. Monitors and link checkers ask for it with HEAD. */
+export function addPage(app: FastifyInstance, url: string, handler: RouteHandlerMethod): void {
+  app.route({ method: ["GET", "HEAD"], url, config: { access: "public" }, handler });
 }

@@ -1,4 +1,4 @@
-import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
+import type { FastifyInstance, FastifyReply, FastifyRequest, onRequestHookHandler } from "fastify";
 import { ServiceError } from "../../api/errors.ts";
 import { schemeOf } from "../../config/access.ts";
 import { unreadValueTooLarge } from "../../keyspace/limits.ts";
@@ -86,12 +86,13 @@ export const kvRoutes: Routes = (app, kit) => {
   };
 
   const docs = kvDocs(read, range, forms, deletion);
+  const onRequest = acceptAnyType;
   const add = (url: string, routes: typeof docs.byPath): void => {
-    app.put(url, { config: { access: "user", docs: routes.put } }, onPut);
+    app.put(url, { onRequest, config: { access: "user", docs: routes.put } }, onPut);
     app.get(url, { config: { access: "user", docs: routes.get } }, onGet);
     app.head(url, { config: { access: "user", docs: routes.head } }, onGet);
-    app.post(url, { config: { access: "user", docs: routes.post } }, onPost);
-    app.delete(url, { config: { access: "user", docs: routes.delete } }, onDelete);
+    app.post(url, { onRequest, config: { access: "user", docs: routes.post } }, onPost);
+    app.delete(url, { onRequest, config: { access: "user", docs: routes.delete } }, onDelete);
   };
   add(`${bareRoute}/*`, docs.byPath);
   add(bareRoute, docs.byQuery);
@@ -107,16 +108,19 @@ function readRawBodies(app: FastifyInstance, kit: RouteKit): void {
   // Do not use "*", but a pattern that matches every content type. Fastify remembers a parser that
   // it has found by a pattern. With "*", it repeats the search for every request.
   app.addContentTypeParser(/^/, (request, _payload, done) => readBody(request, limit, done));
-  // Fastify refuses content types without the form `type/subtype`, which a batch accepts. Show it
-  // another one. The client's content type stays in `request.raw`.
-  app.addHook("onRequest", (request, _reply, next) => {
-    const type = request.raw.headers["content-type"] ?? "";
-    if (type !== "" && !/^[\w.+-]+\/[\w.+-]+(;|$)/.test(type)) {
-      request.headers = { "content-type": "application/octet-stream" };
-    }
-    next();
-  });
 }
+
+/**
+ * Shows Fastify another content type if the client's does not have the form `type/subtype`. Fastify
+ * would refuse it, but a batch accepts it. The client's content type stays in `request.raw`.
+ */
+const acceptAnyType: onRequestHookHandler = (request, _reply, next) => {
+  const type = request.raw.headers["content-type"] ?? "";
+  if (type !== "" && !/^[\w.+-]+\/[\w.+-]+(;|$)/.test(type)) {
+    request.headers = { "content-type": "application/octet-stream" };
+  }
+  next();
+};
 
 interface KeyChoice {
   readonly key64: string | null;

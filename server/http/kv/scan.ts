@@ -126,7 +126,7 @@ export async function scan(
     ...(form.partial ? { missing_shards: listing.missingShards } : {}),
     ...(cursor === null ? {} : { next_cursor: cursor }),
   };
-  const links = cursor === null ? [] : [...nextLink(request.raw.url ?? "", cursor)];
+  const links = cursor === null ? [] : [...nextLink(request.raw, cursor)];
   await runWork(bytes, () => sendJson(reply, request.exchange, 200, page, links));
 }
 

@@ -248,7 +248,7 @@ function execute<Request extends CommandRequest>(
   command: Request,
 ): Promise<Executed<Request["type"]>> {
   const idempotency = idempotencyOf({
-    socket: request.raw.socket,
+    client: request.exchange.client,
     method: request.method,
     target: request.raw.url ?? "",
     headers: request.raw.headers,

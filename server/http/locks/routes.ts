@@ -163,7 +163,7 @@ async function onList(
     callOf(request, query.timeout),
   );
   const cursor = next === null ? null : writeCursor(next);
-  const links = cursor === null ? [] : [...nextLink(request.raw.url ?? "", cursor)];
+  const links = cursor === null ? [] : [...nextLink(request.raw, cursor)];
   await runWork(jsonGrowthMax * locksBytes(locks), () => {
     const items = locks.map(({ name, lock }) => ({ ...jsonKey(name), ...jsonLock(lock) }));
     const rest = { more, ...(cursor === null ? {} : { next_cursor: cursor }) };

@@ -1,5 +1,5 @@
 import Type from "typebox";
-import type { FastifyReply } from "fastify";
+import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import type { HealthReport } from "../../telemetry/health.ts";
 import type { NodeInsight } from "../../telemetry/insight.ts";
 import type { SlowRequest } from "../../telemetry/slow-requests.ts";
@@ -7,7 +7,7 @@ import { errorPage, pagePolicy } from "./pages.ts";
 import { jsonKey } from "../forms/json-values.ts";
 import { queryForm, switchParameter } from "../forms/query.ts";
 import { splitTarget } from "../forms/percent.ts";
-import type { RouteDocs, Routes } from "../kit/route-kit.ts";
+import { addPage, type RouteDocs, type Routes } from "../kit/route-kit.ts";
 
 const tags = ["operations"];
 const verboseForm = queryForm({
@@ -32,20 +32,11 @@ const reportSchema = Type.Object({
  */
 export function probeRoutes(insight: NodeInsight): Routes {
   return (app, kit) => {
-    app.get(
-      "/livez",
-      { config: { access: "public", docs: probeDocs("getLiveness", "Is the process alive?") } },
-      (request, reply) => sendReport(reply, insight.liveness(), request.raw.url ?? ""),
+    addProbe(app, "/livez", probeDocs("getLiveness", "Is the process alive?"), () =>
+      insight.liveness(),
     );
-    app.get(
-      "/readyz",
-      {
-        config: {
-          access: "public",
-          docs: probeDocs("getReadiness", "Can this node serve requests?"),
-        },
-      },
-      (request, reply) => sendReport(reply, insight.readiness(), request.raw.url ?? ""),
+    addProbe(app, "/readyz", probeDocs("getReadiness", "Can this node serve requests?"), () =>
+      insight.readiness(),
     );
     app.get(
       "/metrics",
@@ -67,13 +58,26 @@ export function probeRoutes(insight: NodeInsight): Routes {
         shard_share: shardShare,
       })),
     }));
-    app.get("/errors", { config: { access: "public" } }, (_request, reply) =>
+    addPage(app, "/errors", (_request, reply) =>
       reply
         .header("content-type", "text/html; charset=utf-8")
         .header("content-security-policy", pagePolicy)
         .send(errorPage()),
     );
   };
+}
+
+/** Adds a probe. Load balancers also check with HEAD or OPTIONS, and get the same status. */
+function addProbe(
+  app: FastifyInstance,
+  url: string,
+  docs: RouteDocs,
+  check: () => HealthReport,
+): void {
+  const handler = (request: FastifyRequest, reply: FastifyReply): FastifyReply =>
+    sendReport(reply, check(), request.raw.url ?? "");
+  app.get(url, { config: { access: "public", docs } }, handler);
+  app.route({ method: ["HEAD", "OPTIONS"], url, config: { access: "public" }, handler });
 }
 
 function sendReport(reply: FastifyReply, report: HealthReport, target: string): FastifyReply {
@@ -103,6 +107,7 @@ function probeDocs(id: string, summary: string): RouteDocs {
   return {
     id,
     summary,
+    description: "HEAD and OPTIONS get the same status.",
     tags,
     query: verboseForm,
     responses: {

@@ -1,7 +1,8 @@
 import { randomBytes } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { createRequire } from "node:module";
-import type { Routes } from "../kit/route-kit.ts";
+import { forwardedPrefix } from "../forms/forwarded-prefix.ts";
+import { addPage, type Routes } from "../kit/route-kit.ts";
 import type { OpenApiObject } from "./openapi-schemas.ts";
 import { oldDocumentPaths } from "../deprecated/openapi.ts";
 
@@ -26,17 +27,22 @@ export function referenceRoutes(describe: () => OpenApiObject): Routes {
       ["/openapi.json", "application/json"],
       ...oldDocumentPaths,
     ] as const) {
-      app.get(url, { config }, (_request, reply) =>
-        reply.header("content-type", type).send(JSON.stringify(describe())),
-      );
+      addPage(app, url, ({ headers }, reply) => {
+        const prefix = forwardedPrefix(headers);
+        const servers = prefix === "" ? {} : { servers: [{ url: prefix }] };
+        return reply
+          .header("content-type", type)
+          .header("vary", "origin, x-forwarded-prefix")
+          .send(JSON.stringify({ ...describe(), ...servers }));
+      });
     }
     for (const url of ["/docs", "/docs/"]) {
-      app.get(url, { config }, (_request, reply) => {
+      addPage(app, url, (_request, reply) => {
         const nonce = randomBytes(16).toString("base64");
         return reply
           .header("content-type", "text/html; charset=utf-8")
           .header("content-security-policy", policyOf(nonce))
-          .send(referencePage(nonce));
+          .send(referencePage(nonce, url.endsWith("/") ? "../" : "./"));
       });
     }
     for (const [url, file, type] of viewerFiles) {
@@ -74,21 +80,27 @@ function policyOf(nonce: string): string {
   ].join("; ");
 }
 
-function referencePage(nonce: string): string {
+/**
+ * Returns the page. `root` leads from it to the node's `/`. Only the browser knows that URL,
+ * because a proxy may serve the node below a path prefix.
+ */
+function referencePage(nonce: string, root: string): string {
   return `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width,initial-scale=1">
 <title>Flotilla API</title>
 <link rel="icon" href="data:image/svg+xml,${encodeURIComponent(logo)}">
-<link rel="stylesheet" nonce="${nonce}" href="/docs/viewer.css">
+<link rel="stylesheet" nonce="${nonce}" href="${root}docs/viewer.css">
 <style nonce="${nonce}">body{font:16px/1.5 system-ui,sans-serif;margin:0;color:#1c2733}
 header{display:flex;gap:.6em;align-items:center;max-width:1420px;margin:auto;padding:1rem 20px 0}
 header svg{width:2rem;height:2rem}header a{margin-left:auto;color:#0b5cad}</style></head><body>
-<header>${logo}<strong>Flotilla</strong><a href="/">This node</a></header>
+<header>${logo}<strong>Flotilla</strong><a href="${root}">This node</a></header>
 <div id="reference"></div>
-<script nonce="${nonce}" src="/docs/viewer.js"></script>
+<script nonce="${nonce}" src="${root}docs/viewer.js"></script>
 <script nonce="${nonce}">
-SwaggerUIBundle({
-  url: "/openapi.json",
+const root = new URL("${root}", location.href);
+const servers = [{ url: root.origin + root.pathname.slice(0, -1), description: "This node" }];
+fetch(root.origin + root.pathname + "openapi.json").then((answer) => answer.json()).then((spec) => SwaggerUIBundle({
+  spec: { ...spec, servers },
   dom_id: "#reference",
   deepLinking: true,
   defaultModelsExpandDepth: -1,
@@ -96,6 +108,8 @@ SwaggerUIBundle({
   docExpansion: "list",
   tryItOutEnabled: true,
   validatorUrl: null,
+})).catch((error) => {
+  document.getElementById("reference").textContent = "The API reference cannot be loaded: " + error.message;
 });
 </script>
 </body></html>

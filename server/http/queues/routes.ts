@@ -94,7 +94,7 @@ async function onTake(
   if (ttlMs < 1) {
     throw new ServiceError("bad_request", "ttl must be at least 1ms");
   }
-  const owner = query.owner ?? clientOf(request.raw.socket);
+  const owner = query.owner ?? clientOf({ remoteAddress: call.client });
   const waitMs = query.wait ?? 0;
   const taken = await kit.keyspace.takeKey({ prefix, owner, ttlMs, waitMs }, call);
   if (taken === null) {
@@ -122,7 +122,7 @@ async function onFinish(
   const { key, query } = parseTarget(request.raw.url, bareRoute, forms.finish);
   refuseBody(request.body, "DELETE");
   const call = callOf(request, query.timeout);
-  const owner = query.owner ?? clientOf(request.raw.socket);
+  const owner = query.owner ?? clientOf({ remoteAddress: call.client });
   if (query.token === null && request.headers["idempotency-key"] !== undefined) {
     // The client may repeat a request with an Idempotency-Key after the key of the queue was
     // deleted. Without a token, the node would have to look up the claim, which no longer exists.
@@ -139,7 +139,7 @@ async function onFinish(
     { type: "delete", key, condition: null, fence: { lock: key, token }, wantPrevious: false },
     call,
     idempotencyOf({
-      socket: request.raw.socket,
+      client: request.exchange.client,
       method: request.method,
       target: request.raw.url ?? "",
       headers: request.headers,

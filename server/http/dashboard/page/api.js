@@ -58,7 +58,8 @@ export class ApiError extends Error {
 export async function request(path, options = {}) {
   const headers = { ...identity(), ...options.headers };
   const signal = options.signal ?? AbortSignal.timeout(10_000);
-  const answer = await fetch(path, { ...options, headers, signal });
+  // The URL is relative to the page, which a proxy may serve below a path prefix.
+  const answer = await fetch(`.${path}`, { ...options, headers, signal });
   if (!answer.ok) {
     throw new ApiError(answer.status, await answer.json().catch(() => ({})));
   }
@@ -78,20 +79,16 @@ export async function getJson(path, options) {
 }
 
 /**
- * Returns the path and query of a key. A key that cannot be part of a path is sent in the parameter
- * `key64`.
+ * Returns the path and query of a key. The key is always in the parameter `key64`, because browsers
+ * and proxies change some paths.
  *
  * @param {KeyName} key
  * @param {string} [query]
+ * @param {string} [route]
  */
-export function keyPath({ key, key64 }, query = "") {
-  const isPlain = key !== undefined && key !== "" && !/(^|\/)\.{1,2}(\/|$)/.test(key);
-  if (isPlain) {
-    const path = key.split("/").map(encodeURIComponent).join("/");
-    return `/v1/kv/${path}${query === "" ? "" : `?${query}`}`;
-  }
+export function keyPath({ key, key64 }, query = "", route = "/v1/kv") {
   const encoded = key64 ?? base64url(key ?? "");
-  return `/v1/kv?key64=${encoded}${query === "" ? "" : `&${query}`}`;
+  return `${route}?key64=${encoded}${query === "" ? "" : `&${query}`}`;
 }
 
 /**

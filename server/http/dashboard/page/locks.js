@@ -47,8 +47,8 @@ export function locksView(redraw) {
             ? html`<p>
                 Nobody holds a lock. Try one:
                 <code
-                  >curl -X POST ${location.host}/v1/locks/nightly --json '{"owner": "me", "ttl":
-                  "30s"}'</code
+                  >curl -X POST ${location.host}${location.pathname}v1/locks/nightly --json
+                  '{"owner": "me", "ttl": "30s"}'</code
                 >
               </p>`
             : html`<div class="scroll" tabindex="0" role="group" aria-label="Locks">

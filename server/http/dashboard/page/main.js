@@ -40,7 +40,7 @@ function page() {
   return html`
     <a class="skip" href="#main">Skip to the content</a>
     <header>
-      <h1><img src="/dashboard/icon.svg" alt="" width="28" height="28" />Flotilla</h1>
+      <h1><img src="./dashboard/icon.svg" alt="" width="28" height="28" />Flotilla</h1>
       <p class="verdict ${verdict.level}" role="status">${verdict.text}</p>
       <nav aria-label="Views">
         ${Object.entries(views)
@@ -51,7 +51,7 @@ function page() {
                 >${title}</a
               >`,
           )}
-        <a href="/docs">API</a>
+        <a href="./docs">API</a>
       </nav>
     </header>
     <main id="main" tabindex="-1">

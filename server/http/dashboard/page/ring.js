@@ -1,5 +1,5 @@
 import { html, nothing, svg } from "lit-html";
-import { ApiError, getJson } from "./api.js";
+import { ApiError, getJson, keyPath } from "./api.js";
 import { colorOf } from "./format.js";
 import { isUp, keyShards } from "./verdict.js";
 
@@ -85,9 +85,8 @@ export function ringView(cluster, redraw) {
  */
 async function find(key, redraw) {
   try {
-    const path = key.split("/").map(encodeURIComponent).join("/");
     /** @type {{ shard: number }} */
-    const { shard } = await getJson(`/v1/cluster/ring/${path}`);
+    const { shard } = await getJson(keyPath({ key }, "", "/v1/cluster/ring"));
     found = { key, shard };
     complaint = "";
   } catch (error) {
