@@ -35,7 +35,7 @@ const ignoredFolders = new Set([
 ]);
 
 const textFile =
-  /(\.(ts|mjs|js|c|json|md|ya?ml|env|proto|sh|html|css)|(^|\/)(Dockerfile|LICENSE))$/;
+  /(\.(ts|mjs|js|c|json|md|ya?ml|env|proto|sh|html|css|conf|cfg)|(^|\/)(Dockerfile|LICENSE))$/;
 
 function repositoryFiles(): readonly SourceFile[] {
   const paths = readdirSync(root, { recursive: true, withFileTypes: true })
