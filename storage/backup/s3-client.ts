@@ -47,6 +47,7 @@ function patientRetries(
   onOutage: (line: string) => void,
 ): NonNullable<S3ClientConfig["retryStrategy"]> {
   let hasAnswered = false;
+  let isAnnounced = false;
   const tokenOf = (retries: number, startedMs: number) => ({
     startedMs,
     getRetryCount: () => retries,
@@ -64,13 +65,15 @@ function patientRetries(
         // The library throws the error of the last attempt instead.
         return Promise.reject(new Error("no further attempt"));
       }
-      if (attempts === attemptsMin) {
+      if (attempts === attemptsMin && !isAnnounced) {
+        isAnnounced = true;
         onOutage(`${s3CauseOf(error)}; trying again for ${Math.ceil(leftMs / 1000)} s`);
       }
       return Promise.resolve(tokenOf(attempts, startedMs));
     },
     recordSuccess() {
       hasAnswered = true;
+      isAnnounced = false;
     },
   };
 }

@@ -97,10 +97,15 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
     configure(folder, { ...variables, AWS_MAX_ATTEMPTS: "" });
     const notes: string[] = [];
     const target = await openTarget(`${root.name}/restart`, (text) => notes.push(text));
-    gateway.decide = (line) =>
-      /^PUT .*data-/.test(line) && count(/^PUT .*data-/) <= 8 ? "refuse" : "pass";
     await writeBackup(target, sampleStream(3));
-    assert.equal((await verifyBackup(target)).counts.keys, 3);
+    gateway.requests.length = 0;
+    const attempts = () => Math.min(count(/^PUT .*other/), count(/^GET .*manifest/));
+    gateway.decide = () => (attempts() <= 8 ? "refuse" : "pass");
+    const [{ counts }] = await Promise.all([
+      verifyBackup(target),
+      target.write("other", sampleStream(1)),
+    ]);
+    assert.equal(counts.keys, 3);
     assert.match(notes.join("\n"), /^the S3 server cannot be reached .*trying again[^\n]*$/);
   });
 
