@@ -306,7 +306,7 @@ function declarePeers(declare: Declarations) {
     ),
     certificateSeconds: declare.gauge(
       "certificate_remaining_seconds",
-      "Time until the certificate for clients or for other nodes expires.",
+      "Time until the certificate for clients or for other nodes expires, or an authority in its chain.",
       ["use"],
     ),
     peerRefusals: declare.counter(
@@ -407,7 +407,7 @@ function declareStorage(declare: Declarations) {
     ),
     diskSizeBytes: declare.plainGauge(
       "storage_disk_size_bytes",
-      "Size of the file system of the data directory.",
+      "Size of the file system of the data directory, or 0 if it reports none.",
     ),
   };
 }

@@ -31,7 +31,7 @@ export function measureLoad(
     machineIdleMs: processors.idleMs,
     machineProcessors: processors.count,
     memoryBytes: process.memoryUsage.rss(),
-    disk: disk && { sizeBytes: disk.sizeBytes, freeBytes: disk.freeBytes },
+    disk: disk?.sizeBytes ? { sizeBytes: disk.sizeBytes, freeBytes: disk.freeBytes } : null,
     reads: sumOf(samples, (op) => reads.has(op)),
     writes: sumOf(samples, (op) => !reads.has(op)),
   };

@@ -1,5 +1,6 @@
-import { readdir, stat, statfs } from "node:fs/promises";
+import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
+import { measureSpace } from "../../storage/directory/disk-space.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
 import { type FeatureLevel, firstFeatureLevel } from "../../cluster/feature-level.ts";
@@ -90,11 +91,12 @@ export class Observation implements MetricsSource, HealthSource {
    */
   async measureDisk(): Promise<void> {
     const { dataDirectory, isDiskLow } = this.#options;
-    const { bsize, blocks, bavail } = await statfs(dataDirectory);
+    const { sizeBytes, freeBytes } = await measureSpace(dataDirectory);
+    const hasSize = Number.isFinite(sizeBytes);
     const usedBytes = await sizeOfFiles(dataDirectory);
     this.#disk = {
-      sizeBytes: blocks * bsize,
-      freeBytes: bavail * bsize,
+      sizeBytes: hasSize ? sizeBytes : 0,
+      freeBytes: hasSize ? freeBytes : 0,
       usedBytes,
       isLow: isDiskLow(),
     };

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import type { SpaceState } from "../../cluster/multiraft/options.ts";
 import { storeFailure } from "../disk/failure.ts";
 
-/** The size of a file system and its free space. */
+/** The size of a file system and its free space. Both are Infinity if it reports no size. */
 export interface DiskSize {
   readonly sizeBytes: number;
   readonly freeBytes: number;
@@ -71,7 +71,7 @@ export class DiskSpace {
 
   /** Measures the disk of an existing directory. If the disk is full, deletes the reserve. */
   static async open(path: string): Promise<DiskSpace> {
-    const { sizeBytes } = await measure(path);
+    const { sizeBytes } = await measureSpace(path);
     const space = new DiskSpace(path, spaceLimits(sizeBytes));
     const reserve = await stat(space.#reserve).catch(() => null);
     space.#reservedBytes = reserve?.size ?? 0;
@@ -100,7 +100,7 @@ export class DiskSpace {
    */
   async look(): Promise<DiskSize> {
     const { fullBytes, lowBytes } = this.limits;
-    const size = await measure(this.#path);
+    const size = await measureSpace(this.#path);
     const { freeBytes } = size;
     if (freeBytes < fullBytes) {
       await rm(this.#reserve, { force: true });
@@ -153,11 +153,21 @@ export class DiskSpace {
   }
 }
 
-async function measure(path: string): Promise<DiskSize> {
+/** Measures the file system of a path. Rejects with a StoreFailure. */
+export async function measureSpace(path: string): Promise<DiskSize> {
+  const unlimited = { sizeBytes: Infinity, freeBytes: Infinity };
   try {
-    const { bsize, blocks, bavail } = await statfs(path);
-    return { sizeBytes: blocks * bsize, freeBytes: bavail * bsize };
+    const { bsize, frsize, blocks, bavail } = await statfs(path);
+    // Blocks are counted in `frsize`. Older versions of Node.js have only `bsize`, the preferred
+    // size of a write, which is larger on some file systems.
+    const blockBytes = frsize > 0 ? frsize : bsize;
+    const sizeBytes = blocks * blockBytes;
+    return sizeBytes > 0 ? { sizeBytes, freeBytes: bavail * blockBytes } : unlimited;
   } catch (error) {
+    const code = error instanceof Error && "code" in error ? error.code : null;
+    if (code === "ENOSYS" || code === "ENOTSUP") {
+      return unlimited;
+    }
     throw storeFailure(`measuring the disk of ${path}`, error);
   }
 }

@@ -152,8 +152,14 @@ async function publish(
   }
 }
 
-/** Syncs a directory, so that new and renamed files in it are durable. */
+/**
+ * Syncs a directory, so that new and renamed files in it are durable. Does nothing on Windows,
+ * which refuses to sync a directory.
+ */
 export async function syncDirectory(directory: string): Promise<void> {
+  if (process.platform === "win32") {
+    return;
+  }
   const handle = await open(directory, "r");
   try {
     await handle.sync();

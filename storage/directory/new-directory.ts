@@ -47,7 +47,8 @@ const shownMax = 3;
  */
 const ownNames = /^(flotilla\.json\..*new|store|witness|reserve|lost\+found)$/;
 
-async function makeWithParents(path: string): Promise<void> {
+/** Other processes may create the same parents at the same time. */
+async function makeWithParents(path: string, hasParent = false): Promise<void> {
   try {
     await mkdir(path);
   } catch (error) {
@@ -56,11 +57,11 @@ async function makeWithParents(path: string): Promise<void> {
       return;
     }
     const parent = dirname(path);
-    if (code !== "ENOENT" || parent === path || (await isDirectory(parent))) {
+    if (code !== "ENOENT" || parent === path || hasParent) {
       throw error;
     }
     await makeWithParents(parent);
-    await makeWithParents(path);
+    await makeWithParents(path, true);
   }
 }
 

@@ -1,0 +1,62 @@
+import assert from "node:assert/strict";
+import fs from "node:fs/promises";
+import { syncBuiltinESMExports } from "node:module";
+import { join } from "node:path";
+import { test, type TestContext } from "node:test";
+import { DiskSpace } from "../../storage/directory/disk-space.ts";
+import { syncDirectory } from "../../storage/directory/identity-file.ts";
+import { makeDirectory } from "../../storage/directory/new-directory.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+
+/** Replaces a function of `node:fs/promises` until the end of the test. */
+function replace(t: TestContext, name: "statfs" | "mkdir" | "open", by: (path: string) => unknown) {
+  const original = fs[name];
+  const use = (value: unknown) => {
+    Object.assign(fs, { [name]: value });
+    syncBuiltinESMExports();
+  };
+  use(by);
+  t.after(() => use(original));
+}
+
+const failure = (code: string) => Promise.reject(Object.assign(new Error(code), { code }));
+
+for (const [what, statfs] of Object.entries({
+  "reports no size": () => Promise.resolve({ bsize: 512, frsize: 512, blocks: 0, bavail: 0 }),
+  "cannot be measured": () => failure("ENOSYS"),
+})) {
+  test(`a file system that ${what} is not full, and gets no reserve`, async (t) => {
+    const path = await temporaryDirectory(t);
+    replace(t, "statfs", statfs);
+    const space = await DiskSpace.open(path);
+    assert.equal(space.state, "ok");
+    assert.ok(space.limits.logRetainedBytes > 0);
+    assert.deepEqual(await fs.readdir(path), []);
+  });
+}
+
+test("free space is counted in fragments, not in the preferred size of a write", async (t) => {
+  const path = await temporaryDirectory(t);
+  const sizes = { bsize: 2 ** 20, frsize: 4096, blocks: 2 ** 20, bavail: 256 };
+  replace(t, "statfs", () => Promise.resolve(sizes));
+  const space = await DiskSpace.open(path);
+  assert.deepEqual(await space.look(), { sizeBytes: 2 ** 32, freeBytes: 2 ** 20 });
+  assert.equal(space.state, "full");
+});
+
+test("a directory is created although another process creates its parent at that moment", async (t) => {
+  const parent = join(await temporaryDirectory(t), "shared");
+  const { mkdir } = fs;
+  replace(t, "mkdir", (path) => mkdir(path).finally(() => mkdir(parent, { recursive: true })));
+  await makeDirectory(join(parent, "n1"));
+  assert.deepEqual(await fs.readdir(parent), ["n1"]);
+});
+
+test("Windows, which refuses to sync a directory, is not asked to", async (t) => {
+  replace(t, "open", () => failure("EPERM"));
+  await assert.rejects(syncDirectory("."), { code: "EPERM" });
+  const { platform } = process;
+  t.after(() => Object.defineProperty(process, "platform", { value: platform }));
+  Object.defineProperty(process, "platform", { value: "win32" });
+  await syncDirectory(".");
+});
