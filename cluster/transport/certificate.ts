@@ -25,8 +25,8 @@ export interface Certificate {
   /** The nodes for which the certificate is valid. Its owner may identify itself as any of them. */
   readonly nodes: readonly CertifiedNode[];
   /**
-   * Wall-clock time at which the certificate or the last of the authorities expires, whichever is
-   * earlier.
+   * Wall-clock time at which the certificate, an authority in its chain, or the last of the trusted
+   * authorities expires, whichever is earliest.
    */
   readonly expiresMs: number;
 }
@@ -51,6 +51,10 @@ const ciphers = [
   "ECDHE-RSA-CHACHA20-POLY1305",
 ].join(":");
 
+const pemBlock = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
+/** OpenSSL's trust settings in DER: a list with the object ids `serverAuth` and `clientAuth`. */
+const trustedUses = Buffer.from("3016301406082b0601050507030106082b06010505070302", "hex");
+
 const entryForm = /^URI:flotilla:\/\/([A-Za-z0-9._-]{1,64})\/node\/([A-Za-z0-9._-]{1,64})$/;
 
 /** Returns the URI that identifies a node in a certificate. */
@@ -68,17 +72,21 @@ export function parseCertificate(files: CertificateFiles): Certificate {
   const own = readPem("tls.crt", () => new X509Certificate(files.certificate));
   const authorities = readPem("ca.crt", () => certificatesIn(files.authorities ?? ""));
   const lastAuthorityMs = Math.max(...authorities.map((each) => each.validToDate.getTime()));
+  const chain = readPem("tls.crt", () => certificatesIn(files.certificate));
   const expiresMs = Math.min(
-    own.validToDate.getTime(),
+    chainExpiresMs(own, [...chain.slice(1), ...authorities]),
     authorities.length === 0 ? Infinity : lastAuthorityMs,
   );
-  if (expiresMs <= Date.now()) {
-    throw new Error(`the certificate expired on ${new Date(expiresMs).toISOString()}`);
+  // Without ca.crt, the end of the chain is unknown: clients may not need an expired part of it.
+  const usableUntilMs = authorities.length === 0 ? own.validToDate.getTime() : expiresMs;
+  if (usableUntilMs <= Date.now()) {
+    const what = usableUntilMs === own.validToDate.getTime() ? "the" : "an authority of the";
+    throw new Error(`${what} certificate expired on ${new Date(usableUntilMs).toISOString()}`);
   }
   const context: SecureContextOptions = {
     cert: files.certificate,
     key: files.key,
-    ...(files.authorities === null ? {} : { ca: files.authorities }),
+    ...(files.authorities === null ? {} : { ca: withAnchors(files.authorities) }),
     minVersion: "TLSv1.2",
     ciphers,
     honorCipherOrder: true,
@@ -113,6 +121,40 @@ function readPem<Value>(file: string, read: () => Value): Value {
 }
 
 function certificatesIn(pem: string): readonly X509Certificate[] {
-  const blocks = pem.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
-  return blocks.map((block) => new X509Certificate(block));
+  return (pem.match(pemBlock) ?? []).map((block) => new X509Certificate(block));
+}
+
+/**
+ * Returns the time at which a certificate or an authority above it expires. If an authority has
+ * several certificates, as after a renewal, the one that lasts longest counts.
+ */
+function chainExpiresMs(certificate: X509Certificate, others: readonly X509Certificate[]): number {
+  const ownMs = certificate.validToDate.getTime();
+  const issuers = isIssuedBy(certificate, certificate)
+    ? []
+    : others.filter((other) => isIssuedBy(certificate, other));
+  const rest = others.filter((other) => !issuers.includes(other));
+  const aboveMs = issuers.map((issuer) => chainExpiresMs(issuer, rest));
+  return issuers.length === 0 ? ownMs : Math.min(ownMs, Math.max(...aboveMs));
+}
+
+function isIssuedBy(certificate: X509Certificate, issuer: X509Certificate): boolean {
+  return certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey);
+}
+
+/**
+ * Marks the intermediate authorities in a PEM text as trusted, as `openssl x509 -addtrust` does.
+ * OpenSSL otherwise accepts only chains that end at a root. The option `allowPartialTrustChain`
+ * would do the same, but the TLS servers of Node.js ignore it.
+ */
+function withAnchors(pem: string): string {
+  return pem.replace(pemBlock, (block) => {
+    const authority = new X509Certificate(block);
+    if (!authority.ca || isIssuedBy(authority, authority)) {
+      return block;
+    }
+    const base64 = Buffer.concat([authority.raw, trustedUses]).toString("base64");
+    const lines = base64.match(/.{1,64}/g)?.join("\n");
+    return `-----BEGIN TRUSTED CERTIFICATE-----\n${lines}\n-----END TRUSTED CERTIFICATE-----`;
+  });
 }
