@@ -397,6 +397,7 @@ export class Caller {
   }
 
   async #ask(url: string, path: string): Promise<Omit<NodeAnswer, "url">> {
+    await this.#transport.prepare?.(url, this.closing);
     const time = limit(askMs, [this.closing]);
     try {
       const headers = { ...currentNamesOnly, ...(await this.#identity()) };

@@ -1,4 +1,7 @@
+import type { LookupAddress } from "node:dns";
 import type { Agent, IncomingMessage, RequestOptions } from "node:http";
+import type { LookupFunction } from "node:net";
+import { after, sleep } from "./time.ts";
 import {
   ConnectError,
   type HttpAnswer,
@@ -7,12 +10,17 @@ import {
   type Transport,
 } from "./transport.ts";
 
+/** Time after which the previous result stands in for a lookup that has not ended. */
+const patienceMs = 50;
+const prepareMsMax = 6000;
+
 /**
  * Sends requests with `node:http`, which costs a third of the processor time of `fetch`, and starts
  * faster. Connections are kept open for later requests.
  */
 export class NodeTransport implements Transport {
   readonly #tls: TlsOptions;
+  readonly #names = new HostNames();
   readonly #agents = new Map<string, Agent>();
 
   constructor(tls: TlsOptions = {}) {
@@ -49,10 +57,14 @@ export class NodeTransport implements Transport {
       });
       sending.on("error", (error) => {
         // Node.js sends nothing before the connection is complete.
-        reject(isConnected ? error : new ConnectError(error.message, { cause: error }));
+        reject(isConnected ? error : new ConnectError(messageOf(error), { cause: error }));
       });
       sending.end(body ?? undefined);
     });
+  }
+
+  prepare(url: string, signal: AbortSignal): Promise<void> {
+    return this.#names.prepare(new URL(url).hostname, signal);
   }
 
   close(): void {
@@ -64,7 +76,14 @@ export class NodeTransport implements Transport {
   #agentOf(url: URL): Agent {
     let agent = this.#agents.get(url.protocol);
     if (agent === undefined) {
-      agent = new (moduleOf(url).Agent)({ keepAlive: true, ...this.#tls });
+      // The given authority is trusted even if it is an intermediate one.
+      const trust = { allowPartialTrustChain: this.#tls.ca !== undefined };
+      agent = new (moduleOf(url).Agent)({
+        keepAlive: true,
+        lookup: this.#names.lookup,
+        ...trust,
+        ...this.#tls,
+      });
       this.#agents.set(url.protocol, agent);
     }
     return agent;
@@ -79,6 +98,11 @@ function moduleOf(url: URL) {
   return url.protocol === "https:"
     ? process.getBuiltinModule("node:https")
     : process.getBuiltinModule("node:http");
+}
+
+/** Returns the text of an error. For a name with several addresses, Node.js leaves it empty. */
+function messageOf(error: Error): string {
+  return error instanceof AggregateError ? error.errors.map(messageOf).join(", ") : error.message;
 }
 
 function reasonOf({ reason }: AbortSignal): Error {
@@ -120,4 +144,59 @@ class NodeAnswer implements HttpAnswer {
 /** Returns the same bytes without the methods of Buffer, which browsers do not have. */
 function plain(buffer: Buffer): Uint8Array {
   return new Uint8Array(buffer.buffer, buffer.byteOffset, buffer.length);
+}
+
+/**
+ * Resolves the host names of nodes. Each connection looks its name up again, but a slow resolver
+ * delays only the first one. A name has at most one lookup at a time.
+ */
+class HostNames {
+  readonly #known = new Map<string, LookupAddress[]>();
+  readonly #lookups = new Map<string, Promise<LookupAddress[]>>();
+
+  /** Replaces `dns.lookup` in the options of a connection. */
+  readonly lookup: LookupFunction = (host, { all }, answer) => {
+    this.#addressesOf(host).then(
+      (found) => answer(null, all === true ? found : (found[0]?.address ?? ""), found[0]?.family),
+      (error: unknown) => answer(error instanceof Error ? error : new Error(String(error)), ""),
+    );
+  };
+
+  /** Waits for the first lookup of a host name, for a few seconds at most. Never rejects. */
+  async prepare(host: string, signal: AbortSignal): Promise<void> {
+    const isAddress = host.startsWith("[") || process.getBuiltinModule("node:net").isIP(host) !== 0;
+    if (!isAddress && !this.#known.has(host)) {
+      const ended = new AbortController();
+      const end = (): void => ended.abort();
+      this.#addressesOf(host).then(end, end);
+      await sleep(prepareMsMax, AbortSignal.any([signal, ended.signal]));
+    }
+  }
+
+  #addressesOf(host: string): Promise<LookupAddress[]> {
+    const lookup = this.#lookups.get(host) ?? this.#lookUp(host);
+    const known = this.#known.get(host);
+    return known === undefined
+      ? lookup
+      : new Promise((resolve, reject) => {
+          const timer = after(patienceMs, () => resolve(known));
+          void lookup.then(resolve, reject).finally(() => timer.cancel());
+        });
+  }
+
+  #lookUp(host: string): Promise<LookupAddress[]> {
+    const lookup = new Promise<LookupAddress[]>((resolve, reject) => {
+      process.getBuiltinModule("node:dns").lookup(host, { all: true }, (error, found) => {
+        if (error === null) {
+          this.#known.set(host, found);
+          resolve(found);
+        } else {
+          this.#known.delete(host);
+          reject(error);
+        }
+      });
+    }).finally(() => this.#lookups.delete(host));
+    this.#lookups.set(host, lookup);
+    return lookup;
+  }
 }

@@ -25,6 +25,11 @@ export interface Transport {
    * reading of the body.
    */
   send(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer>;
+  /**
+   * Resolves when the host name of a URL has been looked up, or when `signal` is aborted. A slow
+   * resolver then does not count against a short time limit.
+   */
+  prepare?(url: string, signal: AbortSignal): Promise<void>;
   /** Closes idle connections. */
   close(): void;
 }

@@ -5,12 +5,12 @@
 const timeoutMs = 2500;
 
 /** Returns whether the node is alive. Rejects if the node does not answer. */
-async function isAlive(scheme: "http" | "https"): Promise<boolean> {
+async function isAlive(scheme: "http" | "https", host: string): Promise<boolean> {
   const { get } = scheme === "https" ? await import("node:https") : await import("node:http");
   return new Promise((resolve, reject) => {
     const request = get(
       {
-        host: "127.0.0.1",
+        host,
         port: process.env["FLOTILLA_HTTP_PORT"] ?? "8080",
         path: "/livez",
         timeout: timeoutMs,
@@ -25,7 +25,17 @@ async function isAlive(scheme: "http" | "https"): Promise<boolean> {
   });
 }
 
-// This program does not see the node's flags, so it does not know whether the node uses TLS. It
-// tries HTTP first, because a node with TLS closes a connection without TLS at once.
-const isHealthy = await isAlive("http").catch(() => isAlive("https").catch(() => false));
-process.exit(isHealthy ? 0 : 1);
+// This program does not see the node's flags. So it tries the host in the environment and both
+// loopback addresses, until one of them answers.
+const given = process.env["FLOTILLA_HTTP_HOST"] ?? "";
+const hosts = new Set([...(/^[0.:]*$/.test(given) ? [] : [given]), "127.0.0.1", "::1"]);
+for (const host of hosts) {
+  // HTTP comes first, because a node with TLS closes a connection without TLS at once.
+  const isHealthy = await isAlive("http", host).catch(() =>
+    isAlive("https", host).catch(() => null),
+  );
+  if (isHealthy !== null) {
+    process.exit(isHealthy ? 0 : 1);
+  }
+}
+process.exit(1);

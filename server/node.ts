@@ -12,7 +12,8 @@ import type { BackupStore } from "./backup/schedule/store.ts";
 import { readBootstrapToken } from "./config/bootstrap-token.ts";
 import type { Config } from "./config/config.ts";
 import { schemeOf } from "./config/access.ts";
-import { advertised } from "./config/addresses.ts";
+import { formatAddress } from "../cluster/transport/probe.ts";
+import { advertised, listenHost } from "./config/addresses.ts";
 import { type Certificates, openCertificates, watchCertificates } from "./config/certificates.ts";
 import { readCredentials } from "./member/identify.ts";
 import { EventLog } from "./telemetry/event-log.ts";
@@ -325,7 +326,7 @@ export class Node {
       );
     }
     return new GrpcTransport({
-      listenAddress: `${peerHost}:${peerPort}`,
+      listenAddress: formatAddress(listenHost(peerHost), peerPort),
       own: () => this.#cluster.member.hello(),
       verifyPeer: (peer) => this.#cluster.member.objectionTo(peer),
       onProblem: (peer, problem) => this.#outages.notConnected(peer, problem),

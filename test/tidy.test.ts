@@ -15,6 +15,7 @@ const root = join(import.meta.dirname, "..");
 const timerFiles: Readonly<Record<string, string>> = {
   "client/time.ts": "deadlines of calls, and renewals of locks",
   "cluster/transport/dial.ts": "a connection attempt that takes too long",
+  "cluster/transport/peer-finder.ts": "a lookup of a host name that takes too long",
   "cluster/transport/peer-link.ts": "the pause before the next attempt; evidence that comes late",
   "cluster/transport/probe.ts": "a port that neither answers nor refuses",
   "cluster/transport/peer-stream.ts": "a stream that does not end by itself",

@@ -58,6 +58,9 @@ export function obstacle(found: ProbeResult, { secretPolicy }: PeerCredentials):
       ? "the peer asks for the cluster secret, and this node has none; set --cluster-secret-file"
       : null;
   }
+  if (found === "unresolved") {
+    return "the lookup of the host name has not ended yet";
+  }
   return found === "answered" ? null : found;
 }
 

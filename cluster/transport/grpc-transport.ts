@@ -27,10 +27,10 @@ import type { Close } from "./frame-codec.ts";
 import { openMetadata, readOpen, refusal } from "./handshake.ts";
 import { channelOptions, defaultLimits, type TransportLimits } from "./limits.ts";
 import { impersonation } from "./peer-tls.ts";
+import { PeerFinder } from "./peer-finder.ts";
 import { PeerLink } from "./peer-link.ts";
 import { PeerListener } from "./peer-listener.ts";
 import { peerMethods, type Open, type SnapshotPart, type SnapshotResult } from "./peer-proto.ts";
-import { probe } from "./probe.ts";
 import { receiveSnapshot, sendSnapshot, TransportError } from "./snapshot-stream.ts";
 
 /**
@@ -78,6 +78,7 @@ export class GrpcTransport implements Transport {
   readonly #options: GrpcTransportOptions;
   readonly #limits: TransportLimits;
   readonly #credentials: PeerCredentials;
+  readonly #finder: PeerFinder;
   readonly #links = new Map<NodeId, PeerLink>();
   readonly #stopping = new AbortController();
   #peers: readonly Peer[] = [];
@@ -94,6 +95,7 @@ export class GrpcTransport implements Transport {
     this.#options = options;
     this.#limits = { ...defaultLimits, ...options.limits };
     this.#credentials = options.credentials ?? peerCredentials();
+    this.#finder = new PeerFinder(this.#credentials.tlsPolicy);
   }
 
   /** Port on which the transport listens. Valid after `start`. */
@@ -211,14 +213,14 @@ export class GrpcTransport implements Transport {
   async hello(address: string, request: HelloRequest, timeoutMs: number): Promise<HelloResponse> {
     const deadline = Date.now() + timeoutMs;
     const { tlsPolicy } = this.#credentials;
-    const found = await probe(address, timeoutMs, this.#stopping.signal, tlsPolicy);
-    const problem = obstacle(found, this.#credentials);
+    const found = await this.#finder.find(address, timeoutMs, this.#stopping.signal);
+    const problem = obstacle(found.result, this.#credentials);
     if (problem !== null) {
       throw new TransportError(`hello to ${address}: ${problem}`);
     }
     const { promise, resolve, reject } = Promise.withResolvers<HelloResponse>();
     const route = { from: request.hello.nodeId, to: "" };
-    const client = openClient(address, route, this.#credentials, this.#limits);
+    const client = openClient(found.address, route, this.#credentials, this.#limits);
     const { path, requestSerialize, responseDeserialize } = peerMethods.hello;
     const onAnswer = (error: ServiceError | null, theirs?: HelloResponse) => {
       client.close();
@@ -270,6 +272,7 @@ export class GrpcTransport implements Transport {
       own: this.#options.own,
       verifyPeer: this.#options.verifyPeer ?? (() => null),
       credentials: this.#credentials,
+      finder: this.#finder,
       limits: this.#limits,
       onFrame: (frame) => this.#handlers?.onFrame(id, frame),
       onConnected: () => this.#handlers?.onPeerConnected(id),
@@ -286,6 +289,9 @@ export class GrpcTransport implements Transport {
     const refused = checked.reason ?? reason ?? null;
     if (refused !== null) {
       call.emit("error", { code: status.FAILED_PRECONDITION, details: refused });
+    } else if (checked.open !== null) {
+      const { peerAddress } = checked.open.hello;
+      void this.#finder.learn(peerAddress, this.#limits.probeTimeoutMs, this.#stopping.signal);
     }
   }
 

@@ -78,8 +78,7 @@ export const defaultLimits: TransportLimits = {
 };
 
 /**
- * Returns gRPC's own settings. They let each new channel open a connection of its own. So each
- * attempt to connect resolves the host name again.
+ * Returns gRPC's own settings. They let each new channel open a connection of its own.
  */
 export function channelOptions(limits: TransportLimits): ChannelOptions {
   return {

@@ -8,8 +8,9 @@ import { dial, obstacle } from "./dial.ts";
 import { encodeFrame, type Close } from "./frame-codec.ts";
 import { refusal } from "./handshake.ts";
 import type { TransportLimits } from "./limits.ts";
+import type { PeerFinder } from "./peer-finder.ts";
 import type { Open } from "./peer-proto.ts";
-import { probe, type ProbeResult } from "./probe.ts";
+import type { ProbeResult } from "./probe.ts";
 import { PeerStream, type StreamEnd, type StreamCall } from "./peer-stream.ts";
 import { splitFrame } from "./split-frame.ts";
 
@@ -19,6 +20,7 @@ export interface PeerLinkOptions {
   readonly own: () => Hello;
   readonly verifyPeer: (theirs: Hello) => string | null;
   readonly credentials: PeerCredentials;
+  readonly finder: PeerFinder;
   readonly limits: TransportLimits;
   readonly onFrame: (frame: Frame) => void;
   readonly onConnected: () => void;
@@ -365,12 +367,11 @@ export class PeerLink {
     const abort = new AbortController();
     this.#cancelAttempt = () => abort.abort();
     this.#address = this.#nextAddress();
-    const { credentials, limits } = this.#options;
-    const result = await probe(
+    const { credentials, finder, limits } = this.#options;
+    const { result, address } = await finder.find(
       this.#address,
       limits.probeTimeoutMs,
       abort.signal,
-      credentials.tlsPolicy,
     );
     if (abort.signal.aborted) {
       return;
@@ -384,7 +385,7 @@ export class PeerLink {
     if (problem !== null) {
       this.#noteProblem(`connecting to ${this.#address}: ${problem}`);
     } else if (mayDial) {
-      this.#dial();
+      this.#dial(address);
       return;
     }
     this.#tryAgain();
@@ -400,11 +401,11 @@ export class PeerLink {
     this.#tryAfter(this.#pauseMs());
   }
 
-  #dial(): void {
+  #dial(address: string): void {
     const { credentials, limits } = this.#options;
     this.#isOpening = true;
     const cancel = dial(
-      { address: this.#address, own: this.#options.own(), target: this.#id, credentials, limits },
+      { address, own: this.#options.own(), target: this.#id, credentials, limits },
       {
         onAccepted: (call, open, release) => {
           this.#isOpening = false;

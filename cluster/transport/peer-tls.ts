@@ -115,6 +115,14 @@ export function impersonation(
   return objectionTo(raw && new X509Certificate(raw), id, policy.certificate);
 }
 
+/**
+ * Returns whether an error of a TLS socket concerns its connection. All other errors concern the
+ * handshake, for example a certificate of an unknown authority.
+ */
+export function isConnectionError(error: Error): boolean {
+  return "syscall" in error || ("code" in error && error.code === "ECONNRESET");
+}
+
 /** Encrypts accepted connections from other nodes. */
 export class TlsAcceptor {
   readonly #policy: TlsPolicy;
@@ -137,9 +145,13 @@ export class TlsAcceptor {
     this.#server.on("secureConnection", (secure) =>
       this.#waiting.get(addressOf(secure))?.resolve(secure),
     );
-    this.#server.on("tlsClientError", (error, secure) =>
-      this.#waiting.get(addressOf(secure))?.reject(new ProofError(error.message, "certificate")),
-    );
+    this.#server.on("tlsClientError", (error, secure) => {
+      // A probe hangs up when the peer has answered at another of its addresses. That is no refusal.
+      const reason = isConnectionError(error)
+        ? error
+        : new ProofError(error.message, "certificate");
+      this.#waiting.get(addressOf(secure))?.reject(reason);
+    });
   }
 
   /**

@@ -1,5 +1,5 @@
 import { connect, type Socket } from "node:net";
-import { encrypt, type TlsPolicy } from "./peer-tls.ts";
+import { encrypt, isConnectionError, type TlsPolicy } from "./peer-tls.ts";
 import { greeting } from "./proof.ts";
 
 /**
@@ -12,9 +12,11 @@ import { greeting } from "./proof.ts";
  * - `refused`: the machine answers, but no process listens on the port.
  * - `closed`: the connection was accepted, and closed before any byte arrived.
  * - `unreachable`: the host name does not resolve, or there is no route to the address.
+ * - `unresolved`: the lookup of the host name did not end in time.
  * - `silent`: nothing arrived in time.
  */
-export type ProbeResult = "answered" | "locked" | "refused" | "closed" | "unreachable" | "silent";
+export type ProbeResult =
+  "answered" | "locked" | "refused" | "closed" | "unreachable" | "unresolved" | "silent";
 
 /**
  * Splits `host:port`. IPv6 addresses must be in brackets. Returns null if the address is malformed.
@@ -26,9 +28,23 @@ export function parseAddress(address: string): { host: string; port: number } | 
   return host === undefined || !(port <= 65535) ? null : { host, port };
 }
 
+/** Returns `host:port`, with brackets around an IPv6 address. */
+export function formatAddress(host: string, port: number): string {
+  return `${host.includes(":") ? `[${host}]` : host}:${port}`;
+}
+
+/**
+ * Returns the result for a host at none of whose IP addresses a process has answered. A refusal
+ * counts only if no process can be listening at another of these addresses.
+ */
+export function combined(results: readonly ProbeResult[]): ProbeResult {
+  const order = ["closed", "silent", "refused"] as const;
+  return order.find((result) => results.includes(result)) ?? "unreachable";
+}
+
 /**
  * Connects to a peer's address to find out whether a process answers there, and closes the
- * connection again. Resolves host names each time. Never rejects.
+ * connection again. Never rejects.
  *
  * gRPC describes the cause of a failed connection only in a text. A probe returns it as a value,
  * within one round trip.
@@ -55,7 +71,8 @@ export function probe(
   const timer = setTimeout(() => finish("silent"), timeoutMs);
   signal.addEventListener("abort", onAbort);
   if (tlsPolicy !== null) {
-    shakeHands(socket, tlsPolicy, finish);
+    // Node.js crashes if a socket that is wrapped in TLS goes on to the next address of a name.
+    socket.once("connect", () => shakeHands(socket, tlsPolicy, finish));
   } else {
     socket.once("data", (bytes: Buffer) =>
       finish(bytes.subarray(0, greeting.length).equals(greeting) ? "locked" : "answered"),
@@ -77,12 +94,7 @@ function shakeHands(
 ): void {
   const secure = encrypt(socket, certificate, () => null);
   secure.once("secureConnect", () => finish("answered"));
-  secure.on("error", (error) => {
-    // Errors of the connection come from a system call or have the code ECONNRESET. All other
-    // errors concern the handshake, for example a certificate of an unknown authority.
-    const isConnection = "syscall" in error || ("code" in error && error.code === "ECONNRESET");
-    finish(isConnection ? classify(error) : "answered");
-  });
+  secure.on("error", (error) => finish(isConnectionError(error) ? classify(error) : "answered"));
 }
 
 const resultOfCode = new Map<string, ProbeResult>([
@@ -93,6 +105,9 @@ const resultOfCode = new Map<string, ProbeResult>([
 ]);
 
 function classify(error: Error): ProbeResult {
+  if (error instanceof AggregateError) {
+    return combined(error.errors.map(classify));
+  }
   const code = "code" in error ? String(error.code) : "";
   return resultOfCode.get(code) ?? "unreachable";
 }

@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
+import { formatAddress } from "../../cluster/transport/probe.ts";
 import { allocatorEnvironment } from "./allocator.ts";
 import { endChild } from "./end-child.ts";
 
@@ -39,6 +40,8 @@ export interface LocalClusterOptions {
   readonly founders?: number;
   readonly shards: number;
   readonly replicationFactor: number;
+  /** IP address on which the nodes listen. By default, 127.0.0.1. */
+  readonly host?: string;
   /** First HTTP port. Node i listens on port `basePort` + i - 1. */
   readonly basePort: number;
   readonly peerBasePort: number;
@@ -119,13 +122,13 @@ export class LocalCluster {
 
   #append(isJoining: boolean): Running {
     const at = this.#running.length;
-    const { basePort, peerBasePort, certificates } = this.#options;
+    const { basePort, peerBasePort, certificates, host = "127.0.0.1" } = this.#options;
     const scheme = certificates === undefined ? "http" : "https";
     const node = {
       id: `n${at + 1}`,
-      url: `${scheme}://127.0.0.1:${basePort + at}`,
-      http: `127.0.0.1:${basePort + at}`,
-      peer: `127.0.0.1:${peerBasePort + at}`,
+      url: `${scheme}://${formatAddress(host, basePort + at)}`,
+      http: formatAddress(host, basePort + at),
+      peer: formatAddress(host, peerBasePort + at),
       pid: null,
     };
     const running = { node, child: null, isStopping: false, isJoining };
@@ -270,20 +273,21 @@ export class LocalCluster {
 
   #flags({ node, isJoining }: Running): string[] {
     const { shards, replicationFactor, dataDirectory, certificates } = this.#options;
-    const { flags, peerAddressOf, sharedPort } = this.#options;
+    const { flags, host, peerAddressOf, sharedPort } = this.#options;
     const founders = this.#running
       .filter((running) => !running.isJoining)
       .map(({ node: { id, peer } }) => ({ id, address: peerAddressOf?.(id) ?? peer }));
     const initial = founders.map(({ id, address }) => `${id}=${address}`).join(",");
     const zones = this.#options.zones ?? ["default"];
     const zone = zones[(Number(node.id.slice(1)) - 1) % zones.length];
-    const [, httpPort] = node.http.split(":");
-    const [, peerPort] = node.peer.split(":");
+    const httpPort = node.http.split(":").at(-1);
+    const peerPort = node.peer.split(":").at(-1);
     return [
       `--node-id=${node.id}`,
       `--data=${join(dataDirectory, node.id)}`,
       `--http-port=${httpPort}`,
       `--peer-port=${peerPort}`,
+      ...(host === undefined ? [] : [`--http-host=${host}`, `--peer-host=${host}`]),
       ...(zone === "default" ? [] : [`--zone=${zone}`]),
       ...(sharedPort === undefined ? [] : [`--http-shared-port=${sharedPort}`]),
       ...(certificates === undefined ? [] : [`--tls-dir=${join(certificates, node.id)}`]),

@@ -1,4 +1,6 @@
-import { networkInterfaces } from "node:os";
+import { BlockList, isIP } from "node:net";
+import { networkInterfaces, type NetworkInterfaceInfo } from "node:os";
+import { formatAddress, parseAddress } from "../../cluster/transport/probe.ts";
 import { isNodeId, NodeId } from "../../cluster/types.ts";
 import type { Parsed } from "./setting-kinds.ts";
 
@@ -15,21 +17,62 @@ export function isAddress(written: string): boolean {
 
 /** Returns whether an address can be reached only from this machine. The port is optional. */
 export function isLoopback(hostOrAddress: string): boolean {
-  return /^(?:localhost|127(?:\.\d{1,3}){3}|\[?::1\]?)(?::\d{1,5})?$/.test(hostOrAddress);
+  const host = parseAddress(hostOrAddress)?.host ?? hostOrAddress;
+  if (isIP(host) === 0) {
+    return host === "localhost";
+  }
+  const loopback = new BlockList();
+  loopback.addSubnet("127.0.0.0", 8);
+  loopback.addAddress("::1", "ipv6");
+  return loopback.check(host, isIP(host) === 6 ? "ipv6" : "ipv4");
+}
+
+type OwnAddress = Pick<NetworkInterfaceInfo, "address" | "family" | "internal">;
+
+/**
+ * Returns the host on which a listener binds. `::` means all addresses of both families, so it
+ * becomes `0.0.0.0` on a machine without IPv6.
+ */
+export function listenHost(host: string, own: () => readonly OwnAddress[] = ownAddresses): string {
+  const all = isAllIpv6(host) ? own() : [];
+  return all.length > 0 && all.every(({ family }) => family === "IPv4") ? "0.0.0.0" : host;
 }
 
 /**
  * Returns the `host:port` at which others reach a listener. A listener on all addresses is reached
  * at the first address of this machine that other machines can use, or at loopback if there is
- * none.
+ * none. IPv4 comes before IPv6.
  */
-export function advertised(host: string, port: number): string {
-  if (host !== "0.0.0.0" && host !== "::") {
-    return `${host.includes(":") ? `[${host}]` : host}:${port}`;
+export function advertised(
+  host: string,
+  port: number,
+  own: () => readonly OwnAddress[] = ownAddresses,
+): string {
+  const bound = listenHost(host, own);
+  if (bound !== "0.0.0.0" && !isAllIpv6(bound)) {
+    return formatAddress(bound, port);
   }
-  const all = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
-  const [first] = all.filter(({ internal, family }) => !internal && family === "IPv4");
-  return `${first?.address ?? "127.0.0.1"}:${port}`;
+  const external = own().filter(({ internal }) => !internal);
+  const ipv4 = external.filter(({ family }) => family === "IPv4");
+  if (bound === "0.0.0.0") {
+    return formatAddress(ipv4[0]?.address ?? "127.0.0.1", port);
+  }
+  const isLinkLocal = ({ address }: OwnAddress) => /^(?:169\.254\.|fe[89ab].:)/i.test(address);
+  const first = [...ipv4, ...external].find((each) => !isLinkLocal(each));
+  return formatAddress(first?.address ?? "::1", port);
+}
+
+function isAllIpv6(host: string): boolean {
+  return isIP(host) === 6 && /^[0:]+$/.test(host);
+}
+
+/** Returns the addresses of this machine. Empty if a sandbox hides them. */
+function ownAddresses(): readonly OwnAddress[] {
+  try {
+    return Object.values(networkInterfaces()).flatMap((each) => each ?? []);
+  } catch {
+    return [];
+  }
 }
 
 /** Parses addresses, separated by commas. */

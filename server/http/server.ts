@@ -1,6 +1,7 @@
 import { once } from "node:events";
 import { createServer, Server as NetServer } from "node:net";
-import { advertised } from "../config/addresses.ts";
+import { formatAddress } from "../../cluster/transport/probe.ts";
+import { advertised, listenHost } from "../config/addresses.ts";
 import { pause, soon, systemTimers as timers } from "../runtime/timers.ts";
 import { type App, type AppOptions, buildApp } from "./app.ts";
 
@@ -36,7 +37,7 @@ export class HttpServer {
 
   /** The `host:port` at which the server listens. Valid after `start`. */
   get address(): string {
-    return `${this.#options.config.httpHost}:${this.#port}`;
+    return formatAddress(this.#options.config.httpHost, this.#port);
   }
 
   /** The `host:port` at which clients reach this node. */
@@ -59,11 +60,12 @@ export class HttpServer {
         response.setHeader("connection", "close");
       }
     });
-    await app.fastify.listen({ host: config.httpHost, port: config.httpPort });
+    const host = listenHost(config.httpHost);
+    await app.fastify.listen({ host, port: config.httpPort });
     const address = server.address();
     this.#port = typeof address === "object" && address !== null ? address.port : config.httpPort;
     if (config.httpSharedPort > 0) {
-      this.#shared = await sharePort(server, config.httpHost, config.httpSharedPort);
+      this.#shared = await sharePort(server, host, config.httpSharedPort);
     }
   }
 
