@@ -45,6 +45,8 @@ x-environment: &environment
   FLOTILLA_CLUSTER_SECRET_FILE: /run/flotilla/cluster
   # These nodes create the cluster. All others join it through one of them.
   FLOTILLA_INITIAL_CLUSTER: ${FLOTILLA_INITIAL_CLUSTER:-n1=n1.peers:7080,n2=n2.peers:7080,n3=n3.peers:7080}
+  # Docker would restart a removed node again and again.
+  FLOTILLA_IDLE_WHEN_REMOVED: "true"
   FLOTILLA_SHARDS: ${FLOTILLA_SHARDS:-8}
   FLOTILLA_LOG_LEVEL: ${FLOTILLA_LOG_LEVEL:-info}
   OTEL_EXPORTER_OTLP_ENDPOINT: ${OTEL_EXPORTER_OTLP_ENDPOINT:-}

@@ -2,11 +2,21 @@
 import { readFileSync } from "node:fs";
 import { enableCompileCache } from "node:module";
 import { NodeId } from "../cluster/types.ts";
-import { readConfig } from "./config/config.ts";
+import { type Config, readConfig } from "./config/config.ts";
 import { deprecationWarnings } from "./config/deprecated.ts";
+import { isRemoval, rejoinText } from "./member/refusal.ts";
+import type { Node } from "./node.ts";
 import { tuneEngine, warmUpQuickly } from "./runtime/engine.ts";
-import { createLog } from "./runtime/log.ts";
+import { createLog, type Log } from "./runtime/log.ts";
 import { systemTimers } from "./runtime/timers.ts";
+
+/**
+ * Handles SIGTERM and SIGINT. Without a handler, process 1 of a container would ignore them. A node
+ * that is still starting has no requests to finish, so it exits at once.
+ */
+let onSignal: (signal: string) => void = () => process.exit(0);
+process.on("SIGTERM", (signal) => onSignal(signal));
+process.on("SIGINT", (signal) => onSignal(signal));
 
 tuneEngine();
 
@@ -40,43 +50,70 @@ async function main(): Promise<void> {
   const name = isNamed || join.length === 0 ? settings.nodeId : NodeId("new");
   let log = createLog({ node: name, level, format });
   deprecationWarnings(settings.given).forEach((warning) => log.warn({}, warning));
-  const die = (error: unknown, what: string): void => {
-    log.fatal({ error }, what);
-    process.exit(1);
+  onSignal = (reason) => {
+    log.info({ reason }, "stopping before the node has started");
+    process.exit(0);
   };
-  process.on("uncaughtException", (error) => die(error, "unexpected error: the node stops"));
-  process.on("unhandledRejection", (error) => die(error, "unexpected error: the node stops"));
+  const onUnexpected = (error: unknown) => die(log, error, "unexpected error: the node stops");
+  process.on("uncaughtException", onUnexpected);
+  process.on("unhandledRejection", onUnexpected);
   const { identify } = await import("./member/identify.ts");
   const config = await identify(settings, log).catch((error: unknown) =>
-    die(error, "the node could not start"),
+    die(log, error, "the node could not start"),
   );
-  if (!config) {
-    return;
-  }
   log = createLog({ node: config.nodeId, level, format });
+  await run(config, log, version);
+}
+
+/** Runs the node until a signal arrives, or until the cluster has removed it. */
+async function run(config: Config, log: Log, version: string): Promise<void> {
+  const removed = Promise.withResolvers<void>();
+  const onFatal = (error: unknown, what: string): null => {
+    if (!config.idleWhenRemoved || !isRemoval(error)) {
+      die(log, error, what);
+    }
+    removed.resolve();
+    return null;
+  };
   const { Node } = await import("./node.ts");
   const node = await Node.start(config, log, version, (error) =>
-    die(error, "the node can no longer keep its promises and stops"),
-  ).catch((error: unknown) => die(error, "the node could not start"));
-  if (!node) {
-    return;
-  }
-  const stop = (reason: string): void => {
-    log.info({ reason }, "stopping");
-    const timer = systemTimers.after(config.shutdownTimeoutMs + stopGraceMs, () =>
-      die(null, "the node did not stop in time"),
+    onFatal(error, "the node can no longer keep its promises and stops"),
+  ).catch((error: unknown) => onFatal(error, "the node could not start"));
+  onSignal = (reason) => void stop(node, reason, config, log).then(() => process.exit(0));
+  void node?.removed.then(removed.resolve);
+  void removed.promise.then(async () => {
+    await stop(node, "removed from the cluster", config, log);
+    if (!config.idleWhenRemoved) {
+      log.info({}, `this node was removed from its cluster. ${rejoinText}`);
+      process.exit(0);
+    }
+    log.warn(
+      {},
+      `this node was removed from its cluster, and idles until you stop it. ${rejoinText}`,
     );
-    node.stop().then(
-      () => {
-        timer.cancel();
-        process.exit(0);
-      },
-      (error: unknown) => die(error, "the node could not stop in order"),
-    );
-  };
-  void node.removed.then(() => stop("removed from the cluster"));
-  process.on("SIGTERM", stop);
-  process.on("SIGINT", stop);
+    onSignal = () => process.exit(0);
+    idle();
+  });
+}
+
+/** Stops the node in order. Ends the process with an error if that fails or takes too long. */
+async function stop(node: Node | null, reason: string, config: Config, log: Log): Promise<void> {
+  log.info({ reason }, "stopping");
+  const timer = systemTimers.after(config.shutdownTimeoutMs + stopGraceMs, () =>
+    die(log, null, "the node did not stop in time"),
+  );
+  await node?.stop().catch((error: unknown) => die(log, error, "the node could not stop in order"));
+  timer.cancel();
+}
+
+/** Keeps the process alive. */
+function idle(): void {
+  systemTimers.after(3_600_000, idle);
+}
+
+function die(log: Log, error: unknown, what: string): never {
+  log.fatal({ error }, what);
+  process.exit(1);
 }
 
 function packageVersion(): string {

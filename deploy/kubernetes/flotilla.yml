@@ -58,6 +58,8 @@ metadata:
 spec:
   # Two of three replicas are a majority, so only one node may be unavailable at a time.
   maxUnavailable: 1
+  # A pod that is not ready can always be evicted, for example to repair its settings.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: { app.kubernetes.io/name: flotilla }
 ---
@@ -72,7 +74,9 @@ spec:
   # Start all nodes at once. A node becomes ready only when a majority runs, so the default order,
   # one node after another, would never get past the first node.
   podManagementPolicy: Parallel
-  updateStrategy: { type: RollingUpdate }
+  # With `Parallel`, a rolling update can delete a working pod while another one is down, whatever
+  # the disruption budget says. After a change, replace the pods with restart.sh.
+  updateStrategy: { type: OnDelete }
   minReadySeconds: 5
   # Keep the data of a node when its pod is deleted, because it contains acknowledged writes.
   persistentVolumeClaimRetentionPolicy: { whenDeleted: Retain, whenScaled: Retain }
@@ -135,8 +139,11 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
             - name: FLOTILLA_HTTP_ALLOWED_HOSTS
               value: flotilla,flotilla.$(NAMESPACE),.svc,.cluster.local
+            # All addresses of the pod, whether they are IPv6 or IPv4.
+            - name: FLOTILLA_HTTP_HOST
+              value: "::"
             - name: FLOTILLA_PEER_HOST
-              value: 0.0.0.0
+              value: "::"
             - name: FLOTILLA_TLS_DIR
               value: /run/flotilla/tls
             - name: FLOTILLA_BOOTSTRAP_TOKEN_FILE

@@ -59,7 +59,7 @@ const table = {
   }),
   httpHost: text({
     section: node,
-    help: "IP address to listen on for clients; 0.0.0.0 for all",
+    help: "IP address to listen on for clients; 0.0.0.0 for all of IPv4, :: for all of IPv6 and IPv4",
     default: "127.0.0.1",
     allowed: "an IP address or a host name",
     check: isHost,
@@ -87,7 +87,7 @@ const table = {
   }),
   peerHost: text({
     section: node,
-    help: "IP address to listen on for other nodes; 0.0.0.0 for all",
+    help: "IP address to listen on for other nodes; 0.0.0.0 for all of IPv4, :: for all of IPv6 and IPv4",
     default: "127.0.0.1",
     allowed: "an IP address or a host name",
     check: isHost,
@@ -112,6 +112,11 @@ const table = {
     default: "default",
     allowed: "1 to 64 letters, digits, dots, dashes or underscores",
     check: (written) => /^[A-Za-z0-9._-]{1,64}$/.test(written),
+  }),
+  idleWhenRemoved: toggle({
+    section: node,
+    help: "Let the process of a removed node idle instead of exiting, so that nothing restarts it in a loop",
+    default: false,
   }),
   featureLevel: integer({
     section: node,
@@ -437,7 +442,7 @@ function contradictions(config: Config): readonly string[] {
     ],
     [
       !isLoopback(config.peerHost) || config.join.every(isLoopback),
-      `--join names another machine, which cannot reach --peer-host=${config.peerHost}: try --peer-host=0.0.0.0`,
+      `--join names another machine, which cannot reach --peer-host=${config.peerHost}: try --peer-host=0.0.0.0, or :: for IPv6`,
     ],
     [
       config.join.length === 0 || config.isNamed || config.peerPort > 0,
@@ -454,7 +459,7 @@ function contradictions(config: Config): readonly string[] {
     [
       !isLoopback(config.peerHost) ||
         isLoopback(config.initialCluster.get(config.nodeId) ?? config.peerHost),
-      `--initial-cluster gives this node an address that --peer-host=${config.peerHost} does not listen on; try --peer-host=0.0.0.0`,
+      `--initial-cluster gives this node an address that --peer-host=${config.peerHost} does not listen on; try --peer-host=0.0.0.0, or :: for IPv6`,
     ],
     [
       config.electionTicks > 2 * config.heartbeatTicks,

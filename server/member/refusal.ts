@@ -5,3 +5,12 @@
 export class Refusal extends Error {
   override readonly name = "Refusal";
 }
+
+/** Tells the operator of a removed node how it becomes a member again. */
+export const rejoinText =
+  "To join again, move the data directory aside (with compose, remove the container and its volume) and start the node with --join instead of --initial-cluster";
+
+/** Returns whether an error says that the cluster has removed this node. */
+export function isRemoval(error: unknown): boolean {
+  return error instanceof Refusal && error.message.includes(rejoinText);
+}

@@ -2,6 +2,7 @@ import type { Hello, HelloResponse } from "../../cluster/multiraft/transport.ts"
 import { bannedId } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { levelObjection } from "./level-check.ts";
+import { rejoinText } from "./refusal.ts";
 
 /** The data from which a node decides whether it must stop. */
 export interface Standing {
@@ -103,7 +104,7 @@ const keepText =
 
 function lostPlaceText({ nodeId, clusterId, instanceId }: Hello, present: string | null): string {
   return present === null
-    ? `${nodeId} was removed from cluster ${clusterId}: this data directory must not be used any more. ${keepText}`
+    ? `${nodeId} was removed from cluster ${clusterId}: this data directory must not be used any more. ${keepText}. ${rejoinText}`
     : `another data directory (instance ${present}) has replaced this one (${instanceId}) as ${nodeId} ` +
         `of cluster ${clusterId}: this one must not be used any more. Keep only the process with the new ` +
         `directory, or stop that process, move this directory aside and start again. ${keepText}`;

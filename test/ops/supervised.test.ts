@@ -1,0 +1,87 @@
+import assert from "node:assert/strict";
+import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { readFile, rm } from "node:fs/promises";
+import { join } from "node:path";
+import { test } from "node:test";
+import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+
+const waitMs = 120_000;
+const main = join(import.meta.dirname, "../../server/main.ts");
+/** A network of its own has only loopback, so a node can listen on all addresses there. */
+const isolation = [
+  "--net",
+  "--pid",
+  "--fork",
+  "--kill-child",
+  "sh",
+  "-c",
+  'ip link set lo up && exec "$@"',
+  "sh",
+];
+const skip =
+  spawnSync("unshare", [...isolation, "true"]).status !== 0 && "needs root, unshare and ip";
+
+test(
+  "as process 1, a node that listens on :: and waits for other founders ends at SIGTERM",
+  { skip },
+  async (t) => {
+    const flags = [
+      `--data=${await temporaryDirectory(t)}`,
+      ..."--http-host=:: --peer-host=:: --insecure --peer-insecure".split(" "),
+      "--initial-cluster=n1=[::1]:7080,n2=[::1]:7081",
+    ];
+    const child = spawn("unshare", [...isolation, process.execPath, main, ...flags]);
+    t.after(() => child.kill("SIGKILL"));
+    let log = "";
+    child.stdout.on("data", (chunk) => (log += String(chunk)));
+    const ended = once(child, "close");
+    await eventually("the wait for n2", waitMs, () =>
+      Promise.resolve(log.includes("waiting for the other nodes") || child.exitCode),
+    );
+    assert.equal(child.exitCode, null, log);
+    process.kill(Number(await readFile(`/proc/${child.pid}/task/${child.pid}/children`, "utf8")));
+    assert.deepEqual(await ended, [0, null]);
+    assert.match(log, /stopping before the node has started/);
+  },
+);
+
+test("with --idle-when-removed, a removed node idles, also after a restart, and can join again", async (t) => {
+  const { cluster, urls, lines, directory } = await startCluster(t, {
+    nodes: 2,
+    founders: 1,
+    shards: 1,
+    replicationFactor: 1,
+    flags: ["--idle-when-removed"],
+  });
+  const idles = async () => {
+    await eventually("the message of the removed node", waitMs, () =>
+      Promise.resolve(lines.find((line) => /^n2 .*idles.*To join again/.test(line)) ?? null),
+    );
+    await assert.rejects(fetch(`${urls[1]}/livez`));
+  };
+  const stops = async () => {
+    assert.notEqual(cluster.nodes[1]?.pid, null);
+    await cluster.stop("n2");
+    assert.ok(lines.splice(0).includes("n2 ended: exit code 0"));
+  };
+  await eventually(
+    "the start of the removal",
+    waitMs,
+    async () => (await fetch(`${urls[0]}/v1/nodes/n2`, { method: "DELETE" })).ok || null,
+  );
+  await idles();
+  await eventually("the end of the removal", waitMs, async () => {
+    const { nodes } = (await (await fetch(`${urls[0]}/v1/cluster`)).json()) as { nodes: unknown[] };
+    return nodes.length === 1 || null;
+  });
+  await stops();
+  await cluster.restart("n2");
+  await idles();
+  await stops();
+  await rm(join(directory, "n2"), { recursive: true });
+  await cluster.restart("n2");
+  await cluster.ready(waitMs);
+});
