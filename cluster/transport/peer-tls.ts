@@ -146,7 +146,7 @@ export class TlsAcceptor {
       this.#waiting.get(addressOf(secure))?.resolve(secure),
     );
     this.#server.on("tlsClientError", (error, secure) => {
-      // A probe hangs up when the peer has answered at another of its addresses. That is no refusal.
+      // A probe hangs up when the peer has answered at another address. That is no refusal.
       const reason = isConnectionError(error)
         ? error
         : new ProofError(error.message, "certificate");
