@@ -1,4 +1,5 @@
 import { performance } from "node:perf_hooks";
+import type { NodeState } from "../cluster/sharding/cluster-map.ts";
 import type { PeerCredentials } from "../cluster/transport/credentials.ts";
 import { GrpcTransport } from "../cluster/transport/grpc-transport.ts";
 import type { NodeId, ShardId } from "../cluster/types.ts";
@@ -112,7 +113,10 @@ export class Node {
       log,
       clock,
     });
-    this.#outages = new OutageLog(log, clock, timers);
+    this.#outages = new OutageLog(log, clock, timers, {
+      hasLeader: (shard) => this.#cluster.leaderOf(shard) !== null,
+      stateOf: (peer) => this.#stateOf(peer),
+    });
     this.#eventLog = new EventLog(String(directory.identity.incarnation));
     this.#observer = new ShardObserver((shard, leader, leaderlessMs) =>
       this.#leaderChanged(shard, leader, leaderlessMs),
@@ -355,7 +359,7 @@ export class Node {
         this.#onFatal(error);
       },
       onLeaderChange: (shard, leader) => {
-        groups.onLeaderChange(leader);
+        groups.onLeaderChange(leader, this.#cluster.multiRaft.replica(shard));
         this.#observer.leaderChanged(shard, leader, clock(), (old) =>
           this.#observation.silenceMs(old),
         );
@@ -400,6 +404,11 @@ export class Node {
       onTick: () => this.#ticked(),
       onEvent: (event) => this.#eventLog.add(event),
     };
+  }
+
+  #stateOf(peer: NodeId): NodeState | null {
+    const { map } = this.#cluster.reconciler;
+    return map === null ? "active" : (map.nodes.find(({ id }) => id === peer)?.state ?? null);
   }
 
   #leaderChanged(shard: ShardId, leader: NodeId, leaderlessMs: number | null): void {

@@ -59,6 +59,7 @@ export function becomeCandidate(core: Core, isTransfer: boolean): void {
   assert(isPromotable(core), "R9: only a voter with a log and current members campaigns");
   abandonReads(core);
   raiseTerm(core, Term(core.term + 1));
+  core.askedTerm = isTransfer ? core.term : null;
   core.vote = core.id;
   core.role = { type: "candidate", votes: new Map() };
   armElectionTimer(core);

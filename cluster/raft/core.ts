@@ -46,6 +46,8 @@ export interface Core {
    * to it yet.
    */
   reportedCommit: LogIndex;
+  /** The term of the last campaign of this replica, if the leader has asked for that campaign. */
+  askedTerm: Term | null;
   isQuarantined: boolean;
   isQuiesced: boolean;
   /**
@@ -134,6 +136,7 @@ export function createCore(options: RaftOptions, restored: RestoredState): Core 
     informed: new Set(),
     removedAt: LogIndex(0),
     reportedCommit: LogIndex(0),
+    askedTerm: null,
     isQuarantined,
     isQuiesced: false,
     clock: 0,

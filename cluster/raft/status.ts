@@ -21,6 +21,8 @@ export interface Status {
   readonly configuration: Configuration;
   readonly isQuiesced: boolean;
   readonly isQuarantined: boolean;
+  /** Whether this replica has campaigned in this term because the leader asked for it. */
+  readonly wasAskedToCampaign: boolean;
   readonly transferTarget: NodeId | null;
   /** Number of payload bytes in uncommitted proposals. 0 unless this replica leads. */
   readonly uncommittedBytes: number;
@@ -66,6 +68,7 @@ export function describe(core: Core): Status {
     configuration: core.configuration,
     isQuiesced: core.isQuiesced,
     isQuarantined: core.isQuarantined,
+    wasAskedToCampaign: core.askedTerm === core.term,
     transferTarget: isLeading ? (role.transfer?.target ?? null) : null,
     uncommittedBytes: isLeading ? role.uncommittedBytes : 0,
     progress: describeProgress(core),

@@ -3,6 +3,7 @@ import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { isActive, type Job } from "../../cluster/sharding/jobs.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../storage/commands/meta-commands.ts";
+import { LastingFailures } from "../runtime/lasting-failures.ts";
 import type { Log } from "../runtime/log.ts";
 import { BrokenReplicas } from "./broken-replicas.ts";
 import type { NodeReport } from "./node-report.ts";
@@ -49,6 +50,7 @@ const patienceMaxMs = 60_000;
  */
 export class Mover {
   readonly #options: MoverOptions;
+  readonly #refusals: LastingFailures;
   readonly #broken: BrokenReplicas;
   #isBusy = false;
   #nextMs = 0;
@@ -59,6 +61,7 @@ export class Mover {
 
   constructor(options: MoverOptions) {
     this.#options = options;
+    this.#refusals = new LastingFailures(options);
     const patienceMs = brokenFactor * options.replaceAfterMs;
     this.#broken = new BrokenReplicas({ ...options, patienceMs });
   }
@@ -96,7 +99,7 @@ export class Mover {
 
   /** Makes one step. Resolves to whether there was something to do. */
   async #step(): Promise<boolean> {
-    const { ask, map, jobs, silence, propose, replaceAfterMs, log, clock } = this.#options;
+    const { ask, map, jobs, silence, propose, replaceAfterMs, clock } = this.#options;
     this.#surveyMs = clock() + replaceAfterMs;
     const reports = await ask();
     const current = map();
@@ -120,8 +123,10 @@ export class Mover {
     }
     const outcome = await propose(command);
     if (outcome.type === "refused") {
-      log.warn({ reason: outcome.reason }, "the meta shard refused the next step of a job");
+      const { reason } = outcome;
+      this.#refusals.failed("step", { reason }, "the meta shard refused the next step of a job");
     } else if (outcome.type === "changed" && command.type === "job") {
+      this.#refusals.succeeded("step");
       this.#report(command);
     }
     return true;

@@ -5,6 +5,7 @@ import type { Job } from "../../cluster/sharding/jobs.ts";
 import { NodeId } from "../../cluster/types.ts";
 import type { CensusTaker } from "../recovery/copies/census.ts";
 import { lastCopyObjection } from "../recovery/copies/last-copy.ts";
+import { LastingFailures } from "../runtime/lasting-failures.ts";
 import type { Log } from "../runtime/log.ts";
 import { levelObjection } from "./level-check.ts";
 import type { MapEditor } from "./map-editor.ts";
@@ -49,6 +50,7 @@ const refusalsMax = 16;
  */
 export class Admission {
   readonly #options: AdmissionOptions;
+  readonly #failures: LastingFailures;
   /** Instances whose admission is being proposed. */
   readonly #busy = new Set<string>();
   #map: ClusterMap | null = null;
@@ -59,6 +61,7 @@ export class Admission {
 
   constructor(options: AdmissionOptions) {
     this.#options = options;
+    this.#failures = new LastingFailures(options);
   }
 
   /** Notes which instances are new. Must be called with each new cluster map. */
@@ -100,7 +103,11 @@ export class Admission {
       this.#busy.add(instanceId);
       (node === null ? this.#replace(request, map) : this.#propose(node, map, null))
         .catch((error: unknown) =>
-          this.#options.log.warn({ id, error }, "a data directory could not be admitted yet"),
+          this.#failures.failed(
+            "admit",
+            { id, error },
+            "a data directory could not be admitted yet",
+          ),
         )
         .finally(() => this.#busy.delete(instanceId));
     }

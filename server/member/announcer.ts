@@ -3,6 +3,7 @@ import type { PeerStatus } from "../../cluster/multiraft/transport.ts";
 import type { ClusterMap, NodeRecord } from "../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId } from "../../cluster/types.ts";
 import type { MapCommand } from "../../storage/commands/meta-commands.ts";
+import { LastingFailures } from "../runtime/lasting-failures.ts";
 import type { Log } from "../runtime/log.ts";
 import type { MapEditor } from "./map-editor.ts";
 
@@ -10,6 +11,7 @@ import type { MapEditor } from "./map-editor.ts";
 export interface AnnouncerOptions {
   readonly editor: MapEditor;
   readonly log: Log;
+  readonly clock: () => number;
   readonly map: () => ClusterMap | null;
   /** Returns the correct entry for this node in the cluster map. */
   readonly own: () => Omit<NodeRecord, "state">;
@@ -32,6 +34,7 @@ export interface AnnouncerOptions {
  */
 export class Announcer {
   readonly #options: AnnouncerOptions;
+  readonly #refusals: LastingFailures;
   #isBusy = false;
   /**
    * The last map in which the entry for this node was found correct. It need not be checked again,
@@ -41,6 +44,7 @@ export class Announcer {
 
   constructor(options: AnnouncerOptions) {
     this.#options = options;
+    this.#refusals = new LastingFailures(options);
   }
 
   /**
@@ -137,10 +141,12 @@ export class Announcer {
   }
 
   async #propose(command: MapCommand): Promise<void> {
-    const { editor, log } = this.#options;
-    const outcome = await editor.propose(command);
+    const outcome = await this.#options.editor.propose(command);
     if (outcome.type === "refused") {
-      log.warn({ reason: outcome.reason }, "the cluster map refused an update by this node");
+      const { reason } = outcome;
+      this.#refusals.failed("update", { reason }, "the cluster map refused an update by this node");
+    } else {
+      this.#refusals.succeeded("update");
     }
   }
 }

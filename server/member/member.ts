@@ -97,6 +97,7 @@ export class Member {
     this.#announcer = new Announcer({
       editor,
       log,
+      clock,
       map,
       own: () => this.#record(),
       foundingMap: () => this.#firstMap(),

@@ -2,8 +2,12 @@ import type { MultiRaftEvents } from "../../cluster/multiraft/options.ts";
 import type { LeadershipPlan } from "../../cluster/multiraft/leadership.ts";
 import type { Finding } from "../../cluster/multiraft/state-comparison.ts";
 import type { ShardId } from "../../cluster/types.ts";
+import { LastingFailures } from "../runtime/lasting-failures.ts";
 import type { Log } from "../runtime/log.ts";
 import type { ClusterNodeOptions } from "./node-options.ts";
+
+/** The refusals of a node that receives other snapshots. Large ones take many minutes. */
+const receiverIsBusy = /are being received already|already receives a snapshot/;
 
 /** Logs that replicas of a shard have different states. */
 export function reportDifference(
@@ -46,10 +50,12 @@ export function reportedEvents({
   config,
   log,
   events,
+  clock,
 }: ClusterNodeOptions): Pick<
   MultiRaftEvents,
   "onLeadershipPlan" | "onElectionDelay" | "onHandOver" | "onSnapshot"
 > {
+  const failures = new LastingFailures({ log, clock });
   return {
     onLeadershipPlan: (plan) => {
       const detail = describePlan(plan);
@@ -70,10 +76,15 @@ export function reportedEvents({
     },
     onSnapshot: (shard, operation, error, transfer) => {
       events.onSnapshot?.(shard, operation, error, transfer);
+      const work = `${operation} ${shard}`;
       if (error === null) {
+        failures.succeeded(work);
         log.debug({ shard, operation }, "snapshot transfer ended");
+      } else if (receiverIsBusy.test(error.message)) {
+        log.debug({ shard, problem: error.message }, "a snapshot waits for other transfers");
       } else {
-        log.warn({ shard, operation, error }, "snapshot transfer failed");
+        const fields = { shard, operation, problem: error.message };
+        failures.failed(work, fields, "snapshot transfer failed", transfer?.durationMs);
       }
     },
   };

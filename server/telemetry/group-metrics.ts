@@ -3,6 +3,7 @@ import type {
   MultiRaftEvents,
   SnapshotTransfer,
 } from "../../cluster/multiraft/options.ts";
+import type { Replica } from "../../cluster/multiraft/replica.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import type { Instruments } from "./instruments.ts";
@@ -31,9 +32,12 @@ export class GroupMetrics {
   }
 
   /** Counts an election that this node has won. */
-  onLeaderChange(leader: NodeId | null): void {
+  onLeaderChange(leader: NodeId | null, replica: Pick<Replica, "shard" | "raft"> | null): void {
     if (leader === this.#nodeId) {
       this.#into.electionsWon.inc(1);
+      if (replica !== null && !replica.raft.status().wasAskedToCampaign) {
+        this.#into.unplannedElections.inc({ shard: String(replica.shard) }, 1);
+      }
     }
   }
 

@@ -243,6 +243,11 @@ function declareReplicas(declare: Declarations) {
 
 function declareConsensus(declare: Declarations) {
   return {
+    unplannedElections: declare.counter(
+      "raft_unplanned_elections_total",
+      "Elections that the replica has won without a hand-over: at the start, or because the leader had failed or was too slow.",
+      ["shard"],
+    ),
     leaderChanges: declare.counter("raft_leader_changes_total", "New leaders seen.", ["shard"]),
     electionsWon: declare.plainCounter(
       "raft_elections_won_total",

@@ -82,6 +82,7 @@ export class MetricsCollector {
       // Create the series at zero, because Prometheus does not notice the first increase of a
       // series that starts above zero.
       into.digestMismatches.inc(label, 0);
+      into.unplannedElections.inc(label, 0);
       for (const [peer, lagMs] of this.#observer.sampleLag(shard, nowMs)) {
         into.followerLagSeconds.set({ ...label, peer }, lagMs / 1000);
       }

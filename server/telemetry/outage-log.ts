@@ -1,6 +1,14 @@
+import type { NodeState } from "../../cluster/sharding/cluster-map.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { Log } from "../runtime/log.ts";
 import type { Timer, Timers } from "../runtime/timers.ts";
+
+/** The present state of the cluster. It decides whether a warning that is due is still true. */
+export interface OutageView {
+  readonly hasLeader: (shard: ShardId) => boolean;
+  /** Returns null for a node that is not in the cluster. */
+  readonly stateOf: (peer: NodeId) => NodeState | null;
+}
 
 /** The move of a shard from one leader to another. */
 interface Failover {
@@ -35,6 +43,7 @@ export class OutageLog {
   readonly #log: Log;
   readonly #clock: () => number;
   readonly #timers: Timers;
+  readonly #view: OutageView;
   /** The last known leader of each shard. */
   readonly #leaders = new Map<ShardId, NodeId>();
   readonly #failovers = new Map<ShardId, Failover>();
@@ -43,7 +52,8 @@ export class OutageLog {
   readonly #problems = new Map<NodeId, { problem: string; readonly reminder: Timer }>();
   #isStopped = false;
 
-  constructor(log: Log, clock: () => number, timers: Timers) {
+  constructor(log: Log, clock: () => number, timers: Timers, view: OutageView) {
+    this.#view = view;
     this.#log = log;
     this.#clock = clock;
     this.#timers = timers;
@@ -76,6 +86,10 @@ export class OutageLog {
       known.evidence = evidence;
       return;
     }
+    if (this.#view.stateOf(peer) === null) {
+      this.#log.debug({ peer }, "closed the connection to a node that is not in the cluster");
+      return;
+    }
     const led = [...this.#leaders].filter(([, leader]) => leader === peer);
     const waiting = new Set(led.map(([shard]) => shard));
     const outage: Outage = { evidence, waiting, reminder: null };
@@ -83,16 +97,13 @@ export class OutageLog {
     if (waiting.size === 0) {
       this.#report(peer, outage);
     } else {
-      outage.reminder = this.#timers.after(patienceMs, () => {
-        const shards = [...waiting].sort((a, b) => a - b);
-        this.#log.warn({ peer, shards }, "lost a node, and shards that it led have no leader yet");
-      });
+      outage.reminder = this.#timers.after(patienceMs, () => this.#remind(peer, outage));
     }
   }
 
   /**
    * Records a failed attempt to connect to a node. If no attempt succeeds for `connectMs`, the
-   * problem is logged as a warning.
+   * problem is logged as a warning, unless the node was removed or is drained.
    */
   notConnected(peer: NodeId, problem: string): void {
     this.#log.debug({ peer, problem }, "connection attempt failed");
@@ -101,7 +112,13 @@ export class OutageLog {
       known.problem = problem;
     } else if (!this.#isStopped) {
       const reminder = this.#timers.after(connectMs, () => {
-        this.#log.warn({ peer, problem: entry.problem }, "still no connection to a node");
+        const state = this.#view.stateOf(peer);
+        if (state === null) {
+          this.#problems.delete(peer);
+        } else {
+          const level = state === "draining" ? "info" : "warn";
+          this.#log[level]({ peer, problem: entry.problem }, "still no connection to a node");
+        }
       });
       const entry = { problem, reminder };
       this.#problems.set(peer, entry);
@@ -128,6 +145,20 @@ export class OutageLog {
     this.#isStopped = true;
     for (const { reminder } of [...this.#outages.values(), ...this.#problems.values()]) {
       reminder?.cancel();
+    }
+  }
+
+  #remind(peer: NodeId, outage: Outage): void {
+    // `leaderChanged` is not called for a shard whose replica has left this node.
+    for (const shard of [...outage.waiting].filter(this.#view.hasLeader)) {
+      outage.waiting.delete(shard);
+      this.#leaders.delete(shard);
+    }
+    const shards = [...outage.waiting].sort((a, b) => a - b);
+    if (shards.length === 0) {
+      this.#report(peer, outage);
+    } else {
+      this.#log.warn({ peer, shards }, "lost a node, and shards that it led have no leader yet");
     }
   }
 

@@ -51,6 +51,7 @@ function status(
     configuration: { voters, votersOutgoing: [], learners, learnersNext: [], autoLeave: false },
     isQuiesced: false,
     isQuarantined: false,
+    wasAskedToCampaign: false,
     transferTarget: null,
     uncommittedBytes: 0,
     progress: new Map(others),

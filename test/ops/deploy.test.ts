@@ -78,6 +78,7 @@ async function knownNames(): Promise<ReadonlySet<string>> {
  */
 function metricNames(expr: string): string[] {
   const bare = expr
+    .replaceAll(/"[^"]*"/g, " ")
     .replaceAll(/\{[^}]*\}/g, " ")
     .replaceAll(/\b(by|without|on|ignoring)\s*\([^)]*\)/g, " ")
     .replaceAll(/\[[^\]]*\]/g, " ");
@@ -154,7 +155,7 @@ test("promtool accepts the rules and their unit tests", async (context) => {
   }
   for (const args of [
     ["check", "rules", "recording.yml", "alerts.yml"],
-    ["test", "rules", "alerts_test.yml"],
+    ["test", "rules", "alerts_test.yml", "long_outages_test.yml"],
   ]) {
     const result = spawnSync("promtool", args, {
       cwd: fileURLToPath(rulesFolder),

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { NodeId, ShardId } from "../../cluster/types.ts";
+import { Raft } from "../../cluster/raft/raft.ts";
+import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import { GroupMetrics } from "../../server/telemetry/group-metrics.ts";
 import { MetricsCollector } from "../../server/telemetry/metrics-collector.ts";
 import type { NodeSnapshot } from "../../server/telemetry/metrics-source.ts";
@@ -8,6 +9,7 @@ import { Metrics } from "../../server/telemetry/metrics.ts";
 import { ShardObserver } from "../../server/telemetry/shard-observer.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import { nodeSnapshot, peerSnapshot, replicaSnapshot } from "./support/snapshots.ts";
+import { smallOptions } from "../raft/options.ts";
 
 /** Returns a metrics collector and a function that replaces the snapshot from which it reads. */
 function collectorOver(initial: NodeSnapshot): {
@@ -144,7 +146,7 @@ test("elections that this node has won count, and no others", async () => {
   const metrics = new Metrics();
   const groups = new GroupMetrics(metrics, NodeId("n1"));
   for (const leader of [NodeId("n1"), null, NodeId("n2"), NodeId("n1")]) {
-    groups.onLeaderChange(leader);
+    groups.onLeaderChange(leader, null);
   }
   groups.onHandOver("gather");
   const text = await metrics.render();
@@ -153,6 +155,39 @@ test("elections that this node has won count, and no others", async () => {
   ]);
   assert.deepEqual(samples(text, "flotilla_raft_leadership_transfers_total"), [
     'flotilla_raft_leadership_transfers_total{reason="gather"} 1',
+  ]);
+});
+
+test("an election counts as unplanned unless the leader has asked for it", async () => {
+  const [n1, n2] = [NodeId("n1"), NodeId("n2")];
+  const metrics = new Metrics();
+  const groups = new GroupMetrics(metrics, n1);
+  const raft = new Raft(
+    { ...smallOptions, id: n1, random: () => 0 },
+    {
+      hardState: { term: Term(1), vote: null, commit: LogIndex(0) },
+      compactedIndex: LogIndex(0),
+      compactedTerm: Term(0),
+      entries: [],
+      appliedIndex: LogIndex(0),
+      configuration: {
+        voters: [n1, n2],
+        votersOutgoing: [],
+        learners: [],
+        learnersNext: [],
+        autoLeave: false,
+      },
+      isQuarantined: false,
+    },
+  );
+  groups.onLeaderChange(n1, { shard: ShardId(1), raft });
+  raft.step({ type: "TimeoutNow", from: n2, to: n1, term: Term(1) });
+  groups.onLeaderChange(n1, { shard: ShardId(2), raft });
+  raft.step({ type: "RequestVoteResponse", from: n2, to: n1, term: Term(3), granted: false });
+  groups.onLeaderChange(n1, { shard: ShardId(3), raft });
+  assert.deepEqual(samples(await metrics.render(), "flotilla_raft_unplanned_elections_total"), [
+    'flotilla_raft_unplanned_elections_total{shard="1"} 1',
+    'flotilla_raft_unplanned_elections_total{shard="3"} 1',
   ]);
 });
 

@@ -2,27 +2,39 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import type { Log } from "../../server/runtime/log.ts";
-import { OutageLog } from "../../server/telemetry/outage-log.ts";
+import { LastingFailures } from "../../server/runtime/lasting-failures.ts";
+import { OutageLog, type OutageView } from "../../server/telemetry/outage-log.ts";
 
 const n2 = NodeId("n2");
 const n3 = NodeId("n3");
 
 /** Returns an outage log, the lines that it has written, and a function that advances its clock. */
-function setUp() {
+function setUp(view: Partial<OutageView> = {}) {
+  const warnings: string[] = [];
   const lines: string[] = [];
   const write = (fields: object, sentence: string): void => {
     lines.push(`${sentence} ${JSON.stringify(fields)}`);
   };
-  const log: Log = { debug: write, info: write, warn: write, error: write, fatal: write };
+  const warn = (fields: object, sentence: string): void => {
+    warnings.push(sentence);
+    write(fields, sentence);
+  };
+  const log: Log = { debug: write, info: write, warn, error: write, fatal: write };
   let nowMs = 0;
   const planned = new Map<object, { readonly atMs: number; readonly run: () => void }>();
-  const outages = new OutageLog(log, () => nowMs, {
-    after: (delayMs, run) => {
-      const timer = { cancel: () => void planned.delete(timer) };
-      planned.set(timer, { atMs: nowMs + delayMs, run });
-      return timer;
+  const outages = new OutageLog(
+    log,
+    () => nowMs,
+    {
+      after: (delayMs, run) => {
+        const timer = { cancel: () => void planned.delete(timer) };
+        planned.set(timer, { atMs: nowMs + delayMs, run });
+        return timer;
+      },
     },
-  });
+    { hasLeader: () => false, stateOf: () => "active", ...view },
+  );
+  const failures = new LastingFailures({ log, clock: () => nowMs });
   const pass = (ms: number): void => {
     nowMs += ms;
     for (const [timer, { atMs, run }] of planned) {
@@ -32,7 +44,7 @@ function setUp() {
       }
     }
   };
-  return { outages, lines, pass };
+  return { outages, failures, lines, warnings, pass };
 }
 
 describe("A lost node", () => {
@@ -108,4 +120,48 @@ test("A missing connection is reported once, with its latest problem, when it la
   assert.deepEqual(reports, [
     'still no connection to a node {"peer":"n3","problem":"another cluster"}',
   ]);
+});
+
+test("A shard that has a leader causes no warning, even if its replica has left this node", () => {
+  const { outages, lines, warnings, pass } = setUp({ hasLeader: (shard) => shard === 1 });
+  outages.leaderChanged(ShardId(1), n2, 0);
+  outages.disconnected(n2, "gone");
+  pass(10_000);
+  assert.deepEqual(warnings, []);
+  assert.match(lines.join(), /^lost a node; /);
+});
+
+test("A node that was removed or drained causes no warning", () => {
+  const states = new Map<NodeId, "active" | "draining">([
+    [n2, "active"],
+    [n3, "draining"],
+  ]);
+  const { outages, warnings, pass } = setUp({ stateOf: (peer) => states.get(peer) ?? null });
+  outages.notConnected(n2, "refused");
+  outages.notConnected(n3, "refused");
+  states.delete(n2);
+  pass(30_000);
+  assert.deepEqual(warnings, []);
+  states.set(n2, "active");
+  outages.notConnected(n2, "refused");
+  pass(30_000);
+  assert.equal(warnings.length, 1, "a new node with the same name is missed");
+});
+
+test("Repeated work causes a warning when it has failed for a minute, and then rarely", () => {
+  const { failures, warnings, pass } = setUp();
+  const fail = (times: number, apartMs: number, durationMs = 0): number => {
+    for (let count = 0; count < times; count++) {
+      pass(apartMs);
+      failures.failed("copy", {}, "failed", durationMs);
+    }
+    return warnings.splice(0).length;
+  };
+  assert.equal(fail(50, 1000), 0);
+  failures.succeeded("copy");
+  assert.equal(fail(50, 1000), 0, "a success begins a new count");
+  assert.equal(fail(5, 120_000), 0, "unrelated failures");
+  assert.equal(fail(300, 1000), 1);
+  failures.succeeded("copy");
+  assert.equal(fail(2, 120_000, 119_000), 1, "long attempts in a row");
 });

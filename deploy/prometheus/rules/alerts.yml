@@ -4,8 +4,10 @@
 groups:
   - name: flotilla-alerts
     rules:
+      # The other nodes also miss a node whose target has vanished, but not one that was removed.
       - alert: FlotillaNodeDown
-        expr: flotilla:up == 0
+        expr: >-
+          (flotilla:up == 0 or on (job, instance) flotilla:peer_up:max == 0) unless on (job, instance) (flotilla:up == 1 or flotilla:peer_up:max == 1)
         for: 1m
         labels:
           severity: warning
@@ -22,16 +24,37 @@ groups:
           summary: "Shard {{ $labels.shard }} cannot lose another replica"
           description: "A majority of its replicas works, but no more. If another one fails, the shard accepts neither writes nor linearizable reads."
           runbook: deploy/README.md#flotillaquorumatrisk
+      # If no node can be scraped, the last report stays valid.
       - alert: FlotillaQuorumLost
-        expr: >-
-          (count by (job) (flotilla:up == 1) or count by (job) (flotilla:up) * 0) < floor(count by (job) (flotilla:up) / 2) + 1
+        expr: last_over_time(flotilla:connected_nodes:ratio[1d]) <= 0.5
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "Fewer than a majority of the nodes answer"
-          description: "{{ $value }} nodes answer. Shards without a majority accept neither writes nor linearizable reads until nodes return. Nothing that was acknowledged is lost."
+          summary: "No node reaches a majority of the nodes"
+          description: "{{ $value | humanizePercentage }} of the nodes are connected. Shards without a majority accept neither writes nor linearizable reads until nodes return. Nothing that was acknowledged is lost."
           runbook: deploy/README.md#flotillaquorumlost
+      # Prometheus cannot tell a cluster that is down from one that refuses its token.
+      - alert: FlotillaClusterUnreachable
+        expr: >-
+          (count by (job) (flotilla:up) or flotilla:last_scrape:timestamp_seconds) unless on (job) flotilla:up == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus cannot scrape any node"
+          description: "All nodes are down, or Prometheus has a wrong token, a wrong certificate or no targets. Meanwhile, other alerts cannot see new faults."
+          runbook: deploy/README.md#flotillaclusterunreachable
+      - alert: FlotillaScrapeFailing
+        expr: >-
+          max by (job) (flotilla_cluster_members{state="connected"}) - count by (job) (flotilla:up == 1) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus cannot scrape nodes that run"
+          description: "{{ $value }} nodes are connected to the others, but deliver no metrics."
+          runbook: deploy/README.md#flotillascrapefailing
       # Fires only if every node that answers reports that the shard has no leader, because an
       # isolated node knows no leaders.
       - alert: FlotillaShardWithoutLeader
@@ -44,14 +67,15 @@ groups:
           summary: "Shard {{ $labels.shard }} has no leader"
           description: "No node knows a leader of the shard, so it accepts neither writes nor linearizable reads. Usually a majority of its replicas is down or cut off."
           runbook: deploy/README.md#flotillashardwithoutleader
+      # Leaders that hand over, as in a restart, a move or a drain, do not count.
       - alert: FlotillaLeaderFlapping
-        expr: sum by (job, shard) (increase(flotilla_raft_leader_changes_total[15m])) > 12
+        expr: sum by (job, shard) (increase(flotilla_raft_unplanned_elections_total[15m])) > 4
         for: 1m
         labels:
           severity: warning
         annotations:
           summary: "Shard {{ $labels.shard }} changes its leader repeatedly"
-          description: "{{ $value | humanize }} changes of leader were seen in 15 minutes, summed over its replicas. Look at the event loop's delay, disk sync times and round trips."
+          description: "{{ $value | humanize }} unplanned elections within 15 minutes. Look at the event loop's delay, disk sync times and round trips."
           runbook: deploy/README.md#flotillaleaderflapping
       - alert: FlotillaFailoverSlow
         # Counts outages from 3 to 10 seconds. Longer outages are usually caused by the loss of a
@@ -92,9 +116,11 @@ groups:
           description: "{{ $value }} replicas did not match their checksums when the node started. The node restores them from the other nodes. Its disk or memory may be failing."
           runbook: deploy/README.md#flotilladiskdamaged
       - alert: FlotillaFollowerLagging
-        # Ignores nodes that no other node can reach. FlotillaNodeDown covers them.
+        # Ignores nodes that no other node can reach. FlotillaNodeDown covers them. Also
+        # ignores nodes that receive replicas for a job.
         expr: >-
           max by (job, shard, peer) (flotilla_raft_follower_lag_seconds) > 30 and on (job, peer) max by (job, peer) (flotilla_peer_up) == 1
+          unless on (job, peer) (label_replace(flotilla_snapshots_in_progress{op="receive"} > 0, "peer", "$1", "instance", "(.*)") and on (job) flotilla_jobs{state="active"} > 0)
         for: 1m
         labels:
           severity: warning
@@ -194,13 +220,16 @@ groups:
           summary: "{{ $labels.instance }} restarts repeatedly"
           description: "{{ $value }} starts within 15 minutes. Its log says why it stopped."
           runbook: deploy/README.md#flotillarestarting
+      # A receiver refuses snapshots until it knows of a move, and while it is busy with others.
       - alert: FlotillaSnapshotsFailing
-        expr: increase(flotilla_snapshot_failures_total[15m]) > 3
+        expr: >-
+          increase(flotilla_snapshot_failures_total[15m]) > 3 unless increase(flotilla_snapshots_total[15m]) > 0
+        for: 15m
         labels:
           severity: warning
         annotations:
           summary: "Snapshots fail on {{ $labels.instance }}"
-          description: "{{ $value | humanize }} attempts to {{ $labels.op }} a snapshot failed in 15 minutes. A replica that needs one cannot catch up."
+          description: "{{ $value | humanize }} attempts to {{ $labels.op }} a snapshot failed in 15 minutes, and none succeeded. A replica that needs one cannot catch up."
           runbook: deploy/README.md#flotillasnapshotsfailing
       - alert: FlotillaCertificateExpiring
         expr: flotilla_certificate_remaining_seconds < 14 * 86400

@@ -1,5 +1,6 @@
-# promtool test rules alerts_test.yml. Three nodes, one sample every 15 s.
+# promtool test rules *_test.yml. Three nodes, one sample every 15 s.
 rule_files: [recording.yml, alerts.yml]
+group_eval_order: [flotilla-recording, flotilla-alerts]
 evaluation_interval: 15s
 
 tests:
@@ -88,28 +89,6 @@ tests:
       - expr: count(count_over_time(ALERTS{alertstate="firing"}[9m])) or vector(0)
         eval_time: 9m
         exp_samples: [{ labels: "{}", value: 0 }]
-
-  - name: Without a majority the quorum is lost, even if no replica is left
-    interval: 15s
-    input_series:
-      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x500" }
-      - { series: 'flotilla_build_info{job="kv",instance="n2"}', values: "1x500" }
-      - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x500" }
-      # A target of another program, which is not a node.
-      - { series: 'up{job="kv",instance="other"}', values: "0x500" }
-      - { series: 'up{job="kv",instance="n1"}', values: "1x8 1x8 0x16" }
-      - { series: 'up{job="kv",instance="n2"}', values: "1x8 0x24" }
-      - { series: 'up{job="kv",instance="n3"}', values: "1x8 0x24" }
-    promql_expr_test:
-      - expr: count(ALERTS{alertname="FlotillaQuorumLost",alertstate="firing"}) or vector(0)
-        eval_time: 2m
-        exp_samples: [{ labels: "{}", value: 0 }]
-      - expr: count(ALERTS{alertname="FlotillaQuorumLost",alertstate="firing"}) or vector(0)
-        eval_time: 4m
-        exp_samples: [{ labels: "{}", value: 1 }]
-      - expr: count(ALERTS{alertname="FlotillaQuorumLost",alertstate="firing"}) or vector(0)
-        eval_time: 7m
-        exp_samples: [{ labels: "{}", value: 1 }]
 
   - name: A shard without a leader is critical until it has one, even if all its replicas are down
     interval: 15s
@@ -217,7 +196,7 @@ tests:
           values: "80000x120",
         }
       - {
-          series: 'flotilla_raft_leader_changes_total{job="kv",instance="n1",shard="4"}',
+          series: 'flotilla_raft_unplanned_elections_total{job="kv",instance="n1",shard="4"}',
           values: "0+1x120",
         }
       - { series: 'flotilla_storage_disk_size_bytes{job="kv",instance="n1"}', values: "1000x120" }
@@ -439,3 +418,229 @@ tests:
               summary: The cluster has no schedule and no recent backup
               description: Set --backup-target, or run `flotilla backup` every day.
               runbook: deploy/README.md#flotillabackupmissing
+
+  - name: A node whose target vanishes is down
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x30" }
+      - { series: 'up{job="kv",instance="n2"}', values: "1x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n2"}', values: "1x30" }
+      - { series: 'up{job="kv",instance="n3"}', values: "1x5 stale" }
+      - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x5 stale" }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="connected"}',
+          values: "3x5 2x24",
+        }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="disconnected"}',
+          values: "0x5 1x24",
+        }
+      - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n3"}', values: "1x5 0x30" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="FlotillaNodeDown",instance="n3"}', value: 1 }
+
+  - name: A removed node raises nothing
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x30" }
+      - { series: 'up{job="kv",instance="n2"}', values: "1x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n2"}', values: "1x30" }
+      - { series: 'up{job="kv",instance="n3"}', values: "1x5 stale" }
+      - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x5 stale" }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="connected"}',
+          values: "3x5 2x24",
+        }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="disconnected"}',
+          values: "0x30",
+        }
+      - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n3"}', values: "1x5 stale" }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[20m])
+        eval_time: 20m
+        exp_samples: []
+
+  - name: The quorum is lost when the targets of a majority vanish, and stays lost without any target
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x15 stale" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x15 stale" }
+      - { series: 'up{job="kv",instance="n2"}', values: "1x5 stale" }
+      - { series: 'flotilla_build_info{job="kv",instance="n2"}', values: "1x5 stale" }
+      - { series: 'up{job="kv",instance="n3"}', values: "1x5 stale" }
+      - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x5 stale" }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="connected"}',
+          values: "3x5 1x9 stale",
+        }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="disconnected"}',
+          values: "0x5 2x9 stale",
+        }
+      - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n2"}', values: "1x5 0x9 stale" }
+      - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n3"}', values: "1x5 0x9 stale" }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[5m])
+        eval_time: 5m
+        exp_samples: []
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="FlotillaQuorumLost"}', value: 1 }
+          - { labels: '{alertname="FlotillaNodeDown",instance="n2"}', value: 1 }
+          - { labels: '{alertname="FlotillaNodeDown",instance="n3"}', value: 1 }
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="FlotillaQuorumLost"}', value: 1 }
+          - { labels: '{alertname="FlotillaClusterUnreachable"}', value: 1 }
+
+  - name: The quorum is lost when a majority does not answer, until it is back
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x30" }
+      - { series: 'up{job="kv",instance="n2"}', values: "1x5 0x9 1x15" }
+      - { series: 'flotilla_build_info{job="kv",instance="n2"}', values: "1x5 stale _x9 1x15" }
+      - { series: 'up{job="kv",instance="n3"}', values: "1x5 0x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x5 stale" }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="connected"}',
+          values: "3x5 1x9 2x15",
+        }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="disconnected"}',
+          values: "0x5 2x9 1x15",
+        }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="FlotillaQuorumLost"}', value: 1 }
+          - { labels: '{alertname="FlotillaNodeDown",instance="n2"}', value: 1 }
+          - { labels: '{alertname="FlotillaNodeDown",instance="n3"}', value: 1 }
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="FlotillaNodeDown",instance="n3"}', value: 1 }
+
+  - name: A cut-off node does not mean that the quorum is lost
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x30" }
+      - { series: 'up{job="kv",instance="n2"}', values: "1x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n2"}', values: "1x30" }
+      - { series: 'up{job="kv",instance="n3"}', values: "1x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x30" }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="connected"}',
+          values: "2x30",
+        }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="disconnected"}',
+          values: "1x30",
+        }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n3",state="connected"}',
+          values: "1x30",
+        }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n3",state="disconnected"}',
+          values: "2x30",
+        }
+      - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n3"}', values: "0x30" }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[20m])
+        eval_time: 20m
+        exp_samples: []
+
+  - name: A wrong token for all nodes is not a lost quorum
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x5 0x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x5 stale" }
+      - { series: 'up{job="kv",instance="n2"}', values: "1x5 0x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n2"}', values: "1x5 stale" }
+      - { series: 'up{job="kv",instance="n3"}', values: "1x5 0x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x5 stale" }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="connected"}',
+          values: "3x5 stale",
+        }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="disconnected"}',
+          values: "0x5 stale",
+        }
+      - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n2"}', values: "1x5 stale" }
+      - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n3"}', values: "1x5 stale" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="FlotillaClusterUnreachable"}', value: 1 }
+          - { labels: '{alertname="FlotillaNodeDown",instance="n1"}', value: 1 }
+          - { labels: '{alertname="FlotillaNodeDown",instance="n2"}', value: 1 }
+          - { labels: '{alertname="FlotillaNodeDown",instance="n3"}', value: 1 }
+
+  - name: Nodes that run but cannot be scraped are not down
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x30" }
+      - { series: 'up{job="kv",instance="n2"}', values: "1x5 0x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n2"}', values: "1x5 stale" }
+      - { series: 'up{job="kv",instance="n3"}', values: "1x5 stale" }
+      - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x5 stale" }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="connected"}',
+          values: "3x30",
+        }
+      - {
+          series: 'flotilla_cluster_members{job="kv",instance="n1",state="disconnected"}',
+          values: "0x30",
+        }
+      - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n2"}', values: "1x30" }
+      - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n3"}', values: "1x30" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="FlotillaScrapeFailing"}', value: 1 }
+
+  - name: Planned moves raise nothing
+    interval: 1m
+    input_series:
+      - {
+          series: 'flotilla_raft_leader_changes_total{job="kv",instance="n1",shard="1"}',
+          values: "0+3x40",
+        }
+      - {
+          series: 'flotilla_raft_unplanned_elections_total{job="kv",instance="n1",shard="1"}',
+          values: "1x40",
+        }
+      - {
+          series: 'flotilla_snapshot_failures_total{job="kv",instance="n1",op="send"}',
+          values: "0+5x40",
+        }
+      - { series: 'flotilla_snapshots_total{job="kv",instance="n1",op="send"}', values: "0+1x40" }
+      - {
+          series: 'flotilla_raft_follower_lag_seconds{job="kv",instance="n1",shard="1",peer="n4"}',
+          values: "0+60x40",
+        }
+      - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n4"}', values: "1x40" }
+      - {
+          series: 'flotilla_snapshots_in_progress{job="kv",instance="n4",op="receive"}',
+          values: "1x40",
+        }
+      - { series: 'flotilla_jobs{job="kv",instance="n1",state="active"}', values: "1x40" }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[40m])
+        eval_time: 40m
+        exp_samples: []

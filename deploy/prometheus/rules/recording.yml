@@ -2,10 +2,25 @@
 groups:
   - name: flotilla-recording
     rules:
-      # Whether each node answers. A target counts as a node if it has reported a version within a
-      # day, so the name of the job does not matter.
+      # Whether each node answers. A target counts as a node once it has reported a version, so the
+      # name of the job does not matter. The rule reads its own results to remember this.
       - record: flotilla:up
-        expr: up and on (job, instance) last_over_time(flotilla_build_info[1d])
+        expr: >-
+          up and on (job, instance) (last_over_time(flotilla_build_info[1d]) or last_over_time(flotilla:up[1h]))
+      # The time of the last successful scrape of any node. It is kept for a week, also if the job
+      # has no targets any more.
+      - record: flotilla:last_scrape:timestamp_seconds
+        expr: >-
+          max by (job) (timestamp(flotilla_build_info)) or max by (job) (last_over_time(flotilla:last_scrape:timestamp_seconds[1h])) > time() - 7 * 86400
+
+      # The nodes' own view, which does not depend on the targets of Prometheus: whether any node
+      # reaches each node, and the largest share of the nodes that one node reaches.
+      - record: flotilla:peer_up:max
+        expr: >-
+          max by (job, instance) (label_replace(max by (job, peer) (flotilla_peer_up), "instance", "$1", "peer", "(.*)"))
+      - record: flotilla:connected_nodes:ratio
+        expr: >-
+          max by (job) (flotilla_cluster_members{state="connected"}) / max by (job) (sum by (job, instance) (flotilla_cluster_members))
 
       # A shard is available while at least one replica knows its leader. Replicas that are cut off
       # report longer outages, so the shortest reported outage counts.

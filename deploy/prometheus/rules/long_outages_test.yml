@@ -1,0 +1,30 @@
+# Outages of more than a day. The rules run rarely here, so that these tests are quick.
+rule_files: [recording.yml, alerts.yml]
+group_eval_order: [flotilla-recording, flotilla-alerts]
+evaluation_interval: 30m
+
+tests:
+  - name: A node stays down for more than a day
+    interval: 30m
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x60" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x60" }
+      - { series: 'up{job="kv",instance="n2"}', values: "1x5 0x60" }
+      - { series: 'flotilla_build_info{job="kv",instance="n2"}', values: "1x5 stale" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 30h
+        exp_samples:
+          - { labels: '{alertname="FlotillaNodeDown",instance="n2"}', value: 1 }
+
+  - name: A cluster without targets is reported for a week
+    interval: 30m
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x5 stale" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x5 stale" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 30h
+        exp_samples:
+          - { labels: '{alertname="FlotillaClusterUnreachable"}', value: 1 }
+      - { expr: ALERTS, eval_time: 8d, exp_samples: [] }
