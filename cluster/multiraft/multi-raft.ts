@@ -1,6 +1,7 @@
 import type { NodeId, Revision, ShardId } from "../types.ts";
 import { metaShard } from "../types.ts";
 import { DigestCheck } from "./digest-check.ts";
+import { Freshness } from "./freshness.ts";
 import { Heartbeats } from "./heartbeats.ts";
 import { Housekeeping } from "./housekeeping.ts";
 import {
@@ -26,6 +27,7 @@ export type Refusal = "no_replica" | "not_leader" | "overloaded" | "stopped";
  * loop does the work. Every queue is limited. A full queue refuses further input at once.
  */
 export class MultiRaft {
+  readonly freshness: Freshness;
   readonly #options: MultiRaftOptions;
   readonly #replicas = new Map<ShardId, Replica>();
   readonly #creating = new Set<ShardId>();
@@ -43,6 +45,7 @@ export class MultiRaft {
 
   constructor(options: MultiRaftOptions) {
     this.#options = options;
+    this.freshness = new Freshness(options, this.#replicas);
     const self = this;
     this.#turn = new TurnLoop({
       options,
@@ -296,6 +299,7 @@ export class MultiRaft {
         this.#wake(replica);
       }
     }
+    this.freshness.heard(from, frame, nowMs);
     for (const request of frame.requests) {
       this.#options.events.onRequest(from, request);
     }
@@ -342,12 +346,7 @@ export class MultiRaft {
     this.#options.events.onPeerDisconnected(peer, evidence);
   }
 
-  /**
-   * Advances time.
-   *
-   * @param elapsedTicks number of tick intervals since the last call. More than 2 mean that the
-   *   process was paused.
-   */
+  /** Advances time by the ticks since the last call. More than 2 mean a pause of the process. */
   tick(elapsedTicks: number): void {
     if (this.#isStopped) {
       return;
@@ -359,6 +358,7 @@ export class MultiRaft {
       this.#turn.fail(failure);
       return;
     }
+    this.freshness.tick();
     this.#digests.tick(elapsedTicks);
     this.#housekeeping.tick(elapsedTicks);
     this.#snapshots.holds.check();

@@ -326,6 +326,8 @@ export interface ForwardResponse {
    * state.
    */
   readonly revision: Revision;
+  /** Age of the state that a stale read has seen. Absent if it is current, Infinity if unknown. */
+  readonly stalenessMs?: number;
 }
 
 /** Describes the snapshot that follows, and its sender. */

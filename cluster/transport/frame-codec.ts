@@ -71,6 +71,7 @@ interface WireResponse {
   readonly payload: Uint8Array;
   readonly leader: string | null;
   readonly revision: Uint64;
+  readonly stalenessMs: number;
 }
 
 interface WireDigest extends Omit<ShardDigest, "index"> {
@@ -164,6 +165,7 @@ function toResponse(wire: WireResponse): ForwardResponse {
     payload: toBytes(wire.payload),
     leader: wire.leader === null ? null : toNodeId(wire.leader),
     revision: Revision(toNumber(wire.revision)),
+    ...(wire.stalenessMs > 0 ? { stalenessMs: wire.stalenessMs } : {}),
   };
 }
 

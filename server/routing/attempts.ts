@@ -166,7 +166,8 @@ export class Attempts {
       if (refusal !== null) {
         throw refusal;
       }
-      return { ...attempt, value: { value: decodeQueryResult(attempt.value), stalenessMs: 0 } };
+      const { value, servedBy, stalenessMs = 0 } = attempt;
+      return { type: "done", value: { value: decodeQueryResult(value), stalenessMs }, servedBy };
     }
     // Repeat the read even if its outcome is unknown, because a read changes nothing.
     return attempt.type === "uncertain" ? retryAnywhere : attempt;
@@ -199,7 +200,7 @@ export class Attempts {
     to: NodeId,
     kind: "read" | "write" | "choose",
     payload: Uint8Array,
-  ): Promise<Attempt<Uint8Array>> {
+  ): Promise<Attempt<Uint8Array> & { readonly stalenessMs?: number | undefined }> {
     const { forwarder, multiRaft, clock, work, tracing } = this.#options;
     const { shard, context } = journey;
     const startedMs = clock();
@@ -228,7 +229,12 @@ export class Attempts {
     const { response } = outcome;
     switch (response.status) {
       case "ok":
-        return { type: "done", value: response.payload, servedBy: to };
+        return {
+          type: "done",
+          value: response.payload,
+          servedBy: to,
+          stalenessMs: response.stalenessMs,
+        };
       case "unknown":
         return { type: "uncertain" };
       case "overloaded":

@@ -27,9 +27,7 @@ export interface LocalReadsOptions {
    * `LeaseLimit.missingTicks`.
    */
   readonly overdueTicks: () => number;
-  /**
-   * Returns the number of milliseconds since the replica last received a message from its leader.
-   */
+  /** Returns the age of the replica's state in milliseconds, or Infinity if it is unknown. */
   readonly stalenessMs: (replica: Replica) => number;
   readonly work: WorkObserver | null;
 }

@@ -248,7 +248,7 @@ export class RequestServer {
     if (read === null) {
       this.#respond(from, request, "not_ready", nothing);
     } else {
-      this.#respond(from, request, "ok", encodeQueryResult(read.value));
+      this.#respond(from, request, "ok", encodeQueryResult(read.value), read.stalenessMs);
     }
   }
 
@@ -277,11 +277,13 @@ export class RequestServer {
     request: ForwardRequest,
     status: ForwardResponse["status"],
     payload: Uint8Array,
+    stalenessMs = 0,
   ): void {
     const { multiRaft, leaders } = this.#options;
     const revision = multiRaft.floor;
     const leader = leaders.leader(request.shard);
-    multiRaft.respond(to, { id: request.id, status, payload, leader, revision });
+    const response = { id: request.id, status, payload, leader, revision };
+    multiRaft.respond(to, stalenessMs > 0 ? { ...response, stalenessMs } : response);
   }
 }
 

@@ -23,6 +23,12 @@ import type {
 } from "./metrics-source.ts";
 import type { WatchCounts } from "../watch/merged-stream.ts";
 
+/**
+ * Silence after which a node is shown as not connected. The connections of a paused node stay open
+ * for much longer.
+ */
+const silenceMsMax = 1500;
+
 /** The dependencies of the observation, from which it reads the state of the node. */
 export interface ObservationOptions {
   readonly nodeId: NodeId;
@@ -111,19 +117,9 @@ export class Observation implements MetricsSource, HealthSource {
     return heard === undefined ? 0 : this.#options.clock() - heard;
   }
 
-  /**
-   * Returns the maximum age of the replica's state in milliseconds. This is the time since data
-   * arrived from the leader's node, or 0 if this node is the leader. Returns Infinity if no data
-   * has arrived since the start of this node.
-   */
+  /** Returns the age of the replica's state in milliseconds. See `Freshness.ageMs`. */
   stalenessMs(replica: Replica): number {
-    const { leader } = replica.raft;
-    const { nodeId, clock } = this.#options;
-    if (leader === nodeId) {
-      return 0;
-    }
-    const heard = leader === null ? undefined : this.#lastHeardMs.get(leader);
-    return heard === undefined ? Infinity : Math.round(clock() - heard);
+    return this.#options.multiRaft.freshness.ageMs(replica);
   }
 
   /** Size of the disk, or null before the first measurement. */
@@ -201,13 +197,14 @@ export class Observation implements MetricsSource, HealthSource {
   #node(node: ClusterMap["nodes"][number]): NodeView {
     const { nodeId, featureLevel, transport, detector, multiRaft, clock } = this.#options;
     const isSelf = node.id === nodeId;
+    const isSilent = !multiRaft.isReachable(node.id) && this.silenceMs(node.id) >= silenceMsMax;
     return {
       id: node.id,
       httpAddress: node.httpAddress,
       peerAddress: node.peerAddress,
       zone: node.zone,
       state: node.state,
-      isConnected: isSelf || multiRaft.isConnected(node.id),
+      isConnected: isSelf || (multiRaft.isConnected(node.id) && !isSilent),
       suspicion: isSelf ? 0 : detector.suspicion(node.id, clock()),
       roundTripMs: isSelf ? 0 : (this.#roundTripMs.get(node.id) ?? null),
       featureLevel: isSelf ? featureLevel : (transport.status().get(node.id)?.featureLevel ?? null),
