@@ -1,6 +1,6 @@
 import { randomName } from "./encoding.ts";
 import { Endpoints, type Endpoint } from "./endpoints.ts";
-import { NotDoneError, OutcomeUnknownError, type Failure } from "./errors.ts";
+import { moreInformative, NotDoneError, OutcomeUnknownError, type Failure } from "./errors.ts";
 import { Session } from "./session.ts";
 import { limit, milliseconds, now, sleep, type Duration } from "./time.ts";
 import { ConnectError, type HttpAnswer, type Transport } from "./transport.ts";
@@ -108,9 +108,6 @@ const finalCodes = new Set<string>([
   "not_a_number",
 ]);
 
-/** Errors that say less than an earlier `no_leader`, which names the cause and the remedy. */
-const vagueCodes = new Set<string>(["timeout", "unreachable", "starting"]);
-
 /**
  * Time limit of the first attempt. Then the client asks another node. Each further attempt has
  * twice the limit of the previous attempt.
@@ -155,7 +152,7 @@ export class Caller {
     this.#timeout = timeout;
     this.#token = token;
     const urls = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
-    this.endpoints = new Endpoints(urls, (url, path) => this.#askDocument(url, path));
+    this.endpoints = new Endpoints(urls, (url, path) => this.askDocument(url, path));
   }
 
   /** Token for reads with `consistency: "session"`. */
@@ -189,7 +186,8 @@ export class Caller {
 
   /**
    * Returns the answer to a request. Rejects with a `NotDoneError` or an `OutcomeUnknownError` if
-   * the request does not succeed, or with the reason of the caller's signal.
+   * the request does not succeed, or with the reason of the caller's signal. The error describes
+   * the most informative of all attempts.
    */
   async call(request: ApiRequest, options: WriteOptions = {}): Promise<ApiAnswer> {
     const { waitMs = 0, attemptMs = attemptMsMin } = request;
@@ -204,7 +202,7 @@ export class Caller {
     const signal = options.signal ?? closing;
     const tried = new Set<Endpoint>();
     let isUnknown = false;
-    let noLeader: Failure | null = null;
+    let failure: Failure | null = null;
     for (let attempt = 0; ; attempt++) {
       const hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
       const endpoint = this.endpoints.choose(request.key ?? null, tried);
@@ -222,15 +220,15 @@ export class Caller {
       signal.throwIfAborted();
       closing.throwIfAborted();
       isUnknown ||= outcome.applied === "unknown" && request.method !== "GET";
-      noLeader = outcome.failure.code === "no_leader" ? outcome.failure : noLeader;
       const pauseMs = this.#pauseAfter(endpoint, tried, attempt, outcome.retryAfterMs);
+      failure = outcome.isRetryable ? moreInformative(failure, outcome.failure) : outcome.failure;
       const mayRetry = outcome.isRetryable && (!isWrite || hasKey || !isUnknown);
       if (!mayRetry || now() + pauseMs >= lastStartMs) {
         // A final answer to a repeated write is also the answer to the earlier attempts.
-        const isAnswered = finalCodes.has(outcome.failure.code);
+        const isAnswered = finalCodes.has(failure.code);
         throw isUnknown && !isAnswered
-          ? new OutcomeUnknownError(outcome.failure, hasKey ? idempotencyKey : null)
-          : new NotDoneError((vagueCodes.has(outcome.failure.code) && noLeader) || outcome.failure);
+          ? new OutcomeUnknownError(failure, hasKey ? idempotencyKey : null)
+          : new NotDoneError(failure);
       }
       await sleep(pauseMs, signal);
     }
@@ -318,7 +316,7 @@ export class Caller {
       if (error instanceof NotDoneError) {
         return { applied: "no", isRetryable: false, retryAfterMs: 0, failure: error };
       }
-      this.endpoints.failed(endpoint);
+      this.endpoints.failed(endpoint, time.hasPassed());
       return {
         applied: error instanceof ConnectError ? "no" : "unknown",
         isRetryable: true,
@@ -396,9 +394,9 @@ export class Caller {
     return Math.max(pauseMs, Math.min(retryAfterMs, pauseMsMax)) * (0.5 + Math.random() / 2);
   }
 
-  async #ask(url: string, path: string): Promise<Omit<NodeAnswer, "url">> {
+  async #ask(url: string, path: string, limitMs = askMs): Promise<Omit<NodeAnswer, "url">> {
     await this.#transport.prepare?.(url, this.closing);
-    const time = limit(askMs, [this.closing]);
+    const time = limit(limitMs, [this.closing]);
     try {
       const headers = { ...currentNamesOnly, ...(await this.#identity()) };
       const answer = await this.#transport.send(
@@ -411,8 +409,9 @@ export class Caller {
     }
   }
 
-  async #askDocument(url: string, path: string): Promise<Document> {
-    const { status, body } = await this.#ask(url, path);
+  /** Asks one node once for a JSON document. Rejects if it does not send one within `limitMs`. */
+  async askDocument(url: string, path: string, limitMs = askMs): Promise<Document> {
+    const { status, body } = await this.#ask(url, path, limitMs);
     if (status !== 200) {
       const detail = problemOf(body)?.["detail"] ?? `${path} returned status ${status}`;
       throw new Error(`${url}: ${text(detail)}`);

@@ -1,6 +1,6 @@
 import type { Caller } from "./caller.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
-import { hasCode } from "./errors.ts";
+import { FlotillaError, hasCode, moreInformative } from "./errors.ts";
 import type { Fence } from "./operations.ts";
 import { milliseconds, now, sleep, type Duration } from "./time.ts";
 import { keyBytes } from "./values.ts";
@@ -114,6 +114,8 @@ async function askUntilGranted<Result extends { readonly claim: Claim }>(
   const { signal = caller.closing } = options;
   const ttlMs = ttlOf(options);
   const endMs = now() + (options.wait === undefined ? Infinity : milliseconds(options.wait));
+  /** The most informative failure since a node has last served the request. */
+  let best: FlotillaError | null = null;
   for (;;) {
     const sentMs = now();
     // If no node has answered yet, ask without waiting, so that a wrong address fails in time.
@@ -137,8 +139,12 @@ async function askUntilGranted<Result extends { readonly claim: Claim }>(
       // may be wrong, so fail at once.
       const isTemporary = caller.endpoints.hasAnswered && hasCode(error, ...temporaryCodes);
       const isBusy = hasCode(error, ...busyCodes);
+      best = isTemporary && error instanceof FlotillaError ? moreInformative(best, error) : null;
       if (isLast || !(isTemporary || isBusy)) {
-        throw error;
+        // An earlier failure must not hide that the last attempt may have been applied.
+        throw best === null || (error instanceof FlotillaError && error.applied !== best.applied)
+          ? error
+          : best;
       }
       await sleep(isTemporary ? pauseMsMin : 0, signal);
     }

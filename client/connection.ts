@@ -3,7 +3,7 @@ import { after, type Timer } from "./time.ts";
 /** Whether the client is in contact with a node that works. */
 export type ConnectionState =
   | { readonly isConnected: true }
-  /** `reason` says what has happened to the last attempt. The client keeps trying. */
+  /** `reason` describes the most informative attempt. The client keeps trying. */
   | { readonly isConnected: false; readonly reason: string };
 
 /** Options of calls that wait for a long time. */

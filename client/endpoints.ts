@@ -114,10 +114,24 @@ export class Endpoints {
     }
   }
 
-  /** Records that a node has not answered, or could not serve a request. */
-  failed(endpoint: Endpoint): void {
+  /** Makes a node the first choice for requests without a key, because it is known to work. */
+  prefer(url: string, nodeId: string): void {
+    const known = this.#endpoints.find((each) => each.url === url);
+    this.#current = known ?? endpointAt(url);
+    this.#current.nodeId = nodeId;
+    this.#current.avoidUntilMs = 0;
+    if (known === undefined) {
+      this.#endpoints.push(this.#current);
+    }
+  }
+
+  /**
+   * Records that a node has not answered, or could not serve a request. After a timeout, looks for
+   * a node that answers, because a call has no time to wait for many silent nodes in turn.
+   */
+  failed(endpoint: Endpoint, isTimeout = false): void {
     endpoint.avoidUntilMs = now() + avoidMs;
-    if (this.#answers >= answersBeforeLearning || this.#seen !== null) {
+    if (isTimeout || this.#answers >= answersBeforeLearning || this.#seen !== null) {
       this.#learn();
     }
   }
@@ -178,6 +192,9 @@ export class Endpoints {
       throw error;
     });
     this.#seen = { view, url: endpoint.url, atMs: now() };
+    if (this.#current.avoidUntilMs > 0 && endpoint.avoidUntilMs === 0) {
+      this.#current = endpoint;
+    }
     for (const shard of listOf(view["shards"])) {
       if (typeof shard["leader"] === "string") {
         this.#leaders.set(Number(shard["shard"]), shard["leader"]);

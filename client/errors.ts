@@ -61,3 +61,25 @@ export class OutcomeUnknownError extends FlotillaError {
 export function hasCode(error: unknown, ...codes: readonly string[]): error is FlotillaError {
   return error instanceof FlotillaError && codes.includes(error.code);
 }
+
+/** Errors that tell something about one node, but not why the cluster cannot serve the request. */
+const nodeCodes = new Set(["starting", "shutting_down", "too_many_idempotency_keys"]);
+
+/**
+ * Returns the failure that tells more about the cause, or the later one of two equal failures. The
+ * explanation of a node tells more than a proxy's answer or a timeout, and these tell more than a
+ * refused connection.
+ */
+export function moreInformative<Kind extends Failure>(earlier: Kind | null, later: Kind): Kind {
+  return earlier !== null && rankOf(earlier) > rankOf(later) ? earlier : later;
+}
+
+function rankOf({ code, status }: Failure): number {
+  if (status === undefined && (code === "unreachable" || code === "timeout")) {
+    return code === "timeout" ? 1 : 0;
+  }
+  if (code === "bad_answer") {
+    return 2;
+  }
+  return nodeCodes.has(code) ? 3 : 4;
+}

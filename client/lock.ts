@@ -3,7 +3,7 @@ import type { Caller, CallOptions } from "./caller.ts";
 import { leave, pauseMsMin, renew, ttlOf, waitForClaim } from "./claim.ts";
 import type { Claim, ClaimOptions } from "./claim.ts";
 import { callSafely } from "./connection.ts";
-import { hasCode, NotDoneError } from "./errors.ts";
+import { FlotillaError, hasCode, moreInformative, NotDoneError } from "./errors.ts";
 import { after, now, type Timer } from "./time.ts";
 import { keyBytes, type Value } from "./values.ts";
 import { holderOf, jsonBody, lockJson, lockPath, parseDocument, text } from "./wire.ts";
@@ -133,7 +133,8 @@ export class Lock implements Claim, AsyncDisposable {
     try {
       this.#validUntilMs = await renew(this.#caller, this, this.ttlMs, this.remainingMs);
     } catch (error) {
-      this.#failure = error;
+      const earlier = this.#failure instanceof FlotillaError ? this.#failure : null;
+      this.#failure = error instanceof FlotillaError ? moreInformative(earlier, error) : error;
       if (hasCode(error, "lock_lost", "closed")) {
         this.#lose(error);
       } else if (!this.#isReleased) {

@@ -1,7 +1,7 @@
 import type { Caller } from "./caller.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
 import type { Endpoint } from "./endpoints.ts";
-import { FlotillaError, NotDoneError } from "./errors.ts";
+import { FlotillaError, moreInformative, NotDoneError, type Failure } from "./errors.ts";
 import { parseEvents } from "./server-sent-events.ts";
 import { after, now, sleep } from "./time.ts";
 import { keyBytes, textOf, type Entry, type Key } from "./values.ts";
@@ -92,6 +92,8 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
   const tried = new Set<Endpoint>();
   let position = options.after;
   let isSynced = options.after !== undefined;
+  /** The most informative failure since the last event. */
+  let best: Failure | null = null;
   for (let failures = 0; !isEnded(); failures++) {
     await caller.endpoints.discover();
     const endpoint = caller.endpoints.choose(key, tried);
@@ -101,6 +103,7 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
         const known = eventOf(event.name, event.data, position ?? "", isSynced);
         if (event.name !== "") {
           failures = 0;
+          best = null;
           tried.clear();
         }
         if (known !== null) {
@@ -123,7 +126,9 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
       if (!watching.hasAnswered && !caller.endpoints.hasAnswered && now() >= giveUpMs) {
         throw new NotDoneError({ code: "unreachable", message, cause: error });
       }
-      reporter.failed(message);
+      const code = error instanceof FlotillaError ? error.code : "unreachable";
+      best = moreInformative<Failure>(best, { code, message });
+      reporter.failed(best.message);
       caller.endpoints.failed(endpoint);
     }
     tried.add(endpoint);

@@ -1,6 +1,6 @@
 import type { Caller } from "../caller.ts";
 import type { Endpoint } from "../endpoints.ts";
-import { NotDoneError } from "../errors.ts";
+import { moreInformative, NotDoneError } from "../errors.ts";
 import { after } from "../time.ts";
 import { currentNamesOnly, paths } from "../wire.ts";
 
@@ -20,6 +20,7 @@ export async function* takeBackup(
 ): AsyncGenerator<Uint8Array> {
   const ending = AbortSignal.any([caller.closing, ...(signal === undefined ? [] : [signal])]);
   const tried = new Set<Endpoint>();
+  let best: NotDoneError | null = null;
   for (let hasBegun = false; ;) {
     const endpoint = caller.endpoints.choose(null, tried);
     tried.add(endpoint);
@@ -32,8 +33,12 @@ export async function* takeBackup(
     } catch (error) {
       ending.throwIfAborted();
       const failure = error instanceof NotDoneError ? error : lost(endpoint, hasBegun, error);
-      if (hasBegun || !nodeCodes.has(failure.code) || tried.size >= caller.endpoints.urls.length) {
+      if (hasBegun || !nodeCodes.has(failure.code)) {
         throw failure;
+      }
+      best = moreInformative<NotDoneError>(best, failure);
+      if (tried.size >= caller.endpoints.urls.length) {
+        throw best;
       }
     }
   }

@@ -108,3 +108,40 @@ test("a read reports why its shard has no leader, although later attempts learn 
     await assert.rejects(client.get("a", { timeout: "2s" }), { code: "no_leader" });
   }
 });
+
+describe("The error of a call", () => {
+  const starting = refuses(503, "starting", { retryable: true });
+  /** Returns the address of a port on which nothing listens. */
+  async function deadUrl(): Promise<string> {
+    const server = createServer().listen(0, "127.0.0.1");
+    await once(server, "listening");
+    const { port } = server.address() as AddressInfo;
+    await server[Symbol.asyncDispose]();
+    return `http://127.0.0.1:${port}`;
+  }
+
+  test("is the survivor's answer, wherever the dead nodes stand", async (context) => {
+    const { url } = await startScriptedNode(context, noLeader);
+    const other = await startScriptedNode(context, starting);
+    const others = [other.url, await deadUrl(), await deadUrl()];
+    const calls = [0, 1, 2, 3].map((at) => {
+      const client = new Flotilla({ endpoints: others.toSpliced(at, 0, url), timeout: "3s" });
+      context.after(() => client.close());
+      return assert.rejects(client.get("a"), { code: "no_leader", applied: "no" });
+    });
+    await Promise.all(calls);
+  });
+
+  test("is an earlier answer, not the last timeout, and the outcome stays unknown", async (context) => {
+    const { result } = await putWith(context, noLeader, isSilent);
+    assert.ok(result instanceof OutcomeUnknownError);
+    assert.equal(result.code, "no_leader");
+  });
+
+  test("is the answer of a node that refuses a backup, not a dead node's", async (context) => {
+    const { url } = await startScriptedNode(context, starting);
+    const client = new Flotilla({ endpoints: [url, await deadUrl()] });
+    context.after(() => client.close());
+    await assert.rejects(client.backup().next(), { code: "starting" });
+  });
+});
