@@ -1,7 +1,6 @@
 import type { NodeId, Revision, ShardId } from "../types.ts";
 import { metaShard } from "../types.ts";
 import { DigestCheck } from "./digest-check.ts";
-import { Freshness } from "./freshness.ts";
 import { Heartbeats } from "./heartbeats.ts";
 import { Housekeeping } from "./housekeeping.ts";
 import {
@@ -15,6 +14,7 @@ import type { ProposalDone, ProposalLogged } from "./proposals.ts";
 import type { ReadDone } from "./reads.ts";
 import { Replica } from "./replica.ts";
 import { Snapshots } from "./snapshots/transfers.ts";
+import { Freshness } from "./staleness/freshness.ts";
 import type { RecoveredShard } from "./store.ts";
 import type { ForwardRequest, ForwardResponse, Frame, SnapshotHeader } from "./transport.ts";
 import { TurnLoop } from "./turn-loop.ts";

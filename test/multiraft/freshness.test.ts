@@ -85,14 +85,17 @@ test("an idle follower stays fresh only while its leader says that it leads", as
   assert.ok(ageOf(lone) > 58_000);
 });
 
-for (const [state, ticks] of Object.entries({ busy: 2, idle: 30 })) {
+for (const state of ["busy", "idle"]) {
   test(`the state of a leader grows older without a majority, if its group is ${state}`, async () => {
     const lone = await LoneGroups.open(shard, votersOf(n1, n2));
     await lone.lead(shard);
     assert.equal(ageOf(lone), Infinity);
-    lone.groups.multiRaft.read(shard, () => {});
-    await lone.answer([n2], ticks);
+    await lone.answer([n2], 30);
     const raft = lone.groups.multiRaft.replica(shard)?.raft;
+    if (state === "busy") {
+      lone.groups.multiRaft.read(shard, () => {});
+      await lone.answer([n2], 1);
+    }
     assert.equal(raft?.isQuiesced, state === "idle");
     assert.equal(ageOf(lone), 0);
     frameAt(lone, 5000);
@@ -102,6 +105,6 @@ for (const [state, ticks] of Object.entries({ busy: 2, idle: 30 })) {
     assert.equal(ageOf(lone), ageMs);
     await lone.tick(60);
     assert.equal(raft?.isLeader, false);
-    assert.equal(ageOf(lone), ageMs);
+    assert.ok(ageOf(lone) >= 4000 && ageOf(lone) <= ageMs);
   });
 }

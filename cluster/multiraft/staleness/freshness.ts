@@ -1,31 +1,22 @@
-import type { Message } from "../raft/message.ts";
-import { quorumReached } from "../raft/quorum.ts";
-import type { NodeId, ShardId } from "../types.ts";
-import type { MultiRaftOptions } from "./options.ts";
-import type { Replica } from "./replica.ts";
-import type { Frame } from "./transport.ts";
-
-/** At the time `atMs`, the leader of `term` had committed nothing after `index`. */
-interface Mark {
-  readonly index: number;
-  readonly term: number;
-  readonly atMs: number;
-}
+import type { Message } from "../../raft/message.ts";
+import { quorumReached } from "../../raft/quorum.ts";
+import type { NodeId, ShardId } from "../../types.ts";
+import type { MultiRaftOptions } from "../options.ts";
+import type { Replica } from "../replica.ts";
+import type { Frame } from "../transport.ts";
+import { addMark, type Mark } from "./marks.ts";
 
 /** The evidence about the state of one replica. */
 interface Evidence {
   /** Latest time at which no committed entry was missing from the present state. */
   completeMs: number;
   /** Marks that the state has not reached yet, the oldest first. */
-  marks: Mark[];
+  readonly marks: Mark[];
   /** Latest time at which the leader said that it leads. */
   ledMs: number;
   /** Latest time at which each other member followed this replica. */
   readonly followedMs: Map<NodeId, number>;
 }
-
-/** Maximum number of marks for each replica. Fewer marks can only overstate an age. */
-const marksMax = 64;
 
 /**
  * Measures the age of the replicas' states: the time since a state last had all committed entries.
@@ -99,7 +90,7 @@ export class Freshness {
       ? this.#confirmedMs(replica, evidence, nowMs)
       : this.#idleMs(replica, evidence);
     if (atMs > evidence.completeMs) {
-      addMark(evidence, { index: raft.commitIndex, term: raft.term, atMs });
+      addMark(evidence.marks, { index: raft.commitIndex, term: raft.term, atMs });
     }
     const { marks } = evidence;
     if (marks.length > 0) {
@@ -149,22 +140,8 @@ function note(evidence: Evidence, message: Message, atMs: number): void {
   if (message.type === "AppendEntries" || message.type === "Heartbeat") {
     const index = message.commit + (message.type === "Heartbeat" ? message.ahead : 0);
     evidence.ledMs = atMs;
-    addMark(evidence, { index, term: message.term, atMs });
+    addMark(evidence.marks, { index, term: message.term, atMs });
   } else if (message.type === "AppendEntriesResponse" || message.type === "HeartbeatResponse") {
     evidence.followedMs.set(message.from, atMs);
   }
-}
-
-/** Adds a mark. It replaces the last one if that keeps the marks evenly spread over time. */
-function addMark(evidence: Evidence, mark: Mark): void {
-  const { marks } = evidence;
-  const first = marks[0];
-  const previous = marks.at(-2);
-  if (first && previous && (mark.atMs - previous.atMs) * marksMax <= mark.atMs - first.atMs) {
-    marks.pop();
-  }
-  if (marks.length >= marksMax) {
-    evidence.marks = marks.filter((_, at) => at % 2 === 0);
-  }
-  evidence.marks.push(mark);
 }
