@@ -73,6 +73,8 @@ export interface ApiRequest {
 
 /** A successful answer. */
 export interface ApiAnswer {
+  /** Address of the node that has answered. */
+  readonly url: string;
   readonly body: Uint8Array;
   /** Whether an earlier attempt of this call may have been applied. */
   readonly followsLostAnswer?: boolean;
@@ -235,9 +237,9 @@ export class Caller {
   }
 
   /** Asks all nodes that can be reached, and returns the answers of those that answer soon. */
-  async askAll(path: string): Promise<readonly NodeAnswer[]> {
+  async askAll(path: string, limitMs = askMs): Promise<readonly NodeAnswer[]> {
     const asked = await Promise.allSettled(
-      this.endpoints.urls.map(async (url) => ({ url, ...(await this.#ask(url, path)) })),
+      this.endpoints.urls.map(async (url) => ({ url, ...(await this.#ask(url, path, limitMs)) })),
     );
     return asked.flatMap((each) => (each.status === "fulfilled" ? [each.value] : []));
   }
@@ -310,7 +312,7 @@ export class Caller {
       const bytes = await answer.bytes();
       this.#note(endpoint, request, answer);
       return answer.status < 300
-        ? { body: bytes, header: (name) => answer.header(name) }
+        ? { url: endpoint.url, body: bytes, header: (name) => answer.header(name) }
         : this.#refused(endpoint, failureOf(answer, bytes));
     } catch (error) {
       if (error instanceof NotDoneError) {
@@ -404,6 +406,8 @@ export class Caller {
         time.signal,
       );
       return { status: answer.status, body: await answer.bytes() };
+    } catch (error) {
+      throw time.hasPassed() ? new Error(`${url} has not answered in time`) : error;
     } finally {
       time.end();
     }

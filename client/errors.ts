@@ -63,7 +63,7 @@ export function hasCode(error: unknown, ...codes: readonly string[]): error is F
 }
 
 /** Errors that tell something about one node, but not why the cluster cannot serve the request. */
-const nodeCodes = new Set(["starting", "shutting_down", "too_many_idempotency_keys"]);
+const nodeCodes = new Set(["starting", "shutting_down"]);
 
 /**
  * Returns the failure that tells more about the cause, or the later one of two equal failures. The
@@ -77,6 +77,10 @@ export function moreInformative<Kind extends Failure>(earlier: Kind | null, late
 function rankOf({ code, status }: Failure): number {
   if (status === undefined && (code === "unreachable" || code === "timeout")) {
     return code === "timeout" ? 1 : 0;
+  }
+  if (code === "too_many_idempotency_keys") {
+    // The client avoids this error by itself, so it does not explain why later attempts fail.
+    return 0;
   }
   if (code === "bad_answer") {
     return 2;

@@ -1,7 +1,4 @@
-import type { Caller } from "../caller.ts";
-import { listOf, parseDocument, paths, text, type Document } from "../wire.ts";
-
-/** The state of a node, as the cluster reports it. */
+/** The state of a node, as all nodes together report it. */
 export interface NodeState {
   readonly id: string;
   readonly address: string;
@@ -10,6 +7,22 @@ export interface NodeState {
   readonly state: string;
   /** Counters since the start of the process. Null if the node does not answer. */
   readonly load: NodeLoad | null;
+  readonly zone?: string;
+  /** Whether the node answers, but has no connection to the other nodes. It is not up then. */
+  readonly isCutOff?: boolean;
+  /** The reason why the node has not answered the command, or null. */
+  readonly silence?: string | null;
+}
+
+/** The report of a node that has answered the command. */
+export interface NodeViewState {
+  readonly nodeId: string;
+  readonly url: string;
+  readonly epoch: string;
+  /** The nodes that this node does not reach. */
+  readonly unreached: readonly string[];
+  /** Shards that have a leader, which this node has not known for seconds. */
+  readonly unknownLeaders: readonly number[];
 }
 
 /** Counters of a node since its start, and its current use of memory and disk. */
@@ -46,88 +59,9 @@ export interface ClusterState {
   readonly restoringBackupId?: string;
   readonly nodes: readonly NodeState[];
   readonly shards: readonly ShardState[];
-}
-
-/** Asks all nodes, because each knows only the lag of the shards that it leads. */
-export async function readCluster(caller: Caller): Promise<ClusterState> {
-  const read = async (path: string): Promise<Document> =>
-    parseDocument((await caller.call({ method: "GET", path, kind: "repeatable" })).body);
-  const view = await read(paths.cluster);
-  const loads = new Map(
-    listOf((await read(paths.nodes))["nodes"]).map((node) => [text(node["node_id"]), node["load"]]),
-  );
-  await caller.endpoints.learn();
-  const answers = await caller.askAll(paths.cluster);
-  const views = [view, ...answers.map(({ body }) => parseDocument(body))];
-  const nodes = listOf(view["nodes"]).map((node): NodeState => {
-    const id = text(node["node_id"]);
-    const load = loads.get(id);
-    const isUp = node["is_connected"] === true;
-    const address = text(node["http_address"]);
-    const state = text(node["state"]);
-    return { id, address, isUp, state, load: isObject(load) ? loadOf(load) : null };
-  });
-  const shards = listOf(view["shards"]).map((shard) => shardOf(shard, views));
-  const restoring = view["restoring_backup_id"];
-  return {
-    clusterId: text(view["cluster_id"]),
-    epoch: text(view["epoch"]),
-    nodes,
-    shards,
-    ...(typeof restoring === "string" ? { restoringBackupId: restoring } : {}),
-  };
-}
-
-function shardOf(shard: Document, views: readonly Document[]): ShardState {
-  const id = Number(shard["shard"]);
-  const seen = views
-    .flatMap((view) => listOf(view["shards"]))
-    .filter((each) => Number(each["shard"]) === id)
-    .map((each) => ({
-      leader: each["leader"],
-      empty: namesOf(each["empty_voters"]),
-      local: isObject(each["local"]) ? each["local"] : {},
-    }));
-  const led = seen.find(({ local }) => local["role"] === "leader");
-  const leader = led?.leader ?? shard["leader"];
-  const lag = isObject(led?.local["lag_entries"]) ? led.local["lag_entries"] : {};
-  return {
-    id,
-    leader: typeof leader === "string" ? leader : null,
-    voters: namesOf(shard["voters"]),
-    learners: namesOf(shard["learners"]),
-    emptyVoters: [...new Set(seen.flatMap(({ empty }) => empty))].sort(),
-    applied: Math.max(0, ...seen.map(({ local }) => Number(local["applied_index"] ?? 0))),
-    lag: new Map(Object.entries(lag).map(([node, entries]) => [node, Number(entries)])),
-  };
-}
-
-function loadOf(load: Document): NodeLoad {
-  const disk = isObject(load["disk"]) ? load["disk"] : null;
-  return {
-    uptimeMs: Number(load["uptime_ms"]),
-    busyMs: Number(load["event_loop_busy_ms"]),
-    processorMs: Number(load["processor_ms"]),
-    memoryBytes: Number(load["memory_bytes"]),
-    freeBytes: disk && Number(disk["free_bytes"]),
-    sizeBytes: disk && Number(disk["size_bytes"]),
-    reads: countOf(load["reads"]),
-    writes: countOf(load["writes"]),
-  };
-}
-
-/** Returns the number of operations, which is the value of the last bucket. */
-function countOf(work: unknown): number {
-  const buckets = isObject(work) ? work["latency_buckets"] : [];
-  return Array.isArray(buckets) ? Number(buckets.at(-1) ?? 0) : 0;
-}
-
-function namesOf(value: unknown): readonly string[] {
-  return Array.isArray(value) ? value.map(String) : [];
-}
-
-function isObject(value: unknown): value is Document {
-  return typeof value === "object" && value !== null;
+  readonly views?: readonly NodeViewState[];
+  /** Given addresses at which a node answers that is no member of this cluster. */
+  readonly strangers?: readonly string[];
 }
 
 /** The state of a cluster, as the command shows it. */
@@ -150,32 +84,24 @@ export function judge(state: ClusterState): Verdict {
   return { health: "bad", sentences: [restore, ...others] };
 }
 
-function judgeReplicas({ nodes, shards }: ClusterState): Verdict {
+function judgeReplicas(state: ClusterState): Verdict {
+  const { nodes, shards } = state;
   const empty = new Set(shards.flatMap(({ emptyVoters }) => emptyVoters));
-  const down = nodes.filter(({ isUp }) => !isUp).map(({ id }) => id);
-  const isDown = (id: string): boolean => down.includes(id);
-  const away = down.filter((id) => !empty.has(id));
-  const copiesOf = ({ voters, emptyVoters }: ShardState): number =>
-    voters.filter((id) => !isDown(id) && !emptyVoters.includes(id)).length;
-  const lost = shards.filter(
-    (shard) =>
-      shard.leader === null ||
-      shard.voters.filter((id) => !isDown(id)).length <= shard.voters.length / 2,
-  );
-  const atRisk = shards.filter(({ voters }) => voters.some(isDown));
-  const lagging = shards.filter(({ lag }) =>
-    [...lag].some(([id, entries]) => !isDown(id) && entries > lagMax),
-  );
+  const away = nodes.filter(({ id, isUp }) => !isUp && !empty.has(id)).map(({ id }) => id);
+  const loss = lossSentences(state);
+  const atRisk = shards.filter(({ voters }) => voters.some((id) => isDown(id, nodes)));
+  const behind = lagging(state);
   const sentences = [
     ...(away.length > 0 ? [`Not reachable: ${away.join(", ")}.`] : []),
-    ...lossSentences(lost, copiesOf),
-    ...(lost.length === 0 && atRisk.length > 0
+    ...disagreements(state),
+    ...loss,
+    ...(loss.length === 0 && atRisk.length > 0
       ? [`All keys can be used, but some replicas of ${shardNames(atRisk)} are not reachable.`]
       : []),
-    ...(lagging.length > 0 ? [`Replicas of ${shardNames(lagging)} are catching up.`] : []),
+    ...(behind.length > 0 ? [`Replicas of ${shardNames(behind)} are catching up.`] : []),
   ];
   // One copy can be what the operator has chosen, so it does not change the health.
-  const single = shards.filter((shard) => copiesOf(shard) === 1);
+  const single = shards.filter((shard) => copiesOf(shard, nodes) === 1);
   const notes =
     single.length > 0
       ? [
@@ -185,17 +111,71 @@ function judgeReplicas({ nodes, shards }: ClusterState): Verdict {
   if (sentences.length === 0) {
     return { health: "good", sentences: ["All nodes and shards work.", ...notes] };
   }
-  return { health: lost.length > 0 ? "bad" : "warning", sentences: [...sentences, ...notes] };
+  return { health: loss.length > 0 ? "bad" : "warning", sentences: [...sentences, ...notes] };
 }
 
-/** Says why shards cannot be used, and names the remedy. */
-function lossSentences(
-  lost: readonly ShardState[],
-  copiesOf: (shard: ShardState) => number,
-): readonly string[] {
+function isDown(id: string, nodes: readonly NodeState[]): boolean {
+  return nodes.some((node) => node.id === id && !node.isUp);
+}
+
+/** Returns the number of voters that are up and have their data. */
+export function copiesOf({ voters, emptyVoters }: ShardState, nodes: readonly NodeState[]): number {
+  return voters.filter((id) => !isDown(id, nodes) && !emptyVoters.includes(id)).length;
+}
+
+/** Returns the shards with a replica that is up, but far behind. */
+export function lagging({ nodes, shards }: ClusterState): readonly ShardState[] {
+  return shards.filter(({ lag }) =>
+    [...lag].some(([id, entries]) => !isDown(id, nodes) && entries > lagMax),
+  );
+}
+
+/** Says where the views of the nodes differ, and when a single view must not be trusted. */
+export function disagreements(state: ClusterState): readonly string[] {
+  const { nodes, views = [], strangers = [] } = state;
+  const sentences = nodes
+    .filter(({ isCutOff }) => isCutOff)
+    .map(
+      ({ id }) =>
+        `The nodes disagree: ${id} runs, but is cut off from the other nodes. Do not trust its view.`,
+    );
+  for (const { nodeId, unreached, unknownLeaders } of views) {
+    const missed = unreached.filter((id) => nodes.some((node) => node.id === id && node.isUp));
+    if (isDown(nodeId, nodes)) {
+      continue;
+    }
+    if (missed.length > 0) {
+      sentences.push(
+        `The nodes disagree: ${nodeId} does not reach ${missed.join(", ")}, but other nodes do.`,
+      );
+    } else if (unknownLeaders.length > 0) {
+      const names = shardNames(unknownLeaders.map((id) => ({ id })));
+      sentences.push(`The nodes disagree: ${nodeId} knows no leader of ${names}, but others do.`);
+    }
+  }
+  const empty = new Set(state.shards.flatMap(({ emptyVoters }) => emptyVoters));
+  const running = nodes.filter(({ id, isUp, isCutOff }) => isUp || isCutOff || empty.has(id));
+  if (views.length > 0 && 2 * running.length <= nodes.length) {
+    const names = views.map(({ nodeId }) => nodeId).join(", ");
+    sentences.push(
+      `This is only the view of ${names}. If the other nodes run behind a broken network, ask them with --endpoints.`,
+    );
+  }
+  return [
+    ...sentences,
+    ...strangers.map((url) => `The node at ${url} is no member of this cluster.`),
+  ];
+}
+
+/** Says why shards cannot be used, and names the remedy. Returns nothing if all can be used. */
+export function lossSentences({ nodes, shards }: ClusterState): readonly string[] {
+  const lost = shards.filter(
+    ({ leader, voters }) =>
+      leader === null || 2 * voters.filter((id) => !isDown(id, nodes)).length <= voters.length,
+  );
   const gone = lost.filter(({ voters, emptyVoters }) => emptyVoters.length * 2 >= voters.length);
   const rest = lost.filter((shard) => !gone.includes(shard));
-  const waiting = rest.filter((shard) => copiesOf(shard) * 2 <= shard.voters.length);
+  const waiting = rest.filter((shard) => copiesOf(shard, nodes) * 2 <= shard.voters.length);
   const electing = rest.filter((shard) => !waiting.includes(shard));
   const empty = [...new Set(lost.flatMap(({ emptyVoters }) => emptyVoters))].sort();
   const sentences = empty.length > 0 ? [`Running without their data: ${empty.join(", ")}.`] : [];
@@ -208,7 +188,11 @@ function lossSentences(
   if (waiting.length > 0) {
     sentences.push(
       `Keys of ${shardNames(waiting)} cannot be used until a majority of their nodes is back.`,
-      "Start the nodes that are away. If their data is lost for good, run `flotilla recover plan`.",
+      waiting.some(({ voters }) =>
+        nodes.some(({ id, isCutOff }) => isCutOff && voters.includes(id)),
+      )
+        ? "Repair the network between the nodes, and start those that do not run."
+        : "Start the nodes that are away. If their data is lost for good, run `flotilla recover plan`.",
     );
   }
   if (electing.length > 0) {
@@ -219,7 +203,8 @@ function lossSentences(
   return sentences;
 }
 
-function shardNames(shards: readonly ShardState[]): string {
+/** Returns the numbers of the first few shards as text. */
+export function shardNames(shards: readonly Pick<ShardState, "id">[]): string {
   const ids = shards.map(({ id }) => id);
   const names =
     ids.length > 8 ? `${ids.slice(0, 8).join(", ")} and ${ids.length - 8} more` : ids.join(", ");

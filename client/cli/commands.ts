@@ -269,7 +269,8 @@ const clusterCommands: readonly CommandDescription[] = [
   },
   {
     usage: "doctor [file]",
-    summary: "write one file with everything that a bug report needs, without keys and values",
+    summary:
+      "list what is wrong or risky, and write a file for bug reports, without keys and values",
     group: "Cluster",
     examples: ["flotilla doctor report.json"],
     load: async () => (await import("./doctor.ts")).doctor,

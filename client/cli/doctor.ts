@@ -3,18 +3,41 @@ import { arch, cpus, platform, release, totalmem } from "node:os";
 import type { Caller } from "../caller.ts";
 import { textOf } from "../values.ts";
 import { paths } from "../wire.ts";
-import { judge, readCluster } from "./cluster.ts";
+import { readBackups } from "./backup/history.ts";
+import { judge } from "./cluster.ts";
+import { diagnose, type Finding } from "./health/findings.ts";
+import { readCluster } from "./health/state.ts";
 import type { Input } from "./input.ts";
-import { report } from "./output.ts";
+import { formatOf, mark, print, report } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
+/** Time that a node has for an answer. It waits a second for the loads of silent nodes. */
+const answerMs = 3000;
+
 /**
- * Writes one file with everything that a bug report needs. It contains no keys, no values and no
- * tokens: the paths of slow requests are cut off before the key.
+ * Lists what is wrong or risky, and writes one file with everything that a bug report needs. The
+ * file contains no keys, no values and no tokens: the paths of slow requests are cut off before the
+ * key. Findings do not change the exit code, so scripts can collect the file during an incident.
  */
 export async function doctor(input: Input, { caller }: Connection): Promise<void> {
   const file = input.args[0] ?? "flotilla-report.json";
   const state = await readCluster(caller);
+  const [backups, cluster, load, health, slow, metrics] = await Promise.all([
+    readBackups(caller),
+    answersTo(caller, paths.cluster),
+    answersTo(caller, paths.nodes),
+    answersTo(caller, `${paths.ready}?verbose`),
+    answersTo(caller, paths.slowRequests),
+    answersTo(caller, paths.metrics),
+  ]);
+  const texts = (state.views ?? []).flatMap(({ nodeId, url }) => {
+    const answer = metrics[url];
+    return typeof answer === "string" ? [[nodeId, answer] as const] : [];
+  });
+  const findings = diagnose({ state, backups, metrics: new Map(texts) });
+  if (formatOf(input) !== "json") {
+    printFindings(findings);
+  }
   const content = {
     written: new Date().toISOString(),
     machine: {
@@ -26,21 +49,32 @@ export async function doctor(input: Input, { caller }: Connection): Promise<void
     },
     node_version: process.version,
     verdict: judge(state),
-    cluster: await answersTo(caller, paths.cluster),
-    load: await answersTo(caller, paths.nodes),
-    health: await answersTo(caller, `${paths.ready}?verbose`),
-    slow_requests: await answersTo(caller, paths.slowRequests),
-    metrics: await answersTo(caller, paths.metrics),
+    findings,
+    cluster,
+    load,
+    health,
+    slow_requests: slow,
+    metrics,
   };
   writeFileSync(file, `${JSON.stringify(content, withoutSecrets, 2)}\n`);
-  report(input, { file }, `${file} is written. Attach it to a bug report.`);
+  report(input, { file, findings }, `${file} is written. Attach it to a bug report.`);
+}
+
+function printFindings(findings: readonly Finding[]): void {
+  if (findings.length === 0) {
+    print(mark("No problems and no risks were found.", "good"));
+  }
+  for (const { severity, detail, next } of findings) {
+    const label = severity === "problem" ? mark("Problem:", "bad") : mark("Risk:", "warning");
+    print(`${label} ${detail}\n  Next: ${next}`);
+  }
 }
 
 /**
  * Returns the answers of all nodes by their addresses: JSON as a document, anything else as text.
  */
-async function answersTo(caller: Caller, path: string): Promise<object> {
-  const answers = await caller.askAll(path);
+async function answersTo(caller: Caller, path: string): Promise<Record<string, unknown>> {
+  const answers = await caller.askAll(path, answerMs);
   return Object.fromEntries(answers.map(({ url, body }) => [url, documentOrText(textOf(body))]));
 }
 

@@ -1,7 +1,8 @@
 import { keyOf, listOf, parseDocument, paths, placePath, text } from "../wire.ts";
 import { printBackups, readBackups } from "./backup/history.ts";
-import { judge, readCluster, type ClusterState, type NodeState } from "./cluster.ts";
+import { judge, type ClusterState, type NodeState } from "./cluster.ts";
 import { exitCodes } from "./failure.ts";
+import { readCluster } from "./health/state.ts";
 import type { Input } from "./input.ts";
 import {
   bold,
@@ -38,14 +39,16 @@ export async function status(input: Input, { caller }: Connection): Promise<void
 }
 
 function nodeRow(
-  { id, address, isUp, state, load }: NodeState,
+  { id, address, isUp, isCutOff, state, load }: NodeState,
   { shards }: ClusterState,
 ): string[] {
   const behind = Math.max(0, ...shards.map(({ lag }) => lag.get(id) ?? 0));
   const lacksData = shards.some(
     ({ leader, emptyVoters }) => leader === null && emptyVoters.includes(id),
   );
-  const presence = isUp ? mark(state === "draining" ? state : "up", "good") : mark("down", "bad");
+  const presence = isUp
+    ? mark(state === "draining" ? state : "up", "good")
+    : mark(isCutOff ? "cut off" : "down", "bad");
   return [
     id,
     lacksData ? mark("no data", "bad") : presence,

@@ -1,5 +1,6 @@
 import { after } from "../time.ts";
-import { readCluster, type ClusterState, type NodeState } from "./cluster.ts";
+import type { ClusterState, NodeState } from "./cluster.ts";
+import { readCluster } from "./health/state.ts";
 import type { Input } from "./input.ts";
 import { bold, formatOf, mark, sizeText, tableText, write } from "./output.ts";
 import type { Connection } from "./settings.ts";

@@ -142,6 +142,6 @@ describe("The error of a call", () => {
     const { url } = await startScriptedNode(context, starting);
     const client = new Flotilla({ endpoints: [url, await deadUrl()] });
     context.after(() => client.close());
-    await assert.rejects(client.backup().next(), { code: "starting" });
+    await assert.rejects(client.backup()[Symbol.asyncIterator]().next(), { code: "starting" });
   });
 });

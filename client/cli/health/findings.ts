@@ -1,0 +1,216 @@
+import type { BackupStatus } from "../../calls/backups.ts";
+import {
+  copiesOf,
+  disagreements,
+  judge,
+  lagging,
+  lossSentences,
+  shardNames,
+  type ClusterState,
+  type NodeState,
+} from "../cluster.ts";
+import { sizeText, timeText } from "../output.ts";
+
+/** Something that is wrong now (`problem`) or can become wrong (`risk`), and the next step. */
+export interface Finding {
+  readonly severity: "problem" | "risk";
+  readonly detail: string;
+  readonly next: string;
+}
+
+/** Everything that `doctor` has learned about a cluster. */
+export interface Evidence {
+  readonly state: ClusterState;
+  readonly backups: BackupStatus | null;
+  /** The metrics of each node that has sent them, in the text format of Prometheus. */
+  readonly metrics: ReadonlyMap<string, string>;
+}
+
+const dayMs = 86_400_000;
+/** These limits equal those of the alerts in deploy/prometheus. */
+const freeShareMin = 0.2;
+const certificateMsMin = 14 * dayMs;
+const manualBackupMsMax = 2 * dayMs;
+
+const problem = (detail: string, next: string): Finding => ({ severity: "problem", detail, next });
+const risk = (detail: string, next: string): Finding => ({ severity: "risk", detail, next });
+
+/** Returns what is wrong or risky, the problems first. */
+export function diagnose({ state, backups, metrics }: Evidence): readonly Finding[] {
+  return [
+    ...outages(state),
+    ...state.nodes.flatMap((node) => nodeFindings(node, state)),
+    ...disagreements(state).map((detail) =>
+      problem(
+        detail,
+        "Check the network between the nodes, and --endpoints. Then run `flotilla status`.",
+      ),
+    ),
+    ...[...metrics].flatMap(([id, text]) => metricFindings(id, text)),
+    ...clusterWide(metrics),
+    ...layoutRisks(state),
+    ...(backups === null ? [] : backupFindings(backups)),
+  ].sort((a, b) => a.severity.localeCompare(b.severity));
+}
+
+function outages(state: ClusterState): readonly Finding[] {
+  const loss = lossSentences(state);
+  const [restore = ""] = judge(state).sentences;
+  return [
+    ...(state.restoringBackupId === undefined
+      ? []
+      : [problem(restore, "Wait for `flotilla restore` to end, or run it again.")]),
+    ...(loss.length === 0
+      ? []
+      : [problem(loss.join(" "), "Bring the nodes back. `flotilla shards` lists the replicas.")]),
+  ];
+}
+
+function nodeFindings(node: NodeState, { views = [] }: ClusterState): readonly Finding[] {
+  const { id, isUp, isCutOff, state, load, silence, address } = node;
+  const found: Finding[] = [];
+  if (!isUp && !isCutOff) {
+    found.push(
+      problem(
+        `${id} is not reachable${silence ? ` (${silence})` : ""}.`,
+        `Read its log, and start or resume it. If it is gone for good, run \`flotilla remove ${id}\`.`,
+      ),
+    );
+  } else if (!views.some(({ nodeId }) => nodeId === id)) {
+    found.push(
+      risk(
+        `${id} works for other nodes, but was not examined: it does not answer at ${address}.`,
+        "Run `flotilla doctor --endpoints LIST` with an address of each node.",
+      ),
+    );
+  }
+  if (state === "draining") {
+    const next = `Run \`flotilla undrain ${id}\` or \`flotilla remove ${id}\`.`;
+    found.push(risk(`${id} is drained, so it takes no replicas.`, next));
+  }
+  if (
+    load?.sizeBytes &&
+    load.freeBytes !== null &&
+    load.freeBytes < freeShareMin * load.sizeBytes
+  ) {
+    found.push(
+      risk(
+        `The disk of ${id} has only ${sizeText(load.freeBytes)} of ${sizeText(load.sizeBytes)} free.`,
+        "Enlarge the disk, or delete keys with `flotilla del --prefix`.",
+      ),
+    );
+  }
+  return found;
+}
+
+/** Returns the samples of a metric, each with the text of its labels. */
+function samplesOf(metrics: string, name: string): { labels: string; value: number }[] {
+  const lines = metrics.matchAll(new RegExp(`^flotilla_${name}(\\{.*\\})? (\\S+)$`, "gm"));
+  return [...lines].map(([, labels = "", value]) => ({ labels, value: Number(value) }));
+}
+
+/** Metrics of a node that must be 0, and their meaning otherwise. */
+const alarms: Readonly<Record<string, (id: string) => Finding>> = {
+  storage_disk_low: (id) =>
+    problem(
+      `The disk of ${id} is nearly full. Writes fail when this is true for a majority.`,
+      "Enlarge the disk, or delete keys with `flotilla del --prefix`.",
+    ),
+  raft_is_quarantined: (id) =>
+    problem(
+      `Replicas on ${id} have lost their data and wait for a copy.`,
+      "Stop no other node. `flotilla jobs` and `flotilla shards` show the repair.",
+    ),
+  digest_mismatches_total: (id) =>
+    risk(
+      `${id} has found replicas with different contents since its start.`,
+      "Run `flotilla backup TARGET`, keep the logs, and report a bug.",
+    ),
+  storage_damaged_replicas_total: (id) =>
+    risk(
+      `${id} found damaged replicas on its disk when it started.`,
+      `Check the disk. To replace it, run \`flotilla drain ${id}\` first.`,
+    ),
+};
+
+function metricFindings(id: string, metrics: string): readonly Finding[] {
+  const found = Object.entries(alarms)
+    .filter(([name]) => samplesOf(metrics, name).some(({ value }) => value > 0))
+    .map(([, describe]) => describe(id));
+  const seconds = samplesOf(metrics, "certificate_remaining_seconds").map(({ value }) => value);
+  const leftMs = 1000 * Math.min(...seconds);
+  const renew = "Renew it, for example with `flotilla certs`.";
+  if (leftMs <= 0) {
+    found.push(problem(`A certificate of ${id} has expired.`, renew));
+  } else if (leftMs < certificateMsMin) {
+    found.push(risk(`A certificate of ${id} expires in ${timeText(leftMs)}.`, renew));
+  }
+  return found;
+}
+
+function clusterWide(metrics: Evidence["metrics"]): readonly Finding[] {
+  const all = [...metrics.values()].join("\n");
+  const found: Finding[] = [];
+  if (samplesOf(all, "jobs").some(({ labels, value }) => labels.includes("waiting") && value > 0)) {
+    found.push(risk("A change of the cluster waits.", "`flotilla jobs` shows what it waits for."));
+  }
+  const builds = samplesOf(all, "build_info").map(({ labels }) =>
+    labels.match(/\b(version|commit)="[^"]*"/g)?.join(),
+  );
+  if (new Set(builds).size > 1) {
+    const next = "Finish the upgrade. Run `flotilla can-stop NODE` before each restart.";
+    found.push(risk("The nodes run different releases.", next));
+  }
+  return found;
+}
+
+function layoutRisks(state: ClusterState): readonly Finding[] {
+  const { nodes, shards } = state;
+  const found: Finding[] = [];
+  const fragile = shards.filter(
+    (shard) => copiesOf(shard, nodes) === Math.floor(shard.voters.length / 2) + 1,
+  );
+  if (fragile.length > 0) {
+    found.push(
+      risk(
+        `One more failure of a node can stop ${shardNames(fragile)}.`,
+        fragile.some(({ voters }) => voters.length < 3)
+          ? "Use three nodes with three replicas (`flotilla start --join`), and take backups."
+          : "Bring the missing replicas back. Run `flotilla can-stop NODE` before you stop a node.",
+      ),
+    );
+  }
+  const zones = new Set(nodes.map(({ zone }) => zone));
+  for (const zone of zones.size > 1 ? zones : []) {
+    const isInZone = (id: string): boolean => nodes.some((n) => n.id === id && n.zone === zone);
+    const held = shards.filter(({ voters }) => 2 * voters.filter(isInZone).length >= voters.length);
+    if (held.length > 0) {
+      const next = "Spread the nodes over three zones: `flotilla start --zone ZONE --join`.";
+      found.push(risk(`The loss of the zone ${zone} would stop ${shardNames(held)}.`, next));
+    }
+  }
+  const behind = lagging(state);
+  if (behind.length > 0) {
+    const next = "`flotilla shards` shows the lag, and `flotilla top` the load of the nodes.";
+    found.push(risk(`Replicas of ${shardNames(behind)} are far behind.`, next));
+  }
+  return found;
+}
+
+function backupFindings(backups: BackupStatus): readonly Finding[] {
+  const { schedule, lastBackup, lastFailure, failuresInRow } = backups;
+  const byHand = "run `flotilla backup TARGET`";
+  const found: Finding[] = [];
+  if (lastFailure !== null && failuresInRow > 0) {
+    const detail = `Scheduled backups fail on ${lastFailure.nodeId}: ${lastFailure.reason}`;
+    found.push(problem(detail, `Repair --backup-target. Until then, ${byHand}.`));
+  }
+  const ageMsMax = schedule === null ? manualBackupMsMax : 1.5 * schedule.intervalMs;
+  if (lastBackup === null || lastBackup.ageMs > ageMsMax) {
+    const age = lastBackup && `The last backup is ${timeText(lastBackup.ageMs)} old.`;
+    const waiting = schedule?.waiting ? ` Scheduled backups wait: ${schedule.waiting}` : "";
+    const next = schedule === null ? "Give the nodes --backup-target, or" : "To have one now,";
+    found.push(risk(`${age ?? "There is no backup."}${waiting}`, `${next} ${byHand}.`));
+  }
+  return found;
+}

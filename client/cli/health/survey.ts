@@ -1,0 +1,125 @@
+import type { Caller } from "../../caller.ts";
+import { listOf, parseDocument, paths, text, type Document } from "../../wire.ts";
+
+/** The cluster as one node sees it. */
+export interface View {
+  readonly url: string;
+  readonly nodeId: string;
+  /** The answer to GET /v1/cluster. */
+  readonly document: Document;
+}
+
+/** The answers of all nodes. */
+export interface Survey {
+  /** One view for each node of the cluster that has answered. */
+  readonly views: readonly [View, ...View[]];
+  /** Given addresses at which a node of another cluster has answered. */
+  readonly foreignUrls: readonly string[];
+  /** The reason for each address that has sent no view. */
+  readonly silences: ReadonlyMap<string, string>;
+}
+
+/**
+ * Time that a node has for its answer. It equals the silence after which nodes report a peer as not
+ * connected, so the others confirm the pause of a node that has missed it.
+ */
+const answerMs = 1500;
+
+/**
+ * Asks the given addresses and every node that they name, all at the same time. Rejects like a call
+ * if no node answers. `onFirst` is called as soon as one node is known to work.
+ */
+export async function survey(caller: Caller, onFirst: (view: View) => void): Promise<Survey> {
+  const given = caller.endpoints.urls;
+  const round = new Round(caller, onFirst);
+  const startedMs = performance.now();
+  await Promise.all(given.map((url) => round.ask(url, null)));
+  if (round.views.size === 0) {
+    // A call retries, waits longer, and knows which of its failures explains most.
+    const request = { method: "GET", path: paths.cluster, kind: "repeatable" } as const;
+    const { body, url } = await caller.call(request);
+    await round.add(url, parseDocument(body));
+  }
+  if (performance.now() - startedMs >= answerMs / 2) {
+    await round.refresh();
+  }
+  const all = [...new Set([...given, ...round.views.keys()])].flatMap(
+    (url) => round.views.get(url) ?? [],
+  );
+  const [first] = all;
+  if (first === undefined) {
+    throw new Error("no node has described the cluster");
+  }
+  const isOwn = ({ document }: View): boolean =>
+    document["cluster_id"] === first.document["cluster_id"];
+  const others = all
+    .filter(isOwn)
+    .filter((view, at, own) => at > 0 && own.findIndex((v) => v.nodeId === view.nodeId) === at);
+  const foreignUrls = all.filter((view) => !isOwn(view) && given.includes(view.url));
+  return {
+    views: [first, ...others],
+    foreignUrls: foreignUrls.map(({ url }) => url),
+    silences: round.silences,
+  };
+}
+
+/** The requests of one survey. Each address is asked once. */
+class Round {
+  readonly views = new Map<string, View>();
+  readonly silences = new Map<string, string>();
+  readonly #asked: Set<string>;
+  readonly #caller: Caller;
+  readonly #onFirst: (view: View) => void;
+
+  constructor(caller: Caller, onFirst: (view: View) => void) {
+    this.#caller = caller;
+    this.#onFirst = onFirst;
+    this.#asked = new Set(caller.endpoints.urls);
+  }
+
+  /** Asks one address. An advertised address counts only if the `expected` node answers there. */
+  async ask(url: string, expected: { clusterId: unknown; nodeId: unknown } | null): Promise<void> {
+    let document: Document;
+    try {
+      document = await this.#caller.askDocument(url, paths.cluster, answerMs);
+    } catch (error) {
+      this.silences.set(url, error instanceof Error ? error.message : String(error));
+      return;
+    }
+    const isExpected =
+      expected === null ||
+      (document["cluster_id"] === expected.clusterId && document["node_id"] === expected.nodeId);
+    if (isExpected && listOf(document["nodes"]).length > 0) {
+      await this.add(url, document);
+    } else {
+      this.silences.set(url, `${url} is not the expected node, or does not know its cluster yet`);
+    }
+  }
+
+  /** Records a view, and asks the nodes that it names. */
+  async add(url: string, document: Document): Promise<void> {
+    const view = { url, nodeId: text(document["node_id"]), document };
+    this.silences.delete(url);
+    if (this.views.set(url, view).size === 1) {
+      this.#onFirst(view);
+    }
+    const asked = listOf(document["nodes"]).map(async (node) => {
+      const advertised = `${new URL(url).protocol}//${text(node["http_address"])}`;
+      if (node["node_id"] !== view.nodeId && !this.#asked.has(advertised)) {
+        this.#asked.add(advertised);
+        await this.ask(advertised, { clusterId: document["cluster_id"], nodeId: node["node_id"] });
+      }
+    });
+    await Promise.all(asked);
+  }
+
+  /** Renews the views, which have aged while other nodes were silent. */
+  async refresh(): Promise<void> {
+    const asked = [...this.views.values()].map(async (view) => {
+      const document = await this.#caller.askDocument(view.url, paths.cluster, answerMs);
+      // Behind a load balancer, another node may answer.
+      this.views.set(view.url, { ...view, nodeId: text(document["node_id"]), document });
+    });
+    await Promise.allSettled(asked);
+  }
+}
