@@ -52,7 +52,13 @@ export class OutcomeUnknownError extends FlotillaError {
   readonly idempotencyKey: string | null;
 
   constructor(failure: Failure, idempotencyKey: string | null) {
-    super(failure);
+    // A node's "nothing was done" is true only of the attempt that it has answered.
+    const { code, message, status, problem, cause } = failure;
+    const prefix =
+      problem?.["applied"] === "no"
+        ? "one attempt has an unknown outcome, and another was refused: "
+        : "";
+    super({ code, message: `${prefix}${message}`, status, problem, cause });
     this.idempotencyKey = idempotencyKey;
   }
 }

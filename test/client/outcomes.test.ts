@@ -136,6 +136,7 @@ describe("The error of a call", () => {
     const { result } = await putWith(context, noLeader, isSilent);
     assert.ok(result instanceof OutcomeUnknownError);
     assert.equal(result.code, "no_leader");
+    assert.match(result.message, /^one attempt has an unknown outcome.*no_leader by script$/);
   });
 
   test("is the answer of a node that refuses a backup, not a dead node's", async (context) => {
