@@ -67,6 +67,8 @@ export const featureLevels = {
   backups: 3,
   /** Shards that have lost their majority can be revived. */
   recovery: 3,
+  /** Leaders report which copies of replicas progress, so that jobs do not give up slow ones. */
+  copy_progress: 3,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

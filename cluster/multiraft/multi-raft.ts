@@ -157,6 +157,10 @@ export class MultiRaft {
     return { sending: this.#snapshots.sendingCount, receiving: this.#snapshots.receivingCount };
   }
 
+  get copies(): Snapshots["progress"] {
+    return this.#snapshots.progress;
+  }
+
   isReceivingSnapshot(shard: ShardId): boolean {
     return this.#snapshots.isReceiving(shard);
   }
@@ -361,7 +365,7 @@ export class MultiRaft {
     this.freshness.tick();
     this.#digests.tick(elapsedTicks);
     this.#housekeeping.tick(elapsedTicks);
-    this.#snapshots.holds.check();
+    this.#snapshots.check();
     this.#turn.flushState();
     this.#heartbeats.tick(elapsedTicks);
   }

@@ -19,7 +19,8 @@ const entriesOnTheirWay = 8;
  *   again later.
  * - A node that the map wants, but that is not a member, becomes a learner first.
  * - Learners that have caught up replace the voters that the map does not want, one for one and in
- *   a single joint change. So the group never has fewer voters than the map wants.
+ *   a single joint change. An unwanted voter stays while the group would otherwise have fewer
+ *   voters than the map wants, for example because another voter has lost its log.
  * - A group does not grow to an even number of voters on the way to a larger one. An even number
  *   tolerates no more failures than the odd number below it, and a group of two voters stops when
  *   either of them fails.
@@ -56,7 +57,8 @@ function nextVoters(status: Status, desired: DesiredReplicas): readonly NodeId[]
     .filter((id) => !desired.voters.includes(id))
     .sort((a, b) => rank(b) - rank(a));
   const next = [...present, ...ready];
-  next.push(...leaving.slice(0, Math.max(0, voters.length - next.length)));
+  const size = Math.max(voters.length, desired.voters.length);
+  next.push(...leaving.slice(0, size - next.length));
   const isDetour = next.length > kept.length && next.length % 2 === 0;
   return isDetour ? kept : next;
 }

@@ -1,4 +1,4 @@
-import { metaShard, type NodeId } from "../types.ts";
+import { metaShard, type NodeId, type ShardId } from "../types.ts";
 import type { ClusterMap, NodeRecord, ShardRecord, ShardReplicas } from "./cluster-map.ts";
 import type { ReplicaMove } from "./jobs.ts";
 
@@ -14,20 +14,26 @@ export interface LeavingPlan {
  *
  * The new node has no replica of the shard yet. Nodes in zones with few replicas of the shard are
  * preferred, then nodes with few voters. `begun` are moves of other plans that have not ended. This
- * plan does not change their shards, but takes their new voters into account.
+ * plan takes their new voters into account, and skips the replicas that they already move.
  *
  * @param mayTake returns whether a node can take replicas now
+ * @param failed moves that were given up. Their new nodes are chosen only if there is no other.
  */
 export function planLeaving(
   map: Pick<ClusterMap, "nodes" | "shards" | "replicationFactor">,
   leaving: NodeId,
   begun: readonly ReplicaMove[],
   mayTake: (id: NodeId) => boolean,
+  failed: readonly ReplicaMove[] = [],
 ): LeavingPlan {
-  const places = new Places(map, begun, mayTake);
+  const places = new Places(map, begun, mayTake, failed);
+  const fit = map.nodes.filter(({ id, state }) => state === "active" && mayTake(id));
+  const isFit = (id: NodeId): boolean => fit.some((node) => node.id === id);
   const moves: ReplicaMove[] = [];
   const stuck: ShardRecord[] = [];
-  const busy = new Set(begun.map(({ shard }) => shard));
+  const busy = new Set(
+    begun.filter(({ from }) => from.includes(leaving)).map(({ shard }) => shard),
+  );
   for (const shard of map.shards) {
     if (!shard.voters.includes(leaving) || busy.has(shard.id)) {
       continue;
@@ -35,7 +41,7 @@ export function planLeaving(
     const place = places.take(shard, leaving);
     const move =
       place === null
-        ? shrink(shard, leaving, map.replicationFactor)
+        ? shrink(shard, leaving, map.replicationFactor, isFit)
         : { from: [leaving], to: [place] };
     if (move === null) {
       stuck.push(shard);
@@ -52,22 +58,31 @@ export function planLeaving(
  *
  * The meta shard has a voter on every node of a small cluster. It may shrink to three voters. If
  * the data shards have fewer than three replicas, it may shrink to one. The number of remaining
- * voters is always odd.
+ * voters is always odd. If a second voter must leave for that, one that is not fit is preferred.
  */
 function shrink(
-  { id, voters }: ShardRecord,
+  shard: ShardRecord,
   leaving: NodeId,
   replicationFactor: number,
+  isFit: (id: NodeId) => boolean,
 ): Omit<ReplicaMove, "shard"> | null {
+  const others = shard.voters.filter((id) => id !== leaving);
+  const second = others.findLast((id) => !isFit(id)) ?? others.at(-1) ?? leaving;
+  const count = spareVoterCount(shard, replicationFactor);
+  return count === 0 ? null : { from: [leaving, second].slice(0, count), to: [] };
+}
+
+/** Returns how many voters may leave a group together without a successor. See `shrink`. */
+export function spareVoterCount({ id, voters }: ShardReplicas, replicationFactor: number): number {
   const isMeta = id === metaShard;
   const votersMin = isMeta && replicationFactor < 3 ? 1 : 3;
-  if (voters.length > votersMin && voters.length % 2 === 0) {
-    return { from: [leaving], to: [] };
+  if (voters.length <= votersMin) {
+    return 0;
   }
-  const other = voters.findLast((voter) => voter !== leaving);
-  return isMeta && voters.length > votersMin && other !== undefined
-    ? { from: [leaving, other], to: [] }
-    : null;
+  if (voters.length % 2 === 0) {
+    return 1;
+  }
+  return isMeta ? 2 : 0;
 }
 
 /** Chooses nodes for replicas, and counts the replicas that it has placed. */
@@ -75,12 +90,16 @@ export class Places {
   readonly #nodes: readonly NodeRecord[];
   readonly #zones: ReadonlyMap<NodeId, string>;
   readonly #counts = new Map<NodeId, number>();
+  readonly #failed: ReadonlyMap<ShardId, readonly ReplicaMove[]>;
 
+  /** The parameters are those of `planLeaving`. */
   constructor(
     map: Pick<ClusterMap, "nodes" | "shards">,
     begun: readonly ReplicaMove[],
     mayTake: (id: NodeId) => boolean,
+    failed: readonly ReplicaMove[] = [],
   ) {
+    this.#failed = Map.groupBy(failed, ({ shard }) => shard);
     this.#nodes = map.nodes.filter(({ id, state }) => state === "active" && mayTake(id));
     this.#zones = new Map(map.nodes.map(({ id, zone }) => [id, zone]));
     const placed = map.shards.flatMap(({ voters }) => voters);
@@ -94,10 +113,13 @@ export class Places {
     const staying = shard.voters.filter((id) => id !== leaving);
     const crowd = (zone: string): number =>
       staying.filter((id) => this.#zones.get(id) === zone).length;
+    const failures = (id: NodeId): number =>
+      this.#failed.get(shard.id)?.filter(({ to }) => to.includes(id)).length ?? 0;
     const [best] = this.#nodes
       .filter(({ id }) => !shard.voters.includes(id))
       .sort(
         (a, b) =>
+          failures(a.id) - failures(b.id) ||
           crowd(a.zone) - crowd(b.zone) ||
           this.#countOf(a.id) - this.#countOf(b.id) ||
           (a.id < b.id ? -1 : 1),

@@ -122,7 +122,7 @@ export class Elastic {
 
   #ownReport(): NodeReport {
     const { multiRaft, map } = this.#options;
-    return reportOf(multiRaft, map()?.epoch ?? 0, (replica) => this.#costs.of(replica));
+    return reportOf(multiRaft, map(), (replica) => this.#costs.of(replica));
   }
 
   async #ask(): Promise<ReadonlyMap<NodeId, NodeReport>> {

@@ -85,7 +85,7 @@ export class JobRequests implements ClusterOperations {
         return store(own, null, map);
       }
       const job = own === undefined ? newJob(nextId(jobs), kind, id, []) : { ...own, kind };
-      const change = withState(node, node.state === "dead" ? "dead" : "draining");
+      const change = withState(node, isRemoval && node.state === "dead" ? "dead" : "draining");
       return store(job, change, map);
     });
   }
@@ -138,9 +138,7 @@ export class JobRequests implements ClusterOperations {
       // The node that the job would have freed becomes active again, even if it is dead. In that
       // case, the mover notices again that the node is dead, and replaces its replicas.
       const node = map.nodes.find(
-        ({ id: each, state }) =>
-          each === job.node &&
-          (state === "draining" || (state === "dead" && job.kind !== "replace")),
+        ({ id: each, state }) => each === job.node && state !== "active" && job.kind !== "replace",
       );
       const change = node === undefined ? null : withState(node, "active");
       return store({ ...job, state: "cancelling" }, change, map);

@@ -35,12 +35,14 @@ const stepEveryMs = 200;
 const pauseMaxMs = 2000;
 /**
  * A broken replica on a healthy node moves to another node after `brokenFactor` times
- * `replaceAfterMs`. This time is long, because the transfer of a large snapshot must not be
- * interrupted.
+ * `replaceAfterMs`. This time is long, so that an operator can remove the cause, such as a full
+ * disk.
  */
 const brokenFactor = 12;
 /** Time without a connection to a node after which a move uses another node instead. */
 const patienceMaxMs = 60_000;
+/** Time without a move that begins or ends after which a job also names brief obstacles. */
+const slowMs = 3000;
 
 /**
  * Carries out the jobs. It runs on every node, and works only on the leader of the meta shard. It
@@ -58,6 +60,8 @@ export class Mover {
   #idleSteps = 0;
   /** Time of the next survey while there is no other work. */
   #surveyMs = 0;
+  /** The states of the moves of each active job, and the time since which they are unchanged. */
+  #stages: ReadonlyMap<number, { readonly states: string; readonly sinceMs: number }> = new Map();
 
   constructor(options: MoverOptions) {
     this.#options = options;
@@ -71,6 +75,7 @@ export class Mover {
     const { clock, leadsMeta, log } = this.#options;
     if (!leadsMeta()) {
       this.#broken.clear();
+      this.#stages = new Map();
     }
     if (this.#isBusy || clock() < this.#nextMs || !leadsMeta() || !this.#hasWork()) {
       return;
@@ -93,7 +98,7 @@ export class Mover {
     return (
       current !== null &&
       hasFeature(current.featureLevel, "jobs") &&
-      (jobs().some(isActive) || silence.hasNews(current) || clock() >= this.#surveyMs)
+      (jobs().some(isActive) || silence.hasNews(current, jobs()) || clock() >= this.#surveyMs)
     );
   }
 
@@ -107,6 +112,7 @@ export class Mover {
       return false;
     }
     const survey = new Survey(current, reports);
+    this.#noteStages(jobs());
     const command =
       silence.nextChange(current, jobs(), survey) ??
       this.#broken.nextChange(current, jobs(), survey) ??
@@ -117,6 +123,7 @@ export class Mover {
         silentMs: (id) => silence.ofNode(id),
         patienceMs: Math.min(patienceMaxMs, replaceAfterMs),
         isLost: (shard, id) => this.#broken.isLost(shard, id),
+        isSlow: ({ id }) => clock() - (this.#stages.get(id)?.sinceMs ?? Infinity) > slowMs,
       });
     if (command === null) {
       return false;
@@ -130,6 +137,17 @@ export class Mover {
       this.#report(command);
     }
     return true;
+  }
+
+  #noteStages(jobs: readonly Job[]): void {
+    const nowMs = this.#options.clock();
+    this.#stages = new Map(
+      jobs.filter(isActive).map(({ id, moves }) => {
+        const states = moves.map(({ state }) => state).join();
+        const before = this.#stages.get(id);
+        return [id, before?.states === states ? before : { states, sinceMs: nowMs }];
+      }),
+    );
   }
 
   #report({ job }: JobCommand): void {

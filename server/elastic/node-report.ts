@@ -1,5 +1,7 @@
+import { hasFeature } from "../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
+import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { LogIndex, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { type ByteReader, type ByteWriter, readList } from "../../storage/codec/wire-codec.ts";
 import { decodeWith, encodeWith, writeList } from "../../storage/codec/wire-codec.ts";
@@ -22,6 +24,12 @@ export interface GroupReport {
   readonly cost: number;
 }
 
+/** A replica that its leader is copying to a node. */
+export interface CopyReport {
+  readonly shard: ShardId;
+  readonly to: NodeId;
+}
+
 /** Answer of one node to the mover. */
 export interface NodeReport {
   /** Epoch of the cluster map on the node. */
@@ -30,17 +38,23 @@ export interface NodeReport {
   readonly held: readonly ShardId[];
   /** The groups that the node leads. */
   readonly led: readonly GroupReport[];
+  /** The copies from this node that progress. Empty without the feature `copy_progress`. */
+  readonly copies: readonly CopyReport[];
 }
 
 /** Returns the report of this node. `costOf` returns the cost of a shard that it leads. */
 export function reportOf(
   multiRaft: MultiRaft,
-  epoch: number,
+  map: ClusterMap | null,
   costOf: (replica: Replica) => number,
 ): NodeReport {
   const replicas = [...multiRaft.replicas()];
+  const senders = map !== null && hasFeature(map.featureLevel, "copy_progress") ? replicas : [];
   return {
-    epoch,
+    epoch: map?.epoch ?? 0,
+    copies: senders.flatMap((replica) =>
+      multiRaft.copies.receivers(replica).map((to) => ({ shard: replica.shard, to })),
+    ),
     held: replicas.map(({ shard }) => shard),
     led: replicas.flatMap((replica) => {
       const { shard, raft } = replica;
@@ -76,7 +90,7 @@ export function decodeNodeReport(bytes: Uint8Array): NodeReport {
   return decodeWith(readReport, bytes);
 }
 
-function writeReport(writer: ByteWriter, { epoch, held, led }: NodeReport): void {
+function writeReport(writer: ByteWriter, { epoch, held, led, copies }: NodeReport): void {
   writer.varuint(epoch);
   writeList(writer, held, (to, shard) => to.varuint(shard));
   writeList(writer, led, (to, group) => {
@@ -89,6 +103,13 @@ function writeReport(writer: ByteWriter, { epoch, held, led }: NodeReport): void
       writeList(to, ids, (into, id) => into.string(id));
     }
   });
+  // Older releases refuse a report with this list, even if the list is empty.
+  if (copies.length > 0) {
+    writeList(writer, copies, (into, { shard, to }) => {
+      into.varuint(shard);
+      into.string(to);
+    });
+  }
 }
 
 function readReport(reader: ByteReader): NodeReport {
@@ -108,7 +129,12 @@ function readReport(reader: ByteReader): NodeReport {
         following: readIds(from),
       };
     }),
+    copies: reader.remaining === 0 ? [] : readList(reader, 2, readCopy),
   };
+}
+
+function readCopy(reader: ByteReader): CopyReport {
+  return { shard: shardIdField.read(reader), to: nodeIdField.read(reader) };
 }
 
 function readIds(reader: ByteReader): readonly NodeId[] {

@@ -65,8 +65,8 @@ export class Silence {
   }
 
   /** Returns whether a node may be dead, or a dead node is connected. */
-  hasNews(map: ClusterMap): boolean {
-    return map.nodes.some((node) => this.#isSilent(node) || this.#isBack(node));
+  hasNews(map: ClusterMap, jobs: readonly Job[]): boolean {
+    return map.nodes.some((node) => this.#isSilent(node, jobs) || this.#isBack(node));
   }
 
   /**
@@ -82,8 +82,17 @@ export class Silence {
     if (back !== undefined) {
       return this.#welcome(back, map, jobs);
     }
+    // An operator may have drained or undrained the node while it was dead.
+    const needless = jobs.find(
+      ({ kind, state, node }) =>
+        kind === "replace" && state === "running" && node !== null && this.ofNode(node) === 0,
+    );
+    if (needless !== undefined) {
+      const job: Job = { ...needless, state: "cancelling" };
+      return { type: "job", job, change: null, ifEpoch: map.epoch };
+    }
     const { clock, replaceAfterMs } = this.#options;
-    const dead = map.nodes.find((node) => this.#isSilent(node) && !survey.isHeard(node.id));
+    const dead = map.nodes.find((node) => this.#isSilent(node, jobs) && !survey.isHeard(node.id));
     const isFull = jobs.filter(isActive).length >= jobLimits.active;
     if (dead === undefined || isFull || clock() - this.#declaredMs < replaceAfterMs) {
       return null;
@@ -111,8 +120,15 @@ export class Silence {
       : { type: "job", job: { ...replacement, state: "cancelling" }, change, ifEpoch: map.epoch };
   }
 
-  #isSilent({ id, state }: NodeRecord): boolean {
-    return state !== "dead" && this.ofNode(id) > this.#options.replaceAfterMs;
+  /**
+   * Returns whether a node has been away for too long. A drained node never is: its drain moves its
+   * replicas anyway, and only its state records that it must stay empty when it returns.
+   */
+  #isSilent({ id, state }: NodeRecord, jobs: readonly Job[]): boolean {
+    const isRemoved = (job: Job): boolean =>
+      job.kind === "remove" && job.state === "running" && job.node === id;
+    const mayDie = state === "active" || (state === "draining" && jobs.some(isRemoved));
+    return mayDie && this.ofNode(id) > this.#options.replaceAfterMs;
   }
 
   #isBack({ id, state }: NodeRecord): boolean {

@@ -9,35 +9,35 @@ import {
   isOpen,
   type Job,
   type JobKind,
+  jobLimits,
   type JobMove,
 } from "../../cluster/sharding/jobs.ts";
-import { afterMove, planLeaving } from "../../cluster/sharding/replacement.ts";
+import { afterMove, planLeaving, spareVoterCount } from "../../cluster/sharding/replacement.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { MapCommand } from "../../storage/commands/meta-commands.ts";
-import type { Survey } from "./survey.ts";
+import {
+  type Obstacle,
+  obstacleToBegin,
+  obstacleToEnd,
+  reasonOf,
+  type Running,
+  type Surroundings,
+} from "./obstacles.ts";
 
 /** Command that stores the next step of a job. */
 export type JobCommand = Extract<MapCommand, { readonly type: "job" }>;
 
 /** Everything on which the next step of a job depends. */
-export interface World {
+export interface World extends Surroundings {
   readonly map: ClusterMap;
   readonly jobs: readonly Job[];
-  readonly survey: Survey;
-  /** Returns for how long the leader of the meta shard has had no connection to a node. */
-  readonly silentMs: (id: NodeId) => number;
   /** Time without a connection to a node after which a move uses another node instead. */
   readonly patienceMs: number;
   /** Returns whether a replica on a connected node has not followed its leader for too long. */
   readonly isLost: (shard: ShardId, id: NodeId) => boolean;
+  /** Returns whether no move of a job has begun or ended for some seconds. */
+  readonly isSlow: (job: Job) => boolean;
 }
-
-const noLeader = "the shard has no leader, or its leader does not answer";
-/** Obstacle of a move that only waits for other moves. Users do not see this obstacle. */
-const inTurn = "";
-
-/** Maximum number of replicas that one node receives at a time. */
-const incomingMax = 2;
 
 /** Jobs that restore lost replicas come first. Jobs that only spread load come last. */
 const priority: Readonly<Record<JobKind, number>> = {
@@ -70,7 +70,7 @@ class Step {
   readonly #job: Job;
   readonly #moves: JobMove[];
   /** Moves in progress, of all jobs. */
-  #moving: JobMove[] = [];
+  #running: Running[] = [];
   readonly #shards: ReadonlyMap<ShardId, ShardRecord>;
   /**
    * New voters and learners of shards. The command of this step also changes them in the cluster
@@ -91,7 +91,9 @@ class Step {
         this.#moves[index] = this.#follow(move);
       }
     }
-    this.#moving = this.#openMoves().filter(({ state }) => state === "moving");
+    this.#running = this.#activeJobs().flatMap(({ id, moves }) =>
+      moves.filter(({ state }) => state === "moving").map((move) => ({ job: id, move })),
+    );
     for (const [index, move] of this.#moves.entries()) {
       if (move.state === "planned") {
         this.#moves[index] = this.#begin(move);
@@ -105,7 +107,17 @@ class Step {
     if (stuck.length > 0) {
       return this.#command({ waiting: noPlaceFor(stuck) }, null);
     }
-    return this.#moves.some(isOpen) ? this.#command({ waiting: null }, null) : this.#finish();
+    if (!this.#moves.some(isOpen)) {
+      return this.#finish();
+    }
+    return this.#command({ waiting: this.#isStalled ? reasonOf(this.#moves) : null }, null);
+  }
+
+  /** Whether the job has stood still for some seconds, under this leader or an earlier one. */
+  get #isStalled(): boolean {
+    const { moves, waiting } = this.#job;
+    const isUnchanged = this.#moves.every(({ state }, index) => state === moves[index]?.state);
+    return isUnchanged && (waiting !== null || this.#world.isSlow(this.#job));
   }
 
   /** Returns the command that stores the job with these changes. Null if nothing has changed. */
@@ -127,22 +139,21 @@ class Step {
     if (shard === null || !isPlaced(shard, move)) {
       return { ...move, state: "dropped", waiting: null };
     }
-    if (survey.isSettled(shard)) {
+    if (survey.hasMade(move)) {
       return { ...move, state: "done", waiting: null };
     }
     const group = survey.group(move.shard);
-    if (group === null) {
-      return { ...move, waiting: survey.hasLeader(shard.id) ? null : noLeader };
-    }
-    const hasBegun = group.isJoint || move.to.some((id) => group.voters.includes(id));
+    const votes = (id: NodeId): boolean => group?.voters.includes(id) === true;
+    // The old voters can stay beside the new ones, while the group lacks another voter.
+    const isIntact = move.from.length > 0 && move.from.every(votes);
+    const hasBegun = group === null || group.isJoint || (move.to.some(votes) && !isIntact);
     const silent = move.to.find((id) => silentMs(id) > patienceMs || isLost(shard.id, id));
     if (!hasBegun && (silent !== undefined || this.#job.state === "cancelling")) {
       const { to: from, from: to } = move;
       this.#places.set(shard.id, afterMove(this.#world.map, shard, { from, to }));
       return { ...move, state: "dropped", waiting: null };
     }
-    const away = move.to.find((id) => silentMs(id) > 0);
-    return { ...move, waiting: away === undefined ? null : `${away} is not connected` };
+    return this.#waiting(move, obstacleToEnd(this.#world, shard, move));
   }
 
   /** Begins a planned move, or says why it has to wait. */
@@ -154,46 +165,33 @@ class Step {
       move.from.every((id) => shard.voters.includes(id)) &&
       move.to.every((id) => !shard.voters.includes(id)) &&
       move.to.every((id) => map.nodes.some((node) => node.id === id && node.state === "active")) &&
-      move.to.every((id) => silentMs(id) <= patienceMs);
+      move.to.every((id) => silentMs(id) <= patienceMs) &&
+      // Another job may have made the group smaller since this move was planned.
+      (this.#job.node === null ||
+        move.to.length > 0 ||
+        move.from.length === spareVoterCount(shard, map.replicationFactor));
     if (!isPossible || this.#job.state === "cancelling") {
       return { ...move, state: "dropped", waiting: null };
     }
-    const obstacle = this.#obstacle(shard, move);
-    if (obstacle !== null) {
-      return { ...move, waiting: obstacle === inTurn ? null : obstacle };
+    if (this.#places.has(shard.id)) {
+      // The survey does not show yet what this step changes in the group.
+      return move;
     }
+    const obstacle = obstacleToBegin(this.#world, shard, move, this.#job.id, this.#running);
+    if (obstacle !== null) {
+      return this.#waiting(move, obstacle);
+    }
+    const begun: JobMove = { ...move, state: "moving", waiting: null };
     this.#places.set(shard.id, afterMove(map, shard, move));
-    this.#moving.push(move);
-    return { ...move, state: "moving", waiting: null };
+    this.#running.push({ job: this.#job.id, move: begun });
+    return begun;
   }
 
-  /**
-   * Returns why a move cannot begin now, or null if it can. Returns `inTurn` if the move only waits
-   * for other moves.
-   */
-  #obstacle(shard: ShardRecord, { from, to }: JobMove): string | null {
-    const { survey, silentMs } = this.#world;
-    const group = survey.group(shard.id);
-    const moving = this.#moving;
-    const isBusy = this.#places.has(shard.id) || moving.some((move) => move.shard === shard.id);
-    const incomingCount = (id: NodeId): number =>
-      moving.filter((move) => move.to.includes(id)).length;
-    if (isBusy || to.some((id) => incomingCount(id) >= incomingMax)) {
-      return inTurn;
-    }
-    if (group === null || !(survey.isSettled(shard) || survey.lacksOnly(shard, from))) {
-      return survey.hasLeader(shard.id) ? inTurn : noLeader;
-    }
-    const away = to.find((id) => silentMs(id) > 0);
-    if (away !== undefined) {
-      return `${away} is not connected`;
-    }
-    // Remove dead voters before live voters. Otherwise the group could lose its majority.
-    const isDead = (id: NodeId): boolean => !group.alive.includes(id);
-    const dead = shard.voters.find((id) => !from.includes(id) && isDead(id));
-    return dead === undefined || from.every(isDead)
-      ? null
-      : `${dead} is down: start it, or remove it from the cluster first`;
+  /** Returns the move with the reason that users see. */
+  #waiting(move: JobMove, obstacle: Obstacle | null): JobMove {
+    const isKnown = move.waiting === obstacle?.text;
+    const isShown = obstacle?.isBrief === false || isKnown || this.#world.isSlow(this.#job);
+    return { ...move, waiting: isShown ? (obstacle?.text ?? null) : null };
   }
 
   /**
@@ -206,12 +204,18 @@ class Step {
     if (node === null || this.#places.size > 0) {
       return [];
     }
-    const { moves, stuck } = planLeaving(map, node, this.#openMoves(), (id) => silentMs(id) === 0);
+    const open = this.#activeJobs().flatMap(({ moves }) => moves.filter(isOpen));
+    const dropped = this.#moves.filter(({ state }) => state === "dropped");
+    const { moves, stuck } = planLeaving(map, node, open, (id) => silentMs(id) === 0, dropped);
     if (moves.length > 0) {
-      const planned = new Set(moves.map(({ shard }) => shard));
-      // The new plan for a shard replaces its dropped moves. So the size of the job is limited.
+      // Dropped moves record which nodes were tried for a shard. They are forgotten when one of
+      // these nodes is tried again, or when the job grows large. So the size of the job is limited.
+      const isLarge = this.#moves.length + moves.length > jobLimits.moves / 2;
+      const tried = new Set(dropped.map(({ shard, to }) => `${shard} ${to.join()}`));
+      const again = moves.filter(({ shard, to }) => isLarge || tried.has(`${shard} ${to.join()}`));
+      const forgotten = new Set(again.map(({ shard }) => shard));
       const kept = this.#moves.filter(
-        ({ state, shard }) => state !== "dropped" || !planned.has(shard),
+        ({ state, shard }) => state !== "dropped" || !forgotten.has(shard),
       );
       const added = moves.map((move): JobMove => ({ ...move, state: "planned", waiting: null }));
       this.#moves.splice(0, Infinity, ...kept, ...added);
@@ -231,6 +235,12 @@ class Step {
     }
     if (node === null || !map.nodes.some(({ id }) => id === node)) {
       return this.#command({ state: "done", waiting: null }, null);
+    }
+    // If the move of another job is taken back, the node has a replica again.
+    const other = this.#running.find(({ move }) => move.from.includes(node));
+    if (other !== undefined) {
+      const waiting = `job ${other.job} moves the replica of shard ${other.move.shard}`;
+      return this.#command({ waiting }, null);
     }
     const needed = survey.neededShard(node);
     if (needed !== null) {
@@ -252,19 +262,23 @@ class Step {
       const replicas = [{ id: metaShard, voters: meta.voters, learners }];
       return this.#command({ waiting: null }, { type: "setReplicas", replicas });
     }
-    return meta !== null && survey.isSettled(meta)
-      ? this.#command({ state: "done", waiting: null }, { type: "removeNode", id: node })
-      : null;
+    if (survey.group(metaShard)?.learners.includes(node) === false) {
+      return this.#command({ state: "done", waiting: null }, { type: "removeNode", id: node });
+    }
+    const waiting = `shard ${metaShard} still has ${node} as a learner`;
+    return this.#isStalled ? this.#command({ waiting }, null) : null;
   }
 
+  /** Returns a shard with the changes of this step. */
   #shard(id: ShardId): ShardRecord | null {
-    return this.#shards.get(id) ?? null;
+    const shard = this.#shards.get(id);
+    return shard === undefined ? null : { ...shard, ...this.#places.get(id) };
   }
 
-  /** Returns the moves of all jobs that have not ended, with the changes of this step. */
-  #openMoves(): readonly JobMove[] {
+  /** Returns all jobs that have not ended, with the changes of this step. */
+  #activeJobs(): readonly Job[] {
     const others = this.#world.jobs.filter(({ id }) => id !== this.#job.id).filter(isActive);
-    return [...others.flatMap(({ moves }) => moves), ...this.#moves].filter(isOpen);
+    return [...others, { ...this.#job, moves: this.#moves }];
   }
 }
 

@@ -5,7 +5,8 @@ import type { Survey } from "./survey.ts";
 
 /**
  * Returns the shards that would stop serving if these nodes were stopped together. A shard needs a
- * majority of its voters. Only voters that have recently answered its leader count.
+ * majority of its voters. Only voters that receive entries from its leader count: a voter that
+ * answers, but still needs a snapshot, cannot acknowledge a write.
  */
 export function objectionsToStop(
   map: ClusterMap,
@@ -20,14 +21,17 @@ export function objectionsToStop(
     if (group.isJoint) {
       return { shard, detail: "its voters are being changed: ask again in a moment" };
     }
-    const { voters, alive } = group;
-    const staying = voters.filter((id) => !nodes.has(id) && alive.includes(id));
+    const { voters, alive, following } = group;
+    const others = voters.filter((id) => !nodes.has(id));
+    const staying = others.filter((id) => following.includes(id));
     const isLed = staying.length * 2 > voters.length;
     const isTouched = voters.some((id) => nodes.has(id));
     if (isLed || !isTouched) {
       return [];
     }
     const rest = staying.length === 0 ? "no voter" : `only ${staying.join(" and ")}`;
-    return { shard, detail: `of ${voters.join(", ")}, ${rest} would be left` };
+    const behind = others.filter((id) => alive.includes(id) && !following.includes(id));
+    const notes = behind.map((id) => `; ${id} has not caught up yet`).join("");
+    return { shard, detail: `of ${voters.join(", ")}, ${rest} would be left${notes}` };
   });
 }

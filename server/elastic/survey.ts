@@ -1,4 +1,6 @@
-import type { ClusterMap, ShardReplicas } from "../../cluster/sharding/cluster-map.ts";
+import { hasFeature } from "../../cluster/feature-level.ts";
+import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import type { ReplicaMove } from "../../cluster/sharding/jobs.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { GroupReport, NodeReport } from "./node-report.ts";
 
@@ -44,28 +46,28 @@ export class Survey {
     );
   }
 
-  /** Returns whether a group has exactly the members that the cluster map assigns to it. */
-  isSettled({ id, voters, learners }: ShardReplicas): boolean {
-    const group = this.group(id);
+  /** Returns whether a group has made a move, whatever has happened to its other members. */
+  hasMade({ shard, from, to }: ReplicaMove): boolean {
+    const group = this.group(shard);
     return (
       group !== null &&
       !group.isJoint &&
-      isSame(group.voters, voters) &&
-      isSame(group.learners, learners)
+      to.every((id) => group.voters.includes(id)) &&
+      !from.some((id) => group.voters.includes(id)) &&
+      (shard === metaShard || !from.some((id) => group.learners.includes(id)))
     );
   }
 
   /**
-   * Returns whether a group has all voters that the cluster map assigns to it, except for the
-   * voters on the nodes in `broken`.
+   * Returns whether the copy of a shard to a node progresses. Null if that is not known, because
+   * some nodes run an older release.
    */
-  lacksOnly({ id, voters }: ShardReplicas, broken: readonly NodeId[]): boolean {
-    const group = this.group(id);
-    return (
-      group !== null &&
-      !group.isJoint &&
-      voters.every((voter) => broken.includes(voter) !== group.voters.includes(voter))
-    );
+  isCopying(shard: ShardId, id: NodeId): boolean | null {
+    return hasFeature(this.#map.featureLevel, "copy_progress")
+      ? [...this.#reports.values()].some(({ copies }) =>
+          copies.some((copy) => copy.shard === shard && copy.to === id),
+        )
+      : null;
   }
 
   /**
@@ -94,8 +96,4 @@ export class Survey {
     });
     return needed?.id ?? null;
   }
-}
-
-function isSame(left: readonly NodeId[], right: readonly NodeId[]): boolean {
-  return left.length === right.length && left.every((id) => right.includes(id));
 }

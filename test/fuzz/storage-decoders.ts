@@ -238,6 +238,7 @@ const messages = [
       epoch: anyCount,
       held: fc.array(anyShard, { maxLength: 3 }),
       led: fc.array(anyGroup, { maxLength: 2 }),
+      copies: fc.array(fc.record({ shard: anyShard, to: anyNodeId }), { maxLength: 2 }),
     }),
     encode: encodeNodeReport,
     decode: decodeNodeReport,

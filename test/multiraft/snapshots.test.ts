@@ -3,6 +3,7 @@ import { test } from "node:test";
 import type { MultiRaftEvents, MultiRaftLimits } from "../../cluster/multiraft/options.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
 import { LogRetention } from "../../cluster/multiraft/retention.ts";
+import { CopyProgress } from "../../cluster/multiraft/snapshots/copy-progress.ts";
 import { LogHolds } from "../../cluster/multiraft/snapshots/log-holds.ts";
 import { pauseAfterChunk, transferShare } from "../../cluster/multiraft/snapshots/pace.ts";
 import { Snapshots } from "../../cluster/multiraft/snapshots/transfers.ts";
@@ -99,4 +100,26 @@ test("overlapping transfers hold only their own entries, and hurry after holding
   assert.deepEqual(state(), [3, 0.2]);
   apply(9);
   assert.deepEqual(state(), [13, 1]);
+});
+
+test("a copy progresses while it flows or waits for its turn, but not while it repeats failures", () => {
+  let nowMs = 0;
+  const progress = new CopyProgress(() => nowMs);
+  const [flowing, queued] = [{}, {}] as [Replica, Replica];
+  const to = NodeId("b");
+  const progressing = () => [flowing, queued].map((each) => progress.receivers(each).length);
+  for (let attempt = 0; attempt < 3; attempt++) {
+    nowMs += 60_000;
+    progress.queued(queued, to);
+    assert.deepEqual(progressing(), [0, 0]);
+    progress.sent(flowing, to, 1000);
+    assert.deepEqual(progressing(), [1, 1]);
+    progress.ended(flowing, to, 1000);
+  }
+  nowMs += 60_000;
+  progress.queued(queued, to);
+  progress.sent(flowing, to, 1010);
+  assert.deepEqual(progressing(), [0, 0]);
+  progress.sent(flowing, to, 2000);
+  assert.deepEqual(progressing(), [1, 1]);
 });

@@ -18,6 +18,7 @@ function balancing(map: ClusterMap, costs: Map<ShardId, number>) {
   const report = (): NodeReport => ({
     epoch: map.epoch,
     held: [],
+    copies: [],
     led: map.shards.map(({ id, voters, learners }) => ({
       shard: id,
       term: 1,

@@ -12,6 +12,7 @@ function reportOf({ epoch, shards }: ClusterMap): NodeReport {
   return {
     epoch,
     held: [],
+    copies: [],
     led: shards.map(({ id, voters, learners }) => {
       const members = { voters, learners, alive: voters, following: voters, complete: voters };
       return {

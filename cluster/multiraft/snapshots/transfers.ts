@@ -1,6 +1,7 @@
 import type { NodeId, ShardId } from "../../types.ts";
 import { metaShard, Term } from "../../types.ts";
 import type { NodeLoad } from "../leadership.ts";
+import { CopyProgress } from "./copy-progress.ts";
 import { LogHolds } from "./log-holds.ts";
 import type { MultiRaftEvents, MultiRaftLimits, SnapshotTransfer, SpaceState } from "../options.ts";
 import { isOfOlderEra } from "../eras.ts";
@@ -28,19 +29,28 @@ export interface SnapshotHost {
   replica(shard: ShardId): Replica | null;
 }
 
+/** A snapshot that is being sent or received. */
+interface Transfer {
+  readonly abort: AbortController;
+  /** Returns whether the snapshot could no longer be installed, or is no longer needed. */
+  readonly isObsolete: () => boolean;
+}
+
 /**
  * Transfers snapshots between replicas, separately from frames. Raft is only informed when a
  * transfer has ended.
  */
 export class Snapshots {
   readonly holds: LogHolds;
+  readonly progress: CopyProgress;
   readonly #host: SnapshotHost;
-  readonly #sending = new Map<string, AbortController>();
-  readonly #receiving = new Map<ShardId, AbortController>();
+  readonly #sending = new Map<string, Transfer>();
+  readonly #receiving = new Map<ShardId, Transfer>();
 
   constructor(host: SnapshotHost) {
     this.#host = host;
     this.holds = new LogHolds(host);
+    this.progress = new CopyProgress(host.clock);
   }
 
   get sendingCount(): number {
@@ -53,6 +63,19 @@ export class Snapshots {
 
   isReceiving(shard: ShardId): boolean {
     return this.#receiving.has(shard);
+  }
+
+  /**
+   * Cancels obsolete transfers, which would block those of the next leader. Call it at every tick.
+   */
+  check(): void {
+    this.holds.check();
+    this.progress.check();
+    for (const { abort, isObsolete } of [...this.#sending.values(), ...this.#receiving.values()]) {
+      if (!abort.signal.aborted && isObsolete()) {
+        abort.abort(new Error("the leader or the members of the shard have changed"));
+      }
+    }
   }
 
   /**
@@ -71,14 +94,21 @@ export class Snapshots {
     }
     const isFull = this.#sending.size >= this.#host.limits.snapshotSendsMax;
     if (isFull && replica.shard !== metaShard) {
+      this.progress.queued(replica, to);
       replica.raft.reportSnapshot(to, "failed");
       return;
     }
     const abort = new AbortController();
-    this.#sending.set(key, abort);
+    const { raft } = replica;
+    const { term } = raft;
+    // Only a leader has the progress of members.
+    const isObsolete = (): boolean =>
+      replica.isStopped || raft.term !== term || !raft.status().progress.has(to);
+    this.#sending.set(key, { abort, isObsolete });
     const meter = new Meter(this.#host.clock);
     void this.#transfer(replica, to, abort.signal, meter).then((error) => {
       this.#sending.delete(key);
+      this.progress.ended(replica, to, meter.read().bytes);
       // The replica may have been deleted and created again during the transfer.
       const present = this.#host.replica(replica.shard);
       present?.raft.reportSnapshot(to, error === null ? "sent" : "failed");
@@ -130,6 +160,7 @@ export class Snapshots {
     let startedMs = clock();
     for await (const chunk of chunks) {
       yield chunk;
+      this.progress.sent(replica, to, meter.read().bytes);
       const loads = [loadOf(nodeId), loadOf(to)];
       const transfers = this.#sending.size + this.#receiving.size;
       const share = transferShare(replica.raft.status(), to, this.holds.urgencyOf(replica));
@@ -176,12 +207,13 @@ export class Snapshots {
       throw new Error(`shard ${header.shard} already receives a snapshot`);
     }
     const abort = new AbortController();
-    this.#receiving.set(header.shard, abort);
     const writer = replica.machine.receiveSnapshot();
+    // The sender may be paused or cut off, and so may not know that it no longer leads.
+    const isObsolete = (): boolean => replica.isStopped || replica.raft.term > header.term;
+    this.#receiving.set(header.shard, { abort, isObsolete });
     const meter = new Meter(this.#host.clock);
     try {
-      for await (const chunk of meter.counted(chunks)) {
-        abort.signal.throwIfAborted();
+      for await (const chunk of meter.counted(untilAborted(chunks, abort.signal))) {
         if (this.#host.space() === "full") {
           throw new Error("the receiver's disk is full");
         }
@@ -205,7 +237,7 @@ export class Snapshots {
 
   /** Cancels all transfers. */
   stop(): void {
-    for (const abort of [...this.#sending.values(), ...this.#receiving.values()]) {
+    for (const { abort } of [...this.#sending.values(), ...this.#receiving.values()]) {
       abort.abort(new Error("the node is stopping"));
     }
   }
@@ -233,6 +265,32 @@ class Meter {
   read(): SnapshotTransfer {
     const durationMs = this.#clock() - this.#startedMs;
     return { durationMs, bytes: this.#bytes, pausedMs: this.pausedMs };
+  }
+}
+
+/** Yields the chunks. Throws as soon as `signal` is aborted, even while it waits for a chunk. */
+async function* untilAborted(
+  chunks: AsyncIterable<Uint8Array>,
+  signal: AbortSignal,
+): AsyncGenerator<Uint8Array> {
+  const iterator = chunks[Symbol.asyncIterator]();
+  let interrupt: (reason: unknown) => void = () => {};
+  signal.addEventListener("abort", () => interrupt(signal.reason));
+  try {
+    for (;;) {
+      signal.throwIfAborted();
+      const next = await new Promise<IteratorResult<Uint8Array>>((resolve, reject) => {
+        interrupt = reject;
+        iterator.next().then(resolve, reject);
+      });
+      if (next.done === true) {
+        return;
+      }
+      yield next.value;
+    }
+  } finally {
+    // Not awaited: an iterator that waits for a chunk returns only after that chunk.
+    iterator.return?.().catch(() => {});
   }
 }
 

@@ -10,6 +10,7 @@ import type { Log } from "../../../server/runtime/log.ts";
 import type { ShardChanges } from "../../../server/watch/hub.ts";
 import type { Prng } from "../../support/prng.ts";
 import { MemoryTransport } from "../../support/memory-transport.ts";
+import { type CopyFault, withCopyFaults } from "./copy-faults.ts";
 import type { Disk, EndKind } from "./disk.ts";
 import type { Network } from "./network.ts";
 import type { Loads } from "./loads.ts";
@@ -72,6 +73,8 @@ export class Machine {
   readonly place: NodeId;
   /** Whether the disk has enough free space, as the process measures it. */
   space: SpaceState = "ok";
+  /** Fault of the snapshots of data shards that this machine receives, or null. */
+  copyFault: CopyFault | null = null;
   #options: MachineOptions;
   #process: Process | null = null;
   #starts = 0;
@@ -198,7 +201,7 @@ export class Machine {
     });
     node.hub.listen((changes) => events.onChanges(this.id, changes));
     this.#process = { loop, node, transport };
-    await transport.start(node.transportHandlers());
+    await transport.start(withCopyFaults(node.transportHandlers(), time, () => this.copyFault));
     node.start().catch((error: unknown) => {
       if (!loop.isDead) {
         events.onFatal(this.id, error instanceof Error ? error : new Error(String(error)));

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { hasFeature } from "../../../cluster/feature-level.ts";
+import type { Status } from "../../../cluster/raft/status.ts";
 import type { MapChange } from "../../../cluster/sharding/cluster-map.ts";
 import { isActive, type Job } from "../../../cluster/sharding/jobs.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
@@ -11,6 +12,7 @@ import {
   encodeMetaCommand,
   type MetaOutcome,
 } from "../../../storage/commands/meta-commands.ts";
+import { make } from "../../support/shard-harness.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
 
 /** Maximum time of a move in a cluster without load. */
@@ -28,13 +30,13 @@ export async function change(cluster: ScriptedCluster, step: MapChange): Promise
 }
 
 /** Starts a cluster and waits until jobs can be stored. */
-export async function start(count: number, config: Partial<Config> = {}): Promise<ScriptedCluster> {
-  const cluster = await ScriptedCluster.start(count, {
-    shards: 4,
-    replicationFactor: 3,
-    replaceAfterMs: 5000,
-    ...config,
-  });
+export async function start(
+  count: number,
+  config: Partial<Config> = {},
+  seed = 1,
+): Promise<ScriptedCluster> {
+  const settings = { shards: 4, replicationFactor: 3, replaceAfterMs: 5000, ...config };
+  const cluster = await ScriptedCluster.start(count, settings, seed);
   const isReady = ({ groups }: ClusterNode): boolean =>
     groups.map !== null && hasFeature(groups.map.featureLevel, "jobs");
   await cluster.until(() => cluster.nodes.every(isReady), moveMs);
@@ -121,4 +123,30 @@ export async function place(
       }),
     moveMs,
   );
+}
+
+/** Writes the keys `k0`, `k1` and so on through n1, so that snapshots have several chunks. */
+export async function fill(cluster: ScriptedCluster, count: number): Promise<void> {
+  await cluster.run(
+    "n1",
+    ({ router }) => {
+      const keys = Array.from({ length: count }, (_, at) => `k${at}`);
+      const write = (key: string) =>
+        router.execute(
+          Buffer.from(key),
+          make.put(key, key.padEnd(300)),
+          cluster.context("n1"),
+          null,
+        );
+      return Promise.all(keys.map(write));
+    },
+    moveMs,
+  );
+}
+
+/** Returns the state of a group as its newest leader sees it, or null if it has no leader. */
+export function groupOf(cluster: ScriptedCluster, id: ShardId): Status | null {
+  const rafts = cluster.nodes.flatMap(({ multiRaft }) => multiRaft.replica(id)?.raft ?? []);
+  const [leader] = rafts.filter(({ isLeader }) => isLeader).sort((a, b) => b.term - a.term);
+  return leader?.status() ?? null;
 }

@@ -33,6 +33,8 @@ export class ScriptedCluster {
   readonly machines: Machine[];
   /** For each node that the cluster has refused, its name in the network and the error message. */
   readonly refusals: string[] = [];
+  /** Receives the description of each event of a machine. */
+  onNote: (what: string) => void = () => {};
   readonly #random: Prng;
   readonly #config: Partial<Config>;
   readonly loads = new Loads(this.time, () => this.machines);
@@ -98,7 +100,7 @@ export class ScriptedCluster {
       bootstrapHash: null,
       loads: this.loads,
       events: {
-        note: () => {},
+        note: (what) => this.onNote(what),
         onUncaught: fail,
         onFatal: (node, error) => {
           if (!(error instanceof Refusal)) {
