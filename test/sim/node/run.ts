@@ -1,9 +1,13 @@
+import { inspect } from "node:util";
 import { sweep } from "../sweep.ts";
 import type { SweepOptions } from "../sweep.ts";
+import { Violation } from "../violation.ts";
 import type { SeedResult } from "../worlds.ts";
 import { drawOddScenario, drawScenario } from "./scenario.ts";
 import type { Report } from "./report.ts";
+import { runSecondFaults } from "./second-faults.ts";
 import { Simulation } from "./simulation.ts";
+import { Trace } from "./trace.ts";
 
 /** The result of a run, in a form that can be sent to another process. */
 export interface NodeResult extends SeedResult {
@@ -48,7 +52,31 @@ export async function runSeed(
 ): Promise<NodeResult> {
   const scenario = isOdd ? drawOddScenario(seed) : drawScenario(seed);
   const report = await new Simulation(scenario, onLine).run();
-  return resultOf(report);
+  const result = resultOf(report);
+  return isOdd || result.failure !== null ? result : withSecondFaults(result, onLine);
+}
+
+/** Runs the second cluster of a seed, and adds its outcome to the result of the first. */
+async function withSecondFaults(
+  result: NodeResult,
+  onLine: (line: string) => void = () => {},
+): Promise<NodeResult> {
+  const trace = new Trace(60, onLine);
+  const faults = { ...result.faults };
+  let failure: string | null = null;
+  try {
+    await runSecondFaults({
+      seed: result.seed,
+      note: (nowMs, what) => trace.note(nowMs, what),
+      onFault: (kind) => (faults[`job:${kind}`] = (faults[`job:${kind}`] ?? 0) + 1),
+    });
+  } catch (error) {
+    const violation =
+      error instanceof Violation ? error : new Violation("no-surprise", inspect(error));
+    failure = violation.stack ?? violation.message;
+  }
+  const traceHash = `${result.traceHash} ${trace.hash}`;
+  return { ...result, faults, failure, traceHash, tail: failure === null ? [] : trace.tail };
 }
 
 function resultOf(report: Report): NodeResult {
