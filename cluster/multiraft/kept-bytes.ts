@@ -20,8 +20,14 @@ export class Slabs {
    */
   keep(bytes: Uint8Array): Uint8Array {
     const { length } = bytes;
+    return length >= ownBytesMin && length === bytes.buffer.byteLength ? bytes : this.copy(bytes);
+  }
+
+  /** Returns a copy of `bytes`, which the caller may change afterwards. */
+  copy(bytes: Uint8Array): Uint8Array {
+    const { length } = bytes;
     if (length >= ownBytesMin) {
-      return length === bytes.buffer.byteLength ? bytes : new Uint8Array(bytes);
+      return new Uint8Array(bytes);
     }
     if (this.#used + length > slabBytes) {
       this.#slab = new Uint8Array(slabBytes);

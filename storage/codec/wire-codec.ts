@@ -146,27 +146,12 @@ const shared = new ByteWriter();
  * Encodes a value with `write`. All calls share one buffer, so `write` must not call this function.
  */
 export function encodeWith<T>(write: (writer: ByteWriter, value: T) => void, value: T): Uint8Array {
-  return encodeRecordWith(write, value, noBytes);
-}
-
-/**
- * Encodes a value like `encodeWith`, then appends `tail`. Callers use `tail` to reserve space for a
- * seal (checksum.ts).
- */
-export function encodeRecordWith<T>(
-  write: (writer: ByteWriter, value: T) => void,
-  value: T,
-  tail: Uint8Array,
-): Buffer {
   // Discards the fields of an earlier call whose `write` threw. No other call can be in progress,
   // because writing is synchronous.
   shared.clear();
   write(shared, value);
-  shared.raw(tail);
   return shared.take();
 }
-
-const noBytes = new Uint8Array(0);
 
 /**
  * Reads fields in the order in which they were written. Byte fields are views of the input. All

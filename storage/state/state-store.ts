@@ -24,8 +24,7 @@ import type { RowCache } from "./row-cache.ts";
 import type { SnapshotReceiver } from "../snapshot/receiver.ts";
 import { StateScan, stateRowId } from "./state-scan.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
-import type { ByteWriter } from "../codec/wire-codec.ts";
-import { encodeRecordWith } from "../codec/wire-codec.ts";
+import { ByteWriter } from "../codec/wire-codec.ts";
 
 /**
  * A row that `find` returned. Pass it to `put` or `delete` at most once, and only while nothing
@@ -209,13 +208,16 @@ export class StateStore {
 
   /** Writes a row. `write` encodes `value` as the content of the row. */
   put<T>(row: FoundRow, write: (writer: ByteWriter, value: T) => void, value: T): void {
-    const record = encodeRecordWith(write, value, sealSpace);
+    rowWriter.clear();
+    write(rowWriter, value);
+    rowWriter.raw(sealSpace);
+    const record = rowWriter.view();
     sealInPlace(row.key, record, statePrefixBytes);
     if (row.record !== null) {
       this.#digest.remove(row.record);
     }
     this.#digest.add(record);
-    this.#overlay.set({ id: row.id, key: rowSlabs.keep(row.key), record: rowSlabs.keep(record) });
+    this.#overlay.set({ id: row.id, key: rowSlabs.keep(row.key), record: rowSlabs.copy(record) });
   }
 
   /** Deletes the row, if it exists. */
@@ -325,6 +327,8 @@ export class StateStore {
  * buffers of its request alive, and full collections would run twice as often.
  */
 const rowSlabs = new Slabs();
+/** Encodes the rows of all states. Each row is copied from here into its slab. */
+const rowWriter = new ByteWriter();
 const sealSpace = new Uint8Array(sealBytes);
 
 /** Returns `term`. Fails if it is lower than the term of the last applied entry. */
