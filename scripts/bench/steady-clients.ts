@@ -24,6 +24,8 @@ export interface Period {
   readonly pauseP99Ms: number;
   /** Longest time in which one shard acknowledged no write. */
   readonly pauseMaxMs: number;
+  /** The same, but only while a write waited. At a low rate, shards are often just idle. */
+  readonly blockedMaxMs: number;
 }
 
 interface Answer {
@@ -72,7 +74,21 @@ export class SteadyClients {
       p99Ms: quantile(times, 0.99),
       pauseP99Ms: Math.max(...pauses.map((ofShard) => quantile(ofShard, 0.99))),
       pauseMaxMs: Math.max(...pauses.map((ofShard) => ofShard.at(-1) ?? 0)),
+      blockedMaxMs: Math.max(...pauses.map((_, shard) => this.#blockedMs(shard, fromMs, toMs))),
     };
+  }
+
+  #blockedMs(shard: number, fromMs: number, toMs: number): number {
+    const writes = this.#answers.filter(({ written }) => written === shard);
+    let longestMs = 0;
+    // Going backwards, this is the first start of a write that has not been answered yet.
+    let sinceMs = Infinity;
+    for (const [at, { endMs, tookMs }] of [...writes.entries()].reverse()) {
+      sinceMs = Math.min(sinceMs, endMs - tookMs);
+      const beganMs = Math.max(sinceMs, writes[at - 1]?.endMs ?? fromMs, fromMs);
+      longestMs = Math.max(longestMs, Math.min(endMs, toMs) - beganMs);
+    }
+    return longestMs;
   }
 
   async stop(): Promise<void> {

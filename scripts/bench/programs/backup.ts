@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, open, rm } from "node:fs/promises";
+import { appendFile, mkdtemp, open, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { monitorEventLoopDelay } from "node:perf_hooks";
@@ -8,19 +8,19 @@ import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { usageOf } from "../../lib/process-usage.ts";
-import { preload } from "../preload.ts";
 import { prefixOfEachShard, SteadyClients } from "../steady-clients.ts";
 import { type Store, withFlotilla } from "../store.ts";
 import { ms } from "../table.ts";
 
 /**
- * Runs `flotilla backup` and `export` against three nodes under load, and then `restore` and
- * `import` against new clusters without load. Half of the requests are writes. `--rate` limits all
- * requests per second. With `--rate 0`, each client sends its next request as soon as it has an
- * answer, so the load takes all processors that it can get.
+ * Fills three nodes with `flotilla import`, runs `backup` and `export` under load, and then
+ * `restore` against a new cluster. `import` and `restore` run without load.
  *
- * The pause of a shard is the longest time in which it acknowledged no write. The clients cannot
- * see answers while this program stalls, so its longest stall is shown next to the pause.
+ * Half of the requests are writes. `--rate` limits all requests per second. With `--rate 0`, each
+ * client sends its next request as soon as it has an answer, and the load saturates the machine.
+ *
+ * The pause of a shard is the longest time in which a write waited and none was acknowledged. The
+ * clients see no answers while this program stalls, so its longest stall stands next to the pause.
  */
 
 const { values } = parseArgs({
@@ -46,9 +46,8 @@ const [target, exported] = [join(directory, "backup"), join(directory, "keys.ndj
 const rows: (() => string)[] = [];
 
 try {
-  const [backupMs, exportMs] = await inCluster(save);
+  const [importMs, backupMs, exportMs] = await inCluster(save);
   const restoreMs = await inCluster((store) => step("restore", store, null, ["restore", target]));
-  const importMs = await inCluster((store) => step("import", store, null, ["import", exported]));
   console.log(
     `\n${shards * keysOfEach} keys of ${valueBytes} B in ${shards} shards, ${values.clients} clients, --rate ${values.rate}. Memory is the largest in the first / second half of a step.\n`,
   );
@@ -67,12 +66,11 @@ function inCluster<T>(use: (store: Store) => Promise<T>): Promise<T> {
   return withFlotilla({ directory: join(directory, "cluster"), shards, portOffset }, use);
 }
 
-/** Fills the cluster, and returns the durations of a backup and of an export under load. */
-async function save(store: Store): Promise<readonly [number, number]> {
+/** Fills the cluster, and returns the durations of the import, the backup and the export. */
+async function save(store: Store): Promise<readonly [number, number, number]> {
   const prefixes = await prefixOfEachShard(store.urls[0] ?? "", shards);
-  for (const prefix of prefixes) {
-    await preload(store, { prefix, from: 1, to: keysOfEach, valueBytes });
-  }
+  await writeKeys(prefixes);
+  const importMs = await step("import", store, null, ["import", exported]);
   const clients = new SteadyClients({
     clients: Number(values.clients),
     rate: Number(values.rate),
@@ -87,11 +85,26 @@ async function save(store: Store): Promise<readonly [number, number]> {
     await step("load alone", store, clients, null);
     const backupMs = await step("backup", store, clients, ["backup", target]);
     await reportHolds(store);
-    return [backupMs, await step("export", store, clients, ["export"])];
+    return [importMs, backupMs, await step("export", store, clients, ["export"])];
   } finally {
     await clients.stop();
     console.log(`lost writes: ${(await clients.lost()).length}`);
     clients.failures.slice(0, 20).forEach((failure) => console.log(failure));
+  }
+}
+
+/** Writes all keys to a file, in the form and the order of an export. */
+async function writeKeys(prefixes: readonly string[]): Promise<void> {
+  const content = { value: "v".repeat(valueBytes), encoding: "utf8", content_type: "text/plain" };
+  const numbers = Array.from({ length: keysOfEach }, (_, at) => String(at + 1)).sort();
+  const linesAtOnce = 10_000;
+  for (const prefix of prefixes.toSorted()) {
+    for (let at = 0; at < numbers.length; at += linesAtOnce) {
+      const lines = numbers
+        .slice(at, at + linesAtOnce)
+        .map((number) => `${JSON.stringify({ key: prefix + number, ...content })}\n`);
+      await appendFile(exported, lines.join(""));
+    }
   }
 }
 
@@ -133,7 +146,7 @@ async function step(
   rows.push(() => {
     const period = clients?.between(observedMs, endMs);
     const load = period
-      ? [period.requests, failed, ms(period.p99Ms), ms(period.pauseMaxMs), ms(stalls.max / 1e6)]
+      ? [period.requests, failed, ms(period.p99Ms), ms(period.blockedMaxMs), ms(stalls.max / 1e6)]
       : ["", "", "", "", ""];
     const memory = [halves(ofNodes), child === null ? "" : halves(ofCommand)];
     return `| ${[name, ms(endMs - startMs), ...load, ...memory].join(" | ")} |`;
