@@ -1,9 +1,16 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer as createHttpServer } from "node:http";
-import { createServer, type AddressInfo, type Server } from "node:net";
+import {
+  createConnection,
+  createServer,
+  type AddressInfo,
+  type Server,
+  type Socket,
+} from "node:net";
 import { test, type TestContext } from "node:test";
 import { NodeTransport } from "../../client/node-transport.ts";
+import type { GrpcTransport } from "../../cluster/transport/grpc-transport.ts";
 import { PeerFinder } from "../../cluster/transport/peer-finder.ts";
 import { combined, probe } from "../../cluster/transport/probe.ts";
 import { advertised, isLoopback, listenHost } from "../../server/config/addresses.ts";
@@ -54,6 +61,34 @@ test("nodes that answer at both addresses of a name connect, and refuse no probe
     await n1.transport.hello(n2.address, n1.helloRequest, longMs);
   }
   assert.deepEqual(refusals, []);
+});
+
+test("a peer with a dual-stack name is gone when its port closes, so an election starts at once", async (t) => {
+  const authority = await newAuthority();
+  const n1 = await startGrpc(t, { id: "n1" }, {}, await tlsCredentials(authority, ["n1"]));
+  const sockets: Socket[] = [];
+  let ownPort = 0;
+  const relay = createServer((near) => {
+    const far = createConnection(ownPort, "127.0.0.1");
+    sockets.push(
+      near.on("error", () => far.destroy()),
+      far.on("error", () => near.destroy()),
+    );
+    near.pipe(far).pipe(near);
+  });
+  const name = `dual.test:${await listen(t, relay)}`;
+  const make = makeGrpc({}, await tlsCredentials(authority, ["n2"]));
+  const n2 = new TestNode({ id: "n2" }, (setup) => ({ ...make(setup), address: () => name }));
+  t.after(() => n2.transport.stop());
+  await n2.start();
+  ownPort = (n2.transport as GrpcTransport).port;
+  // n2 cannot dial n1, so their connection passes the relay.
+  n2.transport.setPeers([{ id: n1.id, address: "missing.test:7080" }]);
+  n1.transport.setPeers([n2.peer]);
+  await n1.untilConnected(n2);
+  relay.close();
+  sockets.forEach((socket) => socket.destroy());
+  await n1.until("the evidence", () => n1.count("gone", n2) > 0);
 });
 
 test("a refusal counts only if no process can be listening at another address", () => {
