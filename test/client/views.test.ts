@@ -51,6 +51,15 @@ test("the view of a minority is named as such", () => {
   assert.match(stateOf(viewOf("n1", [], "n1")).verdict, /^bad: .*only the view of n1/);
 });
 
+test("doctor suggests a removal only while the shards have their majorities", () => {
+  const nextFor = (reached: string[]) =>
+    diagnose({ ...stateOf(viewOf("n1", reached, "n1")), backups: null, metrics: new Map() }).find(
+      ({ detail }) => detail.startsWith("n5 is not reachable"),
+    )?.next ?? "";
+  assert.match(nextFor(ids.slice(0, 4)), /flotilla remove n5/);
+  assert.match(nextFor([]), /flotilla recover plan/);
+});
+
 test("doctor finds nothing in a sound cluster, and reads risks from metrics", () => {
   const { state } = stateOf(
     viewOf("n1", ids, "n1"),

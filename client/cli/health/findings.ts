@@ -66,14 +66,17 @@ function outages(state: ClusterState): readonly Finding[] {
   ];
 }
 
-function nodeFindings(node: NodeState, { views = [] }: ClusterState): readonly Finding[] {
+function nodeFindings(node: NodeState, cluster: ClusterState): readonly Finding[] {
+  const { views = [] } = cluster;
   const { id, isUp, isCutOff, state, load, silence, address } = node;
   const found: Finding[] = [];
   if (!isUp && !isCutOff) {
+    // A removal needs a majority of every shard of the node.
+    const remedy = lossSentences(cluster).length > 0 ? "recover plan" : `remove ${id}`;
     found.push(
       problem(
         `${id} is not reachable${silence ? ` (${silence})` : ""}.`,
-        `Read its log, and start or resume it. If it is gone for good, run \`flotilla remove ${id}\`.`,
+        `Read its log, and start or resume it. If it is gone for good, run \`flotilla ${remedy}\`.`,
       ),
     );
   } else if (!views.some(({ nodeId }) => nodeId === id)) {
