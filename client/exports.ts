@@ -17,6 +17,7 @@ export type {
 } from "./calls/options.ts";
 export type { Announcement, GroupTtl } from "./announce.ts";
 export type { BackupEvent, BackupStatus } from "./calls/backups.ts";
+export type { LostShard, RecoveryOptions, RecoveryPlan, RecoveryResult } from "./calls/recovery.ts";
 export type { ClaimOptions } from "./claim.ts";
 export type { ConnectionOptions, ConnectionState } from "./connection.ts";
 export type { Job } from "./queue.ts";

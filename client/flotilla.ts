@@ -13,6 +13,13 @@ import type {
   ReadOptions,
 } from "./calls/options.ts";
 import { getEntry, orNull, sessionHeaders } from "./calls/read.ts";
+import {
+  applyRecovery,
+  planRecovery,
+  type RecoveryOptions,
+  type RecoveryPlan,
+  type RecoveryResult,
+} from "./calls/recovery.ts";
 import { takeBackup } from "./calls/take-backup.ts";
 import { runTransaction } from "./calls/transaction.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
@@ -341,6 +348,24 @@ export class FlotillaClient implements AsyncDisposable {
   backup(options: Pick<CallOptions, "signal"> = {}): AsyncIterable<Uint8Array> {
     checkOptions("backup", options);
     return takeBackup(this.#caller, options.signal);
+  }
+
+  /**
+   * Returns the shards that have lost their majority, and what a recovery may lose. Changes nothing.
+   * Needs the permission `admin`.
+   */
+  async planRecovery(options: CallOptions = {}): Promise<RecoveryPlan> {
+    checkOptions("planRecovery", options);
+    return planRecovery(this.#caller, options);
+  }
+
+  /**
+   * Bans the lost nodes of a plan, and restarts its shards from their survivors. Acknowledged writes
+   * can be lost. Repeat the call if its outcome is unknown. Needs the permission `admin`.
+   */
+  async applyRecovery(planId: string, options: RecoveryOptions = {}): Promise<RecoveryResult> {
+    checkOptions("applyRecovery", options);
+    return applyRecovery(this.#caller, planId, options);
   }
 
   /**

@@ -68,6 +68,8 @@ const optionsByMethod = {
   holder: call,
   backup: { signal: "any" },
   backupStatus: call,
+  planRecovery: call,
+  applyRecovery: { ...call, empty: "any" },
 } satisfies Record<string, Members>;
 
 const keyed = { op: "string", key: "any" } as const;

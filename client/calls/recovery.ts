@@ -1,0 +1,109 @@
+import type { Caller, CallOptions } from "../caller.ts";
+import { NotDoneError } from "../errors.ts";
+import * as wire from "../wire.ts";
+
+/** A shard whose majority is not among the nodes that answer. */
+export interface LostShard {
+  readonly shard: number;
+  /** The replica from which the shard would start again, or null if none is left. */
+  readonly survivor: {
+    readonly nodeId: string;
+    readonly lastTerm: string;
+    readonly lastIndex: string;
+    /** Changes up to this revision are kept. */
+    readonly revision: string;
+  } | null;
+  /** Voters that do not answer or have lost their data. */
+  readonly lostVoters: readonly string[];
+  /** Says what the recovery may lose. */
+  readonly mayLose: string;
+}
+
+/** The effects that a recovery would have now. */
+export interface RecoveryPlan {
+  /** Null if every shard has a majority. */
+  readonly planId: string | null;
+  /** Nodes that do not answer. Their data directories would be banned. */
+  readonly bans: readonly string[];
+  readonly shards: readonly LostShard[];
+}
+
+/** The effects of a recovery that has ended. */
+export interface RecoveryResult {
+  readonly planId: string;
+  /** Nodes that can return only with an empty data directory. */
+  readonly banned: readonly string[];
+  readonly shards: readonly {
+    readonly shard: number;
+    readonly nodeId: string;
+    readonly isEmpty: boolean;
+  }[];
+}
+
+/** Options of `applyRecovery`. */
+export interface RecoveryOptions extends CallOptions {
+  /** The shards without a survivor. They start again without any keys. */
+  readonly empty?: readonly number[];
+}
+
+/** Asks a node for a plan. */
+export async function planRecovery(caller: Caller, options: CallOptions): Promise<RecoveryPlan> {
+  const path = `${wire.paths.recovery}/plan`;
+  const { body } = await caller.call({ method: "GET", path, kind: "repeatable" }, options);
+  const answer = wire.parseDocument(body);
+  return {
+    planId: answer["plan_id"] === null ? null : wire.text(answer["plan_id"]),
+    bans: namesOf(answer["bans"]),
+    shards: wire.listOf(answer["shards"]).map((lost) => ({
+      shard: Number(lost["shard"]),
+      survivor: lost["survivor"] === null ? null : survivorOf(wire.documentOf(lost["survivor"])),
+      lostVoters: namesOf(lost["lost_voters"]),
+      mayLose: wire.text(lost["may_lose"]),
+    })),
+  };
+}
+
+/** Asks a node to carry out a plan, or to continue it. */
+export async function applyRecovery(
+  caller: Caller,
+  planId: string,
+  options: RecoveryOptions,
+): Promise<RecoveryResult> {
+  const { empty = [] } = options;
+  if (typeof planId !== "string" || !/^[0-9a-f]+$/.test(planId)) {
+    throw badRequest("that is no id of a plan: pass the planId of planRecovery");
+  }
+  if (!Array.isArray(empty) || !empty.every(Number.isInteger)) {
+    throw badRequest("the option empty must be a list of shard numbers");
+  }
+  const query = { empty: empty.map(String) };
+  const path = wire.pathWith(`${wire.paths.recovery}/plans/${planId}/apply`, query);
+  const { body } = await caller.call({ method: "POST", path, kind: "repeatable" }, options);
+  const answer = wire.parseDocument(body);
+  return {
+    planId: wire.text(answer["plan_id"]),
+    banned: namesOf(answer["banned"]),
+    shards: wire.listOf(answer["shards"]).map((revived) => ({
+      shard: Number(revived["shard"]),
+      nodeId: wire.text(revived["node_id"]),
+      isEmpty: revived["is_empty"] === true,
+    })),
+  };
+}
+
+function survivorOf(survivor: wire.Document): LostShard["survivor"] {
+  return {
+    nodeId: wire.text(survivor["node_id"]),
+    lastTerm: wire.text(survivor["last_term"]),
+    lastIndex: wire.text(survivor["last_index"]),
+    revision: wire.text(survivor["revision"]),
+  };
+}
+
+function namesOf(value: unknown): readonly string[] {
+  return Array.isArray(value) ? value.map(wire.text) : [];
+}
+
+function badRequest(message: string): NotDoneError {
+  return new NotDoneError({ code: "bad_request", message, status: 400 });
+}
