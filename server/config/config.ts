@@ -52,7 +52,7 @@ const table = {
   }),
   abandonInstance: optionalText({
     section: node,
-    help: "Let an empty data directory replace this lost one, even if it had the last copy of a shard. The cluster then refuses the lost directory for good. The log of the waiting node has the id",
+    help: "Let an empty data directory replace this lost one, even if a shard has no majority without it. The cluster then refuses the lost directory for good. The log of the waiting node has the id",
     otherwise: "none",
     allowed: "the instance id of a data directory",
     check: (written) => /^[\w-]{1,64}$/.test(written),

@@ -45,8 +45,8 @@ const refusalsMax = 16;
  * new instance has no log. It neither votes nor acknowledges until its groups have removed the vote
  * of the old instance, made the new instance a learner, and sent it a snapshot.
  *
- * An instance that may have the last copy of a shard is replaced only if the operator has abandoned
- * it. Otherwise one start without a mounted disk would ban that copy.
+ * An instance without which a shard has no majority is replaced only if the operator has abandoned
+ * it. Otherwise one start without a mounted disk would ban a copy that the shard needs.
  */
 export class Admission {
   readonly #options: AdmissionOptions;
@@ -113,7 +113,7 @@ export class Admission {
     }
   }
 
-  /** Replaces the recorded instance of a node, unless it may have the last copy of a shard. */
+  /** Replaces the recorded instance of a node, unless a shard has no majority without it. */
   async #replace(request: HelloRequest, before: ClusterMap): Promise<void> {
     const { taker, jobs, log } = this.#options;
     const { hello, replaces, abandons } = request;

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
+import { Flotilla } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -128,7 +129,7 @@ test("two of three machines are lost, return, and are replaced", async (context)
 });
 
 test("two of five disks are wiped", async (context) => {
-  const { cluster, urls, directory } = await startCluster(context, { nodes: 5 });
+  const { cluster, urls, directory, lines } = await startCluster(context, { nodes: 5 });
   const operator = operatorOf(urls[0] ?? "", "none");
   await Promise.all(keys.map(operator.write));
   const { shards } = (await (await operator.request("/v1/cluster")).json()) as {
@@ -142,11 +143,20 @@ test("two of five disks are wiped", async (context) => {
     await rm(join(directory, id), { recursive: true });
     await cluster.restart(id);
   }
-  await until("the empty nodes are admitted", async () => {
-    const events = await (await operator.request("/v1/events?timeout=1s")).text();
-    return wiped.every((id) => events.includes(`${id} has replaced its lost data directory`));
-  });
-  assert.match(await operator.recover(), /now copies these shards to its other nodes/);
+  await until("the empty nodes are refused", () =>
+    wiped.every((id) =>
+      lines.some((line) => line.startsWith(id) && line.includes("is needed for a majority")),
+    ),
+  );
+  await using client = new Flotilla({ endpoints: urls[0] ?? "", timeout: "1m" });
+  const plan = await client.planRecovery();
+  assert.deepEqual(plan.bans.toSorted(), wiped.toSorted());
+  assert.deepEqual(plan.shards.at(-1)?.lostVoters, wiped.toSorted());
+  const printed = await operator.flotilla("recover", "plan", "-o", "json");
+  assert.match(printed.text, /^{"plan_id":"\w{12}","bans":.*"survivor":{"node_id":"n\d"/);
+  await assert.rejects(client.applyRecovery("../plan"), { code: "bad_request" });
+  await assert.rejects(client.applyRecovery("0123456789ab"), { code: "cluster_refuses" });
+  assert.match(await operator.recover(), /shard \d+ works again on n\d/);
   await operator.checkKeys();
   await operator.redundant(cluster.nodes);
   await Promise.all(keys.map(operator.write));

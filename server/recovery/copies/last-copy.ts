@@ -2,15 +2,15 @@ import { isBanned } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { isActive, isOpen, type Job, type JobMove } from "../../../cluster/sharding/jobs.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import type { Census } from "./census.ts";
+import type { Census, Copy } from "./census.ts";
 
 /** Maximum number of shards that a message names. */
 const namedMax = 8;
 
 /**
  * Returns why the recorded data directory of a node must not be replaced, or null. It may be
- * replaced only if other nodes have confirmed a complete replica of each of its shards, or
- * if a recovery has banned it already.
+ * replaced only if each of its shards has a confirmed majority without it, or if a recovery has
+ * banned it already. Otherwise that directory may be all that can save the shard from a recovery.
  */
 export function lastCopyObjection(
   { id, instanceId }: NodeRecord,
@@ -21,31 +21,30 @@ export function lastCopyObjection(
   if (isBanned({ instanceId })) {
     return null;
   }
-  const others = map.nodes.map((node) => node.id).filter((other) => other !== id);
   const moves = openMoves(jobs);
-  const needed = map.shards
-    .map((shard) => {
-      // The map has the voters after a move. Until it has ended, its source may have the only copy.
-      const sources = moves.flatMap((move) => (move.shard === shard.id ? move.from : []));
-      return { shard: shard.id, holders: [...shard.voters, ...sources] };
-    })
-    .filter(({ holders }) => holders.includes(id))
+  const needed = map.shards.flatMap(({ id: shard, voters }) => {
+    // The map has the voters after a move. Until it has ended, the earlier voters may still count.
+    const own = moves.filter((move) => move.shard === shard);
+    const stayers = voters.filter((each) => !own.some(({ to }) => to.includes(each)));
+    const before = [...new Set([...stayers, ...own.flatMap(({ from }) => from)])];
     // A replica on any other node has left its group, perhaps without knowing it, and is outdated.
-    .filter(
-      ({ shard, holders }) =>
-        !holders.some((each) => each !== id && census.copyOn(map, each, shard) === "complete"),
-    );
+    const holders = [...new Set([...voters, ...before])];
+    const those = (copy: Copy, ids: readonly NodeId[] = holders): readonly NodeId[] =>
+      ids.filter((each) => each !== id && census.copyOn(map, each, shard) === copy);
+    const works = [voters, before].some((ids) => those("complete", ids).length * 2 > ids.length);
+    return holders.includes(id) && !works
+      ? { shard, isLast: those("complete").length === 0, away: those("away") }
+      : [];
+  });
   if (needed.length === 0) {
     return null;
   }
-  const isAway = (other: NodeId): boolean =>
-    needed.some(
-      ({ shard, holders }) =>
-        holders.includes(other) && census.copyOn(map, other, shard) === "away",
-    );
-  const away = others.filter(isAway);
+  const last = needed.filter(({ isLast }) => isLast);
+  const [role, named] =
+    last.length > 0 ? ["may have the last copy", last] : ["is needed for a majority", needed];
+  const away = [...new Set(needed.flatMap((each) => each.away))].sort();
   return [
-    `the previous data directory of ${id} may have the last copy of ${shardNames(needed.map(({ shard }) => shard))}.`,
+    `the previous data directory of ${id} ${role} of ${shardNames(named.map(({ shard }) => shard))}.`,
     ...(away.length > 0 ? [`Start ${away.join(", ")}, which may have other copies.`] : []),
     `If that directory still exists, stop ${id}, check --data and the mount, and start ${id} with it.`,
     "If it is lost for good, run `flotilla recover plan`;",

@@ -91,7 +91,7 @@ test("the operator can abandon the only copy by naming its instance", async () =
   await cluster.until(() => instanceOf(cluster, id) !== instance, moveMs);
 });
 
-test("errors name the wiped voters, and the last complete replica is not replaced", async () => {
+test("errors name the wiped voters, and none of them is replaced", async () => {
   const cluster = await start(7, { shards: 16, replaceAfterMs: 300_000 });
   const { key, voters } = shardAwayFromN1(cluster);
   const [first, second, last] = voters;
@@ -105,12 +105,32 @@ test("errors name the wiped voters, and the last complete replica is not replace
   assert.deepEqual(error.options.extra, { missing_voters: wiped, empty_voters: wiped });
 
   await wipe(cluster, [last]);
-  const isKept = voters.map((id, at) => instanceOf(cluster, id) === before[at]);
-  assert.deepEqual(isKept, [false, false, true]);
+  assert.deepEqual(
+    voters.map((id) => instanceOf(cluster, id)),
+    before,
+  );
+});
+
+test("two nodes that start without their mounts can return with them", async () => {
+  const cluster = await start(5, { replicationFactor: 3, replaceAfterMs: 300_000 });
+  const { key, voters } = shardAwayFromN1(cluster);
+  const ids = voters.slice(0, 2);
+  ids.forEach((id) => cluster.machine(id).end("killed"));
+  // One after the other, so that each of them finds the other away.
+  for (const id of ids) {
+    const unmounted = cluster.add(id, "n1", `unmounted-${id}`);
+    await unmounted.start();
+    await cluster.pass(3000);
+    unmounted.end("killed");
+  }
+  await Promise.all(ids.map((id) => cluster.machine(id).start()));
+  await cluster.pass(3000);
+  assert.deepEqual(cluster.refusals, []);
+  assert.equal(await readError(cluster, key), null);
 });
 
 test("a node that has come back empty refuses requests as soon as it has the map", async () => {
-  const cluster = await start(7, { shards: 16, replaceAfterMs: 300_000 });
+  const cluster = await start(5, { replaceAfterMs: 300_000 });
   const { shard, voters } = shardAwayFromN1(cluster);
   const [first, second] = voters;
   cluster.machine(second).end("killed");
