@@ -128,7 +128,11 @@ export class Coordinator implements RecoveryService {
     }
     for (const { shard, lastTerm, lastIndex } of open) {
       const [best] = intactReplicas(census, shard);
-      if (best !== undefined && (best.lastTerm !== lastTerm || best.lastIndex !== lastIndex)) {
+      const hasStarted = states.some(({ replicas }) =>
+        replicas.some((each) => each.shard === shard && each.term >= recovery.term),
+      );
+      const differs = best && (best.lastTerm !== lastTerm || best.lastIndex !== lastIndex);
+      if (hasStarted || differs === true) {
         throw refusal(`shard ${shard} has changed since plan ${recovery.id}. ${again}`);
       }
     }

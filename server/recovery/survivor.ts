@@ -79,7 +79,11 @@ export class Survivor {
       return objection;
     }
     if (revival.lastIndex === 0 && state?.isIntact !== true) {
-      return this.#startEmpty(shard);
+      // A shard that has moved away has started already.
+      const isHere = groups.map?.shards.some(
+        ({ id, voters }) => id === shard && voters.includes(nodeId),
+      );
+      return isHere === true ? this.#startEmpty(shard) : changed;
     }
     const isAsPlanned =
       state?.isIntact === true &&

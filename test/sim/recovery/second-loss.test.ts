@@ -50,3 +50,16 @@ test("an old plan does not empty its shard a second time", async () => {
   assert.match(result instanceof ServiceError ? result.message : "applied", /has changed/);
   assert.ok(cluster.node(holder).groups.machine(shard)?.get(Buffer.from("a")));
 });
+
+test("an old plan does not start a shard again that has moved away since", async () => {
+  const { cluster, operator, id, holder } = await startedEmpty();
+  assert.ok(await operator.put(holder, "a", "kept"));
+  const next = NodeId(holder === "n2" ? "n3" : "n2");
+  await place(cluster, shard, [next]);
+  await cluster.until(() => cluster.node(holder).multiRaft.replica(shard) === null, 20_000);
+  const replica = cluster.node(next).multiRaft.replica(shard) ?? assert.fail();
+  await cluster.run(next, async () => replica.leaveService(), 1000);
+  const result = await operator.apply("n4", id);
+  assert.match(result instanceof ServiceError ? result.message : "applied", /has changed/);
+  assert.equal(cluster.node(holder).multiRaft.replica(shard), null);
+});
