@@ -172,6 +172,8 @@ export interface HelloResponse {
   readonly recordedAs: NodeId | null;
   /** Shards in which the answering node votes with its whole log. Older releases omit them. */
   readonly completeShards?: readonly ShardId[];
+  /** Nodes without which the answering node's side has committed writes or has been recovered. */
+  readonly leftBehind?: readonly NodeId[];
 }
 
 /** First map of a new cluster, which one node proposes to the others. */

@@ -60,6 +60,7 @@ interface WireHelloResponse {
   } | null;
   readonly members: TextsByNode;
   readonly recordedAs: string | null;
+  readonly leftBehind: readonly string[];
 }
 
 interface WireChunk {
@@ -196,6 +197,9 @@ function toHelloResponse(wire: WireHelloResponse): HelloResponse {
     },
     members: toTextsByNode(wire.members),
     recordedAs: wire.recordedAs === null ? null : toNodeId(wire.recordedAs),
+    ...(wire.leftBehind.length > 0
+      ? { leftBehind: wire.leftBehind.map((id) => toNodeId(id)) }
+      : {}),
     ...(wire.completeShards
       ? { completeShards: wire.completeShards.shards.map((id) => ShardId(id)) }
       : {}),

@@ -433,7 +433,10 @@ export class ClusterNode {
         log.debug({ peer, evidence }, "peer disconnected");
       },
       onPeerSilent: (peer) => this.#forwarder.onPeerLost(peer),
-      onPeerFrame: (peer, roundTripMs) => events.onPeerFrame(peer, roundTripMs),
+      onPeerFrame: (peer, roundTripMs) => {
+        this.member.split.heard(peer);
+        events.onPeerFrame(peer, roundTripMs);
+      },
       onProgress: (shard) => this.#tracing?.progressed(shard),
       onWrite: (durationMs, entries) => {
         this.#tracing?.written();

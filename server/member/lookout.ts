@@ -1,6 +1,7 @@
 import type { Hello, HelloRequest, HelloResponse } from "../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../cluster/types.ts";
+import type { Split } from "../recovery/split.ts";
 import type { Log } from "../runtime/log.ts";
 import { pause, type Timers } from "../runtime/timers.ts";
 import type { AddressBook } from "./address-book.ts";
@@ -16,6 +17,7 @@ export interface LookoutOptions {
   /** Peer addresses in `--join`. */
   readonly joins: readonly string[];
   readonly addresses: AddressBook;
+  readonly split: Split;
   readonly isConnected: (id: NodeId) => boolean;
   readonly ask: (address: string, request: HelloRequest) => Promise<HelloResponse>;
   readonly log: Log;
@@ -113,7 +115,7 @@ export class Lookout {
   }
 
   async #look(): Promise<void> {
-    const { hello, map, others, joins, addresses, isConnected, ask, clock } = this.#options;
+    const { hello, map, others, joins, addresses, split, isConnected, ask, clock } = this.#options;
     const own = hello();
     const places = [
       ...others,
@@ -136,9 +138,19 @@ export class Lookout {
     );
     this.#copySinceMs = isCopied ? this.#copySinceMs : null;
     this.#refuseCopy();
-    const heard = responses
-      .filter((response) => response !== null)
-      .filter((response) => response.hello.instanceId !== own.instanceId);
+    if (responses.some((response) => response !== null && split.bansThisNode(response))) {
+      // A connected peer may know that this side has gone on working.
+      const rest = new Set(
+        places.map(([, address]) => address).filter((each) => !targets.has(each)),
+      );
+      const answers = [...rest].map((address) => ask(address, request).catch(() => null));
+      responses.push(...(await Promise.all(answers)));
+    }
+    const heard = split.ownSide(
+      responses
+        .filter((response) => response !== null)
+        .filter((response) => response.hello.instanceId !== own.instanceId),
+    );
     const members = heard.filter((response) => response.hello.clusterId === own.clusterId);
     const [newest] = members.sort((a, b) => (b.record?.epoch ?? 0) - (a.record?.epoch ?? 0));
     if (newest !== undefined && newest.members.size > 0) {

@@ -3,6 +3,7 @@ import type { ClusterMap, NodeRecord } from "../../cluster/sharding/cluster-map.
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { CensusTaker, completeShardsOf } from "../recovery/copies/census.ts";
 import { Diagnosis } from "../recovery/copies/diagnosis.ts";
+import { Split } from "../recovery/split.ts";
 import { loyaltyMs } from "../routing/lease-limit.ts";
 import type { Router } from "../routing/router.ts";
 import type { AddressBook } from "./address-book.ts";
@@ -38,6 +39,7 @@ const censusTimeoutMs = 3000;
  */
 export class Member {
   readonly diagnosis: Diagnosis;
+  readonly split: Split;
   readonly #node: ClusterNodeOptions;
   readonly #groups: Groups;
   readonly #firstStart: FirstStart;
@@ -72,7 +74,9 @@ export class Member {
       ...surroundings,
     });
     const onRefusal = (refusal: Refusal): void => events.onFatal(refusal);
+    this.split = this.#makeSplit();
     this.#lookout = new Lookout({
+      split: this.split,
       hello,
       map,
       others,
@@ -107,6 +111,20 @@ export class Member {
     });
   }
 
+  #makeSplit(): Split {
+    const { log, clock, events } = this.#node;
+    const groups = this.#groups;
+    return new Split({
+      hello: () => this.hello(),
+      map: () => groups.map,
+      floor: () => groups.multiRaft.floor,
+      isReachable: (id) => groups.multiRaft.isReachable(id),
+      onEvent: (event) => events.onEvent?.(event),
+      log,
+      clock,
+    });
+  }
+
   #makeTaker(): CensusTaker {
     const { config, transport, clock } = this.#node;
     return new CensusTaker({
@@ -134,6 +152,7 @@ export class Member {
     if (this.#node.home.identity.clusterId !== null) {
       await this.#lookout.lookAtStart();
     }
+    this.split.start();
     return this.#firstStart.run();
   }
 
@@ -187,6 +206,7 @@ export class Member {
       members: new Map(nodes.map(({ id, peerAddress }) => [id, peerAddress])),
       recordedAs: nodes.find((node) => node.instanceId === instanceId)?.id ?? null,
       completeShards: completeShardsOf(multiRaft, this.#node.config.nodeId),
+      leftBehind: this.split.leftBehind(),
     };
   }
 

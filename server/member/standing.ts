@@ -95,7 +95,9 @@ function lostPlace(own: Hello, members: readonly HelloResponse[]): string | null
 function bannedText({ nodeId, clusterId }: Hello): string {
   return (
     `cluster ${clusterId} was recovered without ${nodeId} (flotilla recover apply), which has banned this data directory. ` +
-    `It may hold writes that the cluster has lost, so move it aside. Then start ${nodeId} with an empty directory`
+    `It may hold writes that the cluster has lost, so move it aside. Then start ${nodeId} with an empty directory. ` +
+    "To undo a mistaken recovery instead, stop all nodes that took part in it, start the banned nodes as they are, " +
+    "and then start the others with empty directories"
   );
 }
 

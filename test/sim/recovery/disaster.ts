@@ -48,7 +48,7 @@ export class Disaster {
     const random = new Prng(seed);
     const count = random.pick([3, 5, 5]);
     const replicationFactor = count === 5 ? random.pick([3, 3, 5]) : 3;
-    const config = { shards: random.pick([2, 4, 6]), replicationFactor };
+    const config = { shards: random.pick([2, 4, 6]), replicationFactor, rowCacheBytes: 64 * 1024 };
     return new Disaster(random, await ScriptedCluster.start(count, config, seed));
   }
 
@@ -62,8 +62,10 @@ export class Disaster {
     await this.#lose();
     await this.#recover();
     await this.#checkData();
+    await this.#checkBackup();
     await this.#returnLost();
     await this.#checkValues();
+    await this.#checkBackup();
   }
 
   async #write(via: string, key: string): Promise<number | null> {
@@ -101,7 +103,7 @@ export class Disaster {
     for (const id of this.#loss === "wiped" ? this.#lost : []) {
       await this.#startEmpty(id);
     }
-    await cluster.pass(8000);
+    await cluster.pass(5000);
   }
 
   async #startEmpty(id: NodeId): Promise<void> {
@@ -134,7 +136,7 @@ export class Disaster {
         last = result instanceof ServiceError ? result.message : "";
         this.notes.push(last === "" ? "applied" : "refused");
       }
-      await this.#cluster.pass(3000);
+      await this.#cluster.pass(last === "" ? 1000 : 3000);
     }
     check(false, "recovery ends", () => `shards are still lost: ${last}`);
   }
@@ -186,22 +188,43 @@ export class Disaster {
     }
   }
 
-  /** The lost nodes return together with their data, stop, and start again with empty disks. */
+  /** Checks that a backup through a survivor has the last write of each key, and nothing else. */
+  async #checkBackup(): Promise<void> {
+    const saved = await this.#operator.backup(this.#random.pick(this.#kept));
+    const wanted = keys.map((key) => `${key}=${this.#survived.get(key)}`).sort();
+    const found = saved instanceof ServiceError ? saved.message : saved.toSorted().join();
+    check(found === wanted.join(), "backups work", () => `${found}, not ${wanted.join()}`);
+  }
+
+  /** The lost nodes return together with their data, and start again with empty disks. */
   async #returnLost(): Promise<void> {
     const cluster = this.#cluster;
     const areBanned = this.#loss !== "wiped" && this.#revived.size > 0;
+    const [via, key] = [this.#random.pick(this.#lost), this.#random.pick(keys)];
+    let hasGoneOn = false;
     if (areBanned) {
       await Promise.all(this.#lost.map((id) => cluster.machine(id).start()));
       await cluster.pass(2000);
-      await this.#write(this.#random.pick(this.#lost), this.#random.pick(keys));
+      hasGoneOn = (await this.#write(via, key)) !== null && this.#loss === "parted";
     }
     cluster.network.heal();
-    await cluster.pass(areBanned ? 6000 : 0);
+    await cluster.pass(areBanned ? 4000 : 0);
+    const refusalOf = (id: NodeId) => cluster.refusals.find((text) => text.startsWith(`${id}: `));
+    if (hasGoneOn) {
+      this.notes.push("split");
+      const isWhole = !this.#lost.some(refusalOf);
+      const value = isWhole ? await this.#operator.get(via, key) : cluster.refusals.join();
+      check(Number(value) === this.#counter, "a majority goes on", () => `${key}: ${value}`);
+    }
+    for (const id of areBanned && this.#loss === "ended" ? this.#lost : []) {
+      const isStopped = refusalOf(id)?.includes("banned") === true;
+      check(isStopped, "lost nodes stop", () => `${id} runs: ${refusalOf(id)}`);
+    }
+    // The operator chooses the recovered side.
+    const outcasts = this.#lost.filter((id) => areBanned || refusalOf(id) !== undefined);
+    outcasts.forEach((id) => cluster.machine(id).end("killed"));
     for (const id of this.#lost) {
-      const refusal = cluster.refusals.find((text) => text.startsWith(`${id}: `));
-      const isStopped = refusal?.includes("banned") === true;
-      check(!areBanned || isStopped, "lost nodes stop", () => `${id} runs: ${refusal}`);
-      await (refusal === undefined ? cluster.machine(id).start() : this.#startEmpty(id));
+      await (outcasts.includes(id) ? this.#startEmpty(id) : cluster.machine(id).start());
     }
     const hurt = cluster.refusals.find((text) => this.#kept.some((id) => text.startsWith(id)));
     check(hurt === undefined, "survivors run", () => String(hurt));

@@ -4,6 +4,7 @@ import { ServiceError } from "../../../server/api/errors.ts";
 import type { RecoveryPlan, RecoveryResult } from "../../../server/api/recovery.ts";
 import type { WatchPositions } from "../../../server/api/service.ts";
 import type { ClusterNode } from "../../../server/member/cluster-node.ts";
+import { RecordReader } from "../../../storage/backup/records.ts";
 import type { Command, CommandOutcome } from "../../../storage/commands/commands.ts";
 import type { ScriptedCluster } from "../node/scripted-cluster.ts";
 
@@ -70,6 +71,23 @@ export class Operator {
       return value.type === "get" && value.record
         ? Buffer.from(value.record.value).toString()
         : null;
+    });
+  }
+
+  /** Takes a backup, and resolves to its keys as `key=value`. */
+  backup(via: string): Promise<readonly string[] | ServiceError> {
+    return this.#run(via, async ({ backups }) => {
+      const reader = new RecordReader();
+      const pairs: string[] = [];
+      for await (const block of backups.take(new AbortController().signal)) {
+        for (const record of reader.push(block)) {
+          if (record.type === "key") {
+            pairs.push([record.key, record.value].map((part) => Buffer.from(part)).join("="));
+          }
+        }
+      }
+      reader.end();
+      return pairs;
     });
   }
 
