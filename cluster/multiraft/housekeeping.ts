@@ -2,7 +2,7 @@ import type { ConfChange } from "../raft/ready.ts";
 import type { Message } from "../raft/message.ts";
 import type { NodeId } from "../types.ts";
 import { metaShard } from "../types.ts";
-import { endsOlderEra, isOfOlderEra } from "./eras.ts";
+import { answerNewerEra, isObsolete, isOfOlderEra } from "./eras.ts";
 import { HandOvers, type HandOversHost } from "./hand-overs.ts";
 import { changesMembers } from "./member-changes.ts";
 import type { DesiredReplicas } from "./options.ts";
@@ -76,15 +76,18 @@ export class Housekeeping {
 
   /**
    * Returns whether this node must drop a message. For the sender, the message is lost. If the
-   * message shows that the group was restarted by force, the replica starts again in quarantine.
+   * message shows that the group was restarted by force, the replica asks for a snapshot.
    *
    * @param epoch epoch of the sender's cluster map
    */
   drops(replica: Replica, message: Message, epoch: number): boolean {
     const { shard, raft } = replica;
     if (isOfOlderEra(replica, message.term)) {
-      if (endsOlderEra(replica, message)) {
+      if (isObsolete(replica, message)) {
         this.#host.quarantine(replica);
+      } else {
+        answerNewerEra(replica, message);
+        this.#host.mark(replica);
       }
       return true;
     }

@@ -105,6 +105,8 @@ export class Replica {
   successors: Successors | null = null;
   /** Whether the cluster map wants this replica. True as long as there is no map. */
   isWanted = true;
+  /** Whether a leader of a newer era has appeared, whose snapshot will replace this replica. */
+  isSuperseded = false;
   /** Number of ticks since the last command, read or log entry. */
   idleTicks = 0;
   /** Number of recent commands and reads. See `HandOvers.check`. */
@@ -464,7 +466,7 @@ export class Replica {
    * does not serve clients if the cluster map does not want it.
    */
   get takesPart(): boolean {
-    const mayBeReplaced = !this.isWanted && this.raft.leader === null;
+    const mayBeReplaced = this.isSuperseded || (!this.isWanted && this.raft.leader === null);
     return !this.raft.isQuarantined && !this.#isOutOfService && this.isMember && !mayBeReplaced;
   }
 

@@ -1,7 +1,8 @@
 import { assert } from "../assert.ts";
 import { type Configuration, LogIndex, Term } from "../types.ts";
-import { becomeFollower, type Core, isInstalling } from "./core.ts";
+import { becomeFollower, type Core, createCore, isInstalling, send } from "./core.ts";
 import { encodeConfiguration } from "./membership.ts";
+import type { Message } from "./message.ts";
 import { wakeUp } from "./quiesce.ts";
 
 /**
@@ -51,4 +52,28 @@ export function forceAlone(core: Core, term: Term, command: Uint8Array): void {
   log.append({ index: LogIndex(log.lastIndex + 1), term, type: "config", payload });
   log.append({ index: LogIndex(log.lastIndex + 1), term, type: "command", payload: command });
   log.commitTo(log.lastIndex);
+}
+
+/**
+ * Answers the leader of a newer era as a quarantined replica would, so that it sends a snapshot.
+ * The answer promises nothing, so the term and the log of this replica stay as they are.
+ */
+export function askForSnapshot(core: Core, { from, term }: Message): void {
+  const result = { type: "quarantined" } as const;
+  send(core, { type: "AppendEntriesResponse", from: core.id, to: from, term, result });
+}
+
+/** Returns the state of this replica in quarantine. The disk changes only with the next write. */
+export function withoutPast({ options, term, vote, configuration, outstanding }: Core): Core {
+  assert(outstanding === null, "a replica forgets its log only between two writes");
+  const none = LogIndex(0);
+  return createCore(options, {
+    hardState: { term, vote, commit: none },
+    compactedIndex: none,
+    compactedTerm: Term(0),
+    entries: [],
+    appliedIndex: none,
+    configuration,
+    isQuarantined: true,
+  });
 }

@@ -18,7 +18,7 @@ import {
   stepFollower,
   tickElection,
 } from "./follower.ts";
-import { forceAlone } from "./force.ts";
+import { askForSnapshot, forceAlone, withoutPast } from "./force.ts";
 import { askWhoKnows, isMissed, noteInformed, noteRemoval } from "./leave.ts";
 import {
   cancelTransfer,
@@ -58,7 +58,7 @@ const pauseTicks = 2;
  * the numbered invariants. ready.ts explains what the host has to do.
  */
 export class Raft {
-  readonly #core: Core;
+  #core: Core;
 
   constructor(options: RaftOptions, restored: RestoredState) {
     checkRaftOptions(options);
@@ -387,6 +387,16 @@ export class Raft {
     forceAlone(this.#core, term, command);
   }
 
+  /** Answers the leader of a newer era without entering its term: see force.ts. */
+  askForSnapshot(message: Message): void {
+    askForSnapshot(this.#core, message);
+  }
+
+  /** Starts again in quarantine, for a snapshot of a newer era. No write may be outstanding. */
+  forgetLog(): void {
+    this.#core = withoutPast(this.#core);
+  }
+
   /** Removes the entries up to `index` from the log. They must be applied and durable. */
   compact(index: LogIndex): void {
     this.#core.log.compact(index);
@@ -469,19 +479,13 @@ export class Raft {
     return false;
   }
 
-  /**
-   * Changes the delay that is added to each election timeout of this replica. 0 is for the
-   * replica that should lead.
-   */
+  /** Sets the delay that is added to each election timeout. The replica that should lead has 0. */
   setElectionPriority(delayTicks: number): void {
     assert(delayTicks >= 0, "a delay must not be negative");
     this.#core.electionPriorityDelayTicks = delayTicks;
   }
 
-  /**
-   * Returns a copy of the state for operators and metrics. It is too slow to be called for every
-   * request.
-   */
+  /** Returns a copy of the state for operators and metrics. It is too slow for every request. */
   status(): Status {
     return describe(this.#core);
   }

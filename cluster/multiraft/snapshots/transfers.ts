@@ -4,7 +4,7 @@ import type { NodeLoad } from "../leadership.ts";
 import { CopyProgress } from "./copy-progress.ts";
 import { LogHolds } from "./log-holds.ts";
 import type { MultiRaftEvents, MultiRaftLimits, SnapshotTransfer, SpaceState } from "../options.ts";
-import { isOfOlderEra } from "../eras.ts";
+import { isOfOlderEra, leaveOlderEra } from "../eras.ts";
 import type { Replica } from "../replica.ts";
 import { pauseAfterChunk, transferShare } from "./pace.ts";
 import type { SnapshotHeader, Transport } from "../transport.ts";
@@ -189,9 +189,6 @@ export class Snapshots {
     if (header.term < replica.raft.term) {
       throw new Error(`snapshot of term ${header.term} is older than term ${replica.raft.term}`);
     }
-    if (isOfOlderEra(replica, header.term)) {
-      throw new Error("the receiver has not given up its log from before the recovery yet");
-    }
     if (header.shard !== metaShard && header.epoch > this.#host.epoch) {
       // The comment on `changesMembers` says why a snapshot requires a current map.
       throw new Error(
@@ -223,6 +220,9 @@ export class Snapshots {
       abort.signal.throwIfAborted();
       const to = this.#host.nodeId;
       const term = Term(header.term);
+      if (isOfOlderEra(replica, term)) {
+        leaveOlderEra(replica, snapshot);
+      }
       replica.offerSnapshot({ type: "InstallSnapshot", from, to, term, snapshot }, writer);
       this.#host.events.onSnapshot(header.shard, "receive", null, meter.read());
       this.#host.wake(header.shard);

@@ -40,10 +40,10 @@ export class Census {
 
 /** Returns the shards in which this node votes with its whole log. */
 export function completeShardsOf(multiRaft: MultiRaft, nodeId: NodeId): readonly ShardId[] {
-  return [...multiRaft.replicas()].flatMap(({ shard, raft, isOutOfService }) => {
+  return [...multiRaft.replicas()].flatMap(({ shard, raft, isOutOfService, isSuperseded }) => {
     const { voters, votersOutgoing } = raft.configuration;
     const isVoter = voters.includes(nodeId) || votersOutgoing.includes(nodeId);
-    return isVoter && !raft.isQuarantined && !isOutOfService ? shard : [];
+    return isVoter && !raft.isQuarantined && !isOutOfService && !isSuperseded ? shard : [];
   });
 }
 

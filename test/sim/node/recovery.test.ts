@@ -146,7 +146,7 @@ test("another survivor gives up its log for the new leader, and for nobody else"
   assert.deepEqual([old.isStopped, old.raft.term], [false, term]);
   accepted(await operator.recover("n1"));
   await cluster.until(() => operator.isRedundant(2), 20_000);
-  assert.equal(old.isStopped, true);
+  assert.ok(old.raft.term >= nextEra(term));
   assert.ok(cluster.node(other).groups.machine(first)?.get(Buffer.from("a")));
 });
 

@@ -63,3 +63,32 @@ test("an old plan does not start a shard again that has moved away since", async
   assert.match(result instanceof ServiceError ? result.message : "applied", /has changed/);
   assert.equal(cluster.node(holder).multiRaft.replica(shard), null);
 });
+
+test("a second survivor keeps its copy until the snapshot of the first has arrived", async (context) => {
+  const cluster = await ScriptedCluster.start(5, { shards: 1, replicationFactor: 5 });
+  const operator = new Operator(cluster);
+  await cluster.pass(1000);
+  assert.ok(await operator.put("n1", "a", "kept"));
+  await cluster.pass(500);
+  ["n3", "n4", "n5"].forEach((id) => cluster.machine(id).end("power"));
+  await cluster.pass(3000);
+  for (const { multiRaft } of cluster.nodes) {
+    const receive = multiRaft.onSnapshot.bind(multiRaft);
+    const onlyMeta: typeof receive = (from, header, chunks) =>
+      header.shard === shard ? Promise.reject(new Error("lost")) : receive(from, header, chunks);
+    context.mock.method(multiRaft, "onSnapshot", onlyMeta);
+  }
+  const result = await operator.recover("n1");
+  assert.ok(!(result instanceof ServiceError), String(result));
+  const first = result.shards.find((each) => each.shard === shard)?.node ?? assert.fail();
+  const second = first === "n1" ? "n2" : "n1";
+  await cluster.pass(3000);
+  assert.ok(await operator.put(second, "b", "new"), "requests go to the new leader");
+  assert.equal(await operator.get(second, "b"), "new");
+
+  [first, second].forEach((id) => cluster.machine(id).end("power"));
+  await cluster.machine(second).start();
+  await cluster.pass(3000);
+  assert.ok(!((await operator.recover(second)) instanceof ServiceError));
+  assert.equal(await operator.get(second, "a"), "kept");
+});
