@@ -351,7 +351,7 @@ export class FlotillaClient implements AsyncDisposable {
   }
 
   /**
-   * Returns the shards that have lost their majority, and what a recovery may lose. Changes nothing.
+   * Returns the shards without a majority, and what a recovery may lose. Changes nothing.
    * Needs the permission `admin`.
    */
   async planRecovery(options: CallOptions = {}): Promise<RecoveryPlan> {
@@ -360,8 +360,8 @@ export class FlotillaClient implements AsyncDisposable {
   }
 
   /**
-   * Bans the lost nodes of a plan, and restarts its shards from their survivors. Acknowledged writes
-   * can be lost. Repeat the call if its outcome is unknown. Needs the permission `admin`.
+   * Bans the lost nodes of a plan, and restarts its shards from their survivors. Acknowledged
+   * writes can be lost. Repeat the call if its outcome is unknown. Needs the permission `admin`.
    */
   async applyRecovery(planId: string, options: RecoveryOptions = {}): Promise<RecoveryResult> {
     checkOptions("applyRecovery", options);

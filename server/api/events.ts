@@ -30,7 +30,7 @@ export type ClusterEventKind =
   | "node_joined"
   /** Shards cannot elect a leader, because too many of their voters run without their data. */
   | "majority_lost"
-  /** Nodes that a recovery has banned have kept a majority, so two sides run with different data. */
+  /** Nodes have kept a majority despite their ban, so two sides run with different data. */
   | "cluster_split"
   /** A client has deleted the keys with a prefix through this node. */
   | "prefix_deleted"
