@@ -104,6 +104,7 @@ const anyHelloResponse: fc.Arbitrary<HelloResponse> = fc.record({
   ),
   members: anyTexts,
   recordedAs: fc.option(anyNodeId),
+  leftBehind: fc.array(anyNodeId, { minLength: 1, maxLength: 3 }),
 });
 const anyHeader: fc.Arbitrary<SnapshotHeader> = fc.record({
   shard: anyShard,
