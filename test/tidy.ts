@@ -136,6 +136,7 @@ const dependencyPlaces: Readonly<Record<string, string>> = {
   "@aws-sdk/client-s3": "storage/backup/s3-",
   level: "storage/",
   "classic-level": "storage/",
+  "@node-rs/crc32": "storage/disk/checksum.ts",
   "@grpc/grpc-js": "cluster/transport/",
   "@grpc/proto-loader": "cluster/transport/",
   protobufjs: "cluster/transport/",

@@ -1,4 +1,5 @@
 import { Buffer } from "node:buffer";
+import { createRequire } from "node:module";
 import { StoreFailure } from "./failure.ts";
 
 /** Number of bytes that a seal adds to a record. */
@@ -8,13 +9,37 @@ export const sealBytes = 4;
  * Computes CRC32C (Castagnoli), as used by LevelDB, iSCSI and ext4. It detects every burst error of
  * up to 32 bits. For data in several pieces, pass the checksum of the previous piece as `seed`.
  * Stored data needs this polynomial; `zlib.crc32` has another one.
- *
- * The algorithm is "slicing by 16". For records of usual size, it is faster in plain JavaScript
- * than a native call or a DataView. The loops call no functions: V8 inlines a call only if it is
- * frequent when V8 optimizes this function, and after a start with short inputs it is not. Long
- * inputs would then take ten times as long until the process ends.
  */
 export function crc32c(bytes: Uint8Array, seed = 0, start = 0, end = bytes.length): number {
+  return end - start >= nativeBytesMin && native !== null
+    ? native(bytes.subarray(start, end), seed)
+    : portableCrc32c(bytes, seed, start, end);
+}
+
+/** Length from which the processor's CRC instruction saves more time than the native call costs. */
+const nativeBytesMin = 768;
+
+type NativeCrc = (bytes: Uint8Array, seed: number) => number;
+
+const native = loadNative();
+
+/** Returns the prebuilt implementation, or null if none is installed for this platform. */
+function loadNative(): NativeCrc | null {
+  try {
+    return (createRequire(import.meta.url)("@node-rs/crc32") as { crc32c: NativeCrc }).crc32c;
+  } catch {
+    return null;
+  }
+}
+
+/**
+ * Computes the same checksum as `crc32c` in JavaScript, with the algorithm "slicing by 16".
+ *
+ * The loops call no functions: V8 inlines a call only if it is frequent when V8 optimizes this
+ * function, and after a start with short inputs it is not. Long inputs would then take ten times as
+ * long until the process ends.
+ */
+export function portableCrc32c(bytes: Uint8Array, seed = 0, start = 0, end = bytes.length): number {
   // Every index is in range. `?? 0` only satisfies the compiler.
   let crc = ~seed;
   let i = start;
