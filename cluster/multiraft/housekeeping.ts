@@ -4,6 +4,8 @@ import type { NodeId } from "../types.ts";
 import { metaShard } from "../types.ts";
 import { answerNewerEra, isObsolete, isOfOlderEra } from "./eras.ts";
 import { HandOvers, type HandOversHost } from "./hand-overs.ts";
+import { CatchUp, isOverfed } from "./long-log/catch-up.ts";
+import { LongLogKeeper } from "./long-log/keeper.ts";
 import { changesMembers } from "./member-changes.ts";
 import type { DesiredReplicas } from "./options.ts";
 import type { Replica } from "./replica.ts";
@@ -40,10 +42,13 @@ export interface HousekeepingHost extends HandOversHost {
  * - It ticks active groups.
  * - It stops the ticks of idle groups, and resumes them when a peer falls silent.
  * - It changes members as the cluster map wants.
+ * - It releases the long log when no member can need it.
  * - It hands over leadership when another node should lead, or when the disk hangs.
  */
 export class Housekeeping {
   readonly handOvers: HandOvers;
+  readonly catchUp: CatchUp;
+  readonly keeper: LongLogKeeper;
   readonly #host: HousekeepingHost;
   readonly #awake = new Set<Replica>();
   #silent = new Set<NodeId>();
@@ -55,6 +60,12 @@ export class Housekeeping {
   constructor(host: HousekeepingHost) {
     this.#host = host;
     this.handOvers = new HandOvers(host, (replica) => this.wake(replica));
+    this.catchUp = new CatchUp(host.options, (replica) => host.mark(replica));
+    this.keeper = new LongLogKeeper({
+      options: host.options,
+      replicas: () => host.replicas(),
+      isInContact: (id) => host.peers.isConnected(id) && !this.#silent.has(id),
+    });
     this.#superviseIn = host.options.limits.superviseTicks;
   }
 
@@ -96,6 +107,9 @@ export class Housekeeping {
     }
     if (message.type === "TimeoutNow") {
       return this.#host.isStopping;
+    }
+    if (message.type === "AppendEntries" && isOverfed(raft, message)) {
+      return true;
     }
     // Drop entries while the disk is full. But accept them if too few voters for a majority have
     // enough disk space, because the leader then sends only entries that free space.
@@ -147,6 +161,7 @@ export class Housekeeping {
       }
       this.handOvers.check(this.#now);
       this.#followDistance();
+      this.keeper.check();
     }
     this.#letGoWhenStuck();
   }

@@ -3,12 +3,8 @@ import { metaShard } from "../types.ts";
 import { DigestCheck } from "./digest-check.ts";
 import { Heartbeats } from "./heartbeats.ts";
 import { Housekeeping } from "./housekeeping.ts";
-import {
-  type DesiredReplicas,
-  emptyShard,
-  type MultiRaftOptions,
-  type NewReplica,
-} from "./options.ts";
+import type { DesiredReplicas, MultiRaftOptions, NewReplica } from "./options.ts";
+import { emptyShard } from "./options.ts";
 import { Peers } from "./peers.ts";
 import type { ProposalDone, ProposalLogged } from "./proposals.ts";
 import type { ReadDone } from "./reads.ts";
@@ -129,6 +125,7 @@ export class MultiRaft {
     }
     this.#isStopped = true;
     this.#snapshots.stop();
+    this.#housekeeping.catchUp.stop();
     await this.#turn.stop();
     for (const replica of this.#replicas.values()) {
       replica.stop();
@@ -273,6 +270,7 @@ export class MultiRaft {
     this.#peers.heard(from, this.#housekeeping.now);
     this.#peers.heardEpoch(from, frame.epoch);
     this.#peers.heardSpace(from, frame.isDiskLow);
+    this.#housekeeping.keeper.heard(frame.needsLongLog);
     if (frame.isStopping && this.#peers.stops(from)) {
       this.#housekeeping.handOvers.cancel(from);
     }
@@ -365,6 +363,7 @@ export class MultiRaft {
     this.freshness.tick();
     this.#digests.tick(elapsedTicks);
     this.#housekeeping.tick(elapsedTicks);
+    this.#turn.outbox.needsLongLog = this.#housekeeping.keeper.leadsLaggard;
     this.#snapshots.check();
     this.#turn.flushState();
     this.#heartbeats.tick(elapsedTicks);
@@ -495,5 +494,6 @@ export class MultiRaft {
     }
     this.#options.events.onProgress?.(replica.shard);
     this.#heartbeats.look(replica);
+    this.#housekeeping.catchUp.look(replica);
   }
 }

@@ -2,6 +2,7 @@ import type { RaftOptions } from "../raft/options.ts";
 import type { Configuration, NodeId, Revision, ShardId } from "../types.ts";
 import { LogIndex, Term } from "../types.ts";
 import type { LeadershipPlan, NodeLoad } from "./leadership.ts";
+import type { LongLog } from "./long-log/long-log.ts";
 import type { Finding } from "./state-comparison.ts";
 import type { OpenStateMachine } from "./state-machine.ts";
 import type { LogStore, RecoveredShard } from "./store.ts";
@@ -16,6 +17,8 @@ export interface MultiRaftOptions {
   readonly raft: Omit<RaftOptions, "id" | "random">;
   readonly limits: MultiRaftLimits;
   readonly store: LogStore;
+  /** The compacted entries that the store still has. Without it, members need snapshots. */
+  readonly longLog?: LongLog;
   readonly openStateMachine: OpenStateMachine;
   readonly transport: Transport;
   /**
@@ -172,6 +175,8 @@ export interface MultiRaftEvents {
     error: Error | null,
     transfer: SnapshotTransfer | null,
   ): void;
+  /** Called when entries from the long log were passed to a member that is behind. */
+  onOldEntries?: (entries: number, bytes: number) => void;
   /** Called when this node moves leaderships because of the loads of the nodes. */
   onLeadershipPlan?: (plan: LeadershipPlan) => void;
   /**

@@ -40,6 +40,8 @@ export interface FrameHeader {
  * shards they belong to.
  */
 export class Outbox {
+  /** See `Frame.needsLongLog`. */
+  needsLongLog = false;
   readonly #boxes = new Map<NodeId, PeerBox>();
 
   addMessage(shard: ShardId, message: Message): void {
@@ -123,6 +125,7 @@ export class Outbox {
         epoch: header.epoch,
         isStopping: header.isStopping,
         isDiskLow: header.isDiskLow,
+        needsLongLog: this.needsLongLog,
         sentMs: header.nowMs,
         echoMs: echo === null ? 0 : echo.sentMs + header.nowMs - echo.arrivedMs,
       });

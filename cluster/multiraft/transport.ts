@@ -234,6 +234,11 @@ export interface Frame {
   /** Whether the sender's disk is nearly full. */
   readonly isDiskLow: boolean;
   /**
+   * Whether the sender leads a member that lacks compacted entries. The receiver then keeps its
+   * long log, because it may become the next leader of that member.
+   */
+  readonly needsLongLog: boolean;
+  /**
    * Time at which the frame was sent, by the sender's monotonic clock. The receiver adds the time
    * until its next frame and returns the sum as `echoMs`, so that the sender can measure the round
    * trip. 0 for none.

@@ -13,6 +13,7 @@ import type {
   RequestVote,
 } from "./message.ts";
 import { Progress } from "./progress.ts";
+import { wakeUp } from "./quiesce.ts";
 import { quorumVote } from "./quorum.ts";
 import { ReadRounds } from "./read-index.ts";
 import {
@@ -186,11 +187,24 @@ export function leaveJointWhenDue(core: Core, leader: Leader): void {
   }
 }
 
+/** Starts to hand leadership to a voter. Returns false if that is not possible now. */
+export function startTransfer(core: Core, leader: Leader, to: NodeId): boolean {
+  const hasLog = leader.progress.get(to)?.isQuarantined === false;
+  if (leader.transfer !== null || !hasLog || !core.configuration.voters.includes(to)) {
+    return false;
+  }
+  wakeUp(core);
+  leader.transfer = { target: to, elapsed: 0, isTimeoutNowSent: false };
+  leader.isDirty = true;
+  continueTransfer(core, leader);
+  return true;
+}
+
 /**
  * Sends TimeoutNow to the target of a transfer when the target's log is complete. Sends it only
  * once.
  */
-export function continueTransfer(core: Core, leader: Leader): void {
+function continueTransfer(core: Core, leader: Leader): void {
   const { transfer } = leader;
   if (transfer === null || transfer.isTimeoutNowSent) {
     return;
@@ -240,14 +254,23 @@ function stepAppendEntriesResponse(
   }
   const isNews = progress.accepted(result.matchIndex);
   const isFound = progress.state === "probe" && progress.matchIndex === result.matchIndex;
-  const isRestored = progress.state === "snapshot" && progress.matchIndex >= log.compactedIndex;
-  if (isFound || isRestored) {
+  if (isFound || isRestored(core, progress)) {
     progress.becomeReplicate();
   }
   if (isNews) {
     advanceCommit(core, leader);
   }
   continueTransfer(core, leader);
+}
+
+/**
+ * Returns whether a member that needed a snapshot can continue with entries. With a long log, that
+ * is possible even if the entries after the snapshot were compacted during the transfer.
+ */
+function isRestored({ log, options }: Core, progress: Progress): boolean {
+  const { state, matchIndex, snapshotIndex } = progress;
+  const isInLongLog = options.hasLongLog === true && matchIndex >= snapshotIndex;
+  return state === "snapshot" && (matchIndex >= log.compactedIndex || isInLongLog);
 }
 
 function stepHeartbeatResponse(core: Core, leader: Leader, message: HeartbeatResponse): void {

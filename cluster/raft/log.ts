@@ -140,16 +140,7 @@ export class RaftLog {
   slice(from: number, bytesMax: number): readonly Entry[] {
     const start = from - this.#compactedIndex - 1;
     assert(start >= 0, "the entries to send are compacted");
-    let end = start;
-    let bytes = 0;
-    while (end < this.#entries.length) {
-      bytes += this.#entries[end]?.payload.length ?? 0;
-      if (bytes > bytesMax && end > start) {
-        break;
-      }
-      end += 1;
-    }
-    return this.#entries.slice(start, end);
+    return sliceEntries(this.#entries, start, bytesMax);
   }
 
   /** Returns the entries `from` to `to`, both included. Compacted entries are left out. */
@@ -283,4 +274,22 @@ export class RaftLog {
     this.#persistedIndex = Math.min(this.#persistedIndex, index - 1);
     this.#unwrittenFrom = Math.min(this.#unwrittenFrom, index);
   }
+}
+
+/** Returns the entries from position `start` on, up to `bytesMax` of payload, but at least one. */
+export function sliceEntries(
+  entries: readonly Entry[],
+  start: number,
+  bytesMax: number,
+): readonly Entry[] {
+  let end = start;
+  let bytes = 0;
+  while (end < entries.length) {
+    bytes += entries[end]?.payload.length ?? 0;
+    if (bytes > bytesMax && end > start) {
+      break;
+    }
+    end += 1;
+  }
+  return entries.slice(start, end);
 }

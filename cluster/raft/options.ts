@@ -46,6 +46,11 @@ export interface RaftOptions {
    * this much clock drift.
    */
   readonly leaseMarginTicks: number;
+  /**
+   * Whether the host keeps compacted entries on disk, in its long log. A leader then asks for them
+   * (`Raft.wantedEntries`) before it falls back to a snapshot. False by default.
+   */
+  readonly hasLongLog?: boolean;
   /** Returns a random number in [0, 1). This is the only source of randomness. */
   readonly random: () => number;
 }

@@ -1,4 +1,4 @@
-import { LogIndex } from "../types.ts";
+import { LogIndex, Term } from "../types.ts";
 import type { RaftOptions } from "./options.ts";
 
 /** The options that limit the AppendEntries in flight to one member. */
@@ -40,6 +40,10 @@ export class Progress {
   ackedRound = 0;
   /** In `replicate`: the latest commit index that was sent to the member. */
   sentCommit: LogIndex = LogIndex(0);
+  /** In `replicate`, while entries are in flight: the term of the last one. */
+  sentTerm: Term = Term(0);
+  /** In `replicate`: whether the leader waits for the entries from `nextIndex` on, from disk. */
+  wantsOldEntries = false;
   /** In `snapshot`: the member's log reaches at least this index when the snapshot is installed. */
   snapshotIndex: LogIndex = LogIndex(0);
   /**
@@ -102,6 +106,7 @@ export class Progress {
   /** Records that entries up to `lastIndex` were sent while in the state `replicate`. */
   sent(lastIndex: LogIndex, bytes: number): void {
     this.nextIndex = LogIndex(lastIndex + 1);
+    this.wantsOldEntries = false;
     this.#window.add(lastIndex, bytes);
   }
 
@@ -117,6 +122,7 @@ export class Progress {
     this.matchIndex = index;
     if (this.nextIndex <= index) {
       this.nextIndex = LogIndex(index + 1);
+      this.wantsOldEntries = false;
     }
     return true;
   }
@@ -148,6 +154,7 @@ export class Progress {
     this.state = state;
     this.isPaused = false;
     this.mustProbe = false;
+    this.wantsOldEntries = false;
     this.sentCommit = LogIndex(0);
     this.snapshotIndex = LogIndex(0);
     this.deliveredAt = null;

@@ -20,13 +20,7 @@ import {
 } from "./follower.ts";
 import { askForSnapshot, forceAlone, withoutPast } from "./force.ts";
 import { askWhoKnows, isMissed, noteInformed, noteRemoval } from "./leave.ts";
-import {
-  cancelTransfer,
-  continueTransfer,
-  registerRead,
-  stepLeader,
-  tickLeader,
-} from "./leader.ts";
+import { cancelTransfer, registerRead, startTransfer, stepLeader, tickLeader } from "./leader.ts";
 import type { CommitNotice, Message } from "./message.ts";
 import { committedEntriesMax } from "./log.ts";
 import { answerOldTerm, enterTerm } from "./other-terms.ts";
@@ -35,14 +29,10 @@ import type { RaftOptions, RestoredState } from "./options.ts";
 import { finishWrite, hasOutput, takeReady } from "./output.ts";
 import { proposeChange, proposePayloads } from "./propose.ts";
 import { isWaking, mayQuiesce, wakeUp } from "./quiesce.ts";
-import type {
-  ConfChange,
-  ConfChangeResult,
-  ProposeResult,
-  Ready,
-  UnreachableEvidence,
-} from "./ready.ts";
+import type { ConfChange, ConfChangeResult, OldEntries, ProposeResult, Ready } from "./ready.ts";
+import type { UnreachableEvidence, WantedEntries } from "./ready.ts";
 import { commitNotices, hasCommittedInTerm, isCommitUntold, sendHeartbeats } from "./replicate.ts";
+import { sendOldEntries, wantedEntries } from "./replicate.ts";
 import { describe, type Status } from "./status.ts";
 
 /**
@@ -253,24 +243,8 @@ export class Raft {
    * now.
    */
   transferLeader(to: NodeId): boolean {
-    const core = this.#core;
-    const { role } = core;
-    if (role.type !== "leader" || role.transfer !== null) {
-      return false;
-    }
-    const progress = role.progress.get(to);
-    if (
-      progress === undefined ||
-      progress.isQuarantined ||
-      !core.configuration.voters.includes(to)
-    ) {
-      return false;
-    }
-    wakeUp(core);
-    role.transfer = { target: to, elapsed: 0, isTimeoutNowSent: false };
-    role.isDirty = true;
-    continueTransfer(core, role);
-    return true;
+    const { role } = this.#core;
+    return role.type === "leader" && startTransfer(this.#core, role, to);
   }
 
   /**
@@ -379,6 +353,20 @@ export class Raft {
     } else {
       progress.becomeProbe();
       progress.isPaused = true;
+    }
+  }
+
+  /** Returns the compacted entries that members wait for. The list changes with `ready()`. */
+  wantedEntries(): readonly WantedEntries[] {
+    const { role } = this.#core;
+    return role.type === "leader" ? wantedEntries(this.#core, role) : [];
+  }
+
+  /** Sends wanted entries from the long log. If they are missing (null), a snapshot follows. */
+  sendOldEntries(wanted: WantedEntries, found: OldEntries | null): void {
+    const { role } = this.#core;
+    if (role.type === "leader") {
+      sendOldEntries(this.#core, role, wanted, found);
     }
   }
 

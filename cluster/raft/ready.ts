@@ -56,6 +56,22 @@ export interface ReadState {
   readonly index: LogIndex | null;
 }
 
+/**
+ * Compacted entries that a member lacks. The host reads the entries from `first` on from its long
+ * log, as many as it likes, but none after `last`. All of them are committed and durable.
+ */
+export interface WantedEntries {
+  readonly to: NodeId;
+  readonly first: LogIndex;
+  readonly last: LogIndex;
+}
+
+/** One or more entries from the long log, and the term of the entry before them. */
+export interface OldEntries {
+  readonly prevTerm: Term;
+  readonly entries: readonly Entry[];
+}
+
 /** The result of `propose`. A refused proposal is in no replica's log. */
 export type ProposeResult =
   | { readonly type: "accepted"; readonly term: Term; readonly index: LogIndex }

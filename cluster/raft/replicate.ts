@@ -1,12 +1,14 @@
 import { assert } from "../assert.ts";
-import { LogIndex } from "../types.ts";
-import type { EntryType, NodeId } from "../types.ts";
+import { LogIndex, Term } from "../types.ts";
+import type { Entry, EntryType, NodeId } from "../types.ts";
 import { answerRead, send } from "./core.ts";
 import type { Core } from "./core.ts";
+import { sliceEntries } from "./log.ts";
 import { isLearner } from "./membership.ts";
 import type { CommitNotice } from "./message.ts";
 import type { Progress } from "./progress.ts";
 import { quorumReached } from "./quorum.ts";
+import type { OldEntries, WantedEntries } from "./ready.ts";
 import type { Leader } from "./role.ts";
 
 /**
@@ -161,6 +163,10 @@ function replicateTo(core: Core, member: NodeId, progress: Progress, tellsCommit
     }
     return;
   }
+  if (core.options.hasLongLog === true && progress.nextIndex <= core.log.compactedIndex) {
+    replicateOld(core, member, progress);
+    return;
+  }
   switch (progress.state) {
     case "probe":
       if (!progress.isPaused) {
@@ -201,6 +207,83 @@ function replicateEntries(
 }
 
 /**
+ * Serves a member whose next entry is compacted, if the host has a long log. The leader asks the
+ * host for more entries only when the member has acknowledged all earlier ones.
+ */
+function replicateOld(core: Core, member: NodeId, progress: Progress): void {
+  if (progress.state === "snapshot" || progress.isPaused) {
+    return;
+  }
+  if (progress.state === "probe") {
+    progress.isPaused = true;
+    if (progress.matchIndex === 0) {
+      // A search would need the terms of compacted entries. But every log agrees at index 0, and
+      // the member answers such a message with its commit index. The logs agree up to there.
+      sendEntries(core, member, LogIndex(0), Term(0), []);
+      return;
+    }
+    if (!progress.isRecentlyActive) {
+      return;
+    }
+    progress.becomeReplicate();
+  }
+  const prevIndex = LogIndex(progress.nextIndex - 1);
+  if (progress.matchIndex < prevIndex) {
+    if (progress.mustProbe) {
+      progress.mustProbe = false;
+      sendEntries(core, member, prevIndex, progress.sentTerm, []);
+    }
+  } else if (prevIndex === 0 && isLearner(core.configuration, member)) {
+    // A new member needs the state, which is usually much smaller than its whole history.
+    sendSnapshot(core, member, progress);
+  } else {
+    progress.wantsOldEntries = true;
+  }
+}
+
+/** Returns the compacted entries that members wait for. */
+export function wantedEntries({ log }: Core, leader: Leader): readonly WantedEntries[] {
+  const wanted: WantedEntries[] = [];
+  for (const [to, { wantsOldEntries, nextIndex }] of leader.progress) {
+    if (wantsOldEntries) {
+      const last = LogIndex(Math.min(log.commitIndex, log.persistedIndex));
+      wanted.push({ to, first: nextIndex, last });
+    }
+  }
+  return wanted;
+}
+
+/**
+ * Sends entries from the long log, or asks for a snapshot transfer if the host has not found them.
+ * Does nothing if the member no longer waits for these entries.
+ */
+export function sendOldEntries(
+  core: Core,
+  leader: Leader,
+  { to, first, last }: WantedEntries,
+  found: OldEntries | null,
+): void {
+  const progress = leader.progress.get(to);
+  if (progress?.wantsOldEntries !== true || progress.nextIndex !== first) {
+    return;
+  }
+  if (found === null) {
+    sendSnapshot(core, to, progress);
+    return;
+  }
+  const isWanted = ({ index }: Entry, at: number): boolean => index === first + at && index <= last;
+  assert(found.entries.every(isWanted), "R6: only committed entries are sent from the long log");
+  progress.sentTerm = found.prevTerm;
+  progress.mustProbe = false;
+  for (let start = 0; start < found.entries.length;) {
+    const entries = sliceEntries(found.entries, start, core.options.appendBytesMax);
+    sendEntries(core, to, LogIndex(progress.nextIndex - 1), progress.sentTerm, entries);
+    recordSent(progress, entries);
+    start += entries.length;
+  }
+}
+
+/**
  * Sends entries from `nextIndex` on, up to `bytesMax`, in one AppendEntries. With a `bytesMax` of
  * 0, the message has no entries. If the entries are compacted, asks for a snapshot transfer
  * instead.
@@ -223,13 +306,29 @@ function sendAppend(core: Core, member: NodeId, progress: Progress, bytesMax: nu
   assert(progress.matchIndex < progress.nextIndex, "R5: match is below next");
   const entries = bytesMax === 0 ? [] : log.slice(progress.nextIndex, bytesMax);
   if (progress.state === "replicate") {
-    const last = entries.at(-1);
-    if (last !== undefined) {
-      progress.sent(last.index, log.payloadBytes(progress.nextIndex, last.index));
-    }
+    recordSent(progress, entries);
     progress.sentCommit = log.commitIndex;
     progress.mustProbe = false;
   }
+  sendEntries(core, member, prevIndex, prevTerm, entries);
+}
+
+function recordSent(progress: Progress, entries: readonly Entry[]): void {
+  const last = entries.at(-1);
+  if (last !== undefined) {
+    const bytes = entries.reduce((sum, { payload }) => sum + payload.length, 0);
+    progress.sent(last.index, bytes);
+    progress.sentTerm = last.term;
+  }
+}
+
+function sendEntries(
+  core: Core,
+  member: NodeId,
+  prevIndex: LogIndex,
+  prevTerm: Term,
+  entries: readonly Entry[],
+): void {
   send(core, {
     type: "AppendEntries",
     from: core.id,
@@ -238,7 +337,7 @@ function sendAppend(core: Core, member: NodeId, progress: Progress, bytesMax: nu
     prevIndex,
     prevTerm,
     entries,
-    commit: log.commitIndex,
+    commit: core.log.commitIndex,
   });
 }
 

@@ -48,7 +48,10 @@ const responseStatuses = [
   "forbidden",
 ] as const satisfies readonly ForwardResponse["status"][];
 
-interface WireFrame extends Pick<Frame, "sentMs" | "echoMs" | "isStopping" | "isDiskLow"> {
+interface WireFrame extends Pick<
+  Frame,
+  "sentMs" | "echoMs" | "isStopping" | "isDiskLow" | "needsLongLog"
+> {
   readonly messages: readonly WireShardMessage[];
   readonly requests: readonly WireRequest[];
   readonly responses: readonly WireResponse[];
@@ -139,6 +142,7 @@ export function decodeFrame(bytes: Buffer, route: Route): Received {
     epoch: toNumber(wire.epoch),
     isStopping: wire.isStopping,
     isDiskLow: wire.isDiskLow,
+    needsLongLog: wire.needsLongLog,
     sentMs: toMilliseconds(wire.sentMs),
     echoMs: toMilliseconds(wire.echoMs),
   };

@@ -56,6 +56,7 @@ export function anyFrame(from: NodeId, to: NodeId): fc.Arbitrary<Frame> {
     epoch: anyCount,
     isStopping: fc.boolean(),
     isDiskLow: fc.boolean(),
+    needsLongLog: fc.boolean(),
     sentMs: fc.double({ min: 0, max: 1e9, noNaN: true }),
     echoMs: fc.constantFrom(0, 0.5, 1e9),
   });

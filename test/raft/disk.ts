@@ -1,5 +1,5 @@
 import type { RestoredState } from "../../cluster/raft/options.ts";
-import type { Write } from "../../cluster/raft/ready.ts";
+import type { OldEntries, WantedEntries, Write } from "../../cluster/raft/ready.ts";
 import { LogIndex, Term } from "../../cluster/types.ts";
 import type { Configuration, Entry, HardState } from "../../cluster/types.ts";
 
@@ -12,6 +12,8 @@ export class ScriptDisk {
   compactedIndex: LogIndex = LogIndex(0);
   compactedTerm: Term = Term(0);
   entries: Entry[] = [];
+  /** The entries that were compacted. */
+  longLog: Entry[] = [];
   appliedIndex: LogIndex = LogIndex(0);
   configuration: Configuration;
   isQuarantined = false;
@@ -45,9 +47,22 @@ export class ScriptDisk {
   }
 
   compact(index: LogIndex, term: Term): void {
+    this.longLog.push(...this.entries.slice(0, index - this.compactedIndex));
     this.entries = this.entries.slice(index - this.compactedIndex);
     this.compactedIndex = index;
     this.compactedTerm = term;
+  }
+
+  /** Returns at most `count` wanted entries, or null if the disk does not have them. */
+  read({ first, last }: WantedEntries, count: number): OldEntries | null {
+    const all = [{ index: 0, term: Term(0) }, ...this.longLog, ...this.entries];
+    const previous = all.find(({ index }) => index === first - 1);
+    const entries = [...this.longLog, ...this.entries]
+      .filter(({ index }) => index >= first && index <= last)
+      .slice(0, count);
+    return previous === undefined || entries[0]?.index !== first
+      ? null
+      : { prevTerm: previous.term, entries };
   }
 
   restore(): RestoredState {

@@ -13,4 +13,5 @@ export const smallOptions: Omit<RaftOptions, "id" | "random"> = {
   uncommittedBytesMax: 1000,
   pendingReadsMax: 4,
   leaseMarginTicks: 2,
+  hasLongLog: false,
 };

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import type { Message } from "../../cluster/raft/message.ts";
 import type { Raft } from "../../cluster/raft/raft.ts";
+import type { WantedEntries } from "../../cluster/raft/ready.ts";
 import { isNodeId, LogIndex, NodeId, Term } from "../../cluster/types.ts";
 import type { Configuration } from "../../cluster/types.ts";
 import { ScriptDisk } from "./disk.ts";
@@ -24,6 +25,7 @@ export class Script {
   readonly #network = new ScriptNetwork();
   #applied = new AppliedEntries();
   #options = smallOptions;
+  #wanted: readonly WantedEntries[] = [];
 
   /** Runs one command and returns the lines that it prints. Changes of roles are printed last. */
   run(command: string): readonly string[] {
@@ -69,6 +71,9 @@ export class Script {
       case "log":
       case "lease":
         return this.#show(verb, args);
+      case "wanted":
+      case "supply":
+        return this.#longLog(verb, args);
       default:
         return this.#call(verb, args);
     }
@@ -77,7 +82,8 @@ export class Script {
   #setOptions(args: Args): readonly string[] {
     for (const [name, value] of args.named) {
       assert(name in smallOptions, `unknown option ${name}`);
-      this.#options = { ...this.#options, [name]: Number(value) };
+      const parsed = name === "hasLongLog" ? value === "true" : Number(value);
+      this.#options = { ...this.#options, [name]: parsed };
     }
     return [];
   }
@@ -257,6 +263,18 @@ export class Script {
         return [];
     }
     return assert.fail(`unknown command ${verb}`);
+  }
+
+  /** Shows the entries that a leader wants from its long log, or passes them to it. */
+  #longLog(verb: string, args: Args): readonly string[] {
+    const { raft, disk } = this.#get(args.id(0));
+    if (verb === "wanted") {
+      this.#wanted = raft.wantedEntries();
+      return this.#wanted.map(({ to, first, last }) => `${to} wants ${first} to ${last}`);
+    }
+    const count = args.has("missing") ? 0 : args.number("count", Infinity);
+    this.#wanted.forEach((wanted) => raft.sendOldEntries(wanted, disk.read(wanted, count)));
+    return [];
   }
 
   /** Runs a command that stands for a request of a client or an operator. */

@@ -22,6 +22,7 @@ export const emptyFrame: Frame = {
   epoch: 0,
   isStopping: false,
   isDiskLow: false,
+  needsLongLog: false,
   sentMs: 0,
   echoMs: 0,
 };
@@ -121,7 +122,7 @@ export function fullFrame(from: NodeId, to: NodeId): Frame {
     floor: Revision(largest),
     epoch: 3,
     isStopping: true,
-    isDiskLow: true,
+    ...{ isDiskLow: true, needsLongLog: true },
     sentMs: 0.25,
     echoMs: 1e9,
   };

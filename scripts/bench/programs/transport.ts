@@ -36,6 +36,7 @@ function emptyFrame(): Frame {
     epoch: 12,
     isStopping: false,
     isDiskLow: false,
+    needsLongLog: false,
     sentMs: 1e6,
     echoMs: 1e6,
   };

@@ -140,7 +140,7 @@ test("another survivor gives up its log for the new leader, and for nobody else"
   const answer = { type: "HeartbeatResponse", from: chosen, to: other, round: 0 } as const;
   multiRaft.onFrame(chosen, {
     ...{ requests: [], responses: [], digests: [], leads: [], floor: Revision(0), epoch: 0 },
-    ...{ isStopping: false, isDiskLow: false, sentMs: 0, echoMs: 0 },
+    ...{ isStopping: false, isDiskLow: false, needsLongLog: false, sentMs: 0, echoMs: 0 },
     messages: [{ shard: first, message: { ...answer, term: nextEra(term) } }],
   });
   assert.deepEqual([old.isStopped, old.raft.term], [false, term]);

@@ -1,0 +1,158 @@
+import type { AppendEntries } from "../../raft/message.ts";
+import type { Raft } from "../../raft/raft.ts";
+import type { WantedEntries } from "../../raft/ready.ts";
+import type { Entry, NodeId } from "../../types.ts";
+import { LogIndex, metaShard } from "../../types.ts";
+import type { MultiRaftOptions } from "../options.ts";
+import type { Replica } from "../replica.ts";
+import { pauseAfterChunk } from "../snapshots/pace.ts";
+import type { LongLog } from "./long-log.ts";
+
+/** Size of the entries that one round reads and sends, for all shards together. */
+const roundBytes = 2 * 1024 * 1024;
+/**
+ * Part of its time that a busy leader uses for reading. An entry costs much less to read than it
+ * has cost to write, so the member still gains on the clients.
+ */
+const readShare = 0.25;
+/** Time after which a full queue to the member is checked again. */
+const queueWaitMs = 10;
+/** Pause before a round that would only repeat the last one, because the member has dropped it. */
+const repeatWaitMs = 300;
+
+type CatchUpOptions = Pick<
+  MultiRaftOptions,
+  "nodeId" | "longLog" | "transport" | "clock" | "after" | "loadOf" | "events"
+>;
+
+/** The replicas that wait for entries for the same peer, and are served together. */
+interface Lane {
+  readonly to: NodeId;
+  readonly replicas: Set<Replica>;
+  isRunning: boolean;
+  /** The first wanted entries of the last round. */
+  lastRound: string;
+}
+
+/**
+ * Sends entries from the long log to members that are far behind.
+ *
+ * The entries of all shards are mixed on disk, so one round reads for all shards of a peer. A shard
+ * asks again when the peer has acknowledged its entries. The meta shard has its own rounds: a peer
+ * with an old cluster map drops some entries of the other shards, which could then use up every
+ * round.
+ */
+export class CatchUp {
+  readonly #options: CatchUpOptions;
+  readonly #mark: (replica: Replica) => void;
+  readonly #lanes = new Map<string, Lane>();
+  #isStopped = false;
+
+  /** `mark` makes a turn handle a replica soon. */
+  constructor(options: CatchUpOptions, mark: (replica: Replica) => void) {
+    this.#options = options;
+    this.#mark = mark;
+  }
+
+  /** Starts to read the entries that members of a replica want. Call it after each `Ready`. */
+  look(replica: Replica): void {
+    const { longLog } = this.#options;
+    if (longLog === undefined) {
+      return;
+    }
+    for (const { to } of replica.raft.wantedEntries()) {
+      const key = replica.shard === metaShard ? `${to}/meta` : to;
+      const lane = this.#lanes.get(key) ?? newLane(to);
+      this.#lanes.set(key, lane);
+      lane.replicas.add(replica);
+      if (!lane.isRunning) {
+        lane.isRunning = true;
+        this.#run(longLog, lane).catch((error: unknown) => {
+          this.#options.events.onFatal(error instanceof Error ? error : new Error(String(error)));
+        });
+      }
+    }
+  }
+
+  /** Starts no more rounds. */
+  stop(): void {
+    this.#isStopped = true;
+  }
+
+  async #run(longLog: LongLog, lane: Lane): Promise<void> {
+    const { nodeId, transport, clock, loadOf } = this.#options;
+    // The other replicas of this turn join the first round.
+    await this.#pause(0);
+    while (!this.#isStopped && wantedBy(lane).size > 0) {
+      if (transport.queuedBytes(lane.to) > roundBytes) {
+        await this.#pause(queueWaitMs);
+        continue;
+      }
+      const round = [...wantedBy(lane)].map(([{ shard }, { first }]) => `${shard}/${first}`).sort();
+      if (round.join() === lane.lastRound) {
+        lane.lastRound = "";
+        await this.#pause(repeatWaitMs);
+      }
+      lane.lastRound = round.join();
+      const startedMs = clock();
+      await this.#round(longLog, wantedBy(lane));
+      const loads = [loadOf(nodeId), loadOf(lane.to)];
+      await this.#pause(pauseAfterChunk(clock() - startedMs, loads, readShare));
+    }
+    lane.isRunning = false;
+  }
+
+  async #round(longLog: LongLog, wanted: ReadonlyMap<Replica, WantedEntries>): Promise<void> {
+    const ranges = [...wanted].map(([{ shard }, { first, last }]) => ({ shard, first, last }));
+    const found = await longLog.read(ranges, roundBytes);
+    for (const [replica, range] of wanted) {
+      const old = found.get(replica.shard);
+      if (old !== undefined && !replica.isStopped && !this.#isStopped) {
+        replica.raft.sendOldEntries(range, old);
+        this.#mark(replica);
+        const entries = old?.entries ?? [];
+        this.#options.events.onOldEntries?.(entries.length, payloadBytes(entries));
+      }
+    }
+  }
+
+  #pause(delayMs: number): Promise<void> {
+    return new Promise((resolve) => void this.#options.after(delayMs, resolve));
+  }
+}
+
+function newLane(to: NodeId): Lane {
+  return { to, replicas: new Set(), isRunning: false, lastRound: "" };
+}
+
+/** Returns the entries that each replica of a lane waits for, and removes the other replicas. */
+function wantedBy({ to, replicas }: Lane): ReadonlyMap<Replica, WantedEntries> {
+  const found = new Map<Replica, WantedEntries>();
+  for (const replica of replicas) {
+    const wanted = replica.raft.wantedEntries().find((each) => each.to === to);
+    if (wanted === undefined || replica.isStopped) {
+      replicas.delete(replica);
+    } else {
+      found.set(replica, wanted);
+    }
+  }
+  return found;
+}
+
+/**
+ * Returns whether a follower must drop entries, because it stores them faster than it applies them.
+ * It acknowledges entries before they are applied, so a long log could otherwise fill its memory.
+ * The leader sends dropped entries again.
+ */
+export function isOverfed(raft: Raft, { entries, commit }: AppendEntries): boolean {
+  const last = entries.at(-1);
+  if (last === undefined || last.index > commit) {
+    return false;
+  }
+  const backlog = raft.entriesBetween(LogIndex(raft.appliedIndex + 1), raft.commitIndex);
+  return payloadBytes(backlog) > 4 * roundBytes;
+}
+
+function payloadBytes(entries: readonly Entry[]): number {
+  return entries.reduce((sum, { payload }) => sum + payload.length, 0);
+}

@@ -1,0 +1,76 @@
+import type { NodeId } from "../../types.ts";
+import type { MultiRaftOptions } from "../options.ts";
+import type { Replica } from "../replica.ts";
+
+/** While no member needs the long log, an entry stays in it for one to two periods. */
+const periodMs = 20_000;
+
+/** Dependencies of `LongLogKeeper`. */
+export interface KeeperHost {
+  readonly options: Pick<MultiRaftOptions, "longLog" | "clock" | "space">;
+  replicas(): Iterable<Replica>;
+  /** Returns whether a peer is connected and sends frames. */
+  isInContact(peer: NodeId): boolean;
+}
+
+/**
+ * Decides how long compacted entries stay on disk. They contain overwritten and deleted values, so
+ * they stay for long only while a member is away or behind. Followers keep them, too, because any
+ * of them may lead when that member returns. A nearly full disk keeps none.
+ */
+export class LongLogKeeper {
+  readonly #host: KeeperHost;
+  #leadsLaggard = false;
+  #isNeededByPeer = false;
+  /** Start of the present period in which no member has needed the long log. */
+  #calm: { readonly sinceMs: number; readonly position: number } | null = null;
+
+  constructor(host: KeeperHost) {
+    this.#host = host;
+  }
+
+  /** Whether this node led a member that lacked compacted entries, at the last check. */
+  get leadsLaggard(): boolean {
+    return this.#leadsLaggard;
+  }
+
+  /** Records `Frame.needsLongLog` of a peer. */
+  heard(needsLongLog: boolean): void {
+    this.#isNeededByPeer ||= needsLongLog;
+  }
+
+  /** Releases the entries that have become too old. Call it several times per second. */
+  check(): void {
+    const { longLog, clock, space } = this.#host.options;
+    if (longLog === undefined) {
+      return;
+    }
+    const replicas = [...this.#host.replicas()];
+    this.#leadsLaggard = replicas.some(hasLaggard);
+    const isNeeded =
+      this.#leadsLaggard ||
+      this.#isNeededByPeer ||
+      replicas.some((replica) => !replica.otherMembers().every(this.#host.isInContact));
+    this.#isNeededByPeer = false;
+    const now = { sinceMs: clock(), position: longLog.position };
+    if (space() !== "ok") {
+      longLog.release(now.position);
+    } else if (isNeeded) {
+      this.#calm = null;
+    } else if (this.#calm === null) {
+      this.#calm = now;
+    } else if (now.sinceMs - this.#calm.sinceMs >= periodMs) {
+      longLog.release(this.#calm.position);
+      this.#calm = now;
+    }
+  }
+}
+
+/** Returns whether a replica leads a member that lacks compacted entries or needs a snapshot. */
+function hasLaggard({ raft }: Replica): boolean {
+  if (!raft.isLeader || raft.isQuiesced) {
+    return false;
+  }
+  const { progress, compactedIndex } = raft.status();
+  return [...progress.values()].some(({ matchIndex }) => matchIndex < compactedIndex);
+}
