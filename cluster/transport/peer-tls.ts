@@ -186,7 +186,11 @@ export class TlsAcceptor {
 
 /** Returns the first byte that arrives, and leaves it to the next reader. Null if none arrives. */
 async function firstByte(socket: Socket, patienceMs: number): Promise<number | null> {
-  const start = await take(socket, 1, AbortSignal.timeout(patienceMs)).catch(() => null);
+  const patience = new AbortController();
+  // After a stall, timers run before sockets are read. A byte that has arrived must still count.
+  const timer = setTimeout(() => setImmediate(() => patience.abort()), patienceMs);
+  const start = await take(socket, 1, patience.signal).catch(() => null);
+  clearTimeout(timer);
   if (start !== null) {
     socket.unshift(start);
   }

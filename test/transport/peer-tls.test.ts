@@ -1,10 +1,11 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { connect as connectSocket } from "node:net";
+import { connect as connectSocket, createServer, type AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
 import { connect as connectWithTls } from "node:tls";
 import type { PeerCredentials } from "../../cluster/transport/credentials.ts";
 import { peerCredentials } from "../../cluster/transport/credentials.ts";
+import { TlsAcceptor } from "../../cluster/transport/peer-tls.ts";
 import { numberedFrame } from "../support/frames.ts";
 import { newAuthority, secretCredentials, startGrpc, tlsCredentials } from "./grpc-harness.ts";
 import { assertTalking, connect, type TestNode } from "./harness.ts";
@@ -58,6 +59,21 @@ for (const [moment, first, second] of neighbours) {
     await assertTalking(...(await startPair(t, first, second)));
   });
 }
+
+test("an acceptor that stalls still notices a handshake that has arrived meanwhile", async (t) => {
+  const server = createServer().listen(0, "127.0.0.1");
+  t.after(() => server.close());
+  await once(server, "listening");
+  const dialler = connectSocket((server.address() as AddressInfo).port, "127.0.0.1");
+  t.after(() => dialler.destroy());
+  const [[socket]] = await Promise.all([once(server, "connection"), once(dialler, "connect")]);
+  t.after(() => socket.destroy());
+
+  const accepted = new TlsAcceptor(introducedOne.tlsPolicy!).accept(socket);
+  dialler.end(Buffer.from([22]));
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
+  await assert.rejects(accepted, "the broken handshake was taken for a plain connection");
+});
 
 test("with TLS, the traffic between nodes is not readable", async (t) => {
   const [n1, n2] = await startPair(t, one, other);
