@@ -69,6 +69,8 @@ export const featureLevels = {
   recovery: 3,
   /** Leaders report which copies of replicas progress, so that jobs do not give up slow ones. */
   copy_progress: 3,
+  /** One command can carry many independent writes of a shard. */
+  batch_commands: 3,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

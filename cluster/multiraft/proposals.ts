@@ -140,12 +140,13 @@ export class Proposals {
         continue;
       }
       this.#queuedBytes -= command.length;
-      groupBytes += weight;
+      const bytes = Math.max(weight, command.length);
+      groupBytes += bytes;
       const isFull = group.commands.length >= entryCommandsMax || groupBytes > entryBytesMax;
       if (groups.length === 0 || isFull) {
         group = { commands: [], done: [] };
         groups.push(group);
-        groupBytes = weight;
+        groupBytes = bytes;
       }
       group.commands.push(command);
       group.done.push(done);

@@ -1,7 +1,7 @@
 import type { LogIndex, Term } from "../types.ts";
 
 /** Maximum weight of a light command. A turn takes all light commands, however many there are. */
-const lightBytesMax = 16 * 1024;
+export const lightBytesMax = 16 * 1024;
 
 /** Returns whether a command of this weight has to wait until a turn has room for it. */
 export function isHeavy(weight: number): boolean {

@@ -20,7 +20,7 @@ const largePart = 0.75;
  */
 const answerPart = 1.25;
 const retryAfterMs = 1000;
-/** Maximum number of writes of one owner's batches that are executed at the same time. */
+/** Maximum number of commands of one owner's batches that are executed at the same time. */
 const batchWritesMax = 256;
 
 /**

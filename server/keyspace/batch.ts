@@ -5,12 +5,12 @@ import { noSuchKey, ServiceError, errorForClient } from "../api/errors.ts";
 import type { Consistency } from "../api/service.ts";
 import type { Call } from "./call.ts";
 import type { Guard } from "./guard.ts";
+import type { IndependentWrite } from "./joint-command.ts";
+import { executeAll, servedOf, type WriteAnswer } from "./joint-writes.ts";
 import { checkOperations, type Limits } from "./limits.ts";
 import { commandOf, type Operation } from "./operations.ts";
 import { type SuccessOf, successOf } from "./results.ts";
 import { requireOneShard } from "./shard-rules.ts";
-
-const retryAfterMs = 1000;
 
 /** Independent operations of one request. */
 export interface BatchRequest {
@@ -65,8 +65,7 @@ interface Found extends Asked {
 
 /**
  * Runs the operations of a batch at the same time. They are independent of each other. All reads of
- * a shard are one query, and each write is a command of its own. If one client sends many batches,
- * their writes wait for each other; see `Account.batchWrites`.
+ * a shard are one query, and its small writes are one command; see `executeAll`.
  *
  * The values in the answer may have as many bytes in total as the largest permitted body of a
  * batch, so one batch can read everything that another batch has written. If a read value does not
@@ -101,12 +100,7 @@ export class Batch {
     const results = new Array<BatchResult>(operations.length);
     const shards = [...this.#readsByShard()];
     const reading = Promise.all(shards.map(([shard, asked]) => this.#read(shard, asked)));
-    const writing = operations.map(async (operation, at) => {
-      if (operation.type !== "get") {
-        results[at] = await this.#call.batchWrites.run(() => this.#write(operation, at));
-      }
-    });
-    await Promise.all(writing);
+    await this.#writeAll(results);
     // Add the read values only after all writes, so that previous values get the room first. The
     // client can repeat a read, but it cannot get a previous value again.
     for (const each of (await reading).flat().sort((a, b) => a.at - b.at)) {
@@ -139,22 +133,26 @@ export class Batch {
     return Map.groupBy(gets, ({ key }) => this.#guard.map.shardOf(key));
   }
 
-  async #write(operation: Write, at: number): Promise<BatchResult> {
-    const { fence, idempotency: key } = this.#request;
-    try {
-      if (this.#call.isOverdue) {
-        throw new ServiceError(
-          "client_limit",
-          "the deadline has passed while this write waited for other writes of this client's batches",
-          { retryAfterMs },
-        );
+  /** Begins all writes. Their results are in `results` when the promise resolves. */
+  async #writeAll(results: BatchResult[]): Promise<void> {
+    const { operations, fence, idempotency: key } = this.#request;
+    const writes: (IndependentWrite & { readonly operation: Write; readonly at: number })[] = [];
+    operations.forEach((operation, at) => {
+      if (operation.type !== "get") {
+        const fenced = fence === null ? operation : { ...operation, fence };
+        const command = commandOf(fenced, this.#limits.valueBytesMax);
+        const idempotency = key === null ? null : { ...key, key: `${key.key}/${at}` };
+        writes.push({ command, idempotency, operation, at });
       }
-      const served = await this.#guard.execute(
-        commandOf(fence === null ? operation : { ...operation, fence }, this.#limits.valueBytesMax),
-        this.#call.context(),
-        key === null ? null : { ...key, key: `${key.key}/${at}` },
-      );
-      const { result, isAbridged } = successOf(operation.type, served).value;
+    });
+    await executeAll(this.#guard, writes, this.#call, ({ operation, at }, answer) => {
+      results[at] = this.#writeResult(operation, answer);
+    });
+  }
+
+  #writeResult(operation: Write, answer: WriteAnswer): BatchResult {
+    try {
+      const { result, isAbridged } = successOf(operation.type, servedOf(answer)).value;
       const previous = result.type === "update" ? null : result.previous;
       const fits = !isAbridged && this.#takes(previous?.value.length ?? 0);
       return { type: "written", operation, result, isAbridged: !fits };

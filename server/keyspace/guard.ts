@@ -33,6 +33,7 @@ import type { TakeRequests } from "../queues/take-requests.ts";
 import type { Router } from "../routing/router.ts";
 import type { Timers } from "../runtime/timers.ts";
 import type { WatchService } from "../watch/service.ts";
+import { type IndependentWrite, JointCommand } from "./joint-command.ts";
 import type { Pass, Passes } from "./passes.ts";
 import { firstOfOneShard, routingKeyOf, type ShardMap } from "./shard-rules.ts";
 
@@ -101,10 +102,43 @@ export class Guard {
     if (!this.#hasStarted) {
       return this.started(context).then(() => this.execute(command, context, idempotency));
     }
+    return this.#execute(this.#options.router, command, context, idempotency);
+  }
+
+  /**
+   * Runs small writes of one shard as one command, and returns a promise for each. Each write is
+   * checked and recorded by itself, as by `execute`.
+   */
+  executeTogether(
+    writes: readonly IndependentWrite[],
+    context: RequestContext,
+  ): readonly Promise<Served<CommandOutcome>>[] {
+    const joint = new JointCommand(this.#options.router);
+    const isJoint = writes.length > 1 && this.#hasStarted;
+    const answers = writes.map(({ command, idempotency }) => {
+      try {
+        return isJoint
+          ? this.#execute(joint, command, context, idempotency)
+          : this.execute(command, context, idempotency);
+      } catch (error) {
+        return Promise.reject(error);
+      }
+    });
+    joint.send();
+    return answers;
+  }
+
+  /** Passes an allowed command to `router` before it returns, if this node has started. */
+  #execute(
+    router: Pick<Router, "execute">,
+    command: Command,
+    context: RequestContext,
+    idempotency: IdempotencyKey | null,
+  ): Promise<Served<CommandOutcome>> {
     const routingKey = routingKeyOf(this.map, command);
     return this.#run(ruleOf(command), context, (present) => {
       const { user } = present.principal;
-      const served = this.#options.router.execute(
+      const served = router.execute(
         routingKey,
         command.type === "acknowledge"
           ? { ...command, idempotencyKey: keyOfUser(user, command.idempotencyKey) }

@@ -1,5 +1,6 @@
 import type {
   AppendCommand,
+  BatchCommand,
   Command,
   Compare,
   Fence,
@@ -24,7 +25,9 @@ export interface TransactionRequest {
 
 /** A command as a client asks for it. */
 export type CommandRequest =
-  Exclude<Command, AppendCommand | TransactionCommand> | AppendRequest | TransactionRequest;
+  | Exclude<Command, AppendCommand | TransactionCommand | BatchCommand>
+  | AppendRequest
+  | TransactionRequest;
 
 /** Returns the command that a shard applies for a request. */
 export function commandOf(request: CommandRequest, valueBytesMax: number): Command {

@@ -16,7 +16,7 @@ import type { LeaderTable } from "./leader-table.ts";
 import type { LocalRead } from "./local-reads.ts";
 import type { Majorities } from "./majorities.ts";
 import { propose } from "./propose.ts";
-import { backlogBytesMax, bytesHeldFor, type Write } from "./write.ts";
+import { backlogBytesMax, bytesHeldFor, weightOf, type Write } from "./write.ts";
 
 /** The dependencies of attempts. */
 export interface AttemptsOptions {
@@ -98,24 +98,30 @@ export class Attempts {
     }
     const bytes = write.localBytes(journey.shard);
     const estimate = this.#options.estimate(journey.shard, write.command);
+    const weight = weightOf(write.command, bytes.length, estimate);
+    if (weight === null) {
+      estimate.end();
+      return this.#refused(journey);
+    }
     const refusal = journey.context.hold(bytesHeldFor(bytes.length + estimate.storedBytes));
     if (refusal !== null) {
       estimate.end();
       return this.#refused(journey, refusal);
     }
-    return this.#propose(journey, bytes, estimate);
+    return this.#propose(journey, bytes, weight, estimate);
   }
 
   /** Sends an encoded command without a request id to the given node, which may be this one. */
   writeBytes(journey: Journey, to: NodeId, bytes: Uint8Array): Promise<Attempt<AppliedResult>> {
     return to === this.#options.nodeId
-      ? this.#propose(journey, bytes, noEstimate)
+      ? this.#propose(journey, bytes, bytes.length, noEstimate)
       : this.#forwardWrite(journey, to, bytes);
   }
 
   #propose(
     journey: Journey,
     bytes: Uint8Array,
+    weight: number,
     estimate: Estimate,
   ): Promise<Attempt<AppliedResult>> {
     const { nodeId, clock, majorities, leaders } = this.#options;
@@ -127,7 +133,7 @@ export class Attempts {
       const command = {
         shard,
         command: bytes,
-        weight: bytes.length + estimate.storedBytes + estimate.sharedBytes,
+        weight,
         span: "internal",
         trace: context.trace,
       } as const;

@@ -1,5 +1,5 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
-import { ServiceError } from "../api/errors.ts";
+import { type ErrorCode, ServiceError } from "../api/errors.ts";
 import type { Majorities } from "./majorities.ts";
 
 /* The errors for requests that a shard did not serve in time. */
@@ -114,3 +114,18 @@ export function outcomeUnknown(shard: ShardId, leader: NodeId | null): ServiceEr
     { shard, leader },
   );
 }
+
+/**
+ * Returns whether a batch was refused for a reason that may not apply to each of its writes. The
+ * router throws these errors only if no attempt can have been applied.
+ */
+export function mayPassAlone(error: unknown): boolean {
+  return error instanceof ServiceError && refusalsOfLimits.has(error.code);
+}
+
+const refusalsOfLimits = new Set<ErrorCode>([
+  "overloaded",
+  "client_limit",
+  "disk_full",
+  "forbidden",
+]);

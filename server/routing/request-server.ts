@@ -20,7 +20,7 @@ import type { FreeKeys } from "./free-keys.ts";
 import type { LocalReads } from "./local-reads.ts";
 import type { Majorities } from "./majorities.ts";
 import type { WorkObserver } from "../api/work-observer.ts";
-import { backlogBytesMax, bytesHeldFor } from "./write.ts";
+import { backlogBytesMax, bytesHeldFor, weightOf } from "./write.ts";
 
 /**
  * Answers requests of other nodes for the changes of one shard. The other nodes send these changes
@@ -174,12 +174,13 @@ export class RequestServer {
     const { envelope, estimate } = examined;
     const ownBytes = payload.length + estimate.storedBytes;
     const shortage = envelope && this.#options.shortageFor(shard, envelope);
-    if (shortage !== null || holding.hold(bytesHeldFor(ownBytes)) !== null) {
+    const weight =
+      envelope === null ? payload.length : weightOf(envelope.command, payload.length, estimate);
+    if (shortage !== null || weight === null || holding.hold(bytesHeldFor(ownBytes)) !== null) {
       estimate.end();
       this.#respond(from, request, "overloaded", Buffer.from(shortage ?? ""));
       return;
     }
-    const weight = ownBytes + estimate.sharedBytes;
     const proposal = { shard, command: payload, weight, span: "server", trace } as const;
     propose(this.#options, proposal, (proposed) => {
       estimate.end();

@@ -1,7 +1,12 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Ring } from "../../cluster/sharding/ring.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
-import type { Command, CommandOutcome, IdempotencyKey } from "../../storage/commands/commands.ts";
+import type {
+  BatchCommand,
+  Command,
+  CommandOutcome,
+  IdempotencyKey,
+} from "../../storage/commands/commands.ts";
 import { mayGrow } from "../../storage/commands/command-table.ts";
 import { outcomeOf } from "../../storage/commands/outcome-codec.ts";
 import type { Query, QueryResult } from "../../storage/commands/queries.ts";
@@ -16,7 +21,15 @@ import {
   retryAnywhere,
   spend,
 } from "./attempts.ts";
-import { diskFull, noLeader, noMajority, outcomeUnknown, shuttingDown } from "./failures.ts";
+import {
+  diskFull,
+  mayPassAlone,
+  noLeader,
+  noMajority,
+  outcomeUnknown,
+  shuttingDown,
+  tooMuchQueued,
+} from "./failures.ts";
 import { encodeForwardedQuery } from "./forwarded-query.ts";
 import { decodeChoice } from "./free-keys.ts";
 import type { LocalRead, LocalReads } from "./local-reads.ts";
@@ -111,8 +124,40 @@ export class Router {
       return Promise.reject(notStarted());
     }
     const shard = this.shardOf(routingKey);
+    const journey = journeyTo(shard, routingKey, context);
+    if (command.type === "batch") {
+      return this.#writeBatch(journey, command);
+    }
     this.#options.work?.onKey(shard, routingKey);
-    return this.#write(journeyTo(shard, routingKey, context), command, idempotency);
+    return this.#write(journey, command, idempotency);
+  }
+
+  /** Runs a batch. The metrics count each of its writes, unless they will be sent again. */
+  async #writeBatch(journey: Journey, batch: BatchCommand): Promise<Served<CommandOutcome>> {
+    const { clock, work } = this.#options;
+    const startedMs = clock();
+    const count = (resultAt: (at: number) => string): void => {
+      const tookMs = clock() - startedMs;
+      batch.writes.forEach(({ command }, at) => {
+        work?.onKey(journey.shard, command.key);
+        if (command.type === "put") {
+          work?.onValue("put", command.value.length);
+        }
+        work?.onOperation(command.type, "linearizable", resultAt(at), tookMs);
+      });
+    };
+    try {
+      const served = await this.#write(journey, batch, null, null);
+      const { result } = served.value;
+      const outcomes = result.type === "batch" ? result.outcomes : [];
+      count((at) => (outcomes[at]?.result ?? result).type);
+      return served;
+    } catch (error) {
+      if (!mayPassAlone(error)) {
+        count(() => codeOf(error));
+      }
+      throw error;
+    }
   }
 
   /** Runs a command on the given shard. */
@@ -128,8 +173,9 @@ export class Router {
     journey: Journey,
     command: Command,
     idempotency: IdempotencyKey | null,
+    work = this.#options.work,
   ): Promise<Served<CommandOutcome>> {
-    const { clock, work } = this.#options;
+    const { clock } = this.#options;
     const startedMs = clock();
     const write = new Write(this.#options.window, {
       level: this.table.featureLevel,
@@ -144,9 +190,12 @@ export class Router {
       work?.onValue("put", command.value.length);
     }
     try {
-      const { value, servedBy } = await this.#travel(journey, (leader) =>
-        this.#attempts.write(journey, leader, write),
-      );
+      const { value, servedBy } = await this.#travel(journey, (leader) => {
+        if (command.type === "batch" && this.#isScattered(journey, command)) {
+          throw tooMuchQueued(journey.shard);
+        }
+        return this.#attempts.write(journey, leader, write);
+      });
       const outcome = outcomeOf(value);
       if (outcome.result.type === "stale_request") {
         throw this.#outcomeUnknown(journey);
@@ -163,6 +212,11 @@ export class Router {
       write.close();
       work?.onOperation(command.type, "linearizable", result, clock() - startedMs);
     }
+  }
+
+  /** Returns whether keys of a batch have moved to another shard while it waited. */
+  #isScattered({ shard, isUncertain }: Journey, { writes }: BatchCommand): boolean {
+    return !isUncertain && writes.some(({ command }) => this.shardOf(command.key) !== shard);
   }
 
   /** Runs an encoded command on the given shard. Used for changes of the cluster map. */

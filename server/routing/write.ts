@@ -1,6 +1,9 @@
+import { lightBytesMax } from "../../cluster/multiraft/turn-limits.ts";
 import type { ShardId } from "../../cluster/types.ts";
+import { batchReadBytesMax } from "../../storage/commands/batch-command.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import type { Command, CommandEnvelope, RequestId } from "../../storage/commands/commands.ts";
+import type { Estimate } from "../../storage/machine/stored-bytes.ts";
 import type { RequestWindow } from "./request-window.ts";
 
 /**
@@ -26,6 +29,22 @@ export const backlogBytesMax = 8 * 1024 * 1024;
  */
 export function bytesHeldFor(weight: number): number {
   return weight <= freeBytes ? 0 : formsOfCommand * weight;
+}
+
+/**
+ * Returns the weight with which a leader proposes a command of `bytes`; see `TurnShare`.
+ *
+ * A batch counts as light, like the small writes that it replaces. Returns null if its writes are
+ * not small, because they change large values. The leader then refuses it, and gets each alone.
+ */
+export function weightOf(command: Command, bytes: number, estimate: Estimate): number | null {
+  const weight = bytes + estimate.storedBytes + estimate.sharedBytes;
+  if (command.type !== "batch") {
+    return weight;
+  }
+  const isLight =
+    estimate.storedBytes <= batchReadBytesMax && weight <= command.writes.length * lightBytesMax;
+  return isLight ? Math.min(weight, lightBytesMax) : null;
 }
 
 /**

@@ -2,6 +2,7 @@ import { type Feature, featureLevels } from "../../cluster/feature-level.ts";
 import { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import type { Permission } from "./access.ts";
+import { batchFields, batchReadBytesMax } from "./batch-command.ts";
 import {
   type Command,
   type CommandOf,
@@ -184,6 +185,25 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
         each.type === "get" ? need("read", each.key) : needsOf(each),
       ),
     ],
+  },
+  batch: {
+    code: 25,
+    fields: batchFields(() => commandField),
+    targets: ({ writes }) => writes.flatMap(({ command }) => targetsOfCommand(command)),
+    fences: ({ writes }) => writes.flatMap(({ command }) => fencesOf(command)),
+    joins: ({ writes }) => writes.flatMap(({ command }) => describe(command.type).joins(command)),
+    hasResource: false,
+    feature: () => "batch_commands",
+    grows: ({ writes }, shard) => writes.some(({ command }) => mayGrow(command, shard)),
+    deadline: ({ writes }, shard) =>
+      writes.some(({ command }) => deadlineOf(command, shard) !== null) ? "key" : null,
+    // Stop at the limit, because finding a length can read the whole value.
+    reads: ({ writes }, sizes) =>
+      writes.reduce(
+        (sum, { command }) => (sum > batchReadBytesMax ? sum : sum + bytesReadBy(command, sizes)),
+        0,
+      ),
+    needs: ({ writes }) => writes.flatMap(({ command }) => needsOf(command)),
   },
   lock_acquire: {
     ...onLock,

@@ -30,6 +30,7 @@ export type Command =
   | AppendCommand
   | TouchCommand
   | TransactionCommand
+  | BatchCommand
   | LockAcquireCommand
   | LockKeepAliveCommand
   | LockReleaseCommand
@@ -56,6 +57,7 @@ interface ResultTypes {
   append: "update" | ValueRefusal | WriteRefusal;
   touch: "touch" | "not_found" | WriteRefusal;
   transaction: "transaction" | ValueRefusal | WriteRefusal;
+  batch: "batch";
   lock_acquire: "lock_held" | "lock_queued" | "lock_busy" | "value_too_large";
   lock_keep_alive: "lock_held" | "lock_queued" | "lock_lost";
   lock_release: "lock_released" | "lock_lost";
@@ -261,6 +263,22 @@ export interface TransactionCommand {
   readonly failure: readonly TransactionOperation[];
 }
 
+/** One write of a `BatchCommand`. */
+export interface BatchedWrite {
+  readonly command:
+    Exclude<TransactionOperation, { type: "get" }> | TouchCommand | AcknowledgeCommand;
+  readonly idempotency: IdempotencyKey | null;
+}
+
+/**
+ * Independent writes to one shard, which travel together. They are applied in order, exactly as if
+ * each were a command of its own: each has its own outcome, revision, event and kept answer.
+ */
+export interface BatchCommand {
+  readonly type: "batch";
+  readonly writes: readonly BatchedWrite[];
+}
+
 /**
  * Removes the answer that the shard keeps for an Idempotency-Key, because the client has received
  * it and will not retry. Does nothing if there is no such answer.
@@ -385,6 +403,7 @@ export type CommandResult =
       readonly revision: Revision;
       readonly results: readonly TransactionOperationResult[];
     }
+  | { readonly type: "batch"; readonly outcomes: readonly CommandOutcome[] }
   | { readonly type: "lock_held"; readonly token: Revision; readonly ttlMs: number }
   | {
       readonly type: "lock_queued";

@@ -84,7 +84,7 @@ const deleteResult = new Field<Result<"delete">>(
   }),
 );
 
-const results = field.union<CommandResult>("result", {
+const results: Field<CommandResult> = field.union<CommandResult>("result", {
   put: { code: 1, fields: putResult },
   delete: { code: 2, fields: deleteResult },
   update: { code: 3, fields: { created: bool, revision, version: uint, value: field.bytes } },
@@ -112,6 +112,7 @@ const results = field.union<CommandResult>("result", {
   group_kept: { code: 22, fields: { created: bool, ttlMs: uint } },
   no_group: { code: 23, fields: {} },
   group_full: { code: 24, fields: {} },
+  batch: { code: 25, fields: { outcomes: field.list(new Field(writeOutcome, readOutcome), 4) } },
   restoring: { code: 30, fields: {} },
   restore_superseded: { code: 31, fields: {} },
   restore_staged: { code: 32, fields: { keys: uint } },
@@ -162,10 +163,35 @@ export function asReplayed(kept: Uint8Array): AppliedOutcome {
   return new AppliedOutcome({ ...decodeOutcome(kept), replayed: true });
 }
 
+/**
+ * Returns the form of an outcome that is kept for retries. An outcome of more than `bytesMax` is
+ * kept without its records, or is replaced by `answer_not_kept`. In a batch, the limit applies to
+ * the outcome of each write.
+ */
+export function asKept(
+  applied: AppliedOutcome,
+  bytesMax: number,
+  mayAbridge: boolean,
+): AppliedOutcome {
+  const { outcome } = applied;
+  if (applied.encode().length <= bytesMax) {
+    return applied;
+  }
+  if (outcome.result.type === "batch") {
+    const outcomes = outcome.result.outcomes.map(
+      (each) => asKept(new AppliedOutcome(each), bytesMax, mayAbridge).outcome,
+    );
+    return new AppliedOutcome({ ...outcome, result: { type: "batch", outcomes } });
+  }
+  const abridged = mayAbridge ? new AppliedOutcome(asAbridged(outcome)) : applied;
+  return abridged.encode().length <= bytesMax
+    ? abridged
+    : new AppliedOutcome({ ...outcome, result: { type: "answer_not_kept" } });
+}
+
 /** Returns an outcome without the records that the command read. */
-export function asAbridged({ outcome }: AppliedOutcome): AppliedOutcome {
-  const result = withoutRecords(outcome.result);
-  return new AppliedOutcome({ ...outcome, result, isAbridged: true });
+export function asAbridged(outcome: CommandOutcome): CommandOutcome {
+  return { ...outcome, result: withoutRecords(outcome.result), isAbridged: true };
 }
 
 function withoutRecords(result: CommandResult): CommandResult {

@@ -1,4 +1,12 @@
-import type { Command, CommandOf, ResultOf } from "../commands/commands.ts";
+import type {
+  BatchCommand,
+  BatchedWrite,
+  Command,
+  CommandOf,
+  CommandOutcome,
+  ResultOf,
+} from "../commands/commands.ts";
+import { asAbridged } from "../commands/outcome-codec.ts";
 import type { ExpireCommand, TtlCheckpointCommand } from "../commands/time-commands.ts";
 import type { StateStore } from "../state/state-store.ts";
 import type { Deadlines } from "./deadlines.ts";
@@ -20,6 +28,8 @@ interface Tables extends TransactionsOptions {
   readonly queues: Queues;
   readonly idempotency: Idempotency;
   readonly restore: ShardRestore;
+  /** Applies a write, unless its Idempotency-Key has an answer. */
+  readonly applyOnce: (write: BatchedWrite) => CommandOutcome;
   readonly onExpired: () => void;
 }
 
@@ -35,6 +45,7 @@ export function handlersOf(tables: Tables): Handlers {
     append: (command) => keyCommands.append(command),
     touch: (command) => keyCommands.touch(command),
     transaction: (command) => transactions.run(command),
+    batch: (command) => batch(command, tables),
     lock_acquire: (command) => locks.acquire(command),
     lock_keep_alive: (command) => locks.keepAlive(command),
     lock_release: (command) => locks.release(command),
@@ -66,6 +77,21 @@ function done<C>(apply: (command: C) => void): (command: C) => { readonly type: 
     apply(command);
     return { type: "done" };
   };
+}
+
+/**
+ * Applies the writes of a batch. Its result must fit into a message between nodes, so it has no
+ * more previous values than that of a transaction. Leaders admit only batches far below this limit.
+ */
+function batch({ writes }: BatchCommand, tables: Tables): ResultOf<"batch"> {
+  let room = tables.transactionAnswerBytesMax;
+  const outcomes = writes.map((write) => {
+    const outcome = tables.applyOnce(write);
+    const previous = "previous" in outcome.result ? outcome.result.previous : null;
+    room -= previous?.value.length ?? 0;
+    return previous !== null && room < 0 ? asAbridged(outcome) : outcome;
+  });
+  return { type: "batch", outcomes };
 }
 
 function expire(command: ExpireCommand, tables: Tables, keyCommands: KeyCommands): void {

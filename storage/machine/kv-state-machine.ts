@@ -17,7 +17,7 @@ import { KeyTable } from "./key-table.ts";
 import { restoreDeadlines } from "./deadline-restore.ts";
 import { LockTable } from "./lock-table.ts";
 import type { DatabaseLogStore } from "../log/database-log-store.ts";
-import { AppliedOutcome, asAbridged, asReplayed } from "../commands/outcome-codec.ts";
+import { AppliedOutcome, asKept, asReplayed } from "../commands/outcome-codec.ts";
 import type { LiveRecord, Query, QueryResult } from "../commands/queries.ts";
 import type { RowCache } from "../state/row-cache.ts";
 import { type FreeKey, Queues } from "./queues.ts";
@@ -154,6 +154,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       idempotency,
       restore: this.#restore,
       transactionAnswerBytesMax: limits.transactionAnswerBytesMax,
+      applyOnce: (write) => this.#once(write, store.appliedIndex).outcome,
       onExpired: () => options.onExpired?.(),
     });
     this.history = new ChangeHistory(options.historyBytes, store.position, options.isWatched);
@@ -414,7 +415,10 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return outcome;
   }
 
-  #once({ idempotency, command }: CommandEnvelope, index: LogIndex): AppliedOutcome {
+  #once(
+    { idempotency, command }: Omit<CommandEnvelope, "level" | "request">,
+    index: LogIndex,
+  ): AppliedOutcome {
     if (this.#restore.refuses(command)) {
       return this.#outcome({ type: "restoring" });
     }
@@ -427,20 +431,9 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
         });
   }
 
-  /**
-   * Returns the form of an outcome that is kept for retries. A large outcome is kept without its
-   * records, or is replaced by `answer_not_kept`.
-   */
   #keptAnswer(outcome: AppliedOutcome): Uint8Array {
-    const { answerBytesMax } = this.#options.limits;
-    const whole = outcome.encode();
-    if (whole.length <= answerBytesMax) {
-      return whole;
-    }
-    const abridged = this.#features.has("abridged_answers") ? asAbridged(outcome).encode() : whole;
-    return abridged.length <= answerBytesMax
-      ? abridged
-      : this.#outcome({ type: "answer_not_kept" }).encode();
+    const mayAbridge = this.#features.has("abridged_answers");
+    return asKept(outcome, this.#options.limits.answerBytesMax, mayAbridge).encode();
   }
 
   #execute(command: Command): AppliedOutcome {

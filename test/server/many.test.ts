@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { ServiceError } from "../../server/api/errors.ts";
+import { make } from "../support/shard-harness.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 type Result = Readonly<Record<string, unknown>> & {
@@ -112,53 +113,66 @@ describe("several keys in one request", () => {
     assert.equal((await server.request({ url: "/v1/kv/whole" })).statusCode, 404);
   });
 
-  test("the writes of one client's batches wait when 256 of them are under way", async () => {
+  /** Returns 128 puts to one shard. */
+  const fullBatch = (place: number) =>
+    Array.from({ length: 128 }, (_, at) => ({ op: "put", key: `{${place}}${at}`, value: "" }));
+
+  test("the writes of one client's batches wait when 1,024 of them are under way", async () => {
     let begun = 0;
-    let mayEnd = (): void => {};
-    const end = new Promise<void>((resolve) => (mayEnd = resolve));
-    server.service.intercept = () => {
-      begun += 1;
-      return end;
+    const end = Promise.withResolvers<void>();
+    server.service.intercept = (_context, command) => {
+      begun += command.type === "batch" ? command.writes.length : 1;
+      return end.promise;
     };
-    const batches = Array.from({ length: 3 }, (_, place) =>
-      batch(
-        Array.from({ length: 100 }, (_, at) => ({ op: "put", key: `${place}/${at}`, value: "" })),
-      ),
-    );
-    while (begun < 256) {
+    const batches = Array.from({ length: 9 }, (_, place) => batch(fullBatch(place)));
+    while (begun < 1024) {
       await new Promise(setImmediate);
     }
     for (let looks = 0; looks < 10; looks++) {
       await new Promise(setImmediate);
     }
-    assert.equal(begun, 256);
-    mayEnd();
+    assert.equal(begun, 1024);
+    end.resolve();
     const results = (await Promise.all(batches)).flat();
     assert.deepEqual(new Set(results.map(({ status }) => status)), new Set([201]));
-    assert.equal(begun, 300);
+    assert.equal(begun, 9 * 128);
     server.service.intercept = () => {};
   });
 
   test("a write of a batch that has waited beyond its deadline is not executed", async () => {
     let begun = 0;
-    server.service.intercept = async () => {
+    const end = Promise.withResolvers<void>();
+    server.service.intercept = () => {
       begun += 1;
-      await new Promise((resolve) => setTimeout(resolve, 200));
+      return end.promise;
     };
-    const operations = Array.from({ length: 128 }, (_, at) => ({
-      op: "put",
-      key: `late/${at}`,
-      value: "",
-    }));
-    const bodies = await Promise.all(
-      [1, 2, 3].map(() => post("/v1/batch?timeout=100ms", { operations })),
-    );
+    const run = (count: number, call = server.call()) => {
+      const operations = Array.from({ length: count }, () => make.delete("late"));
+      const consistency = { type: "linearizable" } as const;
+      return server.keyspace.batch(
+        { operations, consistency, fence: null, idempotency: null },
+        call,
+      );
+    };
+    const earlier = Array.from({ length: 8 }, () => run(128));
+    while (begun < 8) {
+      await new Promise(setImmediate);
+    }
+    const call = server.call();
+    call.timeoutMs = 10;
+    const late = run(2, call);
+    while (!call.isOverdue) {
+      await new Promise(setImmediate);
+    }
+    end.resolve();
+    await Promise.all(earlier);
+    const { results } = await late;
     server.service.intercept = () => {};
-    const results = bodies.flatMap((body) => body.json<{ results: readonly Result[] }>().results);
-    const refused = results.filter(({ code }) => code === "client_limit");
-    assert.equal(refused.length, 128);
-    assert.equal(begun, 256);
-    assert.deepEqual(new Set(refused.map(({ applied }) => applied)), new Set(["no"]));
+    assert.deepEqual(
+      results.map((each) => each.type === "failed" && each.error.code),
+      ["client_limit", "client_limit"],
+    );
+    assert.equal(begun, 8);
   });
 
   test("batches and transactions wait for a node that has just been started", async (context) => {

@@ -147,6 +147,16 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
   increment,
   append,
   fc.record({
+    type: fc.constant("batch" as const),
+    writes: fc.array(
+      fc.record({
+        command: fc.oneof(put, remove, increment, append),
+        idempotency: fc.option(fc.record({ key: text, fingerprint: text, client: text })),
+      }),
+      { maxLength: 4 },
+    ),
+  }),
+  fc.record({
     type: fc.constant("restore_stage" as const),
     attempt: fc.nat(),
     stage: fc.constantFrom("closed" as const, "loading" as const, "open" as const),

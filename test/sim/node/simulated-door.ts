@@ -4,7 +4,12 @@ import type { Call } from "../../../server/keyspace/call.ts";
 import type { Keyspace } from "../../../server/keyspace/keyspace.ts";
 import type { CommandRequest } from "../../../server/keyspace/operations.ts";
 import type { SuccessOf } from "../../../server/keyspace/results.ts";
-import type { Condition, KeyRecord, PutCommand } from "../../../storage/commands/commands.ts";
+import type {
+  Condition,
+  IdempotencyKey,
+  KeyRecord,
+  PutCommand,
+} from "../../../storage/commands/commands.ts";
 import type { KvCondition, KvOutput, KvRecord } from "../../checkers/kv-model.ts";
 import type { Door, Doors, HeldLock, KvWrite, Pair } from "../../workload/door.ts";
 import type { Ending } from "../../workload/history.ts";
@@ -16,6 +21,8 @@ const lockWaitMs = 60;
 
 /** The user that has first sent each idempotency key. */
 type Senders = Map<string, string | null>;
+
+type WriteRequest = Extract<CommandRequest, { type: KvWrite["type"] }>;
 
 /** Connects clients to a simulated cluster. Each request goes to a random node. */
 export class SimulatedDoors implements Doors {
@@ -55,15 +62,28 @@ class SimulatedDoor implements Door {
   async write(key: string, input: KvWrite, idempotencyKey: string | null): Promise<KvOutput> {
     const idempotency = idempotencyKey === null ? null : this.#idempotency(idempotencyKey, input);
     try {
-      const { value } = await this.#keyspace.execute(
-        commandOf(key, input),
-        this.#call,
-        idempotency,
-      );
+      const request = commandOf(key, input);
+      // Every other request goes in a batch, so retries also change between the two ways.
+      const { value } = await (/[02468]$/.test(this.#call.id)
+        ? this.#inBatch(key, request, idempotency)
+        : this.#keyspace.execute(request, this.#call, idempotency));
       return outputOf(value.result);
     } catch (error) {
       return failedCondition(error);
     }
+  }
+
+  /** Sends a write between two writes whose conditions never hold. */
+  async #inBatch(key: string, request: WriteRequest, idempotency: IdempotencyKey | null) {
+    const condition = { type: "revision_in", revisions: [] } as const;
+    const futile = { request: { ...putOf(key, "never"), condition }, idempotency: null };
+    const writes = [futile, { request, idempotency }, futile];
+    const results = this.#keyspace.executeAll<WriteRequest>(writes, this.#call);
+    const [first, , last] = await Promise.allSettled(results);
+    if (first?.status !== "rejected" || last?.status !== "rejected" || results[1] === undefined) {
+      throw new Error("a write of a batch was answered with the result of another");
+    }
+    return results[1];
   }
 
   /**
@@ -200,10 +220,7 @@ export function text(of: Uint8Array): string {
 }
 
 /** Converts a request of the checkers' model to a command. */
-function commandOf(
-  key: string,
-  input: KvWrite,
-): Extract<CommandRequest, { type: KvWrite["type"] }> {
+function commandOf(key: string, input: KvWrite): WriteRequest {
   const common = { key: bytes(key), fence: null, condition: null } as const;
   const forever = { ttlMs: null, contentType: "text/plain" } as const;
   switch (input.type) {
