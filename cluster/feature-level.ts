@@ -59,6 +59,8 @@ export const featureLevels = {
   access: 2,
   /** A list of keys can name the TTL group of each member. */
   listed_groups: 3,
+  /** Records with a long time to live follow one clock per shard, and are not rewritten. */
+  expiry_clock: 3,
   /** Shards can close for a restore, and store the records of a backup. */
   restore: 3,
   /** The meta shard records backups, and gives each scheduled backup to one node. */

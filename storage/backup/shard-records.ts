@@ -10,6 +10,7 @@ import {
 } from "../machine/key-table.ts";
 import { decodeStoredGroup, groupNameIn } from "../machine/ttl-groups.ts";
 import { StateDigest } from "../state/digest.ts";
+import { expiryClockOf, remainingAt } from "../state/expiry-clock.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import { stateTable } from "../state/state-tables.ts";
@@ -66,13 +67,14 @@ const copiedTables: readonly number[] = [
 
 async function* recordsOf(state: FrozenState, expected: string): AsyncGenerator<BackupRecord[]> {
   const digest = new StateDigest();
+  const clockMs = expiryClockOf(state);
   for await (const rows of rowsOf(state, stateTable.groups, digest)) {
     yield rows.map(({ key, body }) => {
-      const { ttlMs, remainingMs } = decodeStoredGroup(body);
-      return { type: "group", name: key, ttlMs, remainingMs };
+      const { ttlMs, ...time } = decodeStoredGroup(body);
+      return { type: "group", name: key, ttlMs, remainingMs: remainingAt(time, clockMs) };
     });
   }
-  yield* keysOf(state, digest);
+  yield* keysOf(state, digest, clockMs);
   for await (const rows of rowsOf(state, stateTable.answers, digest)) {
     yield rows.map(({ key, body }) => {
       const { resource, client, fingerprint, outcome } = decodeAnswer(body);
@@ -91,7 +93,7 @@ async function* recordsOf(state: FrozenState, expected: string): AsyncGenerator<
 }
 
 /** Joins keys and deadlines. Both tables have the same order, and each deadline has its key. */
-async function* keysOf(state: FrozenState, digest: StateDigest): AsyncGenerator<BackupRecord[]> {
+async function* keysOf(state: FrozenState, digest: StateDigest, clockMs: number): AsyncGenerator<BackupRecord[]> {
   const scan = state.scan(stateTable.deadlines, digest);
   try {
     let deadlines: readonly StateRow[] = [];
@@ -106,7 +108,7 @@ async function* keysOf(state: FrozenState, digest: StateDigest): AsyncGenerator<
             deadlines = await scan.next(rowsPerStep);
             at = 0;
           }
-          remainingMs = remainingOf(key, deadlines[at++]);
+          remainingMs = remainingOf(key, deadlines[at++], clockMs);
         }
         records.push(keyRecord(state, key, stored, remainingMs));
       }
@@ -117,11 +119,11 @@ async function* keysOf(state: FrozenState, digest: StateDigest): AsyncGenerator<
   }
 }
 
-function remainingOf(key: Uint8Array, deadline: StateRow | undefined): number {
+function remainingOf(key: Uint8Array, deadline: StateRow | undefined, clockMs: number): number {
   if (deadline === undefined || Buffer.compare(deadline.key, key) !== 0) {
     throw new StoreFailure("corrupt", "the deadlines of the shard do not match its keys");
   }
-  return decodeKeyDeadline(deadline.body).remainingMs;
+  return remainingAt(decodeKeyDeadline(deadline.body), clockMs);
 }
 
 function keyRecord(

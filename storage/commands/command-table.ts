@@ -122,6 +122,7 @@ const deadlineFields: field.Fields<Omit<ExpireCommand, "type">> = {
   owner: text,
   deadlineRevision: revision,
 };
+const checkpoints = field.list(field.struct({ ...deadlineFields, remainingMs: uint }), 5);
 
 const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> } = {
   put: {
@@ -330,10 +331,17 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
   ttl_checkpoint: {
     ...ofNodes,
     code: 11,
-    fields: { remaining: field.list(field.struct({ ...deadlineFields, remainingMs: uint }), 5) },
+    fields: { remaining: checkpoints },
     targets: none,
     feature: ({ remaining }) =>
       remaining.some(({ kind }) => kind === "group") ? "ttl_groups" : null,
+  },
+  expiry_clock: {
+    ...ofNodes,
+    code: 28,
+    fields: { fromMs: uint, toMs: uint, remaining: checkpoints },
+    targets: none,
+    feature: () => "expiry_clock",
   },
   time_passed: {
     ...ofNodes,

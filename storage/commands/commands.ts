@@ -16,7 +16,7 @@ import type {
   RestoreStageCommand,
 } from "./restore-commands.ts";
 import type { ReviveCommand } from "./recovery.ts";
-import type { ExpireCommand, TimePassedCommand, TtlCheckpointCommand } from "./time-commands.ts";
+import type { ExpireCommand, ExpiryClockCommand, TimePassedCommand, TtlCheckpointCommand } from "./time-commands.ts";
 
 /**
  * A change to the state of one shard. Most commands come from clients, some from the shard's
@@ -44,6 +44,7 @@ export type Command =
   | ReviveCommand
   | ExpireCommand
   | TtlCheckpointCommand
+  | ExpiryClockCommand
   | TimePassedCommand;
 
 /** The command with this type. */
@@ -71,6 +72,7 @@ interface ResultTypes {
   revive: "done";
   expire: "done";
   ttl_checkpoint: "done";
+  expiry_clock: "done";
   time_passed: "done";
 }
 
@@ -446,7 +448,7 @@ export type CommandResult =
   /** An earlier attempt of this request was applied, but its answer was too large to store. */
   | { readonly type: "answer_not_kept" }
   | RestoreResult
-  /** The result of acknowledge, revive, expire, ttl_checkpoint and time_passed. */
+  /** The result of acknowledge, revive and the commands in time-commands.ts. */
   | { readonly type: "done" };
 
 /** The result of one operation of a transaction. */

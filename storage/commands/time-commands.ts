@@ -20,13 +20,25 @@ export interface ExpireCommand {
  */
 export interface TtlCheckpointCommand {
   readonly type: "ttl_checkpoint";
-  readonly remaining: readonly {
-    readonly kind: ExpireCommand["kind"];
-    readonly key: Uint8Array;
-    readonly owner: string;
-    readonly deadlineRevision: Revision;
-    readonly remainingMs: number;
-  }[];
+  readonly remaining: readonly Checkpoint[];
+}
+
+/** The remaining time of one deadline, as the leader has measured it. */
+export interface Checkpoint extends Omit<ExpireCommand, "type"> {
+  readonly remainingMs: number;
+}
+
+/**
+ * Advances the shard's expiry clock to `toMs`. The records in `remaining` follow this clock from now
+ * on. The command does nothing unless the clock still reads `fromMs`, which proves that its leader
+ * knew all records that follow the clock.
+ */
+export interface ExpiryClockCommand {
+  readonly type: "expiry_clock";
+  readonly fromMs: number;
+  readonly toMs: number;
+  /** The remaining times at `toMs`. */
+  readonly remaining: readonly Checkpoint[];
 }
 
 /**

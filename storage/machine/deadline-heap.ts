@@ -25,6 +25,10 @@ export class DeadlineHeap<T extends Timed> {
     return this.#items[0];
   }
 
+  has(item: T): boolean {
+    return this.#items[item.place] === item;
+  }
+
   add(item: T): void {
     item.place = this.#items.length;
     this.#items.push(item);

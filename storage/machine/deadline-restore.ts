@@ -23,13 +23,13 @@ export async function restoreDeadlines(
   const groups = store.scan(stateTable.groups, soleRow, null);
   const locks = store.scan(stateTable.locks, soleRow, null);
   await eachRow(keys, isCurrent, ({ key, body }) => {
-    const { ttlMs, remainingMs, revision } = decodeKeyDeadline(body);
-    deadlines.restore({ kind: "key", key, owner: "" }, ttlMs, remainingMs, revision);
+    const { ttlMs, revision, ...time } = decodeKeyDeadline(body);
+    deadlines.restore({ kind: "key", key, owner: "" }, ttlMs, time, revision);
   });
   await eachRow(groups, isCurrent, ({ key, body }) => {
-    const { ttlMs, remainingMs, deadlineRevision } = decodeStoredGroup(body);
+    const group = decodeStoredGroup(body);
     const of = { kind: "group", key, owner: "" } as const;
-    deadlines.restore(of, ttlMs, remainingMs, deadlineRevision);
+    deadlines.restore(of, group.ttlMs, group, group.deadlineRevision);
   });
   await eachRow(locks, isCurrent, ({ key, body }) => {
     const { holder, waiters } = decodeStoredLock(body);
@@ -61,7 +61,7 @@ function restoreParty(
   deadlines: Deadlines,
   kind: "lock_holder" | "lock_waiter",
   key: Uint8Array,
-  { owner, ttlMs, remainingMs, deadlineRevision }: StoredParty,
+  party: StoredParty,
 ): void {
-  deadlines.restore({ kind, key, owner }, ttlMs, remainingMs, deadlineRevision);
+  deadlines.restore({ kind, key, owner: party.owner }, party.ttlMs, party, party.deadlineRevision);
 }

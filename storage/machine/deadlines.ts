@@ -1,10 +1,13 @@
-import { firstFeatureLevel } from "../../cluster/feature-level.ts";
+import { featureLevels, firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../commands/command-codec.ts";
 import type { Command } from "../commands/commands.ts";
-import type { ExpireCommand, TtlCheckpointCommand } from "../commands/time-commands.ts";
+import type { Checkpoint, ExpireCommand } from "../commands/time-commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
+import { ExpiryClock, type StoredTime } from "../state/expiry-clock.ts";
+import type { StateStore } from "../state/state-store.ts";
 import { DeadlineHeap, type Timed } from "./deadline-heap.ts";
+import type { ShardFeatures } from "./shard-features.ts";
 
 /** Things that can expire: a key, the holder of a lock, or a place in the queue of a lock. */
 export type DeadlineKind = ExpireCommand["kind"];
@@ -24,8 +27,8 @@ export interface DeadlineOptions {
   /** Returns monotonic milliseconds. */
   readonly clock: () => number;
   /**
-   * Maximum time between two checkpoints of one record. A record with a shorter time to live gets a
-   * checkpoint after each quarter of that time, but at most once a second.
+   * Time between two advances of the expiry clock, and maximum time until a record's checkpoint. A
+   * record with a short time to live gets one after each quarter of it, but at most once a second.
    */
   readonly checkpointIntervalMs: number;
   /** Maximum number of records in one checkpoint. */
@@ -50,7 +53,7 @@ interface Deadline extends Timed {
   readonly owner: string;
   revision: Revision;
   ttlMs: number;
-  /** Monotonic time at which the record expires, in milliseconds. */
+  /** Time at which the record expires. Like `wakeMs`, it refers to the clock of its heap. */
   atMs: number;
 }
 
@@ -73,6 +76,18 @@ const checkpointBytesMax = 1024 * 1024;
 /** Records that the rate has excluded come earlier next time, so others are excluded then. */
 const skippedStepShare = 0.8;
 
+/** Time for which a checkpoint waits while another command of the expiry clock is under way. */
+const clockBusyMs = 200;
+
+/** The checkpoints that one call of `due` collects. */
+interface Round {
+  readonly nowMs: number;
+  readonly costs: DeadlineCosts;
+  readonly plain: Checkpoint[];
+  /** The records that begin to follow the expiry clock. Null if the clock takes no command now. */
+  readonly onClock: Checkpoint[] | null;
+}
+
 /** Returns the size of the records that a command for a deadline changes. */
 export interface DeadlineCosts {
   readonly expiration: (of: DeadlineId) => number;
@@ -85,14 +100,19 @@ export interface DeadlineCosts {
  * the leader proposes expirations.
  *
  * Nothing expires early. After a restart, a deadline starts again with the remaining time of the
- * last checkpoint. See "Time to live" in README.md.
+ * last checkpoint, or follows the expiry clock. See "Time to live" in README.md.
  */
 export class Deadlines {
+  readonly expiryClock: ExpiryClock;
   readonly #options: DeadlineOptions;
+  readonly #features: ShardFeatures;
   readonly #keys = new Map<string, Deadline>();
   /** The deadlines of locks and TTL groups. */
   readonly #others = new Map<string, Deadline>();
+  /** The deadlines in monotonic time. */
   readonly #heap = new DeadlineHeap<Deadline>();
+  /** The deadlines in the time of the expiry clock. They wake only to expire. */
+  readonly #onClock = new DeadlineHeap<Deadline>();
   #bytes = 0;
   #groups = 0;
   /** Bytes that checkpoints of locks and groups may rewrite now. Negative after a large row. */
@@ -100,12 +120,14 @@ export class Deadlines {
   #askedMs = -Infinity;
   #graceEndMs = -Infinity;
 
-  constructor(options: DeadlineOptions) {
+  constructor(options: DeadlineOptions, store: StateStore, features: ShardFeatures) {
     this.#options = options;
+    this.#features = features;
+    this.expiryClock = new ExpiryClock(store, options.clock);
   }
 
   get size(): number {
-    return this.#heap.size;
+    return this.#heap.size + this.#onClock.size;
   }
 
   /** Estimated memory of all deadlines. */
@@ -123,16 +145,16 @@ export class Deadlines {
 
   /** Starts the time to live now, even if there is a deadline already. */
   set(of: DeadlineId, ttlMs: number, revision: Revision): void {
-    this.#put(of, ttlMs, ttlMs, revision);
+    this.#put(of, ttlMs, { remainingMs: ttlMs, clockMs: null }, revision);
   }
 
   /**
    * Sets the deadline of a record that was read from disk. Does nothing if there is a deadline
    * already, because the existing deadline is newer.
    */
-  restore(of: DeadlineId, ttlMs: number, remainingMs: number, revision: Revision): void {
+  restore(of: DeadlineId, ttlMs: number, time: StoredTime, revision: Revision): void {
     if (this.#find(of) === undefined) {
-      this.#put(of, ttlMs, remainingMs, revision);
+      this.#put(of, ttlMs, time, revision);
     }
   }
 
@@ -140,7 +162,7 @@ export class Deadlines {
     const deadline = this.#find(of);
     if (deadline !== undefined) {
       this.#mapOf(deadline.kind).delete(idOf(deadline));
-      this.#heap.remove(deadline);
+      this.#heapOf(deadline).remove(deadline);
       this.#bytes -= memoryOf(deadline);
       this.#groups -= Number(of.kind === "group");
     }
@@ -157,12 +179,17 @@ export class Deadlines {
   }
 
   /**
-   * Applies the remaining time from a checkpoint. If the deadline is later than `remainingMs` from
-   * now, it moves to that time.
+   * Applies the time that a checkpoint has written to a row. Unless the record now follows the
+   * expiry clock, its deadline can only become earlier.
    */
-  tighten(of: DeadlineId, remainingMs: number): void {
+  checkpoint(of: DeadlineId, ttlMs: number, time: StoredTime, revision: Revision): void {
     const deadline = this.#find(of);
-    const atMs = Math.ceil(this.#options.clock() + remainingMs);
+    if (time.clockMs !== null) {
+      // The deadline may not have been read from disk yet, and no further checkpoint will follow.
+      this.#put(of, deadline?.ttlMs ?? ttlMs, time, revision);
+      return;
+    }
+    const atMs = Math.ceil(this.#options.clock() + time.remainingMs);
     if (deadline !== undefined && atMs < deadline.atMs) {
       deadline.atMs = atMs;
       this.#heap.move(deadline, this.#wakeMs(deadline));
@@ -175,7 +202,7 @@ export class Deadlines {
    */
   remainingMs(of: DeadlineId): number | null {
     const deadline = this.#find(of);
-    return deadline === undefined ? null : this.#remaining(deadline);
+    return deadline === undefined ? null : this.#remaining(deadline, this.#options.clock());
   }
 
   /** Returns the whole time to live, or null if this replica has no such deadline. */
@@ -188,51 +215,91 @@ export class Deadlines {
     this.#keys.clear();
     this.#others.clear();
     this.#heap.clear();
+    this.#onClock.clear();
+    this.expiryClock.reload();
     this.#bytes = 0;
     this.#groups = 0;
   }
 
   /**
-   * Returns the encoded commands that the leader should propose now: expirations, and at most one
-   * checkpoint. Returns at most `limit` commands, and fewer if they change large records.
+   * Returns the encoded commands that the leader should propose now: expirations, checkpoints and
+   * the expiry clock. Returns at most `limit` commands, and fewer if they change large records.
    */
   due(limit: number, costs: DeadlineCosts): readonly Uint8Array[] {
-    const { clock, graceMs, reofferMs, checkpointRecordsMax } = this.#options;
-    const now = clock();
-    if (now - this.#askedMs > leadGapMs) {
-      this.#graceEndMs = now + graceMs;
-    }
-    const earnedBytes = (now - this.#askedMs) * checkpointBytesPerMs;
-    this.#checkpointBytes = Math.min(checkpointBytesMax, this.#checkpointBytes + earnedBytes);
-    this.#askedMs = now;
+    const { clock, reofferMs, checkpointIntervalMs } = this.#options;
+    const { expiryClock } = this;
+    const nowMs = clock();
+    this.#asked(nowMs);
+    const mayAdvance = limit > 0 && expiryClock.mayOffer(nowMs, reofferMs);
+    const isClockDue =
+      mayAdvance && this.#onClock.size > 0 && expiryClock.lagMs(nowMs) >= checkpointIntervalMs;
+    const round: Round = { nowMs, costs, plain: [], onClock: mayAdvance ? [] : null };
+    const { plain, onClock } = round;
+    const advances = (): boolean => isClockDue || (onClock?.length ?? 0) > 0;
     const commands: Uint8Array[] = [];
-    const remaining: TtlCheckpointCommand["remaining"][number][] = [];
     let bytesLeft = dueBytesMax;
     for (let wakes = 0; wakes < wakesMax && bytesLeft > 0; wakes++) {
-      const first = this.#heap.first;
-      if (first === undefined || first.wakeMs > now || commands.length >= limit) {
+      const first = this.#firstAwake(nowMs);
+      const room = limit - commands.length - Number(plain.length > 0) - Number(advances());
+      if (first === undefined || room <= 0) {
         break;
       }
-      if (now < first.atMs) {
-        const hasRoom = remaining.length < checkpointRecordsMax && commands.length + 1 < limit;
-        const isAffordable = !hasRoom || this.#affordsCheckpoint(first, costs);
-        if (hasRoom && isAffordable) {
-          remaining.push(this.#checkpoint(first));
-        }
-        this.#heap.move(first, this.#wakeMs(first, isAffordable ? 1 : skippedStepShare));
-      } else if (now < this.#graceEndMs) {
-        this.#heap.move(first, Math.ceil(this.#graceEndMs));
+      const offsetMs = this.#offsetOf(first);
+      if (nowMs + offsetMs < first.atMs) {
+        this.#collect(first, round, room > 1);
+      } else if (nowMs < this.#graceEndMs) {
+        this.#heapOf(first).move(first, Math.ceil(this.#graceEndMs) + offsetMs);
       } else {
         const of = publicId(first);
         commands.push(encode({ type: "expire", ...of, deadlineRevision: first.revision }));
         bytesLeft -= costs.expiration(of);
-        this.#heap.move(first, Math.ceil(now + reofferMs));
+        this.#heapOf(first).move(first, Math.ceil(nowMs + reofferMs) + offsetMs);
       }
     }
-    if (remaining.length > 0) {
-      commands.push(encode({ type: "ttl_checkpoint", remaining }));
+    if (plain.length > 0) {
+      commands.push(encode({ type: "ttl_checkpoint", remaining: plain }));
+    }
+    if (advances()) {
+      commands.push(encode(expiryClock.offer(nowMs, onClock ?? []), featureLevels.expiry_clock));
     }
     return commands;
+  }
+
+  /** Records a call of `due`: begins the grace of a new leader, and earns bytes for checkpoints. */
+  #asked(nowMs: number): void {
+    if (nowMs - this.#askedMs > leadGapMs) {
+      this.#graceEndMs = nowMs + this.#options.graceMs;
+    }
+    const earnedBytes = (nowMs - this.#askedMs) * checkpointBytesPerMs;
+    this.#checkpointBytes = Math.min(checkpointBytesMax, this.#checkpointBytes + earnedBytes);
+    this.#askedMs = nowMs;
+  }
+
+  /** Returns the deadline that has waited longest for an action, if any waits. */
+  #firstAwake(nowMs: number): Deadline | undefined {
+    const plainMs = this.#heap.first?.wakeMs ?? Infinity;
+    const onClockMs = (this.#onClock.first?.wakeMs ?? Infinity) - this.expiryClock.offsetMs;
+    const heap = plainMs <= onClockMs ? this.#heap : this.#onClock;
+    return Math.min(plainMs, onClockMs) <= nowMs ? heap.first : undefined;
+  }
+
+  /** Adds the checkpoint of a deadline to a round if there is room, and plans the next attempt. */
+  #collect(deadline: Deadline, round: Round, mayAdd: boolean): void {
+    const { checkpointIntervalMs, checkpointRecordsMax } = this.#options;
+    const { nowMs, costs } = round;
+    const isLong = deadline.ttlMs > 4 * checkpointIntervalMs && this.#features.has("expiry_clock");
+    const list = isLong ? round.onClock : round.plain;
+    if (list === null) {
+      this.#heap.move(deadline, Math.min(deadline.atMs, Math.ceil(nowMs + clockBusyMs)));
+      return;
+    }
+    const hasRoom = mayAdd && list.length < checkpointRecordsMax;
+    const isAffordable = !hasRoom || this.#affordsCheckpoint(deadline, costs);
+    if (hasRoom && isAffordable) {
+      const remainingMs = this.#remaining(deadline, nowMs);
+      list.push({ ...publicId(deadline), deadlineRevision: deadline.revision, remainingMs });
+    }
+    this.#heap.move(deadline, this.#wakeMs(deadline, isAffordable ? 1 : skippedStepShare));
   }
 
   /**
@@ -249,24 +316,33 @@ export class Deadlines {
     return isAllowed;
   }
 
-  #put(of: DeadlineId, ttlMs: number, remainingMs: number, revision: Revision): void {
-    const atMs = Math.ceil(this.#options.clock() + remainingMs);
-    const known = this.#find(of);
-    if (known !== undefined) {
-      known.revision = revision;
-      known.ttlMs = ttlMs;
-      known.atMs = atMs;
-      this.#heap.move(known, this.#wakeMs(known));
-      return;
+  #put(of: DeadlineId, ttlMs: number, time: StoredTime, revision: Revision): void {
+    const { remainingMs, clockMs } = time;
+    const atMs = Math.ceil((clockMs ?? this.#options.clock()) + remainingMs);
+    let deadline = this.#find(of);
+    if (deadline === undefined) {
+      const { kind, owner } = of;
+      deadline = { kind, name: textOf(of.key), owner, revision, ttlMs, atMs, wakeMs: 0, place: -1 };
+      this.#mapOf(kind).set(idOf(deadline), deadline);
+      this.#bytes += memoryOf(deadline);
+      this.#groups += Number(kind === "group");
+    } else {
+      this.#heapOf(deadline).remove(deadline);
+      deadline.revision = revision;
+      deadline.ttlMs = ttlMs;
+      deadline.atMs = atMs;
     }
-    const { kind, owner } = of;
-    const name = textOf(of.key);
-    const deadline: Deadline = { kind, name, owner, revision, ttlMs, atMs, wakeMs: 0, place: -1 };
-    deadline.wakeMs = this.#wakeMs(deadline);
-    this.#mapOf(kind).set(idOf(deadline), deadline);
-    this.#heap.add(deadline);
-    this.#bytes += memoryOf(deadline);
-    this.#groups += Number(kind === "group");
+    deadline.wakeMs = clockMs === null ? this.#wakeMs(deadline) : atMs;
+    (clockMs === null ? this.#heap : this.#onClock).add(deadline);
+  }
+
+  #heapOf(deadline: Deadline): DeadlineHeap<Deadline> {
+    return this.#onClock.has(deadline) ? this.#onClock : this.#heap;
+  }
+
+  /** Returns the time of a deadline's clock minus the monotonic time. */
+  #offsetOf(deadline: Deadline): number {
+    return this.#onClock.has(deadline) ? this.expiryClock.offsetMs : 0;
   }
 
   #find({ kind, key, owner }: DeadlineId): Deadline | undefined {
@@ -286,22 +362,14 @@ export class Deadlines {
     return Math.min(deadline.atMs, Math.ceil(this.#options.clock() + stepShare * step));
   }
 
-  #checkpoint(deadline: Deadline): TtlCheckpointCommand["remaining"][number] {
-    return {
-      ...publicId(deadline),
-      deadlineRevision: deadline.revision,
-      remainingMs: this.#remaining(deadline),
-    };
-  }
-
   /** Returns the remaining milliseconds, rounded up so that nothing expires early. */
-  #remaining({ atMs, ttlMs }: Deadline): number {
-    return Math.max(0, Math.min(ttlMs, Math.ceil(atMs - this.#options.clock())));
+  #remaining(deadline: Deadline, nowMs: number): number {
+    const leftMs = Math.ceil(deadline.atMs - this.#offsetOf(deadline) - nowMs);
+    return Math.max(0, Math.min(deadline.ttlMs, leftMs));
   }
 }
 
-function encode(command: Command): Uint8Array {
-  const level = firstFeatureLevel;
+function encode(command: Command, level = firstFeatureLevel): Uint8Array {
   return encodeCommandEnvelope({ level, request: null, idempotency: null, command });
 }
 

@@ -7,7 +7,7 @@ import type {
   ResultOf,
 } from "../commands/commands.ts";
 import { asAbridged } from "../commands/outcome-codec.ts";
-import type { ExpireCommand, TtlCheckpointCommand } from "../commands/time-commands.ts";
+import type { Checkpoint, ExpireCommand } from "../commands/time-commands.ts";
 import type { StateStore } from "../state/state-store.ts";
 import type { Deadlines } from "./deadlines.ts";
 import type { Idempotency } from "./idempotency.ts";
@@ -56,7 +56,12 @@ export function handlersOf(tables: Tables): Handlers {
     restore_load: (command) => restore.load(command),
     restore_discard: (command) => restore.discard(command),
     expire: done((command) => store.ending(() => expire(command, tables, keyCommands))),
-    ttl_checkpoint: done(({ remaining }) => remaining.forEach((each) => checkpoint(each, tables))),
+    ttl_checkpoint: done(({ remaining }) => remaining.forEach((each) => checkpoint(each, null, tables))),
+    expiry_clock: done((command) => {
+      if (tables.deadlines.expiryClock.advance(command)) {
+        command.remaining.forEach((each) => checkpoint(each, command.toMs, tables));
+      }
+    }),
     revive: done(() => locks.ended.endAll(tables.nextRevision())),
     acknowledge: done((command) => idempotency.acknowledge(command)),
     time_passed: done((command) => idempotency.pass(command)),
@@ -107,13 +112,14 @@ function expire(command: ExpireCommand, tables: Tables, keyCommands: KeyCommands
   }
 }
 
-function checkpoint(record: TtlCheckpointCommand["remaining"][number], tables: Tables): void {
+function checkpoint(record: Checkpoint, clockMs: number | null, tables: Tables): void {
   const { kind, key, owner, deadlineRevision: revision, remainingMs } = record;
+  const time = { remainingMs, clockMs };
   if (kind === "key") {
-    tables.keys.checkpoint(key, revision, remainingMs);
+    tables.keys.checkpoint(key, revision, time);
   } else if (kind === "group") {
-    tables.groups.checkpoint(key, revision, remainingMs);
+    tables.groups.checkpoint(key, revision, time);
   } else {
-    tables.locks.checkpoint({ kind, name: key, owner, revision, remainingMs });
+    tables.locks.checkpoint({ kind, name: key, owner, revision, time });
   }
 }

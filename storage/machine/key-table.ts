@@ -2,6 +2,7 @@ import { Revision } from "../../cluster/types.ts";
 import { groupTtlMs, type ChangeEvent, type KeyRecord } from "../commands/commands.ts";
 import { contentTypeField } from "../commands/content-types.ts";
 import type { DeadlineId, Deadlines } from "./deadlines.ts";
+import { checkpointed, readHasClock, type StoredTime, versionFor, writeStoredTime } from "../state/expiry-clock.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
 import {
@@ -122,16 +123,17 @@ export class KeyTable {
    * Records that a key has less time left than the state says. After a restart, a replica continues
    * with this time.
    */
-  checkpoint(key: Uint8Array, revision: Revision, remainingMs: number): void {
+  checkpoint(key: Uint8Array, revision: Revision, time: StoredTime): void {
     const row = this.#store.find(stateTable.deadlines, key);
     const body = this.#store.body(row);
     if (body === null) {
       return;
     }
     const known = decodeKeyDeadline(body);
-    if (known.revision === revision && remainingMs < known.remainingMs) {
-      this.#store.put(row, writeKeyDeadline, { ...known, remainingMs });
-      this.#deadlines.tighten(deadlineId(key), remainingMs);
+    const next = known.revision === revision ? checkpointed(known, time) : null;
+    if (next !== null) {
+      this.#store.put(row, writeKeyDeadline, { ...known, ...next });
+      this.#deadlines.checkpoint(deadlineId(key), known.ttlMs, next, revision);
     }
   }
 
@@ -163,7 +165,7 @@ export class KeyTable {
     const { ttlMs, deadlineRevision: revision } = record;
     if (ttlMs !== null && hasOwnDeadline(record)) {
       const row = this.#store.find(stateTable.deadlines, key);
-      this.#store.put(row, writeKeyDeadline, { ttlMs, remainingMs: ttlMs, revision });
+      this.#store.put(row, writeKeyDeadline, { ttlMs, remainingMs: ttlMs, clockMs: null, revision });
       this.#deadlines.set(deadlineId(key), ttlMs, revision);
     } else if (hasOwnDeadline(previous)) {
       this.#removeDeadline(key);
@@ -242,18 +244,17 @@ function readStoredRecord(reader: ByteReader): StoredRecord {
 }
 
 /** The time to live of a key as it is stored in the state. */
-export interface KeyDeadline {
+export interface KeyDeadline extends StoredTime {
   readonly revision: Revision;
   readonly ttlMs: number;
-  readonly remainingMs: number;
 }
 
-/** Writes version u8, deadline revision, ttl and remaining milliseconds. */
+/** Writes version u8, deadline revision, ttl and remaining time. */
 function writeKeyDeadline(writer: ByteWriter, deadline: KeyDeadline): void {
-  writer.u8(version);
+  writer.u8(versionFor(deadline));
   writer.varuint(deadline.revision);
   writer.varuint(deadline.ttlMs);
-  writer.varuint(deadline.remainingMs);
+  writeStoredTime(writer, deadline);
 }
 
 /** Decodes a row of the table of deadlines. */
@@ -262,10 +263,11 @@ export function decodeKeyDeadline(body: Uint8Array): KeyDeadline {
 }
 
 function readKeyDeadline(reader: ByteReader): KeyDeadline {
-  expectVersion(reader, version, "the deadline of a key");
+  const hasClock = readHasClock(reader, "the deadline of a key");
   return {
     revision: Revision(reader.varuint()),
     ttlMs: reader.varuint(),
     remainingMs: reader.varuint(),
+    clockMs: hasClock ? reader.varuint() : null,
   };
 }

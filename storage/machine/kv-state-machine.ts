@@ -115,7 +115,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     this.#options = options;
     const store = new StateStore(database, shard, rowCache);
     const features = new ShardFeatures(store);
-    const deadlines = new Deadlines(options.deadlines);
+    const deadlines = new Deadlines(options.deadlines, store, features);
     const nextRevision = (): Revision => store.nextRevision(this.#floor);
     const revision = (): Revision => store.revision;
     const keys = new KeyTable(store, deadlines, (group, key) => this.#groups.left(group, key));

@@ -1,4 +1,5 @@
 import { Revision } from "../../cluster/types.ts";
+import { nullable } from "../codec/fields.ts";
 import {
   ByteReader,
   type ByteWriter,
@@ -8,9 +9,10 @@ import {
   writeList,
 } from "../codec/wire-codec.ts";
 import type { LockParty } from "../commands/lock-commands.ts";
+import type { StoredTime } from "../state/expiry-clock.ts";
 
 /** The stored record of a lock's holder or of a waiting client. */
-export interface StoredParty extends LockParty {
+export interface StoredParty extends LockParty, StoredTime {
   /**
    * Revision at which an acquire request created this record. The request uses this revision as its
    * token while it waits, and to claim the lock.
@@ -23,8 +25,6 @@ export interface StoredParty extends LockParty {
   readonly servedBy: string;
   /** Revision of the command that last restarted the time to live. */
   readonly deadlineRevision: Revision;
-  /** Remaining time to live at the last checkpoint. */
-  readonly remainingMs: number;
 }
 
 /** The stored record of a lock that is held. A free lock has no row. */
@@ -44,18 +44,27 @@ export interface StoredLock {
  */
 export type LockRowVersion = 1 | 2;
 const claimVersion = 3;
+/** Versions 4 and 5 are versions 2 and 3 of a row in which a party follows the expiry clock. */
+const clockVersion = 4;
+const clockClaimVersion = 5;
 
 /**
  * Writes version u8, holder, and the list of waiting clients. The holder and each client have
  * owner, value, ttl, token, deadline revision and remaining milliseconds. Version 2 adds `asked`
- * and `servedBy`.
+ * and `servedBy`, and version 4 adds `clockMs`.
  */
 export function writeStoredLock(
   writer: ByteWriter,
   { lock, version }: { readonly lock: StoredLock; readonly version: LockRowVersion },
 ): void {
-  const writeParty = version === 1 && !lock.isClaim ? writeFirstParty : writeStoredParty;
-  writer.u8(lock.isClaim ? claimVersion : version);
+  const hasClock = [lock.holder, ...lock.waiters].some(({ clockMs }) => clockMs !== null);
+  const writePlain = version === 1 && !lock.isClaim ? writeFirstParty : writeStoredParty;
+  const writeParty = hasClock ? writeClockParty : writePlain;
+  if (hasClock) {
+    writer.u8(lock.isClaim ? clockClaimVersion : clockVersion);
+  } else {
+    writer.u8(lock.isClaim ? claimVersion : version);
+  }
   writeParty(writer, lock.holder);
   writeList(writer, lock.waiters, writeParty);
 }
@@ -65,7 +74,7 @@ export function decodeStoredLock(body: Uint8Array): StoredLock {
   return decodeWith((reader) => {
     const version = reader.u8();
     const readParty = partyReader(version);
-    const isClaim = version === claimVersion;
+    const isClaim = version === claimVersion || version === clockClaimVersion;
     return { holder: readParty(reader), waiters: readList(reader, 6, readParty), isClaim };
   }, body);
 }
@@ -83,6 +92,9 @@ function partyReader(version: number): (reader: ByteReader) => StoredParty {
     case 2:
     case claimVersion:
       return readStoredParty;
+    case clockVersion:
+    case clockClaimVersion:
+      return readClockParty;
     default:
       throw new CodecError("unsupported_version", `the record of a lock has version ${version}`);
   }
@@ -109,7 +121,7 @@ function readFirstParty(reader: ByteReader): StoredParty {
   const deadlineRevision = Revision(reader.varuint());
   const remainingMs = reader.varuint();
   const asked = token === 0 ? deadlineRevision : token;
-  return { owner, value, ttlMs, token, deadlineRevision, remainingMs, asked, servedBy: "" };
+  return { owner, value, ttlMs, token, deadlineRevision, remainingMs, clockMs: null, asked, servedBy: "" };
 }
 
 function writeStoredParty(writer: ByteWriter, party: StoredParty): void {
@@ -121,4 +133,13 @@ function writeStoredParty(writer: ByteWriter, party: StoredParty): void {
 function readStoredParty(reader: ByteReader): StoredParty {
   const party = readFirstParty(reader);
   return { ...party, asked: Revision(reader.varuint()), servedBy: reader.string() };
+}
+
+function writeClockParty(writer: ByteWriter, party: StoredParty): void {
+  writeStoredParty(writer, party);
+  nullable.write(writer, party.clockMs);
+}
+
+function readClockParty(reader: ByteReader): StoredParty {
+  return { ...readStoredParty(reader), clockMs: nullable.read(reader) };
 }

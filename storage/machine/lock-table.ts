@@ -9,6 +9,7 @@ import {
   type LockView,
 } from "../commands/lock-commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
+import { checkpointed, type StoredTime } from "../state/expiry-clock.ts";
 import type { Deadlines } from "./deadlines.ts";
 import { EndedLocks } from "./ended-locks.ts";
 import {
@@ -201,32 +202,29 @@ export class LockTable {
     }
   }
 
-  /**
-   * Records the remaining time of a holder or a waiting client, if it is less than the time in the
-   * row.
-   */
+  /** Records the remaining time of a holder or a waiting client; see `checkpointed`. */
   checkpoint(options: {
     readonly kind: "lock_holder" | "lock_waiter";
     readonly name: Uint8Array;
     readonly owner: string;
     readonly revision: Revision;
-    readonly remainingMs: number;
+    readonly time: StoredTime;
   }): void {
-    const { kind, name, owner, remainingMs } = options;
+    const { kind, name, owner, revision } = options;
     const found = this.#find(name);
     const { lock } = found;
     const party = partyOf(lock, kind, owner);
-    const isMeant = party?.deadlineRevision === options.revision;
-    if (lock === null || party === null || !isMeant || remainingMs >= party.remainingMs) {
+    const time = party?.deadlineRevision === revision ? checkpointed(party, options.time) : null;
+    if (lock === null || party === null || time === null) {
       return;
     }
-    const changed = { ...party, remainingMs };
+    const changed = { ...party, ...time };
     const next =
       kind === "lock_holder"
         ? { ...lock, holder: changed }
         : { ...lock, waiters: lock.waiters.map((waiter) => (waiter === party ? changed : waiter)) };
     this.#put(found, next);
-    this.#options.deadlines.tighten({ kind, key: name, owner }, remainingMs);
+    this.#options.deadlines.checkpoint({ kind, key: name, owner }, party.ttlMs, time, revision);
   }
 
   /**
@@ -365,13 +363,13 @@ export class LockTable {
   #started(
     name: Uint8Array,
     kind: PartyKind,
-    party: Omit<StoredParty, "deadlineRevision" | "remainingMs">,
+    party: Omit<StoredParty, "deadlineRevision" | keyof StoredTime>,
     deadlineRevision: Revision,
     remainingMs = party.ttlMs,
   ): StoredParty {
     const { owner } = party;
     this.#options.deadlines.set({ kind, key: name, owner }, remainingMs, deadlineRevision);
-    return { ...party, deadlineRevision, remainingMs };
+    return { ...party, deadlineRevision, remainingMs, clockMs: null };
   }
 
   /** Passes the lock to the next client in the queue, or frees it. */

@@ -52,6 +52,7 @@ const ownCommands: ReadonlySet<Command["type"]> = new Set([
   "restore_discard",
   "expire",
   "ttl_checkpoint",
+  "expiry_clock",
   "time_passed",
 ]);
 
@@ -199,7 +200,7 @@ export class ShardRestore {
     const revision = nextRevision();
     keys.put(found, { value, contentType, ttlMs, revision, firstVersion });
     if (!joins && time !== null) {
-      keys.checkpoint(key, revision, time.remainingMs);
+      keys.checkpoint(key, revision, { remainingMs: time.remainingMs, clockMs: null });
     }
     return joins || group === null;
   }
@@ -209,7 +210,7 @@ export class ShardRestore {
     const { groups, store } = this.#options;
     if (replaces || !groups.has(group)) {
       groups.keep({ type: "group_keep", group, ttlMs });
-      groups.checkpoint(group, store.revision, remainingMs);
+      groups.checkpoint(group, store.revision, { remainingMs, clockMs: null });
     }
   }
 

@@ -9,6 +9,7 @@ import {
 import type { Result, ResultOf } from "../commands/commands.ts";
 import type { GroupEndCommand, GroupKeepCommand } from "../commands/group-commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
+import { checkpointed, readHasClock, type StoredTime, versionFor, writeStoredTime } from "../state/expiry-clock.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { DeadlineId, Deadlines } from "./deadlines.ts";
@@ -30,14 +31,12 @@ export const groupBytesMax = 64 * 1024;
 export const sweepBytesMax = 1024 * 1024;
 
 /** A TTL group as it is stored in the state. */
-export interface StoredGroup {
+export interface StoredGroup extends StoredTime {
   /** Revision at which the group was created. This is also the deadline revision of its keys. */
   readonly id: Revision;
   readonly ttlMs: number;
   /** Revision of the command that last restarted the time to live. */
   readonly deadlineRevision: Revision;
-  /** Remaining time to live at the last checkpoint. */
-  readonly remainingMs: number;
   /** Whether the group has ended, and only waits until its last keys are deleted. */
   readonly isEnding: boolean;
   /** The keys of the group, in the order in which they have joined. */
@@ -82,7 +81,7 @@ export class TtlGroups {
     const revision = this.#options.nextRevision();
     const id = group?.id ?? revision;
     const { keys } = group ?? noGroup;
-    const time = { ttlMs, remainingMs: ttlMs, deadlineRevision: revision };
+    const time = { ttlMs, remainingMs: ttlMs, clockMs: null, deadlineRevision: revision };
     this.#put(found, { id, ...time, isEnding: false, keys });
     this.#options.deadlines.set(deadlineOf(name), ttlMs, revision);
     if (group === null) {
@@ -115,13 +114,14 @@ export class TtlGroups {
     }
   }
 
-  /** Records the remaining time of a group, if it is less than the time in the row. */
-  checkpoint(name: Uint8Array, revision: Revision, remainingMs: number): void {
+  /** Records the remaining time of a group; see `checkpointed`. */
+  checkpoint(name: Uint8Array, revision: Revision, time: StoredTime): void {
     const found = this.#find(name);
     const { group } = found;
-    if (group?.deadlineRevision === revision && remainingMs < group.remainingMs) {
-      this.#put(found, { ...group, remainingMs });
-      this.#options.deadlines.tighten(deadlineOf(name), remainingMs);
+    const next = group?.deadlineRevision === revision ? checkpointed(group, time) : null;
+    if (group !== null && next !== null) {
+      this.#put(found, { ...group, ...next });
+      this.#options.deadlines.checkpoint(deadlineOf(name), group.ttlMs, next, revision);
     }
   }
 
@@ -224,6 +224,7 @@ export class TtlGroups {
     this.#put(found, {
       ...group,
       remainingMs: 0,
+      clockMs: null,
       deadlineRevision,
       isEnding: true,
       keys: left,
@@ -268,6 +269,7 @@ const noGroup: StoredGroup = {
   ttlMs: 0,
   deadlineRevision: Revision(0),
   remainingMs: 0,
+  clockMs: null,
   isEnding: true,
   keys: KeyList.empty,
 };
@@ -289,15 +291,15 @@ function keyOfId(id: Revision): Uint8Array {
 const version = 1;
 
 /**
- * Writes version u8, id, ttl, deadline revision, remaining milliseconds, whether the group is
+ * Writes version u8, id, ttl, deadline revision, remaining time, whether the group is
  * ending, and the list of keys.
  */
 function writeStoredGroup(writer: ByteWriter, group: StoredGroup): void {
-  writer.u8(version);
+  writer.u8(versionFor(group));
   writer.varuint(group.id);
   writer.varuint(group.ttlMs);
   writer.varuint(group.deadlineRevision);
-  writer.varuint(group.remainingMs);
+  writeStoredTime(writer, group);
   writer.bool(group.isEnding);
   group.keys.write(writer);
 }
@@ -308,12 +310,13 @@ export function decodeStoredGroup(body: Uint8Array): StoredGroup {
 }
 
 function readStoredGroup(reader: ByteReader): StoredGroup {
-  expectVersion(reader, version, "the record of a TTL group");
+  const hasClock = readHasClock(reader, "the record of a TTL group");
   return {
     id: Revision(reader.varuint()),
     ttlMs: reader.varuint(),
     deadlineRevision: Revision(reader.varuint()),
     remainingMs: reader.varuint(),
+    clockMs: hasClock ? reader.varuint() : null,
     isEnding: reader.bool(),
     keys: KeyList.read(reader),
   };

@@ -56,6 +56,8 @@ export const stateTable = {
   recovery: 28,
   /** One row: the revision at which a recovery has ended all locks. Absent without a recovery. */
   locksEnded: 29,
+  /** One row: the time of the expiry clock. Absent while that time is 0. */
+  expiryClock: 32,
 } as const;
 
 /** Key of the only row in a table with a single row. */

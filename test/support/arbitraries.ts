@@ -243,6 +243,12 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
   }),
   fc.record({ type: fc.constant("expire" as const), ...deadline }),
   fc.record({
+    type: fc.constant("expiry_clock" as const),
+    fromMs: counted,
+    toMs: counted,
+    remaining: fc.array(fc.record({ ...deadline, remainingMs: counted }), { maxLength: 4 }),
+  }),
+  fc.record({
     type: fc.constant("ttl_checkpoint" as const),
     remaining: fc.array(fc.record({ ...deadline, remainingMs: counted }), { maxLength: 4 }),
   }),
