@@ -61,6 +61,8 @@ export const featureLevels = {
   listed_groups: 3,
   /** Records with a long time to live follow one clock per shard, and are not rewritten. */
   expiry_clock: 3,
+  /** A snapshot continues after a broken connection. Only its two nodes need this level. */
+  resumed_snapshots: 3,
   /** Shards can close for a restore, and store the records of a backup. */
   restore: 3,
   /** The meta shard records backups, and gives each scheduled backup to one node. */

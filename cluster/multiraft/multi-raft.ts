@@ -314,8 +314,8 @@ export class MultiRaft {
     from: NodeId,
     header: SnapshotHeader,
     chunks: AsyncIterable<Uint8Array>,
-  ): Promise<void> {
-    await this.#snapshots.receive(from, header, chunks);
+  ): Promise<number> {
+    return this.#snapshots.receive(from, header, chunks);
   }
 
   onPeerConnected(peer: NodeId): void {

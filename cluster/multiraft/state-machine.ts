@@ -85,8 +85,8 @@ export interface AppliedResult {
  */
 export interface SnapshotReader {
   readonly metadata: SnapshotMetadata;
-  /** Returns the data in order, in chunks of at most `chunkBytesMax` bytes. */
-  chunks(chunkBytesMax: number): AsyncIterable<Uint8Array>;
+  /** Returns the data from byte `offset` on, in chunks of at most `chunkBytesMax` bytes. */
+  chunks(chunkBytesMax: number, offset?: number): AsyncIterable<Uint8Array>;
   close(): Promise<void>;
 }
 

@@ -32,14 +32,15 @@ export interface Transport {
   send(to: NodeId, frame: Frame): boolean;
   /**
    * Sends a snapshot. Resolves when the receiver has all of it, and rejects otherwise. Reads
-   * `chunks` only as fast as the receiver accepts them. `signal` cancels the transfer.
+   * `chunks` only as fast as the receiver accepts them. `signal` cancels the transfer. The result is
+   * that of the receiver's `onSnapshot`.
    */
   sendSnapshot(
     to: NodeId,
     header: SnapshotHeader,
     chunks: AsyncIterable<Uint8Array>,
     signal: AbortSignal,
-  ): Promise<void>;
+  ): Promise<number>;
   /**
    * Introduces this node to a peer and returns the peer's answer. Also works before the cluster
    * exists. Rejects if there is no answer within `timeoutMs`.
@@ -58,14 +59,14 @@ export interface Transport {
 export interface TransportHandlers {
   onFrame(from: NodeId, frame: Frame): void;
   /**
-   * Receives a snapshot. Resolves when it is complete. If the handler rejects, the sender gets the
-   * error.
+   * Receives a snapshot. Resolves when it is complete, to the number of bytes that this node has of
+   * it. If the handler rejects, the sender gets the error.
    */
   onSnapshot(
     from: NodeId,
     header: SnapshotHeader,
     chunks: AsyncIterable<Uint8Array>,
-  ): Promise<void>;
+  ): Promise<number>;
   onPeerConnected(peer: NodeId): void;
   /**
    * Called when the connection to a peer was lost. `gone`: the peer's process has ended. `lost`:
@@ -348,6 +349,10 @@ export interface SnapshotHeader {
   readonly snapshot: SnapshotMetadata;
   /** Epoch of the sender's cluster map. A receiver with an older map refuses the snapshot. */
   readonly epoch: number;
+  /** Number of bytes that the receiver has from an interrupted transfer. The data follows them. */
+  readonly offset?: number;
+  /** True: no data follows, and the sender only asks for the `offset` at which it can continue. */
+  readonly asksOffset?: boolean;
 }
 
 /** State and counters of the connection to one peer. The counters are 0 when the process starts. */

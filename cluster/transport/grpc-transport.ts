@@ -193,12 +193,12 @@ export class GrpcTransport implements Transport {
     header: SnapshotHeader,
     chunks: AsyncIterable<Uint8Array>,
     signal: AbortSignal,
-  ): Promise<void> {
+  ): Promise<number> {
     const link = this.#links.get(to);
     if (link === undefined || !link.isConnected) {
       throw new TransportError(`snapshot to ${to}: not connected`);
     }
-    await sendSnapshot({
+    return sendSnapshot({
       address: link.address,
       own: this.#options.own(),
       target: to,
@@ -314,9 +314,8 @@ export class GrpcTransport implements Transport {
           answer,
           limits: this.#limits,
           signal: this.#stopping.signal,
-          handle: async (header, chunks) => {
-            await this.#handlers?.onSnapshot(open.hello.nodeId, header, chunks);
-          },
+          handle: async (header, chunks) =>
+            this.#handlers?.onSnapshot(open.hello.nodeId, header, chunks) ?? 0,
         });
       } finally {
         this.#snapshotReceives--;

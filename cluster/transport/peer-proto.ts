@@ -28,8 +28,11 @@ export type SnapshotPart =
   | { readonly type: "data"; readonly data: Uint8Array }
   | { readonly type: "end" };
 
-/** Answer to a complete snapshot. It has no fields. */
-export type SnapshotResult = Record<string, never>;
+/** Answer to a complete Snapshot call. */
+export interface SnapshotResult {
+  /** Number of bytes that the receiver has of the snapshot. */
+  readonly bytes: number;
+}
 
 type TextsByNode = Readonly<Record<string, string>>;
 
@@ -70,6 +73,8 @@ interface WireChunk {
     readonly term: Uint64;
     readonly snapshot: WireSnapshot | null;
     readonly epoch: Uint64;
+    readonly offset: Uint64;
+    readonly asksOffset: boolean;
   } | null;
   readonly data: Uint8Array;
 }
@@ -78,6 +83,7 @@ const openType = wireType<{ identity: WireIdentity | null; target: string }>("Op
 const helloRequestType = wireType<WireHelloRequest>("HelloRequest");
 const helloResponseType = wireType<WireHelloResponse>("HelloResponse");
 const chunkType = wireType<WireChunk>("SnapshotChunk");
+const resultType = wireType<{ bytes: Uint64 }>("SnapshotResult");
 
 const service = loadSync(protoPath)["flotilla.peer.v1.Peer"] as unknown as Record<
   "Hello" | "Stream" | "Snapshot",
@@ -107,7 +113,8 @@ export const peerMethods = {
     ...service.Snapshot,
     requestSerialize: (part) => chunkType.encode(part.type === "end" ? { end: {} } : part),
     requestDeserialize: (bytes) => toSnapshotPart(chunkType.decode(bytes)),
-    responseDeserialize: () => ({}),
+    responseSerialize: (result) => resultType.encode(result),
+    responseDeserialize: (bytes) => ({ bytes: toNumber(resultType.decode(bytes).bytes) }),
   } satisfies MethodDefinition<SnapshotPart, SnapshotResult>,
 };
 
@@ -220,10 +227,12 @@ function toSnapshotPart(wire: WireChunk): SnapshotPart {
   if (wire.part === "end") {
     return { type: "end" };
   }
-  const { shard, term, snapshot, epoch } = required(wire.header, "a part of a snapshot is empty");
+  const header = required(wire.header, "a part of a snapshot is empty");
+  const { shard, term, snapshot, epoch, asksOffset } = header;
+  const offset = toNumber(header.offset);
   return {
     type: "header",
-    header: { shard, term: toNumber(term), snapshot: toSnapshot(snapshot), epoch: toNumber(epoch) },
+    header: { shard, term: toNumber(term), snapshot: toSnapshot(snapshot), epoch: toNumber(epoch), ...(offset > 0 ? { offset } : {}), ...(asksOffset ? { asksOffset } : {}) },
   };
 }
 

@@ -32,24 +32,24 @@ export interface SendSnapshotOptions {
 
 /**
  * Sends a snapshot over a connection of its own, so that frames never wait behind it. Reads
- * `chunks` only as fast as the receiver accepts them.
+ * `chunks` only as fast as the receiver accepts them. Returns the receiver's answer.
  *
  * @throws TransportError
  */
-export async function sendSnapshot(options: SendSnapshotOptions): Promise<void> {
+export async function sendSnapshot(options: SendSnapshotOptions): Promise<number> {
   const { address, own, target, credentials, limits, signal } = options;
   signal.throwIfAborted();
   const client = openClient(address, { from: own.nodeId, to: target }, credentials, limits);
   const { path, requestSerialize, responseDeserialize } = peerMethods.snapshot;
-  const answered = Promise.withResolvers<void>();
+  const answered = Promise.withResolvers<number>();
   const call = client.makeClientStreamRequest(
     path,
     requestSerialize,
     responseDeserialize,
     openMetadata(own, target),
-    (error) => {
+    (error, result) => {
       if (error === null) {
-        answered.resolve();
+        answered.resolve(result?.bytes ?? 0);
       } else {
         answered.reject(
           new TransportError(`snapshot to ${target}: ${reasonOf(error.details)}`, { cause: error }),
@@ -73,7 +73,7 @@ export async function sendSnapshot(options: SendSnapshotOptions): Promise<void> 
     stall.moved();
     call.write({ type: "end" });
     call.end();
-    await answered.promise;
+    return await answered.promise;
   } finally {
     stall.clear();
     signal.removeEventListener("abort", cancel);
@@ -89,7 +89,7 @@ export interface ReceiveSnapshotOptions {
   readonly limits: TransportLimits;
   /** Aborts when this node stops. */
   readonly signal: AbortSignal;
-  readonly handle: (header: SnapshotHeader, chunks: AsyncIterable<Uint8Array>) => Promise<void>;
+  readonly handle: (header: SnapshotHeader, chunks: AsyncIterable<Uint8Array>) => Promise<number>;
 }
 
 /**
@@ -110,8 +110,7 @@ export async function receiveSnapshot(options: ReceiveSnapshotOptions): Promise<
     if (first.done === true || first.value.type !== "header") {
       throw new WireError("a snapshot begins with its header");
     }
-    await handle(first.value.header, receivedChunks(parts, stall));
-    answer(null, {});
+    answer(null, { bytes: await handle(first.value.header, receivedChunks(parts, stall)) });
   } catch (error) {
     if (error instanceof InvariantViolation) {
       throw error;

@@ -14,6 +14,7 @@ import {
   encodeTrailer,
   frameType,
   metadataOf,
+  preambleBytes,
 } from "./format.ts";
 
 /**
@@ -37,12 +38,25 @@ export function createSnapshotReader(database: Database, shard: ShardId): Snapsh
   }
 }
 
+/** The end of a block, at which reading can continue without reading the records before it. */
+interface Mark {
+  readonly bytes: number;
+  readonly records: number;
+  readonly crc: number;
+  readonly nextKey: Uint8Array;
+}
+
+/** Distance and number of the marks. They cover more than a broken connection can lose. */
+const markBytes = 512 * 1024;
+const marksMax = 128;
+
 class StateSnapshot implements SnapshotReader {
   readonly metadata: SnapshotMetadata;
   readonly #database: Database;
   readonly #snapshot: DatabaseSnapshot;
   readonly #shard: ShardId;
   readonly #applied: AppliedRecord;
+  #marks: readonly Mark[] = [];
 
   constructor(
     database: Database,
@@ -57,11 +71,14 @@ class StateSnapshot implements SnapshotReader {
     this.#applied = applied;
   }
 
-  async *chunks(chunkBytesMax: number): AsyncGenerator<Uint8Array> {
-    for await (const frame of this.#frames()) {
-      for (let start = 0; start < frame.length; start += chunkBytesMax) {
+  async *chunks(chunkBytesMax: number, offset = 0): AsyncGenerator<Uint8Array> {
+    const mark = this.#marks.findLast(({ bytes }) => bytes <= offset) ?? null;
+    let skipped = offset - (mark?.bytes ?? 0);
+    for await (const frame of this.#frames(mark)) {
+      for (let start = skipped; start < frame.length; start += chunkBytesMax) {
         yield frame.subarray(start, Math.min(start + chunkBytesMax, frame.length));
       }
+      skipped = Math.max(0, skipped - frame.length);
     }
   }
 
@@ -69,21 +86,28 @@ class StateSnapshot implements SnapshotReader {
     await this.#snapshot.close();
   }
 
-  async *#frames(): AsyncGenerator<Uint8Array> {
-    yield encodePreamble();
+  /** Returns the data after a mark, or all data. The frames are the same each time. */
+  async *#frames(mark: Mark | null): AsyncGenerator<Uint8Array> {
     const head = encodeHead({ shard: this.#shard, state: this.#applied });
     let { frame, crc } = encodeFrame(frameType.header, head, 0);
-    yield frame;
+    if (mark === null) {
+      yield encodePreamble();
+      yield frame;
+    }
+    let bytes = mark?.bytes ?? preambleBytes + frame.length;
+    let records = mark?.records ?? 0;
+    crc = mark?.crc ?? crc;
 
     const block = new BlockBuilder();
-    let records = 0;
-    for await (const pairs of this.#steps()) {
+    for await (const pairs of this.#steps(mark?.nextKey)) {
       for (const [key, value] of pairs) {
         verifyRecord(key, value, statePrefixBytes);
         block.add(key, value);
         records++;
         if (block.isFull) {
           ({ frame, crc } = block.finish(crc));
+          bytes += frame.length;
+          this.#mark({ bytes, records, crc, nextKey: Buffer.concat([key, new Uint8Array(1)]) });
           yield frame;
         }
       }
@@ -95,12 +119,19 @@ class StateSnapshot implements SnapshotReader {
     yield encodeFrame(frameType.trailer, encodeTrailer({ records }), crc).frame;
   }
 
+  #mark(mark: Mark): void {
+    if (mark.bytes >= (this.#marks.at(-1)?.bytes ?? 0) + markBytes) {
+      this.#marks = [...this.#marks.slice(1 - marksMax), mark];
+    }
+  }
+
   /**
-   * Returns all records of the state. While the caller handles some records, another thread reads
-   * the next records.
+   * Returns the records of the state from `firstKey` on. While the caller handles some records,
+   * another thread reads the next records.
    */
-  async *#steps(): AsyncGenerator<readonly DatabasePair[]> {
-    const range = prefixRange(statePrefix(this.#shard, this.#applied.generation));
+  async *#steps(firstKey?: Uint8Array): AsyncGenerator<readonly DatabasePair[]> {
+    const { gte, lt } = prefixRange(statePrefix(this.#shard, this.#applied.generation));
+    const range = { gte: firstKey ?? gte, lt };
     const iterator = this.#database.iterate(range, { snapshot: this.#snapshot });
     const step = (): Promise<readonly DatabasePair[]> => {
       const pairs = iterator.next(pairsPerStep);

@@ -83,12 +83,13 @@ describe("records with a long time to live", () => {
   it("have their remaining time in a backup", async () => {
     const harness = await withEachKind();
     harness.lead(309_000);
-    const records = dataRecords(harness.machine.freeze(), harness.machine.digest);
+    const { digest } = harness.machine;
+    const records = dataRecords(harness.machine.freeze(), digest);
     const block = await records.next();
     await records.close();
     assert.ok(block !== null);
     assert.deepEqual(
-      [...decodeBlock(Buffer.from(block.bytes))].map((each) => "remainingMs" in each && each.remainingMs),
+      decodeBlock(Buffer.from(block.bytes)).map((each) => "remainingMs" in each && each.remainingMs),
       [300_000, 300_000, null],
     );
   });
@@ -139,7 +140,7 @@ it("No replica lets a key expire early, whatever leaders, delays and restarts th
   });
   await fc.assert(
     fc.asyncProperty(fc.array(step, { minLength: 30, maxLength: 80 }), async (steps) => {
-      const replicas = [];
+      const replicas: { harness: ShardHarness; applied: number; ends: Map<string, number> }[] = [];
       for (const nowMs of [0, 1234.5, 900_000]) {
         const harness = await create();
         harness.nowMs = nowMs;

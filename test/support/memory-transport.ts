@@ -163,7 +163,7 @@ export class MemoryTransport implements Transport {
     header: SnapshotHeader,
     chunks: AsyncIterable<Uint8Array>,
     signal: AbortSignal,
-  ): Promise<void> {
+  ): Promise<number> {
     signal.throwIfAborted();
     const own = this.identity().nodeId;
     const remote = this.#connections.get(to)?.remote;
@@ -195,12 +195,13 @@ export class MemoryTransport implements Transport {
     remote.#transfers.add(theirEnd);
     try {
       const delivered = unless(broken, deliver(chunks, check, arrive));
-      await Promise.race([remote.#receiveSnapshot(own, header, delivered), broken]);
+      const bytes = await Promise.race([remote.#receiveSnapshot(own, header, delivered), broken]);
+      check();
+      return bytes;
     } finally {
       this.#transfers.delete(ownEnd);
       remote.#transfers.delete(theirEnd);
     }
-    check();
   }
 
   /**
@@ -358,13 +359,13 @@ export class MemoryTransport implements Transport {
     from: NodeId,
     header: SnapshotHeader,
     chunks: AsyncIterable<Uint8Array>,
-  ): Promise<void> {
+  ): Promise<number> {
     if (this.#snapshotReceives >= (this.#options.snapshotReceivesMax ?? 2)) {
       throw new Error(`${this.#snapshotReceives} snapshots are being received already`);
     }
     this.#snapshotReceives++;
     try {
-      await this.#handlers?.onSnapshot(from, header, chunks);
+      return (await this.#handlers?.onSnapshot(from, header, chunks)) ?? 0;
     } finally {
       this.#snapshotReceives--;
     }

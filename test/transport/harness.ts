@@ -55,7 +55,7 @@ export class TestNode {
   readonly #address: () => string;
   readonly #own: () => Hello;
   readonly #seen = new EventEmitter();
-  onSnapshot: TransportHandlers["onSnapshot"] = async (_from, _header, chunks) => {
+  onSnapshot: (...call: Parameters<TransportHandlers["onSnapshot"]>) => Promise<unknown> = async (_from, _header, chunks) => {
     for await (const _chunk of chunks) {
       // The data does not matter.
     }
@@ -110,7 +110,7 @@ export class TestNode {
     return this.transport.start({
       onFrame: (peer, frame) => this.#note({ type: "frame", peer, frame }),
       onSnapshot: (from: NodeId, header: SnapshotHeader, chunks) =>
-        this.onSnapshot(from, header, chunks),
+        this.onSnapshot(from, header, chunks).then((bytes) => Number(bytes ?? 0)),
       onPeerConnected: (peer) => this.#note({ type: "connected", peer }),
       onPeerDisconnected: (peer, evidence) => this.#note({ type: evidence, peer }),
       onHello: (request) => this.onHello(request),

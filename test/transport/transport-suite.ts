@@ -350,6 +350,11 @@ function snapshotTests(makeNetwork: () => MakeTransport): void {
 
   test("the receiver's refusal of a snapshot reaches the sender", async (t) => {
     const [n1, n2] = await pair(t, makeNetwork);
+    n2.onSnapshot = async (_from, { offset = 0, asksOffset }) => (asksOffset ? 2 ** 40 : offset);
+    const answer = (more: object) =>
+      n1.transport.sendSnapshot(n2.id, { ...header, ...more }, chunksOf(0, 1), never);
+    assert.equal(await answer({ asksOffset: true }), 2 ** 40);
+    assert.equal(await answer({ offset: 2 ** 33 }), 2 ** 33);
     n2.onSnapshot = () => Promise.reject(new Error("term 9 is over"));
     const sent = n1.transport.sendSnapshot(n2.id, header, chunksOf(3, 1000), never);
     await assert.rejects(sent, /term 9 is over/);

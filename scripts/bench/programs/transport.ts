@@ -109,7 +109,7 @@ async function benchStream(): Promise<void> {
       answered++;
       onAnswer();
     },
-    onSnapshot: () => Promise.resolve(),
+    onSnapshot: () => Promise.resolve(0),
     onPeerConnected: () => connected.resolve(),
     onPeerDisconnected: () => {},
     onHello: () => Promise.reject(new Error("nobody asks")),
@@ -154,7 +154,7 @@ async function echo(): Promise<void> {
     onFrame: (peer) => {
       transport.send(peer, answer);
     },
-    onSnapshot: () => Promise.resolve(),
+    onSnapshot: () => Promise.resolve(0),
     onPeerConnected: () => {},
     onPeerDisconnected: () => {},
     onHello: () => Promise.reject(new Error("nobody asks")),

@@ -8,6 +8,10 @@ export interface CopyFault {
   readonly chunkMs: number;
   /** Number of chunks after which each transfer fails. Without it, transfers succeed. */
   readonly failsAfter?: number;
+  /** Whether the receiver keeps what a failed transfer has brought. */
+  readonly keepsPart?: boolean;
+  /** Called for each chunk. `isFirst`: a snapshot begins with it. */
+  readonly onChunk?: (isFirst: boolean) => void;
 }
 
 /** Returns handlers that apply the current fault to the snapshots of data shards. */
@@ -16,17 +20,19 @@ export function withCopyFaults(
   time: VirtualTime,
   faultOf: () => CopyFault | null,
 ): TransportHandlers {
-  async function* disturbed(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  async function* disturbed(chunks: AsyncIterable<Uint8Array>, offset = 0): AsyncGenerator<Uint8Array> {
     let count = 0;
     for await (const chunk of chunks) {
       await time.pause(faultOf()?.chunkMs ?? 0);
+      faultOf()?.onChunk?.(count === 0 && offset === 0);
       yield chunk;
       count += 1;
       if (count === faultOf()?.failsAfter) {
         break;
       }
     }
-    if (faultOf()?.failsAfter !== undefined) {
+    const { failsAfter, keepsPart = false } = faultOf() ?? {};
+    if (keepsPart ? count === failsAfter : failsAfter !== undefined) {
       throw new Error("the disk refuses this file");
     }
   }
@@ -34,7 +40,10 @@ export function withCopyFaults(
     ...handlers,
     onSnapshot: (from, header, chunks) => {
       const isDisturbed = header.shard !== metaShard && faultOf() !== null;
-      return handlers.onSnapshot(from, header, isDisturbed ? disturbed(chunks) : chunks);
+      if (isDisturbed && header.asksOffset === true && faultOf()?.keepsPart !== true) {
+        return Promise.resolve(0);
+      }
+      return handlers.onSnapshot(from, header, isDisturbed ? disturbed(chunks, header.offset) : chunks);
     },
   };
 }
