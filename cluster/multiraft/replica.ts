@@ -12,7 +12,7 @@ import { LogRetention } from "./retention.ts";
 import { StateComparison } from "./state-comparison.ts";
 import type { SnapshotWriter, StateMachine } from "./state-machine.ts";
 import type { LogPart, RecoveredShard, TurnBatch } from "./store.ts";
-import { ApplyPace, TurnShare } from "./turn-limits.ts";
+import { ApplyAhead, ApplyPace, TurnShare } from "./turn-limits.ts";
 
 /** Result of `Replica.pump`. */
 export interface PumpResult {
@@ -74,6 +74,7 @@ export class Replica {
   readonly reads: Reads;
   readonly comparison: StateComparison;
   readonly retention: LogRetention;
+  readonly ahead: ApplyAhead;
   readonly #onComparable: ReplicaOptions["onComparable"];
   readonly #onInstalled: ReplicaOptions["onInstalled"];
   readonly #onFailed: (error: unknown) => void;
@@ -121,6 +122,7 @@ export class Replica {
     this.shard = options.shard;
     this.machine = options.machine;
     this.raft = new Raft(options.raft, recovered);
+    this.ahead = new ApplyAhead(this.raft, this.machine.ahead);
     this.proposals = new Proposals(options.limits);
     const start = Math.floor(options.raft.random() * contextStarts);
     this.reads = new Reads(options.limits.queuedReadsMax, start * contextsPerStart);
@@ -204,7 +206,7 @@ export class Replica {
    * batch follows in this turn. Then the write is taken from Raft, too, and `fill` adds it to the
    * batch.
    */
-  pump(nowMs: number, mayWrite: boolean): PumpResult {
+  pump(nowMs: number, mayWrite: boolean, entriesMax = Infinity): PumpResult {
     const question = this.reads.nextQuestion(nowMs);
     if (question !== null) {
       this.raft.readIndex(question);
@@ -215,7 +217,7 @@ export class Replica {
     }
     const { unstagedStateMax } = this.#limits;
     const applyMax = this.#pace.entriesMax(this.machine.unstagedBytes, unstagedStateMax);
-    const ready = this.raft.ready(mayWrite, applyMax);
+    const ready = this.raft.ready(mayWrite, Math.min(applyMax, entriesMax));
     if (ready.write !== null) {
       this.#write = ready.write;
     }

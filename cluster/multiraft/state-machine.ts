@@ -38,6 +38,8 @@ export interface StateMachine<
    * type `command` contain commands.
    */
   apply(entry: Entry, configuration: Configuration): readonly AppliedResult[];
+  /** Reads the rows of entries before they are applied. Absent if the state is always small. */
+  readonly ahead?: EntriesAhead;
   /** Adds all changes since the last `stage` to the batch, together with the applied index. */
   stage(batch: Batch): void;
   /**
@@ -69,6 +71,14 @@ export interface StateMachine<
   install(batch: Batch, received: Received): void;
   /** Deletes generations of the state that are no longer used, in the background. */
   collectGarbage(): Promise<void>;
+}
+
+/** Reads rows in the background, so that applying entries does not wait for a cold disk. */
+export interface EntriesAhead {
+  /** Whether reading ahead is worth its cost now. */
+  readonly isCold: boolean;
+  /** Returns null if the rows of these entries are in memory. Never rejects. */
+  ofEntries(entries: readonly Entry[]): Promise<unknown> | null;
 }
 
 /**

@@ -1,4 +1,6 @@
-import type { LogIndex, Term } from "../types.ts";
+import type { Raft } from "../raft/raft.ts";
+import { type Entry, LogIndex, type Term } from "../types.ts";
+import type { EntriesAhead } from "./state-machine.ts";
 
 /** Maximum weight of a light command. A turn takes all light commands, however many there are. */
 export const lightBytesMax = 16 * 1024;
@@ -200,5 +202,60 @@ export class ApplyPace {
       const next = Math.min(affordable, 2 * entries + entriesFree, entriesMaxEver);
       this.#entriesMax = Math.max(1, next);
     }
+  }
+}
+
+/** Limits of the entries whose rows are read together. */
+const aheadEntriesMax = 256;
+const aheadBytesMax = 256 * 1024;
+
+/**
+ * Makes a replica on a cold disk apply only entries whose rows were read in the background. Reading
+ * begins when an entry is in the log, so it usually overlaps with the commit.
+ */
+export class ApplyAhead {
+  readonly #raft: Pick<Raft, "appliedIndex" | "entriesBetween">;
+  readonly #ahead: EntriesAhead | undefined;
+  /** Index up to which the rows were read. */
+  #readIndex = 0;
+  #isReading = false;
+
+  constructor(raft: Pick<Raft, "appliedIndex" | "entriesBetween">, ahead?: EntriesAhead) {
+    this.#raft = raft;
+    this.#ahead = ahead;
+  }
+
+  /** Whether no entry may be applied until the rows have arrived. */
+  get isWaiting(): boolean {
+    return this.#isReading && this.#readIndex <= this.#raft.appliedIndex;
+  }
+
+  /** Returns how many entries may be applied now. Calls `wake` when there are more. */
+  entriesMax(wake: () => void): number {
+    if (!this.#isReading && this.#ahead?.isCold !== true) {
+      return Infinity;
+    }
+    const { appliedIndex } = this.#raft;
+    this.#readIndex = Math.max(this.#readIndex, appliedIndex);
+    const entries = this.#isReading ? [] : this.#next(appliedIndex + aheadEntriesMax);
+    const last = entries.at(-1)?.index;
+    if (last !== undefined) {
+      const reading = this.#ahead?.ofEntries(entries) ?? null;
+      this.#isReading = reading !== null;
+      this.#readIndex = reading === null ? last : this.#readIndex;
+      void reading?.then(() => {
+        this.#isReading = false;
+        this.#readIndex = last;
+        wake();
+      });
+    }
+    return this.#readIndex - appliedIndex;
+  }
+
+  #next(lastIndex: number): readonly Entry[] {
+    let bytes = 0;
+    return this.#raft
+      .entriesBetween(LogIndex(this.#readIndex + 1), LogIndex(lastIndex))
+      .filter(({ payload }, at) => (bytes += payload.length) <= aheadBytesMax || at === 0);
   }
 }

@@ -278,7 +278,8 @@ export class TurnLoop {
   }
 
   #pump(replica: Replica, mayWrite: boolean): void {
-    const result = replica.pump(this.#host.options.clock(), mayWrite);
+    const entriesMax = replica.ahead.entriesMax(() => replica.isStopped || this.mark(replica));
+    const result = replica.pump(this.#host.options.clock(), mayWrite, entriesMax);
     for (const message of result.messages) {
       if (message.type === "InstallSnapshot") {
         this.#host.sendSnapshot(replica, message.to);
@@ -290,7 +291,7 @@ export class TurnLoop {
     if (result.didWork) {
       this.#host.pumped(replica);
       this.#notices.pumped(replica);
-      if (mayWrite && replica.raft.hasReady) {
+      if (mayWrite && replica.raft.hasReady && !replica.ahead.isWaiting) {
         this.mark(replica);
       }
     }

@@ -16,7 +16,7 @@ import type { LeaderTable } from "./leader-table.ts";
 import type { LocalRead } from "./local-reads.ts";
 import type { Majorities } from "./majorities.ts";
 import { propose } from "./propose.ts";
-import { backlogBytesMax, bytesHeldFor, weightOf, type Write } from "./write.ts";
+import { backlogBytesMax, bytesHeldFor, readAhead, weightOf, type Write } from "./write.ts";
 
 /** The dependencies of attempts. */
 export interface AttemptsOptions {
@@ -89,6 +89,19 @@ export class Attempts {
     if (to !== this.#options.nodeId) {
       return this.#forwardWrite(journey, to, write.forwardedBytes(journey.shard));
     }
+    const { multiRaft, clock } = this.#options;
+    const loading = readAhead(multiRaft, journey.shard, () => write.command);
+    if (loading === null) {
+      return this.#writeHere(journey, write);
+    }
+    return loading.then((isLoaded) =>
+      isLoaded && clock() < journey.context.deadlineMs
+        ? this.#writeHere(journey, write)
+        : this.#refused(journey),
+    );
+  }
+
+  #writeHere(journey: Journey, write: Write): Promise<Attempt<AppliedResult>> | Attempt<never> {
     if (!this.#options.rights.allows(journey.context.principal, write.command)) {
       return this.#refused(journey, rightLost());
     }

@@ -89,9 +89,14 @@ export class LocalReads {
     if (replica === null || machine === null) {
       return null;
     }
+    const loading = machine.ahead.ofQuery(query);
+    if (loading !== null && !(await loading)) {
+      throw tooManyReads(shard);
+    }
     if (
-      !this.#mayAnswerNow(replica, consistency) &&
-      !(await this.confirm(shard, terms.deadlineMs))
+      replica.isStopped ||
+      (!this.#mayAnswerNow(replica, consistency) &&
+      !(await this.confirm(shard, terms.deadlineMs)))
     ) {
       return null;
     }

@@ -20,7 +20,7 @@ import type { FreeKeys } from "./free-keys.ts";
 import type { LocalReads } from "./local-reads.ts";
 import type { Majorities } from "./majorities.ts";
 import type { WorkObserver } from "../api/work-observer.ts";
-import { backlogBytesMax, bytesHeldFor, weightOf } from "./write.ts";
+import { backlogBytesMax, bytesHeldFor, readAhead, weightOf } from "./write.ts";
 
 /**
  * Answers requests of other nodes for the changes of one shard. The other nodes send these changes
@@ -142,7 +142,7 @@ export class RequestServer {
     }
     const holding = new Holding(this.#accountOf(from));
     if (request.kind === "write") {
-      this.#write(from, request, holding);
+      this.#writeWhenLoaded(from, request, holding);
       return;
     }
     const answered = this.#answer(from, request, holding);
@@ -162,6 +162,25 @@ export class RequestServer {
     const account = this.#accounts.get(node) ?? this.#options.budget.open(`node ${node}`);
     this.#accounts.set(node, account);
     return account;
+  }
+
+  #writeWhenLoaded(from: NodeId, request: ForwardRequest, holding: Holding): void {
+    const { shard, payload } = request;
+    const loading = readAhead(this.#options.multiRaft, shard, () => commandIn(payload));
+    if (loading === null) {
+      this.#write(from, request, holding);
+    } else if (holding.hold(payload.length) !== null) {
+      this.#respond(from, request, "overloaded", nothing);
+    } else {
+      void loading.then((isLoaded) => {
+        holding.release();
+        if (isLoaded) {
+          this.#write(from, request, new Holding(this.#accountOf(from)));
+        } else {
+          this.#respond(from, request, "overloaded", nothing);
+        }
+      });
+    }
   }
 
   #write(from: NodeId, request: ForwardRequest, holding: Holding): void {
@@ -301,4 +320,13 @@ const backlogged = new ServiceError("overloaded", "too many bytes wait for the c
 
 function isLimit(code: ErrorCode): boolean {
   return code === "overloaded" || code === "client_limit";
+}
+
+/** Returns the command of a write, or null if this node cannot decode it. */
+function commandIn(payload: Uint8Array): Command | null {
+  try {
+    return decodeCommandEnvelope(payload).command;
+  } catch {
+    return null;
+  }
 }

@@ -1,3 +1,5 @@
+import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
+import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { lightBytesMax } from "../../cluster/multiraft/turn-limits.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import { batchReadBytesMax } from "../../storage/commands/batch-command.ts";
@@ -103,4 +105,18 @@ export class Write {
     const { level, idempotency, command } = this.envelope;
     return encodeCommandEnvelope({ level, request, idempotency, command });
   }
+}
+
+/** Reads the rows of a command from a cold disk in the background; see `RowsAhead`. */
+export function readAhead(
+  multiRaft: MultiRaft,
+  shard: ShardId,
+  command: () => Command | null,
+): Promise<boolean> | null {
+  const machine = multiRaft.replica(shard)?.machine;
+  if (!(machine instanceof KvStateMachine) || !machine.ahead.isCold) {
+    return null;
+  }
+  const known = command();
+  return known === null ? null : machine.ahead.ofCommand(known);
 }

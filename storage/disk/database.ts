@@ -1,3 +1,5 @@
+import type { ReadAhead } from "./read-ahead.ts";
+
 /**
  * An ordered map of bytes to bytes that survives power loss. It has two implementations, which pass
  * the same tests: LevelDB, and memory for tests and simulation.
@@ -9,7 +11,7 @@
 export interface Database {
   /**
    * Returns the value of `key`, or undefined if there is none. Blocks the event loop for a few
-   * microseconds. The caller may keep and change the returned bytes.
+   * microseconds, or until a cold disk answers. The caller may keep and change the returned bytes.
    */
   getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined;
   /**
@@ -18,6 +20,8 @@ export interface Database {
    * deleted keys.
    */
   iterate(range: KeyRange, options?: IterateOptions): DatabaseIterator;
+  /** Prepares calls of `getSync`. Absent if reads never wait for a disk. */
+  readonly readAhead?: Pick<ReadAhead, "isCold" | "load"> | undefined;
   batch(): DatabaseBatch;
   /** Deletes all keys of a range in a background thread, without a sync. */
   clear(range: KeyRange): Promise<void>;

@@ -14,6 +14,7 @@ import type { StoreFailure } from "./failure.ts";
 import { storeFailure } from "./failure.ts";
 import { reportNativeGarbage } from "./native-memory.ts";
 import { LogSpace } from "./log-space.ts";
+import { ReadAhead } from "./read-ahead.ts";
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>;
 
@@ -41,6 +42,14 @@ export interface LevelDatabaseOptions {
  * shards, so one synced batch serves all shards, and the memory for buffers is needed only once.
  */
 export class LevelDatabase implements Database {
+  readonly readAhead = new ReadAhead({
+    read: (keys) => this.#level.getMany(keys),
+    clock: () => performance.now(),
+    diskReads: () => {
+      const { majorPageFault, fsRead } = process.resourceUsage();
+      return majorPageFault + fsRead;
+    },
+  });
   readonly #level: Level;
   readonly #logSpace: LogSpace;
   #failure: StoreFailure | null = null;
@@ -94,12 +103,15 @@ export class LevelDatabase implements Database {
   }
 
   getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined {
+    const startedMs = performance.now();
     try {
       return snapshot === undefined
         ? this.#level.getSync(key)
         : this.#level.getSync(key, { snapshot: levelSnapshot(snapshot) });
     } catch (error) {
       throw this.#poison("reading from", error);
+    } finally {
+      this.readAhead.blocked(performance.now() - startedMs);
     }
   }
 

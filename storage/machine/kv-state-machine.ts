@@ -20,6 +20,7 @@ import type { DatabaseLogStore } from "../log/database-log-store.ts";
 import { AppliedOutcome, asKept, asReplayed } from "../commands/outcome-codec.ts";
 import type { LiveRecord, Query, QueryResult } from "../commands/queries.ts";
 import type { RowCache } from "../state/row-cache.ts";
+import { RowsAhead } from "../state/rows-ahead.ts";
 import { type FreeKey, Queues } from "./queues.ts";
 import { ShardRestore } from "./shard-restore.ts";
 import { RetryWindows } from "./retry-windows.ts";
@@ -30,7 +31,7 @@ import type { StateLimits } from "../state/state-limits.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
-import { answerBytesOf, bytesEndedWith, checkpointBytesOf, StoredBytes } from "./stored-bytes.ts";
+import { answerBytesOf, checkpointBytesOf, expirationBytesOf, StoredBytes } from "./stored-bytes.ts";
 import { TtlGroups } from "./ttl-groups.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 
@@ -79,6 +80,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   readonly shard: ShardId;
   readonly history: ChangeHistory;
   readonly storedBytes: StoredBytes;
+  readonly ahead: RowsAhead;
   readonly view: ShardView = {
     hasKey: (key) => this.#state.lengthOf(stateTable.keys, key) > 0,
     hasGroup: (name) => this.#state.lengthOf(stateTable.groups, name) > 0,
@@ -135,6 +137,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     const groups = new TtlGroups({ store, deadlines, keys, nextRevision });
     this.#groups = groups;
     this.storedBytes = new StoredBytes(store, groups);
+    this.ahead = new RowsAhead(store, this.view);
     this.#queues = new Queues({ store, keys, locks, nextRevision });
     this.#queries = new KeyQueries({ store, keys, locks, groups });
     this.#retryWindows = new RetryWindows(store, limits);
@@ -288,7 +291,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     }
     const first = [...this.#dueRaise(), ...this.#dueTime()];
     const due = this.#deadlines.due(limit - first.length, {
-      expiration: (of) => this.#state.ending(() => bytesEndedWith(of, this.#state)),
+      expiration: (of) => expirationBytesOf(of, this.#state),
       checkpoint: (of) => checkpointBytesOf(of, this.#state),
     });
     return [...first, ...due];

@@ -167,7 +167,7 @@ const deletionBytes = 1024;
  * Estimates the size of the records that are read and written when a key, a lock or a TTL group
  * ends. The end of a group deletes its keys, and the end of a claim writes the claimed key again.
  */
-export function bytesEndedWith(
+function bytesEndedWith(
   { kind, key }: Pick<DeadlineId, "kind" | "key">,
   store: StateStore,
 ): number {
@@ -187,6 +187,17 @@ export function bytesEndedWith(
     bytes += deletionBytes + store.lengthOf(stateTable.keys, member);
   }
   return bytes;
+}
+
+/** Size that an expiring key is assumed to have if reading it would wait for a cold disk. */
+const unreadBytes = 32 * 1024;
+
+/** Like `bytesEndedWith`, for a deadline that has passed. Many of them can pass at once. */
+export function expirationBytesOf(of: DeadlineId, store: StateStore): number {
+  const isCold = of.kind === "key" && store.readAhead?.isCold === true;
+  return isCold && store.keyOnDisk(stateTable.keys, of.key) !== null
+    ? unreadBytes
+    : store.ending(() => bytesEndedWith(of, store));
 }
 
 /** Returns the size of the row that a checkpoint of a lock or a TTL group rewrites. */

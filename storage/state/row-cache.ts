@@ -55,6 +55,12 @@ export class RowCache {
     return record === undefined ? this.#recent.get(key, hash) : record;
   }
 
+  /** Returns whether `get` would find the row. */
+  has(key: Uint8Array): boolean {
+    const hash = crc32c(key);
+    return (this.#main.lengthOf(key, hash) ?? this.#recent.lengthOf(key, hash)) !== undefined;
+  }
+
   /**
    * Returns the length of the row's record: 0 if the database has no such row, undefined if the row
    * is not cached.

@@ -173,6 +173,17 @@ export class StateStore {
     return record ?? this.#cache?.lengthOf(rowKey) ?? this.#stored(rowKey)?.length ?? 0;
   }
 
+  get readAhead(): Database["readAhead"] {
+    return this.#database.readAhead;
+  }
+
+  /** Returns the database key of a row if `find` would read the database, and null otherwise. */
+  keyOnDisk(table: number, key: Uint8Array): Uint8Array | null {
+    const rowKey = stateKey(this.#prefix, table, key);
+    const isChanged = this.#overlay.get(stateRowId(rowKey)) !== undefined;
+    return isChanged || this.#cache?.has(rowKey) === true ? null : rowKey;
+  }
+
   /** Runs code that reads rows about to be deleted. The cache keeps such rows only briefly. */
   ending<T>(run: () => T): T {
     this.#isEnding = true;

@@ -1,0 +1,124 @@
+/** Time above which a read counts as slow. A read from the system's cache takes microseconds. */
+const slowMs = 0.3;
+/** Most time that one slow read counts for, and the time that each fast read makes up for. */
+const slowCountedMs = 4;
+const fastCreditMs = 0.02;
+/** Time of slow reads after which the disk counts as cold. */
+const stalledMs = 10;
+/** Time for which the disk counts as cold. Reading ahead hides whether it still is. */
+const coldMs = 10_000;
+/** Number of reads at a time. The other threads of the pool stay free for writes and scans. */
+const readersMax = 8;
+const keysPerRead = 4;
+const waitingKeysMax = 65_536;
+/** Time after which keys are given up if none of them has been read. */
+const patienceMs = 1000;
+
+/** Dependencies of `ReadAhead`. */
+export interface ReadAheadOptions {
+  /** Reads keys on another thread. */
+  readonly read: (keys: Uint8Array[]) => Promise<unknown>;
+  /** Returns monotonic milliseconds. */
+  readonly clock: () => number;
+  /** Returns a number that grows when the process reads from a disk, not from the system's cache. */
+  readonly diskReads: () => number;
+}
+
+interface Job {
+  readonly keys: Uint8Array[];
+  readonly done: (isLoaded: boolean) => void;
+  reading: number;
+  servedMs: number;
+}
+
+/**
+ * Keeps a cold disk from blocking the event loop. It reads keys on other threads, which brings them
+ * into the system's cache, so that a following `getSync` is fast. The values are dropped, because
+ * they could be out of date by then.
+ *
+ * Reading twice costs processor time, so callers read ahead only while `isCold` is true.
+ */
+export class ReadAhead {
+  readonly #options: ReadAheadOptions;
+  /** Jobs with keys that are not being read yet. They take turns, so large ones delay nobody. */
+  readonly #waiting = new Set<Job>();
+  #waitingKeys = 0;
+  #readers = 0;
+  #stalledMs = 0;
+  #diskReads: number;
+  #coldUntilMs: number | null = null;
+
+  constructor(options: ReadAheadOptions) {
+    this.#options = options;
+    this.#diskReads = options.diskReads();
+  }
+
+  /** Whether reads have recently blocked the event loop while they waited for the disk. */
+  get isCold(): boolean {
+    if (this.#coldUntilMs !== null && this.#options.clock() > this.#coldUntilMs) {
+      this.#coldUntilMs = null;
+    }
+    return this.#coldUntilMs !== null;
+  }
+
+  /** Records for how long a read has blocked the event loop. */
+  blocked(tookMs: number): void {
+    const countedMs = tookMs > slowMs ? Math.min(tookMs, slowCountedMs) : -fastCreditMs;
+    this.#stalledMs = Math.max(0, this.#stalledMs + countedMs);
+    if (this.#stalledMs >= stalledMs) {
+      // Large values and a busy processor also make reads slow, but reading ahead would not help.
+      const diskReads = this.#options.diskReads();
+      if (diskReads > this.#diskReads) {
+        this.#coldUntilMs = this.#options.clock() + coldMs;
+      }
+      this.#diskReads = diskReads;
+      this.#stalledMs = 0;
+    }
+  }
+
+  /** Reads at least one key. Resolves to false if the disk is too busy for that. Never rejects. */
+  load(keys: readonly Uint8Array[]): Promise<boolean> {
+    if (this.#waitingKeys >= waitingKeysMax) {
+      return Promise.resolve(false);
+    }
+    return new Promise((done) => {
+      this.#waiting.add({ keys: [...keys], done, reading: 0, servedMs: this.#options.clock() });
+      this.#waitingKeys += keys.length;
+      this.#serve();
+    });
+  }
+
+  #serve(): void {
+    for (const job of this.#waiting) {
+      if (this.#readers >= readersMax) {
+        return;
+      }
+      this.#waiting.delete(job);
+      const nowMs = this.#options.clock();
+      if (nowMs - job.servedMs > patienceMs) {
+        this.#waitingKeys -= job.keys.length;
+        job.done(false);
+        continue;
+      }
+      job.servedMs = nowMs;
+      void this.#read(job, job.keys.splice(-keysPerRead));
+      if (job.keys.length > 0) {
+        this.#waiting.add(job);
+      }
+    }
+  }
+
+  async #read(job: Job, keys: Uint8Array[]): Promise<void> {
+    this.#waitingKeys -= keys.length;
+    this.#readers += 1;
+    job.reading += 1;
+    // The read that follows meets the same error, and reports it.
+    await this.#options.read(keys).catch(() => {});
+    this.#readers -= 1;
+    job.reading -= 1;
+    if (job.reading === 0 && job.keys.length === 0) {
+      job.done(true);
+    }
+    this.#serve();
+  }
+}

@@ -1,0 +1,145 @@
+import type { Entry } from "../../cluster/types.ts";
+import { CodecError } from "../codec/wire-codec.ts";
+import { decodeCommandEnvelope } from "../commands/command-codec.ts";
+import { bytesReadBy, type RowSizes, type ShardView } from "../commands/command-table.ts";
+import { type Command, isGroup } from "../commands/commands.ts";
+import { decodeEntryPayload } from "../commands/entry-payload.ts";
+import type { Query } from "../commands/queries.ts";
+import type { ExpireCommand } from "../commands/time-commands.ts";
+import type { StateStore } from "./state-store.ts";
+import { stateTable } from "./state-tables.ts";
+
+/**
+ * Reads the rows of queries, commands and log entries before they are needed; see `ReadAhead`. It
+ * never changes a result. Each method returns null if there is nothing to wait for. Its promise
+ * resolves to false if the disk is too busy.
+ */
+export class RowsAhead {
+  readonly #store: StateStore;
+  readonly #view: ShardView;
+
+  constructor(store: StateStore, view: ShardView) {
+    this.#store = store;
+    this.#view = view;
+  }
+
+  get isCold(): boolean {
+    return this.#store.readAhead?.isCold ?? false;
+  }
+
+  ofQuery(query: Query): Promise<boolean> | null {
+    return this.#load((rows) => {
+      if (query.type === "get") {
+        rows.ofKey(query.key);
+      } else if (query.type === "get_many") {
+        query.keys.forEach((key) => rows.ofKey(key));
+      } else if (query.type === "lock") {
+        rows.ofLock(query.lock);
+      }
+    });
+  }
+
+  ofCommand(command: Command): Promise<boolean> | null {
+    return this.#load((rows) => rows.ofCommand(command));
+  }
+
+  ofEntries(entries: readonly Entry[]): Promise<boolean> | null {
+    return this.#load((rows) => {
+      for (const { payload } of entries.filter(({ type }) => type === "command")) {
+        commandsOf(payload).forEach((command) => rows.ofCommand(command));
+      }
+    });
+  }
+
+  #load(collect: (rows: Rows) => void): Promise<boolean> | null {
+    const { readAhead } = this.#store;
+    if (readAhead?.isCold !== true) {
+      return null;
+    }
+    const rows = new Rows(this.#store, this.#view);
+    collect(rows);
+    return rows.keys.length === 0 ? null : readAhead.load(rows.keys);
+  }
+}
+
+/** Returns the commands of an entry. Returns none if it is unreadable: applying it reports that. */
+function commandsOf(payload: Uint8Array): readonly Command[] {
+  try {
+    return decodeEntryPayload(payload).commands.map((each) => decodeCommandEnvelope(each).command);
+  } catch (error) {
+    if (error instanceof CodecError) {
+      return [];
+    }
+    throw error;
+  }
+}
+
+/** Collects the database keys of the rows that are not in memory. It reports every size as 0. */
+class Rows implements RowSizes {
+  readonly keys: Uint8Array[] = [];
+  readonly #store: StateStore;
+  readonly #view: ShardView;
+
+  constructor(store: StateStore, view: ShardView) {
+    this.#store = store;
+    this.#view = view;
+  }
+
+  ofCommand(command: Command): void {
+    if (command.type === "expire") {
+      this.#ofDeadline(command);
+      this.ofKey(command.key);
+    } else if (command.type === "ttl_checkpoint" || command.type === "expiry_clock") {
+      command.remaining.forEach((each) => this.#ofDeadline(each));
+    } else {
+      bytesReadBy(command, this);
+    }
+  }
+
+  ofKey(key: Uint8Array): number {
+    return this.#add(stateTable.keys, key);
+  }
+
+  ofLock(lock: Uint8Array): number {
+    return this.#add(stateTable.locks, lock);
+  }
+
+  ofGroup(name: Uint8Array): number {
+    return this.#add(stateTable.groups, name);
+  }
+
+  ofEnd(kind: "lock_holder" | "group", name: Uint8Array): number {
+    return kind === "group" ? this.ofGroup(name) : this.ofLock(name) + this.ofKey(name);
+  }
+
+  ofOperations(operations: Parameters<RowSizes["ofOperations"]>[0]): number {
+    for (const operation of operations) {
+      const { key } = operation;
+      const ttlMs = "ttlMs" in operation ? operation.ttlMs : null;
+      this.ofKey(key);
+      if (isGroup(ttlMs)) {
+        this.ofGroup(ttlMs.group);
+      }
+      if (typeof ttlMs === "number" || this.#view.hasDeadline("key", key)) {
+        this.#add(stateTable.deadlines, key);
+      }
+      if (operation.type !== "get" && operation.fence !== null) {
+        this.ofLock(operation.fence.lock);
+      }
+    }
+    return 0;
+  }
+
+  #ofDeadline({ kind, key }: Pick<ExpireCommand, "kind" | "key">): void {
+    const other = kind === "group" ? stateTable.groups : stateTable.locks;
+    this.#add(kind === "key" ? stateTable.deadlines : other, key);
+  }
+
+  #add(table: number, key: Uint8Array): number {
+    const onDisk = this.#store.keyOnDisk(table, key);
+    if (onDisk !== null) {
+      this.keys.push(onDisk);
+    }
+    return 0;
+  }
+}
