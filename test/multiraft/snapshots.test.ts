@@ -37,7 +37,7 @@ test("the snapshot of the cluster map does not wait for other transfers", () => 
   for (const shard of [1, 2, 3, metaShard].map(ShardId)) {
     const replica = {
       shard,
-      raft: { term: Term(1), reportSnapshot: () => failed.push(shard) },
+      raft: { term: Term(1), configuration: votersOf(), reportSnapshot: () => failed.push(shard) },
       retention: { hold: () => {} },
       machine: { snapshot: () => ({ metadata: {}, chunks: () => [] }) },
     };

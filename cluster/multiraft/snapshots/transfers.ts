@@ -92,6 +92,10 @@ export class Snapshots {
       replica.raft.reportSnapshot(to, "failed");
       return;
     }
+    if (isTooEarly(replica, to)) {
+      replica.raft.reportSnapshot(to, "failed");
+      return;
+    }
     const abort = new AbortController();
     const { raft } = replica;
     const { term } = raft;
@@ -202,6 +206,19 @@ export class Snapshots {
       abort.abort(new Error("the node is stopping"));
     }
   }
+}
+
+/**
+ * Returns whether the state on disk does not yet name a new learner as one. The learner would refuse
+ * that snapshot, but only after the whole transfer.
+ */
+function isTooEarly({ raft, machine }: Replica, to: NodeId): boolean {
+  if (!raft.configuration.learners.includes(to)) {
+    return false;
+  }
+  const reader = machine.snapshot();
+  reader.close().catch(() => {});
+  return !reader.metadata.configuration.learners.includes(to);
 }
 
 function keyOf({ shard }: Replica, to: NodeId): string {

@@ -9,7 +9,7 @@ import type { ScriptedCluster } from "./scripted-cluster.ts";
 const shard = ShardId(1);
 const [n1, n2, n3] = [NodeId("n1"), NodeId("n2"), NodeId("n3")];
 /** Time for each chunk. A whole snapshot has about 200 chunks. */
-const chunkMs = 100;
+const chunkMs = 20;
 
 /** Returns a cluster in which n3 has lost its directory, and has received half of a snapshot. */
 async function halfCopied(more: Partial<Config> = {}) {
@@ -53,7 +53,7 @@ function isFollowing(cluster: ScriptedCluster): boolean {
 
 test("a snapshot continues where a broken connection has left it", async () => {
   const { cluster, seen } = await halfCopied();
-  await isolate(cluster, 20_000);
+  await isolate(cluster, 5000);
   await cluster.until(() => isCopied(cluster), 60_000);
   assert.equal(seen.starts, 1);
   assert.ok(seen.chunks < 250, `${seen.chunks} chunks`);
@@ -61,7 +61,7 @@ test("a snapshot continues where a broken connection has left it", async () => {
 
 test("a snapshot starts again with a node that cannot continue it", async () => {
   const { cluster, seen } = await halfCopied({ featureLevel: 2 });
-  await isolate(cluster, 20_000);
+  await isolate(cluster, 5000);
   await cluster.until(() => isCopied(cluster), 60_000);
   assert.equal(seen.starts, 2);
 });
@@ -85,7 +85,7 @@ test("a snapshot ends although its connection keeps breaking and writes never pa
     assert.ok(count < 600, `the copy does not end: ${seen.starts} snapshots have begun`);
     const put = make.put(`k${count % 170}`, `${count}`.padEnd(300));
     await cluster.run(n1, ({ router }) => router.execute(put.key, put, cluster.context(n1), null), 10_000);
-    await cluster.pass(50);
+    await cluster.pass(20);
   }
   await cluster.until(() => isCopied(cluster), 10_000);
   assert.equal(seen.starts, 1);
