@@ -32,8 +32,8 @@ export interface Transport {
   send(to: NodeId, frame: Frame): boolean;
   /**
    * Sends a snapshot. Resolves when the receiver has all of it, and rejects otherwise. Reads
-   * `chunks` only as fast as the receiver accepts them. `signal` cancels the transfer. The result is
-   * that of the receiver's `onSnapshot`.
+   * `chunks` only as fast as the receiver accepts them. `signal` cancels the transfer. The result
+   * is that of the receiver's `onSnapshot`.
    */
   sendSnapshot(
     to: NodeId,

@@ -232,7 +232,14 @@ function toSnapshotPart(wire: WireChunk): SnapshotPart {
   const offset = toNumber(header.offset);
   return {
     type: "header",
-    header: { shard, term: toNumber(term), snapshot: toSnapshot(snapshot), epoch: toNumber(epoch), ...(offset > 0 ? { offset } : {}), ...(asksOffset ? { asksOffset } : {}) },
+    header: {
+      shard,
+      term: toNumber(term),
+      snapshot: toSnapshot(snapshot),
+      epoch: toNumber(epoch),
+      ...(offset > 0 ? { offset } : {}),
+      ...(asksOffset ? { asksOffset } : {}),
+    },
   };
 }
 

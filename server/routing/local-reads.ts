@@ -95,8 +95,7 @@ export class LocalReads {
     }
     if (
       replica.isStopped ||
-      (!this.#mayAnswerNow(replica, consistency) &&
-      !(await this.confirm(shard, terms.deadlineMs)))
+      (!this.#mayAnswerNow(replica, consistency) && !(await this.confirm(shard, terms.deadlineMs)))
     ) {
       return null;
     }

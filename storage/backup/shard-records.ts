@@ -93,7 +93,11 @@ async function* recordsOf(state: FrozenState, expected: string): AsyncGenerator<
 }
 
 /** Joins keys and deadlines. Both tables have the same order, and each deadline has its key. */
-async function* keysOf(state: FrozenState, digest: StateDigest, clockMs: number): AsyncGenerator<BackupRecord[]> {
+async function* keysOf(
+  state: FrozenState,
+  digest: StateDigest,
+  clockMs: number,
+): AsyncGenerator<BackupRecord[]> {
   const scan = state.scan(stateTable.deadlines, digest);
   try {
     let deadlines: readonly StateRow[] = [];

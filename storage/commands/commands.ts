@@ -16,7 +16,12 @@ import type {
   RestoreStageCommand,
 } from "./restore-commands.ts";
 import type { ReviveCommand } from "./recovery.ts";
-import type { ExpireCommand, ExpiryClockCommand, TimePassedCommand, TtlCheckpointCommand } from "./time-commands.ts";
+import type {
+  ExpireCommand,
+  ExpiryClockCommand,
+  TimePassedCommand,
+  TtlCheckpointCommand,
+} from "./time-commands.ts";
 
 /**
  * A change to the state of one shard. Most commands come from clients, some from the shard's

@@ -29,9 +29,9 @@ export interface Checkpoint extends Omit<ExpireCommand, "type"> {
 }
 
 /**
- * Advances the shard's expiry clock to `toMs`. The records in `remaining` follow this clock from now
- * on. The command does nothing unless the clock still reads `fromMs`, which proves that its leader
- * knew all records that follow the clock.
+ * Advances the shard's expiry clock to `toMs`. The records in `remaining` follow this clock from
+ * now on. The command does nothing unless the clock still reads `fromMs`, which proves that its
+ * leader knew all records that follow the clock.
  */
 export interface ExpiryClockCommand {
   readonly type: "expiry_clock";

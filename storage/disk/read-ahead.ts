@@ -20,7 +20,7 @@ export interface ReadAheadOptions {
   readonly read: (keys: Uint8Array[]) => Promise<unknown>;
   /** Returns monotonic milliseconds. */
   readonly clock: () => number;
-  /** Returns a number that grows when the process reads from a disk, not from the system's cache. */
+  /** Returns a number that grows when the process reads from a disk, not from a cache. */
   readonly diskReads: () => number;
 }
 

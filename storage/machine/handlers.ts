@@ -56,7 +56,9 @@ export function handlersOf(tables: Tables): Handlers {
     restore_load: (command) => restore.load(command),
     restore_discard: (command) => restore.discard(command),
     expire: done((command) => store.ending(() => expire(command, tables, keyCommands))),
-    ttl_checkpoint: done(({ remaining }) => remaining.forEach((each) => checkpoint(each, null, tables))),
+    ttl_checkpoint: done(({ remaining }) =>
+      remaining.forEach((each) => checkpoint(each, null, tables)),
+    ),
     expiry_clock: done((command) => {
       if (tables.deadlines.expiryClock.advance(command)) {
         command.remaining.forEach((each) => checkpoint(each, command.toMs, tables));

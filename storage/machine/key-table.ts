@@ -2,7 +2,13 @@ import { Revision } from "../../cluster/types.ts";
 import { groupTtlMs, type ChangeEvent, type KeyRecord } from "../commands/commands.ts";
 import { contentTypeField } from "../commands/content-types.ts";
 import type { DeadlineId, Deadlines } from "./deadlines.ts";
-import { checkpointed, readHasClock, type StoredTime, versionFor, writeStoredTime } from "../state/expiry-clock.ts";
+import {
+  checkpointed,
+  readHasClock,
+  type StoredTime,
+  versionFor,
+  writeStoredTime,
+} from "../state/expiry-clock.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
 import {
@@ -165,7 +171,12 @@ export class KeyTable {
     const { ttlMs, deadlineRevision: revision } = record;
     if (ttlMs !== null && hasOwnDeadline(record)) {
       const row = this.#store.find(stateTable.deadlines, key);
-      this.#store.put(row, writeKeyDeadline, { ttlMs, remainingMs: ttlMs, clockMs: null, revision });
+      this.#store.put(row, writeKeyDeadline, {
+        ttlMs,
+        remainingMs: ttlMs,
+        clockMs: null,
+        revision,
+      });
       this.#deadlines.set(deadlineId(key), ttlMs, revision);
     } else if (hasOwnDeadline(previous)) {
       this.#removeDeadline(key);

@@ -31,7 +31,12 @@ import type { StateLimits } from "../state/state-limits.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
-import { answerBytesOf, checkpointBytesOf, expirationBytesOf, StoredBytes } from "./stored-bytes.ts";
+import {
+  answerBytesOf,
+  checkpointBytesOf,
+  expirationBytesOf,
+  StoredBytes,
+} from "./stored-bytes.ts";
 import { TtlGroups } from "./ttl-groups.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 

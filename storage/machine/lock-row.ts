@@ -121,7 +121,17 @@ function readFirstParty(reader: ByteReader): StoredParty {
   const deadlineRevision = Revision(reader.varuint());
   const remainingMs = reader.varuint();
   const asked = token === 0 ? deadlineRevision : token;
-  return { owner, value, ttlMs, token, deadlineRevision, remainingMs, clockMs: null, asked, servedBy: "" };
+  return {
+    owner,
+    value,
+    ttlMs,
+    token,
+    deadlineRevision,
+    remainingMs,
+    clockMs: null,
+    asked,
+    servedBy: "",
+  };
 }
 
 function writeStoredParty(writer: ByteWriter, party: StoredParty): void {

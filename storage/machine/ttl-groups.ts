@@ -9,7 +9,13 @@ import {
 import type { Result, ResultOf } from "../commands/commands.ts";
 import type { GroupEndCommand, GroupKeepCommand } from "../commands/group-commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
-import { checkpointed, readHasClock, type StoredTime, versionFor, writeStoredTime } from "../state/expiry-clock.ts";
+import {
+  checkpointed,
+  readHasClock,
+  type StoredTime,
+  versionFor,
+  writeStoredTime,
+} from "../state/expiry-clock.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { DeadlineId, Deadlines } from "./deadlines.ts";

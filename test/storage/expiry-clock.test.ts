@@ -89,7 +89,9 @@ describe("records with a long time to live", () => {
     await records.close();
     assert.ok(block !== null);
     assert.deepEqual(
-      decodeBlock(Buffer.from(block.bytes)).map((each) => "remainingMs" in each && each.remainingMs),
+      decodeBlock(Buffer.from(block.bytes)).map(
+        (each) => "remainingMs" in each && each.remainingMs,
+      ),
       [300_000, 300_000, null],
     );
   });
@@ -118,7 +120,7 @@ describe("records with a long time to live", () => {
   it("lose no time to slow commits, and correct a replica that was away", async () => {
     const [leader, away] = [await withEachKind(), await withEachKind()];
     const log = [];
-    for (; leader.nowMs < 400_000; ) {
+    for (; leader.nowMs < 400_000;) {
       const due = leader.machine.dueCommands(10);
       leader.nowMs += 500;
       leader.applyDue(due);

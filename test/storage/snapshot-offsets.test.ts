@@ -10,8 +10,7 @@ test("a snapshot continues at any byte, without reading the state from its begin
   }
   await harness.persist();
   const reader = harness.machine.snapshot();
-  const from = (offset: number) =>
-    buffer(reader.chunks(50_000, offset));
+  const from = (offset: number) => buffer(reader.chunks(50_000, offset));
   const whole = await from(0);
   harness.run(make.put("k99", "later"));
   await harness.persist();

@@ -55,7 +55,11 @@ export class TestNode {
   readonly #address: () => string;
   readonly #own: () => Hello;
   readonly #seen = new EventEmitter();
-  onSnapshot: (...call: Parameters<TransportHandlers["onSnapshot"]>) => Promise<unknown> = async (_from, _header, chunks) => {
+  onSnapshot: (...call: Parameters<TransportHandlers["onSnapshot"]>) => Promise<unknown> = async (
+    _from,
+    _header,
+    chunks,
+  ) => {
     for await (const _chunk of chunks) {
       // The data does not matter.
     }

@@ -188,7 +188,11 @@ export class Snapshots {
   }
 
   /** Answers a call of a leader; see `TransportHandlers.onSnapshot`. */
-  receive(from: NodeId, header: SnapshotHeader, chunks: AsyncIterable<Uint8Array>): Promise<number> {
+  receive(
+    from: NodeId,
+    header: SnapshotHeader,
+    chunks: AsyncIterable<Uint8Array>,
+  ): Promise<number> {
     return header.asksOffset === true
       ? this.#receptions.offsetOf(header)
       : this.#receptions.receive(from, header, chunks);
@@ -209,8 +213,8 @@ export class Snapshots {
 }
 
 /**
- * Returns whether the state on disk does not yet name a new learner as one. The learner would refuse
- * that snapshot, but only after the whole transfer.
+ * Returns whether the state on disk does not yet name a new learner as one. The learner would
+ * refuse that snapshot, but only after the whole transfer.
  */
 function isTooEarly({ raft, machine }: Replica, to: NodeId): boolean {
   if (!raft.configuration.learners.includes(to)) {

@@ -9,7 +9,7 @@ import { fill, start } from "./moving.ts";
 
 const shard = ShardId(1);
 
-/** Restarts a machine on a cold disk. Adds each key that it reads without reading ahead to `stalls`. */
+/** Restarts a machine on a cold disk. Adds the reads that would block it to `stalls`. */
 async function restartCold(machine: Machine, stalls: string[]): Promise<void> {
   machine.end("killed");
   const open = machine.disk.open.bind(machine.disk);

@@ -20,7 +20,10 @@ export function withCopyFaults(
   time: VirtualTime,
   faultOf: () => CopyFault | null,
 ): TransportHandlers {
-  async function* disturbed(chunks: AsyncIterable<Uint8Array>, offset = 0): AsyncGenerator<Uint8Array> {
+  async function* disturbed(
+    chunks: AsyncIterable<Uint8Array>,
+    offset = 0,
+  ): AsyncGenerator<Uint8Array> {
     let count = 0;
     for await (const chunk of chunks) {
       await time.pause(faultOf()?.chunkMs ?? 0);
@@ -43,7 +46,11 @@ export function withCopyFaults(
       if (isDisturbed && header.asksOffset === true && faultOf()?.keepsPart !== true) {
         return Promise.resolve(0);
       }
-      return handlers.onSnapshot(from, header, isDisturbed ? disturbed(chunks, header.offset) : chunks);
+      return handlers.onSnapshot(
+        from,
+        header,
+        isDisturbed ? disturbed(chunks, header.offset) : chunks,
+      );
     },
   };
 }

@@ -47,7 +47,10 @@ function isCopied(cluster: ScriptedCluster): boolean {
 
 function isFollowing(cluster: ScriptedCluster): boolean {
   const group = groupOf(cluster, shard);
-  return group?.configuration.voters.includes(n3) === true && group.progress.get(n3)?.state === "replicate";
+  return (
+    group?.configuration.voters.includes(n3) === true &&
+    group.progress.get(n3)?.state === "replicate"
+  );
 }
 
 test("a snapshot continues where a broken connection has left it", async () => {
