@@ -467,10 +467,7 @@ export class MultiRaft {
     const replica = new Replica({
       shard: recovered.shard,
       raft: { ...raft, id: nodeId, random },
-      limits:
-        recovered.shard === metaShard
-          ? { ...limits, heldBytesMax: 0, unstagedBytesMax: 1 }
-          : limits,
+      limits: recovered.shard === metaShard ? { ...limits, heldBytesMax: 0 } : limits,
       machine,
       recovered,
       encodePayload,

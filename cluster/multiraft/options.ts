@@ -94,13 +94,13 @@ export interface MultiRaftLimits {
    */
   readonly heldBytesMax: number;
   /**
-   * The next batch writes the applied state of a replica if at least this much of it is not on disk
-   * yet. A smaller amount can wait for a later batch.
+   * The next batch of the state includes a replica that has at least this much new state. A smaller
+   * amount can wait for a later batch.
    */
   readonly unstagedBytesMax: number;
   /**
-   * Maximum size of a replica's state that is not on disk yet. Above it, the replica applies no
-   * more entries until a write has completed.
+   * Maximum size of the state that waits for a batch. Above it, a replica applies no more entries,
+   * and turns do not write, until the batch in flight has completed.
    */
   readonly unstagedStateMax: number;
   /** Maximum total weight of the heavy commands that one turn proposes. See `HeavyCommands`. */

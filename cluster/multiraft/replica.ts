@@ -9,6 +9,7 @@ import type { MultiRaftLimits } from "./options.ts";
 import { type ProposalDone, type ProposalLogged, Proposals } from "./proposals.ts";
 import { type ReadDone, Reads } from "./reads.ts";
 import { LogRetention } from "./retention.ts";
+import { StateProgress } from "./state/state-progress.ts";
 import { StateComparison } from "./state-comparison.ts";
 import type { SnapshotWriter, StateMachine } from "./state-machine.ts";
 import type { LogPart, RecoveredShard, TurnBatch } from "./store.ts";
@@ -75,26 +76,19 @@ export class Replica {
   readonly comparison: StateComparison;
   readonly retention: LogRetention;
   readonly ahead: ApplyAhead;
+  readonly state: StateProgress;
   readonly #onComparable: ReplicaOptions["onComparable"];
   readonly #onInstalled: ReplicaOptions["onInstalled"];
   readonly #onFailed: (error: unknown) => void;
   readonly #isWatched: ReplicaOptions["isWatched"];
   readonly #encodePayload: ReplicaOptions["encodePayload"];
   #configuration: Configuration;
-  /**
-   * Index of the last applied entry whose effects are on disk. The log can be compacted up to it.
-   */
-  #durableApplied: LogIndex;
-  #stagingApplied: LogIndex;
   #compacting: LogIndex | null = null;
   #staged: StagedSnapshot | null = null;
   #write: Write | null = null;
-  #isStaging = false;
   /** Committed entries that are not applied yet, and the total size of their payloads. */
   #held: Entry[] = [];
   #heldBytes = 0;
-  /** Total payload size of the applied entries whose effects are in no batch yet. */
-  #unstagedBytes = 0;
   readonly #limits: MultiRaftLimits;
   readonly #pace = new ApplyPace();
   #isOutOfService = false;
@@ -147,8 +141,7 @@ export class Replica {
     }
     this.#limits = options.limits;
     this.#configuration = recovered.configuration;
-    this.#durableApplied = recovered.appliedIndex;
-    this.#stagingApplied = recovered.appliedIndex;
+    this.state = new StateProgress(this.shard, this.machine, recovered.appliedIndex);
   }
 
   /** Queues a command for the next turn. See `Proposals.enqueue`. */
@@ -284,13 +277,10 @@ export class Replica {
   #applyEntry(entry: Entry): void {
     if (entry.type === "config") {
       this.#configuration = this.raft.configuration;
-      // A new member needs a snapshot that includes its membership. Snapshots contain only durable
-      // state, so this value makes the next batch write the state.
-      this.#unstagedBytes = Infinity;
     }
     const results = this.machine.apply(entry, this.#configuration);
     this.retention.applied(entry);
-    this.#unstagedBytes += entry.payload.length;
+    this.state.applied(entry);
     this.proposals.applied(entry, results);
     if (entry.index === this.comparison.wantedIndex) {
       this.#onComparable(this);
@@ -299,28 +289,21 @@ export class Replica {
 
   /** Whether this replica has anything to write. */
   get hasWrite(): boolean {
-    return this.#write !== null || this.machine.isDirty || this.#compactionIndex() !== null;
+    return this.hasLogWrite || this.machine.isDirty;
   }
 
-  /**
-   * Whether the next batch must include this replica, because it has entries, a vote, a snapshot,
-   * or much new state to write. A little new state can wait: after a crash, the log restores it,
-   * and writing more at a time is cheaper.
-   */
+  /** Whether the next turn must write this replica's entries, vote or snapshot. */
   get hasUrgentWrite(): boolean {
-    return this.#write !== null || this.#isStateDue;
+    return this.#write !== null;
   }
 
-  get #isStateDue(): boolean {
-    const bytes = Math.max(this.#unstagedBytes, this.machine.unstagedBytes);
-    return bytes >= this.#limits.unstagedBytesMax;
+  /** Whether the next turn can write a change of this replica's log. */
+  get hasLogWrite(): boolean {
+    return this.#write !== null || this.#compactionIndex() !== null;
   }
 
-  /**
-   * Adds this replica's changes to the turn's batch. If `flushesState` is false, new state is added
-   * only when there is much of it.
-   */
-  fill(batch: TurnBatch, flushesState: boolean): void {
+  /** Adds the changes of this replica's log to the turn's batch. */
+  fill(batch: TurnBatch): void {
     const write = this.#write;
     if (write?.snapshot) {
       this.#installStaged(batch, write.snapshot.index);
@@ -331,12 +314,6 @@ export class Replica {
     }
     if (write !== null && write.entries.length > 0) {
       batch.append(this.shard, write.entries);
-    }
-    if (this.machine.isDirty && (flushesState || this.#isStateDue) && !write?.snapshot) {
-      this.machine.stage(batch);
-      this.#isStaging = true;
-      this.#stagingApplied = this.machine.appliedIndex;
-      this.#unstagedBytes = 0;
     }
     const compaction = write?.snapshot ? null : this.#compactionIndex();
     if (compaction !== null) {
@@ -367,11 +344,9 @@ export class Replica {
   written(): readonly Message[] {
     const write = this.#write;
     this.#write = null;
-    if (this.#isStaging || write?.snapshot) {
-      this.#isStaging = false;
-      this.machine.onDurable();
+    if (write?.snapshot) {
+      this.state.installed(write.snapshot.index);
     }
-    this.#durableApplied = this.#stagingApplied;
     if (this.#compacting !== null) {
       this.raft.compact(this.#compacting);
       this.#compacting = null;
@@ -382,9 +357,6 @@ export class Replica {
     this.raft.advance();
     if (write.snapshot) {
       this.#configuration = write.snapshot.configuration;
-      this.#durableApplied = write.snapshot.index;
-      this.#stagingApplied = write.snapshot.index;
-      this.#unstagedBytes = 0;
       this.retention.reset();
       this.comparison.clear();
       this.proposals.skippedTo(write.snapshot.index);
@@ -398,9 +370,8 @@ export class Replica {
    * are old enough, and their effects are on disk.
    */
   #compactionIndex(): LogIndex | null {
-    const index = this.retention.compactableIndex;
-    const isUseful = index > this.raft.compactedIndex && index <= this.#durableApplied;
-    return isUseful ? index : null;
+    const index = LogIndex(Math.min(this.retention.compactableIndex, this.state.durableIndex));
+    return index > this.raft.compactedIndex ? index : null;
   }
 
   /**
@@ -429,6 +400,7 @@ export class Replica {
       );
     }
     this.#staged = null;
+    this.state.installing();
     this.machine.install(batch, staged.writer);
   }
 

@@ -6,7 +6,7 @@ import type {
   ShardId,
   SnapshotMetadata,
 } from "../types.ts";
-import type { TurnBatch } from "./store.ts";
+import type { StateBatch, TurnBatch } from "./store.ts";
 
 /**
  * The state of a shard, to which the entries of its log are applied. It is deterministic: the same
@@ -14,10 +14,10 @@ import type { TurnBatch } from "./store.ts";
  * snapshots make no difference. Expected failures are results; an exception ends the process.
  *
  * Applying an entry only changes an overlay, which is in memory. `stage` adds the changes in the
- * overlay to a turn's batch. Reads use the overlay until `onDurable` reports that the batch is on
+ * overlay to a batch. Reads use the overlay until `onDurable` reports that the batch is on
  * disk.
  *
- * `Batch` is the type of the store's batches, and `Received` that of the machine's received
+ * `Batch` is the type of the store's turns, and `Received` that of the machine's received
  * snapshots. `MultiRaft` passes both on without knowing their contents.
  */
 export interface StateMachine<
@@ -41,7 +41,7 @@ export interface StateMachine<
   /** Reads the rows of entries before they are applied. Absent if the state is always small. */
   readonly ahead?: EntriesAhead;
   /** Adds all changes since the last `stage` to the batch, together with the applied index. */
-  stage(batch: Batch): void;
+  stage(batch: StateBatch): void;
   /**
    * Called when the batch of the last `stage` is on disk. The overlay no longer needs its changes.
    */

@@ -9,7 +9,8 @@ import type {
 } from "../types.ts";
 
 /**
- * The durable storage of a node: the logs of all its shards, written in one batch per turn.
+ * The durable storage of a node: the logs of all its shards, written in one batch per turn, and
+ * their states, written in rarer batches beside the turns.
  *
  * The first failed write stops the store. That write and all later ones reject with a StoreFailure.
  * The host then stops acknowledging and voting, closes the store and exits. The next start verifies
@@ -28,6 +29,8 @@ export interface LogStore {
   readonly failure: Error | null;
   /** Returns an empty batch. Only one batch is filled and written at a time. */
   batch(): TurnBatch;
+  /** Returns an empty batch of the state. Only one is filled and written at a time. */
+  stateBatch(): StateBatch;
   /**
    * Returns an old part of a log that prevents the store from freeing much disk space. The next
    * batch should write this part again with `TurnBatch.repeat`, so that its old copy can be
@@ -44,6 +47,16 @@ export interface LogPart {
   readonly shard: ShardId;
   readonly first: number;
   readonly last: number;
+}
+
+/** The effects of applied entries. The batch is written completely or not at all. */
+export interface StateBatch {
+  /**
+   * Waits for the turn in flight, and resolves when the batch is synced to disk. That turn or an
+   * earlier one must have the applied entries. Later turns do not wait for this batch, unless they
+   * create, replace or remove a state.
+   */
+  write(): Promise<void>;
 }
 
 /** All changes of one turn, for all shards. The batch is written completely or not at all. */
@@ -66,7 +79,7 @@ export interface TurnBatch {
   repeat(shard: ShardId, entries: readonly Entry[]): void;
   /**
    * Removes all entries up to and including `index`. `term` is the term of the entry at `index`.
-   * The disk space is freed in later turns.
+   * The effects of these entries must be durable. The disk space is freed in later turns.
    */
   compact(shard: ShardId, index: LogIndex, term: Term): void;
   /**

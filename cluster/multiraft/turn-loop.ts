@@ -5,6 +5,7 @@ import type { NodeLoad } from "./leadership.ts";
 import type { MultiRaftOptions, NewReplica } from "./options.ts";
 import { Outbox } from "./outbox.ts";
 import type { Replica } from "./replica.ts";
+import { StateWriter } from "./state/state-writer.ts";
 import { HeavyCommands } from "./turn-limits.ts";
 
 /** Dependencies of `TurnLoop`. */
@@ -23,19 +24,20 @@ export interface TurnHost {
 }
 
 /**
- * Runs the turns of a node. At most one write to disk is in flight.
+ * Runs the turns of a node. At most one write to the log is in flight.
  *
  * Input (messages, commands, reads, ticks) only marks replicas. A turn then handles all marked
  * replicas together. It sends the entries of leaders, applies committed entries and answers
  * clients. Everything that must be durable goes into one batch for all groups. While that batch is
  * being written, further turns handle messages, reads and commits, but do not write. New commands
  * wait for the next batch, so batches become larger under load. On a saturated machine, all other
- * input waits for a short write, too.
+ * input waits for a short write, too. `StateWriter` writes applied state beside the turns.
  */
 export class TurnLoop {
   readonly outbox = new Outbox();
   readonly #host: TurnHost;
   readonly #notices: CommitNotices;
+  readonly #states: StateWriter;
   readonly #dirty = new Set<Replica>();
   /**
    * Replicas handled while a write was in flight. They are handled again when the write has
@@ -74,6 +76,11 @@ export class TurnLoop {
   constructor(host: TurnHost) {
     this.#host = host;
     this.#heavy = new HeavyCommands(host.options.limits.turnBytesMax, host.options.clock);
+    this.#states = new StateWriter({
+      options: host.options,
+      written: (replicas) => this.#resume(replicas),
+      failed: (error) => this.fail(error),
+    });
     this.#notices = new CommitNotices({
       outbox: this.outbox,
       after: host.options.after,
@@ -92,9 +99,9 @@ export class TurnLoop {
     }
   }
 
-  /** Returns the time since the start of the write in flight. Returns 0 if there is none. */
+  /** Returns the time since the start of the oldest write in flight, or 0 if there is none. */
   writeAgeMs(nowMs: number): number {
-    return this.#writeStartedMs === null ? 0 : nowMs - this.#writeStartedMs;
+    return nowMs - Math.min(this.#writeStartedMs ?? nowMs, this.#states.startedMs ?? nowMs);
   }
 
   /** Marks a replica, so that the next turn handles it. */
@@ -107,7 +114,7 @@ export class TurnLoop {
    * Makes the next batch write the new state of some of the waiting replicas. Called every tick, so
    * each replica waits a few dozen ticks at most. Waiting saves writes, because a row that changes
    * with every command is then written only once. Writing the state of only a few replicas at a
-   * time keeps the batches small, because callers wait for each batch.
+   * time keeps the batches small, because filling a batch blocks the event loop.
    */
   flushState(): void {
     const count = Math.ceil(this.#unhurried.size / flushTicks);
@@ -164,13 +171,14 @@ export class TurnLoop {
     this.#postponed.delete(replica);
     this.#unhurried.delete(replica);
     this.#flushing.delete(replica);
+    this.#states.remove(replica);
     this.#notices.remove(replica);
     this.#removing.push(replica.shard);
     this.schedule();
   }
 
   /**
-   * Sends the waiting messages and stops running turns. Resolves when the write in flight has
+   * Sends the waiting messages and stops running turns. Resolves when the writes in flight have
    * ended.
    */
   stop(): Promise<void> {
@@ -178,10 +186,10 @@ export class TurnLoop {
       this.flush();
     }
     this.#stopTurns();
-    if (this.#writeStartedMs === null) {
-      return Promise.resolve();
-    }
-    return new Promise((resolve) => this.#idle.push(resolve));
+    return new Promise((resolve) => {
+      this.#idle.push(resolve);
+      this.#settle();
+    });
   }
 
   #stopTurns(): void {
@@ -203,7 +211,7 @@ export class TurnLoop {
   }
 
   #run(): void {
-    const mayWrite = this.#writeStartedMs === null;
+    const mayWrite = this.#writeStartedMs === null && !this.#states.isBehind;
     const replicas = mayWrite
       ? [...new Set([...this.#postponed, ...this.#dirty])]
       : [...this.#dirty];
@@ -216,11 +224,14 @@ export class TurnLoop {
     // Messages are sent before the local write starts, so that followers write at the same time.
     this.flush();
     if (mayWrite) {
-      this.#write(replicas);
+      this.#write(this.#sortWrites(replicas));
+      // The state follows the turn, which has all entries that were applied so far.
+      this.#states.write();
       this.#postpone(replicas, served);
     } else {
       for (const replica of replicas) {
         this.#waitingForDisk.add(replica);
+        this.#states.offer(replica, false);
       }
     }
   }
@@ -297,26 +308,31 @@ export class TurnLoop {
     }
   }
 
-  /** Writes the changes of this turn. */
-  #write(candidates: readonly Replica[]): void {
-    for (const replica of candidates) {
-      if (replica.hasWrite && !this.#flushing.has(replica)) {
+  /** Offers new state to `StateWriter`. Returns the replicas whose logs this turn writes. */
+  #sortWrites(candidates: readonly Replica[]): readonly Replica[] {
+    const flushing = this.#flushing;
+    this.#flushing = new Set();
+    for (const replica of new Set([...flushing, ...candidates])) {
+      this.#states.offer(replica, flushing.has(replica));
+      if (replica.hasWrite && !flushing.has(replica)) {
         this.#unhurried.add(replica);
       }
     }
-    const flushing = this.#flushing;
-    this.#flushing = new Set();
-    const replicas = [
-      ...[...flushing].filter((replica) => replica.hasWrite),
+    return [
+      ...[...flushing].filter((replica) => replica.hasLogWrite),
       ...candidates.filter((replica) => replica.hasUrgentWrite && !flushing.has(replica)),
     ];
+  }
+
+  /** Writes the changes of this turn. */
+  #write(replicas: readonly Replica[]): void {
     if (replicas.length === 0 && this.#creating.length === 0 && this.#removing.length === 0) {
       return;
     }
     const { clock, store, events } = this.#host.options;
     const batch = store.batch();
     for (const replica of replicas) {
-      replica.fill(batch, flushing.has(replica));
+      replica.fill(batch);
     }
     const outdated = store.outdated();
     if (outdated !== null) {
@@ -379,12 +395,7 @@ export class TurnLoop {
         for (const message of replica.written()) {
           this.outbox.addMessage(replica.shard, message);
         }
-        this.#waitingForDisk.add(replica);
       }
-      for (const replica of this.#waitingForDisk) {
-        this.#dirty.add(replica);
-      }
-      this.#waitingForDisk.clear();
       if (created.length > 0) {
         this.#host.created(created);
       }
@@ -392,10 +403,18 @@ export class TurnLoop {
       this.fail(error);
       return;
     }
-    if (this.#isStopped) {
-      this.#settle();
-      return;
+    this.#resume(replicas);
+  }
+
+  /** Handles the replicas of a completed write again, and those that have waited for the disk. */
+  #resume(written: readonly Replica[]): void {
+    for (const replica of [...this.#waitingForDisk, ...written]) {
+      if (!replica.isStopped) {
+        this.#dirty.add(replica);
+      }
     }
+    this.#waitingForDisk.clear();
+    this.#settle();
     this.schedule();
   }
 
@@ -432,6 +451,9 @@ export class TurnLoop {
   }
 
   #settle(): void {
+    if (this.#writeStartedMs !== null || this.#states.startedMs !== null) {
+      return;
+    }
     for (const resolve of this.#idle.splice(0)) {
       resolve();
     }

@@ -30,7 +30,10 @@ import type { WatchHub } from "../watch/hub.ts";
 
 /** The durable storage of the Raft groups. */
 export interface GroupsHome {
+  /** The database of the state. */
   readonly database: Database;
+  /** The database of the Raft logs. By default, they are in `database`, too. */
+  readonly log?: Database;
   readonly witness: Witness | null;
   readonly damage: KnownDamage;
 }
@@ -80,9 +83,9 @@ export class Groups {
   constructor(options: GroupsOptions) {
     this.#options = options;
     this.#rowCache = new RowCache(options.config.rowCacheBytes);
-    const { database, witness, damage } = options.home;
+    const { database: state, log = state, witness, damage } = options.home;
     const journalBytesMax = journalPerRetainedLog * options.config.logRetainedBytes;
-    this.store = new DatabaseLogStore(database, witness, journalBytesMax, damage);
+    this.store = new DatabaseLogStore({ log, state }, witness, journalBytesMax, damage);
     const { config, transport, events, clock, schedule, after, random, loadOf, space } = options;
     this.multiRaft = new MultiRaft({
       nodeId: config.nodeId,

@@ -1,10 +1,10 @@
 import { randomInt, randomUUID } from "node:crypto";
 import { access } from "node:fs/promises";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { assert } from "../../cluster/assert.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import { openRecord, sealRecord } from "../disk/checksum.ts";
-import type { DatabaseBatch } from "../disk/database.ts";
+import type { Database, DatabasePair, Databases } from "../disk/database.ts";
 import { rejoinAdvice, StoreFailure, storeFailure } from "../disk/failure.ts";
 import type { Identity, Membership, StoredIdentity } from "./identity-file.ts";
 import {
@@ -15,7 +15,8 @@ import {
   writeIdentity,
 } from "./identity-file.ts";
 import { instanceKey, rungKey } from "../disk/keys.ts";
-import { LevelDatabase } from "../disk/level-database.ts";
+import { LevelDatabase, type LevelDatabaseOptions } from "../disk/level-database.ts";
+import { copyJournal, dropJournal, hasJournal } from "./migration.ts";
 import { makeDirectory, refuseForeignFiles } from "./new-directory.ts";
 import { DiskSpace } from "./disk-space.ts";
 import { FileWitness } from "./file-witness.ts";
@@ -40,6 +41,7 @@ export interface DataDirectoryOptions {
   readonly clusterId: string | null;
   /** Other nodes in the settings. They may have copies of data that is damaged on this node. */
   readonly peers?: Iterable<NodeId>;
+  /** Size of the write buffers of both databases together. */
   readonly writeBufferBytes?: number;
   readonly cacheBytes?: number;
 }
@@ -49,13 +51,16 @@ export interface DataDirectoryOptions {
  * contains:
  *
  * - `flotilla.json`: the identity of the directory.
- * - `store/`: LevelDB, which is locked while it is open.
+ * - `store/`: LevelDB with the state. Its lock is the lock of the directory.
+ * - `log/`: LevelDB with the Raft logs.
  * - `witness`: the number of a turn that was durable.
  * - `reserve`: space that is freed when the disk is full.
  * - `damaged/`: exists only while replicas are restored after damage.
  */
 export class DataDirectory {
+  /** The database of the state. */
   readonly database: LevelDatabase;
+  readonly log: LevelDatabase;
   readonly witness: FileWitness;
   readonly damage: StoreDamage;
   readonly space: DiskSpace;
@@ -67,7 +72,7 @@ export class DataDirectory {
   private constructor(
     path: string,
     identity: StoredIdentity,
-    database: LevelDatabase,
+    { state, log }: Record<"state" | "log", LevelDatabase>,
     witness: FileWitness,
     damage: StoreDamage,
     space: DiskSpace,
@@ -75,21 +80,21 @@ export class DataDirectory {
     this.space = space;
     this.#path = path;
     this.#identity = identity;
-    this.database = database;
+    this.database = state;
+    this.log = log;
     this.witness = witness;
     this.damage = damage;
   }
 
   /**
    * Opens a data directory, or creates a new one. Increases the incarnation. Reads and verifies
-   * the whole store, which takes 1 to 1.5 s per gigabyte.
+   * the whole store, which takes 1 to 1.5 s per gigabyte. Migrates a directory of an older format.
    *
    * Rejects with a StoreFailure whose message tells the operator what is wrong. Files of another
    * node or program are never changed.
    */
   static async open(options: DataDirectoryOptions): Promise<DataDirectory> {
     const { path } = options;
-    const store = join(path, "store");
     await makeDirectory(path);
     const space = await DiskSpace.open(path);
     const found = await readChecked(options);
@@ -102,28 +107,39 @@ export class DataDirectory {
       nodeId: options.nodeId,
       peers: knownPeers(options, found),
     });
-    const { writeBufferBytes } = space.limits;
-    const database = await openDatabase(
-      { writeBufferBytes, ...options },
-      store,
-      found?.isComplete !== true,
-      damage,
-    );
+    const sizes = databaseSizes(options, space);
+    const state = await openDatabase(join(path, "store"), sizes.state, found, damage);
+    let log: LevelDatabase | null = null;
     try {
       // Read the identity again, now that the store is locked. Another process may have written it.
       const begun = await readChecked(options);
       assert(begun !== null, "flotilla.json was deleted while the directory was being opened");
-      const complete = begun.isComplete
-        ? await checkInstance(path, database, begun, damage)
-        : await completeStore(path, database, begun);
-      const incarnation = complete.incarnation + randomInt(1, incarnationStepMax + 1);
-      const identity = { ...complete, incarnation };
+      if (begun.isComplete) {
+        await checkInstance(join(path, "store"), state, begun, damage);
+      }
+      if (begun.isComplete && begun.isOldFormat === true) {
+        await migrate(path, state, begun, space, sizes.log.writeBufferBytes);
+      }
+      log = await openDatabase(join(path, "log"), sizes.log, begun, damage);
+      await (begun.isComplete
+        ? checkInstance(join(path, "log"), log, begun, damage)
+        : completeStore(path, state, log, begun));
+      const incarnation = begun.incarnation + randomInt(1, incarnationStepMax + 1);
+      const identity = { ...begun, isComplete: true, isOldFormat: false, incarnation };
+      // This write also ends a migration. Before it, the copy of the journal does not count.
       await writeIdentity(path, identity);
-      return new DataDirectory(path, identity, database, await openWitness(path), damage, space);
+      await dropJournal(state);
+      const witness = await openWitness(path);
+      return new DataDirectory(path, identity, { state, log }, witness, damage, space);
     } catch (error) {
-      await database.close();
+      await log?.close();
+      await state.close();
       throw error;
     }
+  }
+
+  get databases(): Databases {
+    return { log: this.log, state: this.database };
   }
 
   get identity(): Identity {
@@ -152,6 +168,7 @@ export class DataDirectory {
   /** Closes the store, which unlocks the directory. Can be called more than once. */
   async close(): Promise<void> {
     await this.#writing;
+    await this.log.close();
     await this.database.close();
     await this.witness.close();
   }
@@ -165,7 +182,8 @@ async function readChecked(options: DataDirectoryOptions): Promise<StoredIdentit
   const { path, nodeId, clusterId } = options;
   const identity = await readIdentity(path);
   if (identity === null) {
-    if (await exists(join(path, "store", "CURRENT"))) {
+    const folders = ["store", "log"].map((name) => exists(join(path, name, "CURRENT")));
+    if ((await Promise.all(folders)).includes(true)) {
       throw new StoreFailure(
         "corrupt",
         `${path} contains a store, but flotilla.json is missing, so the node of the store is unknown: restore the file, or ${rejoinAdvice}`,
@@ -198,23 +216,63 @@ function knownPeers(
   return known;
 }
 
+type DatabaseSizes = Omit<LevelDatabaseOptions, "createIfMissing"> & { writeBufferBytes: number };
+
 /**
- * Opens the database. An existing database is verified first. If it is too damaged to be opened, a
+ * Divides the memory between both databases. They get equal buffers, because the same data passes
+ * through both. The log is read rarely and in order, so it needs hardly any cache.
+ */
+function databaseSizes(
+  options: DataDirectoryOptions,
+  space: DiskSpace,
+): Record<"state" | "log", DatabaseSizes> {
+  const { cacheBytes } = options;
+  const writeBufferBytes = Math.floor(
+    (options.writeBufferBytes ?? space.limits.writeBufferBytes) / 2,
+  );
+  return {
+    state: { writeBufferBytes, ...(cacheBytes === undefined ? {} : { cacheBytes }) },
+    log: { writeBufferBytes, cacheBytes: 256 * 1024, openFilesMax: 74 },
+  };
+}
+
+/** Gives a directory of an older format its folder `log/`. */
+async function migrate(
+  path: string,
+  state: Database,
+  identity: StoredIdentity,
+  space: DiskSpace,
+  writeBufferBytes: number,
+): Promise<void> {
+  const folder = join(path, "log");
+  if (!(await hasJournal(state)) && (await exists(join(folder, "CURRENT")))) {
+    // The directory was migrated before, and flotilla.json was restored from an older backup.
+    return;
+  }
+  const copy = (): Promise<void> =>
+    copyJournal(state, folder, instanceRecord(identity), writeBufferBytes);
+  await copy().catch(async (error: unknown) => {
+    if (!(error instanceof StoreFailure) || error.code !== "disk_full") {
+      throw error;
+    }
+    await space.freeReserve();
+    await copy();
+  });
+}
+
+/**
+ * Opens a database. An existing database is verified first. If it is too damaged to be opened, a
  * new one replaces it.
  */
 async function openDatabase(
-  options: DataDirectoryOptions,
   store: string,
-  isNew: boolean,
+  sizes: DatabaseSizes,
+  identity: StoredIdentity | null,
   damage: StoreDamage,
 ): Promise<LevelDatabase> {
-  const { writeBufferBytes, cacheBytes } = options;
+  const isNew = identity?.isComplete !== true;
   const open = (): Promise<LevelDatabase> =>
-    LevelDatabase.open(store, {
-      createIfMissing: isNew || damage.covers(instanceKey),
-      ...(writeBufferBytes === undefined ? {} : { writeBufferBytes }),
-      ...(cacheBytes === undefined ? {} : { cacheBytes }),
-    });
+    LevelDatabase.open(store, { ...sizes, createIfMissing: isNew || damage.covers(instanceKey) });
   if (isNew) {
     return open();
   }
@@ -246,19 +304,26 @@ async function beginIdentity({ path, nodeId }: DataDirectoryOptions): Promise<vo
  */
 async function completeStore(
   path: string,
-  database: LevelDatabase,
+  state: Database,
+  log: Database,
   identity: StoredIdentity,
-): Promise<StoredIdentity> {
-  const batch = database.batch();
-  putInstance(batch, identity);
+): Promise<void> {
+  const batch = state.batch();
+  batch.put(...instanceRecord(identity));
   batch.put(rungKey(0), new Uint8Array(0));
   await batch.write(true);
+  await writeInstance(log, identity);
   await syncDirectory(path);
-  return { ...identity, isComplete: true };
 }
 
-function putInstance(batch: DatabaseBatch, { instanceId }: StoredIdentity): void {
-  batch.put(instanceKey, sealRecord(instanceKey, Buffer.from(instanceId)));
+function instanceRecord({ instanceId }: StoredIdentity): DatabasePair {
+  return [instanceKey, sealRecord(instanceKey, Buffer.from(instanceId))];
+}
+
+async function writeInstance(database: Database, identity: StoredIdentity): Promise<void> {
+  const batch = database.batch();
+  batch.put(...instanceRecord(identity));
+  await batch.write(true);
 }
 
 /**
@@ -267,10 +332,10 @@ function putInstance(batch: DatabaseBatch, { instanceId }: StoredIdentity): void
  */
 async function checkInstance(
   path: string,
-  database: LevelDatabase,
+  database: Database,
   identity: StoredIdentity,
   damage: StoreDamage,
-): Promise<StoredIdentity> {
+): Promise<void> {
   const record = database.getSync(instanceKey);
   const instance =
     record === undefined ? null : Buffer.from(openRecord(instanceKey, record)).toString();
@@ -287,11 +352,9 @@ async function checkInstance(
       // error.
       await damage.add([`the store in ${path} was emptied`], [allKeys]);
     }
-    const batch = database.batch();
-    putInstance(batch, identity);
-    await batch.write(true);
+    await writeInstance(database, identity);
+    await syncDirectory(dirname(path));
   }
-  return identity;
 }
 
 async function openWitness(path: string): Promise<FileWitness> {

@@ -13,8 +13,8 @@ export interface DiskSize {
 /** Limits that follow from the size of a file system. */
 export interface SpaceLimits {
   /**
-   * Size of LevelDB's write buffer. It is small on a small disk, because LevelDB writes the full
-   * buffer to a file.
+   * Size of the write buffers of both databases together. It is small on a small disk, because
+   * LevelDB writes a full buffer to a file.
    */
   readonly writeBufferBytes: number;
   /**
@@ -103,8 +103,7 @@ export class DiskSpace {
     const size = await measureSpace(this.#path);
     const { freeBytes } = size;
     if (freeBytes < fullBytes) {
-      await rm(this.#reserve, { force: true });
-      this.#reservedBytes = 0;
+      await this.freeReserve();
     }
     const margin = this.#state === "ok" ? 1 : 1.25;
     // The space of a missing reserve does not count as free. Otherwise, a full disk would count as
@@ -122,6 +121,12 @@ export class DiskSpace {
       await this.#makeReserve(freeBytes);
     }
     return size;
+  }
+
+  /** Deletes the reserve. `look` creates it again when there is room. */
+  async freeReserve(): Promise<void> {
+    await rm(this.#reserve, { force: true });
+    this.#reservedBytes = 0;
   }
 
   /** Number of bytes that the reserve still needs. */

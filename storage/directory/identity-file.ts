@@ -61,16 +61,16 @@ export interface StoredIdentity extends Identity {
    * no votes or acknowledgements to other nodes, so the store can be created again.
    */
   readonly isComplete: boolean;
+  /** Set if the file has format 2 or 3, in which `store/` also has the log. */
+  readonly isOldFormat?: boolean;
 }
 
 /**
- * Formats of a data directory: of its identity, keys and records. At feature level 1, the directory
- * keeps the format of the previous release, which can then still open it. At higher levels,
- * `flotilla.json` also contains the feature level. A later level needs a new format number only if
- * the layout of `flotilla.json` changes.
+ * Formats of a data directory: of its identity, keys and records. Directories of the older formats
+ * are migrated when they are opened. A new feature level needs no new format.
  */
-const firstFormat = 2;
-const levelFormat = 3;
+const oldestFormat = 2;
+const currentFormat = 4;
 
 const fileName = "flotilla.json";
 
@@ -92,7 +92,10 @@ export async function readIdentity(directory: string): Promise<StoredIdentity | 
   return parse(path, text);
 }
 
-/** Replaces the identity durably. After a crash, the file has either its old or its new content. */
+/**
+ * Replaces the identity durably, in the current format. After a crash, the file has either its old
+ * or its new content.
+ */
 export async function writeIdentity(directory: string, identity: StoredIdentity): Promise<void> {
   // The directory is locked, so no other process writes a draft. If a crash has left a draft
   // behind, it is overwritten.
@@ -123,16 +126,15 @@ async function publish(
   const path = join(directory, fileName);
   const draft = `${path}.${draftSuffix}`;
   const fields = {
-    ...(identity.featureLevel === firstFeatureLevel
-      ? { format: firstFormat }
-      : { format: levelFormat, featureLevel: identity.featureLevel }),
+    format: currentFormat,
+    featureLevel: identity.featureLevel,
     isComplete: identity.isComplete,
     nodeId: identity.nodeId,
     instanceId: identity.instanceId,
     clusterId: identity.clusterId,
     founders: Object.fromEntries(identity.founders),
     incarnation: identity.incarnation,
-    // Usually both fields are left out. Older releases ignore them.
+    // Usually both fields are left out.
     ...(identity.accepted === null ? {} : { accepted: writeProposal(identity.accepted) }),
     ...(identity.admittedEpoch === 0 ? {} : { admittedEpoch: identity.admittedEpoch }),
   };
@@ -184,8 +186,8 @@ function parse(path: string, text: string): StoredIdentity {
     throw damaged("it has no format");
   }
   const { format } = content;
-  if (typeof format === "number" && format !== firstFormat && format !== levelFormat) {
-    throw otherFormat(path, `format ${format}`, `formats ${firstFormat} and ${levelFormat}`);
+  if (typeof format === "number" && (format < oldestFormat || format > currentFormat)) {
+    throw otherFormat(path, `format ${format}`, `formats ${oldestFormat} to ${currentFormat}`);
   }
   const { checksum, ...fields } = content as Record<string, unknown>;
   if (checksum !== checksumOf(fields)) {
@@ -199,7 +201,7 @@ function parse(path: string, text: string): StoredIdentity {
     const [found, known] = [identity.featureLevel, newestFeatureLevel];
     throw otherFormat(path, `feature level ${found}`, `levels up to ${known}`);
   }
-  return identity;
+  return format === currentFormat ? identity : { ...identity, isOldFormat: true };
 }
 
 function otherFormat(path: string, found: string, known: string): StoreFailure {

@@ -1,5 +1,5 @@
 import { access, link, mkdir, mkdtemp, readFile, rename, rm } from "node:fs/promises";
-import { basename, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import type { Configuration, NodeId } from "../../cluster/types.ts";
 import { crc32c } from "../disk/checksum.ts";
 import type { KeyRange } from "../disk/database.ts";
@@ -109,13 +109,15 @@ export class StoreDamage implements KnownDamage {
   /** Keeps a file in the folder as a hard link. LevelDB can then delete the original. */
   async keep(file: string): Promise<void> {
     await this.#makeFolder();
-    await this.#change(() => link(file, join(this.#folder, basename(file))), ["EEXIST", "ENOENT"]);
+    // Both databases number their files from 1.
+    const name = `${basename(dirname(file))}-${basename(file)}`;
+    await this.#change(() => link(file, join(this.#folder, name)), ["EEXIST", "ENOENT"]);
   }
 
   /** Moves a whole store into the folder. */
   async setAside(store: string): Promise<void> {
     await this.#change(
-      async () => rename(store, await mkdtemp(join(this.#folder, "store-"))),
+      async () => rename(store, await mkdtemp(join(this.#folder, `${basename(store)}-`))),
       ["ENOENT"],
     );
     await syncDirectory(this.#options.path);

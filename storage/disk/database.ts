@@ -37,6 +37,14 @@ export interface Database {
   close(): Promise<void>;
 }
 
+/** The two databases of a node. */
+export interface Databases {
+  /** The journal with the Raft logs of all shards. */
+  readonly log: Database;
+  /** The states of all shards. */
+  readonly state: Database;
+}
+
 /** The keys with `gte <= key < lt`, in byte order. */
 export interface KeyRange {
   readonly gte: Uint8Array;

@@ -27,7 +27,7 @@ export function Generation(value: number): Generation {
 export const recordKind = {
   /** The instance id, which links the database to its data directory. */
   instance: 0x01,
-  /** The number of the newest turn. It shows whether turns were lost (log/README.md). */
+  /** The number of the newest batch of the state. It shows whether batches were lost. */
   rung: 0x02,
   /** Exists if turns were found to be missing when the database was opened. */
   lostTurns: 0x03,

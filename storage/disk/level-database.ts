@@ -35,11 +35,13 @@ export interface LevelDatabaseOptions {
    * already has the frequently read rows.
    */
   readonly cacheBytes?: number;
+  /** Maximum number of open files. LevelDB keeps the index and filter of each in memory. */
+  readonly openFilesMax?: number;
 }
 
 /**
- * A Database on LevelDB 1.20, through the package classic-level. A node has one LevelDB for all its
- * shards, so one synced batch serves all shards, and the memory for buffers is needed only once.
+ * A Database on LevelDB 1.20, through the package classic-level. All shards of a node share its
+ * databases, so one synced batch serves all shards, and buffers are needed only once.
  */
 export class LevelDatabase implements Database {
   readonly readAhead = new ReadAhead({
@@ -73,6 +75,7 @@ export class LevelDatabase implements Database {
       createIfMissing: options.createIfMissing,
       writeBufferSize: options.writeBufferBytes ?? 16 * 1024 * 1024,
       cacheSize: options.cacheBytes ?? 4 * 1024 * 1024,
+      maxOpenFiles: options.openFilesMax ?? 1000,
       compression: true,
     });
     try {

@@ -1,16 +1,19 @@
 import { assert } from "../../cluster/assert.ts";
 import type { LogPart, LogStore, RecoveredShard } from "../../cluster/multiraft/store.ts";
 import type { ShardId } from "../../cluster/types.ts";
-import type { Database, DatabaseBatch, KeyRange } from "../disk/database.ts";
+import type { Database, Databases, KeyRange } from "../disk/database.ts";
 import { Janitor } from "./janitor.ts";
-import { encodeJournalRecord, type TurnChanges } from "./journal.ts";
+import type { TurnChanges } from "./journal.ts";
 import { JournalIndex } from "./journal-index.ts";
-import { Generation, journalKey, rungKey } from "../disk/keys.ts";
+import { Generation } from "../disk/keys.ts";
 import { type KnownDamage, noDamage } from "./known-damage.ts";
 import { recoverStore } from "./recovery.ts";
 import type { ShardHead } from "./shard-head.ts";
 import type { BatchContext } from "./database-turn-batch.ts";
 import { DatabaseTurnBatch } from "./database-turn-batch.ts";
+import { DatabaseStateBatch } from "./database-state-batch.ts";
+import type { StateChange } from "./state-note.ts";
+import type { StoreWriter } from "./store-writer.ts";
 
 /**
  * Remembers, outside of the database, the number of a turn that was durable. If the newest turn in
@@ -26,20 +29,14 @@ export interface Witness {
   note(sequence: number): void;
 }
 
-/**
- * Maximum number of old turns that are deleted with each new turn. It is more than one, so that the
- * journal can shrink.
- */
-const deletedTurnsMax = 4;
-
 const journalBytesDefault = 64 * 1024 * 1024;
 
 /**
- * LogStore in a Database. README.md in this folder explains which damage is detected when the store
- * is opened.
+ * LogStore in two databases, one for the log and one for the state. README.md in this folder
+ * explains which damage is detected when the store is opened.
  */
 export class DatabaseLogStore implements LogStore {
-  readonly #database: Database;
+  readonly #databases: Databases;
   readonly #witness: Witness | null;
   readonly #janitor: Janitor;
   readonly #host: BatchContext;
@@ -48,53 +45,54 @@ export class DatabaseLogStore implements LogStore {
   #journal: JournalIndex;
   #hasLostTurns = false;
   readonly #retained = new Map<ShardId, readonly KeyRange[]>();
-  /** Number of the newest turn, which may still be in flight. Null before `recover`. */
-  #sequence: number | null = null;
+  /** Null before `recover`. */
+  #writer: StoreWriter | null = null;
   #generation = 0;
-  #isWriting = false;
 
   /**
    * Creates a store.
    *
+   * @param databases a single database can serve as both, because log and state use different keys
    * @param journalBytesMax size of the journal beyond which old parts of logs are written again;
    *   see JournalIndex
    */
   constructor(
-    database: Database,
+    databases: Databases | Database,
     witness: Witness | null,
     journalBytesMax: number = journalBytesDefault,
     damage: KnownDamage = noDamage,
   ) {
-    this.#database = database;
+    this.#databases = "log" in databases ? databases : { log: databases, state: databases };
     this.#witness = witness;
     this.#journalBytesMax = journalBytesMax;
     this.#damage = damage;
     this.#journal = new JournalIndex(journalBytesMax);
-    this.#janitor = new Janitor(database);
+    this.#janitor = new Janitor(this.#databases.state);
     this.#host = {
       hasLostTurns: () => this.#hasLostTurns,
       heads: new Map<ShardId, ShardHead>(),
       stateGenerations: new Map<ShardId, Generation>(),
       nextGeneration: () => this.nextGeneration(),
       releaseRetained: (shard) => this.#releaseRetained(shard),
-      write: (batch, changes, garbage) => this.#write(batch, changes, garbage),
+      writeTurn: (changes, intent, garbage) => this.#writeTurn(changes, intent, garbage),
+      writeState: (batch) => this.#recovered().writeState(batch),
     };
   }
 
   get failure(): Error | null {
-    return this.#database.failure;
+    return this.#databases.log.failure ?? this.#databases.state.failure;
   }
 
   async recover(): Promise<readonly RecoveredShard[]> {
-    assert(this.#sequence === null, "a store recovers once");
+    assert(this.#writer === null, "a store recovers once");
     const witnessed = this.#witness?.sequence ?? 0;
     const recovery = await recoverStore(
-      this.#database,
+      this.#databases,
       witnessed,
       this.#journalBytesMax,
       this.#damage,
     );
-    this.#sequence = recovery.sequence;
+    this.#writer = recovery.writer;
     this.#journal = recovery.journal;
     this.#generation = recovery.generation;
     this.#hasLostTurns = recovery.hasLostTurns;
@@ -107,7 +105,7 @@ export class DatabaseLogStore implements LogStore {
     for (const [shard, ranges] of recovery.retained) {
       this.#retained.set(shard, ranges);
     }
-    this.#witness?.note(recovery.sequence);
+    this.#witness?.note(recovery.writer.turn);
     recovery.garbage.forEach((range) => this.#janitor.schedule(range));
     return recovery.shards;
   }
@@ -121,7 +119,15 @@ export class DatabaseLogStore implements LogStore {
   }
 
   batch(): DatabaseTurnBatch {
-    return new DatabaseTurnBatch(this.#host, this.#database.batch());
+    const { failure } = this;
+    if (failure !== null) {
+      throw failure;
+    }
+    return new DatabaseTurnBatch(this.#host);
+  }
+
+  stateBatch(): DatabaseStateBatch {
+    return new DatabaseStateBatch(this.#host, this.#databases.state.batch());
   }
 
   outdated(): LogPart | null {
@@ -133,7 +139,7 @@ export class DatabaseLogStore implements LogStore {
    * is about to be deleted.
    */
   nextGeneration(): Generation {
-    assert(this.#sequence !== null, "a store recovers before it is used");
+    this.#recovered();
     this.#generation++;
     return Generation(this.#generation);
   }
@@ -148,41 +154,20 @@ export class DatabaseLogStore implements LogStore {
     await this.#janitor.idle();
   }
 
-  /**
-   * Writes a turn. Each turn adds a record with its number, called a rung, and deletes the rung of
-   * the turn before it. If a turn in the middle is lost, two rungs are left.
-   *
-   * Every turn is synced, even if no caller waits for it. LevelDB does not sync a full log file
-   * when it starts the next one. So a power failure could lose an unsynced turn at the end of one
-   * file, while synced turns in the next file survive.
-   */
-  async #write(
-    batch: DatabaseBatch,
+  async #writeTurn(
     changes: TurnChanges,
+    intent: readonly StateChange[],
     garbage: readonly KeyRange[],
   ): Promise<void> {
-    assert(this.#sequence !== null, "a store recovers before it is used");
-    assert(!this.#isWriting, "two turns are never in flight together");
-    const previous = this.#sequence;
-    const turn = previous + 1;
-    batch.put(rungKey(turn), noBytes);
-    batch.del(rungKey(previous));
-    const key = journalKey(turn);
-    const record = encodeJournalRecord(key, changes);
-    batch.put(key, record);
-    this.#journal.add(turn, record.length, changes);
-    for (const old of this.#journal.takeDeletable(deletedTurnsMax)) {
-      batch.del(journalKey(old));
-    }
-    this.#sequence = turn;
-    this.#isWriting = true;
-    try {
-      await batch.write(true);
-    } finally {
-      this.#isWriting = false;
-    }
-    this.#witness?.note(turn);
+    const writer = this.#recovered();
+    await writer.writeTurn(changes, intent);
+    this.#witness?.note(writer.turn);
     garbage.forEach((range) => this.#janitor.schedule(range));
+  }
+
+  #recovered(): StoreWriter {
+    assert(this.#writer !== null, "a store recovers before it is used");
+    return this.#writer;
   }
 
   #releaseRetained(shard: ShardId): readonly KeyRange[] {
@@ -191,5 +176,3 @@ export class DatabaseLogStore implements LogStore {
     return ranges;
   }
 }
-
-const noBytes = new Uint8Array(0);

@@ -11,19 +11,21 @@ import type {
 import { LogIndex, Revision, Term as makeTerm } from "../../cluster/types.ts";
 import type { AppliedRecord } from "./applied-record.ts";
 import { encodeAppliedRecord } from "./applied-record.ts";
-import type { DatabaseBatch, KeyRange } from "../disk/database.ts";
+import type { KeyRange } from "../disk/database.ts";
 import { rejoinAdvice, StoreFailure } from "../disk/failure.ts";
 import type { LogChange, TurnChanges } from "./journal.ts";
 import type { Generation } from "../disk/keys.ts";
 import { appliedKey, generationPrefix, prefixRange, recordKind } from "../disk/keys.ts";
+import type { StateContext, StateRecords } from "./database-state-batch.ts";
+import type { StateChange } from "./state-note.ts";
 import type { ShardHead } from "./shard-head.ts";
 import { newShardHead } from "./shard-head.ts";
 
 /**
- * State shared by all batches of a store: the head of each replica, and the function that writes a
- * batch.
+ * State shared by all batches of a store: the head of each replica, and the functions that write
+ * batches.
  */
-export interface BatchContext {
+export interface BatchContext extends StateContext {
   /** The head of each replica as of the newest batch, which may not be written yet. */
   readonly heads: Map<ShardId, ShardHead>;
   /** The generation of each shard's state, as of the newest batch. */
@@ -37,10 +39,14 @@ export interface BatchContext {
    */
   releaseRetained(shard: ShardId): readonly KeyRange[];
   /**
-   * Writes the batch durably, together with the changes of logs. Deletes the ranges in `garbage`
-   * afterwards.
+   * Writes the changes of logs and of the state durably, all or none. Deletes the ranges in
+   * `garbage` afterwards.
    */
-  write(batch: DatabaseBatch, changes: TurnChanges, garbage: readonly KeyRange[]): Promise<void>;
+  writeTurn(
+    changes: TurnChanges,
+    intent: readonly StateChange[],
+    garbage: readonly KeyRange[],
+  ): Promise<void>;
 }
 
 /** A LogChange whose fields can still be replaced. */
@@ -49,34 +55,35 @@ type OpenChange = { -readonly [Field in keyof LogChange]: LogChange[Field] };
 /**
  * All changes of one turn. Each method also changes the store's memory at once. So a batch with
  * changes must be written before the next one is filled. Otherwise the store must be closed.
+ *
+ * Records of the state in this batch are written twice, to the log and to the state. So it should
+ * have only the few that must change together with a log.
  */
-export class DatabaseTurnBatch implements TurnBatch {
+export class DatabaseTurnBatch implements TurnBatch, StateRecords {
   readonly #host: BatchContext;
-  readonly #batch: DatabaseBatch;
+  readonly #intent: StateChange[] = [];
   readonly #changes = new Map<ShardId, OpenChange | null>();
   readonly #garbage: KeyRange[] = [];
   #entryCount = 0;
 
-  constructor(host: BatchContext, batch: DatabaseBatch) {
+  constructor(host: BatchContext) {
     this.#host = host;
-    this.#batch = batch;
   }
 
   get isEmpty(): boolean {
-    return this.#batch.size === 0 && this.#changes.size === 0;
+    return this.#intent.length === 0 && this.#changes.size === 0;
   }
 
   get entryCount(): number {
     return this.#entryCount;
   }
 
-  /** Writes one record of the state. Called by state machines. Copies both arguments. */
   put(key: Uint8Array, value: Uint8Array): void {
-    this.#batch.put(key, value);
+    this.#intent.push([Buffer.from(key), Buffer.from(value)]);
   }
 
   del(key: Uint8Array): void {
-    this.#batch.del(key);
+    this.#intent.push([Buffer.from(key), null]);
   }
 
   /**
@@ -90,7 +97,7 @@ export class DatabaseTurnBatch implements TurnBatch {
       this.#garbage.push(...stateRanges(shard, before));
     }
     this.#host.stateGenerations.set(shard, record.generation);
-    this.#batch.put(appliedKey(shard), encodeAppliedRecord(shard, record));
+    this.put(appliedKey(shard), encodeAppliedRecord(shard, record));
   }
 
   createShard(shard: ShardId, configuration: Configuration, isQuarantined: boolean): void {
@@ -178,12 +185,12 @@ export class DatabaseTurnBatch implements TurnBatch {
     this.#host.heads.delete(shard);
     this.#host.stateGenerations.delete(shard);
     this.#changes.set(shard, null);
-    this.#batch.del(appliedKey(shard));
+    this.del(appliedKey(shard));
   }
 
   async write(): Promise<void> {
     if (!this.isEmpty) {
-      await this.#host.write(this.#batch, this.#changes, this.#garbage);
+      await this.#host.writeTurn(this.#changes, this.#intent, this.#garbage);
     }
   }
 

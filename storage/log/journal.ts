@@ -39,7 +39,7 @@ export type TurnChanges = ReadonlyMap<ShardId, LogChange | null>;
 export type FoundChanges = ReadonlyMap<ShardId, LogChange | null | "damaged">;
 
 /*
- * record   := change* contents
+ * record   := change* note? contents
  * change   := tag u8, head, appended entries, repeated entries
  *             (only tag 0 if the replica was removed)
  * entries  := index n of the first entry (0: none), count n, (type u8, term n, payload)*
@@ -48,9 +48,10 @@ export type FoundChanges = ReadonlyMap<ShardId, LogChange | null | "damaged">;
  * Numbers with n are LEB128. The contents have the position of each change. They are at the end of
  * the record, because the lengths of the changes are known only after the changes are written. The
  * seal covers the record's key and the contents. Each change has its own checksum, so damage to one
- * change affects only one replica.
+ * change affects only one replica. The contents list the note (state-note.ts) as `noteShard`.
  */
 const version = 1;
+const noteShard = 0xffff_ffff;
 const itemBytes = 12;
 const trailerBytes = 9;
 const tag = { removed: 0, changed: 1, reset: 2 } as const;
@@ -66,7 +67,11 @@ const writer = new ByteWriter();
 /**
  * Encodes the record of a turn, to be stored under `key`. The result is valid until the next call.
  */
-export function encodeJournalRecord(key: Uint8Array, changes: TurnChanges): Buffer {
+export function encodeJournalRecord(
+  key: Uint8Array,
+  changes: TurnChanges,
+  note: Uint8Array | null = null,
+): Buffer {
   writer.clear();
   const items: number[] = [];
   let start = 0;
@@ -76,11 +81,16 @@ export function encodeJournalRecord(key: Uint8Array, changes: TurnChanges): Buff
     items.push(shard, end - start, crc32c(writer.view(), 0, start, end));
     start = end;
   }
+  if (note !== null) {
+    writer.raw(note);
+    items.push(noteShard, note.length, crc32c(note));
+    start = writer.length;
+  }
   for (const field of items) {
     writer.u32(field);
   }
   writer.u8(version);
-  writer.u32(changes.size);
+  writer.u32(items.length / 3);
   writer.u32(crc32c(writer.view(), crc32c(key), start));
   return writer.view();
 }
@@ -99,14 +109,28 @@ export function decodeJournalRecord(key: Uint8Array, value: Uint8Array): FoundCh
   let start = 0;
   for (const { shard, length, checksum } of items) {
     const bytes = value.subarray(start, start + length);
-    found.set(shard, crc32c(bytes) === checksum ? readChange(bytes) : "damaged");
+    if (shard !== noteShard) {
+      found.set(ShardId(shard), crc32c(bytes) === checksum ? readChange(bytes) : "damaged");
+    }
     start += length;
   }
   return found;
 }
 
+/** Returns the encoded note of a turn. Turns that formats 2 and 3 have written have none. */
+export function stateNoteOf(key: Uint8Array, value: Uint8Array): Uint8Array | "none" | "damaged" {
+  const items = readContents(key, value);
+  const last = items?.at(-1);
+  if (items === null || last?.shard !== noteShard) {
+    return items === null ? "damaged" : "none";
+  }
+  const end = value.length - trailerBytes - items.length * itemBytes;
+  const note = value.subarray(end - last.length, end);
+  return crc32c(note) === last.checksum ? note : "damaged";
+}
+
 interface Item {
-  readonly shard: ShardId;
+  readonly shard: number;
   readonly length: number;
   readonly checksum: number;
 }
@@ -132,7 +156,7 @@ function readContents(key: Uint8Array, value: Uint8Array): readonly Item[] | nul
   let total = 0;
   for (let at = start; at < end; at += itemBytes) {
     const length = readU32(value, at + 4);
-    items.push({ shard: ShardId(readU32(value, at)), length, checksum: readU32(value, at + 8) });
+    items.push({ shard: readU32(value, at), length, checksum: readU32(value, at + 8) });
     total += length;
   }
   return total === start ? items : null;

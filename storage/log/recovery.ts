@@ -3,15 +3,18 @@ import type { Entry, ShardId } from "../../cluster/types.ts";
 import { LogIndex, Revision, Term } from "../../cluster/types.ts";
 import type { AppliedRecord } from "./applied-record.ts";
 import { decodeAppliedRecord, encodeAppliedRecord } from "./applied-record.ts";
-import { type Database, type DatabaseBatch, type KeyRange, pairsOf } from "../disk/database.ts";
+import { type Database, type Databases, type KeyRange, pairsOf } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import type { FoundGeneration } from "./generations.ts";
 import { findGenerations } from "./generations.ts";
-import { encodeJournalRecord, type LogChange } from "./journal.ts";
+import type { LogChange } from "./journal.ts";
 import { JournalIndex } from "./journal-index.ts";
 import { type FoundLog, replayJournal } from "./journal-replay.ts";
 import type { KnownDamage } from "./known-damage.ts";
 import { readStagingLadder } from "./staging-ladder.ts";
+import type { StateChange } from "./state-note.ts";
+import { linkStores } from "./store-link.ts";
+import { StoreWriter } from "./store-writer.ts";
 import {
   appliedKey,
   generationPrefix,
@@ -20,7 +23,6 @@ import {
   journalRange,
   lostTurnsKey,
   prefixRange,
-  readU64,
   recordKind,
   rungKey,
   shardOf,
@@ -39,8 +41,8 @@ export interface Recovery {
    * been lost with these turns.
    */
   readonly hasLostTurns: boolean;
-  /** Number of the newest turn, which is the one that the recovery has written. */
-  readonly sequence: number;
+  /** Continues after the turn that the recovery has written. */
+  readonly writer: StoreWriter;
   /** The highest generation on disk. */
   readonly generation: number;
   /** Ranges of keys that no record refers to. The caller deletes them. */
@@ -62,19 +64,21 @@ export interface Recovery {
  * @param journalBytesMax see JournalIndex
  */
 export async function recoverStore(
-  database: Database,
+  databases: Databases,
   witnessed: number,
   journalBytesMax: number,
   damage: KnownDamage,
 ): Promise<Recovery> {
-  const ladder = await readLadder(database);
-  const found = await replayJournal(database, journalBytesMax);
-  const replicas = await readReplicas(database, found.logs);
-  const generations = await findGenerations(database);
+  const { log, state } = databases;
+  const found = await replayJournal(log, journalBytesMax);
+  const link = await linkStores(databases, found.lastTurn);
+  const replicas = await readReplicas(state, found.logs);
+  const generations = await findGenerations(state);
   const isIncomplete =
     found.isBroken ||
-    found.lastTurn !== (ladder[0] ?? 0) ||
-    isTurnMissing(ladder, replicas.size > 0, witnessed) ||
+    link.isBroken ||
+    found.lastTurn < witnessed ||
+    (link.rungs.length === 0 && replicas.size > 0) ||
     damage.keys.some(({ gte }) => Buffer.compare(gte, firstStateKey) < 0);
   if (isIncomplete && !damage.isReplicated(null)) {
     // The missing turns may have created replicas of which the store has no other record.
@@ -84,12 +88,12 @@ export async function recoverStore(
         "restore the data directory from a backup",
     );
   }
-  const repair = new Repair(database.batch(), generations, replicas);
+  const repair = new Repair(generations, replicas);
   const shards: RecoveredShard[] = [];
   const heads = new Map<ShardId, ShardHead>();
   const stateGenerations = new Map<ShardId, Generation>();
   for (const [shard, replica] of [...replicas].sort(([a], [b]) => a - b)) {
-    const { verdict, intact } = await inspect(database, shard, replica, isIncomplete, damage);
+    const { verdict, intact } = await inspect(state, shard, replica, isIncomplete, damage);
     if (intact === null) {
       checkReplicated(shard, replica, damage);
     }
@@ -109,13 +113,14 @@ export async function recoverStore(
     });
   }
 
-  const hasLostTurns = isIncomplete || database.getSync(lostTurnsKey) !== undefined;
-  if (isIncomplete) {
-    await repair.forgetJournal(database);
-  }
-  const sequence = Math.max(witnessed, found.lastTurn, ...ladder) + 1;
+  const hasLostTurns = isIncomplete || state.getSync(lostTurnsKey) !== undefined;
   const journal = isIncomplete ? new JournalIndex(journalBytesMax) : found.index;
-  await repair.write(ladder, sequence, journal);
+  const turn = Math.max(witnessed, link.turn);
+  const writer = new StoreWriter(databases, journal, { ...link, turn });
+  await repair.write(writer, link.rungs, isIncomplete);
+  if (isIncomplete) {
+    await forgetTurns(log, turn);
+  }
   await damage.settled();
   return {
     shards,
@@ -123,7 +128,7 @@ export async function recoverStore(
     stateGenerations,
     journal,
     hasLostTurns,
-    sequence,
+    writer,
     generation: repair.generation,
     ...sortRemains(generations, heads, stateGenerations),
   };
@@ -131,17 +136,12 @@ export async function recoverStore(
 
 /** The turn that the recovery writes. It replaces damaged replicas by empty replicas. */
 class Repair {
-  readonly #batch: DatabaseBatch;
+  readonly #intent: StateChange[] = [];
   readonly #changes = new Map<ShardId, LogChange>();
   /** The highest generation in use. */
   generation: number;
 
-  constructor(
-    batch: DatabaseBatch,
-    generations: readonly FoundGeneration[],
-    replicas: ReadonlyMap<ShardId, Replica>,
-  ) {
-    this.#batch = batch;
+  constructor(generations: readonly FoundGeneration[], replicas: ReadonlyMap<ShardId, Replica>) {
     const applied = [...replicas.values()].map((replica) => replica.applied?.generation ?? 0);
     this.generation = Math.max(0, ...generations.map((each) => each.generation), ...applied);
   }
@@ -163,30 +163,32 @@ class Repair {
       extra: new Uint8Array(0),
     };
     this.#changes.set(shard, { head, isReset: true, appended: [], repeated: [] });
-    this.#batch.put(appliedKey(shard), encodeAppliedRecord(shard, applied));
+    this.#intent.push([appliedKey(shard), encodeAppliedRecord(shard, applied)]);
     return { head, applied, entries: [] };
   }
 
-  /**
-   * Deletes all old turns, because some turns are missing and all replicas have been replaced. The
-   * turn of the recovery is then the first one of a new journal.
-   */
-  async forgetJournal(database: Database): Promise<void> {
-    this.#batch.put(lostTurnsKey, new Uint8Array(0));
-    for await (const [key] of pairsOf(database, journalRange)) {
-      this.#batch.del(key);
+  /** Writes the turn. It also replaces all rungs of the state by one new rung. */
+  async write(writer: StoreWriter, rungs: readonly number[], hasLostTurns: boolean): Promise<void> {
+    // Rung 0 is listed so that the state gets its first rung even if it has none yet.
+    new Set([0, ...rungs]).forEach((rung) => this.#intent.push([rungKey(rung), null]));
+    if (hasLostTurns) {
+      this.#intent.push([lostTurnsKey, new Uint8Array(0)]);
     }
+    await writer.writeTurn(this.#changes, this.#intent);
   }
+}
 
-  async write(ladder: readonly number[], turn: number, journal: JournalIndex): Promise<void> {
-    ladder.forEach((rung) => this.#batch.del(rungKey(rung)));
-    this.#batch.put(rungKey(turn), new Uint8Array(0));
-    const key = journalKey(turn);
-    const record = encodeJournalRecord(key, this.#changes);
-    journal.add(turn, record.length, this.#changes);
-    this.#batch.put(key, record);
-    await this.#batch.write(true);
+/**
+ * Deletes the turns up to `last`, because some turns are missing and all replicas have been
+ * replaced. The turn of the recovery is then the first one of a new journal. After a crash before
+ * this deletion, the next start finds the same damage or a journal without holes.
+ */
+async function forgetTurns(log: Database, last: number): Promise<void> {
+  const batch = log.batch();
+  for await (const [key] of pairsOf(log, { gte: journalRange.gte, lt: journalKey(last + 1) })) {
+    batch.del(key);
   }
+  await batch.write(true);
 }
 
 /** The data that was found for one replica. Null for missing or damaged data. */
@@ -199,32 +201,6 @@ interface IntactReplica {
   readonly head: ShardHead;
   readonly applied: AppliedRecord;
   readonly entries: readonly Entry[];
-}
-
-/**
- * Returns all rungs, which are numbers of turns. An intact store has only the rung of its newest
- * turn; see README.md.
- */
-async function readLadder(database: Database): Promise<readonly number[]> {
-  const rungs: number[] = [];
-  for await (const [key] of pairsOf(database, prefixRange(Uint8Array.of(recordKind.rung)))) {
-    rungs.push(readU64(key, 1));
-  }
-  return rungs;
-}
-
-/**
- * Returns whether a turn is missing. Each turn deletes the rung of the turn before it, so two rungs
- * mean that turns between them were lost. If there is no rung, or if the newest rung is lower than
- * `witnessed`, the newest turns were lost.
- */
-function isTurnMissing(
-  ladder: readonly number[],
-  hasReplicas: boolean,
-  witnessed: number,
-): boolean {
-  const [rung = 0] = ladder;
-  return ladder.length > 1 || (ladder.length === 0 && hasReplicas) || rung < witnessed;
 }
 
 async function readReplicas(

@@ -38,6 +38,7 @@ import {
   StoredBytes,
 } from "./stored-bytes.ts";
 import { TtlGroups } from "./ttl-groups.ts";
+import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 
 /** Dependencies and settings of the state machine of a data shard. */
@@ -256,7 +257,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return results;
   }
 
-  stage(batch: DatabaseTurnBatch): void {
+  stage(batch: StateRecords): void {
     this.#flush();
     this.#state.stage(batch);
   }

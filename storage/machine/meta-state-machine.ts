@@ -40,6 +40,7 @@ import { createSnapshotReader } from "../snapshot/reader.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import { StateStore } from "../state/state-store.ts";
+import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import { ByteReader, type ByteWriter } from "../codec/wire-codec.ts";
 
@@ -157,7 +158,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     });
   }
 
-  stage(batch: DatabaseTurnBatch): void {
+  stage(batch: StateRecords): void {
     this.#state.stage(batch);
   }
 

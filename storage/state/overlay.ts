@@ -1,5 +1,5 @@
 import { assert } from "../../cluster/assert.ts";
-import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
+import type { StateRecords } from "../log/database-state-batch.ts";
 
 /** A changed row that is not in the database yet. */
 export interface OverlayRow {
@@ -45,7 +45,7 @@ export class Overlay {
    * Adds the rows of the current layer to the batch. This layer becomes the in-flight layer, and an
    * empty current layer replaces it.
    */
-  stage(batch: DatabaseTurnBatch): void {
+  stage(batch: StateRecords): void {
     assert(this.#inFlight.size === 0, "one batch is in flight at a time");
     this.#inFlight = this.#current;
     this.#current = new Map();

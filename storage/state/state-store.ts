@@ -23,6 +23,7 @@ import { Overlay } from "./overlay.ts";
 import type { RowCache } from "./row-cache.ts";
 import type { SnapshotReceiver } from "../snapshot/receiver.ts";
 import { StateScan, stateRowId } from "./state-scan.ts";
+import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import { ByteWriter } from "../codec/wire-codec.ts";
 
@@ -39,7 +40,7 @@ export interface FoundRow {
 
 /**
  * The state of one shard: tables of rows in a Database. Every state machine is built on it. Changed
- * rows wait in the overlay until a turn's batch writes them to the database, together with the
+ * rows wait in the overlay until a batch writes them to the database, together with the
  * applied index and the digest. This class does not interpret the content of rows.
  */
 export class StateStore {
@@ -240,7 +241,7 @@ export class StateStore {
   }
 
   /** Adds all changes since the last `stage` to the batch. */
-  stage(batch: DatabaseTurnBatch): void {
+  stage(batch: StateRecords): void {
     this.#overlay.stage(batch);
     batch.setApplied(this.shard, { ...this.#applied, extra: this.#digest.encode() });
     this.#stagedIndex = this.#applied.index;

@@ -83,7 +83,7 @@ function write(replica: Replica): void {
   replica.pump(0, true);
   const ignored = (): void => {};
   const batch: Partial<TurnBatch> = { resetLog: ignored, setHardState: ignored };
-  replica.fill(batch as TurnBatch, false);
+  replica.fill(batch as TurnBatch);
   replica.written();
 }
 

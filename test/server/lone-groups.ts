@@ -59,10 +59,10 @@ export class LoneGroups {
   /** Delayed calls. They run at the next `tick` or `wait`, whatever their delay. */
   #planned = new Set<() => void>();
 
-  private constructor(database: Database, changes: Partial<Config>) {
+  private constructor(database: Database, changes: Partial<Config>, log: Database) {
     this.groups = new Groups({
       config: defaultConfig({ nodeId: n1, ...changes }),
-      home: { database, witness: null, damage: noDamage },
+      home: { database, log, witness: null, damage: noDamage },
       transport: this.#transport(),
       hub: this.hub,
       events: {
@@ -111,8 +111,12 @@ export class LoneGroups {
   }
 
   /** Starts node n1 with an existing database. */
-  static async reopen(database: Database, changes: Partial<Config> = {}): Promise<LoneGroups> {
-    const lone = new LoneGroups(database, changes);
+  static async reopen(
+    database: Database,
+    changes: Partial<Config> = {},
+    log = database,
+  ): Promise<LoneGroups> {
+    const lone = new LoneGroups(database, changes, log);
     await lone.groups.multiRaft.start();
     lone.groups.multiRaft.setPeers([n1, n2, n3]);
     return lone;

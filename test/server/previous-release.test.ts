@@ -26,7 +26,7 @@ test("a data directory of the previous release is opened with all its keys", asy
     nodeId: NodeId("n1"),
     clusterId: null,
   });
-  const lone = await LoneGroups.reopen(directory.database);
+  const lone = await LoneGroups.reopen(directory.database, {}, directory.log);
   const { groups } = lone;
   context.after(async () => {
     await groups.multiRaft.stop();

@@ -15,8 +15,8 @@ import { temporaryDirectory } from "../support/temporary.ts";
 import type { Turn } from "./workload.ts";
 import { generateTurns } from "./workload.ts";
 
-/** Number of cases per kind of damage and kind of file. `CORRUPTION_RUNS=50` runs more. */
-const runs = Number(process.env["CORRUPTION_RUNS"] ?? 3);
+/** Number of cases per database, damage and kind of file. `CORRUPTION_RUNS=50` runs more. */
+const runs = Number(process.env["CORRUPTION_RUNS"] ?? 2);
 
 const n1 = NodeId("n1");
 
@@ -86,18 +86,19 @@ for (const [world, isAlone] of [
     for (const [kind, pattern] of Object.entries(fileKinds)) {
       for (const [name, damage] of Object.entries(damages)) {
         const counts: Record<Outcome, number> = { harmless: 0, refused: 0, healing: 0 };
-        for (let run = 0; run < runs; run++) {
+        for (let run = 0; run < 2 * runs; run++) {
           const path = join(parent, "copy");
           await cp(origin, path, { recursive: true });
-          const files = (await readdir(join(path, "store"))).filter((file) => pattern.test(file));
+          const folder = join(path, run % 2 === 0 ? "store" : "log");
+          const files = (await readdir(folder)).filter((file) => pattern.test(file));
           const victim = files[random.range(0, files.length)];
           assert.ok(victim !== undefined, `there is a file of kind ${kind}`);
-          if (usedLength(await readFile(join(path, "store", victim))) > 0 || name === "deleted") {
-            await damage(join(path, "store", victim), random);
+          if (usedLength(await readFile(join(folder, victim))) > 0 || name === "deleted") {
+            await damage(join(folder, victim), random);
           }
           const first = await outcome(optionsFor(path), expected, isAlone);
           const again = await outcome(optionsFor(path), expected, isAlone);
-          assert.equal(again, first, `${kind}, ${name}: opened again`);
+          assert.equal(again, first, `${folder}, ${kind}, ${name}: opened again`);
           counts[first]++;
           await rm(path, { recursive: true });
         }
@@ -119,7 +120,7 @@ function optionsFor(path: string): DataDirectoryOptions {
     nodeId: n1,
     clusterId: null,
     // The buffer is small, so that the store has several tables and a log that is not empty.
-    writeBufferBytes: 64 * 1024,
+    writeBufferBytes: 128 * 1024,
   };
 }
 
@@ -131,7 +132,7 @@ async function live(
   const directory = await DataDirectory.open(options);
   const founders = [n1, ...(isAlone ? [] : ["n2", "n3"].map(NodeId))];
   await directory.remember({ clusterId: "blue", founders: instancesOf(founders) });
-  const store = new DatabaseLogStore(directory.database, directory.witness);
+  const store = new DatabaseLogStore(directory.databases, directory.witness);
   await store.recover();
   const actor = new Actor(directory.database, store);
   for (const turn of turns) {
@@ -153,8 +154,8 @@ async function outcome(
     return refusal(error);
   }
   try {
-    const { database, witness, damage } = directory;
-    const store = new DatabaseLogStore(database, witness, undefined, {
+    const { database, databases, witness, damage } = directory;
+    const store = new DatabaseLogStore(databases, witness, undefined, {
       keys: damage.keys,
       isReplicated: () => !isAlone,
       settled: () => damage.settled(),

@@ -106,7 +106,8 @@ if (reach("after", "open")) {
   die();
 }
 const database = withCrashPoints(directory.database);
-const store = new DatabaseLogStore(database, directory.witness);
+const log = withCrashPoints(directory.log);
+const store = new DatabaseLogStore({ log, state: database }, directory.witness);
 await store.recover();
 const actor = new Actor(database, store, (entered) => (phase = entered));
 let done = 0;

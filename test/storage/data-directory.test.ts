@@ -41,18 +41,15 @@ test("a directory keeps its node, its instance and its cluster, and each opening
   await second.close();
 });
 
-test("a directory keeps the previous release's format until the feature level has risen", async (context) => {
+test("a directory records its format and its feature level", async (context) => {
   const options = await optionsFor(context);
   const path = join(options.path, "flotilla.json");
   const read = async (): Promise<object> => JSON.parse(await readFile(path, "utf8")) as object;
   const directory = await DataDirectory.open(options);
   const first = await read();
-  assert.ok("format" in first && first.format === 2);
-  assert.ok(!("featureLevel" in first));
+  assert.ok("format" in first && first.format === 4);
   await directory.remember({ featureLevel: newestFeatureLevel });
   await directory.close();
-  const risen = await read();
-  assert.ok("format" in risen && risen.format === 3);
   const again = await DataDirectory.open(options);
   assert.equal(again.identity.featureLevel, newestFeatureLevel);
   await again.remember({ featureLevel: newestFeatureLevel + 1 });
@@ -118,10 +115,10 @@ test("a directory of a newer or an older format is refused with other_format", a
   const path = join(options.path, "flotilla.json");
   const content: unknown = JSON.parse(await readFile(path, "utf8"));
   assert.ok(typeof content === "object");
-  await writeFile(path, JSON.stringify({ ...content, format: 4, newField: true }));
-  await refuses(options, "other_format", /format 4, this release reads formats 2 and 3/);
+  await writeFile(path, JSON.stringify({ ...content, format: 5, newField: true }));
+  await refuses(options, "other_format", /format 5, this release reads formats 2 to 4/);
   await writeFile(path, JSON.stringify({ ...content, format: 1 }));
-  await refuses(options, "other_format", /format 1, this release reads formats 2 and 3/);
+  await refuses(options, "other_format", /format 1, this release reads formats 2 to 4/);
 });
 
 for (const [what, damage, sentence] of [
@@ -137,17 +134,19 @@ for (const [what, damage, sentence] of [
   });
 }
 
-test("a store that was emptied, replaced or deleted is refused with corrupt", async (context) => {
-  const options = await existing(context);
-  const store = join(options.path, "store");
-  await rename(store, `${store}.kept`);
-  await refuses(options, "corrupt", /CURRENT is damaged \(it is missing\).*from a backup/);
+for (const name of ["store", "log"]) {
+  test(`a folder ${name}/ that was replaced or deleted is refused with corrupt`, async (context) => {
+    const options = await existing(context);
+    const store = join(options.path, name);
+    await rename(store, `${store}.kept`);
+    await refuses(options, "corrupt", /CURRENT is damaged \(it is missing\).*from a backup/);
 
-  const other = await existing(context);
-  await rm(store, { recursive: true, force: true });
-  await rename(join(other.path, "store"), store);
-  await refuses(options, "corrupt", /belongs to another data directory/);
-});
+    const other = await existing(context);
+    await rm(store, { recursive: true, force: true });
+    await rename(join(other.path, name), store);
+    await refuses(options, "corrupt", /belongs to another data directory/);
+  });
+}
 
 test("a directory whose creation was interrupted at any point is created again", async (context) => {
   const options = await existing(context);
@@ -163,10 +162,11 @@ test("a directory whose creation was interrupted at any point is created again",
     await writeFile(path, JSON.stringify({ ...fields, checksum }));
     if (!keepsStore) {
       await rm(join(options.path, "store"), { recursive: true });
+      await rm(join(options.path, "log"), { recursive: true });
       await rm(join(options.path, "witness"));
     }
     const directory = await DataDirectory.open(options);
-    const recovered = await new DatabaseLogStore(directory.database, directory.witness).recover();
+    const recovered = await new DatabaseLogStore(directory.databases, directory.witness).recover();
     assert.deepEqual(recovered, []);
     await directory.close();
   }
@@ -221,7 +221,7 @@ test("the witness is correct after a close, and has no effect when it is damaged
   const options = await optionsFor(context);
   const turns = generateTurns(3, 30);
   const directory = await DataDirectory.open(options);
-  const store = new DatabaseLogStore(directory.database, directory.witness);
+  const store = new DatabaseLogStore(directory.databases, directory.witness);
   await store.recover();
   const actor = new Actor(directory.database, store);
   for (const turn of turns) {
@@ -235,7 +235,7 @@ test("the witness is correct after a close, and has no effect when it is damaged
   ]) {
     await damage();
     const again = await DataDirectory.open(options);
-    const recovered = await new DatabaseLogStore(again.database, again.witness).recover();
+    const recovered = await new DatabaseLogStore(again.databases, again.witness).recover();
     assert.equal(await dump(again.database, recovered), turns.at(-1)?.expected);
     assert.ok(again.witness.sequence > turns.length);
     await again.close();

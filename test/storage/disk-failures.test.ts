@@ -39,7 +39,7 @@ test("after a full disk, no acknowledged entry is lost, and nothing is acknowled
   for (let attempt = 0; attempt < 20; attempt++) {
     await assert.rejects(append(store.store, acknowledged + 1), { code: "disk_full" });
   }
-  await assert.rejects(store.directory.database.clear({ gte: Buffer.of(1), lt: Buffer.of(2) }), {
+  await assert.rejects(store.directory.log.clear({ gte: Buffer.of(1), lt: Buffer.of(2) }), {
     code: "disk_full",
   });
   await store.directory.close();
@@ -292,7 +292,7 @@ async function openStore(path: string, writeBufferBytes = 64 * 1024 * 1024): Pro
     clusterId: null,
     writeBufferBytes,
   });
-  const store = new DatabaseLogStore(directory.database, directory.witness);
+  const store = new DatabaseLogStore(directory.databases, directory.witness);
   return { directory, store, recovered: await store.recover() };
 }
 

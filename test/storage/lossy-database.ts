@@ -1,4 +1,5 @@
 import type { Database } from "../../storage/disk/database.ts";
+import { recordKind } from "../../storage/disk/keys.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
 import { Actor } from "./actor.ts";
@@ -24,6 +25,7 @@ export class LossyDatabase {
     const lossy = new MemoryDatabase();
     let count = 0;
     let isStaging = false;
+    let isLost = false;
     const both: Database = {
       getSync: (key, snapshot) => sound.getSync(key, snapshot),
       iterate: (range, options) => sound.iterate(range, options),
@@ -36,15 +38,21 @@ export class LossyDatabase {
       clear: async () => undefined,
       batch: () => {
         const [kept, doubtful] = [sound.batch(), lossy.batch()];
+        let hasTurn = false;
         return {
-          put: (key, value) => [kept, doubtful].forEach((each) => each.put(key, value)),
+          put: (key, value) => {
+            hasTurn ||= key[0] === recordKind.journal;
+            [kept, doubtful].forEach((each) => each.put(key, value));
+          },
           del: (key) => [kept, doubtful].forEach((each) => each.del(key)),
           get size(): number {
             return kept.size;
           },
           write: async (sync) => {
             await kept.write(sync);
-            if (isStaging || !this.#isLost(count++)) {
+            // A turn begins with its record. Its changes of the state are lost with it.
+            isLost = hasTurn ? this.#isLost(count++) : isLost;
+            if (isStaging || !isLost) {
               await doubtful.write(sync);
             }
           },

@@ -34,7 +34,9 @@ test(`a real store whose unsynced bytes vanish keeps every acknowledged turn (se
       writeBufferBytes: 64 * 1024,
     };
     const death = await liveAndDie(order, { LD_PRELOAD: shim, SHIM_LEDGER: ledger });
-    forgotten += await forgetUnsynced(join(order.path, "store"), ledger, random);
+    for (const folder of ["store", "log"]) {
+      forgotten += await forgetUnsynced(join(order.path, folder), ledger, random);
+    }
     await judge(order, death.acknowledged);
     acknowledged += death.acknowledged;
     await rm(order.path, { recursive: true });

@@ -31,6 +31,18 @@ import { configuration, generateTurns } from "./workload.ts";
 const one = ShardId(1);
 const two = ShardId(2);
 
+class NotedWitness implements Witness {
+  sequence: number;
+
+  constructor(sequence: number) {
+    this.sequence = sequence;
+  }
+
+  note(sequence: number): void {
+    this.sequence = sequence;
+  }
+}
+
 test("a new store is empty", async () => {
   assert.deepEqual(await recover(new MemoryDatabase()), []);
 });
@@ -112,7 +124,7 @@ for (const [what, damage] of [
   test(`${what} is found, and quarantines all replicas, because any of them may have lost data`, async () => {
     const database = await twoReplicas();
     await damage(database);
-    for (const replica of await recover(database)) {
+    for (const replica of await new DatabaseLogStore(database, new NotedWitness(4)).recover()) {
       assert.equal(replica.verdict.type, "hole");
       assert.equal(replica.isQuarantined, true);
       assert.deepEqual(replica.entries, []);
@@ -293,18 +305,6 @@ test("appending beyond the end, below the snapshot, or with a gap is refused", a
   assert.throws(() => batch.repeat(one, [entry(2, 1)]), /not in its log/);
   assert.throws(() => batch.repeat(one, [entry(6, 3)]), /not in its log/);
 });
-
-class NotedWitness implements Witness {
-  sequence: number;
-
-  constructor(sequence: number) {
-    this.sequence = sequence;
-  }
-
-  note(sequence: number): void {
-    this.sequence = sequence;
-  }
-}
 
 /**
  * Returns a database with two replicas. Shard 1 has five entries, of which two are applied, and

@@ -80,7 +80,7 @@ test("a store that cannot be opened is replaced by an empty one, which creates n
   assert.equal(directory.identity.instanceId, identity.instanceId);
   assert.equal(directory.damage.isOpen, true);
   const log = new DatabaseLogStore(
-    directory.database,
+    directory.databases,
     directory.witness,
     undefined,
     directory.damage,
@@ -119,7 +119,7 @@ test("a damaged log of a node without peers is kept when LevelDB has deleted it"
   await flipBit(join(store, name), 20);
   const bytes = await readFile(join(store, name));
   await assert.rejects(recover(options), /only if they are a majority.*from a backup/);
-  assert.deepEqual(await readFile(join(options.path, "damaged", name)), bytes);
+  assert.deepEqual(await readFile(join(options.path, "damaged", `store-${name}`)), bytes);
 });
 
 /**
@@ -134,8 +134,8 @@ async function writtenDirectory(
   const options = { path, nodeId: NodeId("n1"), clusterId: null, writeBufferBytes: 1024 * 1024 };
   const directory = await DataDirectory.open(options);
   await directory.remember({ clusterId: "blue", founders: instancesOf(founders) });
-  const { database, witness } = directory;
-  const store = new DatabaseLogStore(database, witness);
+  const { database, databases, witness } = directory;
+  const store = new DatabaseLogStore(databases, witness);
   await store.recover();
   const batch = store.batch();
   for (const shard of shards) {
@@ -147,7 +147,7 @@ async function writtenDirectory(
   for (const shard of shards) {
     const prefix = statePrefix(shard, readApplied(database, shard).generation);
     for (let row = 0; row < rowsPerShard; row += 100) {
-      const rows = store.batch();
+      const rows = store.stateBatch();
       for (let at = row; at < row + 100; at++) {
         const key = stateKey(prefix, 1, Buffer.from(`row ${at}`));
         rows.put(key, sealRecord(stateKeyTail(key), randomBytes(rowBytes)));
@@ -190,9 +190,9 @@ async function openAndClose(options: DataDirectoryOptions): Promise<DataDirector
 
 async function recover(options: DataDirectoryOptions): Promise<readonly RecoveredShard[]> {
   const directory = await DataDirectory.open(options);
-  const { database, witness, damage } = directory;
+  const { databases, witness, damage } = directory;
   try {
-    return await new DatabaseLogStore(database, witness, undefined, damage).recover();
+    return await new DatabaseLogStore(databases, witness, undefined, damage).recover();
   } finally {
     await directory.close();
   }

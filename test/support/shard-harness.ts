@@ -179,13 +179,15 @@ export class ShardHarness {
       batch.append(shard, this.#unlogged);
       this.#unlogged = [];
     }
-    if (this.#machine.isDirty && !options.logOnly) {
-      this.#machine.stage(batch);
-      await batch.write();
-      this.#machine.onDurable();
-    } else {
-      await batch.write();
-    }
+    const turn = batch.write();
+    await Promise.all([turn, this.#machine.isDirty && !options.logOnly && this.#writeState()]);
+  }
+
+  async #writeState(): Promise<void> {
+    const batch = this.#store.stateBatch();
+    this.#machine.stage(batch);
+    await batch.write();
+    this.#machine.onDurable();
   }
 
   /**
@@ -196,9 +198,7 @@ export class ShardHarness {
     const batch = this.#store.batch();
     batch.append(shard, this.#unlogged);
     this.#unlogged = [];
-    this.#machine.stage(batch);
-    await batch.write();
-    this.#machine.onDurable();
+    await Promise.all([batch.write(), this.#writeState()]);
   }
 
   /**

@@ -3,30 +3,29 @@ import {
   type Membership,
   noMembership,
 } from "../../../storage/directory/identity-file.ts";
-import type {
-  Database,
-  DatabaseBatch,
-  DatabaseIterator,
-  DatabaseSnapshot,
-  IterateOptions,
-  KeyRange,
-} from "../../../storage/disk/database.ts";
+import type { Database, DatabasePair, KeyRange } from "../../../storage/disk/database.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";
 import { decodeAppliedRecord, encodeAppliedRecord } from "../../../storage/log/applied-record.ts";
-import { journalRange, recordKind, shardOf } from "../../../storage/disk/keys.ts";
+import { journalRange, recordKind, shardOf, turnOf } from "../../../storage/disk/keys.ts";
 import type { Witness } from "../../../storage/log/database-log-store.ts";
 import { noDamage } from "../../../storage/log/known-damage.ts";
 import { MemoryDatabase } from "../../../storage/disk/memory-database.ts";
-import { OrderedMap } from "../../../storage/disk/ordered-map.ts";
+import { type FrozenMap, OrderedMap } from "../../../storage/disk/ordered-map.ts";
 import type { HomeDamage, NodeHome } from "../../../server/member/node-options.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { Prng } from "../../support/prng.ts";
 import type { ProcessLoop } from "./process-loop.ts";
+import { type Changes, SimulatedDatabase } from "./simulated-database.ts";
 import type { VirtualTime } from "./virtual-time.ts";
 
-/** A key and its new value, or null to delete it. */
-type Change = readonly [key: Uint8Array, value: Uint8Array | null];
-type Changes = readonly Change[];
+/** One of the two databases of a disk. */
+type Folder = "log" | "state";
+const folders: readonly Folder[] = ["log", "state"];
+
+/** Both databases are in one image, because the log has only the keys of the journal. */
+function folderOf(key: Uint8Array): Folder {
+  return key[0] === recordKind.journal ? "log" : "state";
+}
 
 export interface DiskOptions {
   readonly nodeId: NodeId;
@@ -46,13 +45,18 @@ export type EndKind = "killed" | "power";
 
 /**
  * The disk of one machine. Its data survives the end of a process, and the next process can open
- * it. When the power fails, each write that was not synced is kept or lost at random.
+ * it. When the power fails, each write that was not synced is kept or lost at random. A sync
+ * affects only its own database, and either database can be slower than the other.
  */
 export class Disk {
   readonly #options: DiskOptions;
   #image = new OrderedMap();
   /** Writes that are completed but not synced. A power failure may lose them. */
-  #cached: Changes[] = [];
+  #cached: Record<Folder, Changes[]> = { log: [], state: [] };
+  /** The image at the last start of a process. */
+  #older = this.#image.freeze();
+  /** Factor by which the writes of the state take longer than turns, in the current process. */
+  #stateSlowness = 1;
   /** Writes that are not completed yet. They may be lost when the process ends. */
   readonly #inFlight = new Set<Changes>();
   #identity: Identity | null = null;
@@ -65,6 +69,8 @@ export class Disk {
    */
   #incarnationStep = 1;
   #damagedKeys: readonly KeyRange[] = [];
+  /** Whether `rot` was called since the disk was empty. */
+  hasRotted = false;
   /** Whether the disk has no space left, so that every write fails. */
   isFull = false;
   /** Maximum additional duration of a write while the disk is slow. */
@@ -87,15 +93,22 @@ export class Disk {
       ...noMembership,
     };
     this.#identity = { ...identity, incarnation: identity.incarnation + this.#incarnationStep };
+    this.#older = this.#image.freeze();
+    this.#stateSlowness = this.#options.random.pick([0.2, 1, 1, 5]);
+    return new SimulatedHome(this, loop, this.#identity);
+  }
+
+  /** Opens one database for a new process. */
+  openDatabase(loop: ProcessLoop, folder: Folder): Database {
     const memory = new MemoryDatabase();
     const batch = memory.batch();
-    for (const [key, value] of this.#image.freeze().range(lowest, highest, false)) {
+    for (const [key, value] of recordsOf(this.#image.freeze(), folder)) {
       batch.put(key, value);
     }
     // The memory database has all records when `write` returns, before the promise resolves. So no
     // fault can change the disk while it is being opened.
     void batch.write(true);
-    return new SimulatedHome(this, loop, memory, this.#identity);
+    return new SimulatedDatabase((...write) => this.#write(loop, folder, ...write), memory);
   }
 
   /**
@@ -103,7 +116,7 @@ export class Disk {
    */
   end(kind: EndKind): void {
     const { random } = this.#options;
-    for (const changes of this.#cached) {
+    for (const changes of folders.flatMap((folder) => this.#cached[folder])) {
       if (kind === "killed" || random.chance(0.5)) {
         this.#keep(changes);
       }
@@ -113,7 +126,7 @@ export class Disk {
         this.#keep(changes);
       }
     }
-    this.#cached = [];
+    this.#cached = { log: [], state: [] };
     this.#inFlight.clear();
     if (kind === "power" && random.chance(0.5)) {
       this.#witnessCached = this.#witness;
@@ -131,6 +144,7 @@ export class Disk {
       copy.#image.set(key, value);
     }
     copy.#identity = this.#identity;
+    copy.hasRotted = this.hasRotted;
     copy.#incarnationStep = this.#incarnationStep + 1;
     copy.#witness = this.#witness;
     copy.#witnessCached = this.#witness;
@@ -147,22 +161,26 @@ export class Disk {
   /** Deletes all data, as if the disk was replaced by an empty disk. */
   wipe(): void {
     this.#image = new OrderedMap();
+    this.#older = this.#image.freeze();
     this.#identity = null;
     this.#witness = 0;
     this.#witnessCached = 0;
     this.#damagedKeys = [];
     this.#wipes += 1;
+    this.hasRotted = false;
     this.isFull = false;
   }
 
   /** Damages or deletes some of the stored data. No process may be using the disk. */
   rot(): void {
+    this.hasRotted = true;
     const { random } = this.#options;
     random.pick([
       () => this.#damageTurn(),
       () => this.#loseTable(),
       () => this.#loseTable(),
-      () => this.#loseStore(),
+      () => this.#loseFolders(random.pick([["log"], ["state"], folders] as const)),
+      () => this.#restoreOlder(random.pick(folders)),
     ])();
   }
 
@@ -178,7 +196,8 @@ export class Disk {
       return;
     }
     const [key, value] = random.pick(turns);
-    if (random.chance(0.5)) {
+    // The loss of a turn that the witness does not know yet looks like an interrupted write.
+    if (random.chance(0.5) && turnOf(key) <= this.#witness) {
       this.#image.delete(key);
     } else {
       const damaged = Buffer.from(value);
@@ -194,7 +213,7 @@ export class Disk {
    */
   #loseTable(): void {
     const { random } = this.#options;
-    const keys = [...this.#image.freeze().range(lowest, highest, false)].map(([key]) => key);
+    const keys = recordsOf(this.#image.freeze(), random.pick(folders)).map(([key]) => key);
     const first = random.between(0, Math.max(0, keys.length - 1));
     const table = keys.slice(first, first + random.between(1, 30));
     const [gte, last] = [table[0], table.at(-1)];
@@ -204,10 +223,24 @@ export class Disk {
     }
   }
 
-  /** Deletes all records of the store, but keeps the identity of the node. */
-  #loseStore(): void {
-    this.#image = new OrderedMap();
+  /** Deletes all records of these databases, but keeps the identity of the node. */
+  #loseFolders(lost: readonly Folder[]): void {
+    lost.forEach((folder) => this.#empty(folder));
     this.#damagedKeys = [{ gte: lowest, lt: highest }];
+  }
+
+  /** Replaces one database by its copy from the last start. The node must detect that itself. */
+  #restoreOlder(folder: Folder): void {
+    const [newest] = recordsOf(this.#older, "log").at(-1) ?? [];
+    // The loss of turns that the witness does not know yet cannot be detected.
+    if (newest !== undefined && turnOf(newest) < this.#witness) {
+      this.#empty(folder);
+      this.#keep(recordsOf(this.#older, folder));
+    }
+  }
+
+  #empty(folder: Folder): void {
+    recordsOf(this.#image.freeze(), folder).forEach(([key]) => this.#image.delete(key));
   }
 
   /**
@@ -236,8 +269,9 @@ export class Disk {
   /**
    * Writes the changes. Calls `done` when the write is completed, with an error if it has failed.
    */
-  write(
+  #write(
     loop: ProcessLoop,
+    folder: Folder,
     changes: Changes,
     sync: boolean,
     done: (error: Error | null) => void,
@@ -248,10 +282,11 @@ export class Disk {
     }
     const { time, random, writeMsMax } = this.#options;
     const isSlow = this.slowMs > 0 && random.chance(0.3);
-    const tookMs = 0.05 + random.next() * (writeMsMax + (isSlow ? this.slowMs : 0));
+    const usualMsMax = folder === "log" ? writeMsMax : writeMsMax * this.#stateSlowness;
+    const tookMs = 0.05 + random.next() * (usualMsMax + (isSlow ? this.slowMs : 0));
     this.#inFlight.add(changes);
     if (this.isHanging) {
-      this.#hung.push(() => this.write(loop, changes, sync, done));
+      this.#hung.push(() => this.#write(loop, folder, changes, sync, done));
       return;
     }
     time.after(tookMs, () => {
@@ -261,15 +296,14 @@ export class Disk {
       this.#inFlight.delete(changes);
       if (this.isFull) {
         if (random.chance(0.3)) {
-          this.#cached.push(changes);
+          this.#cached[folder].push(changes);
         }
         loop.enter("io", () => done(new StoreFailure("disk_full", "the disk is full")));
         return;
       }
-      this.#cached.push(changes);
+      this.#cached[folder].push(changes);
       if (sync) {
-        this.#cached.forEach((each) => this.#keep(each));
-        this.#cached = [];
+        this.#cached[folder].splice(0).forEach((each) => this.#keep(each));
         this.#witness = this.#witnessCached;
       }
       loop.enter("io", () => done(null));
@@ -326,20 +360,26 @@ export class Disk {
 const lowest = new Uint8Array(0);
 const highest = new Uint8Array(64).fill(0xff);
 
+function recordsOf(image: FrozenMap, folder: Folder): readonly DatabasePair[] {
+  return [...image.range(lowest, highest, false)].filter(([key]) => folderOf(key) === folder);
+}
+
 /** The data directory of a node, as one process sees it. */
 export class SimulatedHome implements NodeHome {
   readonly database: Database;
+  readonly log: Database;
   readonly witness: Witness;
   readonly damage: HomeDamage;
   readonly #disk: Disk;
   readonly #loop: ProcessLoop;
   #identity: Identity;
 
-  constructor(disk: Disk, loop: ProcessLoop, memory: MemoryDatabase, identity: Identity) {
+  constructor(disk: Disk, loop: ProcessLoop, identity: Identity) {
     this.#disk = disk;
     this.#loop = loop;
     this.#identity = identity;
-    this.database = new SimulatedDatabase(disk, loop, memory);
+    this.database = disk.openDatabase(loop, "state");
+    this.log = disk.openDatabase(loop, "log");
     this.witness = {
       sequence: disk.witness,
       note: (sequence) => disk.noteWitness(sequence),
@@ -372,90 +412,6 @@ export class SimulatedHome implements NodeHome {
       this.#loop.after(1, () => {
         change();
         resolve();
-      });
-    });
-  }
-}
-
-/** A MemoryDatabase whose writes take time, and may be lost when the process ends. */
-class SimulatedDatabase implements Database {
-  readonly #disk: Disk;
-  readonly #loop: ProcessLoop;
-  readonly #memory: MemoryDatabase;
-  #failure: Error | null = null;
-
-  constructor(disk: Disk, loop: ProcessLoop, memory: MemoryDatabase) {
-    this.#disk = disk;
-    this.#loop = loop;
-    this.#memory = memory;
-  }
-
-  get failure(): Error | null {
-    return this.#failure;
-  }
-
-  getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined {
-    return this.#memory.getSync(key, snapshot);
-  }
-
-  iterate(range: KeyRange, options?: IterateOptions): DatabaseIterator {
-    return this.#memory.iterate(range, options);
-  }
-
-  batch(): DatabaseBatch {
-    const memory = this.#memory.batch();
-    const changes: Change[] = [];
-    return {
-      put: (key, value) => {
-        changes.push([Buffer.from(key), Buffer.from(value)]);
-        memory.put(key, value);
-      },
-      del: (key) => {
-        changes.push([Buffer.from(key), null]);
-        memory.del(key);
-      },
-      get size(): number {
-        return memory.size;
-      },
-      write: (sync) => this.#write(memory, changes, sync),
-    };
-  }
-
-  async clear(range: KeyRange): Promise<void> {
-    const batch = this.batch();
-    const iterator = this.iterate(range, { keysOnly: true });
-    for (const [key] of await iterator.next(Number.MAX_SAFE_INTEGER)) {
-      batch.del(key);
-    }
-    await batch.write(false);
-  }
-
-  sizeOf(range: KeyRange): Promise<number> {
-    return this.#memory.sizeOf(range);
-  }
-
-  snapshot(): DatabaseSnapshot {
-    return this.#memory.snapshot();
-  }
-
-  close(): Promise<void> {
-    return Promise.resolve();
-  }
-
-  #write(memory: DatabaseBatch, changes: Changes, sync: boolean): Promise<void> {
-    return new Promise((resolve, reject) => {
-      if (this.#failure !== null) {
-        reject(this.#failure);
-        return;
-      }
-      this.#disk.write(this.#loop, changes, sync, (error) => {
-        if (error === null && this.#failure === null) {
-          // The disk has completed the write, so the copy in memory can change, too.
-          memory.write(sync).then(resolve, reject);
-        } else {
-          this.#failure ??= error;
-          reject(this.#failure ?? new StoreFailure("io_error", "the disk failed"));
-        }
       });
     });
   }

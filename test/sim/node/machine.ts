@@ -10,6 +10,8 @@ import type { Log } from "../../../server/runtime/log.ts";
 import type { ShardChanges } from "../../../server/watch/hub.ts";
 import type { Prng } from "../../support/prng.ts";
 import { MemoryTransport } from "../../support/memory-transport.ts";
+import type { DatabaseLogStore } from "../../../storage/log/database-log-store.ts";
+import { check } from "../violation.ts";
 import { type CopyFault, withCopyFaults } from "./copy-faults.ts";
 import type { Disk, EndKind } from "./disk.ts";
 import type { Network } from "./network.ts";
@@ -199,6 +201,7 @@ export class Machine {
         },
       },
     });
+    checkRecovery(node.groups.store, disk, this.place);
     node.hub.listen((changes) => events.onChanges(this.id, changes));
     this.#process = { loop, node, transport };
     await transport.start(withCopyFaults(node.transportHandlers(), time, () => this.copyFault));
@@ -273,4 +276,15 @@ export class Machine {
     };
     return { debug: () => {}, info: write, warn: write, error: write, fatal: write };
   }
+}
+
+/** Checks that a crash alone never looks like damage, although other nodes could repair it. */
+function checkRecovery(store: DatabaseLogStore, disk: Disk, place: NodeId): void {
+  const recover = store.recover.bind(store);
+  store.recover = async () => {
+    const shards = await recover();
+    const isIntact = !store.hasLostTurns && shards.every(({ verdict }) => verdict.type === "ok");
+    check(isIntact || disk.hasRotted, "survives-crash", () => `${place} has lost data in a crash`);
+    return shards;
+  };
 }

@@ -1,0 +1,107 @@
+import type { MultiRaftOptions } from "../options.ts";
+import type { Replica } from "../replica.ts";
+
+/** Dependencies of `StateWriter`. */
+export interface StateWriterHost {
+  readonly options: Pick<MultiRaftOptions, "store" | "clock" | "limits">;
+  /** Called when the state of these replicas is on disk. */
+  written(replicas: readonly Replica[]): void;
+  failed(error: unknown): void;
+}
+
+/** A batch is worth its sync when it has this multiple of `unstagedBytesMax`. */
+const batchFactor = 4;
+
+/**
+ * Writes the applied state of all replicas, one batch at a time. No caller waits for these batches,
+ * because the log can restore the state. So they are rarer than turns, and run beside them.
+ */
+export class StateWriter {
+  readonly #host: StateWriterHost;
+  /** Replicas for the next batch. */
+  readonly #due = new Set<Replica>();
+  /** Whether the next batch is written however small it is. */
+  #isHurried = false;
+  #startedMs: number | null = null;
+
+  constructor(host: StateWriterHost) {
+    this.#host = host;
+  }
+
+  /** Time at which the batch in flight began, or null if there is none. */
+  get startedMs(): number | null {
+    return this.#startedMs;
+  }
+
+  /**
+   * Whether too much state waits for the batch in flight. Turns must not write until that batch has
+   * ended. Otherwise entries that cannot be applied or compacted would fill the memory.
+   */
+  get isBehind(): boolean {
+    const { unstagedStateMax } = this.#host.options.limits;
+    return this.#startedMs !== null && this.#dueBytes() >= unstagedStateMax;
+  }
+
+  /** Adds a replica to the next batch if it has enough new state, or if `isFlushed` is true. */
+  offer(replica: Replica, isFlushed: boolean): void {
+    const { state } = replica;
+    if (!state.isDirty) {
+      return;
+    }
+    const isHurried = isFlushed || state.isUrgent;
+    this.#isHurried ||= isHurried;
+    if (isHurried || state.unstagedBytes >= this.#host.options.limits.unstagedBytesMax) {
+      this.#due.add(replica);
+    }
+  }
+
+  remove(replica: Replica): void {
+    this.#due.delete(replica);
+  }
+
+  /**
+   * Starts a batch if one is due and none is in flight. Every applied entry must be in a turn that
+   * is durable or in flight.
+   */
+  write(): void {
+    const { store, clock, limits } = this.#host.options;
+    const bytesMin = Math.min(batchFactor * limits.unstagedBytesMax, limits.unstagedStateMax);
+    if (this.#startedMs !== null || (!this.#isHurried && this.#dueBytes() < bytesMin)) {
+      return;
+    }
+    const replicas = [...this.#due].filter(({ state }) => state.isDirty);
+    this.#due.clear();
+    this.#isHurried = false;
+    if (replicas.length === 0) {
+      return;
+    }
+    const batch = store.stateBatch();
+    for (const { state } of replicas) {
+      state.stage(batch);
+    }
+    this.#startedMs = clock();
+    batch
+      .write()
+      .then(() => this.#written(replicas.filter(({ isStopped }) => !isStopped)))
+      .catch((error: unknown) => {
+        this.#startedMs = null;
+        this.#host.failed(error);
+      });
+  }
+
+  #written(replicas: readonly Replica[]): void {
+    this.#startedMs = null;
+    for (const { state } of replicas) {
+      state.written();
+    }
+    this.#host.written(replicas);
+  }
+
+  #dueBytes(): number {
+    let bytes = 0;
+    for (const { state } of this.#due) {
+      bytes += state.unstagedBytes;
+    }
+    return bytes;
+  }
+}

@@ -1,0 +1,99 @@
+import type {
+  Database,
+  DatabaseBatch,
+  DatabaseIterator,
+  DatabaseSnapshot,
+  IterateOptions,
+  KeyRange,
+} from "../../../storage/disk/database.ts";
+import { StoreFailure } from "../../../storage/disk/failure.ts";
+import type { MemoryDatabase } from "../../../storage/disk/memory-database.ts";
+
+/** A key and its new value, or null to delete it. */
+type Change = readonly [key: Uint8Array, value: Uint8Array | null];
+export type Changes = readonly Change[];
+
+/** Writes changes to a disk. Calls `done` at the end, with an error if the write has failed. */
+type DiskWrite = (changes: Changes, sync: boolean, done: (error: Error | null) => void) => void;
+
+/** A MemoryDatabase whose writes take time, and may be lost when the process ends. */
+export class SimulatedDatabase implements Database {
+  readonly #toDisk: DiskWrite;
+  readonly #memory: MemoryDatabase;
+  #failure: Error | null = null;
+
+  constructor(toDisk: DiskWrite, memory: MemoryDatabase) {
+    this.#toDisk = toDisk;
+    this.#memory = memory;
+  }
+
+  get failure(): Error | null {
+    return this.#failure;
+  }
+
+  getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined {
+    return this.#memory.getSync(key, snapshot);
+  }
+
+  iterate(range: KeyRange, options?: IterateOptions): DatabaseIterator {
+    return this.#memory.iterate(range, options);
+  }
+
+  batch(): DatabaseBatch {
+    const memory = this.#memory.batch();
+    const changes: Change[] = [];
+    return {
+      put: (key, value) => {
+        changes.push([Buffer.from(key), Buffer.from(value)]);
+        memory.put(key, value);
+      },
+      del: (key) => {
+        changes.push([Buffer.from(key), null]);
+        memory.del(key);
+      },
+      get size(): number {
+        return memory.size;
+      },
+      write: (sync) => this.#write(memory, changes, sync),
+    };
+  }
+
+  async clear(range: KeyRange): Promise<void> {
+    const batch = this.batch();
+    const iterator = this.iterate(range, { keysOnly: true });
+    for (const [key] of await iterator.next(Number.MAX_SAFE_INTEGER)) {
+      batch.del(key);
+    }
+    await batch.write(false);
+  }
+
+  sizeOf(range: KeyRange): Promise<number> {
+    return this.#memory.sizeOf(range);
+  }
+
+  snapshot(): DatabaseSnapshot {
+    return this.#memory.snapshot();
+  }
+
+  close(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  #write(memory: DatabaseBatch, changes: Changes, sync: boolean): Promise<void> {
+    return new Promise((resolve, reject) => {
+      if (this.#failure !== null) {
+        reject(this.#failure);
+        return;
+      }
+      this.#toDisk(changes, sync, (error) => {
+        if (error === null && this.#failure === null) {
+          // The disk has completed the write, so the copy in memory can change, too.
+          memory.write(sync).then(resolve, reject);
+        } else {
+          this.#failure ??= error;
+          reject(this.#failure ?? new StoreFailure("io_error", "the disk failed"));
+        }
+      });
+    });
+  }
+}
