@@ -5,11 +5,13 @@
  *                   file: the synced size of the file at this path, and how far the caller has
  *                   written it. To simulate a power failure, a test removes later bytes.
  * SHIM_FAIL=file    While this file exists, fsync and fdatasync of all files fail with EIO.
+ * SHIM_KILL=n       Kills the process instead of its n-th sync.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -39,6 +41,12 @@ static int checked(const char *name, int fd) {
   if (fail != NULL && access(fail, F_OK) == 0) {
     errno = EIO;
     return -1;
+  }
+  static int syncs = 0;
+  const char *last = getenv("SHIM_KILL");
+  if (last != NULL && __sync_add_and_fetch(&syncs, 1) >= atoi(last)) {
+    kill(getpid(), SIGKILL);
+    for (;;) pause();
   }
   sync_call real = (sync_call)dlsym(RTLD_NEXT, name);
   int result = real(fd);

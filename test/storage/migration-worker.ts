@@ -1,0 +1,9 @@
+import { NodeId } from "../../cluster/types.ts";
+import { DataDirectory } from "../../storage/directory/data-directory.ts";
+import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
+
+// Opens and recovers the directory in the first argument, as the node in the second argument.
+const [path = "", node = ""] = process.argv.slice(2);
+const directory = await DataDirectory.open({ path, nodeId: NodeId(node), clusterId: null });
+await new DatabaseLogStore(directory.databases, directory.witness).recover();
+await directory.close();
