@@ -48,7 +48,11 @@ test(`a flipped bit on a stopped node's disk changes no key, is reported and hea
     await cluster.stop(id);
     await write(flip + 1, `key-${random.range(0, keyCount)}`, `written without ${id}`);
     const kind = kindOf(flip, random);
-    const where = await flipBit(join(directory, id, flip % 2 === 0 ? "store" : "log"), kind, random);
+    const where = await flipBit(
+      join(directory, id, flip % 2 === 0 ? "store" : "log"),
+      kind,
+      random,
+    );
     told.length = 0;
     await cluster.restart(id);
     await cluster.ready(60_000);

@@ -129,7 +129,12 @@ async function withStore(
   use: (store: DatabaseLogStore, state: Database) => Promise<void>,
 ): Promise<void> {
   const peers = hasPeers ? ["n2", "n3"].map(NodeId) : [];
-  const directory = await DataDirectory.open({ path, nodeId: NodeId("n1"), clusterId: null, peers });
+  const directory = await DataDirectory.open({
+    path,
+    nodeId: NodeId("n1"),
+    clusterId: null,
+    peers,
+  });
   try {
     await directory.remember({ clusterId: "blue" });
     const { databases, witness, damage } = directory;

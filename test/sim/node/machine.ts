@@ -201,8 +201,7 @@ export class Machine {
         },
       },
     });
-    checkRecovery(node.groups.store, disk, this.place);
-    node.hub.listen((changes) => events.onChanges(this.id, changes));
+    this.#observe(node);
     this.#process = { loop, node, transport };
     await transport.start(withCopyFaults(node.transportHandlers(), time, () => this.copyFault));
     node.start().catch((error: unknown) => {
@@ -210,6 +209,11 @@ export class Machine {
         events.onFatal(this.id, error instanceof Error ? error : new Error(String(error)));
       }
     });
+  }
+
+  #observe(node: ClusterNode): void {
+    checkRecovery(node.groups.store, this.disk, this.place);
+    node.hub.listen((changes) => this.#options.events.onChanges(this.id, changes));
   }
 
   /** Ends the process. `kind` decides which of its last writes survive. */
