@@ -12,6 +12,7 @@ import type {
   PutOptions,
   ReadOptions,
 } from "./calls/options.ts";
+import { PageSize } from "./calls/page-size.ts";
 import { getEntry, orNull, sessionHeaders } from "./calls/read.ts";
 import {
   applyRecovery,
@@ -176,14 +177,14 @@ export class FlotillaClient implements AsyncDisposable {
     checkOptions("list", options);
     const { prefix, keysOnly, consistency } = options;
     const headers = sessionHeaders(this.#caller, options);
+    const size = new PageSize();
     let cursor: string | undefined;
     do {
       const query = { prefix, keys_only: keysOnly, consistency, cursor };
-      const path = wire.pathWith(wire.paths.range, query);
-      const { body } = await this.#caller.call(
-        { method: "GET", kind: "repeatable", path, headers },
-        options,
-      );
+      const { body } = await size.read(cursor, (limit) => {
+        const path = wire.pathWith(wire.paths.range, { ...query, limit });
+        return this.#caller.call({ method: "GET", kind: "repeatable", path, headers }, options);
+      });
       const page = wire.parseDocument(body);
       yield* wire.listOf(page["items"]).map((item) => wire.entryOf(item));
       cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;

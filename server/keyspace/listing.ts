@@ -14,8 +14,10 @@ export interface ScanRequest extends ScanRange {
 export type Listed =
   ({ readonly type: "item" } & ScanItem) | { readonly type: "prefix"; readonly prefix: Uint8Array };
 
-/** Number of results that a scan lists before it lets other requests continue. */
-const resultsPerStep = 16;
+/** Size of the results that a scan lists before it lets other requests continue. */
+const bytesPerStep = 256 * 1024;
+/** Cost of a result besides its value, in bytes. A prefix costs more, because it skips keys. */
+const resultBytes = { item: 2 * 1024, prefix: 16 * 1024 };
 
 /** Returns the part of a range in which all keys have the prefix. A null bound is no bound. */
 export function rangeOf(
@@ -38,7 +40,7 @@ export function rangeOf(
 export class Listing {
   readonly #scan: MergedScan;
   readonly #call: Call;
-  #count = 0;
+  #stepBytes = 0;
   readonly #prefixLength: number;
   readonly #delimiter: Uint8Array | null;
   /** The key at which the next page starts. */
@@ -63,8 +65,8 @@ export class Listing {
   }
 
   async next(): Promise<Listed | null> {
-    this.#count += 1;
-    if (this.#count % resultsPerStep === 0) {
+    if (this.#stepBytes >= bytesPerStep) {
+      this.#stepBytes = 0;
       await this.#call.nextSlice();
     }
     const item = await this.#scan.peek();
@@ -72,6 +74,8 @@ export class Listing {
       return null;
     }
     const folded = this.#fold(item);
+    this.#stepBytes +=
+      folded === null ? resultBytes.item + item.record.value.length : resultBytes.prefix;
     if (folded === null) {
       await this.#scan.take();
       this.position = keyAfter(item.key);

@@ -36,6 +36,8 @@ interface ShardPart {
   at: number;
   start: Uint8Array;
   hasMore: boolean;
+  /** Number of keys that the scan had returned when the current chunk was read. */
+  takenBefore: number;
 }
 
 const chunkItemsMin = 8;
@@ -60,6 +62,8 @@ export class MergedScan {
    * read.
    */
   #parts: ShardPart[] | null = null;
+  /** Number of keys that the scan has returned. */
+  #taken = 0;
 
   constructor(guard: Guard, call: Call, range: ScanRange) {
     this.#guard = guard;
@@ -85,6 +89,7 @@ export class MergedScan {
     const first = parts.shift();
     if (first !== undefined) {
       first.at += 1;
+      this.#taken += 1;
       await this.#reinsert(parts, first);
     }
   }
@@ -99,6 +104,7 @@ export class MergedScan {
       }
       if (part.at >= part.items.length && Buffer.compare(part.start, key) < 0) {
         part.start = key;
+        part.items = [];
       }
     }
     await Promise.all(parts.map((part) => this.#refill(part)));
@@ -115,6 +121,7 @@ export class MergedScan {
         at: 0,
         start,
         hasMore: true,
+        takenBefore: 0,
       }));
       await Promise.all(parts.map((part) => this.#refill(part)));
       this.#parts = sorted(parts);
@@ -176,7 +183,7 @@ export class MergedScan {
         type: "scan",
         start: part.start,
         end,
-        limit: this.#chunkItems,
+        limit: this.#nextChunkItems(part),
         bytesMax: this.#chunkBytes,
         keysOnly,
         withGroups: hasGroups ? withGroups : undefined,
@@ -187,8 +194,20 @@ export class MergedScan {
     const last = value.items.at(-1);
     part.items = value.items;
     part.at = 0;
+    part.takenBefore = this.#taken;
     part.hasMore = value.more;
     part.start = last === undefined ? part.start : keyAfter(last.key);
+  }
+
+  /**
+   * Returns the size of a shard's next chunk, by its share of the latest keys. Keys with one
+   * `{tag}` follow each other, and would otherwise take as many queries as there are shards.
+   */
+  #nextChunkItems({ items, takenBefore }: ShardPart): number {
+    const { limit } = this.#range;
+    const share = items.length / Math.max(1, items.length, this.#taken - takenBefore);
+    const expected = chunkItemsMin + Math.ceil(share * (limit - (this.#taken % limit)));
+    return Math.max(this.#chunkItems, Math.min(limit, expected));
   }
 }
 

@@ -3,6 +3,7 @@ import { after, before, describe, test } from "node:test";
 import { ServiceError } from "../../server/api/errors.ts";
 import { Guard } from "../../server/keyspace/guard.ts";
 import { MergedScan } from "../../server/keyspace/merged-scan.ts";
+import { make } from "../support/shard-harness.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 interface Page {
@@ -44,6 +45,19 @@ describe("ranges of keys", () => {
     assert.deepEqual([nothing.items, nothing.missing_shards[0]], [[], 1]);
     server.service.intercept = () => Promise.reject(new ServiceError("overloaded", "busy"));
     assert.equal((await list("partial=1")).statusCode, 503);
+  });
+
+  test("a page of keys with one tag needs only one more query to their shard", async (context) => {
+    const own = await startServer();
+    context.after(() => own.close());
+    const keys = Array.from({ length: 300 }, (_, at) => `{t}${String(at).padStart(3, "0")}`);
+    const writes = keys.map((key) => ({ request: make.put(key, ""), idempotency: null }));
+    await Promise.all(own.keyspace.executeAll(writes, own.call()));
+    let queries = 0;
+    own.service.intercept = () => void (queries += 1);
+    const { items, more } = (await own.request({ url: "/v1/kv?limit=250" })).json<Page>();
+    assert.deepEqual([items.map(({ key }) => key), more], [keys.slice(0, 250), true]);
+    assert.equal(queries, own.service.shardsOf(new Uint8Array(0)).length + 1);
   });
 
   const page = async (url: string): Promise<Page> => {

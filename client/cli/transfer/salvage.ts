@@ -1,4 +1,5 @@
 import type { Caller } from "../../caller.ts";
+import { PageSize } from "../../calls/page-size.ts";
 import { FlotillaError, hasCode } from "../../errors.ts";
 import type { Entry } from "../../values.ts";
 import * as wire from "../../wire.ts";
@@ -9,6 +10,7 @@ export class Salvage {
   missing: readonly string[] = [];
   readonly #caller: Caller;
   readonly #prefix: string;
+  readonly #size = new PageSize();
 
   constructor(caller: Caller, prefix: string) {
     this.#caller = caller;
@@ -52,8 +54,10 @@ export class Salvage {
       partial,
       skip_shard: this.missing,
     };
-    const path = wire.pathWith(wire.paths.range, query);
-    const { body } = await this.#caller.call({ method: "GET", kind: "repeatable", path });
+    const { body } = await this.#size.read(cursor, (limit) => {
+      const path = wire.pathWith(wire.paths.range, { ...query, limit });
+      return this.#caller.call({ method: "GET", kind: "repeatable", path });
+    });
     return wire.parseDocument(body);
   }
 }
