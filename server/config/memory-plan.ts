@@ -18,6 +18,8 @@ export interface MemoryPlan {
   readonly deadlineBytesMax: number;
   /** Size of the cache of rows that were recently read or written. */
   readonly rowCacheBytes: number;
+  /** Maximum size of the filters that recognise new keys without a read. */
+  readonly keyFilterBytes: number;
   /**
    * Size of the recent changes that all shards together keep for watches. Without watches, they
    * keep a third of this size.
@@ -65,6 +67,7 @@ export function planMemory(budgetBytes: number): MemoryPlan {
     watchReserveBytes: part(8 * MiB),
     deadlineBytesMax: part(128 * MiB),
     rowCacheBytes: part(32 * MiB),
+    keyFilterBytes: part(32 * MiB),
     watchHistoryBytes: part(32 * MiB),
     logRetainedBytes: part(6 * MiB),
     uncommittedBytesMax: part(16 * MiB, 9 * MiB),

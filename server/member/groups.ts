@@ -22,6 +22,7 @@ import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { DatabaseLogStore, type Witness } from "../../storage/log/database-log-store.ts";
 import type { KnownDamage } from "../../storage/log/known-damage.ts";
 import { MetaStateMachine } from "../../storage/machine/meta-state-machine.ts";
+import { FilterPool } from "../../storage/state/known-rows.ts";
 import { RowCache } from "../../storage/state/row-cache.ts";
 import { stateLimits } from "../../storage/state/state-limits.ts";
 import type { Config } from "../config/config.ts";
@@ -78,10 +79,13 @@ export class Groups {
   readonly store: DatabaseLogStore;
   readonly #options: GroupsOptions;
   readonly #rowCache: RowCache;
+  readonly #filters: FilterPool;
   #meta: MetaStateMachine | null = null;
 
   constructor(options: GroupsOptions) {
     this.#options = options;
+    const isHosted = (shard: ShardId): boolean => Boolean(this.multiRaft.replica(shard));
+    this.#filters = new FilterPool(options.config.keyFilterBytes, isHosted);
     this.#rowCache = new RowCache(options.config.rowCacheBytes);
     const { database: state, log = state, witness, damage } = options.home;
     const journalBytesMax = journalPerRetainedLog * options.config.logRetainedBytes;
@@ -231,6 +235,7 @@ export class Groups {
       database,
       store: this.store,
       rowCache: this.#rowCache,
+      filters: this.#filters,
       shard,
       limits: stateLimits,
       deadlines: {

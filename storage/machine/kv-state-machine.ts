@@ -19,6 +19,7 @@ import { LockTable } from "./lock-table.ts";
 import type { DatabaseLogStore } from "../log/database-log-store.ts";
 import { AppliedOutcome, asKept, asReplayed } from "../commands/outcome-codec.ts";
 import type { LiveRecord, Query, QueryResult } from "../commands/queries.ts";
+import type { FilterPool } from "../state/known-rows.ts";
 import type { RowCache } from "../state/row-cache.ts";
 import { RowsAhead } from "../state/rows-ahead.ts";
 import { type FreeKey, Queues } from "./queues.ts";
@@ -50,6 +51,8 @@ export interface KvStateMachineOptions {
    * Cache shared by all state machines of the node, or null to read every row from the database.
    */
   readonly rowCache: RowCache | null;
+  /** Without filters, each missing row costs a read. */
+  readonly filters?: FilterPool;
   readonly shard: ShardId;
   readonly limits: StateLimits;
   readonly deadlines: DeadlineOptions;
@@ -121,7 +124,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     const { database, rowCache, shard, limits } = options;
     this.shard = shard;
     this.#options = options;
-    const store = new StateStore(database, shard, rowCache);
+    const store = new StateStore(database, shard, rowCache, options.filters);
     const features = new ShardFeatures(store);
     const deadlines = new Deadlines(options.deadlines, store, features);
     const nextRevision = (): Revision => store.nextRevision(this.#floor);

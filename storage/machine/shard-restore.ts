@@ -13,7 +13,6 @@ import {
   restoreStages,
   stageField,
 } from "../commands/restore-commands.ts";
-import { KeyFilter } from "../state/key-filter.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import type { Idempotency } from "./idempotency.ts";
@@ -60,11 +59,6 @@ const ownCommands: ReadonlySet<Command["type"]> = new Set([
 export class ShardRestore {
   readonly #options: ShardRestoreOptions;
   #progress = neverRestored;
-  /**
-   * All keys of the shard, if this replica has seen each of them arrive. It only saves reads of
-   * keys that do not exist, so replicas with and without it reach the same state.
-   */
-  #loaded: KeyFilter | null = null;
 
   constructor(options: ShardRestoreOptions) {
     this.#options = options;
@@ -80,7 +74,6 @@ export class ShardRestore {
   reload(): void {
     const body = this.#options.store.get(stateTable.restoreStage, soleRow);
     this.#progress = body === null ? neverRestored : decodeWith(progressField.read, body);
-    this.#loaded = null;
     this.#options.store.useCache(!this.isLoading);
   }
 
@@ -100,9 +93,6 @@ export class ShardRestore {
         this.#options.store.nextRevision(revision);
       }
       this.#put({ attempt, stage, keys: stage === "closed" ? 0 : before.keys });
-      // Loading follows `closed` in the same attempt only if the shard was found empty.
-      const isEmpty = attempt === before.attempt && before.stage === "closed";
-      this.#loaded = this.isLoading ? (isEmpty ? new KeyFilter() : this.#loaded) : null;
       // Nobody reads the loaded rows soon.
       this.#options.store.useCache(!this.isLoading);
     }
@@ -155,7 +145,7 @@ export class ShardRestore {
       if (readBytes >= restoreReadBytesMax) {
         break;
       }
-      const found = this.#find(each.key);
+      const found = this.#options.keys.find(each.key);
       const { record } = found;
       readBytes += record?.value.length ?? 0;
       if (record === null || (overwrites && !this.#isEqual(record, each))) {
@@ -168,13 +158,6 @@ export class ShardRestore {
       }
     }
     return counts;
-  }
-
-  #find(key: Uint8Array): FoundKey {
-    const { store, keys } = this.#options;
-    return this.#loaded?.add(key) === true
-      ? { key, row: store.missing(stateTable.keys, key), record: null }
-      : keys.find(key);
   }
 
   /** Returns whether a key has the content and the kind of expiry that the backup has. */

@@ -19,6 +19,7 @@ import {
   stateRange,
 } from "../disk/keys.ts";
 import { FrozenState } from "./frozen-state.ts";
+import { type FilterPool, KnownRows } from "./known-rows.ts";
 import { Overlay } from "./overlay.ts";
 import type { RowCache } from "./row-cache.ts";
 import type { SnapshotReceiver } from "../snapshot/receiver.ts";
@@ -48,6 +49,8 @@ export class StateStore {
   readonly #database: Database;
   readonly #sharedCache: RowCache | null;
   #cache: RowCache | null;
+  readonly #filters: FilterPool | null;
+  #known: KnownRows | null = null;
   readonly #overlay = new Overlay();
   #applied: AppliedRecord;
   #prefix: Uint8Array;
@@ -61,8 +64,15 @@ export class StateStore {
    *
    * @param cache cache for the rows of all shards of the node, or null to read every row from the
    *   database
+   * @param filters memory for recognising missing rows; see `KnownRows`
    */
-  constructor(database: Database, shard: ShardId, cache: RowCache | null) {
+  constructor(
+    database: Database,
+    shard: ShardId,
+    cache: RowCache | null,
+    filters: FilterPool | null = null,
+  ) {
+    this.#filters = filters;
     this.shard = shard;
     this.#database = database;
     this.#sharedCache = cache;
@@ -75,6 +85,18 @@ export class StateStore {
     this.#prefix = statePrefix(shard, this.#applied.generation);
     this.#digest = new StateDigest(this.#applied.extra);
     this.#stagedIndex = this.#applied.index;
+    this.#forgetKnownRows();
+  }
+
+  #forgetKnownRows(): void {
+    const source = {
+      shard: this.shard,
+      database: this.#database,
+      range: prefixRange(this.#prefix),
+      unwritten: () => this.#overlay.range("", "\uffff").map(({ key }) => key),
+    };
+    this.#known?.close();
+    this.#known = this.#filters && new KnownRows(this.#filters, source);
   }
 
   get appliedIndex(): LogIndex {
@@ -149,12 +171,6 @@ export class StateStore {
     return { id, key: rowKey, record };
   }
 
-  /** Like `find`, but reads nothing. The caller must know that the row does not exist. */
-  missing(table: number, key: Uint8Array): FoundRow {
-    const rowKey = stateKey(this.#prefix, table, key);
-    return { id: stateRowId(rowKey), key: rowKey, record: null };
-  }
-
   /**
    * Turns the cache on or off for this state. Turning it off empties the cache of the whole node,
    * because the rows of this state would go out of date there.
@@ -182,7 +198,8 @@ export class StateStore {
   keyOnDisk(table: number, key: Uint8Array): Uint8Array | null {
     const rowKey = stateKey(this.#prefix, table, key);
     const isChanged = this.#overlay.get(stateRowId(rowKey)) !== undefined;
-    return isChanged || this.#cache?.has(rowKey) === true ? null : rowKey;
+    const isInMemory = isChanged || this.#cache?.has(rowKey) === true;
+    return isInMemory || this.#known?.lacks(rowKey) === true ? null : rowKey;
   }
 
   /** Runs code that reads rows about to be deleted. The cache keeps such rows only briefly. */
@@ -200,7 +217,13 @@ export class StateStore {
     if (known !== undefined) {
       return known;
     }
+    if (this.#known?.lacks(key) === true) {
+      return null;
+    }
     const record = this.#database.getSync(key) ?? null;
+    if (record === null) {
+      this.#known?.missed();
+    }
     this.#cache?.loaded(key, record, this.#isEnding);
     return record;
   }
@@ -225,7 +248,9 @@ export class StateStore {
     rowWriter.raw(sealSpace);
     const record = rowWriter.view();
     sealInPlace(row.key, record, statePrefixBytes);
-    if (row.record !== null) {
+    if (row.record === null) {
+      this.#known?.created(row.key);
+    } else {
       this.#digest.remove(row.record);
     }
     this.#digest.add(record);
@@ -273,6 +298,7 @@ export class StateStore {
     this.#prefix = statePrefix(this.shard, installed.generation);
     this.#digest = new StateDigest(installed.extra);
     this.#stagedIndex = installed.index;
+    this.#forgetKnownRows();
     return true;
   }
 

@@ -27,6 +27,7 @@ import { decodeAppliedRecord } from "../../storage/log/applied-record.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
 import { decodeOutcome } from "../../storage/commands/outcome-codec.ts";
+import { FilterPool } from "../../storage/state/known-rows.ts";
 import { RowCache } from "../../storage/state/row-cache.ts";
 import { stateLimits, type StateLimits } from "../../storage/state/state-limits.ts";
 
@@ -101,6 +102,7 @@ export class ShardHarness {
       database: this.database,
       store: this.#store,
       rowCache: new RowCache(8192),
+      filters: new FilterPool(1024 * 1024, () => true),
       shard,
       limits: { ...stateLimits, ...this.#options.limits },
       deadlines: {
