@@ -80,8 +80,11 @@ export interface DatabaseIterator {
  * written only once.
  */
 export interface DatabaseBatch {
-  /** Copies key and value, so the caller may reuse its buffers at once. */
-  put(key: Uint8Array, value: Uint8Array): void;
+  /**
+   * Copies key and value, so the caller may reuse its buffers at once. `parts` lists large parts of
+   * the value, in order. A database may store them outside of the record, or ignore them.
+   */
+  put(key: Uint8Array, value: Uint8Array, parts?: readonly RecordPart[]): void;
   del(key: Uint8Array): void;
   readonly size: number;
   /**
@@ -90,6 +93,17 @@ export interface DatabaseBatch {
    */
   write(sync: boolean): Promise<void>;
 }
+
+/** A part of a value that also exists in a buffer of its own, such as the payload of an entry. */
+export interface RecordPart {
+  /** Position of the part in the value. */
+  readonly at: number;
+  /** The same bytes as in the value. They must never change. */
+  readonly bytes: Uint8Array;
+}
+
+/** Size below which writers do not list a part, because no database would store it separately. */
+export const partBytesMin = 64;
 
 /** A view of the database at one moment. Holds disk space until it is closed. */
 export interface DatabaseSnapshot {

@@ -35,6 +35,8 @@ export const recordKind = {
   journal: 0x04,
   /** The applied index of a shard, with related fields (applied-record.ts). */
   applied: 0x11,
+  /** Names a row that may point to a payload file (payloads/README.md). */
+  backReference: 0x1f,
   /** One record of a shard's state. */
   state: 0x20,
   /** The number of the newest write of a received snapshot. It shows whether writes were lost. */
@@ -46,6 +48,9 @@ export const recordKind = {
  * number.
  */
 export type StateTable = number;
+
+/** The table of user keys. Only its rows are stored with payloads. */
+export const userKeysTable = 1;
 
 /**
  * Length of `[kind][shard][generation]`, the start of every state key. Only this part of the key

@@ -1,0 +1,179 @@
+import { StoreFailure } from "../disk/failure.ts";
+import { liveRowsOf } from "./back-references.ts";
+import { checkedRowsOf } from "./file-check.ts";
+import { countLive, type FileInfo, type FileTable } from "./file-table.ts";
+import type { LogPayloads } from "./log-payloads.ts";
+import type { PayloadLimits } from "./payload-limits.ts";
+import type { StatePayloads } from "./state-payloads.ts";
+
+/** The parts that the collector works on. */
+export interface CollectorOptions {
+  readonly table: FileTable;
+  readonly log: LogPayloads;
+  readonly state: StatePayloads;
+  readonly limits: PayloadLimits;
+}
+
+/**
+ * How much work a round may do for its space. `normal` waits for more garbage while a file changes.
+ * `urgent` does not wait. `forced` also counts all files again.
+ */
+export type Effort = "normal" | "urgent" | "forced";
+
+/** The share of garbage from which a file is collected. */
+const garbageShare = { changing: 1 / 2, quiet: 1 / 10, forced: 1 / 50 };
+/** A closed file below this share of the maximum size is merged with others. */
+const smallShare = 1 / 16;
+
+/**
+ * Returns the space of payloads that nothing points to. It moves the live rest of a file, and then
+ * deletes the file. Only one round may run at a time.
+ */
+export class Collector {
+  /** Size of all payloads that were moved, in bytes. */
+  movedBytes = 0;
+  readonly #options: CollectorOptions;
+  /** For each file, its live bytes and the time of the round that first saw this number. */
+  readonly #seen = new WeakMap<FileInfo, { readonly liveBytes: number; readonly ms: number }>();
+  /** Files without pointers, each with a test of whether its last reader has ended. */
+  readonly #emptied = new Map<FileInfo, () => boolean>();
+  /** Files that could not be emptied because of damage, with their live bytes at that time. */
+  readonly #damaged = new WeakMap<FileInfo, number>();
+  #lastCounted = 0;
+  #nextCountMs = 0;
+
+  constructor(options: CollectorOptions) {
+    this.#options = options;
+  }
+
+  /** Collects all files that are worth it, the emptiest first. */
+  async round(nowMs: number, effort: Effort): Promise<void> {
+    const { table, log, state } = this.#options;
+    await this.#removeEmptied();
+    for (const info of this.#dueCounts(nowMs, effort)) {
+      await this.#count(info);
+    }
+    const chosen = [...table.infos.values()]
+      .filter((info) => this.#isWorthIt(info, nowMs, effort))
+      .map((info) => ({ info, liveBytes: info.liveBytes }))
+      .sort((a, b) => a.liveBytes - b.liveBytes);
+    for (const { info } of chosen) {
+      table.checkUsable();
+      for (const { appender } of [log, state]) {
+        if (appender.current === info) {
+          await appender.close();
+        }
+      }
+      // A closed file gets no new pointers from the log, so the log's answer stays true.
+      const isFree = !info.isOpen && info.pins === 0 && !(await log.needs(info));
+      if (isFree && (await this.#hasSpaceFor(info)) && info.pins === 0) {
+        await this.#empty(info);
+        await this.#removeEmptied();
+      }
+    }
+  }
+
+  /** Returns the files without a count, and now and then another one to correct its estimate. */
+  #dueCounts(nowMs: number, effort: Effort): readonly FileInfo[] {
+    const infos = [...this.#options.table.infos.values()];
+    const due = infos.filter(({ live }) => live === null || effort === "forced");
+    if (due.length > 0 || nowMs < this.#nextCountMs) {
+      return due;
+    }
+    const next = infos.find(({ number }) => number > this.#lastCounted);
+    this.#lastCounted = next?.number ?? 0;
+    this.#nextCountMs = nowMs + this.#options.limits.quietMs;
+    return next === undefined ? [] : [next];
+  }
+
+  async #count(info: FileInfo): Promise<void> {
+    const live = new Map<string, number>();
+    await this.#unlessDamaged(info, async () => {
+      for await (const { key, pointer } of liveRowsOf(this.#options.state.inner, info.number)) {
+        countLive(live, key, pointer.length);
+      }
+    });
+    info.live = live;
+  }
+
+  #isWorthIt(info: FileInfo, nowMs: number, effort: Effort): boolean {
+    const { log, limits } = this.#options;
+    const { bytes, liveBytes } = info;
+    const before = this.#seen.get(info);
+    const seen = before?.liveBytes === liveBytes ? before : { liveBytes, ms: nowMs };
+    this.#seen.set(info, seen);
+    if (this.#emptied.has(info) || this.#damaged.get(info) === liveBytes) {
+      return false;
+    }
+    const isQuiet = effort !== "normal" || nowMs - seen.ms >= limits.quietMs;
+    const isSmall = bytes < smallShare * limits.fileBytesMax;
+    if (info.isOpen) {
+      // Entries that are not applied yet look like garbage, so a busy file of the log stays open.
+      // On a nearly full disk, a small one stays open too, or each round would begin a new file.
+      const isWaiting = info === log.appender.current && !isQuiet;
+      if (isWaiting || (effort === "urgent" && isSmall && nowMs - seen.ms < limits.quietMs)) {
+        return false;
+      }
+    } else if (isSmall) {
+      return true;
+    }
+    const { changing, quiet, forced } = garbageShare;
+    const share = effort === "forced" ? forced : isQuiet ? quiet : changing;
+    return bytes - liveBytes >= share * bytes;
+  }
+
+  /** A failed write would stop the node, so a move leaves the space of one more file free. */
+  async #hasSpaceFor({ liveBytes }: FileInfo): Promise<boolean> {
+    const { table, limits } = this.#options;
+    return liveBytes === 0 || (await table.files.freeBytes()) >= liveBytes + limits.fileBytesMax;
+  }
+
+  /** Moves all rows out of a file. The back references decide which rows exist, not the estimate. */
+  async #empty(info: FileInfo): Promise<void> {
+    const { table, state } = this.#options;
+    info.isRetiring = true;
+    await this.#unlessDamaged(info, async () => {
+      let isIntact = true;
+      for await (const rows of checkedRowsOf(state.inner, table, info.number)) {
+        const intact = rows.filter((row) => row.isIntact);
+        isIntact &&= intact.length === rows.length;
+        if (intact.length > 0) {
+          await state.move(intact);
+          this.movedBytes += intact.reduce((sum, { bytes }) => sum + bytes.length, 0);
+        }
+      }
+      if (isIntact) {
+        await state.forget(info.number);
+        info.live = new Map();
+        this.#emptied.set(info, table.watchViews());
+      } else {
+        this.#damaged.set(info, info.liveBytes);
+      }
+    });
+  }
+
+  /** Leaves a file with damaged back references alone. The verification reports it. */
+  async #unlessDamaged(info: FileInfo, run: () => Promise<void>): Promise<void> {
+    try {
+      await run();
+    } catch (error) {
+      const isDamage = error instanceof StoreFailure && error.code === "corrupt";
+      if (!isDamage || this.#options.state.failure !== null) {
+        throw error;
+      }
+      this.#damaged.set(info, info.liveBytes);
+    }
+  }
+
+  async #removeEmptied(): Promise<void> {
+    const { table } = this.#options;
+    for (const [info, isUnread] of this.#emptied) {
+      if (isUnread()) {
+        table.checkUsable();
+        await table.files.remove(info.number);
+        table.infos.delete(info.number);
+        this.#emptied.delete(info);
+      }
+    }
+  }
+}

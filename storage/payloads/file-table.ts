@@ -1,0 +1,134 @@
+import type { Extent, PayloadFiles } from "./payload-files.ts";
+import { StoreFailure, storeFailure } from "../disk/failure.ts";
+import { textOf } from "../disk/key-ranges.ts";
+import { statePrefixBytes } from "../disk/keys.ts";
+
+/** The knowledge of a process about one payload file. */
+export class FileInfo {
+  readonly number: number;
+  bytes: number;
+  /** Whether an appender may still add bytes. */
+  isOpen: boolean;
+  /** Whether the collector is emptying the file. New rows must not point to it. */
+  isRetiring = false;
+  /** Number of pointers to the file in batches that are being written. */
+  pins = 0;
+  /** The lowest and the highest key of the log that point to the file, or null. */
+  logKeys: { readonly first: Uint8Array; readonly last: Uint8Array } | null = null;
+  /**
+   * Estimated bytes to which rows point, by the prefix of their state. Null if they have not been
+   * counted yet. The estimate chooses files to collect, but never justifies a deletion.
+   */
+  live: Map<string, number> | null;
+
+  constructor(number: number, bytes: number, isNew: boolean) {
+    this.number = number;
+    this.bytes = bytes;
+    this.isOpen = isNew;
+    this.live = isNew ? new Map() : null;
+  }
+
+  /** The sum of `live`. A file that has not been counted is assumed to be all live. */
+  get liveBytes(): number {
+    let sum = 0;
+    this.live?.forEach((bytes) => (sum += bytes));
+    return this.live === null ? this.bytes : Math.min(this.bytes, sum);
+  }
+
+  /** Notes that the log points to the file under `key`, which must not change afterwards. */
+  noteLogKey(key: Uint8Array): void {
+    const { first = key, last = key } = this.logKeys ?? {};
+    this.logKeys = {
+      first: Buffer.compare(key, first) < 0 ? key : first,
+      last: Buffer.compare(key, last) > 0 ? key : last,
+    };
+  }
+}
+
+/** Adds the bytes of a row, or subtracts them if they are negative. */
+export function countLive(live: Map<string, number>, rowKey: Uint8Array, bytes: number): void {
+  const prefix = textOf(rowKey.subarray(0, statePrefixBytes));
+  live.set(prefix, Math.max(0, (live.get(prefix) ?? 0) + bytes));
+}
+
+/** The payload files of a node, their readers, and the failure that has stopped them. */
+export class FileTable {
+  readonly files: PayloadFiles;
+  readonly infos = new Map<number, FileInfo>();
+  #lastNumber = 0;
+  #failure: StoreFailure | null = null;
+  #lastView = 0;
+  /** The open snapshots and iterators, the oldest first. */
+  readonly #views = new Set<number>();
+
+  constructor(files: PayloadFiles) {
+    this.files = files;
+    for (const [number, bytes] of files.found) {
+      this.infos.set(number, new FileInfo(number, bytes, false));
+      this.#lastNumber = Math.max(this.#lastNumber, number);
+    }
+  }
+
+  /** Adds a file that is about to be created. */
+  add(): FileInfo {
+    this.#lastNumber += 1;
+    const info = new FileInfo(this.#lastNumber, 0, true);
+    this.infos.set(info.number, info);
+    return info;
+  }
+
+  /** Adds a file to which records point, if it is missing. No new file gets its number. */
+  expect(number: number): void {
+    if (!this.infos.has(number)) {
+      this.infos.set(number, new FileInfo(number, 0, false));
+      this.#lastNumber = Math.max(this.#lastNumber, number);
+    }
+  }
+
+  /** Keeps the collector away from the files of these extents while `write` stores pointers. */
+  async pinning(extents: readonly Extent[], write: () => Promise<void>): Promise<void> {
+    const infos = extents.flatMap(({ file }) => this.infos.get(file) ?? []);
+    infos.forEach((info) => (info.pins += 1));
+    try {
+      await write();
+    } finally {
+      infos.forEach((info) => (info.pins -= 1));
+    }
+  }
+
+  get failure(): StoreFailure | null {
+    return this.#failure;
+  }
+
+  /** Stops all later writes, and returns the first failure. */
+  fail(error: unknown): StoreFailure {
+    this.#failure ??= storeFailure("writing a payload file", error);
+    return this.#failure;
+  }
+
+  /** Stops all later writes, unless a failure has already stopped them. */
+  stop(): void {
+    this.fail(new StoreFailure("closed", "the store is closed"));
+  }
+
+  /** Throws if writes are stopped. */
+  checkUsable(): void {
+    if (this.#failure !== null) {
+      throw this.#failure;
+    }
+  }
+
+  /** Registers a reader that sees the records as they are now. The result ends the registration. */
+  openView(): () => void {
+    this.#lastView += 1;
+    const view = this.#lastView;
+    this.#views.add(view);
+    return () => void this.#views.delete(view);
+  }
+
+  /** Returns a function that tells whether all readers that are open now have been closed. */
+  watchViews(): () => boolean {
+    const last = this.#lastView;
+    return () => (this.#views.values().next().value ?? Infinity) > last;
+  }
+}

@@ -1,0 +1,19 @@
+/** Sizes and times of the payload files. They are local to a node, and may change at any start. */
+export interface PayloadLimits {
+  /** Size from which an entry or a value is stored in a payload file. */
+  readonly payloadBytesMin: number;
+  /** Size from which a file takes no more payloads. */
+  readonly fileBytesMax: number;
+  /** Interval of the collector's rounds. */
+  readonly roundMs: number;
+  /** Time without a change after which a file is collected even if it has little garbage. */
+  readonly quietMs: number;
+}
+
+/** The limits of a node, unless its disk is small. Tests use smaller ones. */
+export const payloadLimits: PayloadLimits = {
+  payloadBytesMin: 16 * 1024,
+  fileBytesMax: 16 * 1024 * 1024,
+  roundMs: 2000,
+  quietMs: 20_000,
+};

@@ -1,0 +1,169 @@
+import type { Database, KeyRange } from "../disk/database.ts";
+import { StoreFailure } from "../disk/failure.ts";
+import { keyAfter } from "../disk/key-ranges.ts";
+import { prefixRange, recordKind } from "../disk/keys.ts";
+import { referencedFiles } from "./back-references.ts";
+import { Collector, type Effort } from "./collector.ts";
+import { checkedRowsOf } from "./file-check.ts";
+import { countLive, FileTable } from "./file-table.ts";
+import { LogPayloads } from "./log-payloads.ts";
+import { Origins } from "./origins.ts";
+import type { PayloadFiles } from "./payload-files.ts";
+import type { PayloadLimits } from "./payload-limits.ts";
+import { StatePayloads } from "./state-payloads.ts";
+
+/** The databases and files of a node. */
+export interface PayloadStoreOptions {
+  readonly log: Database;
+  readonly state: Database;
+  readonly files: PayloadFiles;
+  readonly limits: PayloadLimits;
+}
+
+/** The sizes of a node's payload files. */
+export interface PayloadUsage {
+  readonly files: number;
+  readonly bytes: number;
+  /** Estimated bytes to which the state points. The rest is garbage, or only the log needs it. */
+  readonly liveBytes: number;
+  /** Bytes that the collector has moved since the start of the process. */
+  readonly movedBytes: number;
+}
+
+/** Damage in one payload file. */
+export interface PayloadDamage {
+  /** A sentence that names the file. */
+  readonly why: string;
+  /** The keys of the rows that cannot be trusted. */
+  readonly keys: readonly KeyRange[];
+}
+
+/**
+ * Stores the large payloads of log and state once, in files. Users of `log` and `state` read and
+ * write whole records, and must not use the inner databases. README.md explains the design.
+ */
+export class PayloadStore {
+  readonly #log: LogPayloads;
+  readonly #state: StatePayloads;
+  readonly #table: FileTable;
+  readonly #collector: Collector;
+  readonly #limits: PayloadLimits;
+  /** Resolves when all rounds so far have ended. Never rejects. */
+  #rounds: Promise<unknown> = Promise.resolve();
+  #isTicking = false;
+  #nowMs = 0;
+  #nextRoundMs = 0;
+
+  constructor({ log, state, files, limits }: PayloadStoreOptions) {
+    const table = new FileTable(files);
+    const origins = new Origins();
+    this.#table = table;
+    this.#limits = limits;
+    this.#log = new LogPayloads(log, table, origins, limits);
+    this.#state = new StatePayloads(state, table, origins, limits);
+    this.#collector = new Collector({ table, log: this.#log, state: this.#state, limits });
+  }
+
+  get log(): Database {
+    return this.#log;
+  }
+
+  get state(): Database {
+    return this.#state;
+  }
+
+  get usage(): PayloadUsage {
+    const infos = [...this.#table.infos.values()];
+    return {
+      files: infos.length,
+      bytes: infos.reduce((sum, { bytes }) => sum + bytes, 0),
+      liveBytes: infos.reduce((sum, { liveBytes }) => sum + liveBytes, 0),
+      movedBytes: this.#collector.movedBytes,
+    };
+  }
+
+  /**
+   * Returns number and size of all files, including missing files to which rows may point. Call
+   * this method before the first write, so that no new file gets the number of a missing one.
+   */
+  async list(): Promise<readonly { readonly file: number; readonly bytes: number }[]> {
+    const endView = this.#table.openView();
+    const referenced = await referencedFiles(this.#state.inner).finally(endView);
+    referenced.forEach((file) => this.#table.expect(file));
+    return [...this.#table.infos.values()].map(({ number, bytes }) => ({ file: number, bytes }));
+  }
+
+  /**
+   * Reads the payloads of a file to which rows point, and verifies their seals. Resolves to null if
+   * all are intact. The store may be in use. The log verifies its payloads when it reads them.
+   */
+  async verify(file: number): Promise<PayloadDamage | null> {
+    const name = this.#table.files.nameOf(file);
+    const live = new Map<string, number>();
+    const keys: KeyRange[] = [];
+    try {
+      for await (const rows of checkedRowsOf(this.#state.inner, this.#table, file)) {
+        for (const { key, pointer, isIntact } of rows) {
+          countLive(live, key, pointer.length);
+          if (!isIntact) {
+            keys.push({ gte: key, lt: keyAfter(key) });
+          }
+        }
+      }
+    } catch (error) {
+      if (!(error instanceof StoreFailure) || error.code !== "corrupt") {
+        throw error;
+      }
+      return { why: error.message, keys: [prefixRange(Uint8Array.of(recordKind.state))] };
+    }
+    const info = this.#table.infos.get(file);
+    if (info !== undefined) {
+      info.live ??= live;
+    }
+    const why = `${name} is damaged or missing: ${keys.length} of its values do not match their checksums`;
+    return keys.length === 0 ? null : { why, keys };
+  }
+
+  /** Starts a round of the collector if one is due. Call regularly, after the log's recovery. */
+  tick(nowMs: number, isDiskLow: boolean): void {
+    this.#nowMs = nowMs;
+    if (this.#isTicking || nowMs < this.#nextRoundMs || this.#table.infos.size === 0) {
+      return;
+    }
+    this.#isTicking = true;
+    this.#round(isDiskLow ? "urgent" : "normal")
+      // The failure has stopped the store, so the next write reports it.
+      .catch(() => {})
+      .finally(() => {
+        this.#isTicking = false;
+        this.#nextRoundMs = this.#nowMs + this.#limits.roundMs;
+      });
+  }
+
+  /**
+   * Collects garbage now. Files stay if the log still has turns that point to them, or if an open
+   * snapshot may read them. Later rounds delete those.
+   */
+  collect(): Promise<void> {
+    return this.#round("forced");
+  }
+
+  /** Stops the collector and closes the files. The caller closes the databases afterwards. */
+  async close(): Promise<void> {
+    this.#table.stop();
+    await this.#rounds;
+    await this.#log.appender.close();
+    await this.#state.appender.close();
+    this.#table.files.close();
+  }
+
+  #round(effort: Effort): Promise<void> {
+    const round = this.#rounds
+      .then(() => this.#collector.round(this.#nowMs, effort))
+      .catch((error: unknown) => {
+        throw this.#table.fail(error);
+      });
+    this.#rounds = Promise.allSettled([round]);
+    return round;
+  }
+}

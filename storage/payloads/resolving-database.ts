@@ -1,0 +1,158 @@
+import { assert } from "../../cluster/assert.ts";
+import type {
+  Database,
+  DatabaseBatch,
+  DatabaseIterator,
+  DatabasePair,
+  DatabaseSnapshot,
+  IterateOptions,
+  KeyRange,
+} from "../disk/database.ts";
+import type { FileTable } from "./file-table.ts";
+import type { FileRead } from "./payload-files.ts";
+import { decodeStub, expandStub, type Stub } from "./stub.ts";
+
+/**
+ * A Database whose readers get whole records, although some are stored as stubs. Its snapshots and
+ * iterators keep the files that they may need. Subclasses decide how records are written.
+ */
+export abstract class ResolvingDatabase implements Database {
+  /** The database with the stubs. */
+  readonly inner: Database;
+  protected readonly table: FileTable;
+
+  constructor(inner: Database, table: FileTable) {
+    this.inner = inner;
+    this.table = table;
+  }
+
+  abstract batch(): DatabaseBatch;
+
+  /** Called when a stub was read by its key. */
+  protected abstract onStub(key: Uint8Array, stub: Stub): void;
+
+  get failure(): Error | null {
+    return this.inner.failure ?? this.table.failure;
+  }
+
+  getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined {
+    const value = this.inner.getSync(key, snapshot && innerOf(snapshot));
+    const stub = value === undefined ? null : decodeStub(key, value);
+    if (stub === null) {
+      return value;
+    }
+    if (snapshot === undefined) {
+      this.onStub(key, stub);
+    }
+    const { record, reads } = expandStub(stub);
+    try {
+      reads.forEach((read) => this.table.files.readSync(read));
+    } catch (error) {
+      throw this.table.fail(error);
+    }
+    return record;
+  }
+
+  iterate(range: KeyRange, options: IterateOptions = {}): DatabaseIterator {
+    const { snapshot, keysOnly } = options;
+    const inner = this.inner.iterate(
+      range,
+      snapshot === undefined ? options : { ...options, snapshot: innerOf(snapshot) },
+    );
+    return keysOnly === true ? inner : new ResolvingIterator(inner, this.table);
+  }
+
+  snapshot(): DatabaseSnapshot {
+    return new KeepingSnapshot(this.inner.snapshot(), this.table.openView());
+  }
+
+  clear(range: KeyRange): Promise<void> {
+    return this.inner.clear(range);
+  }
+
+  sizeOf(range: KeyRange): Promise<number> {
+    return this.inner.sizeOf(range);
+  }
+
+  close(): Promise<void> {
+    return this.inner.close();
+  }
+}
+
+class KeepingSnapshot implements DatabaseSnapshot {
+  readonly inner: DatabaseSnapshot;
+  readonly #endView: () => void;
+
+  constructor(inner: DatabaseSnapshot, endView: () => void) {
+    this.inner = inner;
+    this.#endView = endView;
+  }
+
+  close(): Promise<void> {
+    return this.inner.close().finally(this.#endView);
+  }
+}
+
+function innerOf(snapshot: DatabaseSnapshot): DatabaseSnapshot {
+  assert(snapshot instanceof KeepingSnapshot, "a snapshot belongs to the database that made it");
+  return snapshot.inner;
+}
+
+/** Size of the resolved records from which a step of an iterator takes no further pair. */
+const stepBytesMax = 1024 * 1024;
+
+class ResolvingIterator implements DatabaseIterator {
+  readonly #inner: DatabaseIterator;
+  readonly #table: FileTable;
+  readonly #endView: () => void;
+  /** Pairs that were read from the database, but did not fit into the last step. */
+  #left: readonly DatabasePair[] = [];
+  #step: Promise<unknown> | null = null;
+
+  constructor(inner: DatabaseIterator, table: FileTable) {
+    this.#inner = inner;
+    this.#table = table;
+    this.#endView = table.openView();
+  }
+
+  next(count: number): Promise<readonly DatabasePair[]> {
+    const step = this.#next(count);
+    this.#step = step;
+    return step;
+  }
+
+  async #next(count: number): Promise<readonly DatabasePair[]> {
+    const stored = this.#left.length > 0 ? this.#left : await this.#inner.next(count);
+    const pairs: DatabasePair[] = [];
+    const reads: FileRead[] = [];
+    let bytes = 0;
+    for (const pair of stored) {
+      if (bytes >= stepBytesMax || pairs.length >= count) {
+        break;
+      }
+      const stub = decodeStub(pair[0], pair[1]);
+      if (stub === null) {
+        pairs.push(pair);
+      } else {
+        const expanded = expandStub(stub);
+        pairs.push([pair[0], expanded.record]);
+        reads.push(...expanded.reads);
+        bytes += expanded.record.length;
+      }
+    }
+    this.#left = stored.slice(pairs.length);
+    if (reads.length > 0) {
+      await this.#table.files.read(reads).catch((error: unknown) => {
+        throw this.#table.fail(error);
+      });
+    }
+    return pairs;
+  }
+
+  async close(): Promise<void> {
+    // A step in progress still needs the files.
+    await Promise.allSettled([this.#step]);
+    this.#left = [];
+    await this.#inner.close().finally(this.#endView);
+  }
+}

@@ -1,0 +1,212 @@
+import { Buffer } from "node:buffer";
+import { crc32c } from "../disk/checksum.ts";
+import {
+  type Database,
+  type DatabaseBatch,
+  type KeyRange,
+  pairsOf,
+  type RecordPart,
+} from "../disk/database.ts";
+import { textOf } from "../disk/key-ranges.ts";
+import { recordKind, statePrefixBytes, userKeysTable } from "../disk/keys.ts";
+import { Appender } from "./appender.ts";
+import { type LiveRow, putReference, referenceKey, referencesOf, rowAt } from "./back-references.ts";
+import { countLive, type FileTable } from "./file-table.ts";
+import type { Origins } from "./origins.ts";
+import { type LargeRecord, PayloadBatch } from "./payload-batch.ts";
+import type { Extent } from "./payload-files.ts";
+import type { PayloadLimits } from "./payload-limits.ts";
+import { ResolvingDatabase } from "./resolving-database.ts";
+import { decodeStub, encodeStub, type Stub } from "./stub.ts";
+import { WriteGate } from "./write-gate.ts";
+
+/** Number of recently used rows whose pointers are remembered. */
+const recentRowsMax = 32 * 1024;
+
+/** A row that the collector has read, with the bytes to which it points. */
+export interface MovedRow extends LiveRow {
+  readonly bytes: Uint8Array;
+}
+
+/**
+ * The database of the state. A large row of a user key points to the bytes that the log has
+ * written. If the log does not have them, they are appended.
+ */
+export class StatePayloads extends ResolvingDatabase {
+  readonly appender: Appender;
+  readonly #origins: Origins;
+  readonly #bytesMin: number;
+  readonly #gate = new WriteGate();
+  /**
+   * The payloads of recently used rows, by the hash of their key. A row is read before it is
+   * replaced, so this map tells which bytes a write turns into garbage, without another read.
+   */
+  readonly #recent = new Map<number, Extent>();
+
+  constructor(inner: Database, table: FileTable, origins: Origins, limits: PayloadLimits) {
+    super(inner, table);
+    this.appender = new Appender(table, limits.fileBytesMax);
+    this.#origins = origins;
+    this.#bytesMin = limits.payloadBytesMin;
+  }
+
+  batch(): DatabaseBatch {
+    const replaced: Uint8Array[] = [];
+    return new PayloadBatch(this.inner.batch(), {
+      largeParts: (key, value, parts) => this.#largeParts(key, value, parts),
+      changes: (key) => {
+        if (this.#recent.size > 0 && this.#recent.has(crc32c(key))) {
+          replaced.push(Buffer.from(key));
+        }
+      },
+      write: (batch, records, sync) => this.#write(batch, records, replaced, sync),
+    });
+  }
+
+  override async clear(range: KeyRange): Promise<void> {
+    if (this.table.infos.size > 0) {
+      for await (const [key, value] of pairsOf(this.inner, range)) {
+        decodeStub(key, value)?.pointers.forEach((pointer) => this.#count(key, pointer, -1));
+      }
+    }
+    await this.#gate.shared(() => this.inner.clear(range));
+  }
+
+  /** Includes the payloads of all states that lie entirely within the range. */
+  override async sizeOf(range: KeyRange): Promise<number> {
+    let size = await this.inner.sizeOf(range);
+    const [gte, lt] = [textOf(range.gte), textOf(range.lt)];
+    for (const { live } of this.table.infos.values()) {
+      for (const [prefix, bytes] of live ?? []) {
+        size += prefix >= gte && prefix < lt && !lt.startsWith(prefix) ? bytes : 0;
+      }
+    }
+    return size;
+  }
+
+  /** Appends the payloads again. Changes those rows that still point to their old place. */
+  async move(rows: readonly MovedRow[]): Promise<void> {
+    const moves = rows.map((row) => ({ ...this.appender.add(row.bytes), row }));
+    await this.table.pinning(moves, async () => {
+      await this.appender.flush();
+      // No other write may come between the check of a row and its change.
+      await this.#gate.exclusive(async () => {
+        const batch = this.inner.batch();
+        for (const { row, ...extent } of moves) {
+          const now = rowAt(this.inner, row.key, row.pointer);
+          if (now !== null) {
+            const pointers = [{ ...extent, at: now.pointer.at }];
+            batch.put(row.key, encodeStub(row.key, { pointers, rest: now.stub.rest }));
+            putReference(batch, row.key, extent);
+            // If damage loses this batch, the old reference shows that the row needs a lost file.
+            batch.del(referenceKey(row.key, row.pointer));
+            this.#count(row.key, row.pointer, -1);
+            this.#count(row.key, extent, 1);
+            if (this.#recent.has(crc32c(row.key))) {
+              this.#remember(row.key, extent);
+            }
+          }
+        }
+        await batch.write(true);
+      });
+    });
+  }
+
+  /** Durably deletes the back references of a file to which no row points. */
+  async forget(file: number): Promise<void> {
+    const keys: Uint8Array[] = [];
+    for await (const [key] of pairsOf(this.inner, referencesOf(file))) {
+      keys.push(key);
+    }
+    if (keys.length > 0) {
+      const batch = this.inner.batch();
+      keys.forEach((key) => batch.del(key));
+      await batch.write(true);
+    }
+  }
+
+  protected onStub(key: Uint8Array, { pointers }: Stub): void {
+    pointers.forEach((pointer) => this.#remember(key, pointer));
+  }
+
+  #largeParts(
+    key: Uint8Array,
+    value: Uint8Array,
+    parts: readonly RecordPart[],
+  ): readonly RecordPart[] {
+    const isOfUser = key[0] === recordKind.state && key[statePrefixBytes] === userKeysTable;
+    if (value.length < this.#bytesMin || !isOfUser) {
+      return noParts;
+    }
+    const [part] = parts;
+    return [part ?? { at: 0, bytes: Buffer.from(value) }];
+  }
+
+  async #write(
+    batch: DatabaseBatch,
+    records: readonly LargeRecord[],
+    replaced: readonly Uint8Array[],
+    sync: boolean,
+  ): Promise<void> {
+    this.table.checkUsable();
+    let isAppended = false;
+    const placed = records.flatMap(({ key, parts, rest }) =>
+      parts.map(({ at, bytes }) => {
+        const origin = this.#originOf(bytes);
+        isAppended ||= origin === null;
+        const extent = origin ?? this.appender.add(bytes);
+        batch.put(key, encodeStub(key, { pointers: [{ ...extent, at }], rest }));
+        putReference(batch, key, extent);
+        return { ...extent, key };
+      }),
+    );
+    await this.table.pinning(placed, async () => {
+      if (isAppended) {
+        await this.appender.flush();
+      }
+      await this.#gate.shared(async () => {
+        await batch.write(sync);
+        replaced.forEach((key) => this.#release(key));
+        for (const { key, ...extent } of placed) {
+          this.#count(key, extent, 1);
+          this.#remember(key, extent);
+        }
+      });
+    });
+  }
+
+  /** Returns the place where the log has written these bytes, if a new row may point to it. */
+  #originOf(bytes: Uint8Array): Extent | null {
+    const extent = this.#origins.find(bytes);
+    const info = extent === null ? undefined : this.table.infos.get(extent.file);
+    return info === undefined || info.isRetiring ? null : extent;
+  }
+
+  #remember(key: Uint8Array, extent: Extent): void {
+    const hash = crc32c(key);
+    this.#recent.delete(hash);
+    this.#recent.set(hash, extent);
+    if (this.#recent.size > recentRowsMax) {
+      const [oldest = hash] = this.#recent.keys();
+      this.#recent.delete(oldest);
+    }
+  }
+
+  #release(key: Uint8Array): void {
+    const hash = crc32c(key);
+    const extent = this.#recent.get(hash);
+    if (extent !== undefined) {
+      this.#recent.delete(hash);
+      this.#count(key, extent, -1);
+    }
+  }
+
+  #count(key: Uint8Array, { file, length }: Extent, sign: 1 | -1): void {
+    const live = this.table.infos.get(file)?.live ?? null;
+    if (live !== null) {
+      countLive(live, key, sign * length);
+    }
+  }
+}
+
+const noParts: readonly RecordPart[] = [];

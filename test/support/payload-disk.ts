@@ -1,0 +1,113 @@
+import type { FileRead, PayloadFiles } from "../../storage/payloads/payload-files.ts";
+import type { Prng } from "./prng.ts";
+
+interface StoredFile {
+  bytes: Buffer;
+  syncedBytes: number;
+}
+
+/**
+ * Takes the time of an operation, and then runs `change`. Rejects if the operation fails, and may
+ * never settle if the process has ended.
+ */
+export type Perform = (change: () => void, needsSpace: boolean) => Promise<void>;
+
+/** Payload files in memory, which survive their process and can lose what was not synced. */
+export class PayloadDisk {
+  readonly files = new Map<number, StoredFile>();
+  /** Deleted files that a power failure can bring back. */
+  readonly #removed = new Map<number, StoredFile>();
+  appendedBytes = 0;
+  removedFiles = 0;
+  freeBytes = Infinity;
+
+  get bytes(): number {
+    return [...this.files.values()].reduce((sum, { bytes }) => sum + bytes.length, 0);
+  }
+
+  /** Returns the files for a new process. */
+  open(perform: Perform): PayloadFiles {
+    const readSync = ({ file, offset, target }: FileRead): void => {
+      const bytes = this.files.get(file)?.bytes.subarray(offset, offset + target.length);
+      target.fill(0).set(bytes ?? []);
+    };
+    return {
+      found: new Map([...this.files].map(([file, { bytes }]) => [file, bytes.length])),
+      create: async (file) => {
+        const stored = { bytes: Buffer.alloc(0), syncedBytes: 0 };
+        await perform(() => {
+          // Creating a file syncs the folder.
+          this.#removed.clear();
+          this.files.set(file, stored);
+        }, true);
+        return {
+          append: (chunks) => perform(() => this.#append(stored, chunks), true),
+          sync: () => perform(() => (stored.syncedBytes = stored.bytes.length), false),
+          close: () => Promise.resolve(),
+        };
+      },
+      readSync,
+      read: (reads) => perform(() => reads.forEach(readSync), false),
+      remove: (file) => perform(() => this.#remove(file), false),
+      freeBytes: () => Promise.resolve(this.freeBytes),
+      nameOf: (file) => `payload file ${file}`,
+      close: () => {},
+    };
+  }
+
+  /** Loses unsynced bytes in any order, and undoes some deletions. */
+  losePower(random: Prng): void {
+    for (const stored of this.files.values()) {
+      const { bytes, syncedBytes } = stored;
+      if (syncedBytes < bytes.length) {
+        const somewhere = (): number => random.between(syncedBytes, bytes.length);
+        stored.bytes = Buffer.from(bytes).fill(0, somewhere(), somewhere()).subarray(0, somewhere());
+        stored.syncedBytes = stored.bytes.length;
+      }
+    }
+    for (const [file, stored] of this.#removed) {
+      if (random.chance(0.5)) {
+        this.files.set(file, stored);
+      }
+    }
+    this.#removed.clear();
+  }
+
+  /** Deletes a file, shortens it, or flips one of its bits. */
+  damage(random: Prng): void {
+    const filled = [...this.files].filter(([, { bytes }]) => bytes.length > 0);
+    if (filled.length === 0) {
+      return;
+    }
+    const [file, stored] = random.pick(filled);
+    const bytes = Buffer.from(stored.bytes);
+    const at = random.range(0, bytes.length);
+    bytes.writeUInt8(bytes.readUInt8(at) ^ (1 << random.range(0, 8)), at);
+    stored.bytes = random.chance(0.3) ? bytes.subarray(0, at) : bytes;
+    stored.syncedBytes = Math.min(stored.syncedBytes, stored.bytes.length);
+    if (random.chance(0.3)) {
+      this.files.delete(file);
+    }
+  }
+
+  copy(): PayloadDisk {
+    const copy = new PayloadDisk();
+    this.files.forEach((stored, file) => copy.files.set(file, { ...stored }));
+    return copy;
+  }
+
+  #append(stored: StoredFile, chunks: readonly Uint8Array[]): void {
+    const before = stored.bytes.length;
+    stored.bytes = Buffer.concat([stored.bytes, ...chunks]);
+    this.appendedBytes += stored.bytes.length - before;
+  }
+
+  #remove(file: number): void {
+    const stored = this.files.get(file);
+    if (stored !== undefined) {
+      this.files.delete(file);
+      this.#removed.set(file, stored);
+      this.removedFiles += 1;
+    }
+  }
+}
