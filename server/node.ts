@@ -109,7 +109,7 @@ export class Node {
     });
     this.#spaceWatch = new SpaceWatch({
       space: directory.space,
-      compact: () => directory.database.compact().then(() => directory.log.compact()),
+      compact: () => directory.levels.state.compact().then(() => directory.levels.log.compact()),
       log,
       clock,
     });

@@ -90,6 +90,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
   storage: [
     ["disk", "an ordered map of bytes, its keys and checksums; knows nothing of Raft"],
     ["codec", "fields of records and messages"],
+    ["payloads", "large parts of records in files, behind the interface of that map"],
     ["commands log", "what clients ask for, as bytes; the Raft logs, which carry it unread"],
     ["directory snapshot", "opens what log writes; sends one shard's part of it"],
     ["state", "rows of one shard, which a snapshot can replace"],

@@ -469,6 +469,8 @@ export class ClusterNode {
     this.member.tick();
     this.elastic.tick();
     this.#healing.check();
+    const { home, clock, space } = this.#options;
+    home.payloads.tick(clock(), (space?.() ?? "ok") !== "ok");
     this.#options.events.onTick(elapsedTicks);
     if (elapsedTicks > 2) {
       const { log, config } = this.#options;

@@ -3,6 +3,7 @@ import type { Replica } from "../../cluster/multiraft/replica.ts";
 import type { Transport } from "../../cluster/multiraft/transport.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { Identity, Membership } from "../../storage/directory/identity-file.ts";
+import type { PayloadStore } from "../../storage/payloads/payload-store.ts";
 import type { KnownDamage } from "../../storage/log/known-damage.ts";
 import type { AuditLog } from "../access/audit-log.ts";
 import type { ErrorCode } from "../api/errors.ts";
@@ -19,6 +20,8 @@ import type { GroupsHome } from "./groups.ts";
 export interface NodeHome extends GroupsHome {
   readonly damage: HomeDamage;
   readonly identity: Identity;
+  /** The payload files behind both databases. */
+  readonly payloads: Pick<PayloadStore, "tick">;
   /** Durably changes the information about the cluster that the directory stores. */
   remember(changes: Partial<Membership>): Promise<void>;
 }

@@ -18,6 +18,9 @@ import { instanceKey, rungKey } from "../disk/keys.ts";
 import { LevelDatabase, type LevelDatabaseOptions } from "../disk/level-database.ts";
 import { copyJournal, dropJournal, hasJournal } from "./migration.ts";
 import { makeDirectory, refuseForeignFiles } from "./new-directory.ts";
+import { openPayloads } from "./open-payloads.ts";
+import type { PayloadLimits } from "../payloads/payload-limits.ts";
+import type { PayloadStore } from "../payloads/payload-store.ts";
 import { DiskSpace } from "./disk-space.ts";
 import { FileWitness } from "./file-witness.ts";
 import { checkStore, giveUp } from "./store-check.ts";
@@ -44,6 +47,7 @@ export interface DataDirectoryOptions {
   /** Size of the write buffers of both databases together. */
   readonly writeBufferBytes?: number;
   readonly cacheBytes?: number;
+  readonly payloadLimits?: PayloadLimits;
 }
 
 /**
@@ -53,14 +57,18 @@ export interface DataDirectoryOptions {
  * - `flotilla.json`: the identity of the directory.
  * - `store/`: LevelDB with the state. Its lock is the lock of the directory.
  * - `log/`: LevelDB with the Raft logs.
+ * - `payloads/`: large entries and values, to which both databases point.
  * - `witness`: the number of a turn that was durable.
  * - `reserve`: space that is freed when the disk is full.
  * - `damaged/`: exists only while replicas are restored after damage.
  */
 export class DataDirectory {
   /** The database of the state. */
-  readonly database: LevelDatabase;
-  readonly log: LevelDatabase;
+  readonly database: Database;
+  readonly log: Database;
+  /** The LevelDBs below `database` and `log`, for work on their files. They hold no payloads. */
+  readonly levels: Record<"state" | "log", LevelDatabase>;
+  readonly payloads: PayloadStore;
   readonly witness: FileWitness;
   readonly damage: StoreDamage;
   readonly space: DiskSpace;
@@ -72,7 +80,8 @@ export class DataDirectory {
   private constructor(
     path: string,
     identity: StoredIdentity,
-    { state, log }: Record<"state" | "log", LevelDatabase>,
+    levels: Record<"state" | "log", LevelDatabase>,
+    payloads: PayloadStore,
     witness: FileWitness,
     damage: StoreDamage,
     space: DiskSpace,
@@ -80,8 +89,10 @@ export class DataDirectory {
     this.space = space;
     this.#path = path;
     this.#identity = identity;
-    this.database = state;
-    this.log = log;
+    this.levels = levels;
+    this.payloads = payloads;
+    this.database = payloads.state;
+    this.log = payloads.log;
     this.witness = witness;
     this.damage = damage;
   }
@@ -129,8 +140,10 @@ export class DataDirectory {
       // This write also ends a migration. Before it, the copy of the journal does not count.
       await writeIdentity(path, identity);
       await dropJournal(state);
+      const levels = { state, log };
+      const payloads = await openPayloads(options, levels, space, damage);
       const witness = await openWitness(path);
-      return new DataDirectory(path, identity, { state, log }, witness, damage, space);
+      return new DataDirectory(path, identity, levels, payloads, witness, damage, space);
     } catch (error) {
       await log?.close();
       await state.close();
@@ -168,6 +181,7 @@ export class DataDirectory {
   /** Closes the store, which unlocks the directory. Can be called more than once. */
   async close(): Promise<void> {
     await this.#writing;
+    await this.payloads.close();
     await this.log.close();
     await this.database.close();
     await this.witness.close();

@@ -23,6 +23,8 @@ export interface Database {
   /** Prepares calls of `getSync`. Absent if reads never wait for a disk. */
   readonly readAhead?: Pick<ReadAhead, "isCold" | "load"> | undefined;
   batch(): DatabaseBatch;
+  /** Size from which writers should list a `RecordPart`. Absent if the database ignores parts. */
+  readonly partBytesMin?: number | undefined;
   /** Deletes all keys of a range in a background thread, without a sync. */
   clear(range: KeyRange): Promise<void>;
   /**
@@ -101,9 +103,6 @@ export interface RecordPart {
   /** The same bytes as in the value. They must never change. */
   readonly bytes: Uint8Array;
 }
-
-/** Size below which writers do not list a part, because no database would store it separately. */
-export const partBytesMin = 64;
 
 /** A view of the database at one moment. Holds disk space until it is closed. */
 export interface DatabaseSnapshot {

@@ -1,7 +1,7 @@
 import { assert } from "../../cluster/assert.ts";
 import type { StateBatch } from "../../cluster/multiraft/store.ts";
 import type { ShardId } from "../../cluster/types.ts";
-import type { DatabaseBatch } from "../disk/database.ts";
+import type { DatabaseBatch, RecordPart } from "../disk/database.ts";
 import { appliedKey, type Generation } from "../disk/keys.ts";
 import { type AppliedRecord, encodeAppliedRecord } from "./applied-record.ts";
 import type { ShardHead } from "./shard-head.ts";
@@ -15,8 +15,8 @@ export interface StateContext {
 
 /** A batch to which state machines add their changes. */
 export interface StateRecords extends StateBatch {
-  /** Writes one record of the state. Copies both arguments. */
-  put(key: Uint8Array, value: Uint8Array): void;
+  /** Writes one record of the state. See `DatabaseBatch.put`. */
+  put(key: Uint8Array, value: Uint8Array, parts?: readonly RecordPart[]): void;
   del(key: Uint8Array): void;
   /** Writes the applied record of a shard. */
   setApplied(shard: ShardId, record: AppliedRecord): void;
@@ -32,8 +32,8 @@ export class DatabaseStateBatch implements StateRecords {
     this.#batch = batch;
   }
 
-  put(key: Uint8Array, value: Uint8Array): void {
-    this.#batch.put(key, value);
+  put(key: Uint8Array, value: Uint8Array, parts?: readonly RecordPart[]): void {
+    this.#batch.put(key, value, parts);
   }
 
   del(key: Uint8Array): void {

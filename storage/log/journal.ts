@@ -1,6 +1,7 @@
 import type { Entry, EntryType } from "../../cluster/types.ts";
 import { LogIndex, ShardId, Term } from "../../cluster/types.ts";
 import { crc32c } from "../disk/checksum.ts";
+import type { RecordPart } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { readU32 } from "../disk/keys.ts";
 import type { ShardHead } from "./shard-head.ts";
@@ -64,6 +65,14 @@ const entryTypes: readonly EntryType[] = ["command", "noop", "config"];
  */
 const writer = new ByteWriter();
 
+/** Collects the payloads of at least `bytesMin` bytes, with their positions in a record. */
+export interface LargePayloads {
+  readonly bytesMin: number;
+  readonly parts: RecordPart[];
+}
+
+const noPayloads: LargePayloads = { bytesMin: Infinity, parts: [] };
+
 /**
  * Encodes the record of a turn, to be stored under `key`. The result is valid until the next call.
  */
@@ -71,12 +80,13 @@ export function encodeJournalRecord(
   key: Uint8Array,
   changes: TurnChanges,
   note: Uint8Array | null = null,
+  large = noPayloads,
 ): Buffer {
   writer.clear();
   const items: number[] = [];
   let start = 0;
   for (const [shard, change] of changes) {
-    writeChange(change);
+    writeChange(change, large);
     const end = writer.length;
     items.push(shard, end - start, crc32c(writer.view(), 0, start, end));
     start = end;
@@ -162,27 +172,28 @@ function readContents(key: Uint8Array, value: Uint8Array): readonly Item[] | nul
   return total === start ? items : null;
 }
 
-function writeChange(change: LogChange | null): void {
+function writeChange(change: LogChange | null, large: LargePayloads): void {
   if (change === null) {
     writer.u8(tag.removed);
     return;
   }
   writer.u8(change.isReset ? tag.reset : tag.changed);
   writeShardHead(writer, change.head);
-  writeEntries(change.appended);
-  writeEntries(change.repeated);
+  writeEntries(change.appended, large);
+  writeEntries(change.repeated, large);
 }
 
-function writeEntries(entries: readonly Entry[]): void {
+function writeEntries(entries: readonly Entry[], large: LargePayloads): void {
   const [first] = entries;
   writer.varuint(first?.index ?? 0);
-  writeList(writer, entries, writeEntry);
-}
-
-function writeEntry(to: ByteWriter, entry: Entry): void {
-  to.u8(typeCodes[entry.type]);
-  to.varuint(entry.term);
-  to.bytes(entry.payload);
+  writeList(writer, entries, (to, { type, term, payload }) => {
+    to.u8(typeCodes[type]);
+    to.varuint(term);
+    to.bytes(payload);
+    if (payload.length >= large.bytesMin) {
+      large.parts.push({ at: to.length - payload.length, bytes: payload });
+    }
+  });
 }
 
 /** Decodes a change whose checksum is correct. */

@@ -92,9 +92,10 @@ export class StoreWriter {
     const turn = this.#turn + 1;
     const key = journalKey(turn);
     const note = encodeStateNote({ sequence: this.#stateSequence, intent });
-    const record = encodeJournalRecord(key, changes, note);
+    const large = { bytesMin: this.#databases.log.partBytesMin ?? Infinity, parts: [] };
+    const record = encodeJournalRecord(key, changes, note, large);
     const turnBatch = this.#databases.log.batch();
-    turnBatch.put(key, record);
+    turnBatch.put(key, record, large.parts);
     this.#journal.add(turn, record.length, changes);
     for (const old of this.#journal.takeDeletable(deletedTurnsMax)) {
       turnBatch.del(journalKey(old));

@@ -98,7 +98,7 @@ export class KeyTable {
           ? change.ttlMs.groupId
           : deadlineOf(ttlMs, revision),
     };
-    this.#store.put(found.row, writeStoredRecord, record);
+    this.#store.put(found.row, writeStoredRecord, record, record.value);
     if (!keeps) {
       this.#setDeadline(found.key, previous, record);
       this.#leaveGroup(found.key, previous, record);
@@ -110,7 +110,7 @@ export class KeyTable {
   /** Changes only the time to live. There is no event, and the key keeps its mod revision. */
   touch(found: FoundKey, previous: StoredRecord, ttlMs: number | null, revision: Revision): void {
     const record = { ...previous, ttlMs, deadlineRevision: deadlineOf(ttlMs, revision) };
-    this.#store.put(found.row, writeStoredRecord, record);
+    this.#store.put(found.row, writeStoredRecord, record, record.value);
     this.#setDeadline(found.key, previous, record);
     this.#leaveGroup(found.key, previous, record);
   }

@@ -80,7 +80,7 @@ export async function* liveRowsOf(state: Database, file: number): AsyncGenerator
 export async function referencedFiles(state: Database): Promise<readonly number[]> {
   const files: number[] = [];
   const all = prefixRange(Uint8Array.of(recordKind.backReference));
-  for (let { gte } = all; ; ) {
+  for (let { gte } = all; ;) {
     const iterator = state.iterate({ gte, lt: all.lt }, { keysOnly: true });
     const [pair] = await iterator.next(1).finally(() => iterator.close());
     if (pair === undefined) {

@@ -17,7 +17,7 @@ export class LogPayloads extends ResolvingDatabase {
   #isIndexed: boolean;
 
   constructor(inner: Database, table: FileTable, origins: Origins, limits: PayloadLimits) {
-    super(inner, table);
+    super(inner, table, limits.payloadBytesMin);
     this.appender = new Appender(table, limits.fileBytesMax);
     this.#origins = origins;
     this.#isIndexed = table.infos.size === 0;
@@ -61,7 +61,11 @@ export class LogPayloads extends ResolvingDatabase {
     this.#isIndexed = true;
   }
 
-  async #write(batch: DatabaseBatch, records: readonly LargeRecord[], sync: boolean): Promise<void> {
+  async #write(
+    batch: DatabaseBatch,
+    records: readonly LargeRecord[],
+    sync: boolean,
+  ): Promise<void> {
     this.table.checkUsable();
     if (records.length === 0) {
       return batch.write(sync);

@@ -15,9 +15,12 @@ export class Origins {
 
   /** Notes that `bytes`, which never change, are durable at `extent`. */
   add(bytes: Uint8Array, extent: Extent): void {
-    const start = bytes.byteOffset;
-    const others = this.#byBuffer.get(bytes.buffer)?.filter((each) => each.start !== start) ?? [];
-    this.#byBuffer.set(bytes.buffer, [...others, { start, extent }]);
+    const origins = this.#byBuffer.get(bytes.buffer) ?? [];
+    this.#byBuffer.set(bytes.buffer, origins);
+    const origin = { start: bytes.byteOffset, extent };
+    // The log may write an old entry again. Its newer place replaces the older one.
+    const known = origins.findIndex(({ start }) => start === origin.start);
+    origins[known === -1 ? origins.length : known] = origin;
   }
 
   /** Returns the place of `bytes` if they are a view of a known payload, or null. */

@@ -14,7 +14,11 @@ export interface LargeRecord {
 /** The decisions in which the batches of the log and of the state differ. */
 export interface BatchRules {
   /** Returns the parts of a record that belong in a payload file. */
-  largeParts(key: Uint8Array, value: Uint8Array, parts: readonly RecordPart[]): readonly RecordPart[];
+  largeParts(
+    key: Uint8Array,
+    value: Uint8Array,
+    parts: readonly RecordPart[],
+  ): readonly RecordPart[];
   /** Called for each key that the batch puts or deletes. */
   changes(key: Uint8Array): void;
   /** Writes the payloads of the records, adds their stubs to the batch, and writes the batch. */

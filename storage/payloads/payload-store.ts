@@ -1,7 +1,7 @@
 import type { Database, KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import { keyAfter } from "../disk/key-ranges.ts";
-import { prefixRange, recordKind } from "../disk/keys.ts";
+import { textOf } from "../disk/key-ranges.ts";
+import { prefixRange, recordKind, statePrefixBytes } from "../disk/keys.ts";
 import { referencedFiles } from "./back-references.ts";
 import { Collector, type Effort } from "./collector.ts";
 import { checkedRowsOf } from "./file-check.ts";
@@ -34,7 +34,7 @@ export interface PayloadUsage {
 export interface PayloadDamage {
   /** A sentence that names the file. */
   readonly why: string;
-  /** The keys of the rows that cannot be trusted. */
+  /** The keys of the states that cannot be trusted. */
   readonly keys: readonly KeyRange[];
 }
 
@@ -100,13 +100,15 @@ export class PayloadStore {
   async verify(file: number): Promise<PayloadDamage | null> {
     const name = this.#table.files.nameOf(file);
     const live = new Map<string, number>();
-    const keys: KeyRange[] = [];
+    // One range for each state is enough, because its whole replica is replaced.
+    const keys = new Map<string, KeyRange>();
     try {
       for await (const rows of checkedRowsOf(this.#state.inner, this.#table, file)) {
         for (const { key, pointer, isIntact } of rows) {
           countLive(live, key, pointer.length);
           if (!isIntact) {
-            keys.push({ gte: key, lt: keyAfter(key) });
+            const state = key.subarray(0, statePrefixBytes);
+            keys.set(textOf(state), prefixRange(state));
           }
         }
       }
@@ -120,8 +122,8 @@ export class PayloadStore {
     if (info !== undefined) {
       info.live ??= live;
     }
-    const why = `${name} is damaged or missing: ${keys.length} of its values do not match their checksums`;
-    return keys.length === 0 ? null : { why, keys };
+    const why = `${name} is damaged or missing: values in it do not match their checksums`;
+    return keys.size === 0 ? null : { why, keys: [...keys.values()] };
   }
 
   /** Starts a round of the collector if one is due. Call regularly, after the log's recovery. */

@@ -19,9 +19,11 @@ import { decodeStub, expandStub, type Stub } from "./stub.ts";
 export abstract class ResolvingDatabase implements Database {
   /** The database with the stubs. */
   readonly inner: Database;
+  readonly partBytesMin: number;
   protected readonly table: FileTable;
 
-  constructor(inner: Database, table: FileTable) {
+  constructor(inner: Database, table: FileTable, partBytesMin: number) {
+    this.partBytesMin = partBytesMin;
     this.inner = inner;
     this.table = table;
   }

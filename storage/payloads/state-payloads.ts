@@ -10,7 +10,13 @@ import {
 import { textOf } from "../disk/key-ranges.ts";
 import { recordKind, statePrefixBytes, userKeysTable } from "../disk/keys.ts";
 import { Appender } from "./appender.ts";
-import { type LiveRow, putReference, referenceKey, referencesOf, rowAt } from "./back-references.ts";
+import {
+  type LiveRow,
+  putReference,
+  referenceKey,
+  referencesOf,
+  rowAt,
+} from "./back-references.ts";
 import { countLive, type FileTable } from "./file-table.ts";
 import type { Origins } from "./origins.ts";
 import { type LargeRecord, PayloadBatch } from "./payload-batch.ts";
@@ -35,7 +41,6 @@ export interface MovedRow extends LiveRow {
 export class StatePayloads extends ResolvingDatabase {
   readonly appender: Appender;
   readonly #origins: Origins;
-  readonly #bytesMin: number;
   readonly #gate = new WriteGate();
   /**
    * The payloads of recently used rows, by the hash of their key. A row is read before it is
@@ -44,10 +49,9 @@ export class StatePayloads extends ResolvingDatabase {
   readonly #recent = new Map<number, Extent>();
 
   constructor(inner: Database, table: FileTable, origins: Origins, limits: PayloadLimits) {
-    super(inner, table);
+    super(inner, table, limits.payloadBytesMin);
     this.appender = new Appender(table, limits.fileBytesMax);
     this.#origins = origins;
-    this.#bytesMin = limits.payloadBytesMin;
   }
 
   batch(): DatabaseBatch {
@@ -135,7 +139,7 @@ export class StatePayloads extends ResolvingDatabase {
     parts: readonly RecordPart[],
   ): readonly RecordPart[] {
     const isOfUser = key[0] === recordKind.state && key[statePrefixBytes] === userKeysTable;
-    if (value.length < this.#bytesMin || !isOfUser) {
+    if (value.length < this.partBytesMin || !isOfUser) {
       return noParts;
     }
     const [part] = parts;

@@ -1,4 +1,5 @@
 import { assert } from "../../cluster/assert.ts";
+import type { RecordPart } from "../disk/database.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 
 /** A changed row that is not in the database yet. */
@@ -9,6 +10,8 @@ export interface OverlayRow {
   readonly key: Uint8Array;
   /** The sealed record, or null for a deleted row. */
   readonly record: Uint8Array | null;
+  /** The large value in the record, as a view of the log entry that has brought it. */
+  readonly parts?: readonly RecordPart[];
 }
 
 /**
@@ -50,11 +53,11 @@ export class Overlay {
     this.#inFlight = this.#current;
     this.#current = new Map();
     this.#changedBytes = 0;
-    for (const { key, record } of this.#inFlight.values()) {
+    for (const { key, record, parts } of this.#inFlight.values()) {
       if (record === null) {
         batch.del(key);
       } else {
-        batch.put(key, record);
+        batch.put(key, record, parts);
       }
     }
   }

@@ -241,8 +241,18 @@ export class StateStore {
     return this.body(this.find(table, key));
   }
 
-  /** Writes a row. `write` encodes `value` as the content of the row. */
-  put<T>(row: FoundRow, write: (writer: ByteWriter, value: T) => void, value: T): void {
+  /**
+   * Writes a row. `write` encodes `value` as the content of the row.
+   *
+   * @param tail the last bytes of that content, in a buffer that never changes. If they are large
+   *   and belong to a log entry, the row can point to the payload that the log has written.
+   */
+  put<T>(
+    row: FoundRow,
+    write: (writer: ByteWriter, value: T) => void,
+    value: T,
+    tail?: Uint8Array,
+  ): void {
     rowWriter.clear();
     write(rowWriter, value);
     rowWriter.raw(sealSpace);
@@ -254,7 +264,13 @@ export class StateStore {
       this.#digest.remove(row.record);
     }
     this.#digest.add(record);
-    this.#overlay.set({ id: row.id, key: rowSlabs.keep(row.key), record: rowSlabs.copy(record) });
+    const changed = { id: row.id, key: rowSlabs.keep(row.key), record: rowSlabs.copy(record) };
+    if (tail === undefined || tail.length < (this.#database.partBytesMin ?? Infinity)) {
+      this.#overlay.set(changed);
+    } else {
+      const at = record.length - sealBytes - tail.length;
+      this.#overlay.set({ ...changed, parts: [{ at, bytes: tail }] });
+    }
   }
 
   /** Deletes the row, if it exists. */

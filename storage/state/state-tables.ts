@@ -1,3 +1,5 @@
+import { userKeysTable } from "../disk/keys.ts";
+
 /**
  * Numbers of the tables of a shard's state. The number is the byte after the generation in a state
  * key. Numbers are part of the format of disks and snapshots: never reuse one. README.md in this
@@ -5,7 +7,7 @@
  */
 export const stateTable = {
   /** User key -> record. */
-  keys: 1,
+  keys: userKeysTable,
   /** Lock name -> holder and queue. Only locks that are held have a row. */
   locks: 2,
   /** Origin (one start of a node that sends requests) -> its retry window. */

@@ -163,7 +163,7 @@ async function writtenDirectory(
 async function compactedDirectory(context: TestContext): Promise<DataDirectoryOptions> {
   const options = await writtenDirectory(context);
   const directory = await DataDirectory.open(options);
-  await directory.database.compact();
+  await directory.levels.state.compact();
   await directory.close();
   return options;
 }

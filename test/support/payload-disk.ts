@@ -1,4 +1,5 @@
 import type { FileRead, PayloadFiles } from "../../storage/payloads/payload-files.ts";
+import type { PayloadLimits } from "../../storage/payloads/payload-limits.ts";
 import type { Prng } from "./prng.ts";
 
 interface StoredFile {
@@ -11,6 +12,16 @@ interface StoredFile {
  * never settle if the process has ended.
  */
 export type Perform = (change: () => void, needsSpace: boolean) => Promise<void>;
+
+/** Returns limits with which a few small writes fill files and keep the collector busy. */
+export function smallPayloadLimits(random: Prng): PayloadLimits {
+  return {
+    payloadBytesMin: random.pick([4, 4, 60, 16 * 1024]),
+    fileBytesMax: random.pick([500, 4000]),
+    roundMs: random.pick([100, 1000]),
+    quietMs: 1000,
+  };
+}
 
 /** Payload files in memory, which survive their process and can lose what was not synced. */
 export class PayloadDisk {
@@ -61,7 +72,9 @@ export class PayloadDisk {
       const { bytes, syncedBytes } = stored;
       if (syncedBytes < bytes.length) {
         const somewhere = (): number => random.between(syncedBytes, bytes.length);
-        stored.bytes = Buffer.from(bytes).fill(0, somewhere(), somewhere()).subarray(0, somewhere());
+        stored.bytes = Buffer.from(bytes)
+          .fill(0, somewhere(), somewhere())
+          .subarray(0, somewhere());
         stored.syncedBytes = stored.bytes.length;
       }
     }

@@ -13,6 +13,9 @@ import { MemoryDatabase } from "../../../storage/disk/memory-database.ts";
 import { type FrozenMap, OrderedMap } from "../../../storage/disk/ordered-map.ts";
 import type { HomeDamage, NodeHome } from "../../../server/member/node-options.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
+import { payloadLimits } from "../../../storage/payloads/payload-limits.ts";
+import { PayloadStore } from "../../../storage/payloads/payload-store.ts";
+import { PayloadDisk, smallPayloadLimits } from "../../support/payload-disk.ts";
 import type { Prng } from "../../support/prng.ts";
 import type { ProcessLoop } from "./process-loop.ts";
 import { type Changes, SimulatedDatabase } from "./simulated-database.ts";
@@ -33,6 +36,8 @@ export interface DiskOptions {
   readonly random: Prng;
   /** Maximum duration of a write, unless the disk is slow. */
   readonly writeMsMax: number;
+  /** Whether most processes store even tiny entries and values in payload files. */
+  readonly hasSmallPayloads?: boolean;
   /** Called when a process has changed the identity file. */
   readonly onIdentity?: (identity: Identity) => void;
 }
@@ -51,6 +56,7 @@ export type EndKind = "killed" | "power";
 export class Disk {
   readonly #options: DiskOptions;
   #image = new OrderedMap();
+  #payloads = new PayloadDisk();
   /** Writes that are completed but not synced. A power failure may lose them. */
   #cached: Record<Folder, Changes[]> = { log: [], state: [] };
   /** The image at the last start of a process. */
@@ -98,8 +104,38 @@ export class Disk {
     return new SimulatedHome(this, loop, this.#identity);
   }
 
-  /** Opens one database for a new process. */
-  openDatabase(loop: ProcessLoop, folder: Folder): Database {
+  /** Opens the databases and the payload files for a new process. */
+  openStore(loop: ProcessLoop): PayloadStore {
+    const { hasSmallPayloads, random } = this.#options;
+    return new PayloadStore({
+      state: this.#openDatabase(loop, "state"),
+      log: this.#openDatabase(loop, "log"),
+      files: this.#payloads.open((change, needsSpace) => this.#perform(loop, change, needsSpace)),
+      limits: hasSmallPayloads === true ? smallPayloadLimits(random) : payloadLimits,
+    });
+  }
+
+  /** Runs an operation on a payload file. It never ends if the process does. */
+  #perform(loop: ProcessLoop, change: () => void, needsSpace: boolean): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const { time, random, writeMsMax } = this.#options;
+      const complete = (): void => {
+        if (loop.isDead) {
+          return;
+        } else if (this.isHanging) {
+          this.#hung.push(complete);
+        } else if (this.isFull && needsSpace) {
+          loop.enter("io", () => reject(new StoreFailure("disk_full", "the disk is full")));
+        } else {
+          change();
+          loop.enter("io", resolve);
+        }
+      };
+      time.after(0.02 + (random.next() * writeMsMax) / 2, complete);
+    });
+  }
+
+  #openDatabase(loop: ProcessLoop, folder: Folder): Database {
     const memory = new MemoryDatabase();
     const batch = memory.batch();
     for (const [key, value] of recordsOf(this.#image.freeze(), folder)) {
@@ -128,6 +164,9 @@ export class Disk {
     }
     this.#cached = { log: [], state: [] };
     this.#inFlight.clear();
+    if (kind === "power") {
+      this.#payloads.losePower(random);
+    }
     if (kind === "power" && random.chance(0.5)) {
       this.#witnessCached = this.#witness;
     }
@@ -143,6 +182,7 @@ export class Disk {
     for (const [key, value] of this.#image.freeze().range(lowest, highest, false)) {
       copy.#image.set(key, value);
     }
+    copy.#payloads = this.#payloads.copy();
     copy.#identity = this.#identity;
     copy.hasRotted = this.hasRotted;
     copy.#incarnationStep = this.#incarnationStep + 1;
@@ -162,6 +202,7 @@ export class Disk {
   wipe(): void {
     this.#image = new OrderedMap();
     this.#older = this.#image.freeze();
+    this.#payloads = new PayloadDisk();
     this.#identity = null;
     this.#witness = 0;
     this.#witnessCached = 0;
@@ -177,6 +218,7 @@ export class Disk {
     const { random } = this.#options;
     random.pick([
       () => this.#damageTurn(),
+      () => this.#payloads.damage(random),
       () => this.#loseTable(),
       () => this.#loseTable(),
       () => this.#loseFolders(random.pick([["log"], ["state"], folders] as const)),
@@ -331,6 +373,10 @@ export class Disk {
     return this.#damagedKeys;
   }
 
+  addDamage(keys: readonly KeyRange[]): void {
+    this.#damagedKeys = [...this.#damagedKeys, ...keys];
+  }
+
   /**
    * Forgets the damaged ranges. The node calls this when it has quarantined the affected replicas.
    */
@@ -368,6 +414,7 @@ function recordsOf(image: FrozenMap, folder: Folder): readonly DatabasePair[] {
 export class SimulatedHome implements NodeHome {
   readonly database: Database;
   readonly log: Database;
+  readonly payloads: PayloadStore;
   readonly witness: Witness;
   readonly damage: HomeDamage;
   readonly #disk: Disk;
@@ -378,15 +425,18 @@ export class SimulatedHome implements NodeHome {
     this.#disk = disk;
     this.#loop = loop;
     this.#identity = identity;
-    this.database = disk.openDatabase(loop, "state");
-    this.log = disk.openDatabase(loop, "log");
+    this.payloads = disk.openStore(loop);
+    this.database = this.payloads.state;
+    this.log = this.payloads.log;
     this.witness = {
       sequence: disk.witness,
       note: (sequence) => disk.noteWitness(sequence),
     };
     this.damage = {
       ...noDamage,
-      keys: disk.damagedKeys,
+      get keys() {
+        return disk.damagedKeys;
+      },
       found: [],
       isOpen: disk.damagedKeys.length > 0,
       settled: () =>
@@ -397,6 +447,13 @@ export class SimulatedHome implements NodeHome {
 
   get identity(): Identity {
     return this.#identity;
+  }
+
+  /** Verifies the payload files, as a data directory does before its node starts. */
+  async check(): Promise<void> {
+    for (const { file } of await this.payloads.list()) {
+      this.#disk.addDamage((await this.payloads.verify(file))?.keys ?? []);
+    }
   }
 
   remember(changes: Partial<Membership>): Promise<void> {

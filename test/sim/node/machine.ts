@@ -204,11 +204,14 @@ export class Machine {
     this.#observe(node);
     this.#process = { loop, node, transport };
     await transport.start(withCopyFaults(node.transportHandlers(), time, () => this.copyFault));
-    node.start().catch((error: unknown) => {
-      if (!loop.isDead) {
-        events.onFatal(this.id, error instanceof Error ? error : new Error(String(error)));
-      }
-    });
+    home
+      .check()
+      .then(() => node.start())
+      .catch((error: unknown) => {
+        if (!loop.isDead) {
+          events.onFatal(this.id, error instanceof Error ? error : new Error(String(error)));
+        }
+      });
   }
 
   #observe(node: ClusterNode): void {

@@ -401,6 +401,7 @@ export class Simulation {
         time,
         random: random.fork(),
         writeMsMax: scenario.diskMs,
+        hasSmallPayloads: true,
         onIdentity: (identity) => {
           this.#ask(() => this.#founding.written(identity, this.#machines));
           this.#identityFaults.identityWritten();

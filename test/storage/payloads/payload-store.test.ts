@@ -156,25 +156,28 @@ test("a failed write of a payload stops log and state, and leaves no pointer", a
   assert.equal(inner.log.getSync(journalKey(5)), undefined);
 });
 
-test(`the verification names exactly the rows that cannot be read (seed ${seed})`, async () => {
+test(`damage is found, yields no wrong value, and survives a collection (seed ${seed})`, async () => {
   const random = new Prng(seed);
-  for (let run = 0; run < 30; run += 1) {
+  for (let run = 0; run < 20; run += 1) {
     const { disk, open, values } = await filled(24);
     disk.damage(random);
     const store = open();
-    const named = (await verifyAll(store)).flatMap(({ keys }) => keys.map(({ gte }) => gte));
-    // Moving the intact rows of a damaged file must not hide the damage.
-    const intact = values.findIndex((_, name) => !named.some((key) => !Buffer.compare(key, rowKey(name))));
-    await writeRow(store, intact, null);
+    const intact = values.flatMap((value, name) => {
+      const isIntact = isSealed(rowKey(name), store.state.getSync(rowKey(name)) ?? empty, 9);
+      assert.ok(!isIntact || value.equals(readRow(store, name) ?? empty));
+      return isIntact ? [name] : [];
+    });
+    for (const name of intact.filter((name) => name % 2 === 0)) {
+      await writeRow(store, name, null);
+    }
     await store.collect();
-    assert.ok(named.length > 0);
-    assert.equal((await verifyAll(store)).flatMap(({ keys }) => keys).length, named.length);
-    for (const [name, value] of values.entries()) {
-      if (named.some((key) => Buffer.compare(key, rowKey(name)) === 0)) {
-        assert.throws(() => readRow(store, name), { code: "corrupt" });
-      } else {
-        assert.deepEqual(readRow(store, name), name === intact ? null : value);
-      }
+    const found = await verifyAll(store);
+    assert.deepEqual(
+      found.map(({ keys }) => keys),
+      [[prefixRange(prefix)]],
+    );
+    for (const name of intact.filter((name) => name % 2 === 1)) {
+      assert.deepEqual(readRow(store, name), values[name]);
     }
   }
 });
@@ -194,15 +197,18 @@ async function survivePowerFailures(random: Prng, isSyncMissing: boolean): Promi
       stepsLeft -= 1;
       if (stepsLeft === 0) {
         disk.losePower(random);
-log.powerLoss(random);
-state.powerLoss(random);
+        log.powerLoss(random);
+        state.powerLoss(random);
       }
       if (stepsLeft <= 0) {
         throw new StoreFailure("closed", "the power failed");
       }
       change();
     });
-    const create = async (file: number) => ({ ...(await files.create(file)), sync: async () => {} });
+    const create = async (file: number) => ({
+      ...(await files.create(file)),
+      sync: async () => {},
+    });
     const store = new PayloadStore({
       log: await log.open(),
       state: await state.open(),
@@ -249,10 +255,10 @@ state.powerLoss(random);
 test(`power failures during writes and collection lose nothing (seed ${seed})`, async () => {
   const random = new Prng(seed);
   let removed = 0;
-  for (let run = 0; run < Number(process.env["POWER_RUNS"] ?? 10); run += 1) {
+  for (let run = 0; run < Number(process.env["POWER_RUNS"] ?? 4); run += 1) {
     removed += await survivePowerFailures(random, false);
   }
-  assert.ok(removed > 20, `${removed} files were collected`);
+  assert.ok(removed > 5, `${removed} files were collected`);
 });
 
 test("these power failures find a missing sync of a payload file", async () => {

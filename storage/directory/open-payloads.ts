@@ -1,0 +1,62 @@
+import { join } from "node:path";
+import type { Databases } from "../disk/database.ts";
+import { PayloadFolder } from "../payloads/payload-folder.ts";
+import { type PayloadLimits, payloadLimits } from "../payloads/payload-limits.ts";
+import { type PayloadDamage, PayloadStore } from "../payloads/payload-store.ts";
+import { type DiskSpace, measureSpace } from "./disk-space.ts";
+import type { StoreDamage } from "./store-damage.ts";
+
+/** The data directory whose payloads are opened. */
+export interface OpenPayloadsOptions {
+  readonly path: string;
+  readonly payloadLimits?: PayloadLimits;
+  readonly progress?: { checkedBytes: number; totalBytes: number };
+}
+
+/** Number of files that are read at the same time, so that the disk is busy during a check. */
+const readsAtOnce = 3;
+
+/**
+ * Opens the folder `payloads/`, and verifies all values in it. Adds damaged rows to `damage`, so
+ * that the recovery quarantines their replicas. Throws StoreFailure `corrupt` if other nodes cannot
+ * restore them.
+ */
+export async function openPayloads(
+  options: OpenPayloadsOptions,
+  databases: Databases,
+  space: DiskSpace,
+  damage: StoreDamage,
+): Promise<PayloadStore> {
+  const { path, progress = { checkedBytes: 0, totalBytes: 0 } } = options;
+  const freeBytes = async (): Promise<number> => (await measureSpace(path)).freeBytes;
+  const files = await PayloadFolder.open(join(path, "payloads"), freeBytes);
+  // The collector needs free space for two files. A disk with less than two buffers counts as full.
+  const fileBytesMax = Math.min(payloadLimits.fileBytesMax, space.limits.writeBufferBytes);
+  const limits = options.payloadLimits ?? { ...payloadLimits, fileBytesMax };
+  const store = new PayloadStore({ ...databases, files, limits });
+  const listed = await store.list();
+  progress.totalBytes += listed.reduce((sum, { bytes }) => sum + bytes, 0);
+  const queue = listed.values();
+  const damaged = new Map<number, PayloadDamage>();
+  const check = async (): Promise<void> => {
+    for (const { file, bytes } of queue) {
+      const found = await store.verify(file);
+      progress.checkedBytes += bytes;
+      if (found !== null) {
+        damaged.set(file, found);
+      }
+    }
+  };
+  await Promise.all(Array.from({ length: readsAtOnce }, check));
+  if (damaged.size > 0) {
+    const found = [...damaged.values()];
+    await damage.add(
+      found.map(({ why }) => why),
+      found.flatMap(({ keys }) => keys),
+    );
+    for (const file of damaged.keys()) {
+      await damage.keep(files.nameOf(file));
+    }
+  }
+  return store;
+}
