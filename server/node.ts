@@ -270,6 +270,7 @@ export class Node {
       nodeId: this.#config.nodeId,
       featureLevel: this.#config.featureLevel,
       dataDirectory: this.#config.data,
+      payloads: () => this.#directory.payloads.usage,
       isDiskLow: () => this.#directory.space.state !== "ok",
       multiRaft,
       transport: this.#transport,

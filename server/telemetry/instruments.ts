@@ -402,6 +402,11 @@ function declareStorage(declare: Declarations) {
       "Replicas that the last start found damaged on the disk. Other nodes restore them.",
     ),
     storageBytes: declare.plainGauge("storage_size_bytes", "Size of the data directory."),
+    payloadBytes: declare.gauge(
+      "storage_payload_bytes",
+      "Size of the payload files: live (stored values) or other (garbage, and entries that only the log needs).",
+      ["use"],
+    ),
     diskLow: declare.plainGauge(
       "storage_disk_low",
       "1 while the disk is nearly full. The node then leads no shard if another node can.",

@@ -198,5 +198,8 @@ function collectDisk(into: Instruments, disk: DiskSnapshot | null): void {
     into.diskSizeBytes.set(disk.sizeBytes);
     into.diskFreeBytes.set(disk.freeBytes);
     into.storageBytes.set(disk.usedBytes);
+    const { bytes = 0, liveBytes = 0 } = disk.payloads ?? {};
+    into.payloadBytes.set({ use: "live" }, liveBytes);
+    into.payloadBytes.set({ use: "other" }, bytes - liveBytes);
   }
 }

@@ -105,4 +105,6 @@ export interface DiskSnapshot {
   readonly isLow: boolean;
   /** Size of the files in the data directory. */
   readonly usedBytes: number;
+  /** Size of the payload files among them, and of the stored values in these. */
+  readonly payloads?: { readonly bytes: number; readonly liveBytes: number } | undefined;
 }

@@ -36,6 +36,7 @@ export interface ObservationOptions {
   readonly featureLevel: FeatureLevel;
   readonly dataDirectory: string;
   readonly isDiskLow: () => boolean;
+  readonly payloads?: () => DiskSnapshot["payloads"];
   readonly multiRaft: MultiRaft;
   readonly transport: Transport;
   readonly detector: FailureDetector;
@@ -104,6 +105,7 @@ export class Observation implements MetricsSource, HealthSource {
       sizeBytes: hasSize ? sizeBytes : 0,
       freeBytes: hasSize ? freeBytes : 0,
       usedBytes,
+      payloads: this.#options.payloads?.(),
       isLow: isDiskLow(),
     };
   }

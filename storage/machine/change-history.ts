@@ -27,6 +27,11 @@ const sharedBytesMin = 4 * 1024;
 const askShare = 1 / 64;
 const askBytesMax = 4 * 1024;
 
+/** Size from which the changes of an entry are kept as they are, because a copy would cost more. */
+const wholeBytesMin = 32 * 1024;
+/** Such changes may keep this many times their size of buffers alive. */
+const keptPerWholeByte = 1.125;
+
 /**
  * A buffer with some log entries, one after the other. Each entry is encoded as length, index and
  * changes.
@@ -40,6 +45,8 @@ interface Block {
   lastIndex: number;
   /** Large entries that a reader has decoded, by index. Other readers get the same objects. */
   decoded: Map<number, WeakRef<EntryChanges>> | null;
+  /** The only entry of a block without a buffer, and its size. Null in other blocks. */
+  readonly whole: { readonly changes: EntryChanges; readonly bytes: number } | null;
 }
 
 /**
@@ -112,7 +119,7 @@ export class ChangeHistory {
       this.#huge = changes;
       return;
     }
-    const bytes = this.#write(changes);
+    const bytes = this.#keepWhole(changes, contentBytes) ?? this.#write(changes);
     this.#entries += 1;
     this.#bytes += bytes;
     this.#keepFresh(changes, bytes);
@@ -189,6 +196,21 @@ export class ChangeHistory {
     }
   }
 
+  /** Keeps large changes without a copy, and returns their size. Returns null for other changes. */
+  #keepWhole(changes: EntryChanges, contentBytes: number): number | null {
+    if (contentBytes < wholeBytesMin) {
+      return null;
+    }
+    const bytes = Math.max(contentBytes, keptBytesOf(changes.events));
+    if (bytes > keptPerWholeByte * contentBytes) {
+      return null;
+    }
+    const whole = { changes, bytes };
+    const lastIndex = changes.index;
+    this.#blocks.push({ bytes: noBytes, start: 0, end: 0, lastIndex, decoded: null, whole });
+    return bytes;
+  }
+
   #write(changes: EntryChanges): number {
     body.clear();
     body.varuint(changes.index);
@@ -213,7 +235,7 @@ export class ChangeHistory {
     const size = Math.max(length, Math.min(blockBytesMax, Math.max(blockBytesMin, part)));
     const bytes = this.#spare?.length === size ? this.#spare : Buffer.allocUnsafeSlow(size);
     this.#spare = null;
-    const block = { bytes, start: 0, end: 0, lastIndex: 0, decoded: null };
+    const block = { bytes, start: 0, end: 0, lastIndex: 0, decoded: null, whole: null };
     this.#blocks.push(block);
     return block;
   }
@@ -223,16 +245,12 @@ export class ChangeHistory {
     if (block === undefined) {
       return;
     }
-    const reader = new ByteReader(block.bytes.subarray(block.start, block.end));
-    const before = reader.remaining;
-    const rest = reader.varuint();
-    const length = before - reader.remaining + rest;
-    const index = LogIndex(reader.varuint());
+    const { index, length } = firstOf(block);
     this.#entries -= 1;
     this.#bytes -= length;
     this.#goneIndex = index;
     block.start += length;
-    if (block.start === block.end) {
+    if (block.start >= block.end) {
       this.#blocks.shift();
       this.#spare = isReused(block) ? block.bytes : null;
     }
@@ -253,6 +271,33 @@ function bytesOf(events: readonly ChangeEvent[]): number {
   return bytes;
 }
 
+/** Estimated memory of a change as objects, without its bytes. */
+const eventObjectBytes = 600;
+
+/** Returns the memory that these changes keep alive. Their keys and values are views of buffers. */
+function keptBytesOf(events: readonly ChangeEvent[]): number {
+  const views = events.flatMap(({ key, record, previous }) => [
+    key,
+    record?.value,
+    previous?.value,
+  ]);
+  let bytes = events.length * eventObjectBytes;
+  new Set(views.map((view) => view?.buffer)).forEach((each) => (bytes += each?.byteLength ?? 0));
+  return bytes;
+}
+
+/** Returns the index and the size of the first entry of a block. */
+function firstOf({ bytes, start, end, whole }: Block): { index: LogIndex; length: number } {
+  if (whole !== null) {
+    return { index: whole.changes.index, length: whole.bytes };
+  }
+  const reader = new ByteReader(bytes.subarray(start, end));
+  const length = reader.varuint() + (end - start - reader.remaining);
+  return { index: LogIndex(reader.varuint()), length };
+}
+
+const noBytes = Buffer.alloc(0);
+
 /** Shared buffers for encoding an entry. */
 const head = new ByteWriter();
 const body = new ByteWriter();
@@ -264,6 +309,12 @@ function isReused({ bytes }: Block): boolean {
 
 /** Returns the log entries of a block with `after < index < before`. */
 function* readBlock(block: Block, after: number, before: number): Generator<EntryChanges> {
+  if (block.whole !== null) {
+    if (block.lastIndex > after && block.lastIndex < before) {
+      yield block.whole.changes;
+    }
+    return;
+  }
   const reader = new ByteReader(block.bytes.subarray(block.start, block.end));
   while (reader.remaining > 0) {
     const entry = new ByteReader(reader.bytes());

@@ -27,6 +27,9 @@ export const noEstimate: Estimate = { storedBytes: 0, sharedBytes: 0, end: () =>
 /** Cost of searching a row, relative to writing it. */
 const searchShare = 1 / 4;
 
+/** Size from which a put covers the read of the old value. */
+const coveringBytesMin = 16 * 1024;
+
 type KeyOperation = TransactionOperation | Extract<Command, { type: "touch" }>;
 
 /**
@@ -91,7 +94,7 @@ class Tally implements RowSizes {
     let bytes = 0;
     for (const operation of operations) {
       const keyBytes = this.ofKey(operation.key);
-      bytes += keyBytes;
+      bytes += Math.max(0, keyBytes - coveredBytesOf(operation));
       if (operation.type === "get") {
         continue;
       }
@@ -131,6 +134,15 @@ class Tally implements RowSizes {
     const bytes = this.#store.lengthOf(table, key);
     return this.#pending.isEmpty ? bytes : this.#pending.lengthOf(rowOf(table, key), bytes);
   }
+}
+
+/**
+ * Returns the size of an old value that the size of the request already pays for. A put only reads
+ * the old value, which costs little beside replicating a new one of the same size.
+ */
+function coveredBytesOf(operation: KeyOperation): number {
+  const isPlain = operation.type === "put" && !operation.wantPrevious;
+  return isPlain && operation.value.length >= coveringBytesMin ? operation.value.length : 0;
 }
 
 function rowOf(table: number, key: Uint8Array): string {

@@ -30,8 +30,6 @@ const smallShare = 1 / 16;
  * deletes the file. Only one round may run at a time.
  */
 export class Collector {
-  /** Size of all payloads that were moved, in bytes. */
-  movedBytes = 0;
   readonly #options: CollectorOptions;
   /** For each file, its live bytes and the time of the round that first saw this number. */
   readonly #seen = new WeakMap<FileInfo, { readonly liveBytes: number; readonly ms: number }>();
@@ -139,7 +137,6 @@ export class Collector {
         isIntact &&= intact.length === rows.length;
         if (intact.length > 0) {
           await state.move(intact);
-          this.movedBytes += intact.reduce((sum, { bytes }) => sum + bytes.length, 0);
         }
       }
       if (isIntact) {

@@ -22,12 +22,9 @@ export interface PayloadStoreOptions {
 
 /** The sizes of a node's payload files. */
 export interface PayloadUsage {
-  readonly files: number;
   readonly bytes: number;
   /** Estimated bytes to which the state points. The rest is garbage, or only the log needs it. */
   readonly liveBytes: number;
-  /** Bytes that the collector has moved since the start of the process. */
-  readonly movedBytes: number;
 }
 
 /** Damage in one payload file. */
@@ -75,10 +72,8 @@ export class PayloadStore {
   get usage(): PayloadUsage {
     const infos = [...this.#table.infos.values()];
     return {
-      files: infos.length,
       bytes: infos.reduce((sum, { bytes }) => sum + bytes, 0),
       liveBytes: infos.reduce((sum, { liveBytes }) => sum + liveBytes, 0),
-      movedBytes: this.#collector.movedBytes,
     };
   }
 

@@ -90,6 +90,14 @@ export class RowCache {
     this.#set(key, hash, record, this.#main.lengthOf(key, hash) !== undefined);
   }
 
+  /** Like `written`, but keeps only the length. It saves the copy of a large record. */
+  replaced(key: Uint8Array, length: number): void {
+    const hash = crc32c(key);
+    this.#setLength(key, hash, length);
+    this.#main.delete(key, hash);
+    this.#recent.delete(key, hash);
+  }
+
   /** Forgets all rows. */
   clear(): void {
     this.#main.clear();

@@ -120,6 +120,13 @@ export class RowRing {
     return true;
   }
 
+  /** Removes a row, together with the other rows of its bucket. */
+  delete(key: Uint8Array, hash: number): void {
+    if (this.#find(key, hash) !== null) {
+      this.#buckets[hash & this.#bucketMask] = 0;
+    }
+  }
+
   /** Forgets all rows. */
   clear(): void {
     this.#buckets.fill(0);

@@ -303,8 +303,12 @@ export class StateStore {
   onDurable(): boolean {
     const installed = this.#installing;
     if (installed === null) {
-      for (const { key, record } of this.#overlay.staged()) {
-        this.#cache?.written(key, record);
+      for (const { key, record, parts } of this.#overlay.staged()) {
+        if (parts === undefined || record === null) {
+          this.#cache?.written(key, record);
+        } else {
+          this.#cache?.replaced(key, record.length);
+        }
       }
       return false;
     }

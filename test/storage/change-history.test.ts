@@ -171,3 +171,38 @@ describe("the history of a node whose watches come and go", () => {
     assert.ok(first !== undefined && first === second);
   });
 });
+
+describe("large changes in the history", () => {
+  const put = (value: Uint8Array): ChangeEvent[] => [
+    { ...event(""), key: value.subarray(0, 3), record: { ...anyRecord(new Prng(1)), value } },
+  ];
+  const eventsAfter = (history: ChangeHistory, index: number) =>
+    [...(history.since(LogIndex(index)) ?? [])].map(({ events }) => events);
+
+  it("are kept without a copy between small ones, and count towards the limit", () => {
+    const history = new ChangeHistory(
+      () => 140_000,
+      LogIndex(0),
+      () => false,
+    );
+    const added = [1, 2, 3, 4, 5, 6].map((index) => {
+      const events = index % 2 === 1 ? put(new Uint8Array(65_536).fill(index)) : [event("small")];
+      history.add(LogIndex(index), events);
+      return events;
+    });
+    assert.equal(history.goneIndex, 1);
+    assert.deepEqual(comparable(eventsAfter(history, 1)), comparable(added.slice(1)));
+    assert.equal(eventsAfter(history, 4)[0], added[4]);
+  });
+
+  it("are copied if they would keep a much larger buffer alive", () => {
+    const history = new ChangeHistory(
+      () => 140_000,
+      LogIndex(0),
+      () => false,
+    );
+    history.add(LogIndex(1), put(new Uint8Array(1_000_000).subarray(0, 65_536)));
+    const kept = eventsAfter(history, 0)[0]?.[0]?.record?.value;
+    assert.ok(kept?.length === 65_536 && kept.buffer.byteLength < 70_000);
+  });
+});

@@ -39,6 +39,7 @@ test(`a process killed at any of ${points.length} points, ${runs} times each, lo
         hit: random.range(1, Math.min(hits, 5) + 1),
         // The buffer is small, so that LevelDB starts new log files and tables during the run.
         writeBufferBytes: 64 * 1024,
+        hasPayloads: random.chance(0.5),
       };
       const killed = await liveAndDie(order);
       assert.ok(killed.isKilled, `${point} was never reached: ${JSON.stringify(order)}`);

@@ -20,6 +20,8 @@ export interface CrashOrder {
   /** Number of visits to the crash point. The program kills itself at the last visit. */
   readonly hit: number;
   readonly writeBufferBytes: number;
+  /** Whether most entries and values go to payload files, which are collected all the time. */
+  readonly hasPayloads?: boolean;
 }
 
 const order: CrashOrder = JSON.parse(process.argv[2] ?? "{}");
@@ -68,6 +70,7 @@ function withCrashPoints(database: Database): Database {
     getSync: (key, snapshot) => database.getSync(key, snapshot),
     iterate: (range, options) => database.iterate(range, options),
     sizeOf: (range) => database.sizeOf(range),
+    partBytesMin: database.partBytesMin,
     snapshot: () => database.snapshot(),
     clear: (range) => around("clear", () => database.clear(range)),
     close: () => database.close(),
@@ -77,7 +80,7 @@ function withCrashPoints(database: Database): Database {
     batch: () => {
       const batch = database.batch();
       const wrapped: DatabaseBatch = {
-        put: (key, value) => batch.put(key, value),
+        put: (key, value, parts) => batch.put(key, value, parts),
         del: (key) => batch.del(key),
         get size(): number {
           return batch.size;
@@ -89,6 +92,8 @@ function withCrashPoints(database: Database): Database {
   };
 }
 
+const payloadLimits = { payloadBytesMin: 100, fileBytesMax: 2000, roundMs: 0, quietMs: 0 };
+
 if (reach("before", "open")) {
   die();
 }
@@ -97,6 +102,7 @@ const opening = DataDirectory.open({
   nodeId: NodeId("n1"),
   clusterId: null,
   writeBufferBytes: order.writeBufferBytes,
+  ...(order.hasPayloads === true ? { payloadLimits } : {}),
 });
 if (reach("during", "open")) {
   setTimeout(die, random.next() * 15);
@@ -114,6 +120,7 @@ let done = 0;
 for (const turn of generateTurns(order.seed, order.turns)) {
   await actor.run(turn);
   done++;
+  directory.payloads.tick(done, false);
   writeSync(1, `ack ${done}\n`);
 }
 phase = "garbage";

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { realpath, rm } from "node:fs/promises";
+import { realpath, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { judge, liveAndDie } from "./crash-run.ts";
@@ -33,9 +33,10 @@ test(`a real store whose unsynced bytes vanish keeps every acknowledged turn (se
       point: `${turnLabels[random.range(1, turnLabels.length)]}:${random.chance(0.5) ? "during" : "after"}`,
       hit: random.range(3, 12),
       writeBufferBytes: 64 * 1024,
+      hasPayloads: run % 3 > 0,
     };
     const death = await liveAndDie(order, { LD_PRELOAD: shim, SHIM_LEDGER: ledger });
-    for (const folder of ["store", "log"]) {
+    for (const folder of ["store", "log", "payloads"]) {
       forgotten += await forgetUnsynced(join(order.path, folder), ledger, random);
     }
     await judge(order, death.acknowledged);
@@ -47,4 +48,23 @@ test(`a real store whose unsynced bytes vanish keeps every acknowledged turn (se
     `${acknowledged} acknowledged turns over ${runs} failures: 0 lost, ${forgotten} bytes forgotten`,
   );
   assert.ok(acknowledged >= runs * 10);
+});
+
+test("such a power failure finds a missing sync of the payload files", async (context) => {
+  const parent = await realpath(await temporaryDirectory(context));
+  const ledger = join(parent, "ledger");
+  const order: CrashOrder = {
+    path: join(parent, "data"),
+    seed: 1,
+    turns: 150,
+    point: "append:after",
+    hit: 8,
+    writeBufferBytes: 64 * 1024,
+    hasPayloads: true,
+  };
+  const death = await liveAndDie(order);
+  // An empty ledger says that no payload file was ever synced.
+  await writeFile(ledger, "");
+  await forgetUnsynced(join(order.path, "payloads"), ledger, new Prng(1));
+  await assert.rejects(judge(order, death.acknowledged), /damaged|neither the state/);
 });

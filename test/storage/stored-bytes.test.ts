@@ -81,3 +81,14 @@ test("checkpoints rewrite only a few large locks at a time", async () => {
   );
   assert.ok(length > 0 && length <= 6, `${length} checkpoints`);
 });
+
+test("a large put pays for an old value of its own size, unless it returns that value", async () => {
+  const harness = await ShardHarness.create();
+  harness.run(make.put("a", "x".repeat(100 * KiB)));
+  const put = make.put("a", "y".repeat(64 * KiB));
+  const puts = [put, { ...put, wantPrevious: true }, make.put("a", "y")];
+  assert.deepEqual(
+    puts.map((command) => estimatedKiB(harness, command)),
+    [36, 100, 100],
+  );
+});

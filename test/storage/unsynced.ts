@@ -24,10 +24,10 @@ export async function forgetUnsynced(store: string, ledger: string, random: Prng
     synced.set(path.join(" "), { size: Number(size), position: Number(position) });
   }
   let forgotten = 0;
-  for (const name of await readdir(store)) {
+  for (const name of await readdir(store).catch(() => [])) {
     // LevelDB writes all other files under a temporary name, syncs and renames them, so they are
     // never incomplete.
-    if (!/\.(log|ldb)$|^MANIFEST/.test(name)) {
+    if (!/\.(log|ldb|payloads)$|^MANIFEST/.test(name)) {
       continue;
     }
     const path = join(store, name);
@@ -40,6 +40,9 @@ export async function forgetUnsynced(store: string, ledger: string, random: Prng
       if (losesAll || random.chance(0.5)) {
         kept.subarray(Math.max(page, position), page + pageBytes).fill(0);
       }
+    }
+    if (name.endsWith(".payloads") && random.chance(0.5)) {
+      kept.subarray(size, size + pageBytes).fill(0);
     }
     forgotten -= dataBytesOf(kept);
     await writeFile(path, kept);
