@@ -126,7 +126,7 @@ export class Collector {
     return liveBytes === 0 || (await table.files.freeBytes()) >= liveBytes + limits.fileBytesMax;
   }
 
-  /** Moves all rows out of a file. The back references decide which rows exist, not the estimate. */
+  /** Moves all rows out of a file. The back references name them, not the estimate. */
   async #empty(info: FileInfo): Promise<void> {
     const { table, state } = this.#options;
     info.isRetiring = true;

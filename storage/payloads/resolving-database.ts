@@ -10,6 +10,7 @@ import type {
 } from "../disk/database.ts";
 import type { FileTable } from "./file-table.ts";
 import type { FileRead } from "./payload-files.ts";
+import { payloadsAhead } from "./payloads-ahead.ts";
 import { decodeStub, expandStub, type Stub } from "./stub.ts";
 
 /**
@@ -20,12 +21,14 @@ export abstract class ResolvingDatabase implements Database {
   /** The database with the stubs. */
   readonly inner: Database;
   readonly partBytesMin: number;
+  readonly readAhead: Database["readAhead"];
   protected readonly table: FileTable;
 
   constructor(inner: Database, table: FileTable, partBytesMin: number) {
     this.partBytesMin = partBytesMin;
     this.inner = inner;
     this.table = table;
+    this.readAhead = payloadsAhead(inner, table);
   }
 
   abstract batch(): DatabaseBatch;
@@ -47,11 +50,14 @@ export abstract class ResolvingDatabase implements Database {
       this.onStub(key, stub);
     }
     const { record, reads } = expandStub(stub);
+    const { readAhead } = this.inner;
+    const startedMs = readAhead === undefined ? 0 : performance.now();
     try {
       reads.forEach((read) => this.table.files.readSync(read));
     } catch (error) {
       throw this.table.fail(error);
     }
+    readAhead?.blocked?.(performance.now() - startedMs);
     return record;
   }
 

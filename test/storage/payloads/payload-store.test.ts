@@ -182,7 +182,7 @@ test(`damage is found, yields no wrong value, and survives a collection (seed ${
   }
 });
 
-/** Writes and collects at the same time, with power failures. Returns the number of deleted files. */
+/** Writes and collects, with power failures. Returns the number of deleted files. */
 async function survivePowerFailures(random: Prng, isSyncMissing: boolean): Promise<number> {
   const disk = new PayloadDisk();
   const [log, state] = [new SimulatedDisk(), new SimulatedDisk()];
