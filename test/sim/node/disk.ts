@@ -449,11 +449,12 @@ export class SimulatedHome implements NodeHome {
     return this.#identity;
   }
 
-  /** Verifies the payload files, as a data directory does before its node starts. */
-  async check(): Promise<void> {
+  /** Verifies the payload files, as a data directory does, and then calls `start`. */
+  async check(start: () => Promise<unknown>): Promise<void> {
     for (const { file } of await this.payloads.list()) {
       this.#disk.addDamage((await this.payloads.verify(file))?.keys ?? []);
     }
+    await start();
   }
 
   remember(changes: Partial<Membership>): Promise<void> {

@@ -205,8 +205,7 @@ export class Machine {
     this.#process = { loop, node, transport };
     await transport.start(withCopyFaults(node.transportHandlers(), time, () => this.copyFault));
     home
-      .check()
-      .then(() => node.start())
+      .check(() => node.start())
       .catch((error: unknown) => {
         if (!loop.isDead) {
           events.onFatal(this.id, error instanceof Error ? error : new Error(String(error)));
