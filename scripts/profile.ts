@@ -3,11 +3,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { Inspector } from "./bench/inspector.ts";
+import { isWorkload, type Workload } from "./bench/load.ts";
 import { type Load, measure, warmUp } from "./bench/measure.ts";
 import { preload } from "./bench/preload.ts";
 import { type CpuProfile, type Share, summarize } from "./bench/profile-summary.ts";
 import { inspectorPort, withFlotilla } from "./bench/store.ts";
-import { hasWrk, isWorkload, type Workload } from "./bench/wrk.ts";
+import { hasWrk } from "./bench/wrk.ts";
 import { runProgram } from "./lib/program.ts";
 
 const usage = `npm run profile -- WORKLOAD [options]: where one of three nodes spends its time under load

@@ -13,7 +13,7 @@ export interface ChartRow {
 
 const colours = ["#0f7b8a", "#9aa5b1", "#d98e04", "#7a5195"];
 const barPitch = 18;
-const labelWidth = 230;
+const labelWidth = 360;
 const barWidth = 520;
 
 /** Returns a bar chart as SVG. All bars use the same scale. */

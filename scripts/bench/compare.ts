@@ -1,128 +1,262 @@
+import { runClientLoad } from "./client-load.ts";
 import { hasEtcd } from "./etcd-cluster.ts";
-import { type Load, measure, type Sample, warmUp } from "./measure.ts";
+import { compileGrpcLoad } from "./grpc-load.ts";
+import type { Dialect } from "./load.ts";
+import {
+  cpuSecondsOf,
+  type Generator,
+  type Load,
+  measure,
+  type Sample,
+  settle,
+  warmUp,
+} from "./measure.ts";
 import type { BenchOptions } from "./options.ts";
 import { preload } from "./preload.ts";
 import { pin, type Store, withEtcd, withFlotilla } from "./store.ts";
-import { connectionsText, median, ms, rate, type Report } from "./table.ts";
-import type { Dialect } from "./wrk.ts";
+import { connectionsText, median, ms, rate, type Report, sum } from "./table.ts";
+
+/** One row of the comparison. All stores receive the same load. */
+interface Row {
+  readonly label: string;
+  readonly load: Load;
+  readonly rounds: number;
+  /** Replaces the load generator of the store's protocol. */
+  readonly generate?: Generator;
+  readonly hasGateway?: boolean;
+}
+
+/** A measurement of one store. */
+interface RowSample extends Sample {
+  readonly row: string;
+  /** Requests per second, multiplied by the keys of a batch. */
+  readonly keysPerSecond: number;
+  /** Processor time that the other store has used meanwhile, in seconds per second. */
+  readonly otherCores: number;
+}
+
+/**
+ * The rows by name, in the order of their measurement. The rows that add much data come last. The
+ * numbers of requests in flight are multiples of three, so that all nodes get the same load.
+ */
+const rowsByName: Readonly<Record<string, (load: Load, options: BenchOptions) => Row>> = {
+  write: (load, { rounds }) => ({
+    label: `writes of ${load.valueBytes} bytes, 63 in flight`,
+    load,
+    rounds,
+    hasGateway: true,
+  }),
+  read: (load, { rounds }) => ({
+    label: "linearizable reads, 63 in flight",
+    load: { ...load, workload: "read" },
+    rounds,
+    hasGateway: true,
+  }),
+  put: (load, { rounds }) => ({
+    label: "client library, 256 concurrent puts",
+    load: { ...load, connections: 256 },
+    rounds,
+    generate: runClientLoad,
+  }),
+  get: (load, { rounds }) => ({
+    label: "client library, 256 concurrent gets",
+    load: { ...load, workload: "read", connections: 256 },
+    rounds,
+    generate: runClientLoad,
+  }),
+  batch: (load, { rounds }) => ({
+    label: "keys in batches of 100 new keys of 1 KiB, 15 in flight",
+    // Among so many keys, a random one is almost certainly new.
+    load: {
+      ...load,
+      connections: 15,
+      prefix: "new-",
+      keys: 1e15,
+      valueBytes: 1024,
+      isBinary: false,
+      batchKeys: 100,
+    },
+    rounds,
+  }),
+  large: (load, { largeSeconds, largeRounds }) => ({
+    label: `writes of 64 KiB for ${largeSeconds} s, 15 in flight`,
+    // With few keys, most writes replace a value, whose space the store has to collect.
+    load: {
+      ...load,
+      connections: 15,
+      seconds: largeSeconds,
+      prefix: "large-",
+      keys: 2000,
+      valueBytes: 65_536,
+    },
+    rounds: largeRounds,
+  }),
+};
+
+/** Names for the option `--rows`. */
+export const rowNames: readonly string[] = Object.keys(rowsByName);
 
 /**
  * Measures Flotilla and etcd in turn, over several rounds. Without etcd, measures only Flotilla.
  */
 export async function compare(options: BenchOptions): Promise<Report> {
-  const { directory, shards } = options;
-  const samples = await withFlotilla({ directory, shards }, async (flotilla) =>
-    hasEtcd() && options.withEtcd
-      ? withEtcd({ directory }, (etcd) => measureAll([flotilla, etcd], options))
-      : measureAll([flotilla], options),
-  );
+  const samples = await withStores(3, options, (stores) => measureAll(stores, options));
   return reportOf(samples, options, "three nodes");
 }
 
 /** Like `compare`, for one node that has one processor. Needs `taskset`. */
 export async function single(options: BenchOptions): Promise<Report> {
-  const { directory, shards } = options;
-  const samples = await withFlotilla({ directory, shards, nodes: 1 }, (flotilla) =>
-    withEtcd({ directory, nodes: 1 }, (etcd) => {
-      [flotilla, etcd].forEach(pin);
-      return measureAll([flotilla, etcd], options);
-    }),
-  );
+  const samples = await withStores(1, options, (stores) => {
+    stores.forEach(pin);
+    return measureAll(stores, options);
+  });
   return reportOf(samples, options, "one node on one processor");
 }
 
-async function measureAll(stores: readonly Store[], options: BenchOptions): Promise<Sample[]> {
-  const load: Load = { ...options, workload: "write", connections: 64, prefix: "bench-" };
+function withStores<T>(
+  nodes: number,
+  options: BenchOptions,
+  use: (stores: readonly Store[]) => Promise<T>,
+): Promise<T> {
+  const { directory, shards } = options;
+  if (!options.withEtcd || !hasEtcd()) {
+    return withFlotilla({ directory, shards, nodes }, (flotilla) => use([flotilla]));
+  }
+  // A missing compiler should end the benchmark before anything is started.
+  compileGrpcLoad(directory);
+  return withFlotilla({ directory, shards, nodes }, (flotilla) =>
+    withEtcd({ directory, nodes }, (etcd) => use([flotilla, etcd])),
+  );
+}
+
+async function measureAll(stores: readonly Store[], options: BenchOptions): Promise<RowSample[]> {
+  const load: Load = {
+    ...options,
+    workload: "write",
+    connections: 63,
+    prefix: "bench-",
+    isBinary: true,
+  };
   for (const store of stores) {
     console.log(`${store.dialect}: writing ${options.keys} keys`);
     await preload(store, { ...load, from: 1, to: options.keys });
     await warmUp(store, load, options.warmupSeconds);
   }
-  const samples: Sample[] = [];
-  for (const workload of options.workloads) {
-    for (const connections of options.connections) {
-      for (let round = 0; round < options.rounds; round += 1) {
-        for (const store of stores) {
-          samples.push(await measure(store, { ...load, workload, connections }));
-        }
+  const gateways = stores
+    .filter(({ dialect }) => dialect === "etcd" && options.withGateway)
+    .map((etcd): Store => ({ ...etcd, dialect: "gateway" }));
+  const samples: RowSample[] = [];
+  for (const row of rowsOf(load, options)) {
+    console.log(row.label);
+    const measured = row.hasGateway === true ? [...stores, ...gateways] : stores;
+    for (let round = 0; round < row.rounds; round += 1) {
+      // Reverse the order in every other round, so that no store always comes first.
+      for (const store of round % 2 === 0 ? measured : measured.toReversed()) {
+        samples.push(await measureRow(row, store, stores));
       }
     }
   }
   return samples;
 }
 
+function rowsOf(load: Load, options: BenchOptions): readonly Row[] {
+  const { rows, rounds } = options;
+  if (rows !== null) {
+    return Object.entries(rowsByName)
+      .filter(([name]) => rows.includes(name))
+      .map(([, rowOf]) => rowOf(load, options));
+  }
+  return options.workloads.flatMap((workload) =>
+    options.connections.map((connections) => ({
+      label: `${workload}, ${connectionsText(connections)}`,
+      load: { ...load, workload, connections },
+      rounds,
+      hasGateway: true,
+    })),
+  );
+}
+
+async function measureRow(row: Row, store: Store, all: readonly Store[]): Promise<RowSample> {
+  await settle(all, row.load.seconds / 4);
+  const others = all.filter(({ urls }) => urls !== store.urls);
+  const [cpuSeconds, startedMs] = [cpuSecondsOf(others), performance.now()];
+  const sample = await measure(store, row.load, row.generate);
+  return {
+    ...sample,
+    row: row.label,
+    keysPerSecond: sample.requestsPerSecond * (row.load.batchKeys ?? 1),
+    otherCores: (1000 * (cpuSecondsOf(others) - cpuSeconds)) / (performance.now() - startedMs),
+  };
+}
+
 /** Returns the medians of all rounds, with Flotilla and etcd side by side. */
-function reportOf(samples: readonly Sample[], options: BenchOptions, what: string): Report {
-  const groups = [...Map.groupBy(samples, labelOf)];
-  const rows = groups.map(([label, group]) => ({ label, ...pairs(group) }));
+function reportOf(samples: readonly RowSample[], options: BenchOptions, what: string): Report {
+  const groups = [...Map.groupBy(samples, ({ row }) => row)];
+  const errors = sum(samples.map((sample) => sample.errors));
   return {
     name: "bench",
-    title: `Flotilla / etcd's JSON gateway (about half its rate over gRPC), ${what}, ${options.keys} keys, ${options.valueBytes} B values, median of ${options.rounds}`,
+    title: `Flotilla / etcd over gRPC, ${what}, ${options.keys} keys, medians`,
     columns: [
       "workload",
       "Flotilla",
-      "etcd",
+      "etcd, gRPC",
       "ratio",
+      "etcd, JSON gateway",
+      "rounds",
       "p50",
       "p99",
-      "cores per node",
+      "cores of the nodes",
+      "of the generator",
+      "of the idle store",
       "MiB per node",
       "errors",
     ],
-    rows: rows.map(({ label, perSecond, p50, p99, cores, mib, errors }) => [
-      label,
-      rate(perSecond.flotilla),
-      perSecond.etcd === null ? "-" : rate(perSecond.etcd),
-      perSecond.etcd === null ? "-" : (perSecond.flotilla / perSecond.etcd).toFixed(2),
-      pair(p50, ms),
-      pair(p99, ms),
-      pair(cores, (n) => n.toFixed(2)),
-      pair(mib, (n) => n.toFixed(0)),
-      pair(errors, String),
-    ]),
+    rows: groups.map(([label, group]) => [label, ...cellsOf(group)]),
     samples,
-    chart: rows.map(({ label, perSecond }) => ({
+    chart: groups.map(([label, group]) => ({
       label,
       bars: [
-        { name: "Flotilla", value: perSecond.flotilla },
-        ...(perSecond.etcd === null ? [] : [{ name: "etcd", value: perSecond.etcd }]),
-      ],
+        { name: "Flotilla", value: rateOf(group, "flotilla") },
+        { name: "etcd, gRPC", value: rateOf(group, "etcd") },
+      ].filter(({ value }) => !Number.isNaN(value)),
     })),
+    failure:
+      errors > 0 ? `${errors} requests have failed, so their rows compare nothing` : undefined,
   };
 }
 
-interface Pair {
-  readonly flotilla: number;
-  readonly etcd: number | null;
+function cellsOf(group: readonly RowSample[]): readonly string[] {
+  const cell = (figure: number, text: (figure: number) => string): string =>
+    Number.isNaN(figure) ? "-" : text(figure);
+  const pair = (of: (sample: RowSample) => number, text: (figure: number) => string): string =>
+    (["flotilla", "etcd"] as const)
+      .map((dialect) => cell(median(samplesOf(group, dialect).map(of)), text))
+      .join(" / ");
+  const hundredths = (figure: number): string => figure.toFixed(2);
+  return [
+    cell(rateOf(group, "flotilla"), rate),
+    cell(rateOf(group, "etcd"), rate),
+    cell(rateOf(group, "flotilla") / rateOf(group, "etcd"), hundredths),
+    cell(rateOf(group, "gateway"), rate),
+    String(samplesOf(group, "flotilla").length),
+    pair((sample) => sample.p50Ms, ms),
+    pair((sample) => sample.p99Ms, ms),
+    pair((sample) => sum(sample.cores), hundredths),
+    pair((sample) => sample.generatorCores, hundredths),
+    pair((sample) => sample.otherCores, hundredths),
+    pair(
+      (sample) => Math.max(...sample.rssMiB),
+      (mib) => mib.toFixed(0),
+    ),
+    String(sum(group.map((sample) => sample.errors))),
+  ];
 }
 
-type Figure = "perSecond" | "p50" | "p99" | "cores" | "mib" | "errors";
-
-function pairs(group: readonly Sample[]): Record<Figure, Pair> {
-  const pairOf = (of: (sample: Sample) => number, combine = median): Pair => {
-    const figures = (dialect: Dialect): number[] =>
-      group.filter((sample) => sample.dialect === dialect).map(of);
-    const etcd = figures("etcd");
-    return {
-      flotilla: combine(figures("flotilla")),
-      etcd: etcd.length === 0 ? null : combine(etcd),
-    };
-  };
-  const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0);
-  return {
-    perSecond: pairOf((s) => s.requestsPerSecond),
-    p50: pairOf((s) => s.p50Ms),
-    p99: pairOf((s) => s.p99Ms),
-    cores: pairOf((s) => sum(s.cores) / s.cores.length),
-    mib: pairOf((s) => Math.max(...s.rssMiB)),
-    errors: pairOf((s) => s.errors, sum),
-  };
+/** Returns the median rate of a dialect, or NaN if it was not measured. */
+function rateOf(group: readonly RowSample[], dialect: Dialect): number {
+  return median(samplesOf(group, dialect).map((sample) => sample.keysPerSecond));
 }
 
-function pair({ flotilla, etcd }: Pair, text: (number: number) => string): string {
-  return `${text(flotilla)} / ${etcd === null ? "-" : text(etcd)}`;
-}
-
-function labelOf({ workload, connections }: Sample): string {
-  return `${workload}, ${connectionsText(connections)}`;
+function samplesOf(group: readonly RowSample[], dialect: Dialect): readonly RowSample[] {
+  return group.filter((sample) => sample.dialect === dialect);
 }

@@ -9,7 +9,20 @@ export function hasEtcd(): boolean {
   return spawnSync("etcd", ["--version"]).status === 0;
 }
 
-/** A new etcd cluster on loopback with default settings. */
+/** The settings that differ from etcd's defaults, as they do in most installations. */
+const settings = [
+  // With the default quota of 2 GiB, etcd would refuse writes before the benchmark ends.
+  `--quota-backend-bytes=${8 * 2 ** 30}`,
+  // Flotilla keeps no old versions, so etcd also has to drop them while the load runs.
+  "--auto-compaction-mode=periodic",
+  "--auto-compaction-retention=30s",
+  // kubeadm sets this, too. By default, etcd 3.4 keeps 100,000 entries of any size in memory.
+  "--snapshot-count=10000",
+  "--logger=zap",
+  "--log-level=error",
+];
+
+/** A new etcd cluster on loopback. */
 export class EtcdCluster {
   readonly urls: readonly string[];
   readonly #children: ChildProcess[] = [];
@@ -44,13 +57,18 @@ export class EtcdCluster {
         `--initial-advertise-peer-urls=${peer}`,
         `--initial-cluster=${cluster}`,
         "--initial-cluster-state=new",
-        "--log-level=error",
+        ...settings,
       ];
       this.#children.push(spawn("etcd", flags, { stdio: "ignore" }));
     }
     for (const url of this.urls) {
       await healthy(url);
     }
+  }
+
+  /** Kills all nodes without waiting, for a program that is about to exit. */
+  kill(): void {
+    this.#children.forEach((child) => void child.kill("SIGKILL"));
   }
 
   async stop(): Promise<void> {

@@ -1,14 +1,17 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, rm } from "node:fs/promises";
+import { rmSync } from "node:fs";
+import { mkdtemp } from "node:fs/promises";
 import { loadavg, tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
+import { rowNames } from "./compare.ts";
+import { isWorkload, type Workload } from "./load.ts";
 import type { BenchOptions } from "./options.ts";
 import { suites } from "./suites.ts";
 import { publish, type Report } from "./table.ts";
-import { hasWrk, isWorkload, type Workload } from "./wrk.ts";
+import { hasWrk } from "./wrk.ts";
 import { endChild } from "../lib/end-child.ts";
 import { runProgram } from "../lib/program.ts";
 
@@ -23,29 +26,48 @@ ${suiteLines.join("\n")}
 
 Options of the suites from compare to floor:
   --seconds N        length of each measurement             (8)
-  --rounds N         repetitions of each measurement        (2)
+  --rounds N         repetitions of each measurement        (3)
   --warmup N         seconds of load before measurements    (15)
   --connections L    for example 1,16,64,256                (1,16,64,256)
   --workloads L      write,read,mixed                       (write,read,mixed)
   --shards N         shards of the Flotilla cluster         (8)
   --keys N           keys, all written before the load      (100000)
-  --value-bytes N    size of a value                        (256)
+  --value-bytes N    size of a value                        (256; volume: 4096)
   --no-etcd          measure only Flotilla
   --out DIR          where results are written              (bench-results)
 
-These suites need wrk (Debian package wrk). They also measure etcd if it is on the PATH (Debian
-package etcd-server). wrk uses etcd's JSON gateway, which reaches about half the rate of gRPC.`;
+Options of compare and single. With --connections or --workloads, these suites measure every
+combination of the two lists instead of their usual rows.
+  --rows L           ${rowNames.join(",")}
+  --large-seconds N  length of a measurement of 64 KiB      (60)
+  --large-rounds N   repetitions of that measurement        (as --rounds)
+  --no-gateway       do not measure etcd's JSON gateway
+
+Options of volume:
+  --small-mb N       data on each node of one cluster       (500)
+  --big-mb N         data on each node of the other         (5000)
+  --away-mb N        data written while a node is away      (200)
+
+These suites need wrk. They also measure etcd if it is on the PATH, with a load generator for gRPC
+that they compile first. On Debian: apt-get install wrk etcd-server gcc libc6-dev libnghttp2-dev`;
 
 const options = {
   seconds: { type: "string", default: "8" },
-  rounds: { type: "string", default: "2" },
+  rounds: { type: "string", default: "3" },
   warmup: { type: "string", default: "15" },
-  connections: { type: "string", default: "1,16,64,256" },
-  workloads: { type: "string", default: "write,read,mixed" },
+  connections: { type: "string" },
+  workloads: { type: "string" },
   shards: { type: "string", default: "8" },
   keys: { type: "string", default: "100000" },
-  "value-bytes": { type: "string", default: "256" },
+  "value-bytes": { type: "string" },
   "no-etcd": { type: "boolean", default: false },
+  "no-gateway": { type: "boolean", default: false },
+  rows: { type: "string" },
+  "large-seconds": { type: "string", default: "60" },
+  "large-rounds": { type: "string" },
+  "small-mb": { type: "string", default: "500" },
+  "big-mb": { type: "string", default: "5000" },
+  "away-mb": { type: "string", default: "200" },
   out: { type: "string", default: "bench-results" },
 } as const;
 
@@ -59,7 +81,7 @@ async function main(): Promise<void> {
   } else if ("program" in suite) {
     await runChild(suite.program, rest);
   } else {
-    await runSuite(suite.run, rest);
+    await runSuite(name, suite.run, rest);
   }
 }
 
@@ -88,6 +110,7 @@ async function runChild(program: string, rest: readonly string[]): Promise<void>
 }
 
 async function runSuite(
+  name: string,
   run: (options: BenchOptions) => Promise<Report>,
   args: string[],
 ): Promise<void> {
@@ -100,33 +123,57 @@ async function runSuite(
   const [load = 0] = loadavg();
   console.log(`Load of this machine before the start: ${load.toFixed(1)}`);
   const directory = await mkdtemp(join(tmpdir(), "flotilla-bench-"));
-  try {
-    await publish(await run(optionsOf(values, directory)), values.out);
-  } finally {
-    await rm(directory, { recursive: true, force: true });
+  // This also runs after Ctrl-C, when the listeners of the clusters have killed their nodes.
+  process.once("exit", () => rmSync(directory, { recursive: true, force: true, maxRetries: 5 }));
+  const report = await run(optionsOf(name, values, directory));
+  await publish(report, values.out);
+  if (report.failure !== undefined) {
+    throw new Error(report.failure);
   }
 }
 
 type Values = ReturnType<typeof parseArgs<{ options: typeof options }>>["values"];
 
-function optionsOf(values: Values, directory: string): BenchOptions {
+function optionsOf(suite: string, values: Values, directory: string): BenchOptions {
   return {
     seconds: number(values.seconds),
     rounds: number(values.rounds),
-    warmupSeconds: number(values.warmup),
-    connections: values.connections.split(",").map(number),
-    workloads: values.workloads.split(",").map(workload),
+    warmupSeconds: values.warmup === "0" ? 0 : number(values.warmup),
+    connections: (values.connections ?? "1,16,64,256").split(",").map(number),
+    workloads: (values.workloads ?? "write,read,mixed").split(",").map(workload),
     shards: number(values.shards),
     keys: number(values.keys),
-    valueBytes: number(values["value-bytes"]),
+    valueBytes: number(values["value-bytes"] ?? (suite === "volume" ? "4096" : "256")),
     withEtcd: !values["no-etcd"],
+    withGateway: !values["no-gateway"],
+    rows: rowsOf(values),
+    largeSeconds: number(values["large-seconds"]),
+    largeRounds: number(values["large-rounds"] ?? values.rounds),
+    smallMb: number(values["small-mb"]),
+    bigMb: number(values["big-mb"]),
+    awayMb: number(values["away-mb"]),
     directory,
   };
 }
 
+function rowsOf(values: Values): readonly string[] | null {
+  if (values.connections !== undefined || values.workloads !== undefined) {
+    if (values.rows !== undefined) {
+      throw new Error("--rows cannot be used with --connections or --workloads");
+    }
+    return null;
+  }
+  const rows = values.rows?.split(",") ?? rowNames;
+  const unknown = rows.find((row) => !rowNames.includes(row));
+  if (unknown !== undefined) {
+    throw new Error(`there is no row ${unknown}; rows: ${rowNames.join(", ")}`);
+  }
+  return rows;
+}
+
 function number(text: string): number {
-  if (!/^\d+$/.test(text)) {
-    throw new Error(`not a whole number: ${text}`);
+  if (!/^[1-9]\d*$/.test(text)) {
+    throw new Error(`not a positive whole number: ${text}`);
   }
   return Number(text);
 }

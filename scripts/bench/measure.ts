@@ -1,7 +1,10 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { usageOf } from "../lib/process-usage.ts";
+import { runGrpcLoad } from "./grpc-load.ts";
+import type { Dialect, LoadOptions, LoadResult, Workload } from "./load.ts";
 import type { Store } from "./store.ts";
-import { type Dialect, type LoadOptions, type LoadResult, runLoad, type Workload } from "./wrk.ts";
+import { sum } from "./table.ts";
+import { runWrk } from "./wrk.ts";
 
 /** Load of one measurement. It can be used for any store. */
 export type Load = Omit<LoadOptions, "dialect" | "urls">;
@@ -19,12 +22,19 @@ export interface Sample extends LoadResult {
   readonly rssMiB: readonly number[];
 }
 
+/** Sends a load to a store. */
+export type Generator = (options: LoadOptions) => Promise<LoadResult>;
+
 /** Runs the load on the store, and prints the results as one line. */
-export async function measure(store: Store, load: Load): Promise<Sample> {
+export async function measure(
+  store: Store,
+  load: Load,
+  generate: Generator = store.dialect === "etcd" ? runGrpcLoad : runWrk,
+): Promise<Sample> {
   const { workload, connections, keys, valueBytes } = load;
   const before = store.pids().map(usageOf);
   const startedMs = performance.now();
-  const result = await runLoad({ ...load, dialect: store.dialect, urls: store.urls });
+  const result = await generate({ ...load, dialect: store.dialect, urls: store.urls });
   const seconds = (performance.now() - startedMs) / 1000;
   const after = store.pids().map(usageOf);
   const sample: Sample = {
@@ -56,6 +66,27 @@ export async function warmUp(store: Store, load: Load, seconds: number): Promise
   await measure(store, { ...load, workload: "mixed", connections: 64, seconds: half });
 }
 
+/**
+ * Waits until the stores together use less than a fifth of a core, but at most `secondsMax`.
+ * Otherwise the compactions of one store would slow down the measurement of another.
+ */
+export async function settle(stores: readonly Store[], secondsMax: number): Promise<void> {
+  const stepSeconds = 0.25;
+  for (let waited = 0; waited < secondsMax; waited += stepSeconds) {
+    const before = cpuSecondsOf(stores);
+    await delay(stepSeconds * 1000);
+    if (cpuSecondsOf(stores) - before < stepSeconds / 5) {
+      return;
+    }
+  }
+}
+
+/** Returns the processor time that all nodes of the stores have used since their start. */
+export function cpuSecondsOf(stores: readonly Store[]): number {
+  const pids = new Set(stores.flatMap((store) => store.pids()));
+  return sum([...pids].map((pid) => usageOf(pid).cpuSeconds));
+}
+
 function line(sample: Sample): string {
   const { dialect, workload, connections, requestsPerSecond, p50Ms, p99Ms } = sample;
   const list = (numbers: readonly number[], digits: number): string =>
@@ -63,11 +94,12 @@ function line(sample: Sample): string {
   return [
     dialect.padEnd(9),
     workload.padEnd(6),
-    `${connections} connections`.padStart(16),
+    `${connections} in flight`.padStart(14),
     `${Math.round(requestsPerSecond)}/s`.padStart(9),
     `p50 ${p50Ms.toFixed(2)} ms`.padStart(14),
     `p99 ${p99Ms.toFixed(1)} ms`.padStart(15),
     `${list(sample.cores, 2)} cores`.padStart(21),
+    `generator ${sample.generatorCores.toFixed(2)}`.padStart(15),
     `${list(sample.rssMiB, 0)} MiB`.padStart(16),
     sample.errors > 0 ? `${sample.errors} errors, ${sample.broken} of them no answer` : "",
   ].join(" ");

@@ -1,4 +1,4 @@
-import type { Workload } from "./wrk.ts";
+import type { Workload } from "./load.ts";
 
 /** Options that all suites share. */
 export interface BenchOptions {
@@ -12,6 +12,18 @@ export interface BenchOptions {
   readonly keys: number;
   readonly valueBytes: number;
   readonly withEtcd: boolean;
+  /** Whether to measure etcd's JSON gateway, too. */
+  readonly withGateway: boolean;
+  /** Names of the rows of `compare`. Null asks for all `workloads` with all `connections`. */
+  readonly rows: readonly string[] | null;
+  /** Duration and repetitions of the measurement of large values. */
+  readonly largeSeconds: number;
+  readonly largeRounds: number;
+  /** Data on each node of the two clusters of `volume`, in units of 1,000,000 bytes. */
+  readonly smallMb: number;
+  readonly bigMb: number;
+  /** Data that `volume` writes while a node is away. */
+  readonly awayMb: number;
   /** Directory for the stores' data and the load generator's files. It is removed at the end. */
   readonly directory: string;
 }

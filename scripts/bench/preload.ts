@@ -1,4 +1,5 @@
 import { setTimeout as delay } from "node:timers/promises";
+import { randomText } from "./load.ts";
 import type { Store } from "./store.ts";
 
 /**
@@ -26,7 +27,6 @@ const attemptsMax = 20;
 /** Writes every key once, so that later reads find a value. Rejects if a write fails repeatedly. */
 export async function preload(store: Store, options: PreloadOptions): Promise<void> {
   const { prefix, from, to, valueBytes } = options;
-  const value = "v".repeat(valueBytes);
   const step = Math.max(1, Math.min(operationsMax, Math.floor(bytesMax / valueBytes)));
   let next = from;
   const writer = async (url: string): Promise<void> => {
@@ -38,7 +38,7 @@ export async function preload(store: Store, options: PreloadOptions): Promise<vo
         store,
         url,
         Array.from({ length }, (_, at) => `${prefix}${first + at}`),
-        value,
+        valueBytes,
       );
     }
   };
@@ -49,9 +49,9 @@ async function write(
   store: Store,
   url: string,
   keys: readonly string[],
-  value: string,
+  valueBytes: number,
 ): Promise<void> {
-  const { path, body } = request(store, keys, value);
+  const { path, body } = request(store, keys, valueBytes);
   let answer = "";
   for (let attempt = 0; attempt < attemptsMax; attempt += 1) {
     const response = await fetch(`${url}${path}`, {
@@ -63,7 +63,7 @@ async function write(
     if (response.ok && isComplete(store, answer)) {
       return;
     }
-    await delay(100);
+    await delay(100 * (attempt + 1));
   }
   throw new Error(`the store did not take its keys: ${answer.slice(0, 300)}`);
 }
@@ -71,15 +71,16 @@ async function write(
 function request(
   { dialect }: Store,
   keys: readonly string[],
-  value: string,
+  valueBytes: number,
 ): { readonly path: string; readonly body: string } {
+  const values = randomText(keys.length * valueBytes);
+  const valueOf = (at: number): string => values.slice(at * valueBytes, (at + 1) * valueBytes);
   if (dialect === "flotilla") {
-    const operations = keys.map((key) => ({ op: "put", key, value }));
+    const operations = keys.map((key, at) => ({ op: "put", key, value: valueOf(at) }));
     return { path: "/v1/batch", body: JSON.stringify({ operations }) };
   }
-  const encoded = Buffer.from(value).toString("base64");
-  const success = keys.map((key) => ({
-    requestPut: { key: Buffer.from(key).toString("base64"), value: encoded },
+  const success = keys.map((key, at) => ({
+    requestPut: { key: btoa(key), value: btoa(valueOf(at)) },
   }));
   return { path: "/v3/kv/txn", body: JSON.stringify({ success }) };
 }
@@ -89,7 +90,7 @@ function request(
  * has its own status.
  */
 function isComplete({ dialect }: Store, answer: string): boolean {
-  if (dialect === "etcd") {
+  if (dialect !== "flotilla") {
     return true;
   }
   const { results } = JSON.parse(answer) as { results: readonly { status: number }[] };

@@ -41,16 +41,10 @@ async function withShardCounts(
   }
   const label = `${count} shard${count === 1 ? "" : "s"}`;
   const directory = join(options.directory, String(count));
-  return withFlotilla(
-    { directory, shards: count, portOffset: 10 * running.length },
-    async (store) => {
-      await warm(store, options, options.keys);
-      return withShardCounts(options, others, [
-        ...running,
-        { label, store, writes: [], reads: [] },
-      ]);
-    },
-  );
+  return withFlotilla({ directory, shards: count }, async (store) => {
+    await warm(store, options, options.keys);
+    return withShardCounts(options, others, [...running, { label, store, writes: [], reads: [] }]);
+  });
 }
 
 async function alternate(steps: readonly RunningStep[], options: BenchOptions): Promise<Step[]> {

@@ -1,10 +1,11 @@
 import { execFileSync } from "node:child_process";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
+import { freePorts } from "../lib/free-ports.ts";
 import { LocalCluster } from "../lib/local-cluster.ts";
 import { trustedCertificates } from "../lib/trusted-certificates.ts";
 import { EtcdCluster } from "./etcd-cluster.ts";
-import type { Dialect } from "./wrk.ts";
+import type { Dialect } from "./load.ts";
 
 /** A running store with three nodes: Flotilla or etcd. */
 export interface Store {
@@ -23,13 +24,8 @@ export interface FlotillaOptions {
   readonly flags?: readonly string[];
   /** Whether the first node opens the debugger port `inspectorPort`. */
   readonly isInspected?: boolean;
-  /**
-   * Whether clients and nodes use TLS. Such a cluster uses other ports, so that a cluster without
-   * TLS can run at the same time.
-   */
+  /** Whether clients and nodes use TLS. */
   readonly isSecure?: boolean;
-  /** Added to all ports, so that several clusters can run at the same time. Less than 90. */
-  readonly portOffset?: number;
 }
 
 /** Debugger port of the first node. */
@@ -46,23 +42,15 @@ export function pin(store: Store): void {
  * Starts a new cluster and calls `use`. Afterwards, stops the cluster, even if `use` has failed.
  */
 export async function withFlotilla<T>(
-  {
-    directory,
-    nodes = 3,
-    shards,
-    flags,
-    isInspected,
-    isSecure = false,
-    portOffset = 0,
-  }: FlotillaOptions,
-  use: (store: Store) => Promise<T>,
+  { directory, nodes = 3, shards, flags, isInspected, isSecure = false }: FlotillaOptions,
+  use: (store: Store, cluster: LocalCluster) => Promise<T>,
 ): Promise<T> {
   const cluster = new LocalCluster({
     nodes,
     shards,
     replicationFactor: nodes,
-    basePort: portOffset + (isSecure ? 18_291 : 18_091),
-    peerBasePort: portOffset + (isSecure ? 17_291 : 17_091),
+    basePort: await freePorts(nodes),
+    peerBasePort: await freePorts(nodes),
     ...(isSecure ? { certificates: await trustedCertificates(directory) } : {}),
     dataDirectory: join(directory, "flotilla"),
     fresh: true,
@@ -81,18 +69,21 @@ export async function withFlotilla<T>(
         process.kill(pid, "SIGKILL");
       }
     }
-    rmSync(directory, { recursive: true, force: true });
+    rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
   };
   // If the program is interrupted, kill the nodes and remove their data.
-  process.once("exit", killAll);
+  process.prependOnceListener("exit", killAll);
   try {
     await cluster.start();
     await cluster.ready(120_000);
-    return await use({
-      dialect: "flotilla",
-      urls: cluster.nodes.map((node) => node.url),
-      pids: () => cluster.nodes.map((node) => node.pid ?? 0),
-    });
+    return await use(
+      {
+        dialect: "flotilla",
+        urls: cluster.nodes.map((node) => node.url),
+        pids: () => cluster.nodes.map((node) => node.pid ?? 0),
+      },
+      cluster,
+    );
   } finally {
     await cluster.stopAll();
     process.off("exit", killAll);
@@ -107,11 +98,14 @@ export async function withEtcd<T>(
   { directory, nodes = 3 }: Pick<FlotillaOptions, "directory" | "nodes">,
   use: (store: Store) => Promise<T>,
 ): Promise<T> {
-  const etcd = new EtcdCluster(join(directory, "etcd"), 18_191, nodes);
+  const etcd = new EtcdCluster(join(directory, "etcd"), await freePorts(2 * nodes), nodes);
+  const kill = (): void => etcd.kill();
+  process.prependOnceListener("exit", kill);
   try {
     await etcd.start();
     return await use({ dialect: "etcd", urls: etcd.urls, pids: () => etcd.pids });
   } finally {
     await etcd.stop();
+    process.off("exit", kill);
   }
 }

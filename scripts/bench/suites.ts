@@ -6,11 +6,12 @@ import { overload } from "./overload.ts";
 import { keys, shards, values } from "./scaling-suites.ts";
 import type { Report } from "./table.ts";
 import { tls } from "./tls-suite.ts";
+import { volume } from "./volume-suite.ts";
 import { watchers } from "./watcher-suite.ts";
 
 /** A suite of `npm run bench`. `about` is its line in the help text. */
 export type Suite =
-  /** A function that loads a cluster with wrk. It uses the common options. */
+  /** A function that loads a cluster. It uses the common options. */
   | { readonly about: string; readonly run: (options: BenchOptions) => Promise<Report> }
   /** A program in `programs/`, which has its own options. */
   | { readonly about: string; readonly program: string };
@@ -25,6 +26,7 @@ export const suites: Readonly<Record<string, Suite>> = {
   shards: { about: "writes and reads with 1, 8 and 64 shards", run: shards },
   values: { about: "writes and reads with values of 64 B to 64 KiB", run: values },
   keys: { about: "writes and reads with more and more keys", run: keys },
+  volume: { about: "gigabytes on each node: rates, memory, restart, catching up", run: volume },
   watchers: { about: "writes while clients watch", run: watchers },
   idle: { about: "processor time and memory without load", run: idle },
   memory: { about: "memory under load", run: memory },

@@ -12,6 +12,8 @@ export interface Report {
   /** The data of every measurement. Only the JSON file contains it. */
   readonly samples: readonly unknown[];
   readonly chart: readonly ChartRow[];
+  /** Reason why the figures must not be used. The benchmark then fails after printing them. */
+  readonly failure?: string | undefined;
 }
 
 /** Prints the table, and writes the files `NAME.json` and `NAME.svg`. */
@@ -44,6 +46,11 @@ export function ms(milliseconds: number): string {
   return milliseconds < 100
     ? `${milliseconds.toPrecision(3)} ms`
     : `${Math.round(milliseconds)} ms`;
+}
+
+/** Returns the sum of the numbers. */
+export function sum(numbers: readonly number[]): number {
+  return numbers.reduce((a, b) => a + b, 0);
 }
 
 /**

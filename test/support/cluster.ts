@@ -1,10 +1,11 @@
-import { randomInt } from "node:crypto";
 import { mkdtemp, rm } from "node:fs/promises";
-import { createServer, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
+import { freePorts } from "../../scripts/lib/free-ports.ts";
 import { LocalCluster, type LocalClusterOptions } from "../../scripts/lib/local-cluster.ts";
+
+export { freePorts };
 
 /** A running cluster of real processes in a new directory, with its output. */
 export interface TestCluster {
@@ -78,57 +79,4 @@ export async function startProcesses(
   });
   await cluster.start();
   return { cluster, urls: cluster.nodes.map((node) => node.url), directory, lines };
-}
-
-/**
- * The ports of tests are divided into blocks. The kernel takes ports for outgoing connections from
- * a higher range, so no client can occupy one of these ports.
- */
-const ports = { first: 10_000, perBlock: 200, blocks: 100 };
-/** Unused ports after each range, because nodes that join a cluster later take them. */
-const gap = 5;
-let ownBlock: Promise<number> | undefined;
-let nextOffset = 1;
-
-/**
- * Returns the first of `count` consecutive free ports. They come from a block that belongs to this
- * process, so another test file cannot take the port of a node that is down for a moment.
- */
-export async function freePorts(count: number): Promise<number> {
-  const block = await (ownBlock ??= claimBlock());
-  for (let attempt = 0; attempt < ports.perBlock; attempt += 1) {
-    const offset = nextOffset + count + gap > ports.perBlock ? 1 : nextOffset;
-    nextOffset = offset + count + gap;
-    const first = block + offset;
-    const areFree = await Promise.all(Array.from({ length: count }, (_, at) => isFree(first + at)));
-    if (areFree.every(Boolean)) {
-      return first;
-    }
-  }
-  throw new Error("no free ports");
-}
-
-/** Claims a block by listening on its first port until this process ends. Returns that port. */
-async function claimBlock(): Promise<number> {
-  for (let attempt = 0; attempt < 10 * ports.blocks; attempt += 1) {
-    const first = ports.first + ports.perBlock * randomInt(ports.blocks);
-    if ((await listenOn(first)) !== null) {
-      return first;
-    }
-  }
-  throw new Error("no free block of ports");
-}
-
-async function isFree(port: number): Promise<boolean> {
-  const server = await listenOn(port);
-  await server?.[Symbol.asyncDispose]();
-  return server !== null;
-}
-
-function listenOn(port: number): Promise<Server | null> {
-  return new Promise((resolve) => {
-    const server = createServer();
-    server.once("error", () => resolve(null));
-    server.listen(port, "127.0.0.1", () => resolve(server.unref()));
-  });
 }

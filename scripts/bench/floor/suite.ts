@@ -52,7 +52,7 @@ function measureBeside(nodes: 1 | 3, options: BenchOptions): Promise<Measured[]>
       const stores = [{ name: "Flotilla", store: flotilla }];
       return hasEtcd() && options.withEtcd
         ? withEtcd({ directory, nodes }, (etcd) =>
-            run(bare, [...stores, { name: "etcd, JSON gateway", store: etcd }]),
+            run(bare, [...stores, { name: "etcd, gRPC", store: etcd }]),
           )
         : run(bare, stores);
     }),
@@ -138,7 +138,7 @@ async function withFloor<T>(
 ): Promise<T> {
   const children: ChildProcess[] = [];
   const killAll = (): void => children.forEach((child) => void child.kill("SIGKILL"));
-  process.once("exit", killAll);
+  process.prependOnceListener("exit", killAll);
   try {
     for (let node = 0; node < nodes; node += 1) {
       const data = join(directory, `floor-${node}`);

@@ -30,7 +30,6 @@ const { values } = parseArgs({
     clients: { type: "string", default: "64" },
     rate: { type: "string", default: "2000" },
     calm: { type: "string", default: "10" },
-    "port-offset": { type: "string", default: "0" },
   },
 });
 
@@ -62,8 +61,7 @@ try {
 }
 
 function inCluster<T>(use: (store: Store) => Promise<T>): Promise<T> {
-  const portOffset = Number(values["port-offset"]);
-  return withFlotilla({ directory: join(directory, "cluster"), shards, portOffset }, use);
+  return withFlotilla({ directory: join(directory, "cluster"), shards }, use);
 }
 
 /** Fills the cluster, and returns the durations of the import, the backup and the export. */
