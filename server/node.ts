@@ -172,6 +172,8 @@ export class Node {
       nodeId: config.nodeId,
       clusterId: null,
       peers: config.initialCluster.keys(),
+      cacheBytes: config.blockCacheBytes,
+      openFilesMax: Math.min(config.openTablesMax, planFiles().tablesMax),
     });
     const { limits } = directory.space;
     const logRetainedBytes = Math.min(config.logRetainedBytes, limits.logRetainedBytes);

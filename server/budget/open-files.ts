@@ -7,12 +7,18 @@ export interface FilePlan {
   readonly connectionsMax: number;
   /** Maximum number of connections of one client address. */
   readonly clientConnectionsMax: number;
+  /** Maximum number of open tables of the state. */
+  readonly tablesMax: number;
   /** Limits of the connections to the peer port; see `TransportLimits`. */
   readonly peerPort: { readonly strangersMax: number; readonly acceptedMax: number };
 }
 
 /** Number of files that clients cannot use, unless this is more than half of all files. */
 const reservedMax = 2000;
+/** Number of tables that LevelDB maps into memory. Only further tables need an open file. */
+const mappedTablesMax = 1000;
+/** Limit of open files from which an eighth is kept for tables, and the most that is kept. */
+const tableFiles = { filesMin: 16_384, max: 50_000 };
 const retryAfterMs = 1000;
 
 /**
@@ -21,8 +27,11 @@ const retryAfterMs = 1000;
  */
 export function planFiles(filesMax: number = openFilesMax()): FilePlan {
   const reserved = Math.min(reservedMax, Math.ceil(filesMax / 2));
-  const connectionsMax = filesMax - reserved;
+  const forTables =
+    filesMax < tableFiles.filesMin ? 0 : Math.min(tableFiles.max, Math.floor(filesMax / 8));
+  const connectionsMax = filesMax - reserved - forTables;
   return {
+    tablesMax: mappedTablesMax + forTables,
     connectionsMax,
     clientConnectionsMax: Math.floor(connectionsMax / 2),
     peerPort: { strangersMax: Math.floor(reserved / 2), acceptedMax: Math.floor(0.75 * reserved) },

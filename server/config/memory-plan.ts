@@ -20,6 +20,13 @@ export interface MemoryPlan {
   readonly rowCacheBytes: number;
   /** Maximum size of the filters that recognise new keys without a read. */
   readonly keyFilterBytes: number;
+  /** Size of LevelDB's cache for uncompressed blocks of the state. */
+  readonly blockCacheBytes: number;
+  /**
+   * Number of open tables of the state. Each holds 2 MiB, and needs about 20 KiB for its index and
+   * its filter. Reading from a closed table takes ten times as long.
+   */
+  readonly openTablesMax: number;
   /**
    * Size of the recent changes that all shards together keep for watches. Without watches, they
    * keep a third of this size.
@@ -68,6 +75,8 @@ export function planMemory(budgetBytes: number): MemoryPlan {
     deadlineBytesMax: part(128 * MiB),
     rowCacheBytes: part(32 * MiB),
     keyFilterBytes: part(32 * MiB),
+    blockCacheBytes: part(8 * MiB),
+    openTablesMax: part(3000),
     watchHistoryBytes: part(32 * MiB),
     logRetainedBytes: part(6 * MiB),
     uncommittedBytesMax: part(16 * MiB, 9 * MiB),

@@ -46,7 +46,9 @@ export interface DataDirectoryOptions {
   readonly peers?: Iterable<NodeId>;
   /** Size of the write buffers of both databases together. */
   readonly writeBufferBytes?: number;
+  /** Block cache and open files of the state; see `LevelDatabaseOptions`. */
   readonly cacheBytes?: number;
+  readonly openFilesMax?: number;
   readonly payloadLimits?: PayloadLimits;
 }
 
@@ -240,12 +242,12 @@ function databaseSizes(
   options: DataDirectoryOptions,
   space: DiskSpace,
 ): Record<"state" | "log", DatabaseSizes> {
-  const { cacheBytes } = options;
+  const { cacheBytes, openFilesMax } = options;
   const writeBufferBytes = Math.floor(
     (options.writeBufferBytes ?? space.limits.writeBufferBytes) / 2,
   );
   return {
-    state: { writeBufferBytes, ...(cacheBytes === undefined ? {} : { cacheBytes }) },
+    state: { writeBufferBytes, cacheBytes, openFilesMax },
     log: { writeBufferBytes, cacheBytes: 256 * 1024, openFilesMax: 74 },
   };
 }

@@ -34,9 +34,9 @@ export interface LevelDatabaseOptions {
    * Size of LevelDB's cache for blocks of tables. The default is small, because the row cache
    * already has the frequently read rows.
    */
-  readonly cacheBytes?: number;
+  readonly cacheBytes?: number | undefined;
   /** Maximum number of open files. LevelDB keeps the index and filter of each in memory. */
-  readonly openFilesMax?: number;
+  readonly openFilesMax?: number | undefined;
 }
 
 /**

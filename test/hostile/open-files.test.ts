@@ -68,3 +68,9 @@ test("a node keeps 2,000 files from clients, or half of its files if that is les
   const connections = [1024, 4096, Infinity].map((files) => planFiles(files).connectionsMax);
   assert.deepEqual(connections, [512, 2096, Infinity]);
 });
+
+test("tables that need an open file never take one from clients", () => {
+  assert.equal(planFiles(4096).tablesMax, 1000);
+  const { tablesMax, connectionsMax } = planFiles(16_384);
+  assert.deepEqual([tablesMax, connectionsMax], [1000 + 2048, 16_384 - 2000 - 2048]);
+});
