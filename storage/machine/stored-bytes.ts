@@ -2,7 +2,7 @@ import { bytesReadBy, type RowSizes } from "../commands/command-table.ts";
 import { type Command, isGroup, type TransactionOperation } from "../commands/commands.ts";
 import type { Query } from "../commands/queries.ts";
 import { textOf } from "../disk/key-ranges.ts";
-import { type Growth, growthStepBytes, PendingGrowth } from "../state/pending-growth.ts";
+import { type Growth, PendingGrowth, replacementBytesMin } from "../state/pending-growth.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { DeadlineId } from "./deadlines.ts";
@@ -157,7 +157,7 @@ function groupJoinedBy(operation: KeyOperation): Uint8Array | null {
 function growthsOf(operation: KeyOperation): readonly Growth[] {
   const { type, key } = operation;
   const growths: Growth[] = [];
-  if (type === "append" || (type === "put" && operation.value.length >= growthStepBytes)) {
+  if (type === "append" || (type === "put" && operation.value.length >= replacementBytesMin)) {
     const row = rowOf(stateTable.keys, key);
     growths.push({
       row,

@@ -12,8 +12,10 @@ interface PendingRow {
   readonly replacements: Map<number, number>;
 }
 
-/** Precision of the length of replacements. Shorter ones need not be recorded. */
-export const growthStepBytes = 1024;
+/** Precision of the length of replacements. */
+const growthStepBytes = 1024;
+/** Length below which a replacement is not worth recording. */
+export const replacementBytesMin: number = 4 * growthStepBytes;
 
 /** Tracks how long rows can become through writes that a leader has accepted, but not applied. */
 export class PendingGrowth {

@@ -32,7 +32,8 @@ export function jsonValueOf(
     return Buffer.from(json.value, "utf8");
   }
   const value = Buffer.from(json.value, "base64");
-  if (withoutPadding(value.toString("base64")) !== withoutPadding(json.value)) {
+  const canonical = value.toString("base64");
+  if (canonical !== json.value && withoutPadding(canonical) !== withoutPadding(json.value)) {
     throw new ServiceError("bad_request", `the value of ${where} is not base64`);
   }
   return value;
