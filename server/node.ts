@@ -282,6 +282,7 @@ export class Node {
       missingVoters: (shard) => majorities.missing(shard),
       emptyVoters: (shard) => majorities.empty(shard),
       map: () => reconciler.map,
+      logDiskBytes: () => this.#cluster.groups.store.longLog.bytes,
       jobs: () => this.#cluster.groups.jobs,
       isRestoring: () => isRestoring(this.#cluster.groups.restore),
       watcherCount: () => watches.streamCount,
@@ -401,6 +402,7 @@ export class Node {
           groups.onStatesDiffer(shard);
         }
       },
+      onOldEntries: (entries, bytes) => groups.onOldEntries(entries, bytes),
       onExpired: () => groups.onExpired(),
       onRefused: (code) => this.#metrics.instruments.httpRejected.inc({ code }, 1),
       onDamaged: () => groups.onDamaged(),

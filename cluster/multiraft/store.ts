@@ -79,7 +79,7 @@ export interface TurnBatch {
   repeat(shard: ShardId, entries: readonly Entry[]): void;
   /**
    * Removes all entries up to and including `index`. `term` is the term of the entry at `index`.
-   * The effects of these entries must be durable. The disk space is freed in later turns.
+   * The effects of these entries must be durable. The entries stay in the long log for a while.
    */
   compact(shard: ShardId, index: LogIndex, term: Term): void;
   /**

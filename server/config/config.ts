@@ -291,6 +291,7 @@ const table = {
     min: 1,
     max: 10_000,
   }),
+  logDiskBytes: raftBytes("Disk space for entries that other nodes may lack", "1GiB", "0", "16GiB"),
   logRetainedEntries: integer({
     section: storage,
     help: "Number of applied entries per shard that are kept in memory for slow followers",

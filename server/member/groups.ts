@@ -37,6 +37,8 @@ export interface GroupsHome {
   readonly log?: Database;
   readonly witness: Witness | null;
   readonly damage: KnownDamage;
+  /** The room that the disk has for the long log. Omitted if the disk cannot become full. */
+  readonly space?: { readonly longLogBytes: number };
 }
 
 /** The dependencies of the Raft groups. */
@@ -62,9 +64,8 @@ export interface GroupsOptions {
 }
 
 /**
- * Ratio of the maximum journal size to `logRetainedBytes`. The journal contains the logs of all
- * shards, which may take twice `logRetainedBytes`. The remaining space is for old parts of the
- * journal that are not deleted yet.
+ * Ratio of the maximum size of the turns that a start replays to `logRetainedBytes`. They contain
+ * the logs of all shards, which may take twice `logRetainedBytes`, mixed with compacted entries.
  */
 const journalPerRetainedLog = 6;
 
@@ -89,7 +90,10 @@ export class Groups {
     this.#rowCache = new RowCache(options.config.rowCacheBytes);
     const { database: state, log = state, witness, damage } = options.home;
     const journalBytesMax = journalPerRetainedLog * options.config.logRetainedBytes;
-    this.store = new DatabaseLogStore({ log, state }, witness, journalBytesMax, damage);
+    this.store = new DatabaseLogStore({ log, state }, witness, journalBytesMax, damage, {
+      bytesMax: options.config.logDiskBytes,
+      roomBytes: () => options.home.space?.longLogBytes ?? Infinity,
+    });
     const { config, transport, events, clock, schedule, after, random, loadOf, space } = options;
     this.multiRaft = new MultiRaft({
       nodeId: config.nodeId,
@@ -105,9 +109,11 @@ export class Groups {
         uncommittedBytesMax: config.uncommittedBytesMax,
         pendingReadsMax: 4096,
         leaseMarginTicks: Math.max(2, Math.floor(config.electionTicks / 10)),
+        hasLongLog: config.logDiskBytes > 0,
       },
       limits: raftLimits(config),
       store: this.store,
+      longLog: this.store.longLog,
       openStateMachine: (shard) => this.#open(shard),
       transport,
       encodePayload: encodeEntryPayload,

@@ -87,6 +87,7 @@ export type ClusterNodeEvents = Pick<
   readonly onPeerConnected?: MultiRaftEvents["onPeerConnected"];
   readonly onPeerDisconnected?: MultiRaftEvents["onPeerDisconnected"];
   readonly onSnapshot?: MultiRaftEvents["onSnapshot"];
+  readonly onOldEntries?: MultiRaftEvents["onOldEntries"];
   readonly onStatesDiffer?: MultiRaftEvents["onStatesDiffer"];
   readonly onHandOver?: MultiRaftEvents["onHandOver"];
   readonly onExpired?: () => void;

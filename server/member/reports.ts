@@ -53,7 +53,7 @@ export function reportedEvents({
   clock,
 }: ClusterNodeOptions): Pick<
   MultiRaftEvents,
-  "onLeadershipPlan" | "onElectionDelay" | "onHandOver" | "onSnapshot"
+  "onLeadershipPlan" | "onElectionDelay" | "onHandOver" | "onSnapshot" | "onOldEntries"
 > {
   const failures = new LastingFailures({ log, clock });
   return {
@@ -74,6 +74,7 @@ export function reportedEvents({
       events.onHandOver?.(shard, reason);
       log.debug({ shard, reason }, "handing over the leadership of a shard");
     },
+    onOldEntries: (entries, bytes) => events.onOldEntries?.(entries, bytes),
     onSnapshot: (shard, operation, error, transfer) => {
       events.onSnapshot?.(shard, operation, error, transfer);
       const work = `${operation} ${shard}`;

@@ -67,6 +67,11 @@ export class GroupMetrics {
     }
   }
 
+  onOldEntries(entries: number, bytes: number): void {
+    this.#into.logDiskSentEntries.inc(entries);
+    this.#into.logDiskSentBytes.inc(bytes);
+  }
+
   onStatesDiffer(shard: ShardId): void {
     this.#into.digestMismatches.inc({ shard: String(shard) }, 1);
   }

@@ -392,6 +392,18 @@ function declareStorage(declare: Declarations) {
       "Log entries per synced write.",
       counts,
     ),
+    logDiskBytes: declare.plainGauge(
+      "log_disk_bytes",
+      "Size of the Raft logs on disk, before compression. It grows while a member is away or behind.",
+    ),
+    logDiskSentEntries: declare.plainCounter(
+      "log_disk_sent_entries_total",
+      "Log entries that this node has read from disk and sent to members that were far behind.",
+    ),
+    logDiskSentBytes: declare.plainCounter(
+      "log_disk_sent_bytes_total",
+      "Size of the log entries that this node has read from disk and sent.",
+    ),
     storageErrors: declare.counter(
       "storage_errors_total",
       "Failures of the store by cause. The node stops at the first one.",

@@ -44,6 +44,7 @@ export class MetricsCollector {
     collectWatches(into, snapshot.watchCounts);
     into.heldBytes.set({ of: "all" }, snapshot.held.bytes);
     into.heldBytes.set({ of: "largest" }, snapshot.held.largestBytes);
+    into.logDiskBytes.set(snapshot.logDiskBytes);
     into.snapshotsInProgress.set({ op: "send" }, snapshot.snapshotsSending);
     into.snapshotsInProgress.set({ op: "receive" }, snapshot.snapshotsReceiving);
     into.jobs.set({ state: "active" }, snapshot.jobs.active);

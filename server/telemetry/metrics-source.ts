@@ -24,6 +24,8 @@ export interface NodeSnapshot {
    * client or node that uses most.
    */
   readonly held: { readonly bytes: number; readonly largestBytes: number };
+  /** Size of the Raft logs on disk. */
+  readonly logDiskBytes: number;
   readonly snapshotsSending: number;
   readonly snapshotsReceiving: number;
   readonly shards: readonly ShardSnapshot[];

@@ -52,6 +52,7 @@ export interface ObservationOptions {
   readonly map: () => ClusterMap | null;
   readonly jobs: () => readonly Job[];
   readonly isRestoring: () => boolean;
+  readonly logDiskBytes: () => number;
   readonly watcherCount: () => number;
   readonly watchCounts: () => Readonly<WatchCounts>;
   readonly budget: Budget;
@@ -139,6 +140,7 @@ export class Observation implements MetricsSource, HealthSource {
       watchers: watcherCount(),
       watchCounts: watchCounts(),
       held: { bytes: budget.heldBytes, largestBytes: budget.largestAccountBytes },
+      logDiskBytes: this.#options.logDiskBytes(),
       snapshotsSending: sending,
       snapshotsReceiving: receiving,
       shards: [...multiRaft.replicas()].map((replica) => this.#shard(replica)),

@@ -62,6 +62,7 @@ export class DiskSpace {
   #state: SpaceState = "ok";
   /** Size of the reserve file. An earlier release may have created a smaller one. */
   #reservedBytes = 0;
+  #longLogBytes = 0;
 
   private constructor(path: string, limits: SpaceLimits) {
     this.#path = path;
@@ -85,6 +86,14 @@ export class DiskSpace {
   }
 
   /**
+   * Maximum size of the long log: a tenth of the disk, and not more than the space that is left
+   * until the disk is nearly full. So the log yields to the keys.
+   */
+  get longLogBytes(): number {
+    return this.#longLogBytes;
+  }
+
+  /**
    * Returns whether there is enough free space to compact the whole store. The node would stop if
    * the disk became full during a compaction. The reserve counts, because it is deleted when the
    * disk is full.
@@ -101,7 +110,8 @@ export class DiskSpace {
   async look(): Promise<DiskSize> {
     const { fullBytes, lowBytes } = this.limits;
     const size = await measureSpace(this.#path);
-    const { freeBytes } = size;
+    const { sizeBytes, freeBytes } = size;
+    this.#longLogBytes = Math.max(0, Math.min(sizeBytes / 10, freeBytes - lowBytes));
     if (freeBytes < fullBytes) {
       await this.freeReserve();
     }

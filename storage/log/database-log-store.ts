@@ -7,6 +7,7 @@ import type { TurnChanges } from "./journal.ts";
 import { JournalIndex } from "./journal-index.ts";
 import { Generation } from "../disk/keys.ts";
 import { type KnownDamage, noDamage } from "./known-damage.ts";
+import { DatabaseLongLog, type LongLogLimits } from "./database-long-log.ts";
 import { recoverStore } from "./recovery.ts";
 import type { ShardHead } from "./shard-head.ts";
 import type { BatchContext } from "./database-turn-batch.ts";
@@ -36,6 +37,7 @@ const journalBytesDefault = 64 * 1024 * 1024;
  * explains which damage is detected when the store is opened.
  */
 export class DatabaseLogStore implements LogStore {
+  readonly longLog: DatabaseLongLog;
   readonly #databases: Databases;
   readonly #witness: Witness | null;
   readonly #janitor: Janitor;
@@ -61,12 +63,14 @@ export class DatabaseLogStore implements LogStore {
     witness: Witness | null,
     journalBytesMax: number = journalBytesDefault,
     damage: KnownDamage = noDamage,
+    longLogLimits: LongLogLimits = { bytesMax: 0 },
   ) {
     this.#databases = "log" in databases ? databases : { log: databases, state: databases };
     this.#witness = witness;
     this.#journalBytesMax = journalBytesMax;
     this.#damage = damage;
     this.#journal = new JournalIndex(journalBytesMax);
+    this.longLog = new DatabaseLongLog(this.#databases.log, longLogLimits, journalBytesMax);
     this.#janitor = new Janitor(this.#databases.state);
     this.#host = {
       hasLostTurns: () => this.#hasLostTurns,
@@ -93,6 +97,8 @@ export class DatabaseLogStore implements LogStore {
       this.#damage,
     );
     this.#writer = recovery.writer;
+    this.#writer.onTurn = (turn) => this.longLog.add(turn);
+    this.longLog.open(recovery.writer.turn, recovery.firstNeeded);
     this.#journal = recovery.journal;
     this.#generation = recovery.generation;
     this.#hasLostTurns = recovery.hasLostTurns;
@@ -152,6 +158,7 @@ export class DatabaseLogStore implements LogStore {
   /** Resolves when all unreferenced data is deleted. Turns can be written in the meantime. */
   async collectGarbage(): Promise<void> {
     await this.#janitor.idle();
+    await this.longLog.idle();
   }
 
   async #writeTurn(

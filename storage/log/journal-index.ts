@@ -30,8 +30,8 @@ interface ShardLog {
  * Tracks which turns of the journal are still needed. A turn is needed if it has the newest head of
  * a replica, or entries that are still in a log.
  *
- * Turns are deleted in order, the oldest first. So an old turn that only an idle shard needs
- * prevents the deletion of all later turns. When the journal exceeds its limit for this reason,
+ * A replay reads all turns from the first needed one on, so none of them can be deleted, even if
+ * only an idle shard needs the first. When these turns exceed their limit for this reason,
  * `outdated` returns the data of the idle shard, to be written again.
  */
 export class JournalIndex {
@@ -64,6 +64,11 @@ export class JournalIndex {
     return this.#journalBytes;
   }
 
+  /** The oldest turn that a replay needs, or null if no turn was added yet. */
+  get firstNeeded(): number | null {
+    return this.#oldest === null ? null : Math.max(this.#oldest, this.#firstNeeded * segmentTurns);
+  }
+
   /**
    * Adds a turn that was written, or read from disk. Turns must be added in order. `bytes` is the
    * size of the turn's record.
@@ -87,20 +92,6 @@ export class JournalIndex {
       }
     }
     this.#advance();
-  }
-
-  /**
-   * Returns the oldest turns that are no longer needed, at most `max`. The caller deletes them with
-   * the next turn.
-   */
-  takeDeletable(max: number): readonly number[] {
-    const turns: number[] = [];
-    const end = this.#firstNeeded * segmentTurns;
-    while (this.#oldest !== null && this.#oldest < end && turns.length < max) {
-      turns.push(this.#oldest);
-      this.#oldest += 1;
-    }
-    return turns;
   }
 
   /**

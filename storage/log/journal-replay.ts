@@ -5,8 +5,9 @@ import { type Database, pairsOf } from "../disk/database.ts";
 import type { FoundChanges, LogChange, TurnChanges } from "./journal.ts";
 import { decodeJournalRecord } from "./journal.ts";
 import { JournalIndex } from "./journal-index.ts";
-import { journalRange, turnOf } from "../disk/keys.ts";
+import { journalKey, journalRange, turnOf } from "../disk/keys.ts";
 import type { ShardHead } from "./shard-head.ts";
+import { readStateNote } from "./state-note.ts";
 
 /** The log of one replica as found in the journal. */
 export interface FoundLog {
@@ -18,18 +19,20 @@ export interface FoundLog {
   readonly verdict: LogVerdict;
 }
 
-/** The result of reading the whole journal. */
+/** The result of replaying the journal. */
 export interface FoundJournal {
   /** The log of each replica, or null if its head could not be read. */
   readonly logs: ReadonlyMap<ShardId, FoundLog | null>;
   readonly index: JournalIndex;
+  /** The turn at which the replay began. No replica relies on older turns. */
+  readonly firstTurn: number;
   /** Number of the newest turn, or 0 if there is none. */
   readonly lastTurn: number;
   /** Whether a turn in the middle is missing or unreadable. */
   readonly isBroken: boolean;
 }
 
-/** Reads all turns of the journal, from the oldest to the newest. */
+/** Reads the needed turns of the journal, from the oldest to the newest. */
 export async function replayJournal(
   database: Database,
   journalBytesMax: number,
@@ -38,7 +41,9 @@ export async function replayJournal(
   const logs = new Map<ShardId, ReplayedLog>();
   let lastTurn = 0;
   let isBroken = false;
-  for await (const [key, value] of pairsOf(database, journalRange)) {
+  const firstTurn = await firstNeededTurn(database);
+  const needed = { gte: journalKey(firstTurn), lt: journalRange.lt };
+  for await (const [key, value] of pairsOf(database, needed)) {
     const turn = turnOf(key);
     const changes = decodeJournalRecord(key, value);
     isBroken ||= changes === null || (lastTurn > 0 && turn !== lastTurn + 1);
@@ -51,9 +56,17 @@ export async function replayJournal(
   return {
     logs: new Map([...logs].map(([shard, log]) => [shard, log.found()])),
     index,
+    firstTurn,
     lastTurn,
     isBroken,
   };
+}
+
+/** Returns the first needed turn according to the newest one, or 0 if that does not name it. */
+async function firstNeededTurn(database: Database): Promise<number> {
+  const iterator = database.iterate(journalRange, { reverse: true });
+  const [newest] = await iterator.next(1).finally(() => iterator.close());
+  return newest === undefined ? 0 : (readStateNote(...newest)?.firstNeeded ?? 0);
 }
 
 function replayTurn(logs: Map<ShardId, ReplayedLog>, changes: FoundChanges): void {

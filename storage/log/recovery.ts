@@ -30,6 +30,10 @@ import {
 import type { ShardHead } from "./shard-head.ts";
 import { emptyConfiguration, newShardHead } from "./shard-head.ts";
 
+const lostWrites =
+  "the store has lost writes, and other nodes can restore them only if they are a majority: " +
+  "restore the data directory from a backup";
+
 /** The content of a store after it was opened and repaired. */
 export interface Recovery {
   readonly shards: readonly RecoveredShard[];
@@ -43,6 +47,8 @@ export interface Recovery {
   readonly hasLostTurns: boolean;
   /** Continues after the turn that the recovery has written. */
   readonly writer: StoreWriter;
+  /** Turns before this one can be deleted. */
+  readonly firstNeeded: number;
   /** The highest generation on disk. */
   readonly generation: number;
   /** Ranges of keys that no record refers to. The caller deletes them. */
@@ -79,14 +85,10 @@ export async function recoverStore(
     link.isBroken ||
     found.lastTurn < witnessed ||
     (link.rungs.length === 0 && replicas.size > 0) ||
-    damage.keys.some(({ gte }) => Buffer.compare(gte, firstStateKey) < 0);
+    damage.keys.some((keys) => holdsNeededTurns(keys, found.firstTurn));
   if (isIncomplete && !damage.isReplicated(null)) {
     // The missing turns may have created replicas of which the store has no other record.
-    throw new StoreFailure(
-      "corrupt",
-      "the store has lost writes, and other nodes can restore them only if they are a majority: " +
-        "restore the data directory from a backup",
-    );
+    throw new StoreFailure("corrupt", lostWrites);
   }
   const repair = new Repair(generations, replicas);
   const shards: RecoveredShard[] = [];
@@ -119,7 +121,8 @@ export async function recoverStore(
   const writer = new StoreWriter(databases, journal, { ...link, turn });
   await repair.write(writer, link.rungs, isIncomplete);
   if (isIncomplete) {
-    await forgetTurns(log, turn);
+    // All replicas were replaced, so the turn of the recovery is the first of a new journal.
+    await log.clear({ gte: journalRange.gte, lt: journalKey(turn + 1) });
   }
   await damage.settled();
   return {
@@ -129,6 +132,7 @@ export async function recoverStore(
     journal,
     hasLostTurns,
     writer,
+    firstNeeded: isIncomplete ? writer.turn : found.firstTurn,
     generation: repair.generation,
     ...sortRemains(generations, heads, stateGenerations),
   };
@@ -178,17 +182,11 @@ class Repair {
   }
 }
 
-/**
- * Deletes the turns up to `last`, because some turns are missing and all replicas have been
- * replaced. The turn of the recovery is then the first one of a new journal. After a crash before
- * this deletion, the next start finds the same damage or a journal without holes.
- */
-async function forgetTurns(log: Database, last: number): Promise<void> {
-  const batch = log.batch();
-  for await (const [key] of pairsOf(log, { gte: journalRange.gte, lt: journalKey(last + 1) })) {
-    batch.del(key);
-  }
-  await batch.write(true);
+/** Returns whether damaged keys may include a turn from `firstTurn` on, or a record about turns. */
+function holdsNeededTurns({ gte, lt }: KeyRange, firstTurn: number): boolean {
+  const isLongLog =
+    Buffer.compare(gte, journalRange.gte) >= 0 && Buffer.compare(lt, journalKey(firstTurn)) <= 0;
+  return !isLongLog && Buffer.compare(gte, firstStateKey) < 0;
 }
 
 /** The data that was found for one replica. Null for missing or damaged data. */

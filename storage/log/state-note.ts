@@ -1,5 +1,6 @@
 import { ByteWriter, decodeWith, readList, writeList } from "../codec/wire-codec.ts";
 import type { DatabaseBatch } from "../disk/database.ts";
+import { stateNoteOf } from "./journal.ts";
 
 /** A key of the state and its new value, or null to delete it. */
 export type StateChange = readonly [key: Uint8Array, value: Uint8Array | null];
@@ -13,14 +14,17 @@ export interface StateNote {
    * the state. If a crash prevents that batch, recovery writes it. Usually empty.
    */
   readonly intent: readonly StateChange[];
+  /** The turn at which a replay must begin. Older turns are only part of the long log. */
+  readonly firstNeeded: number;
 }
 
 const writer = new ByteWriter();
 
 /** Encodes a note. The result is valid until the next call. */
-export function encodeStateNote({ sequence, intent }: StateNote): Uint8Array {
+export function encodeStateNote({ sequence, intent, firstNeeded }: StateNote): Uint8Array {
   writer.clear();
   writer.varuint(sequence);
+  writer.varuint(firstNeeded);
   writeList(writer, intent, (to, [key, value]) => {
     to.bytes(key);
     to.bool(value !== null);
@@ -31,11 +35,20 @@ export function encodeStateNote({ sequence, intent }: StateNote): Uint8Array {
   return writer.view();
 }
 
-/** Decodes a note whose checksum is correct. */
-export function decodeStateNote(bytes: Uint8Array): StateNote {
+/** Returns the note of a turn's record, or null if the note is damaged. */
+export function readStateNote(key: Uint8Array, record: Uint8Array | undefined): StateNote | null {
+  const bytes = record === undefined ? "none" : stateNoteOf(key, record);
+  if (bytes === "none") {
+    return { sequence: 0, intent: [], firstNeeded: 0 };
+  }
+  return bytes === "damaged" ? null : decodeStateNote(bytes);
+}
+
+function decodeStateNote(bytes: Uint8Array): StateNote {
   return decodeWith(
     (reader) => ({
       sequence: reader.varuint(),
+      firstNeeded: reader.varuint(),
       intent: readList(reader, 2, (from): StateChange => [
         from.bytes(),
         from.bool() ? from.bytes() : null,

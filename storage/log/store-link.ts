@@ -1,8 +1,7 @@
 import type { Databases } from "../disk/database.ts";
 import { journalKey } from "../disk/keys.ts";
-import { stateNoteOf } from "./journal.ts";
 import { putRung, readStateLadder } from "./state-ladder.ts";
-import { addChanges, decodeStateNote, type StateNote } from "./state-note.ts";
+import { addChanges, readStateNote } from "./state-note.ts";
 import type { StorePosition } from "./store-writer.ts";
 
 /** The result of comparing log and state. The position has the highest numbers of either. */
@@ -22,7 +21,7 @@ export interface StoreLink extends StorePosition {
  */
 export async function linkStores({ log, state }: Databases, lastTurn: number): Promise<StoreLink> {
   const key = journalKey(lastTurn);
-  const note = readNote(key, log.getSync(key));
+  const note = readStateNote(key, log.getSync(key));
   const { rungs, turn } = await readStateLadder(state);
   const rung = rungs.at(-1) ?? 0;
   const position = {
@@ -45,13 +44,4 @@ export async function linkStores({ log, state }: Databases, lastTurn: number): P
   putRung(batch, rung + 1, lastTurn);
   await batch.write(true);
   return { turn: lastTurn, stateSequence: rung + 1, rungs: [rung + 1], isBroken: false };
-}
-
-/** Returns null if the note is damaged. */
-function readNote(key: Uint8Array, record: Uint8Array | undefined): StateNote | null {
-  const bytes = record === undefined ? "none" : stateNoteOf(key, record);
-  if (bytes === "none") {
-    return { sequence: 0, intent: [] };
-  }
-  return bytes === "damaged" ? null : decodeStateNote(bytes);
 }

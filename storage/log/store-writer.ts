@@ -3,6 +3,7 @@ import type { DatabaseBatch, Databases } from "../disk/database.ts";
 import { journalKey } from "../disk/keys.ts";
 import { encodeJournalRecord, type TurnChanges } from "./journal.ts";
 import type { JournalIndex } from "./journal-index.ts";
+import type { WrittenTurn } from "./database-long-log.ts";
 import { putRung } from "./state-ladder.ts";
 import { addChanges, encodeStateNote, type StateChange } from "./state-note.ts";
 
@@ -13,12 +14,6 @@ export interface StorePosition {
 }
 
 /**
- * Maximum number of old turns that are deleted with each new turn. It is more than one, so that the
- * journal can shrink.
- */
-const deletedTurnsMax = 4;
-
-/**
  * Writes turns to the log and batches to the state, in an order that survives a crash at any
  * moment. One turn and one batch of the state can be in flight together.
  *
@@ -26,6 +21,8 @@ const deletedTurnsMax = 4;
  * power failure could lose an unsynced batch at the end of one file, while later batches survive.
  */
 export class StoreWriter {
+  /** Called when a turn has become durable. */
+  onTurn: (turn: WrittenTurn) => void = () => {};
   readonly #databases: Databases;
   readonly #journal: JournalIndex;
   /** Number of the newest durable turn. */
@@ -91,17 +88,17 @@ export class StoreWriter {
     this.#checkUsable();
     const turn = this.#turn + 1;
     const key = journalKey(turn);
-    const note = encodeStateNote({ sequence: this.#stateSequence, intent });
+    const firstNeeded = this.#journal.firstNeeded ?? turn;
+    const note = encodeStateNote({ sequence: this.#stateSequence, intent, firstNeeded });
     const large = { bytesMin: this.#databases.log.partBytesMin ?? Infinity, parts: [] };
     const record = encodeJournalRecord(key, changes, note, large);
     const turnBatch = this.#databases.log.batch();
     turnBatch.put(key, record, large.parts);
-    this.#journal.add(turn, record.length, changes);
-    for (const old of this.#journal.takeDeletable(deletedTurnsMax)) {
-      turnBatch.del(journalKey(old));
-    }
+    const bytes = record.length;
+    this.#journal.add(turn, bytes, changes);
     await turnBatch.write(true);
     this.#turn = turn;
+    this.onTurn({ turn, bytes, changes, firstNeeded });
   }
 
   async #appendState(stateBatch: DatabaseBatch): Promise<void> {

@@ -45,6 +45,8 @@ export interface Plan {
    * after an absence.
    */
   readonly retainedEntries: number;
+  /** Size of the long log. With 0, a node that was away needs snapshots. */
+  readonly logDiskBytes: number;
   readonly snapshotChunkBytes: number;
   /** Whether the run uses the three containers of docker-compose.yml instead of processes. */
   readonly isInContainers: boolean;
@@ -80,6 +82,7 @@ export function drawPlan(seed: number, kinds: readonly FaultKind[], seconds: num
     shards: random.pick([2, 4, 8]),
     replicationFactor: nodes === 5 ? random.pick([3, 5]) : 3,
     retainedEntries: random.pick([100, 1000, 20_000]),
+    logDiskBytes: new Prng(seed ^ 0x1095).pick([0, 2 ** 30]),
     snapshotChunkBytes: random.pick([4096, 262_144]),
     isInContainers: false,
     usesProxies: kinds.some((kind) => networkKinds.includes(kind)),

@@ -78,6 +78,7 @@ export class TrialCluster implements Trial {
       fresh: false,
       flags: [
         `--log-retained-entries=${retainedEntries}`,
+        `--log-disk-bytes=${plan.logDiskBytes}`,
         `--snapshot-chunk-bytes=${snapshotChunkBytes}`,
       ],
       ...(plan.usesProxies ? { peerAddressOf: (id: string) => `127.0.0.1:${publicPort(id)}` } : {}),

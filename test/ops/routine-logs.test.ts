@@ -30,7 +30,7 @@ test("routine operations log no warning and no stack trace", async (context) => 
   const times = { step: performance.now(), previous: performance.now() };
   const { cluster, directory, urls } = await startCluster(context, {
     // Short logs make leaders send snapshots, as they do in a cluster with real data.
-    flags: ["--log-retained-bytes=64KiB"],
+    flags: ["--log-retained-bytes=64KiB", "--log-disk-bytes=0"],
     onExit: (id, how) => lines.push(`${id} ended: ${how}`),
     onLine: (id, line) => {
       lines.push(`${id} | ${line}`);

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
+import { nextEra } from "../../cluster/raft/force.ts";
 import { checkInvariants } from "../../cluster/raft/invariants.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../cluster/raft/membership.ts";
 import type { AppendEntries, Message } from "../../cluster/raft/message.ts";
@@ -425,4 +426,22 @@ test("after a voter reports a lost log, only answers to later heartbeats count a
   raft.tick(1);
   reportLoss();
   assert.equal(answer(2), true, "a repeated report is no new loss");
+});
+
+test("a forced restart commits the whole log, and a replica of the old era asks for a snapshot", () => {
+  const forced = open(members([a, b, c]), [entry(1, 1)], 1);
+  const term = nextEra(forced.term);
+  forced.force(term, nothing);
+  forced.ready();
+  assert.equal(forced.groupCommitIndex, 3);
+  assert.deepEqual(forced.configuration.voters, [a]);
+
+  const old = open(members([a, b, c]), [entry(1, 1)], 1);
+  old.askForSnapshot({ type: "TimeoutNow", from: b, to: a, term });
+  const result = { type: "quarantined" };
+  const answer = { type: "AppendEntriesResponse", from: a, to: b, term, result };
+  assert.deepEqual(old.ready().messages, [answer]);
+  assert.deepEqual([old.term, old.lastIndex, old.isInstalling], [1, 1, false]);
+  old.forgetLog();
+  assert.deepEqual([old.isQuarantined, old.lastIndex], [true, 0]);
 });

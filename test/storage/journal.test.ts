@@ -100,6 +100,7 @@ class Life {
   }
 
   async journal(): Promise<{ readonly turns: number; readonly bytes: number }> {
+    await this.#store.collectGarbage();
     const iterator = this.#database.iterate(journalRange);
     const pairs = await iterator.next(1_000_000);
     await iterator.close();
@@ -246,15 +247,12 @@ function pass(index: JournalIndex, from: number, to: number): void {
   }
 }
 
-test("whole segments are deleted, the oldest first, as soon as they are not needed", () => {
+test("a replay begins with the oldest segment that is needed", () => {
   const index = new JournalIndex(1_000_000);
   pass(index, 1, 63);
-  assert.deepEqual(index.takeDeletable(4), [], "the segment of the current turn must remain");
+  assert.equal(index.firstNeeded, 1, "the segment of the current turn must remain");
   pass(index, 64, 64);
-  assert.deepEqual(index.takeDeletable(4), [1, 2, 3, 4]);
-  assert.deepEqual(index.takeDeletable(2), [5, 6]);
-  assert.equal(index.takeDeletable(1_000).at(-1), 63);
-  assert.deepEqual(index.takeDeletable(4), []);
+  assert.equal(index.firstNeeded, 64);
 });
 
 test("a turn with the newest head of a shard is kept until the head is written again", () => {
@@ -262,11 +260,11 @@ test("a turn with the newest head of a shard is kept until the head is written a
   const index = new JournalIndex(10_000);
   index.add(1, 50, new Map([[shard, appending(3, 2, 2)]]));
   pass(index, 2, 300);
-  assert.deepEqual(index.takeDeletable(4), []);
+  assert.equal(index.firstNeeded, 1);
   assert.deepEqual(index.outdated(), { shard, first: 1, last: 0 });
   index.add(301, 50, new Map([[shard, { ...appending(3, 2, 2), appended: [] }]]));
   assert.equal(index.outdated(), null);
-  assert.equal(index.takeDeletable(1_000).at(-1), 255);
+  assert.equal(index.firstNeeded, 256);
 });
 
 test("old entries are repeated in parts, and only if they are still in the log", () => {
@@ -281,7 +279,7 @@ test("old entries are repeated in parts, and only if they are still in the log",
   assert.deepEqual(index.outdated(), { shard, first: 2, last: 2 });
   const again = { ...appending(5, 4, 1), appended: [], repeated: [entry(2)] };
   index.add(301, 100, new Map([[shard, again]]));
-  assert.equal(index.takeDeletable(1_000).at(-1), 191, "entries 3 and 4 are in turn 201");
+  assert.equal(index.firstNeeded, 192, "entries 3 and 4 are in turn 201");
   assert.deepEqual(index.outdated(), { shard, first: 3, last: 4 });
 });
 

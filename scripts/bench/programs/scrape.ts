@@ -40,6 +40,7 @@ const snapshot: NodeSnapshot = {
   watchers: 2,
   watchCounts: { events: 0, resets: 0 },
   held: { bytes: 0, largestBytes: 0 },
+  logDiskBytes: 0,
   snapshotsSending: 0,
   snapshotsReceiving: 0,
   jobs: { active: 0, waiting: 0 },

@@ -62,6 +62,7 @@ export function nodeSnapshot(shards: number): NodeSnapshot {
     watchers: 2,
     watchCounts: { events: 0, resets: 0 },
     held: { bytes: 300, largestBytes: 200 },
+    logDiskBytes: 0,
     snapshotsSending: 0,
     snapshotsReceiving: 0,
     jobs: { active: 0, waiting: 0 },

@@ -24,6 +24,7 @@ async function withLaggard(
     replicationFactor: 3,
     logRetainedEntries: 10,
     logRetainedBytes,
+    logDiskBytes: 0,
   });
   const { network } = cluster;
   const laggard = cluster.machine("n3");

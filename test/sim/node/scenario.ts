@@ -65,6 +65,8 @@ export interface Scenario {
    * times this size before the node rewrites the logs of idle shards.
    */
   readonly retainedBytes: number;
+  /** Maximum size of a node's long log. Members need snapshots if it is small or 0. */
+  readonly logDiskBytes: number;
   /** Maximum deviation of a clock's speed. Clocks run at 1 - drift to 1 + drift. */
   readonly drift: number;
   readonly network: NetworkScenario;
@@ -124,6 +126,7 @@ export function drawScenario(seed: number): Scenario {
     heartbeatTicks: random.between(1, 3),
     retainedEntries: random.pick([4, 10, 40, 200]),
     retainedBytes: new Prng(seed ^ 0x10a1).pick([300, 2_000, 1_000_000]),
+    logDiskBytes: new Prng(seed ^ 0x1095).pick([0, 1, 20_000, 2_000_000, 2_000_000]),
     drift: random.pick([0, 0.001, 0.01]),
     network: drawNetwork(random),
     diskMs: random.pick([0.5, 2, 8]),
@@ -183,6 +186,7 @@ export function configOf(
     heartbeatTicks: scenario.heartbeatTicks,
     logRetainedEntries: scenario.retainedEntries,
     logRetainedBytes: scenario.retainedBytes,
+    logDiskBytes: scenario.logDiskBytes,
     snapshotChunkBytes: 700,
     rowCacheBytes: 64 * 1024,
     replaceAfterMs: scenario.replaceAfterMs,

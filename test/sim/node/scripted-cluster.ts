@@ -33,6 +33,8 @@ export class ScriptedCluster {
   readonly machines: Machine[];
   /** For each node that the cluster has refused, its name in the network and the error message. */
   readonly refusals: string[] = [];
+  /** Number of snapshots that the nodes have received. */
+  snapshots = 0;
   /** Receives the description of each event of a machine. */
   onNote: (what: string) => void = () => {};
   readonly #random: Prng;
@@ -110,7 +112,7 @@ export class ScriptedCluster {
         },
         onChanges: () => {},
         onStatesDiffer: () => {},
-        onSnapshot: () => {},
+        onSnapshot: () => (this.snapshots += 1),
         onPeerAccepted: () => {},
       },
     });

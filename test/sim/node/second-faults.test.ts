@@ -29,6 +29,7 @@ async function begin(count: number, replaceAfterMs: number): Promise<ScriptedClu
     replaceAfterMs,
     snapshotChunkBytes: 300,
     logRetainedEntries: 4,
+    logDiskBytes: 0,
     rowCacheBytes: 64 * 1024,
   };
   const cluster = await start(count, config);

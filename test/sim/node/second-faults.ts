@@ -52,6 +52,7 @@ export async function runSecondFaults(options: SecondFaultsOptions): Promise<voi
     replaceAfterMs,
     tickMs: 100,
     snapshotChunkBytes: 300,
+    logDiskBytes: 0,
     rowCacheBytes: 64 * 1024,
   };
   const cluster = await start(count, config, options.seed);
