@@ -1,9 +1,13 @@
+import { failureOf, problemOf, reasonOf, unanswered, type Miss } from "./calls/miss.ts";
+import { Combiner } from "./combining/combiner.ts";
+import { AttemptTimeout } from "./combining/flight.ts";
+import type { WholeAnswer } from "./combining/frames.ts";
 import { randomName } from "./encoding.ts";
 import { Endpoints, type Endpoint } from "./endpoints.ts";
 import { moreInformative, NotDoneError, OutcomeUnknownError, type Failure } from "./errors.ts";
 import { Session } from "./session.ts";
 import { limit, milliseconds, now, sleep, type Duration } from "./time.ts";
-import { ConnectError, type HttpAnswer, type Transport } from "./transport.ts";
+import type { HttpAnswer, Transport } from "./transport.ts";
 import {
   answerNames,
   currentNamesOnly,
@@ -25,6 +29,8 @@ export interface FlotillaOptions {
   readonly token?: string | (() => string | Promise<string>) | undefined;
   /** Time limit of a call, including its retries. The default is 10 s. */
   readonly timeout?: Duration | undefined;
+  /** Whether concurrent calls for single keys share requests. The default is true. */
+  readonly combine?: boolean | undefined;
 }
 
 /** Options that every call has. */
@@ -69,6 +75,8 @@ export interface ApiRequest {
   readonly attemptMs?: number;
   /** Whether the request is sent even after `close`. See `Caller.beforeClose`. */
   readonly isCleanUp?: boolean;
+  /** Whether the request may be combined with others: it is for one key, and never waits. */
+  readonly mayCombine?: boolean;
 }
 
 /** A successful answer. */
@@ -86,16 +94,6 @@ export interface NodeAnswer {
   readonly url: string;
   readonly status: number;
   readonly body: Uint8Array;
-}
-
-/** The result of one attempt that did not succeed. */
-interface Miss {
-  readonly failure: Failure;
-  readonly applied: "no" | "unknown";
-  /** Whether the same request may succeed later, or on another node. */
-  readonly isRetryable: boolean;
-  /** Time after which this node can be asked again. Other nodes can be asked earlier. */
-  readonly retryAfterMs: number;
 }
 
 /**
@@ -141,6 +139,8 @@ export class Caller {
   readonly #timeout: Duration;
   readonly #token: FlotillaOptions["token"];
   readonly #closing = new AbortController();
+  readonly #combiner: Combiner;
+  readonly #combines: boolean;
   readonly #session = new Session();
   /** Work that `close` waits for. */
   readonly #unfinished = new Set<Promise<unknown>>();
@@ -149,10 +149,12 @@ export class Caller {
   #keylessUntilMs = 0;
 
   constructor(transport: Transport, options: FlotillaOptions) {
-    const { endpoints, token, timeout = "10s" } = options;
+    const { endpoints, token, timeout = "10s", combine = true } = options;
     this.#transport = transport;
     this.#timeout = timeout;
     this.#token = token;
+    this.#combiner = new Combiner(transport, this.closing);
+    this.#combines = combine;
     const urls = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
     this.endpoints = new Endpoints(urls, (url, path) => this.askDocument(url, path));
   }
@@ -203,17 +205,20 @@ export class Caller {
     const closing = request.isCleanUp === true ? new AbortController().signal : this.closing;
     const signal = options.signal ?? closing;
     const tried = new Set<Endpoint>();
+    let mayCombine = this.#combines && request.mayCombine === true;
     let isUnknown = false;
     let failure: Failure | null = null;
     for (let attempt = 0; ; attempt++) {
       const hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
       const endpoint = this.endpoints.choose(request.key ?? null, tried);
       const outcome = await this.#attempt(endpoint, request, {
-        signals: [signal, closing],
+        signal: options.signal ?? undefined,
+        closing,
+        mayCombine,
         idempotencyKey: hasKey ? idempotencyKey : null,
-        limitMs: Math.min(
-          deadlineMs - now(),
-          Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs,
+        deadlineMs: Math.min(
+          deadlineMs,
+          now() + Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs,
         ),
       });
       if ("body" in outcome) {
@@ -221,6 +226,8 @@ export class Caller {
       }
       signal.throwIfAborted();
       closing.throwIfAborted();
+      // A proxy may have kept the answer until a slower part of the request was answered.
+      mayCombine &&= outcome.failure.code !== "timeout";
       isUnknown ||= outcome.applied === "unknown" && request.method !== "GET";
       const pauseMs = this.#pauseAfter(endpoint, tried, attempt, outcome.retryAfterMs);
       failure = outcome.isRetryable ? moreInformative(failure, outcome.failure) : outcome.failure;
@@ -293,44 +300,36 @@ export class Caller {
     endpoint: Endpoint,
     request: ApiRequest,
     how: {
-      readonly signals: readonly AbortSignal[];
+      readonly signal: AbortSignal | undefined;
+      readonly closing: AbortSignal;
       readonly idempotencyKey: string | null;
-      readonly limitMs: number;
+      readonly deadlineMs: number;
+      readonly mayCombine: boolean;
     },
   ): Promise<ApiAnswer | Miss> {
-    const time = limit(how.limitMs, how.signals);
-    const headers: Record<string, string> = { ...currentNamesOnly, ...request.headers };
+    const { url } = endpoint;
+    const headers: Record<string, string> = { ...request.headers };
     if (how.idempotencyKey !== null) {
       headers[headerNames.idempotencyKey] = how.idempotencyKey;
     }
     try {
-      Object.assign(headers, await this.#identity());
-      const url = `${endpoint.url}${request.path}`;
-      const body = request.body ?? null;
-      const sent = { method: request.method, url, headers, body };
-      const answer = await this.#transport.send(sent, time.signal);
-      const bytes = await answer.bytes();
+      const identity = await this.#identity();
+      const attempt = { url, identity, deadlineMs: how.deadlineMs, signal: how.signal };
+      const { method, path, body = null } = request;
+      const sent = { method, path, headers, body };
+      const answer = await (how.mayCombine
+        ? this.#combiner.send(sent, attempt)
+        : this.#combiner.sendAlone(sent, attempt, how.closing));
       this.#note(endpoint, request, answer);
       return answer.status < 300
-        ? { url: endpoint.url, body: bytes, header: (name) => answer.header(name) }
-        : this.#refused(endpoint, failureOf(answer, bytes));
+        ? { url, body: answer.body, header: (name) => answer.header(name) }
+        : this.#refused(endpoint, failureOf(answer, answer.body));
     } catch (error) {
       if (error instanceof NotDoneError) {
         return { applied: "no", isRetryable: false, retryAfterMs: 0, failure: error };
       }
-      this.endpoints.failed(endpoint, time.hasPassed());
-      return {
-        applied: error instanceof ConnectError ? "no" : "unknown",
-        isRetryable: true,
-        retryAfterMs: 0,
-        failure: {
-          code: time.hasPassed() ? "timeout" : "unreachable",
-          message: `${endpoint.url} ${time.hasPassed() ? "has not answered in time" : "cannot be reached"}: ${reasonOf(error)}`,
-          cause: error,
-        },
-      };
-    } finally {
-      time.end();
+      this.endpoints.failed(endpoint, error instanceof AttemptTimeout);
+      return unanswered(url, error);
     }
   }
 
@@ -347,7 +346,7 @@ export class Caller {
     return miss;
   }
 
-  #note(endpoint: Endpoint, { key, kind }: ApiRequest, answer: HttpAnswer): void {
+  #note(endpoint: Endpoint, { key, kind }: ApiRequest, answer: WholeAnswer): void {
     const session = answer.header(answerNames.session);
     const shard = answer.header(answerNames.shard);
     if (session !== null) {
@@ -422,43 +421,4 @@ export class Caller {
     }
     return parseDocument(body);
   }
-}
-
-/** Reads an error answer. Proxies send errors without the document of the API. */
-function failureOf(answer: HttpAnswer, bytes: Uint8Array): Miss {
-  const { status } = answer;
-  const problem = problemOf(bytes);
-  const isServerError = status >= 500;
-  const isRetryable = problem?.["retryable"] ?? (isServerError || status === 429);
-  const retryAfterMs =
-    problem?.["retry_after_ms"] ?? Number(answer.header(answerNames.retryAfter) ?? 0) * 1000;
-  return {
-    applied:
-      (problem?.["applied"] ?? (isServerError ? "unknown" : "no")) === "no" ? "no" : "unknown",
-    // Do not retry if another client holds the lock. The caller decides whether to ask again.
-    isRetryable: isRetryable === true && problem?.["code"] !== "locked",
-    retryAfterMs: Number(retryAfterMs),
-    failure: {
-      code: problem === null ? "bad_answer" : text(problem["code"]),
-      message:
-        problem === null
-          ? `the answer has the status ${status} and no explanation`
-          : text(problem["detail"] ?? problem["title"]),
-      status,
-      problem: problem ?? undefined,
-    },
-  };
-}
-
-function problemOf(bytes: Uint8Array): Document | null {
-  try {
-    const document = parseDocument(bytes);
-    return typeof document["code"] === "string" ? document : null;
-  } catch {
-    return null;
-  }
-}
-
-function reasonOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

@@ -21,10 +21,20 @@ export function fromBase64(text: string): Uint8Array {
   return bytes;
 }
 
+/** Number of characters of a random name. They have 132 bits. */
+const nameLength = 22;
+/** Random characters for the next names. One request to the system costs as much as many names. */
+let randomText = "";
+
 /**
  * Returns a unique random name. Does not use `crypto.randomUUID`, which does not exist in web pages
  * without TLS.
  */
 export function randomName(): string {
-  return toBase64(crypto.getRandomValues(new Uint8Array(16)), "base64url");
+  if (randomText.length < nameLength) {
+    randomText = toBase64(crypto.getRandomValues(new Uint8Array(48 * nameLength)), "base64url");
+  }
+  const name = randomText.slice(0, nameLength);
+  randomText = randomText.slice(nameLength);
+  return name;
 }

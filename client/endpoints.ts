@@ -74,6 +74,10 @@ export class Endpoints {
   choose(key: Uint8Array | null, tried: ReadonlySet<Endpoint>): Endpoint {
     const leader = key === null ? null : this.#leaderOf(key);
     const timeMs = now();
+    const best = leader ?? this.#current;
+    if (!tried.has(best) && best.avoidUntilMs <= timeMs) {
+      return best;
+    }
     const others = [...this.#endpoints].sort((a, b) => a.avoidUntilMs - b.avoidUntilMs);
     const usable = [leader, this.#current, ...others].filter((each) => each !== null);
     return (

@@ -398,7 +398,7 @@ export class FlotillaClient implements AsyncDisposable {
     const headers = { ...content.headers, ...wire.fenceHeaders(options.fence) };
     const path = wire.keyPath(key, query);
     return this.#caller.call(
-      { method, path, kind: "write", key: keyBytes(key), ...content, headers },
+      { method, path, kind: "write", mayCombine: true, key: keyBytes(key), ...content, headers },
       options,
     );
   }

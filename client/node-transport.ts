@@ -52,7 +52,11 @@ export class NodeTransport implements Transport {
       sending.on("socket", (socket) => {
         isConnected = sending.reusedSocket;
         if (!isConnected) {
-          socket.once(connected, () => (isConnected = true));
+          request.onConnecting?.(true);
+          socket.once(connected, () => {
+            isConnected = true;
+            request.onConnecting?.(false);
+          });
         }
       });
       sending.on("error", (error) => {

@@ -36,6 +36,18 @@ export function after(ms: number, run: () => void): Timer {
   return { cancel: () => clearTimeout(timer) };
 }
 
+/**
+ * Calls `run` after the program has handled the input that it already has. Browsers get no timer,
+ * because they delay the timers of hidden pages by up to a minute.
+ */
+export function soon(run: () => void): void {
+  if (typeof setImmediate === "function") {
+    setImmediate(run);
+  } else {
+    queueMicrotask(run);
+  }
+}
+
 /** Resolves after `ms`, or as soon as `signal` is aborted. */
 export function sleep(ms: number, signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
@@ -66,13 +78,18 @@ export interface Limit {
   end(): void;
 }
 
+/** Returns the reason with which a time limit of `ms` ends an attempt. */
+export function timeoutError(ms: number): Error {
+  return new DOMException(`no answer within ${Math.round(ms)} ms`, "TimeoutError");
+}
+
 /** Starts a time limit of `ms` that also ends when one of `signals` is aborted. */
 export function limit(ms: number, signals: readonly AbortSignal[]): Limit {
   const controller = new AbortController();
   let hasPassed = false;
   const timer = after(ms, () => {
     hasPassed = true;
-    controller.abort(new DOMException(`no answer within ${Math.round(ms)} ms`, "TimeoutError"));
+    controller.abort(timeoutError(ms));
   });
   const listeners = signals.map((signal) => {
     const abort = (): void => controller.abort(signal.reason);

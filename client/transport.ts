@@ -4,6 +4,11 @@ export interface HttpRequest {
   readonly url: string;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array | null;
+  /**
+   * Receives true while the request waits for a new connection, and false when it is sent. A
+   * transport that cannot tell does not call it.
+   */
+  readonly onConnecting?: (isConnecting: boolean) => void;
 }
 
 /** The beginning of an HTTP answer. The body is read with exactly one of the two methods. */

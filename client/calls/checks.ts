@@ -38,7 +38,12 @@ const waiting = { signal: "any", onConnection: "function" } as const;
 const claim: Members<ClaimOptions> = { ...waiting, ttl: "any", wait: "any" };
 const lock: Members<LockOptions> = { ...claim, owner: "string", value: "any" };
 const followed = { ...waiting, prefix: "prefixes", key: "any" } as const;
-const client: Members<FlotillaOptions> = { endpoints: "any", token: "any", timeout: "any" };
+const client: Members<FlotillaOptions> = {
+  endpoints: "any",
+  token: "any",
+  timeout: "any",
+  combine: "boolean",
+};
 
 const optionsByMethod = {
   Flotilla: { ...client, tls: "any" },

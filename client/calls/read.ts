@@ -16,7 +16,10 @@ export async function getEntry(
   const path = wire.keyPath(key, { consistency, ...wire.waitQuery(waitMs) });
   const request = { path, key: keyBytes(key), headers: sessionHeaders(caller, options), waitMs };
   const answer = await orNull(
-    caller.call({ method: "GET", kind: "repeatable", ...request }, options),
+    caller.call(
+      { method: "GET", kind: "repeatable", mayCombine: waitMs === 0, ...request },
+      options,
+    ),
   );
   return answer && wire.entryOfAnswer(key, answer.body, (name) => answer.header(name));
 }

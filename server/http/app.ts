@@ -30,6 +30,7 @@ import { recoveryRoutes } from "./node/recovery-routes.ts";
 import { Heartbeats } from "./kit/heartbeats.ts";
 import { codingRefusal } from "./forms/body-coding.ts";
 import { readJsonStrictly } from "./forms/json-body.ts";
+import { combinedRoutes } from "./combined/route.ts";
 import { kvRoutes } from "./kv/routes.ts";
 import { groupRoutes } from "./groups/routes.ts";
 import { lockRoutes } from "./locks/routes.ts";
@@ -85,7 +86,15 @@ const headersBytesMax = 16 * 1024;
  */
 const pathCharactersMax = headersBytesMax;
 const timeoutCheckMs = 1000;
-const keyRoutes = [kvRoutes, manyRoutes, watchRoutes, lockRoutes, queueRoutes, groupRoutes];
+const keyRoutes = [
+  kvRoutes,
+  manyRoutes,
+  combinedRoutes,
+  watchRoutes,
+  lockRoutes,
+  queueRoutes,
+  groupRoutes,
+];
 
 /**
  * Builds the HTTP server of a node. It does not listen yet, so tests can also call it directly.
@@ -111,6 +120,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
     keyspace,
     service,
     config,
+    log,
     access,
     gate,
     connections,

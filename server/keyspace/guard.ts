@@ -99,7 +99,7 @@ export class Guard {
     context: RequestContext,
     idempotency: IdempotencyKey | null,
   ): Promise<Served<CommandOutcome>> {
-    if (!this.#hasStarted) {
+    if (!this.hasStarted) {
       return this.started(context).then(() => this.execute(command, context, idempotency));
     }
     return this.#execute(this.#options.router, command, context, idempotency);
@@ -111,11 +111,11 @@ export class Guard {
    */
   executeTogether(
     writes: readonly IndependentWrite[],
-    context: RequestContext,
+    shared: RequestContext,
   ): readonly Promise<Served<CommandOutcome>>[] {
     const joint = new JointCommand(this.#options.router);
-    const isJoint = writes.length > 1 && this.#hasStarted;
-    const answers = writes.map(({ command, idempotency }) => {
+    const isJoint = writes.length > 1 && this.hasStarted;
+    const answers = writes.map(({ command, idempotency, context = shared }) => {
       try {
         return isJoint
           ? this.#execute(joint, command, context, idempotency)
@@ -234,7 +234,7 @@ export class Guard {
 
   /** Checks an operation, runs it with the client's present rights, and records its outcome. */
   #run<T>(rule: Guarded, context: RequestContext, run: Operation<T>): Promise<T> {
-    if (!this.#hasStarted || this.#options.audit.hasData) {
+    if (!this.hasStarted || this.#options.audit.hasData) {
       return this.#runAndRecord(rule, context, run);
     }
     // Most requests have nothing to wait for or to record, so they need no promise of their own.
@@ -246,7 +246,7 @@ export class Guard {
   }
 
   async #runAndRecord<T>(rule: Guarded, context: RequestContext, run: Operation<T>): Promise<T> {
-    if (!this.#hasStarted) {
+    if (!this.hasStarted) {
       await this.started(context);
     }
     const present = this.#admit(rule, context);
@@ -304,7 +304,8 @@ export class Guard {
     }
   }
 
-  get #hasStarted(): boolean {
+  /** Whether `started` would resolve at once. */
+  get hasStarted(): boolean {
     const { router, access, restore } = this.#options;
     return router.hasTable && !access.isUnsure && !isRestoring(restore());
   }

@@ -14,11 +14,14 @@ import type { Router } from "../routing/router.ts";
 export interface IndependentWrite {
   readonly command: Command;
   readonly idempotency: IdempotencyKey | null;
+  /** Set if the write belongs to another call than its neighbours. */
+  readonly context?: RequestContext;
 }
 
 type Answer = Served<CommandOutcome>;
 
 interface Gathered extends BatchedWrite {
+  readonly context: RequestContext;
   readonly resolve: (answer: Answer | Promise<Answer>) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -27,7 +30,6 @@ interface Gathered extends BatchedWrite {
 export class JointCommand {
   readonly #router: Pick<Router, "execute">;
   readonly #writes: Gathered[] = [];
-  #context: RequestContext | null = null;
 
   constructor(router: Pick<Router, "execute">) {
     this.#router = router;
@@ -36,9 +38,8 @@ export class JointCommand {
   /** Adds a write. The promise settles after `send`. */
   readonly execute: Router["execute"] = (_routingKey, command, context, idempotency) => {
     assert(isBatched(command), "only writes of one key can share a command");
-    this.#context = context;
     return new Promise((resolve, reject) => {
-      this.#writes.push({ command, idempotency, resolve, reject });
+      this.#writes.push({ command, idempotency, context, resolve, reject });
     });
   };
 
@@ -47,15 +48,15 @@ export class JointCommand {
    * itself. So no write fails for a limit that only another write has reached.
    */
   send(): void {
-    const [writes, context, router] = [this.#writes, this.#context, this.#router];
+    const [writes, router] = [this.#writes, this.#router];
     const [first] = writes;
-    if (first === undefined || context === null) {
+    if (first === undefined) {
       return;
     }
-    const sendAlone = ({ command, idempotency, resolve }: Gathered): void =>
+    const sendAlone = ({ command, idempotency, context, resolve }: Gathered): void =>
       resolve(router.execute(command.key, command, context, idempotency));
     router
-      .execute(first.command.key, { type: "batch", writes }, context, null)
+      .execute(first.command.key, { type: "batch", writes }, first.context, null)
       .then((answer) => this.#deliver(answer))
       .catch((error: unknown) =>
         writes.forEach(mayPassAlone(error) ? sendAlone : ({ reject }) => reject(error)),

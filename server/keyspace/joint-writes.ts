@@ -67,7 +67,7 @@ function overdue(): WriteAnswer {
 }
 
 /** Divides writes into commands. The writes of a shard keep their order. */
-function groupsOf<W extends IndependentWrite>(
+export function groupsOf<W extends IndependentWrite>(
   map: ShardMap,
   all: readonly W[],
 ): readonly Group<W>[] {

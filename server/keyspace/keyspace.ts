@@ -22,9 +22,8 @@ import { Batch, type BatchAnswer, type BatchRequest } from "./batch.ts";
 import type { Call, CallOptions } from "./call.ts";
 import { type Deleted, deletePrefix, type DeletePrefixRequest } from "./delete-prefix.ts";
 import { checkDeletion, DeletionLog, type DeletionLogOptions } from "./deletion-log.ts";
+import { Gathering } from "./gathering.ts";
 import { Guard, type GuardOptions } from "./guard.ts";
-import type { IndependentWrite } from "./joint-command.ts";
-import { executeAll, servedOf, type WriteAnswer } from "./joint-writes.ts";
 import { checkedKey, checkLockValue, checkSizes, type Limits } from "./limits.ts";
 import { Listing, type ScanRequest } from "./listing.ts";
 import {
@@ -123,29 +122,9 @@ export class Keyspace {
     return successOf<Request["type"]>(request.type, served);
   }
 
-  /**
-   * Runs independent commands at the same time. Returns a promise for each, which settles like
-   * that of `execute`. The small writes of a shard share one command, which is much cheaper.
-   */
-  executeAll<Request extends CommandRequest>(
-    writes: readonly { readonly request: Request; readonly idempotency: IdempotencyKey | null }[],
-    call: Call,
-  ): readonly Promise<Executed<Request["type"]>>[] {
-    const accepted: (IndependentWrite & { readonly settle: (answer: WriteAnswer) => void })[] = [];
-    const results = writes.map(({ request, idempotency }) =>
-      new Promise<WriteAnswer>((settle) => {
-        checkSizes(request, this.limits);
-        const command = commandOf(request, this.limits.valueBytesMax);
-        accepted.push({ command, idempotency, settle });
-      }).then((answer) => successOf<Request["type"]>(request.type, servedOf(answer))),
-    );
-    this.#guard
-      .started(call.context())
-      .then(() => executeAll(this.#guard, accepted, call, ({ settle }, answer) => settle(answer)))
-      .catch((reason: unknown) =>
-        accepted.forEach(({ settle }) => settle({ status: "rejected", reason })),
-      );
-    return results;
+  /** Begins to gather the writes of several calls; see `Gathering`. */
+  gather(): Gathering {
+    return new Gathering(this.#guard, this.limits);
   }
 
   /** Lets the shard of `key` forget the answer that it keeps for an idempotency key. */

@@ -78,11 +78,11 @@ function declareProcess(declare: Declarations) {
 
 function declareHttp(declare: Declarations) {
   return {
-    httpRequests: declare.counter("http_requests_total", "Requests answered.", [
-      "method",
-      "route",
-      "code",
-    ]),
+    httpRequests: declare.counter(
+      "http_requests_total",
+      "Requests answered. Each part of a combined request counts, too.",
+      ["method", "route", "code"],
+    ),
     httpRequestSeconds: declare.histogram(
       "http_request_duration_seconds",
       "Time from the headers of a request to the end of its answer.",

@@ -22,6 +22,8 @@ test("A web page can use the client", { skip: reason ?? false }, async (context)
   const page = await browser.newPage();
   const errors: string[] = [];
   page.on("pageerror", (error) => errors.push(error.message));
+  const paths: string[] = [];
+  page.on("request", (request) => paths.push(new URL(request.url()).pathname));
   await page.route(`${origin}/**`, async (route) => {
     const path = new URL(route.request().url()).pathname;
     if (path.endsWith(".ts")) {
@@ -34,7 +36,8 @@ test("A web page can use the client", { skip: reason ?? false }, async (context)
   await page.goto(`${origin}/page`);
   await page.waitForFunction('document.title !== ""', null, { timeout: 30_000 });
   assert.deepEqual(errors, []);
-  assert.equal(await page.title(), "hello, watched, true");
+  assert.equal(await page.title(), "hello, watched, true, 1 2 3 4");
+  assert.ok(paths.includes("/v1/combined"));
 });
 
 /** Returns a page that writes, reads, watches and locks, and puts the results into its title. */
@@ -51,6 +54,8 @@ function script(url: string): string {
     const lock = await client.lock("l");
     words.push(Number(lock.token) > 0);
     await lock.release();
+    const sums = await Promise.all([1, 2, 3, 4].map((by) => client.increment("n" + by, { by })));
+    words.push(sums.join(" "));
     document.title = words.join(", ");
   </script>`;
 }

@@ -103,6 +103,8 @@ describe("the access rule of every route", () => {
             results.every(({ code }) => code === "forbidden"),
             `${route} as ${user}`,
           );
+        } else if (route === "post /v1/combined") {
+          assert.match(refused.payload, /^\{"part":0,"status":403,/, `${route} as ${user}`);
         } else {
           assert.equal(refused.statusCode, 403, `${route} as ${user}: ${refused.payload}`);
         }

@@ -26,12 +26,14 @@ async function start(context: TestContext) {
       request,
       idempotency: keys[at] === undefined ? null : { key: keys[at], fingerprint: "f", client: "c" },
     }));
-    const results = server.keyspace.executeAll(writes, server.call()).map((result) =>
-      result.then(
+    const gathering = server.keyspace.gather();
+    const results = writes.map(({ request, idempotency }) =>
+      gathering.execute(request, server.call(), idempotency).then(
         ({ value }) => value.result.type + (value.replayed ? " again" : ""),
         (error: ServiceError) => error.code,
       ),
     );
+    gathering.send();
     return Promise.all(results);
   };
   return { server, sent, shard, run };

@@ -40,6 +40,7 @@ describe("the API's description", () => {
         ...all.flatMap((method) => [`${method} /v1/kv/{key}`, `${method} /v1/kv`]),
         "POST /v1/batch",
         "POST /v1/txn",
+        "POST /v1/combined",
         "POST /v1/nodes/{id}/drain",
         "POST /v1/nodes/{id}/undrain",
         "DELETE /v1/nodes/{id}",

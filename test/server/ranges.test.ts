@@ -52,7 +52,10 @@ describe("ranges of keys", () => {
     context.after(() => own.close());
     const keys = Array.from({ length: 300 }, (_, at) => `{t}${String(at).padStart(3, "0")}`);
     const writes = keys.map((key) => ({ request: make.put(key, ""), idempotency: null }));
-    await Promise.all(own.keyspace.executeAll(writes, own.call()));
+    const gathering = own.keyspace.gather();
+    const written = writes.map(({ request }) => gathering.execute(request, own.call(), null));
+    gathering.send();
+    await Promise.all(written);
     let queries = 0;
     own.service.intercept = () => void (queries += 1);
     const { items, more } = (await own.request({ url: "/v1/kv?limit=250" })).json<Page>();

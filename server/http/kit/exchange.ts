@@ -81,16 +81,35 @@ export class Exchange extends Call {
    */
   holdAnswer(bytes: number): void {
     const refusal = this.countAnswer(bytes);
-    if (refusal === null) {
-      return;
+    if (refusal !== null) {
+      throw discardedAnswer(this.#request.method ?? "", refusal);
     }
-    const { method } = this.#request;
-    throw method === "GET" || method === "HEAD"
-      ? refusal
-      : new ServiceError(
-          "outcome_unknown",
-          `the request was executed, but its answer was discarded: ${refusal.message}`,
-        );
+  }
+
+  /**
+   * Returns the call for a part of a combined request. It has the same client, and is not admitted
+   * yet. `reportPart` must follow when it has an answer.
+   */
+  beginPart(index: number): Call {
+    const { client, trace } = this;
+    const caller = { id: `${this.id}/${index}`, client, account: this.#account, trace };
+    const call = new Call(caller, this.#options);
+    call.principal = this.principal;
+    this.#options.observer?.onRequest();
+    return call;
+  }
+
+  /** Records the answer to a part in the metrics, as if the part had been a request of its own. */
+  reportPart({ id, trace, timings }: Call, method: string, route: string, status: number): void {
+    this.#options.observer?.onAnswer({
+      method,
+      route,
+      code: this.isOpen ? status : clientLeft,
+      durationMs: performance.now() - this.startedMs,
+      requestId: id,
+      trace,
+      timings,
+    });
   }
 
   /** See `FairScheduler.next`. */
@@ -216,6 +235,16 @@ export class Exchange extends Call {
       timings: this.timings,
     });
   }
+}
+
+/** Returns the error of a request whose finished answer does not fit into the memory limits. */
+export function discardedAnswer(method: string, refusal: ServiceError): ServiceError {
+  return method === "GET" || method === "HEAD"
+    ? refusal
+    : new ServiceError(
+        "outcome_unknown",
+        `the request was executed, but its answer was discarded: ${refusal.message}`,
+      );
 }
 
 const fractions = Array.from({ length: 1000 }, (_, at) => `.${String(at).padStart(3, "0")}`);

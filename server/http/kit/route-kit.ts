@@ -13,6 +13,7 @@ import type { AnyQueryForm, Parameter } from "../forms/query.ts";
 import { durationParameter, textParameter, wordParameter } from "../forms/query.ts";
 import { parseSession } from "../forms/session-token.ts";
 import type { ClusterService, Consistency } from "../../api/service.ts";
+import type { Log } from "../../runtime/log.ts";
 import { systemTimers } from "../../runtime/timers.ts";
 
 const dayMs = 86_400_000;
@@ -90,6 +91,7 @@ export interface RouteKit {
   /** Only for routes about the cluster. Routes for keys use `keyspace`. */
   readonly service: ClusterService;
   readonly config: Config;
+  readonly log: Log;
   readonly access: AccessControl;
   /** Checks the access rules of routes. */
   readonly gate: Gate;
@@ -98,6 +100,12 @@ export interface RouteKit {
   readonly connections: Pick<Connections, "allowStall">;
   /** Returns the `host:port` at which clients reach this node. */
   readonly advertisedAddress: () => string;
+}
+
+/** A request with its call. */
+interface CallRequest {
+  readonly headers: FastifyRequest["headers"];
+  readonly exchange: Call;
 }
 
 /** A function that adds a group of routes to the server. */
@@ -119,7 +127,7 @@ export function streamTimeout(): Parameter<number | null> {
  * Returns a signal that ends a stream: after its `timeout`, when the client disconnects, or when
  * the node stops.
  */
-export function streamSignal(request: FastifyRequest, timeoutMs: number | null): AbortSignal {
+export function streamSignal(request: CallRequest, timeoutMs: number | null): AbortSignal {
   const { gone, closing } = request.exchange;
   // Avoid `AbortSignal.timeout`: Node never frees it if combined signals are combined again.
   const timeout = new AbortController();
@@ -178,7 +186,7 @@ const plainConsistency = {
  * The token is needed only for the answer, but if it is malformed, the request must fail before it
  * changes anything.
  */
-export function callOf(request: FastifyRequest, timeoutMs: number | null): Call {
+export function callOf(request: CallRequest, timeoutMs: number | null): Call {
   const session = request.headers["flotilla-session"];
   if (session !== undefined) {
     parseSession(String(session));

@@ -1,10 +1,10 @@
 import { Buffer } from "node:buffer";
-import type { FastifyReply, FastifyRequest } from "fastify";
 import type { Revision, Served } from "../../api/service.ts";
 import type { LiveRecord } from "../../../storage/commands/queries.ts";
 import { jsonRecord } from "../forms/json-values.ts";
 import type { CommandOutcome, KeyRecord } from "../../../storage/commands/commands.ts";
-import { commonHeaders, sendRaw, type HeaderList } from "../kit/responses.ts";
+import type { HeaderList } from "../kit/responses.ts";
+import type { KeyReply, KeyRequest } from "./key-request.ts";
 import { sessionToken } from "../forms/session-token.ts";
 
 /**
@@ -12,10 +12,11 @@ import { sessionToken } from "../forms/session-token.ts";
  * request, and the client's next session token.
  */
 export function servedHeaders(
-  request: FastifyRequest,
+  request: KeyRequest,
+  reply: KeyReply,
   served: Served<{ readonly revision: Revision }>,
 ): HeaderList {
-  const headers = commonHeaders(request.exchange);
+  const headers = reply.commonHeaders();
   const before = request.headers["flotilla-session"];
   headers.push(
     "Flotilla-Shard",
@@ -63,8 +64,8 @@ export function recordHeaders(headers: HeaderList, record: LiveRecord): void {
 
 /** Sends the result of a command that has changed a key. */
 export function sendChange(
-  request: FastifyRequest,
-  reply: FastifyReply,
+  request: KeyRequest,
+  reply: KeyReply,
   served: Served<{ readonly revision: Revision; readonly replayed: boolean }>,
   change: {
     readonly status: number;
@@ -74,7 +75,7 @@ export function sendChange(
   },
 ): void {
   const { body } = change;
-  const headers = servedHeaders(request, served);
+  const headers = servedHeaders(request, reply, served);
   headers.push(
     "Content-Type",
     "application/json",
@@ -87,7 +88,7 @@ export function sendChange(
   if (served.value.replayed) {
     headers.push("Flotilla-Replayed", "true");
   }
-  sendRaw(reply, change.status, headers, body);
+  reply.send(change.status, headers, body);
 }
 
 /**

@@ -1,4 +1,3 @@
-import type { FastifyReply, FastifyRequest } from "fastify";
 import { isMet } from "../../../storage/commands/commands.ts";
 import type { LiveRecord, QueryResultOf } from "../../../storage/commands/queries.ts";
 import { missingKey, ServiceError } from "../../api/errors.ts";
@@ -8,7 +7,7 @@ import { redirectParameter } from "./writes.ts";
 import { problemOf } from "../forms/problem.ts";
 import { durationParameter, queryForm } from "../forms/query.ts";
 import { inertHeaders } from "../kit/browsers.ts";
-import { sendRaw } from "../kit/responses.ts";
+import type { KeyReply, KeyRequest } from "./key-request.ts";
 import {
   callOf,
   consistencyOf,
@@ -34,8 +33,8 @@ export function getForm(kit: RouteKit) {
 
 /** A GET or HEAD request for one key. */
 export interface ReadRequest {
-  readonly request: FastifyRequest;
-  readonly reply: FastifyReply;
+  readonly request: KeyRequest;
+  readonly reply: KeyReply;
   readonly key: Uint8Array;
   readonly form: ReturnType<ReturnType<typeof getForm>["parse"]>;
 }
@@ -74,30 +73,26 @@ export async function get(kit: RouteKit, read: ReadRequest): Promise<void> {
   }
 }
 
-function sendRecord(request: FastifyRequest, reply: FastifyReply, served: Served<GetResult>): void {
+function sendRecord(request: KeyRequest, reply: KeyReply, served: Served<GetResult>): void {
   const { record } = served.value;
-  const headers = servedHeaders(request, served);
+  const headers = servedHeaders(request, reply, served);
   if (record === null) {
     const problem = problemOf(missingKey(served.shard), request.id);
     const body = Buffer.from(JSON.stringify(problem));
     headers.push("Content-Type", "application/problem+json", "Content-Length", String(body.length));
-    sendRaw(reply, 404, headers, request.method === "HEAD" ? null : body);
+    reply.send(404, headers, request.method === "HEAD" ? null : body);
     return;
   }
   recordHeaders(headers, record);
   headers.push("Content-Type", record.contentType, "Content-Length", String(record.value.length));
   headers.push(...inertHeaders);
-  sendRaw(reply, 200, headers, request.method === "HEAD" ? null : record.value);
+  reply.send(200, headers, request.method === "HEAD" ? null : record.value);
 }
 
-function sendNotModified(
-  request: FastifyRequest,
-  reply: FastifyReply,
-  served: Served<GetResult>,
-): void {
-  const headers = servedHeaders(request, served);
+function sendNotModified(request: KeyRequest, reply: KeyReply, served: Served<GetResult>): void {
+  const headers = servedHeaders(request, reply, served);
   if (served.value.record !== null) {
     recordHeaders(headers, served.value.record);
   }
-  sendRaw(reply, 304, headers, null);
+  reply.send(304, headers, null);
 }

@@ -1,4 +1,3 @@
-import type { FastifyReply, FastifyRequest } from "fastify";
 import type { Revision } from "../../api/service.ts";
 import type { TtlChange } from "../../../storage/commands/commands.ts";
 import { numberDigitsMax } from "../../../storage/commands/commands.ts";
@@ -11,7 +10,7 @@ import type { CommandRequest } from "../../keyspace/operations.ts";
 import type { Executed } from "../../keyspace/results.ts";
 import { queryForm, switchParameter, textParameter, type Parameter } from "../forms/query.ts";
 import { conditionFor } from "../forms/kept-ttl.ts";
-import { sendJson } from "../kit/responses.ts";
+import type { KeyReply, KeyRequest } from "./key-request.ts";
 import {
   callOf,
   commonParameters,
@@ -93,8 +92,8 @@ function withoutNull(result: { value: bigint | null } | null): { value: bigint }
 
 /** A request that changes one key. */
 export interface WriteRequest<Form> {
-  readonly request: FastifyRequest;
-  readonly reply: FastifyReply;
+  readonly request: KeyRequest;
+  readonly reply: KeyReply;
   readonly key: Uint8Array;
   readonly form: Form;
 }
@@ -225,7 +224,10 @@ export async function acknowledge(kit: RouteKit, write: Write<"acknowledge">): P
     );
   }
   await kit.keyspace.acknowledge(key, idempotencyKey, callOf(request, form.timeout));
-  sendJson(reply, request.exchange, 200, { acknowledged: true });
+  const body = '{"acknowledged":true}';
+  const headers = reply.commonHeaders();
+  headers.push("Content-Type", "application/json", "Content-Length", String(body.length));
+  reply.send(200, headers, body);
 }
 
 /** Returns the first members of the JSON answer to a change of a value. */
@@ -254,23 +256,25 @@ function execute<Request extends CommandRequest>(
     headers: request.raw.headers,
     body: bodyOf(request),
   });
-  const served = kit.keyspace.execute(command, callOf(request, form.timeout), idempotency);
+  // Writes that share a command also share its deadline.
+  const executor = (form.timeout === null ? request.gathering : null) ?? kit.keyspace;
+  const served = executor.execute(command, callOf(request, form.timeout), idempotency);
   if (request.headers["if-match"] === undefined && request.headers["if-none-match"] === undefined) {
     return served;
   }
   return served.catch((error: unknown) => {
     if (error instanceof ServiceError && error.options.current) {
-      void reply.header("etag", `"${error.options.current.modRevision}"`);
+      reply.tagError(`"${error.options.current.modRevision}"`);
     }
     throw error;
   });
 }
 
-function bodyOf(request: FastifyRequest): Uint8Array {
+function bodyOf(request: KeyRequest): Uint8Array {
   return request.body instanceof Uint8Array ? request.body : nothing;
 }
 
-function contentTypeOf(request: FastifyRequest): string {
+function contentTypeOf(request: KeyRequest): string {
   const type = request.raw.headers["content-type"];
   // curl sends the content type of web forms with every `--data`, so this type says nothing about
   // the value.
