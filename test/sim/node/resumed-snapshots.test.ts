@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { Config } from "../../../server/config/config.ts";
+import { make } from "../../support/shard-harness.ts";
 import { fill, groupOf, leaderOf, start } from "./moving.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 
@@ -76,4 +77,23 @@ test("a snapshot starts again after a long interruption, or a restart of its rec
   await machine.start();
   await cluster.until(() => isCopied(cluster), 60_000);
   assert.equal(seen.starts, 3);
+});
+
+test("a snapshot ends although its connection keeps breaking and writes never pause", async () => {
+  const { cluster, machine, seen, onChunk } = await halfCopied();
+  machine.copyFault = { chunkMs, keepsPart: true, onChunk, failsAfter: 10 };
+  await isolate(cluster, 1000);
+  // Together, the writes are much larger than the entries that the leader may hold in memory.
+  for (let count = 0; !isFollowing(cluster); count++) {
+    assert.ok(count < 600, `the copy does not end: ${seen.starts} snapshots have begun`);
+    const put = make.put(`k${count % 170}`, `${count}`.padEnd(300));
+    await cluster.run(
+      n1,
+      ({ router }) => router.execute(put.key, put, cluster.context(n1), null),
+      10_000,
+    );
+    await cluster.pass(20);
+  }
+  await cluster.until(() => isCopied(cluster), 10_000);
+  assert.equal(seen.starts, 1);
 });
