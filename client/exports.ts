@@ -23,6 +23,7 @@ export type { ConnectionOptions, ConnectionState } from "./connection.ts";
 export type { Job } from "./queue.ts";
 export type { Lock, LockHolder, LockOptions } from "./lock.ts";
 export type { Mirror, MirrorOptions } from "./mirror.ts";
+export type { Compaction, CompactOptions } from "./calls/compaction.ts";
 export type * from "./operations.ts";
 export type { Duration } from "./time.ts";
 export type { TlsOptions } from "./transport.ts";

@@ -2,6 +2,7 @@ import type { ApiAnswer, ApiRequest, Caller, CallOptions } from "./caller.ts";
 import { backupStatus, type BackupStatus } from "./calls/backups.ts";
 import { runBatch } from "./calls/batch.ts";
 import { checkName, checkOperations, checkOptions, checkTransaction } from "./calls/checks.ts";
+import { compact, type Compaction, type CompactOptions } from "./calls/compaction.ts";
 import { PrefixDeletion } from "./calls/delete-prefix.ts";
 import type {
   CasResult,
@@ -340,6 +341,15 @@ export class FlotillaClient implements AsyncDisposable {
   async backupStatus(options: CallOptions = {}): Promise<BackupStatus> {
     checkOptions("backupStatus", options);
     return backupStatus(this.#caller, options);
+  }
+
+  /**
+   * Removes deleted data from the disks now, on one node after the other. Resolves to one result
+   * for each node, also for those that have failed. Needs the permission `admin`.
+   */
+  async compact(options: CompactOptions = {}): Promise<Compaction[]> {
+    checkOptions("compact", options);
+    return compact(this.#caller, options);
   }
 
   /**

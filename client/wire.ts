@@ -67,6 +67,7 @@ export const paths = {
   jobs: "/v1/jobs",
   restores: "/v1/restores",
   backups: "/v1/backups",
+  compaction: "/v1/compaction",
   recovery: "/v1/recovery",
   access: "/v1/access",
   users: "/v1/users",

@@ -50,10 +50,7 @@ async function main(): Promise<void> {
   const name = isNamed || join.length === 0 ? settings.nodeId : NodeId("new");
   let log = createLog({ node: name, level, format });
   deprecationWarnings(settings.given).forEach((warning) => log.warn({}, warning));
-  onSignal = (reason) => {
-    log.info({ reason }, "stopping before the node has started");
-    process.exit(0);
-  };
+  exitAtSignal(() => log);
   const onUnexpected = (error: unknown) => die(log, error, "unexpected error: the node stops");
   process.on("uncaughtException", onUnexpected);
   process.on("unhandledRejection", onUnexpected);
@@ -79,9 +76,22 @@ async function run(config: Config, log: Log, version: string): Promise<void> {
   const node = await Node.start(config, log, version, (error) =>
     onFatal(error, "the node can no longer keep its promises and stops"),
   ).catch((error: unknown) => onFatal(error, "the node could not start"));
-  onSignal = (reason) => void stop(node, reason, config, log).then(() => process.exit(0));
+  let isEnding = false;
+  onSignal = (reason) => {
+    isEnding = true;
+    void stop(node, reason, config, log).then(() => process.exit(0));
+  };
+  void node?.damaged.then(async () => {
+    // The check at the start removes the damaged files, and the other nodes restore their data.
+    await stop(node, "starting again to repair a damaged file", config, log);
+    if (!isEnding) {
+      exitAtSignal(() => log);
+      await run(config, log, version);
+    }
+  });
   void node?.removed.then(removed.resolve);
   void removed.promise.then(async () => {
+    isEnding = true;
     await stop(node, "removed from the cluster", config, log);
     if (!config.idleWhenRemoved) {
       log.info({}, `this node was removed from its cluster. ${rejoinText}`);
@@ -94,6 +104,13 @@ async function run(config: Config, log: Log, version: string): Promise<void> {
     onSignal = () => process.exit(0);
     idle();
   });
+}
+
+function exitAtSignal(log: () => Log): void {
+  onSignal = (reason) => {
+    log().info({ reason }, "stopping before the node has started");
+    process.exit(0);
+  };
 }
 
 /** Stops the node in order. Ends the process with an error if that fails or takes too long. */

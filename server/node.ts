@@ -3,63 +3,44 @@ import type { NodeState } from "../cluster/sharding/cluster-map.ts";
 import type { PeerCredentials } from "../cluster/transport/credentials.ts";
 import { GrpcTransport } from "../cluster/transport/grpc-transport.ts";
 import type { NodeId, ShardId } from "../cluster/types.ts";
-import { DataDirectory } from "../storage/directory/data-directory.ts";
+import type { DataDirectory } from "../storage/directory/data-directory.ts";
 import { ClusterNode } from "./member/cluster-node.ts";
 import type { ClusterNodeEvents, ClusterNodeOptions } from "./member/node-options.ts";
-import { AuditFile, standardOutput } from "./access/audit-file.ts";
-import { AuditLog } from "./access/audit-log.ts";
+import type { AuditLog } from "./access/audit-log.ts";
 import type { BackupMonitor } from "./backup/schedule/monitor.ts";
-import type { BackupStore } from "./backup/schedule/store.ts";
-import { readBootstrapToken } from "./config/bootstrap-token.ts";
 import type { Config } from "./config/config.ts";
 import { schemeOf } from "./config/access.ts";
 import { formatAddress } from "../cluster/transport/probe.ts";
 import { advertised, listenHost } from "./config/addresses.ts";
 import { type Certificates, openCertificates, watchCertificates } from "./config/certificates.ts";
 import { readCredentials } from "./member/identify.ts";
+import { type NodeParts, openParts } from "./member/process/parts.ts";
+import { Upkeep } from "./member/process/upkeep.ts";
 import { EventLog } from "./telemetry/event-log.ts";
 import { HotKeys } from "./telemetry/hot-keys.ts";
 import { FailureDetector } from "./telemetry/failure-detector.ts";
+import { Opening } from "./http/opening.ts";
 import { HttpServer } from "./http/server.ts";
 import type { Log } from "./runtime/log.ts";
 import { GroupMetrics } from "./telemetry/group-metrics.ts";
 import { Insight } from "./telemetry/insight.ts";
 import { isRestoring } from "../storage/commands/restore-commands.ts";
 import { measureLoad } from "./telemetry/load-meter.ts";
-import { Metrics } from "./telemetry/metrics.ts";
+import type { Metrics } from "./telemetry/metrics.ts";
 import { Observation } from "./telemetry/observation.ts";
 import { backupMonitorOf, clusterServiceOf } from "./member/node-service.ts";
 import { OutageLog } from "./telemetry/outage-log.ts";
 import { ShardObserver } from "./telemetry/shard-observer.ts";
 import { planFiles } from "./budget/open-files.ts";
 import { fitHeapInto } from "./runtime/engine.ts";
-import { SpaceWatch } from "./runtime/space-watch.ts";
 import { soon, systemTimers as timers } from "./runtime/timers.ts";
-import { startTracing, type Tracing } from "./tracing/tracing-start.ts";
+import type { Tracing } from "./tracing/tracing-start.ts";
 import { WorkMetrics } from "./telemetry/work-metrics.ts";
 
 /** Returns monotonic milliseconds, so a change of the system time has no effect on the node. */
 const clock = (): number => performance.now();
 
 const diskMeasureTicks = 200;
-
-/** The parts that exist before the node itself. */
-interface NodeParts {
-  /** The settings, with limits that fit the disk. */
-  readonly config: Config;
-  readonly certificates: Certificates;
-  readonly credentials: PeerCredentials;
-  /** SHA-256 of the token of the first administrator, or null. */
-  readonly bootstrapHash: string | null;
-  readonly backupStore: BackupStore | null;
-  readonly log: Log;
-  readonly directory: DataDirectory;
-  readonly version: string;
-  readonly metrics: Metrics;
-  readonly tracing: Tracing | null;
-  readonly audit: AuditLog;
-  readonly onFatal: (error: Error) => void;
-}
 
 /**
  * One server process: a ClusterNode on a real disk, network and clock, with HTTP, metrics and
@@ -84,7 +65,7 @@ export class Node {
   readonly #hotKeys = new HotKeys({ clock, random: Math.random });
   readonly #tracing: Tracing | null;
   readonly #audit: AuditLog;
-  readonly #spaceWatch: SpaceWatch;
+  readonly #upkeep: Upkeep;
   readonly #certificates: Certificates;
   #stopWatchingCertificates = (): void => {};
   #lastTickMs: number | null = null;
@@ -107,11 +88,10 @@ export class Node {
       deviationMinMs: config.tickMs,
       acceptablePauseMs: 2 * config.tickMs,
     });
-    this.#spaceWatch = new SpaceWatch({
-      space: directory.space,
-      compact: () => directory.levels.state.compact().then(() => directory.levels.log.compact()),
-      log,
-      clock,
+    this.#upkeep = new Upkeep(parts, {
+      map: () => this.#cluster.reconciler.map,
+      longLog: () => this.#cluster.groups.store.longLog,
+      canStop: () => this.#cluster.elastic.requests.canStop([config.nodeId]),
     });
     this.#outages = new OutageLog(log, clock, timers, {
       hasLeader: (shard) => this.#cluster.leaderOf(shard) !== null,
@@ -161,47 +141,17 @@ export class Node {
     const startedMs = clock();
     const certificates = await openCertificates(config, log);
     const credentials = await readCredentials(config, certificates.forNodes);
-    const bootstrapHash = await readBootstrapToken(config, log);
-    const backupStore = await openBackupStore(config);
-    const metrics = new Metrics();
-    metrics.observeProcess();
-    metrics.describeBuild(version, process.env["GIT_COMMIT"] ?? "unknown");
-    const audit = await openAuditLog(config, log, metrics);
-    const directory = await DataDirectory.open({
-      path: config.data,
-      nodeId: config.nodeId,
-      clusterId: null,
-      peers: config.initialCluster.keys(),
-      cacheBytes: config.blockCacheBytes,
-      openFilesMax: Math.min(config.openTablesMax, planFiles().tablesMax),
-    });
-    const { limits } = directory.space;
-    const logRetainedBytes = Math.min(config.logRetainedBytes, limits.logRetainedBytes);
-    const fitted = { ...config, logRetainedBytes };
-    const tracing = await startTracing({
-      nodeId: config.nodeId,
-      version,
-      warn: (message) => log.warn({}, message),
-      onResult: (result, spans) => metrics.instruments.traceSpans.inc({ result }, spans),
-    });
-    const node = new Node({
-      config: fitted,
-      certificates,
-      credentials,
-      bootstrapHash,
-      backupStore,
-      log,
-      directory,
-      version,
-      metrics,
-      tracing,
-      audit,
-      onFatal,
-    });
+    const opening = new Opening({ config, certificate: certificates.forClients, credentials, log });
+    let node: Node | null = null;
     try {
-      await node.#start(startedMs);
+      const given = { config, certificates, credentials, log, version, onFatal };
+      const parts = await openParts(given, opening.progress);
+      opening.opened();
+      node = new Node(parts);
+      await node.#start(startedMs, opening);
     } catch (error) {
-      await node.stop();
+      await opening.stop();
+      await node?.stop();
       throw error;
     }
     return node;
@@ -215,15 +165,20 @@ export class Node {
     return this.#removed.promise;
   }
 
+  /** Resolves when scrubbing has found damage. The caller must then start a new node. */
+  get damaged(): Promise<void> {
+    return this.#upkeep.damaged;
+  }
+
   /** The address at which this node serves HTTP clients. */
   get httpAddress(): string {
     return this.#http.address;
   }
 
-  async #start(startedMs: number): Promise<void> {
+  async #start(startedMs: number, opening: Opening): Promise<void> {
     // HTTP starts first, so that health probes get an answer at once. Other requests fail with the
     // error `starting` until this node knows the cluster map.
-    await this.#http.start();
+    await this.#http.start(() => opening.stop());
     this.#stopWatchingCertificates = watchCertificates(this.#certificates, timers);
     await this.#transport.start(this.#cluster.transportHandlers());
     if (await this.#cluster.start()) {
@@ -254,11 +209,13 @@ export class Node {
     const { shutdownTimeoutMs } = this.#config;
     const startedMs = clock();
     this.#stopWatchingCertificates();
+    const upkept = this.#upkeep.stop();
     await Promise.all([this.#http.drain(), this.#backups.stop()]);
     await this.#cluster.handOver(startedMs + shutdownTimeoutMs / 2);
     await this.#http.stop(Math.max(0, startedMs + shutdownTimeoutMs - clock()));
     await this.#cluster.stop();
     await this.#transport.stop();
+    await upkept;
     await this.#directory.close();
     await this.#tracing?.stop();
     this.#cluster.keyspace.deletions.flush();
@@ -322,6 +279,7 @@ export class Node {
       tracer: this.#tracing?.tracer ?? null,
       insight,
       backupHistory: this.#backups,
+      compactor: this.#upkeep.compactions,
     });
   }
 
@@ -439,7 +397,7 @@ export class Node {
     this.#metrics.instruments.tickDelaySeconds.observe(Math.max(0, lateMs) / 1000);
     this.#lastTickMs = nowMs;
     this.#observation.ticked(nowMs);
-    this.#spaceWatch.tick();
+    this.#upkeep.tick();
     this.#backups.tick();
     fitHeapInto(this.#config.memoryBudget);
     if (this.#ticks % diskMeasureTicks === 0) {
@@ -467,31 +425,4 @@ export class Node {
       peerAdvertise ?? initialCluster.get(nodeId) ?? advertised(peerHost, this.#transport.port)
     );
   }
-}
-
-/** Opens the target of scheduled backups. Without one, their code is not loaded. */
-async function openBackupStore({
-  backupTarget,
-  backupKeyFile,
-}: Config): Promise<BackupStore | null> {
-  if (backupTarget === null) {
-    return null;
-  }
-  const { openStore } = await import("./backup/schedule/target-store.ts");
-  return openStore(backupTarget, backupKeyFile);
-}
-
-/** Opens the audit log that the settings ask for. Rejects if its file cannot be written. */
-async function openAuditLog(config: Config, log: Log, metrics: Metrics): Promise<AuditLog> {
-  const { auditLog: path, auditData: withData } = config;
-  const onFailure = (error: unknown): void =>
-    log.error({ error }, "lines of the audit log were lost");
-  const output =
-    path === null ? null : path === "-" ? standardOutput : await AuditFile.open(path, onFailure);
-  return new AuditLog({
-    output,
-    withData,
-    onDenied: (code) => metrics.instruments.httpRejected.inc({ code }, 1),
-    timers,
-  });
 }

@@ -9,6 +9,7 @@ import type { MirrorOptions } from "../mirror.ts";
 import type { Comparison, Operation, Transaction } from "../operations.ts";
 import { keyBytes } from "../values.ts";
 import type { WatchOptions } from "../watch.ts";
+import type { CompactOptions } from "./compaction.ts";
 import type * as options from "./options.ts";
 
 /** The required type of a member. The node checks the members that may be `any`. */
@@ -73,6 +74,7 @@ const optionsByMethod = {
   holder: call,
   backup: { signal: "any" },
   backupStatus: call,
+  compact: { ...call, nodes: "list", onProgress: "function" } satisfies Members<CompactOptions>,
   planRecovery: call,
   applyRecovery: { ...call, empty: "any" },
 } satisfies Record<string, Members>;

@@ -268,6 +268,13 @@ const clusterCommands: readonly CommandDescription[] = [
     load: async () => (await import("./bench.ts")).bench,
   },
   {
+    usage: "compact [node...]",
+    summary: "remove deleted data from the disks now, on one node after the other",
+    group: "Cluster",
+    examples: ["flotilla compact n1"],
+    load: async () => (await import("./health/compact.ts")).compact,
+  },
+  {
     usage: "doctor [file]",
     summary:
       "list what is wrong or risky, and write a file for bug reports, without keys and values",

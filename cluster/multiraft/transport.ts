@@ -144,6 +144,8 @@ export interface HelloRequest {
   readonly joins: "named" | "unnamed" | null;
   /** Instance that may be replaced even if it has the last copy of a shard. */
   readonly abandons?: string;
+  /** Number of bytes that the sender has verified, while it checks its data directory. */
+  readonly checkedBytes?: number;
 }
 
 /** The answer to a `HelloRequest`. */

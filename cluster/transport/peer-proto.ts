@@ -47,6 +47,7 @@ interface WireHelloRequest {
   readonly replaces: string | null;
   readonly join: number;
   readonly abandons: string | null;
+  readonly checkedBytes: WireIdentity["incarnation"];
 }
 
 interface WireHelloResponse {
@@ -170,12 +171,14 @@ function fromHelloRequest(request: HelloRequest): object {
 }
 
 function toHelloRequest(wire: WireHelloRequest): HelloRequest {
+  const checkedBytes = toNumber(wire.checkedBytes);
   return {
     hello: toHello(wire.identity),
     proposal: wire.proposal && toProposal(wire.proposal),
     replaces: wire.replaces && toText(wire.replaces),
     joins: joins[wire.join] ?? null,
     ...(wire.abandons ? { abandons: toText(wire.abandons) } : {}),
+    ...(checkedBytes > 0 ? { checkedBytes } : {}),
   };
 }
 

@@ -158,10 +158,12 @@ spec:
             # These nodes create the cluster. Pods with higher numbers join it.
             - name: FLOTILLA_INITIAL_CLUSTER
               value: flotilla-0=flotilla-0.flotilla-peers:7080,flotilla-1=flotilla-1.flotilla-peers:7080,flotilla-2=flotilla-2.flotilla-peers:7080
-          # Opening a store verifies its logs, which takes a while when they are long.
+          # A node answers /livez while it checks its data, so this limit does not depend on the
+          # size of the volume. The node is not ready until the check has ended.
           startupProbe:
             httpGet: { path: /livez, port: http, scheme: HTTPS }
             periodSeconds: 2
+            timeoutSeconds: 3
             failureThreshold: 150
           # This check must not depend on a quorum, because a restart does not help a node that
           # cannot reach its peers.

@@ -9,7 +9,8 @@ set -eu
 
 namespace=${1:-$(kubectl config view --minify --output 'jsonpath={..namespace}')}
 namespace=${namespace:-default}
-# Each step is tried for ten minutes by default.
+# Each step is tried for ten minutes by default. A node checks all its data at its start, so raise
+# TRIES if its disk needs longer to read that.
 tries=${TRIES:-300}
 pause=${PAUSE_SECONDS:-2}
 

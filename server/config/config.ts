@@ -3,6 +3,7 @@ import { isNodeId, NodeId } from "../../cluster/types.ts";
 import { accessRules, accessSettings } from "./access.ts";
 import { isAddress, isHost, isLoopback, parseAddresses, parseInitialCluster } from "./addresses.ts";
 import { backupRules, backupSettings } from "./backups.ts";
+import { scrubSettings } from "./scrubbing.ts";
 import { type LogFormat, logFormats, type LogLevel, logLevels } from "../runtime/log.ts";
 import { type MemoryPlan, planMemory } from "./memory-plan.ts";
 import { deprecatedSettings, effectiveValues } from "./deprecated.ts";
@@ -155,6 +156,7 @@ const table = {
   }),
   ...accessSettings,
   ...backupSettings,
+  ...scrubSettings,
   tickMs: milliseconds(timing, "Length of a tick, the unit of Raft's time", 50, 5, 1000),
   electionTicks: ticks(
     "Time without a heartbeat after which a follower starts an election; more than two heartbeats",

@@ -1,4 +1,5 @@
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
+import type { HelloRequest } from "../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { isOpen, type Job } from "../../cluster/sharding/jobs.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
@@ -82,6 +83,14 @@ export class Elastic {
   jobsChanged(): void {
     this.requests.changed();
     this.#events.update(this.#options.jobs());
+  }
+
+  /** Must be called with each hello, which may report the progress of a node's check. */
+  heard({ hello, checkedBytes }: HelloRequest): void {
+    const record = this.#options.map()?.nodes.find(({ id }) => id === hello.nodeId);
+    if (checkedBytes !== undefined && record?.instanceId === hello.instanceId) {
+      this.#silence.checking(hello.nodeId, checkedBytes);
+    }
   }
 
   /** Makes the next step, if one is due. Must be called with each tick. */

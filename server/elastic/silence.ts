@@ -24,6 +24,8 @@ export class Silence {
   readonly #options: SilenceOptions;
   /** Time of the last connection to each node. Empty while this node does not lead. */
   readonly #heardMs = new Map<NodeId, number>();
+  /** The most bytes that each node has checked at a start since its last connection. */
+  readonly #checkedBytes = new Map<NodeId, number>();
   /**
    * Nodes that are dead according to the cluster map, and the time of the last addition to this
    * set.
@@ -40,12 +42,14 @@ export class Silence {
     const { clock, isConnected, leadsMeta } = this.#options;
     if (!leadsMeta()) {
       this.#heardMs.clear();
+      this.#checkedBytes.clear();
       return;
     }
     const nowMs = clock();
     for (const { id, state } of map?.nodes ?? []) {
       if (!this.#heardMs.has(id) || isConnected(id)) {
         this.#heardMs.set(id, nowMs);
+        this.#checkedBytes.delete(id);
       }
       if (state !== "dead") {
         this.#dead.delete(id);
@@ -56,7 +60,18 @@ export class Silence {
     }
   }
 
-  /** Returns for how long this leader has had no connection to a node. 0 while it is connected. */
+  /**
+   * Records the progress of a node that checks its data directory. Only a new maximum counts as a
+   * sign of life. So a node is still replaced if its disk hangs, or if it fails after each check.
+   */
+  checking(id: NodeId, checkedBytes: number): void {
+    if (checkedBytes > (this.#checkedBytes.get(id) ?? 0)) {
+      this.#checkedBytes.set(id, checkedBytes);
+      this.#heardMs.set(id, this.#options.clock());
+    }
+  }
+
+  /** Returns the time since the last sign of life from a node. 0 while it is connected. */
   ofNode(id: NodeId): number {
     const { nodeId, clock, isConnected } = this.#options;
     return id === nodeId || isConnected(id)

@@ -23,6 +23,8 @@ import type { BackupHistory } from "../api/backups.ts";
 import { backupHistoryRoutes } from "./node/backup-history.ts";
 import { canStopRoutes } from "./node/can-stop.ts";
 import { clusterRoutes } from "./node/cluster-routes.ts";
+import type { Compactor } from "../api/compaction.ts";
+import { compactionRoutes } from "./node/compaction-routes.ts";
 import { dashboardRoutes } from "./dashboard/routes.ts";
 import { eventRoutes } from "./node/event-routes.ts";
 import { jobRoutes } from "./node/job-routes.ts";
@@ -72,6 +74,7 @@ export interface AppOptions {
   readonly tracer: Tracer | null;
   readonly insight: NodeInsight;
   readonly backupHistory: BackupHistory;
+  readonly compactor: Compactor;
 }
 
 /** The HTTP server of a node. */
@@ -145,7 +148,8 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const history = backupHistoryRoutes(options.backupHistory);
   const backups = [backupRoutes, history, restoreRoutes, recoveryRoutes];
   const nodes = [canStopRoutes, scrapeTargetRoutes, jobRoutes, ...backups, accessRoutes];
-  const work = [...keyRoutes, clusterRoutes, ...nodes, eventRoutes(options.insight)];
+  const local = [eventRoutes(options.insight), compactionRoutes(options.compactor)];
+  const work = [...keyRoutes, clusterRoutes, ...nodes, ...local];
   const pages = [
     probeRoutes(options.insight),
     dashboardRoutes,

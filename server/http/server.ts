@@ -46,8 +46,8 @@ export class HttpServer {
     return httpAdvertise ?? advertised(httpHost, this.#port);
   }
 
-  /** Starts to listen. Rejects if a port is in use. */
-  async start(): Promise<void> {
+  /** Starts to listen as soon as `freePort` has resolved. Rejects if a port is in use. */
+  async start(freePort?: () => Promise<void>): Promise<void> {
     const { config } = this.#options;
     const app = await buildApp({
       ...this.#options,
@@ -61,6 +61,7 @@ export class HttpServer {
       }
     });
     const host = listenHost(config.httpHost);
+    await freePort?.();
     await app.fastify.listen({ host, port: config.httpPort });
     const address = server.address();
     this.#port = typeof address === "object" && address !== null ? address.port : config.httpPort;
@@ -136,7 +137,7 @@ export class HttpServer {
  * them. If clients keep connecting, one idle iteration of the event loop is enough after
  * `settleMaxMs`.
  */
-async function quietMoment(server: NetServer): Promise<void> {
+export async function quietMoment(server: NetServer): Promise<void> {
   const begunMs = performance.now();
   let acceptedMs = begunMs;
   const note = (): void => {

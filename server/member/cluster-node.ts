@@ -355,7 +355,10 @@ export class ClusterNode {
       onSnapshot: (from, header, chunks) => multiRaft.onSnapshot(from, header, chunks),
       onPeerConnected: (peer) => multiRaft.onPeerConnected(peer),
       onPeerDisconnected: (peer, evidence) => multiRaft.onPeerDisconnected(peer, evidence),
-      onHello: (request) => this.member.answer(request),
+      onHello: (request) => {
+        this.elastic.heard(request);
+        return this.member.answer(request);
+      },
     };
   }
 

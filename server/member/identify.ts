@@ -54,9 +54,9 @@ export async function readCredentials(
   );
 }
 
-async function receiveId(config: Config, log: Log) {
-  const instanceId = await createUnnamed(config.data);
-  const own: Hello = {
+/** Returns the identity of a node that has not opened its data directory. */
+export function helloBeforeStart(config: Config, instanceId: string): Hello {
+  return {
     nodeId: config.nodeId,
     instanceId,
     clusterId: null,
@@ -69,6 +69,11 @@ async function receiveId(config: Config, log: Log) {
     recordedEpoch: 0,
     loyaltyMs: 0,
   };
+}
+
+async function receiveId(config: Config, log: Log) {
+  const instanceId = await createUnnamed(config.data);
+  const own = helloBeforeStart(config, instanceId);
   const transport = new GrpcTransport({
     listenAddress: "",
     own: () => own,

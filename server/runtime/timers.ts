@@ -1,3 +1,5 @@
+import { setTimeout as sleep } from "node:timers/promises";
+
 /** Schedules delayed calls: with the event loop in a server, in virtual time in a simulation. */
 export interface Timers {
   /** Calls `run` once after `delayMs` milliseconds, never before `after` has returned. */
@@ -24,6 +26,11 @@ export const systemTimers: Timers = {
 /** Resolves after `delayMs` milliseconds. */
 export function pause(timers: Timers, delayMs: number): Promise<void> {
   return new Promise((resolve) => timers.after(delayMs, resolve));
+}
+
+/** Resolves after `delayMs` real milliseconds. Rejects at once when `signal` is aborted. */
+export function delay(delayMs: number, signal: AbortSignal): Promise<void> {
+  return sleep(delayMs, undefined, { signal });
 }
 
 /** Calls `run` after the event loop has handled the input that it already has. */

@@ -1,4 +1,5 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
+import type { CheckProgress } from "../../storage/directory/store-check.ts";
 
 /** Provides the state of the node for health checks. */
 export interface HealthSource {
@@ -118,6 +119,25 @@ export function readiness(node: HealthSnapshot, limits: HealthLimits): HealthRep
     check("start", node.hasCaughtUp, startDetail(node)),
     ...node.shards.map((shard) => shardCheck(shard, node.replicas)),
   ]);
+}
+
+/** Returns the liveness of a node that opens its data directory. A restart would only delay it. */
+export function openingLiveness(progress: CheckProgress): HealthReport {
+  return report([{ ...check("directory", false, openingText(progress)), required: false }]);
+}
+
+/** Returns the readiness of a node that opens its data directory. */
+export function openingReadiness(progress: CheckProgress): HealthReport {
+  return report([check("directory", false, openingText(progress))]);
+}
+
+/** Says how far a node is in opening its data directory. */
+export function openingText({ checkedBytes, totalBytes }: CheckProgress): string {
+  const mebibytes = (bytes: number): number => Math.floor(bytes / 2 ** 20);
+  const percent = Math.floor((100 * checkedBytes) / totalBytes);
+  return checkedBytes < totalBytes
+    ? `checking its data directory: ${percent} % (${mebibytes(checkedBytes)} of ${mebibytes(totalBytes)} MiB)`
+    : "opening its data directory";
 }
 
 /**

@@ -47,6 +47,7 @@ export function declareAll(declare: Declarations) {
     ...declarePeers(declare),
     ...declareSnapshots(declare),
     ...declareStorage(declare),
+    ...declareUpkeep(declare),
     ...declareRing(declare),
     ...declareBackupHistory(declare),
   };
@@ -449,6 +450,28 @@ function declareBackupHistory(declare: Declarations) {
     backupFailures: declare.plainGauge(
       "backup_consecutive_failures",
       "Scheduled backups that have failed since the last verified one.",
+    ),
+  };
+}
+
+function declareUpkeep(declare: Declarations) {
+  return {
+    scrubbedBytes: declare.plainCounter(
+      "storage_scrubbed_bytes_total",
+      "Bytes that scrubbing has verified.",
+    ),
+    scrubPasses: declare.plainCounter(
+      "storage_scrub_passes_total",
+      "Complete passes of scrubbing over all files.",
+    ),
+    damagedFiles: declare.plainGauge(
+      "storage_damaged_files",
+      "Damaged files that scrubbing has found, and whose repair has not begun.",
+    ),
+    compactedBytes: declare.counter(
+      "storage_compacted_bytes_total",
+      "Bytes of tables that were compacted to free space, by cause: deletions or request.",
+      ["cause"],
     ),
   };
 }

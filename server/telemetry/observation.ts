@@ -318,7 +318,7 @@ export class Observation implements MetricsSource, HealthSource {
  * Returns the space that all files below a directory occupy on the disk. It skips files that the
  * store deletes while this function runs.
  */
-async function sizeOfFiles(directory: string): Promise<number> {
+export async function sizeOfFiles(directory: string): Promise<number> {
   let bytes = 0;
   for (const entry of await readdir(directory, { recursive: true, withFileTypes: true })) {
     if (entry.isFile()) {

@@ -23,7 +23,7 @@ import type { PayloadLimits } from "../payloads/payload-limits.ts";
 import type { PayloadStore } from "../payloads/payload-store.ts";
 import { DiskSpace } from "./disk-space.ts";
 import { FileWitness } from "./file-witness.ts";
-import { checkStore, giveUp } from "./store-check.ts";
+import { type CheckProgress, checkStore, giveUp } from "./store-check.ts";
 import { allKeys, StoreDamage } from "./store-damage.ts";
 
 /**
@@ -44,6 +44,8 @@ export interface DataDirectoryOptions {
   readonly clusterId: string | null;
   /** Other nodes in the settings. They may have copies of data that is damaged on this node. */
   readonly peers?: Iterable<NodeId>;
+  /** Counts the bytes that the check of the files has verified. */
+  readonly progress?: CheckProgress;
   /** Size of the write buffers of both databases together. */
   readonly writeBufferBytes?: number;
   /** Block cache and open files of the state; see `LevelDatabaseOptions`. */
@@ -101,7 +103,7 @@ export class DataDirectory {
 
   /**
    * Opens a data directory, or creates a new one. Increases the incarnation. Reads and verifies
-   * the whole store, which takes 1 to 1.5 s per gigabyte. Migrates a directory of an older format.
+   * the whole store. Migrates a directory of an older format.
    *
    * Rejects with a StoreFailure whose message tells the operator what is wrong. Files of another
    * node or program are never changed.
@@ -121,7 +123,13 @@ export class DataDirectory {
       peers: knownPeers(options, found),
     });
     const sizes = databaseSizes(options, space);
-    const state = await openDatabase(join(path, "store"), sizes.state, found, damage);
+    const state = await openDatabase(
+      join(path, "store"),
+      sizes.state,
+      found,
+      damage,
+      options.progress,
+    );
     let log: LevelDatabase | null = null;
     try {
       // Read the identity again, now that the store is locked. Another process may have written it.
@@ -133,7 +141,7 @@ export class DataDirectory {
       if (begun.isComplete && begun.isOldFormat === true) {
         await migrate(path, state, begun, space, sizes.log.writeBufferBytes);
       }
-      log = await openDatabase(join(path, "log"), sizes.log, begun, damage);
+      log = await openDatabase(join(path, "log"), sizes.log, begun, damage, options.progress);
       await (begun.isComplete
         ? checkInstance(join(path, "log"), log, begun, damage)
         : completeStore(path, state, log, begun));
@@ -223,9 +231,9 @@ async function readChecked(options: DataDirectoryOptions): Promise<StoredIdentit
 }
 
 /** Returns the other nodes that may have copies of this node's data. */
-function knownPeers(
-  { nodeId, peers = [] }: DataDirectoryOptions,
-  identity: StoredIdentity | null,
+export function knownPeers(
+  { nodeId, peers = [] }: Pick<DataDirectoryOptions, "nodeId" | "peers">,
+  identity: Identity | null,
 ): ReadonlySet<NodeId> {
   const known = new Set(identity?.clusterId ? [...peers, ...identity.founders.keys()] : []);
   known.delete(nodeId);
@@ -285,6 +293,7 @@ async function openDatabase(
   sizes: DatabaseSizes,
   identity: StoredIdentity | null,
   damage: StoreDamage,
+  progress: CheckProgress | undefined,
 ): Promise<LevelDatabase> {
   const isNew = identity?.isComplete !== true;
   const open = (): Promise<LevelDatabase> =>
@@ -292,7 +301,7 @@ async function openDatabase(
   if (isNew) {
     return open();
   }
-  await checkStore(store, damage);
+  await checkStore(store, damage, progress);
   return open().catch(async (error: unknown) => {
     await giveUp(store, damage, error);
     return open();

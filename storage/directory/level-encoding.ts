@@ -22,13 +22,21 @@ export class LittleEndianReader {
   varint(): number {
     let value = 0;
     for (let scale = 1; scale < 2 ** 56; scale *= 128) {
-      const byte = this.take(1)[0] ?? 0;
+      const byte = this.byte();
       value += (byte & 0x7f) * scale;
       if (byte < 0x80) {
         return value;
       }
     }
     throw this.malformed();
+  }
+
+  byte(): number {
+    const byte = this.#bytes[this.#offset++];
+    if (byte === undefined) {
+      throw this.malformed();
+    }
+    return byte;
   }
 
   lengthPrefixed(): Uint8Array {
@@ -41,14 +49,14 @@ export class LittleEndianReader {
   }
 
   skip(count: number): void {
-    this.take(count);
-  }
-
-  take(count: number): Uint8Array {
     if (count > this.remaining) {
       throw this.malformed();
     }
     this.#offset += count;
+  }
+
+  take(count: number): Uint8Array {
+    this.skip(count);
     return this.#bytes.subarray(this.#offset - count, this.#offset);
   }
 }
@@ -62,7 +70,7 @@ export function snappyUncompress(bytes: Uint8Array, malformed: () => StoreFailur
   const result = Buffer.alloc(Math.min(reader.varint(), uncompressedBytesMax));
   let length = 0;
   while (reader.remaining > 0) {
-    const tag = reader.take(1)[0] ?? 0;
+    const tag = reader.byte();
     if ((tag & 3) === 0) {
       const literal = reader.take(1 + literalLength(tag >>> 2, reader));
       if (length + literal.length > result.length) {
@@ -101,7 +109,7 @@ function copyOf(
   reader: LittleEndianReader,
 ): { readonly distance: number; readonly count: number } {
   if ((tag & 3) === 1) {
-    const low = reader.take(1)[0] ?? 0;
+    const low = reader.byte();
     return { distance: ((tag >>> 5) << 8) | low, count: 4 + ((tag >>> 2) & 7) };
   }
   return { distance: littleEndian(reader.take((tag & 3) === 2 ? 2 : 4)), count: 1 + (tag >>> 2) };

@@ -31,9 +31,12 @@ export function damagedFile(path: string, why: string): StoreFailure {
 /**
  * Reads a file. Throws StoreFailure `corrupt` if the file is missing or if the disk cannot read it.
  */
-export async function readStoreFile(path: string): Promise<Buffer> {
+export async function readStoreFile(
+  path: string,
+  read: (path: string) => Promise<Buffer> = readFile,
+): Promise<Buffer> {
   try {
-    return await readFile(path);
+    return await read(path);
   } catch (error) {
     const code = error instanceof Error && "code" in error ? error.code : null;
     if (code === "ENOENT" || code === "EIO") {

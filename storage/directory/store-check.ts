@@ -5,16 +5,20 @@ import { StoreFailure } from "../disk/failure.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
 import { readLevelLog } from "./level-log.ts";
 import {
-  damagedFile,
   dropTables,
   type LiveTable,
   type Manifest,
   readManifest,
-  readStoreFile,
   restoreCurrent,
 } from "./level-manifest.ts";
-import { verifyTable } from "./level-table.ts";
 import { allKeys, type StoreDamage } from "./store-damage.ts";
+import { TableChecker, tablePath } from "./table-checker.ts";
+
+/** Counts the bytes of a check while it runs. Each part adds its size when its check begins. */
+export interface CheckProgress {
+  checkedBytes: number;
+  totalBytes: number;
+}
 
 /**
  * Verifies the checksums of all files of a closed store. LevelDB does not do that itself. If a key,
@@ -26,14 +30,18 @@ import { allKeys, type StoreDamage } from "./store-damage.ts";
  * StoreFailure `corrupt`, and changes nothing, if other nodes cannot restore these records. Throws
  * `locked` if another process uses the store.
  */
-export async function checkStore(store: string, damage: StoreDamage): Promise<void> {
+export async function checkStore(
+  store: string,
+  damage: StoreDamage,
+  progress: CheckProgress = { checkedBytes: 0, totalBytes: 0 },
+): Promise<void> {
   await LevelDatabase.checkUnused(store);
   const manifest = await findManifest(store, damage);
   if (manifest === null) {
     return;
   }
   await keepDamagedLogs(store, damage);
-  const damaged = await findDamagedTables(store, manifest);
+  const damaged = await findDamagedTables(store, manifest, progress);
   if (damaged.length === 0) {
     return;
   }
@@ -46,7 +54,7 @@ export async function checkStore(store: string, damage: StoreDamage): Promise<vo
     tables.map(keysOf),
   );
   for (const table of tables) {
-    await damage.keep(join(store, nameOf(table)));
+    await damage.keep(tablePath(store, table));
   }
   await dropTables(manifest, tables);
 }
@@ -114,12 +122,16 @@ const readsAtOnce = 3;
 async function findDamagedTables(
   store: string,
   { tables }: Manifest,
+  progress: CheckProgress,
 ): Promise<readonly DamagedTable[]> {
   const damaged: DamagedTable[] = [];
   const queue = tables.values();
+  progress.totalBytes += tables.reduce((sum, { bytes }) => sum + bytes, 0);
   const check = async (): Promise<void> => {
+    const checker = new TableChecker(store);
     for (const table of queue) {
-      const why = await whatIsWrong(join(store, nameOf(table)), table);
+      const why = await checker.whatIsWrong(table);
+      progress.checkedBytes += table.bytes;
       if (why !== null) {
         damaged.push({ table, why });
       }
@@ -129,26 +141,7 @@ async function findDamagedTables(
   return damaged;
 }
 
-async function whatIsWrong(path: string, table: LiveTable): Promise<string | null> {
-  try {
-    const bytes = await readStoreFile(path);
-    if (bytes.length !== table.bytes) {
-      throw damagedFile(path, `it has ${bytes.length} bytes instead of ${table.bytes}`);
-    }
-    verifyTable(bytes, path);
-    return null;
-  } catch (error) {
-    if (error instanceof StoreFailure && error.code === "corrupt") {
-      return error.message;
-    }
-    throw error;
-  }
-}
-
-function nameOf({ number }: LiveTable): string {
-  return `${String(number).padStart(6, "0")}.ldb`;
-}
-
-function keysOf({ smallest, largest }: LiveTable): KeyRange {
+/** Returns the range of the keys in a table. */
+export function keysOf({ smallest, largest }: LiveTable): KeyRange {
   return { gte: smallest, lt: Buffer.concat([largest, Buffer.of(0)]) };
 }

@@ -1,3 +1,4 @@
+import { randomBytes } from "node:crypto";
 import type { ChainedBatch, Iterator as LevelIterator, Snapshot } from "classic-level";
 import { ClassicLevel } from "classic-level";
 import { assert } from "../../cluster/assert.ts";
@@ -12,6 +13,7 @@ import type {
 } from "./database.ts";
 import type { StoreFailure } from "./failure.ts";
 import { storeFailure } from "./failure.ts";
+import { GarbageMap } from "./garbage-map.ts";
 import { reportNativeGarbage } from "./native-memory.ts";
 import { LogSpace } from "./log-space.ts";
 import { ReadAhead } from "./read-ahead.ts";
@@ -39,6 +41,12 @@ export interface LevelDatabaseOptions {
   readonly openFilesMax?: number | undefined;
 }
 
+/** A table of LevelDB: an immutable file with records. */
+export interface TableFile {
+  readonly number: number;
+  readonly bytes: number;
+}
+
 /**
  * A Database on LevelDB 1.20, through the package classic-level. All shards of a node share its
  * databases, so one synced batch serves all shards, and buffers are needed only once.
@@ -52,12 +60,15 @@ export class LevelDatabase implements Database {
       return majorPageFault + fsRead;
     },
   });
+  readonly garbage = new GarbageMap((key) => this.#lengthOf(key));
   readonly #level: Level;
+  readonly #snapshots = new Set<DatabaseSnapshot>();
   readonly #logSpace: LogSpace;
   #failure: StoreFailure | null = null;
 
   /** Number of writes in progress. */
   #writing = 0;
+  #bytesSinceClear = 0;
 
   private constructor(level: Level) {
     this.#level = level;
@@ -101,6 +112,10 @@ export class LevelDatabase implements Database {
     }
   }
 
+  get path(): string {
+    return this.#level.location;
+  }
+
   get failure(): Error | null {
     return this.#failure;
   }
@@ -140,14 +155,22 @@ export class LevelDatabase implements Database {
   batch(): DatabaseBatch {
     this.#checkUsable();
     try {
-      return new LevelDatabaseBatch(this.#level.batch(), this.#writer);
+      return new LevelDatabaseBatch(this.#level.batch(), this.#writer, this.garbage);
     } catch (error) {
       throw this.#poison("writing to", error);
     }
   }
 
   async clear(range: KeyRange): Promise<void> {
-    await this.#writer(() => this.#level.clear({ gte: range.gte, lt: range.lt }));
+    await this.#writer(async () => {
+      const { gte, lt } = range;
+      // LevelDB cannot measure recent writes, so assume that all of them are in the range.
+      const recentBytes = Math.min(this.#bytesSinceClear, recentBytesMax);
+      this.#bytesSinceClear = 0;
+      const bytes = recentBytes + (await this.#level.approximateSize(gte, lt));
+      await this.#level.clear({ gte, lt });
+      this.garbage.add({ gte, lt, bytes });
+    });
   }
 
   async sizeOf(range: KeyRange): Promise<number> {
@@ -163,9 +186,50 @@ export class LevelDatabase implements Database {
     await this.#writer(() => this.#level.compactRange(firstKey, lastKey));
   }
 
+  /** Moves recent writes from LevelDB's log to a table, and deletes files that nothing uses. */
+  async flush(): Promise<void> {
+    // No table has this key, so nothing else is compacted.
+    await this.#writer(() => this.#level.compactRange(lastKey, lastKey));
+  }
+
+  /**
+   * Rewrites the tables of a range without deleted and overwritten data. Needs free space for a
+   * copy of the range. Call `flush` first.
+   *
+   * @param innerKeys keys in the range, at least one within each table that must be rewritten
+   */
+  async rewrite({ gte, lt }: KeyRange, innerKeys: readonly Uint8Array[]): Promise<void> {
+    await this.#writer(async () => {
+      // LevelDB rewrites a table of the deepest level only if a newer table overlaps it. Deleting
+      // unused keys creates such a table.
+      const batch = this.#level.batch();
+      innerKeys.forEach((key) => batch.del(unusedKeyAfter(key)));
+      await batch.write({ sync: true });
+      await this.#level.compactRange(gte, lt);
+    });
+  }
+
+  /** Returns the tables that belong to the database now. */
+  tables(): readonly TableFile[] {
+    const lines = this.#level.getProperty("leveldb.sstables").matchAll(/^ (\d+):(\d+)\[/gm);
+    return Array.from(lines, ([, number, bytes]) => ({
+      number: Number(number),
+      bytes: Number(bytes),
+    }));
+  }
+
+  /**
+   * Returns a function that tells whether any snapshot that is open now is still open. A compaction
+   * keeps the data that such a snapshot can read.
+   */
+  watchSnapshots(): () => boolean {
+    const open = [...this.#snapshots];
+    return () => open.some((snapshot) => this.#snapshots.has(snapshot));
+  }
+
   snapshot(): DatabaseSnapshot {
     try {
-      return new LevelDatabaseSnapshot(this.#level.snapshot());
+      return new LevelDatabaseSnapshot(this.#level.snapshot(), this.#snapshots);
     } catch (error) {
       throw this.#poison("reading from", error);
     }
@@ -194,8 +258,18 @@ export class LevelDatabase implements Database {
       this.#writing -= 1;
     }
     this.#checkUsable();
+    this.#bytesSinceClear += bytes;
     this.#logSpace.wrote(bytes);
   };
+
+  /** Returns 0 if the key cannot be read. Only a read that needs the value stops the database. */
+  #lengthOf(key: Uint8Array): number {
+    try {
+      return this.#level.getSync(key)?.length ?? 0;
+    } catch {
+      return 0;
+    }
+  }
 
   #checkUsable(): void {
     if (this.#failure !== null) {
@@ -222,6 +296,14 @@ const noBytes = new Uint8Array(0);
 const firstKey = new Uint8Array(1);
 const lastKey = new Uint8Array(64).fill(0xff);
 
+/** Maximum size of the writes that are not in a table yet: two write buffers. */
+const recentBytesMax = 32 * 1024 * 1024;
+
+/** Returns a key close above `key`. It has 128 random bits, so no record has it. */
+function unusedKeyAfter(key: Uint8Array): Uint8Array {
+  return Buffer.concat([key, Buffer.alloc(8), randomBytes(16)]);
+}
+
 /** Bytes that LevelDB's log needs for a batch and for each of its operations, besides the data. */
 const overheadBytes = { batch: 19, operation: 4 };
 
@@ -230,9 +312,15 @@ type Writer = (write: () => Promise<void>, bytes: number) => Promise<void>;
 class LevelDatabaseBatch implements DatabaseBatch {
   readonly #chained: ChainedBatch<Level, Uint8Array, Uint8Array>;
   readonly #writer: Writer;
+  readonly #garbage: GarbageMap;
   #bytes = overheadBytes.batch;
 
-  constructor(chained: ChainedBatch<Level, Uint8Array, Uint8Array>, writer: Writer) {
+  constructor(
+    chained: ChainedBatch<Level, Uint8Array, Uint8Array>,
+    writer: Writer,
+    garbage: GarbageMap,
+  ) {
+    this.#garbage = garbage;
     this.#chained = chained;
     this.#writer = writer;
   }
@@ -242,11 +330,13 @@ class LevelDatabaseBatch implements DatabaseBatch {
   }
 
   put(key: Uint8Array, value: Uint8Array): void {
+    this.#garbage.putting(key, value.length);
     this.#chained.put(key, value);
     this.#bytes += overheadBytes.operation + key.length + value.length;
   }
 
   del(key: Uint8Array): void {
+    this.#garbage.deleting(key);
     this.#chained.del(key);
     this.#bytes += overheadBytes.operation + key.length;
   }
@@ -294,13 +384,16 @@ class LevelDatabaseIterator implements DatabaseIterator {
 
 class LevelDatabaseSnapshot implements DatabaseSnapshot {
   readonly snapshot: Snapshot;
+  readonly #open: Set<DatabaseSnapshot>;
 
-  constructor(snapshot: Snapshot) {
+  constructor(snapshot: Snapshot, open: Set<DatabaseSnapshot>) {
     this.snapshot = snapshot;
+    this.#open = open.add(this);
   }
 
   async close(): Promise<void> {
     await this.snapshot.close();
+    this.#open.delete(this);
   }
 }
 

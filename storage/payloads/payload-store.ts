@@ -85,6 +85,11 @@ export class PayloadStore {
     const endView = this.#table.openView();
     const referenced = await referencedFiles(this.#state.inner).finally(endView);
     referenced.forEach((file) => this.#table.expect(file));
+    return this.sizes;
+  }
+
+  /** Number and size of all known files. */
+  get sizes(): readonly { readonly file: number; readonly bytes: number }[] {
     return [...this.#table.infos.values()].map(({ number, bytes }) => ({ file: number, bytes }));
   }
 

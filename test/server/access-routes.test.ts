@@ -18,6 +18,7 @@ const forUsers = new Set([
 const forMetrics = new Set([
   "get /metrics",
   "get /v1/backups",
+  "get /v1/compaction",
   "get /v1/debug/slow",
   "get /v1/events",
   "get /v1/jobs",
@@ -27,7 +28,7 @@ const forMetrics = new Set([
   "get /v1/nodes/targets",
 ]);
 const forAdministrators =
-  /^\w+ \/v1\/(backups|restores|users|roles|nodes|shards|recovery|jobs|debug\/hot-keys)\b/;
+  /^\w+ \/v1\/(backups|restores|users|roles|nodes|shards|recovery|compaction|jobs|debug\/hot-keys)\b/;
 const forEverybody = new Set(["get /livez", "get /readyz"]);
 
 /** Returns the user with the fewest rights that may use a route. */

@@ -49,6 +49,8 @@ describe("the API's description", () => {
         "GET /v1/backups",
         "PUT /v1/backups/manual",
         "POST /v1/backups",
+        "GET /v1/compaction",
+        "POST /v1/compaction",
         "GET /v1/jobs/{id}",
         "DELETE /v1/jobs/{id}",
         "GET /v1/recovery/plan",

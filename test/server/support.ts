@@ -45,6 +45,11 @@ const noBackups = {
   failuresInRow: 0,
 };
 
+const compactor: AppOptions["compactor"] = {
+  status: { state: "running", progress: 0.5, beforeBytes: 9, afterBytes: null, failure: null },
+  start() {},
+};
+
 const healthy = {
   ok: true,
   checks: [{ name: "test", ok: true, required: true, detail: "fine", shard: null }],
@@ -112,6 +117,7 @@ export async function startServer(
     observer: null,
     tracer: null,
     backupHistory: { status: () => noBackups, report: () => Promise.resolve() },
+    compactor,
     insight: {
       liveness: () => healthy,
       readiness: () => healthy,

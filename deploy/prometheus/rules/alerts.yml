@@ -107,14 +107,25 @@ groups:
           description: "It lost log entries or differs from the others, and waits for a snapshot from its leader. It should be back within minutes."
           runbook: deploy/README.md#flotillareplicaquarantined
       - alert: FlotillaDiskDamaged
+        # After scrubbing has found damage, a node starts again within the same process.
         expr: >-
-          flotilla_storage_damaged_replicas_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600
+          (flotilla_storage_damaged_replicas_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600)
+          or (flotilla_storage_damaged_replicas_total > flotilla_storage_damaged_replicas_total offset 1h)
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} found damage on its disk"
           description: "{{ $value }} replicas did not match their checksums when the node started. The node restores them from the other nodes. Its disk or memory may be failing."
           runbook: deploy/README.md#flotilladiskdamaged
+      - alert: FlotillaRepairBlocked
+        expr: flotilla_storage_damaged_files > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has a damaged file that other nodes cannot restore now"
+          description: "The node keeps serving, because a shard would lose its majority without it. Keys in the file may appear to be missing."
+          runbook: deploy/README.md#flotillarepairblocked
       - alert: FlotillaFollowerLagging
         # Ignores nodes that no other node can reach. FlotillaNodeDown covers them. Also
         # ignores nodes that receive replicas for a job.

@@ -300,6 +300,26 @@ tests:
               runbook: deploy/README.md#flotilladiskdamaged
       - { alertname: FlotillaDiskDamaged, eval_time: 70m, exp_alerts: [] }
 
+  - name: Damage that scrubbing finds is reported long after the start of the process
+    interval: 1m
+    input_series:
+      - series: 'flotilla_storage_damaged_replicas_total{job="kv",instance="n1"}'
+        values: "0x80 2x80"
+      - {
+          series: 'flotilla_storage_damaged_files{job="kv",instance="n1"}',
+          values: "0x70 1x9 0x80",
+        }
+      - { series: 'process_start_time_seconds{job="kv",instance="n1"}', values: "1x160" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~".*(Damaged|RepairBlocked)"})
+        eval_time: 78m
+        exp_samples: [{ labels: '{alertname="FlotillaRepairBlocked"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~".*(Damaged|RepairBlocked)"})
+        eval_time: 100m
+        exp_samples: [{ labels: '{alertname="FlotillaDiskDamaged"}', value: 1 }]
+    alert_rule_test:
+      - { alertname: FlotillaDiskDamaged, eval_time: 150m, exp_alerts: [] }
+
   - name: A job that waits for a node is reported after a quarter of an hour
     interval: 1m
     input_series:

@@ -71,6 +71,12 @@ async function ownHttp(): Promise<FastifyInstance> {
         return unused();
       },
     },
+    compactor: {
+      start: unused,
+      get status() {
+        return unused();
+      },
+    },
     log: createLog({ node: NodeId("n1"), level: "warn", format: "json" }),
     version: "0.0.0",
     advertisedAddress: () => "127.0.0.1:8080",

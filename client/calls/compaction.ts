@@ -1,0 +1,144 @@
+import type { Caller, CallOptions } from "../caller.ts";
+import { FlotillaError, NotDoneError } from "../errors.ts";
+import { limit, milliseconds, now, sleep } from "../time.ts";
+import { type Document, listOf, parseDocument, paths, text } from "../wire.ts";
+
+/** Options of `compact`. `timeout` limits the wait for each answer, not the whole compaction. */
+export interface CompactOptions extends CallOptions {
+  /** Ids of the nodes to compact. The default is all nodes. */
+  readonly nodes?: readonly string[];
+  /** Called while a node works, with the part that it has done, from 0 to 1. */
+  readonly onProgress?: (nodeId: string, progress: number) => void;
+}
+
+/** The result for one node. The sizes are those of its data directory. */
+export type Compaction = { readonly nodeId: string } & (
+  | { readonly ok: true; readonly beforeBytes: number; readonly afterBytes: number }
+  | { readonly ok: false; readonly error: FlotillaError }
+);
+
+const pollMs = 200;
+
+/** Compacts one node after the other. A node that fails does not keep the others from it. */
+export async function compact(caller: Caller, options: CompactOptions): Promise<Compaction[]> {
+  const request = { method: "GET", path: paths.cluster, kind: "repeatable" } as const;
+  const { body, url } = await caller.call(request, options);
+  const view = parseDocument(body);
+  const members = new Map(listOf(view["nodes"]).map((node) => [text(node["node_id"]), node]));
+  const ids = [...new Set(options.nodes ?? members.keys())];
+  const stranger = ids.find((id) => !members.has(id));
+  if (stranger !== undefined) {
+    throw new NotDoneError({
+      code: "no_such_node",
+      message: `the cluster has no node ${stranger}`,
+    });
+  }
+  const results: Compaction[] = [];
+  for (const nodeId of ids) {
+    const advertised = `${new URL(url).protocol}//${text(members.get(nodeId)?.["http_address"])}`;
+    const node = new NodeCompaction(caller, nodeId, options);
+    try {
+      const own = await node.find([advertised, ...caller.endpoints.urls], view["cluster_id"]);
+      results.push(await node.run(own));
+    } catch (error) {
+      options.signal?.throwIfAborted();
+      caller.closing.throwIfAborted();
+      if (!(error instanceof FlotillaError) || [401, 403].includes(error.status ?? 0)) {
+        throw error;
+      }
+      results.push({ nodeId, ok: false, error });
+    }
+  }
+  return results;
+}
+
+/** The requests to one node. Other nodes cannot forward them. */
+class NodeCompaction {
+  readonly #caller: Caller;
+  readonly #nodeId: string;
+  readonly #options: CompactOptions;
+  readonly #timeoutMs: number;
+
+  constructor(caller: Caller, nodeId: string, options: CompactOptions) {
+    this.#caller = caller;
+    this.#nodeId = nodeId;
+    this.#options = options;
+    this.#timeoutMs = milliseconds(options.timeout ?? caller.timeoutMs);
+  }
+
+  /** Returns the first address at which this node answers. */
+  async find(urls: readonly string[], clusterId: unknown): Promise<string> {
+    let reason = "";
+    for (const url of new Set(urls)) {
+      try {
+        const view = await this.#send(url, "GET", paths.cluster);
+        if (view["cluster_id"] === clusterId && view["node_id"] === this.#nodeId) {
+          return url;
+        }
+        reason ||= `another node answers at ${url}`;
+      } catch (error) {
+        reason ||= error instanceof Error ? error.message : String(error);
+      }
+    }
+    throw new NotDoneError({ code: "unreachable", message: reason });
+  }
+
+  async run(url: string): Promise<Compaction> {
+    const nodeId = this.#nodeId;
+    let status = await this.#send(url, "POST", paths.compaction);
+    while (status["node_id"] === nodeId && status["state"] === "running") {
+      this.#options.onProgress?.(nodeId, Number(status["progress"]));
+      await sleep(pollMs, this.#options.signal ?? this.#caller.closing);
+      status = await this.#poll(url);
+    }
+    if (status["node_id"] !== nodeId) {
+      const message = `${url} leads to several nodes: give the address of ${nodeId} itself`;
+      throw new NotDoneError({ code: "unreachable", message });
+    }
+    if (status["state"] !== "done") {
+      const message = text(status["detail"]) || "the node has restarted during the compaction";
+      throw new NotDoneError({ code: "compaction_failed", message });
+    }
+    const [beforeBytes, afterBytes] = [
+      Number(status["before_bytes"]),
+      Number(status["after_bytes"]),
+    ];
+    return { nodeId, ok: true, beforeBytes, afterBytes };
+  }
+
+  /** Asks for the state. A busy node may miss some requests. */
+  async #poll(url: string): Promise<Document> {
+    const deadlineMs = now() + this.#timeoutMs;
+    for (;;) {
+      try {
+        return await this.#send(url, "GET", paths.compaction);
+      } catch (error) {
+        if (now() >= deadlineMs) {
+          throw error;
+        }
+        await sleep(pollMs, this.#options.signal ?? this.#caller.closing);
+        this.#options.signal?.throwIfAborted();
+        this.#caller.closing.throwIfAborted();
+      }
+    }
+  }
+
+  async #send(url: string, method: "GET" | "POST", path: string): Promise<Document> {
+    const { closing } = this.#caller;
+    const time = limit(this.#timeoutMs, [this.#options.signal ?? closing, closing]);
+    try {
+      const endpoint = { url, nodeId: null, avoidUntilMs: 0 };
+      const answer = await this.#caller.open(endpoint, path, {}, time.signal, method);
+      return parseDocument(await answer.bytes());
+    } catch (cause) {
+      if (cause instanceof FlotillaError) {
+        throw cause;
+      }
+      const what = time.hasPassed() ? "has not answered in time" : "cannot be reached";
+      const code = time.hasPassed() ? "timeout" : "unreachable";
+      throw new NotDoneError({ code, message: `${url} ${what}`, cause });
+    } finally {
+      time.end();
+    }
+  }
+}

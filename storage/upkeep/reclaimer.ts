@@ -1,0 +1,200 @@
+import { Buffer } from "node:buffer";
+import { type DiskSpace, measureSpace } from "../directory/disk-space.ts";
+import { allKeys } from "../directory/store-damage.ts";
+import type { KeyRange } from "../disk/database.ts";
+import type { GarbageSpan } from "../disk/garbage-map.ts";
+import type { LevelDatabase } from "../disk/level-database.ts";
+import { rangesToCompact, slicesOf, type Worth } from "./compaction-plan.ts";
+import { loadGarbage, saveGarbage } from "./garbage-file.ts";
+
+/** Controls one run of a reclaimer. */
+export interface ReclaimRun {
+  /** Waits for this time. Rejects if the run must end. */
+  pause(ms: number): Promise<void>;
+  /** Called after each slice, with the size that it had before. */
+  onSlice(bytes: number): void;
+}
+
+/** The error of a compaction that could fill the disk. */
+export class NoRoomError extends Error {
+  override readonly name = "NoRoomError";
+}
+
+const MiB = 1024 * 1024;
+/** New garbage from which on it is worth looking for ranges to compact. */
+const newsBytesMin = MiB;
+/** Part of a range that must be garbage. A disk that is nearly full justifies more work. */
+const garbageShare = { ok: 1 / 10, scarce: 1 / 100 };
+/** Maximum size of a slice. A node that stops must wait for the slice in progress. */
+const sliceBytesMax = 64 * MiB;
+/** Maximum size of a database that is cheap enough to compact as a whole, again and again. */
+const smallBytesMax = 1024 * MiB;
+const halfTableBytes = MiB;
+const snapshotPollMs = 500;
+
+/**
+ * Returns the space of deleted data in one LevelDB. It compacts only the ranges in which a good
+ * part of the data was deleted, so its work follows the deleted bytes and not the size of the
+ * database. `reclaim` and `compactAll` must not run at the same time.
+ */
+export class Reclaimer {
+  readonly #database: LevelDatabase;
+  readonly #space: DiskSpace;
+  readonly #file: string;
+  /** `GarbageMap.addedBytes` at the last complete run, and when the file was saved. */
+  #handledBytes = 0;
+  #savedBytes = 0;
+  /** The spans that the run in progress has not compacted yet. */
+  #taken: readonly GarbageSpan[] = [];
+  #wasScarce = false;
+  /** Whether files may be left that an iterator used while they were compacted. */
+  #mayHaveLeftovers = false;
+
+  constructor(database: LevelDatabase, space: DiskSpace) {
+    this.#database = database;
+    this.#space = space;
+    this.#file = `${database.path}.garbage`;
+  }
+
+  /** Adds the garbage that an earlier process has left. */
+  async load(): Promise<void> {
+    for (const span of await loadGarbage(this.#file)) {
+      this.#database.garbage.add(span);
+    }
+  }
+
+  /** Saves the places of the garbage for the next process, if there are notably more. */
+  async save(): Promise<void> {
+    if (this.#database.garbage.addedBytes - this.#savedBytes >= newsBytesMin) {
+      await this.#save();
+    }
+  }
+
+  /** Resolves to the size of all tables. */
+  sizeBytes(): Promise<number> {
+    return this.#database.sizeOf(allKeys);
+  }
+
+  /** Compacts the ranges that are worth it. It rests as long as it works. Call it regularly. */
+  async reclaim(run: ReclaimRun): Promise<void> {
+    const { garbage } = this.#database;
+    const { addedBytes } = garbage;
+    const isScarce = this.#space.state !== "ok";
+    const isDue = addedBytes - this.#handledBytes >= newsBytesMin || (isScarce && !this.#wasScarce);
+    if (!isDue) {
+      await this.#deleteLeftovers();
+      return;
+    }
+    this.#taken = garbage.take();
+    try {
+      await this.#awaitSnapshots(run);
+      await this.#checkRoom();
+      await this.#database.flush();
+      for (const range of await rangesToCompact(
+        this.#taken,
+        this.#sizeOf,
+        await this.#worth(isScarce),
+      )) {
+        await this.#compact(range, run, 1);
+        this.#taken = this.#taken.filter((span) => !isInside(span, range));
+      }
+      this.#handledBytes = addedBytes;
+      this.#wasScarce = isScarce;
+    } finally {
+      await this.#putBack();
+    }
+  }
+
+  /**
+   * Rewrites the whole database without a rest. Data that an open snapshot can read stays, and
+   * `reclaim` removes it later.
+   */
+  async compactAll(run: ReclaimRun): Promise<void> {
+    const { garbage } = this.#database;
+    this.#taken = garbage.take();
+    const isPinned = this.#database.watchSnapshots()();
+    try {
+      await this.#checkRoom();
+      await this.#database.flush();
+      await this.#compact(allKeys, run, 0);
+      await this.#database.flush();
+      this.#taken = isPinned ? this.#taken : [];
+    } finally {
+      await this.#putBack();
+    }
+  }
+
+  /** Frees every byte that it can in a small database. Call it while the disk is nearly full. */
+  async relieve(): Promise<void> {
+    if ((await this.sizeBytes()) <= smallBytesMax) {
+      await this.#database.compact();
+    }
+  }
+
+  readonly #sizeOf = (range: KeyRange): Promise<number> => this.#database.sizeOf(range);
+
+  /** Each compaction also rewrites tables at the ends of its range, more in a deeper database. */
+  async #worth(isScarce: boolean): Promise<Worth> {
+    const gainBytes = Math.min(4 * MiB, Math.max(MiB / 16, (await this.sizeBytes()) / 4096));
+    return { share: isScarce ? garbageShare.scarce : garbageShare.ok, gainBytes };
+  }
+
+  /** Waits for the deletions in flight, and then for the snapshots that may be older than they. */
+  async #awaitSnapshots(run: ReclaimRun): Promise<void> {
+    await run.pause(snapshotPollMs);
+    const isPinned = this.#database.watchSnapshots();
+    while (isPinned()) {
+      await run.pause(snapshotPollMs);
+    }
+  }
+
+  async #compact(range: KeyRange, run: ReclaimRun, restRatio: number): Promise<void> {
+    for await (const slice of slicesOf(range, this.#sizeOf, this.#sliceBytes)) {
+      await this.#checkRoom();
+      const startedMs = performance.now();
+      this.#mayHaveLeftovers = true;
+      const innerKeys: Uint8Array[] = [];
+      for await (const { gte } of slicesOf(slice, this.#sizeOf, halfTableBytes)) {
+        innerKeys.push(gte);
+      }
+      await this.#database.rewrite(slice, innerKeys);
+      run.onSlice(slice.bytes);
+      await run.pause(restRatio * (performance.now() - startedMs));
+    }
+  }
+
+  get #sliceBytes(): number {
+    return Math.min(sliceBytesMax, this.#space.limits.lowBytes / 4);
+  }
+
+  async #checkRoom(): Promise<void> {
+    const size = await measureSpace(this.#database.path);
+    if (!this.#space.canCompact(size)) {
+      throw new NoRoomError("the disk has too little free space for a compaction: enlarge it");
+    }
+  }
+
+  async #deleteLeftovers(): Promise<void> {
+    if (this.#mayHaveLeftovers) {
+      await this.#checkRoom();
+      await this.#database.flush();
+      this.#mayHaveLeftovers = false;
+    }
+  }
+
+  async #putBack(): Promise<void> {
+    this.#database.garbage.putBack(this.#taken);
+    this.#taken = [];
+    await this.#save();
+  }
+
+  async #save(): Promise<void> {
+    const { garbage } = this.#database;
+    this.#savedBytes = garbage.addedBytes;
+    await saveGarbage(this.#file, [...this.#taken, ...garbage.spans()]);
+  }
+}
+
+function isInside(inner: KeyRange, outer: KeyRange): boolean {
+  return Buffer.compare(outer.gte, inner.gte) <= 0 && Buffer.compare(inner.lt, outer.lt) <= 0;
+}

@@ -1,0 +1,61 @@
+import { readManifest } from "../directory/level-manifest.ts";
+import { keysOf } from "../directory/store-check.ts";
+import { allKeys } from "../directory/store-damage.ts";
+import { TableChecker } from "../directory/table-checker.ts";
+import type { KeyRange } from "../disk/database.ts";
+import type { LevelDatabase, TableFile } from "../disk/level-database.ts";
+import type { PayloadStore } from "../payloads/payload-store.ts";
+
+/** A damaged file of an open data directory. */
+export interface FoundDamage {
+  /** A sentence with the path of the file. */
+  readonly why: string;
+  /** The keys whose records cannot be trusted. */
+  readonly keys: readonly KeyRange[];
+}
+
+/** The result for one file. */
+export interface ScrubStep {
+  readonly bytes: number;
+  readonly damage: FoundDamage | null;
+}
+
+/**
+ * Verifies the tables of an open database, one in each step. Leaves out tables that LevelDB writes
+ * or replaces in the meantime.
+ */
+export async function* scrubTables(database: LevelDatabase): AsyncGenerator<ScrubStep> {
+  const checker = new TableChecker(database.path);
+  let live = database.tables();
+  let numbers = new Set(live.map(({ number }) => number));
+  for (const table of live.toSorted((a, b) => a.number - b.number)) {
+    if (!numbers.has(table.number)) {
+      continue;
+    }
+    const why = await checker.whatIsWrong(table);
+    if (why !== null) {
+      // A missing file is no damage if a compaction has replaced it.
+      live = database.tables();
+      numbers = new Set(live.map(({ number }) => number));
+    }
+    if (why === null) {
+      yield { bytes: table.bytes, damage: null };
+    } else if (numbers.has(table.number)) {
+      yield { bytes: table.bytes, damage: { why, keys: [await rangeOf(database, table)] } };
+    }
+  }
+}
+
+/** Verifies the values in the payload files of an open store, one file in each step. */
+export async function* scrubPayloads(payloads: PayloadStore): AsyncGenerator<ScrubStep> {
+  for (const { file, bytes } of payloads.sizes) {
+    yield { bytes, damage: await payloads.verify(file) };
+  }
+}
+
+/** Returns all keys if a compaction has just copied the damage to other tables. */
+async function rangeOf(database: LevelDatabase, table: TableFile): Promise<KeyRange> {
+  const manifest = await readManifest(database.path).catch(() => null);
+  const listed = manifest?.tables.find(({ number }) => number === table.number);
+  return listed === undefined ? allKeys : keysOf(listed);
+}

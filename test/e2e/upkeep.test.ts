@@ -1,0 +1,125 @@
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { randomBytes } from "node:crypto";
+import { open, readFile, rename, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { test } from "node:test";
+import { Flotilla, NotDoneError } from "../../client/index.ts";
+import { sizeOfFiles } from "../../server/telemetry/observation.ts";
+import { readManifest } from "../../storage/directory/level-manifest.ts";
+import { tablePath } from "../../storage/directory/table-checker.ts";
+import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+
+const MB = 1_000_000;
+const waitMs = 120_000;
+const scrubQuickly = ["--scrub-interval", "1s", "--scrub-bytes-per-second", "64MiB"];
+
+async function fill(client: Flotilla, prefix: string, count: number): Promise<void> {
+  for (let first = 0; first < count; first += 50) {
+    const keys = Array.from({ length: 50 }, (_, at) => `${prefix}${first + at}`);
+    await client.batch(keys.map((key) => ({ op: "put", key, value: randomBytes(10_000) })));
+  }
+}
+
+async function largestTable(data: string): Promise<string> {
+  const store = join(data, "store");
+  const [largest] = (await readManifest(store)).tables.toSorted((a, b) => b.bytes - a.bytes);
+  assert.ok(largest !== undefined);
+  return tablePath(store, largest);
+}
+
+async function damage(path: string): Promise<void> {
+  await using file = await open(path, "r+");
+  await file.write("damage", Math.floor((await file.stat()).size / 2));
+}
+
+function metric(url: string, name: string): Promise<number> {
+  return eventually(`${name} above 0`, waitMs, async () => {
+    const text = await (await fetch(`${url}/metrics`)).text();
+    return Number(new RegExp(`^flotilla_${name} (.*)$`, "m").exec(text)?.[1]) || null;
+  });
+}
+
+test("a single node", async (context) => {
+  const options = { nodes: 1, shards: 2, replicationFactor: 1, flags: scrubQuickly };
+  const { cluster, urls, directory, lines } = await startCluster(context, options);
+  const [url = ""] = urls;
+  const data = join(directory, "n1");
+  const client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  context.after(() => client.close());
+  await fill(client, "kept/", 100);
+
+  await context.test("frees the space of deleted keys on request", async () => {
+    await fill(client, "gone/", 1000);
+    await client.deletePrefix("gone/");
+    const [result] = await client.compact();
+    assert.equal(result?.ok, true);
+    assert.ok((await sizeOfFiles(join(data, "store"))) < 3 * MB);
+    await assert.rejects(client.compact({ nodes: ["n9"] }), { code: "no_such_node" });
+  });
+
+  await context.test("answers probes and refuses requests during its check", async () => {
+    await cluster.stop("n1");
+    // A pipe in the place of a table holds up the check.
+    const table = await largestTable(data);
+    await rename(table, join(directory, "table"));
+    execFileSync("mkfifo", [table]);
+    await cluster.restart("n1");
+    try {
+      await eventually("progress", waitMs, async () => {
+        const answer = await fetch(`${url}/readyz`);
+        const isChecking = /checking its data directory: \d+ %/.test(await answer.text());
+        return answer.status === 503 && isChecking ? true : null;
+      });
+      assert.equal((await fetch(`${url}/livez`, { method: "HEAD" })).status, 200);
+      const put = await fetch(`${url}/v1/kv/a`, { method: "PUT", body: randomBytes(500_000) });
+      assert.equal(put.headers.get("retry-after"), "1");
+      assert.partialDeepStrictEqual(await put.json(), { code: "starting", applied: "no" });
+      await assert.rejects(client.put("a", "b", { timeout: "3s" }), NotDoneError);
+    } finally {
+      await using pipe = await open(table, "w");
+      await rename(join(directory, "table"), table);
+      await writeFile(pipe, await readFile(table));
+    }
+    await cluster.ready(waitMs);
+    assert.equal((await client.get("kept/7"))?.value.length, 10_000);
+  });
+
+  await context.test("reports damage, keeps serving, and refuses to compact it", async () => {
+    await metric(url, "storage_scrubbed_bytes_total");
+    await damage(await largestTable(data));
+    assert.equal(await metric(url, "storage_damaged_files"), 1);
+    await eventually("the advice", waitMs, () =>
+      Promise.resolve(lines.find((line) => line.includes("take a backup")) ?? null),
+    );
+    const [result] = await client.compact();
+    assert.match(result?.ok === false ? result.error.message : "", /is damaged/);
+    await client.put("a", "b");
+  });
+});
+
+test("a running node repairs damage that scrubbing finds", async (context) => {
+  const options = { shards: 2, flags: scrubQuickly };
+  const { cluster, urls, directory, lines } = await startCluster(context, options);
+  const client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  context.after(() => client.close());
+  await fill(client, "key/", 100);
+  const url = urls[1] ?? "";
+  const readAll = async () => {
+    const answer = await fetch(`${url}/v1/kv?prefix=key/&limit=1000&consistency=stale`);
+    const { items } = (await answer.json()) as { items: { value: string }[] };
+    return items.length === 100 ? items.map(({ value }) => value) : null;
+  };
+  const values = await eventually("all keys on n2", waitMs, readAll);
+  assert.equal((await client.compact({ nodes: ["n2"] }))[0]?.ok, true);
+
+  await damage(await largestTable(join(directory, "n2")));
+  await metric(url, "storage_damaged_replicas_total");
+  await eventually("the repair", waitMs, () =>
+    Promise.resolve(lines.find((line) => line.includes("complete again")) ?? null),
+  );
+  await cluster.ready(waitMs);
+  assert.deepEqual(await eventually("all keys on n2", waitMs, readAll), values);
+  assert.ok(!lines.some((line) => line.startsWith("n2 ended")), "the process keeps running");
+});
