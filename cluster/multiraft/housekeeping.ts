@@ -6,6 +6,7 @@ import { answerNewerEra, isObsolete, isOfOlderEra } from "./eras.ts";
 import { HandOvers, type HandOversHost } from "./hand-overs.ts";
 import { CatchUp, isOverfed } from "./long-log/catch-up.ts";
 import { LongLogKeeper } from "./long-log/keeper.ts";
+import { LogTrimmer } from "./long-log/trimmer.ts";
 import { changesMembers } from "./member-changes.ts";
 import type { DesiredReplicas } from "./options.ts";
 import type { Replica } from "./replica.ts";
@@ -50,6 +51,7 @@ export class Housekeeping {
   readonly catchUp: CatchUp;
   readonly keeper: LongLogKeeper;
   readonly #host: HousekeepingHost;
+  readonly #trimmer: LogTrimmer;
   readonly #awake = new Set<Replica>();
   #silent = new Set<NodeId>();
   #now = 0;
@@ -61,6 +63,7 @@ export class Housekeeping {
     this.#host = host;
     this.handOvers = new HandOvers(host, (replica) => this.wake(replica));
     this.catchUp = new CatchUp(host.options, (replica) => host.mark(replica));
+    this.#trimmer = new LogTrimmer(host);
     this.keeper = new LongLogKeeper({
       options: host.options,
       replicas: () => host.replicas(),
@@ -163,6 +166,7 @@ export class Housekeeping {
       this.#followDistance();
       this.keeper.check();
     }
+    this.#trimmer.tick(this.keeper.isNeeded);
     this.#letGoWhenStuck();
   }
 

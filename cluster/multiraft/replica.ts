@@ -76,6 +76,8 @@ export class Replica {
   readonly comparison: StateComparison;
   readonly retention: LogRetention;
   readonly ahead: ApplyAhead;
+  /** Whether the next turn must write this replica's head, even if it has not changed. */
+  isHeadDue = false;
   readonly state: StateProgress;
   readonly #onComparable: ReplicaOptions["onComparable"];
   readonly #onInstalled: ReplicaOptions["onInstalled"];
@@ -294,12 +296,12 @@ export class Replica {
 
   /** Whether the next turn must write this replica's entries, vote or snapshot. */
   get hasUrgentWrite(): boolean {
-    return this.#write !== null;
+    return this.#write !== null || this.isHeadDue;
   }
 
   /** Whether the next turn can write a change of this replica's log. */
   get hasLogWrite(): boolean {
-    return this.#write !== null || this.#compactionIndex() !== null;
+    return this.hasUrgentWrite || this.#compactionIndex() !== null;
   }
 
   /** Adds the changes of this replica's log to the turn's batch. */
@@ -314,6 +316,10 @@ export class Replica {
     }
     if (write !== null && write.entries.length > 0) {
       batch.append(this.shard, write.entries);
+    }
+    if (this.isHeadDue) {
+      this.isHeadDue = false;
+      batch.repeat(this.shard, []);
     }
     const compaction = write?.snapshot ? null : this.#compactionIndex();
     if (compaction !== null) {

@@ -39,7 +39,6 @@ export class LogRetention {
   readonly #limits: RetentionLimits;
   #bytes = 0;
   #entries = 0;
-  /** Estimated memory of all entries that were ever applied. */
   #totalBytes = 0;
   /** Whether the newest full segment has more than twice the size of its limit. */
   #isOversized = false;
@@ -62,6 +61,17 @@ export class LogRetention {
   /** Last index of the newest full segment. Later entries are kept for at least another segment. */
   get segmentEnd(): LogIndex {
     return this.#segmentEnd;
+  }
+
+  /** Estimated memory of all entries that were ever applied. */
+  get totalBytes(): number {
+    return this.#totalBytes;
+  }
+
+  /** Allows the compaction of the applied entries up to `index`, except for those of holds. */
+  release(index: LogIndex): void {
+    this.#compactable = index > this.#compactable ? index : this.#compactable;
+    this.#segmentEnd = index > this.#segmentEnd ? index : this.#segmentEnd;
   }
 
   /** Keeps the entries after `index` until the returned hold is released. */

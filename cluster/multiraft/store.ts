@@ -121,3 +121,6 @@ export type LogVerdict =
   | { readonly type: "ok" }
   | { readonly type: "hole"; readonly index: LogIndex }
   | { readonly type: "corrupt"; readonly index: LogIndex };
+
+/** Number of turns in a segment. A store keeps a segment as long as any of its turns is needed. */
+export const segmentTurns = 64;

@@ -1,10 +1,7 @@
 import { assert } from "../../cluster/assert.ts";
-import type { LogPart } from "../../cluster/multiraft/store.ts";
+import { type LogPart, segmentTurns } from "../../cluster/multiraft/store.ts";
 import type { Entry, ShardId } from "../../cluster/types.ts";
 import type { LogChange, TurnChanges } from "./journal.ts";
-
-/** Number of turns in a segment. A segment is kept as long as any of its turns is needed. */
-const segmentTurns = 64;
 
 /**
  * Maximum ratio of the size of the journal to the size of the logs in it. Up to this ratio, the

@@ -34,6 +34,11 @@ export class LongLogKeeper {
     return this.#leadsLaggard;
   }
 
+  /** Whether a member was away or behind, at the last check. */
+  get isNeeded(): boolean {
+    return this.#calm === null;
+  }
+
   /** Records `Frame.needsLongLog` of a peer. */
   heard(needsLongLog: boolean): void {
     this.#isNeededByPeer ||= needsLongLog;

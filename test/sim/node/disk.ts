@@ -384,6 +384,10 @@ export class Disk {
     this.#damagedKeys = [];
   }
 
+  get payloadBytes(): number {
+    return this.#payloads.bytes;
+  }
+
   get witness(): number {
     return this.#witnessCached;
   }

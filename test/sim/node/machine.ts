@@ -204,13 +204,12 @@ export class Machine {
     this.#observe(node);
     this.#process = { loop, node, transport };
     await transport.start(withCopyFaults(node.transportHandlers(), time, () => this.copyFault));
-    home
-      .check(() => node.start())
-      .catch((error: unknown) => {
-        if (!loop.isDead) {
-          events.onFatal(this.id, error instanceof Error ? error : new Error(String(error)));
-        }
-      });
+    const started = home.check(() => node.start());
+    started.catch((error: unknown) => {
+      if (!loop.isDead) {
+        events.onFatal(this.id, error instanceof Error ? error : new Error(String(error)));
+      }
+    });
   }
 
   #observe(node: ClusterNode): void {

@@ -1,0 +1,100 @@
+import { LogIndex } from "../../types.ts";
+import type { MultiRaftOptions } from "../options.ts";
+import type { Replica } from "../replica.ts";
+import { segmentTurns } from "../store.ts";
+
+/** Time with few writes after which the logs are trimmed: usually, and on a nearly full disk. */
+const quietMs = { ok: 10_000, low: 2000 };
+/** Share of `retainedBytes` that must have been applied since the last trimming. */
+const worthShare = 1 / 4;
+
+/**
+ * The number of turns that are left at each step of a trimming. At `choose`, the segment of the
+ * burst is full. The entries so far are compacted a segment later, when active followers have them,
+ * too. One more turn then records that the older turns are not needed.
+ */
+const step = { begin: 2 * segmentTurns + 2, choose: segmentTurns + 2, compact: 2 };
+
+/** Dependencies of `LogTrimmer`. */
+export interface TrimmerHost {
+  readonly options: Pick<MultiRaftOptions, "clock" | "space" | "limits">;
+  replicas(): Iterable<Replica>;
+  mark(replica: Replica): void;
+}
+
+/**
+ * Empties the logs when a burst of writes has ended. Usually, only new entries push old ones out.
+ * So an idle node would keep dozens of megabytes of deleted values in its last turns.
+ *
+ * The store frees whole segments of turns. The trimmer therefore fills segments with tiny turns,
+ * one per tick. Then all replicas compact their applied entries and write their heads again.
+ */
+export class LogTrimmer {
+  readonly #host: TrimmerHost;
+  readonly #seenBytes = new WeakMap<Replica, number>();
+  /** Size of the entries that were applied since the last trimming. */
+  #appliedBytes = 0;
+  /** For each replica, the index up to which the current trimming compacts. */
+  #chosen = new WeakMap<Replica, LogIndex>();
+  #lookedMs: number | null = null;
+  /** Number of tiny turns that are still to be written. Null while no trimming is in progress. */
+  #turnsLeft: number | null = null;
+
+  constructor(host: TrimmerHost) {
+    this.#host = host;
+  }
+
+  /**
+   * Call at every tick.
+   *
+   * @param isLogNeeded whether a member is away or behind
+   */
+  tick(isLogNeeded: boolean): void {
+    const { clock, space, limits } = this.#host.options;
+    if (this.#turnsLeft !== null) {
+      this.#continue(this.#turnsLeft);
+      return;
+    }
+    const isLow = space() !== "ok";
+    this.#lookedMs ??= clock();
+    if (clock() - this.#lookedMs < (isLow ? quietMs.low : quietMs.ok)) {
+      return;
+    }
+    this.#lookedMs = clock();
+    const newBytes = this.#takeNewBytes();
+    this.#appliedBytes += newBytes;
+    const worthBytes = worthShare * limits.retainedBytes;
+    if (this.#appliedBytes >= worthBytes && newBytes < worthBytes && (isLow || !isLogNeeded)) {
+      this.#appliedBytes = 0;
+      this.#turnsLeft = step.begin;
+    }
+  }
+
+  #takeNewBytes(): number {
+    let bytes = 0;
+    for (const replica of this.#host.replicas()) {
+      const { totalBytes } = replica.retention;
+      bytes += totalBytes - (this.#seenBytes.get(replica) ?? 0);
+      this.#seenBytes.set(replica, totalBytes);
+    }
+    return bytes;
+  }
+
+  #continue(turnsLeft: number): void {
+    const replicas = [...this.#host.replicas()];
+    if (replicas.some(({ isHeadDue }) => isHeadDue)) {
+      return;
+    }
+    this.#turnsLeft = turnsLeft > 1 ? turnsLeft - 1 : null;
+    if (turnsLeft === step.choose) {
+      this.#chosen = new WeakMap(replicas.map((replica) => [replica, replica.state.durableIndex]));
+    }
+    for (const replica of turnsLeft === step.compact ? replicas : replicas.slice(0, 1)) {
+      if (turnsLeft === step.compact) {
+        replica.retention.release(this.#chosen.get(replica) ?? LogIndex(0));
+      }
+      replica.isHeadDue = true;
+      this.#host.mark(replica);
+    }
+  }
+}
