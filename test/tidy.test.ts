@@ -17,6 +17,7 @@ const timerFiles: Readonly<Record<string, string>> = {
   "cluster/transport/dial.ts": "a connection attempt that takes too long",
   "cluster/transport/peer-finder.ts": "a lookup of a host name that takes too long",
   "cluster/transport/peer-link.ts": "the pause before the next attempt; evidence that comes late",
+  "cluster/transport/peer-tls.ts": "a caller that begins no handshake",
   "cluster/transport/probe.ts": "a port that neither answers nor refuses",
   "cluster/transport/peer-stream.ts": "a stream that does not end by itself",
   "cluster/transport/snapshot-stream.ts": "a snapshot that has stalled",

@@ -204,12 +204,14 @@ export class Machine {
     this.#observe(node);
     this.#process = { loop, node, transport };
     await transport.start(withCopyFaults(node.transportHandlers(), time, () => this.copyFault));
-    const started = home.check(() => node.start());
-    started.catch((error: unknown) => {
-      if (!loop.isDead) {
-        events.onFatal(this.id, error instanceof Error ? error : new Error(String(error)));
-      }
-    });
+    home.check(() => node.start()).catch((error: unknown) => this.#failedToStart(loop, error));
+  }
+
+  #failedToStart(loop: ProcessLoop, error: unknown): void {
+    if (!loop.isDead) {
+      const failure = error instanceof Error ? error : new Error(String(error));
+      this.#options.events.onFatal(this.id, failure);
+    }
   }
 
   #observe(node: ClusterNode): void {
