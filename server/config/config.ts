@@ -121,7 +121,7 @@ const table = {
   }),
   featureLevel: integer({
     section: node,
-    help: "Highest feature level that this node agrees to. A lower level allows a downgrade to the previous release; see docs/upgrade.md",
+    help: "Highest feature level that this node agrees to. A lower level lets nodes of the previous release rejoin; see docs/upgrade.md",
     default: newestFeatureLevel,
     min: firstFeatureLevel,
     max: newestFeatureLevel,

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { readFile } from "node:fs/promises";
+import { readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
@@ -8,13 +8,13 @@ import { clusterSeenBy } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
 import { Writers } from "../support/writers.ts";
 
-test("a cluster is upgraded node by node while clients write, and its feature level rises at the end", async (context) => {
-  // With this flag, a node stores and sends the same formats as the previous release.
+test("a node is rolled back and a cluster is upgraded while clients write, and the feature level rises at the end", async (context) => {
+  // With this flag, a node sends the same messages as the previous release.
   const flags = [`--feature-level=${firstFeatureLevel}`];
   const { cluster, urls, directory } = await startCluster(context, { flags, shards: 4 });
-  const formatOf = async (id: string): Promise<unknown> => {
+  const recordedLevel = async (id: string): Promise<unknown> => {
     const text = await readFile(join(directory, id, "flotilla.json"), "utf8");
-    return (JSON.parse(text) as { readonly format: unknown }).format;
+    return (JSON.parse(text) as { readonly featureLevel: unknown }).featureLevel;
   };
   const writers = new Writers({
     writers: 6,
@@ -23,20 +23,34 @@ test("a cluster is upgraded node by node while clients write, and its feature le
     pauseMs: 5,
   });
   context.after(() => writers.stop());
+  // A rollback: a node that has run the new release returns to the old one with an empty directory.
+  const [oldLevel = ""] = flags.splice(0);
+  await cluster.restart("n3");
+  await cluster.ready(60_000);
+  await cluster.stop("n3");
+  await rm(join(directory, "n3"), { recursive: true });
+  flags.push(oldLevel);
+  await cluster.restart("n3");
+  await eventually("n3 votes in all shards again", 120_000, async () => {
+    const answer = await fetch(`${urls[2]}/readyz?verbose`).catch(() => null);
+    const { shards } = await clusterSeenBy(urls[0] ?? "");
+    const isVoter = shards.every(({ voters }) => voters.includes("n3"));
+    return answer?.ok === true && isVoter ? true : null;
+  });
   flags.splice(0);
   for (const { id, url } of cluster.nodes) {
     const { feature_level: level } = await clusterSeenBy(url);
     assert.equal(level, firstFeatureLevel, `before the upgrade of ${id}`);
-    assert.equal(await formatOf(id), 2);
+    assert.equal(await recordedLevel(id), firstFeatureLevel);
     await cluster.stop(id);
     await cluster.restart(id);
     await cluster.ready(30_000, [id]);
   }
   await eventually("every node has the new feature level", 30_000, async () => {
     const views = await Promise.all(urls.map(clusterSeenBy));
-    const formats = await Promise.all(cluster.nodes.map(({ id }) => formatOf(id)));
+    const levels = await Promise.all(cluster.nodes.map(({ id }) => recordedLevel(id)));
     const hasRisen = views.every((view) => view.feature_level === newestFeatureLevel);
-    return hasRisen && formats.every((format) => format === 3) ? true : null;
+    return hasRisen && levels.every((each) => each === newestFeatureLevel) ? true : null;
   });
   const risenMs = performance.now();
   await eventually("every writer has written at the new feature level", 30_000, () =>
