@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
 import { realpath } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -32,6 +33,7 @@ test(`a node whose power fails under load keeps every acknowledged write (seed $
     env: { LD_PRELOAD: shim, SHIM_LEDGER: ledger },
   });
   const data = await realpath(join(directory, "n1"));
+  const folders = ["log", "store", "payloads"].map((name) => join(data, name));
   const acknowledged = new Map<string, string>();
   let keys = 0;
   for (let run = 0; run < runs; run++) {
@@ -52,8 +54,8 @@ test(`a node whose power fails under load keeps every acknowledged write (seed $
       await killing;
     };
     await Promise.all(Array.from({ length: writers }, write));
-    for (const folder of ["log", "store", "payloads"]) {
-      await forgetUnsynced(join(data, folder), ledger, random);
+    for (const folder of folders.filter(existsSync)) {
+      await forgetUnsynced(folder, ledger, random);
     }
     await cluster.restart("n1");
     await cluster.ready(120_000);

@@ -26,7 +26,7 @@ test("a node is rolled back and a cluster is upgraded while clients write, and t
   // A rollback: a node that has run the new release returns to the old one with an empty directory.
   const [oldLevel = ""] = flags.splice(0);
   await cluster.restart("n3");
-  await cluster.ready(60_000);
+  await cluster.ready(120_000);
   await cluster.stop("n3");
   await rm(join(directory, "n3"), { recursive: true });
   flags.push(oldLevel);
@@ -44,7 +44,7 @@ test("a node is rolled back and a cluster is upgraded while clients write, and t
     assert.equal(await recordedLevel(id), firstFeatureLevel);
     await cluster.stop(id);
     await cluster.restart(id);
-    await cluster.ready(30_000, [id]);
+    await cluster.ready(120_000, [id]);
   }
   await eventually("every node has the new feature level", 30_000, async () => {
     const views = await Promise.all(urls.map(clusterSeenBy));

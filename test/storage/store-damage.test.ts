@@ -85,8 +85,10 @@ test("a store that cannot be opened is replaced by an empty one, which creates n
     undefined,
     directory.damage,
   );
-  assert.deepEqual(await log.recover(), []);
-  assert.throws(() => log.batch().createShard(ShardId(1), configuration, false), {
+  // The log still knows the replicas.
+  const quarantined = (await log.recover()).map(({ isQuarantined }) => isQuarantined);
+  assert.deepEqual(quarantined, [true, true, true]);
+  assert.throws(() => log.batch().createShard(ShardId(4), configuration, false), {
     code: "corrupt",
   });
   const [kept] = (await readdir(join(options.path, "damaged"))).filter((name) =>
