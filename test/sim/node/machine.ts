@@ -144,17 +144,11 @@ export class Machine {
     if (this.#process !== null) {
       return;
     }
-    const { time, random, drift, disk, events } = this.#options;
+    const { time, random, disk, events } = this.#options;
     this.#starts += 1;
     this.agreedLevel = Math.max(this.agreedLevel, this.featureLevel);
     events.note(`${this.place} starts with level ${this.featureLevel}`);
-    const loop = new ProcessLoop({
-      time,
-      rate: 1 + (random.next() * 2 - 1) * drift,
-      startMs: 1000 + random.next() * 1e6,
-      soonMs: () => 0.005 + random.next() * 0.05,
-      onUncaught: (error) => events.onUncaught(this.id, error),
-    });
+    const loop = this.#newLoop();
     const home = disk.open(loop);
     const transport: MemoryTransport = new MemoryTransport({
       network: this.#options.network.memory,
@@ -212,6 +206,17 @@ export class Machine {
       const failure = error instanceof Error ? error : new Error(String(error));
       this.#options.events.onFatal(this.id, failure);
     }
+  }
+
+  #newLoop(): ProcessLoop {
+    const { time, random, drift, events } = this.#options;
+    return new ProcessLoop({
+      time,
+      rate: 1 + (random.next() * 2 - 1) * drift,
+      startMs: 1000 + random.next() * 1e6,
+      soonMs: () => 0.005 + random.next() * 0.05,
+      onUncaught: (error) => events.onUncaught(this.id, error),
+    });
   }
 
   #observe(node: ClusterNode): void {
