@@ -42,7 +42,9 @@ test(`a node whose power fails under load keeps every acknowledged write (seed $
     const write = async (): Promise<void> => {
       while (killing === null) {
         const url = `${urls[0]}/v1/kv/key-${keys++}`;
-        const body = random.bytes(random.range(1, random.chance(0.1) ? 30_000 : 3_000)).toString("base64");
+        const body = random
+          .bytes(random.range(1, random.chance(0.1) ? 30_000 : 3_000))
+          .toString("base64");
         const answer = await fetch(url, { method: "PUT", body }).catch((error: unknown) => {
           assert.ok(killing !== null, String(error));
         });
