@@ -25,6 +25,13 @@ const garbageShare = { changing: 1 / 2, quiet: 1 / 10, forced: 1 / 50 };
 /** A closed file below this share of the maximum size is merged with others. */
 const smallShare = 1 / 16;
 
+/** A file without pointers, which waits for the end of its last reader. */
+interface EmptiedFile {
+  readonly isUnread: () => boolean;
+  /** Size of the payloads that are on disk twice until the file is deleted. */
+  readonly movedBytes: number;
+}
+
 /**
  * Returns the space of payloads that nothing points to. It moves the live rest of a file, and then
  * deletes the file. Only one round may run at a time.
@@ -33,8 +40,7 @@ export class Collector {
   readonly #options: CollectorOptions;
   /** For each file, its live bytes and the time of the round that first saw this number. */
   readonly #seen = new WeakMap<FileInfo, { readonly liveBytes: number; readonly ms: number }>();
-  /** Files without pointers, each with a test of whether its last reader has ended. */
-  readonly #emptied = new Map<FileInfo, () => boolean>();
+  readonly #emptied = new Map<FileInfo, EmptiedFile>();
   /** Files that could not be emptied because of damage, with their live bytes at that time. */
   readonly #damaged = new WeakMap<FileInfo, number>();
   #lastCounted = 0;
@@ -64,7 +70,8 @@ export class Collector {
       }
       // A closed file gets no new pointers from the log, so the log's answer stays true.
       const isFree = !info.isOpen && info.pins === 0 && !(await log.needs(info));
-      if (isFree && (await this.#hasSpaceFor(info)) && info.pins === 0) {
+      const mayMove = isFree && !this.#waitsForReaders(info) && (await this.#hasSpaceFor(info));
+      if (mayMove && info.pins === 0) {
         await this.#empty(info);
         await this.#removeEmptied();
       }
@@ -120,6 +127,13 @@ export class Collector {
     return bytes - liveBytes >= share * bytes;
   }
 
+  /** While a reader keeps the original, a move frees nothing. A long backup could fill the disk. */
+  #waitsForReaders({ number, liveBytes }: FileInfo): boolean {
+    const { table, limits } = this.#options;
+    const twiceBytes = [...this.#emptied.values()].reduce((sum, each) => sum + each.movedBytes, 0);
+    return liveBytes > 0 && twiceBytes >= limits.fileBytesMax && !table.watchViews(number)();
+  }
+
   /** A failed write would stop the node, so a move leaves the space of one more file free. */
   async #hasSpaceFor({ liveBytes }: FileInfo): Promise<boolean> {
     const { table, limits } = this.#options;
@@ -129,6 +143,7 @@ export class Collector {
   /** Moves all rows out of a file. The back references name them, not the estimate. */
   async #empty(info: FileInfo): Promise<void> {
     const { table, state } = this.#options;
+    const movedBytes = info.liveBytes;
     info.isRetiring = true;
     await this.#unlessDamaged(info, async () => {
       let isIntact = true;
@@ -142,7 +157,7 @@ export class Collector {
       if (isIntact) {
         await state.forget(info.number);
         info.live = new Map();
-        this.#emptied.set(info, table.watchViews());
+        this.#emptied.set(info, { isUnread: table.watchViews(info.number), movedBytes });
       } else {
         this.#damaged.set(info, info.liveBytes);
       }
@@ -164,7 +179,7 @@ export class Collector {
 
   async #removeEmptied(): Promise<void> {
     const { table } = this.#options;
-    for (const [info, isUnread] of this.#emptied) {
+    for (const [info, { isUnread }] of this.#emptied) {
       if (isUnread()) {
         table.checkUsable();
         await table.files.remove(info.number);

@@ -58,8 +58,8 @@ export class FileTable {
   #lastNumber = 0;
   #failure: StoreFailure | null = null;
   #lastView = 0;
-  /** The open snapshots and iterators, the oldest first. */
-  readonly #views = new Set<number>();
+  /** The open snapshots and iterators, each with the number of the newest file that it can see. */
+  readonly #views = new Map<number, number>();
 
   constructor(files: PayloadFiles) {
     this.files = files;
@@ -122,13 +122,16 @@ export class FileTable {
   openView(): () => void {
     this.#lastView += 1;
     const view = this.#lastView;
-    this.#views.add(view);
+    this.#views.set(view, this.#lastNumber);
     return () => void this.#views.delete(view);
   }
 
-  /** Returns a function that tells whether all readers that are open now have been closed. */
-  watchViews(): () => boolean {
+  /**
+   * Returns a function that tells whether all readers have been closed that are open now and may
+   * read the file. A reader has no pointer to a file that was begun after it.
+   */
+  watchViews(file: number): () => boolean {
     const last = this.#lastView;
-    return () => (this.#views.values().next().value ?? Infinity) > last;
+    return () => ![...this.#views].some(([view, newest]) => view <= last && newest >= file);
   }
 }

@@ -134,6 +134,33 @@ test("a file stays while a turn or an open snapshot points to it", async () => {
   assert.equal(disk.bytes, 0);
 });
 
+test("an open snapshot keeps no file that was begun after it", async () => {
+  const { random, disk, store, values } = await filled(16);
+  const snapshot = store.state.snapshot();
+  for (let turn = 100; turn < 260; turn += 1) {
+    const value = random.bytes(1000);
+    await writeTurn(store, turn, value);
+    await writeRow(store, turn % 16, value);
+  }
+  await store.collect();
+  assert.equal(disk.bytes, 32_000);
+  values.forEach((value, name) => assert.deepEqual(readRow(store, name, snapshot), value));
+});
+
+test("the collector copies little while an open snapshot keeps the originals", async () => {
+  const { disk, store } = await filled(160);
+  const snapshot = store.state.snapshot();
+  for (let name = 0; name < 160; name += 8) {
+    await writeRow(store, name, null);
+  }
+  await idle(store);
+  await store.collect();
+  assert.ok(disk.bytes <= 160_000 + 2 * smallLimits.fileBytesMax, `${disk.bytes} bytes`);
+  await snapshot.close();
+  await store.collect();
+  assert.equal(disk.bytes, 140_000);
+});
+
 test("on a full disk, the collector deletes empty files and writes no payload", async () => {
   const { disk, fault, store } = await filled(16);
   for (let name = 0; name < 12; name += 1) {
