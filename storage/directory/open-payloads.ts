@@ -1,5 +1,6 @@
 import { join } from "node:path";
 import type { Databases } from "../disk/database.ts";
+import { dropDamagedReferences } from "../payloads/back-references.ts";
 import { PayloadFolder } from "../payloads/payload-folder.ts";
 import { type PayloadLimits, payloadLimits } from "../payloads/payload-limits.ts";
 import { type PayloadDamage, PayloadStore } from "../payloads/payload-store.ts";
@@ -56,6 +57,8 @@ export async function openPayloads(
     );
     for (const file of damaged.keys()) {
       await damage.keep(files.nameOf(file));
+      // Their damage is recorded now. They belong to no replica, so no snapshot would replace them.
+      await dropDamagedReferences(databases.state, file);
     }
   }
   return store;

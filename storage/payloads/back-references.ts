@@ -1,6 +1,6 @@
 import { Buffer } from "node:buffer";
 import { isSealed, sealRecord } from "../disk/checksum.ts";
-import type { Database, DatabaseBatch, KeyRange } from "../disk/database.ts";
+import { type Database, type DatabaseBatch, type KeyRange, pairsOf } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { prefixRange, readU32, recordKind, successor } from "../disk/keys.ts";
 import type { Extent } from "./payload-files.ts";
@@ -73,6 +73,21 @@ export async function* liveRowsOf(state: Database, file: number): AsyncGenerator
     }
   } finally {
     await iterator.close();
+  }
+}
+
+/** Durably deletes the damaged back references of a file. */
+export async function dropDamagedReferences(state: Database, file: number): Promise<void> {
+  const keys: Uint8Array[] = [];
+  for await (const [key, value] of pairsOf(state, referencesOf(file))) {
+    if (!isSealed(key, value)) {
+      keys.push(key);
+    }
+  }
+  if (keys.length > 0) {
+    const batch = state.batch();
+    keys.forEach((key) => batch.del(key));
+    await batch.write(true);
   }
 }
 

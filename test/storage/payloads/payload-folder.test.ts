@@ -5,8 +5,9 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { NodeId } from "../../../cluster/types.ts";
 import { DataDirectory } from "../../../storage/directory/data-directory.ts";
+import { referenceKey } from "../../../storage/payloads/back-references.ts";
 import { temporaryDirectory } from "../../support/temporary.ts";
-import { readRow, smallLimits, writeRow } from "./rig.ts";
+import { readRow, rowKey, smallLimits, writeRow } from "./rig.ts";
 
 const damages = {
   missing: (file: string) => rm(file),
@@ -37,3 +38,30 @@ for (const [name, damage] of Object.entries(damages)) {
     await assert.rejects(open(), { code: "corrupt", message: new RegExp(`${file} is damaged`) });
   });
 }
+
+test("a damaged back reference condemns the state once, not at every start", async (context) => {
+  const path = await temporaryDirectory(context);
+  const open = () =>
+    DataDirectory.open({
+      path,
+      nodeId: NodeId("n1"),
+      clusterId: null,
+      peers: [NodeId("n2"), NodeId("n3")],
+      payloadLimits: smallLimits,
+    });
+  const first = await open();
+  await first.remember({ clusterId: "cluster" });
+  await writeRow(first.payloads, 1, randomBytes(1000));
+  // A compaction gives damaged bytes a valid block checksum, so only the seal shows them.
+  const batch = first.levels.state.batch();
+  batch.put(referenceKey(rowKey(1), { file: 1, offset: 0, length: 1000 }), Buffer.from("oops"));
+  await batch.write(true);
+  await first.close();
+  const second = await open();
+  assert.ok(second.damage.covers(rowKey(1)));
+  await second.damage.settled();
+  await second.close();
+  const third = await open();
+  await third.close();
+  assert.deepEqual(third.damage.found, []);
+});
