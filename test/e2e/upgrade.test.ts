@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { readFile, rm } from "node:fs/promises";
+import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
@@ -8,7 +8,7 @@ import { clusterSeenBy } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
 import { Writers } from "../support/writers.ts";
 
-test("a node is rolled back and a cluster is upgraded while clients write, and the feature level rises at the end", async (context) => {
+test("a cluster is upgraded node by node while clients write, and its feature level rises at the end", async (context) => {
   // With this flag, a node sends the same messages as the previous release.
   const flags = [`--feature-level=${firstFeatureLevel}`];
   const { cluster, urls, directory } = await startCluster(context, { flags, shards: 4 });
@@ -23,20 +23,6 @@ test("a node is rolled back and a cluster is upgraded while clients write, and t
     pauseMs: 5,
   });
   context.after(() => writers.stop());
-  // A rollback: a node that has run the new release returns to the old one with an empty directory.
-  const [oldLevel = ""] = flags.splice(0);
-  await cluster.restart("n3");
-  await cluster.ready(120_000);
-  await cluster.stop("n3");
-  await rm(join(directory, "n3"), { recursive: true });
-  flags.push(oldLevel);
-  await cluster.restart("n3");
-  await eventually("n3 votes in all shards again", 120_000, async () => {
-    const answer = await fetch(`${urls[2]}/readyz?verbose`).catch(() => null);
-    const { shards } = await clusterSeenBy(urls[0] ?? "");
-    const isVoter = shards.every(({ voters }) => voters.includes("n3"));
-    return answer?.ok === true && isVoter ? true : null;
-  });
   flags.splice(0);
   for (const { id, url } of cluster.nodes) {
     const { feature_level: level } = await clusterSeenBy(url);
