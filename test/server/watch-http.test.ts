@@ -178,8 +178,12 @@ describe("watching over HTTP", () => {
       }
       return text;
     });
-    const url = "/v1/watch?prefix=i/&initial=1&timeout=1s";
-    await Promise.all(Array.from({ length: 3 }, () => server.request({ url })));
+    const readState = async (): Promise<void> => {
+      const reader = await Reader.open(`${base}/v1/watch?prefix=i/large&initial=1`);
+      assert.equal((await reader.next()).data["key"], "i/large");
+      reader.response.destroy();
+    };
+    await Promise.all(Array.from({ length: 3 }, readState));
     isOver = true;
     assert.equal(conversions.length, 3);
     assert.equal(new Set(conversions).size, 3);

@@ -69,7 +69,8 @@ test("an acceptor that stalls still notices a handshake that has arrived meanwhi
   const [[socket]] = await Promise.all([once(server, "connection"), once(dialler, "connect")]);
   t.after(() => socket.destroy());
 
-  const accepted = new TlsAcceptor(introducedOne.tlsPolicy!).accept(socket);
+  assert.ok(introducedOne.tlsPolicy);
+  const accepted = new TlsAcceptor(introducedOne.tlsPolicy).accept(socket);
   dialler.end(Buffer.from([22]));
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
   await assert.rejects(accepted, "the broken handshake was taken for a plain connection");
