@@ -128,6 +128,7 @@ const pauseMsMax = 500;
  */
 const keylessMs = 30_000;
 const askMs = 1000;
+const closed: Failure = { code: "closed", message: "the client was closed" };
 
 /**
  * Sends a request to one node after another, until a node answers or the time limit of the call has
@@ -176,8 +177,7 @@ export class Caller {
 
   /** Ends all calls and closes all connections. */
   async close(): Promise<void> {
-    const failure: Failure = { code: "closed", message: "the client was closed" };
-    this.#closing.abort(new NotDoneError(failure));
+    this.#closing.abort(new NotDoneError(closed));
     await Promise.allSettled(this.#unfinished);
     this.#transport.close();
   }
@@ -203,13 +203,20 @@ export class Caller {
       ? (options.idempotencyKey ?? request.name ?? randomName())
       : null;
     const closing = request.isCleanUp === true ? new AbortController().signal : this.closing;
-    const signal = options.signal ?? closing;
     const tried = new Set<Endpoint>();
     let mayCombine = this.#combines && request.mayCombine === true;
     let isUnknown = false;
     let failure: Failure | null = null;
     for (let attempt = 0; ; attempt++) {
       const hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
+      const wasOpen = !closing.aborted;
+      const throwIfEnded = (mayBeApplied: boolean): void => {
+        options.signal?.throwIfAborted();
+        if (closing.aborted && isWrite && mayBeApplied) {
+          throw new OutcomeUnknownError(closed, hasKey ? idempotencyKey : null);
+        }
+        closing.throwIfAborted();
+      };
       const endpoint = this.endpoints.choose(request.key ?? null, tried);
       const outcome = await this.#attempt(endpoint, request, {
         signal: options.signal ?? undefined,
@@ -224,8 +231,7 @@ export class Caller {
       if ("body" in outcome) {
         return isUnknown ? { ...outcome, followsLostAnswer: true } : outcome;
       }
-      signal.throwIfAborted();
-      closing.throwIfAborted();
+      throwIfEnded(isUnknown || wasOpen);
       // A proxy may have kept the answer until a slower part of the request was answered.
       mayCombine &&= outcome.failure.code !== "timeout";
       isUnknown ||= outcome.applied === "unknown" && request.method !== "GET";
@@ -239,7 +245,7 @@ export class Caller {
           ? new OutcomeUnknownError(failure, hasKey ? idempotencyKey : null)
           : new NotDoneError(failure);
       }
-      await sleep(pauseMs, signal);
+      await sleep(pauseMs, options.signal ?? closing).catch(() => throwIfEnded(isUnknown));
     }
   }
 

@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
 import { describe, test, type TestContext } from "node:test";
 import { Flotilla, NotDoneError, OutcomeUnknownError } from "../../client/index.ts";
+import { eventually } from "../support/eventually.ts";
 import {
   answers,
   breaksOff,
@@ -82,6 +83,18 @@ test("A read that nobody answers is not done", async (context) => {
   const node = await startScriptedNode(context, breaksOff);
   await using client = new Flotilla({ endpoints: node.url, timeout: "200ms" });
   await assert.rejects(client.get("a"), NotDoneError);
+});
+
+test("Closing the client leaves a sent write unknown, and a later one not done", async (context) => {
+  const node = await startScriptedNode(context, isSilent);
+  const client = new Flotilla({ endpoints: node.url });
+  const sent = client.put("a", "1").catch((error: unknown) => error);
+  await eventually("the write arrives", 30_000, async () => node.keys[0] ?? null);
+  await client.close();
+  const error = await sent;
+  assert.ok(error instanceof OutcomeUnknownError, String(error));
+  assert.deepEqual([error.code, error.idempotencyKey], ["closed", node.keys[0]]);
+  await assert.rejects(client.put("a", "2"), NotDoneError);
 });
 
 test("A write is not done when no connection opens in time", async (context) => {
