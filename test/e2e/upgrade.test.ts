@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
-import { readFile } from "node:fs/promises";
+import { readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { startCluster } from "../support/cluster.ts";
-import { clusterSeenBy } from "../support/cluster-view.ts";
+import { clusterSeenBy, getJson } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
 import { Writers } from "../support/writers.ts";
 
@@ -47,4 +47,31 @@ test("a cluster is upgraded node by node while clients write, and its feature le
   for (const url of urls) {
     assert.deepEqual(await writers.lostAt(url), []);
   }
+});
+
+test("a node that goes back to the previous level with an empty directory gets all its replicas", async (context) => {
+  const previous = "--feature-level=2";
+  const flags = [previous];
+  const { cluster, urls, directory } = await startCluster(context, { flags, shards: 4 });
+  const url = `${urls[2]}/v1/kv/kept`;
+  assert.equal((await fetch(url, { method: "PUT", body: "value" })).status, 201);
+  flags.splice(0);
+  await cluster.stop("n3");
+  await cluster.restart("n3");
+  await cluster.ready(120_000);
+
+  await cluster.stop("n3");
+  await rm(join(directory, "n3"), { recursive: true });
+  flags.push(previous);
+  await cluster.restart("n3");
+  await eventually("n3 can replace n1 in every majority", 120_000, async () => {
+    const answer = await getJson<{ can_stop: boolean }>(`${urls[2]}/v1/nodes/can-stop?id=n1`);
+    return answer.can_stop ? true : null;
+  });
+  await cluster.stop("n1");
+  const value = await eventually("n2 and n3 serve the key", 60_000, async () => {
+    const answer = await fetch(url);
+    return answer.ok ? answer.text() : null;
+  });
+  assert.equal(value, "value");
 });
