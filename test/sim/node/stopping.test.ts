@@ -74,33 +74,60 @@ test("nodes do not wait for hand-overs when the whole cluster stops", async () =
   }
 });
 
-test("requests that wait for a leader end soon when the whole cluster stops", async () => {
-  const cluster = await ScriptedCluster.start(5, config);
-  const { node, loop } = cluster.machine("n1").process ?? assert.fail();
-  const ended: string[] = [];
-  const keys = Array.from({ length: 30 }, (_, at) => `k${at}`);
-  const ask = (what: "read" | "write"): void => {
-    for (const key of keys) {
-      const context = cluster.context("n1");
-      const asked =
-        what === "write"
-          ? node.router.execute(Buffer.from(key), make.put(key, "v"), context, null)
-          : node.router.query(
-              Buffer.from(key),
-              { type: "get", key: Buffer.from(key) },
-              { type: "linearizable" },
-              context,
-            );
-      asked.then(
-        () => ended.push("done"),
-        (error: unknown) => ended.push(error instanceof ServiceError ? error.code : String(error)),
-      );
-    }
-  };
+/**
+ * Stops five nodes, of which n1 ends last, and sends reads and writes to n1. All must end within
+ * `withinMs`. Resolves to the codes of the reads, for shards with and without a replica on n1.
+ */
+async function refusalsOfLastNode(cluster: ScriptedCluster, withinMs: number) {
+  const { node, loop } = cluster.process("n1");
   await handOver(cluster, ["n1", "n2", "n3", "n4", "n5"]);
   ["n2", "n3", "n4", "n5"].forEach((name) => cluster.machine(name).end("killed"));
-  loop.enter("io", () => ask("write"));
-  loop.enter("io", () => ask("read"));
-  await cluster.until(() => ended.length === 2 * keys.length, 3500);
-  assert.deepEqual(new Set(ended), new Set(["shutting_down", "outcome_unknown"]));
+  const codeOf = (asked: Promise<unknown>): Promise<string> =>
+    asked.then(
+      () => "done",
+      (error: unknown) => (error instanceof ServiceError ? error.code : String(error)),
+    );
+  const ended: { isHosted: boolean; write: string; read: string }[] = [];
+  const names = Array.from({ length: 30 }, (_, at) => `k${at}`);
+  loop.enter("io", () => {
+    const { router, multiRaft } = node;
+    for (const name of names) {
+      const key = Buffer.from(name);
+      const isHosted = multiRaft.replica(router.shardOf(key)) !== null;
+      void Promise.all([
+        codeOf(router.execute(key, make.put(name, "v"), cluster.context("n1"), null)),
+        codeOf(
+          router.query(key, { type: "get", key }, { type: "linearizable" }, cluster.context("n1")),
+        ),
+      ]).then(([write, read]) => ended.push({ isHosted, write, read }));
+    }
+  });
+  await cluster.until(() => ended.length === names.length, withinMs);
+  const refusals = { withReplica: new Set<string>(), withoutReplica: new Set<string>() };
+  for (const { isHosted, write, read } of ended) {
+    // Each write left before n1 noticed that the connections were closed.
+    assert.equal(write, "outcome_unknown");
+    refusals[isHosted ? "withReplica" : "withoutReplica"].add(read);
+  }
+  return refusals;
+}
+
+test("requests that wait for a leader end soon when the whole cluster stops", async () => {
+  const cluster = await ScriptedCluster.start(5, config);
+  // Only a node that was in contact at a tick counts as missing after half a second.
+  await cluster.pass(1000);
+  assert.deepEqual(await refusalsOfLastNode(cluster, 1000), {
+    withReplica: new Set(["no_leader"]),
+    withoutReplica: new Set(["shutting_down"]),
+  });
+});
+
+test("a stopping node ends waiting requests before the others count as missing", async (t) => {
+  const cluster = await ScriptedCluster.start(5, config);
+  // No node counts as missing in the first seconds after a start or a long pause.
+  t.mock.method(cluster.node("n1").majorities, "missing", () => []);
+  assert.deepEqual(await refusalsOfLastNode(cluster, 3500), {
+    withReplica: new Set(["shutting_down"]),
+    withoutReplica: new Set(["shutting_down"]),
+  });
 });
