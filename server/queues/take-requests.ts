@@ -196,10 +196,11 @@ export class TakeRequests {
 
 /**
  * Returns `error` if it is a ServiceError, after which the request continues to wait. Throws any
- * other error again.
+ * other error again, and also an unknown outcome: a key may be claimed, so no later answer may say
+ * that nothing was taken.
  */
 function serviceErrorOf(error: unknown): ServiceError {
-  if (error instanceof ServiceError) {
+  if (error instanceof ServiceError && error.code !== "outcome_unknown") {
     return error;
   }
   throw error;

@@ -57,6 +57,11 @@ export const regressions: readonly {
     what: "a former leader reserves no key of a queue",
     test: "test/server/free-keys.test.ts",
   },
+  {
+    seed: 140,
+    what: "a waiting take reports a claim with an unknown outcome",
+    test: "test/server/take-requests.test.ts",
+  },
 ];
 
 /** Seeds that have found a bug in runs with `--odd`, in which one replica is changed on purpose. */
