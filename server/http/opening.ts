@@ -17,6 +17,12 @@ export interface OpeningOptions {
 
 /** A directory that opens within this time needs no reports. */
 const silentMs = 300;
+/**
+ * The port stays closed during a short start, because clients and proxies that find it closed try
+ * another node, and may not do so after a 503. A start is short if it has fewer bytes to check and
+ * takes less time than this.
+ */
+const shortStart = { bytes: 64 * 1024 * 1024, ms: 10_000 };
 const logEveryMs = 10_000;
 
 /**
@@ -28,6 +34,7 @@ export class Opening {
   readonly #options: OpeningOptions;
   readonly #ended = new AbortController();
   #timer: Timer;
+  #portTimer: Timer | null = null;
   #server: Promise<OpeningServer> | null = null;
   #stopped: Promise<void> | null = null;
 
@@ -39,26 +46,36 @@ export class Opening {
   /** Call this when the directory is open. Reports that have begun continue until `stop`. */
   opened(): void {
     this.#timer.cancel();
+    this.#portTimer?.cancel();
   }
 
   /** Ends the reports. Resolves when the HTTP port is free. May be called again. */
   stop(): Promise<void> {
-    this.#timer.cancel();
+    this.opened();
     this.#ended.abort();
     this.#stopped ??= Promise.resolve(this.#server).then((server) => server?.stop());
     return this.#stopped;
   }
 
   #begin(): void {
-    const { config, certificate, credentials, log } = this.#options;
+    const { config, credentials } = this.#options;
+    this.#listenUnlessShort(silentMs);
+    void sendCheckNotices(config, credentials, this.progress, this.#ended.signal);
+    this.#planLog();
+  }
+
+  #listenUnlessShort(waitedMs: number): void {
+    if (this.progress.totalBytes < shortStart.bytes && waitedMs < shortStart.ms) {
+      this.#portTimer = timers.after(silentMs, () => this.#listenUnlessShort(waitedMs + silentMs));
+      return;
+    }
+    const { config, certificate, log } = this.#options;
     const server = new OpeningServer(config, certificate, this.progress);
     this.#server = server
       .start()
       // If the port stays in use, the start fails later, when the node itself listens.
       .catch((error: unknown) => log.debug({ error }, "probes get no answer during the check"))
       .then(() => server);
-    void sendCheckNotices(config, credentials, this.progress, this.#ended.signal);
-    this.#planLog();
   }
 
   #planLog(): void {
