@@ -81,6 +81,7 @@ function metricNames(expr: string): string[] {
     .replaceAll(/"[^"]*"/g, " ")
     .replaceAll(/\{[^}]*\}/g, " ")
     .replaceAll(/\b(by|without|on|ignoring)\s*\([^)]*\)/g, " ")
+    .replaceAll(/\boffset \w+/g, " ")
     .replaceAll(/\[[^\]]*\]/g, " ");
   return [...bare.matchAll(/[a-zA-Z_:][a-zA-Z0-9_:]*(?!\s*\(|[a-zA-Z0-9_:])/g)]
     .map(([name]) => name)
