@@ -182,7 +182,8 @@ test("Mistakes of other systems", { timeout: 300_000 }, async (context) => {
         // In each second, a node records only the first 10 refusals of a client. So repeat the
         // request until its refusal is recorded.
         assertForbidden(await send("app", "/v1/kv/%6Fther%2F%61udited"), "the read");
-        return cluster.output.find((each) => each.includes('"other/audited"')) ?? null;
+        const records = cluster.output.filter((each) => !each.includes('"omitted_denials"'));
+        return records.find((each) => each.includes('"other/audited"')) ?? null;
       });
       const { user, outcome } = JSON.parse(line) as { user: string; outcome: string };
       assert.deepEqual({ user, outcome }, { user: "app", outcome: "forbidden" });
