@@ -41,6 +41,10 @@ export function bytesHeldFor(weight: number): number {
  */
 export function weightOf(command: Command, bytes: number, estimate: Estimate): number | null {
   const weight = bytes + estimate.storedBytes + estimate.sharedBytes;
+  // Heavy commands pause for light ones, so a small load would slow down its own restore.
+  if (command.type === "restore_load") {
+    return Math.max(weight, lightBytesMax + 1);
+  }
   if (command.type !== "batch") {
     return weight;
   }

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test, type TestContext } from "node:test";
+import { isHeavy } from "../../cluster/multiraft/turn-limits.ts";
 import { ServiceError } from "../../server/api/errors.ts";
 import type { CommandRequest } from "../../server/keyspace/operations.ts";
 import { weightOf } from "../../server/routing/write.ts";
@@ -105,4 +106,9 @@ test("a leader takes a batch as a light command, unless it changes large values"
     [weight(2, 0), weight(100, 200_000), weight(2, 200_000), weight(100, 300_000)],
     [1000, 16 * 1024, null, null],
   );
+});
+
+test("a small load of a restore counts as heavy, so that the large ones do not pause for it", () => {
+  const load = { type: "restore_load" } as Parameters<typeof weightOf>[0];
+  assert.ok(isHeavy(weightOf(load, 100, noEstimate) ?? 0));
 });
