@@ -139,6 +139,15 @@ export class Machine {
     return this.featureLevel < this.agreedLevel;
   }
 
+  /** Whether the cluster may have raised its feature level above that of this machine. */
+  mayBeTooOld(machines: readonly Machine[]): boolean {
+    const maps = machines.flatMap(({ process }) => process?.node.groups.map ?? []);
+    const isDeadIn = ({ nodes, featureLevel }: (typeof maps)[number]): boolean =>
+      featureLevel > this.featureLevel &&
+      nodes.some(({ id, state }) => id === this.id && state === "dead");
+    return this.isDowngraded || maps.some(isDeadIn);
+  }
+
   /** Starts a process if none is running. */
   async start(): Promise<void> {
     if (this.#process !== null) {

@@ -466,8 +466,8 @@ export class Simulation {
       return;
     }
     // The cluster may have reached a higher feature level while this node returned to the previous
-    // release. The cluster then refuses the node.
-    const isTooOld = error instanceof Refusal && machine?.isDowngraded === true;
+    // release, or counted as dead. The cluster then refuses the node.
+    const isTooOld = error instanceof Refusal && machine?.mayBeTooOld(this.#machines) === true;
     if (isTooOld) {
       machine.featureLevel = newestFeatureLevel;
     } else if (!(error instanceof StoreFailure) || error.code !== "disk_full") {
