@@ -22,6 +22,8 @@ const names = fc
   )
   .map((parts) => parts.join(""));
 const examples = ["/app/config", "app//config", "app/config", "app/", "a/../b", "ä".repeat(400)];
+/** HAProxy's health check and the clients' discovery can arrive at any time. */
+const backgroundRequests = ["/readyz", "/v1/cluster"];
 
 function nginxWith(location: string, target: string) {
   return (context: TestContext, port: number) => {
@@ -122,14 +124,16 @@ for (const [title, prefix, start] of proxies) {
           .then(pathOf)
           .catch(() => null);
         // A proxy may refuse a request, but must not pass on another name.
-        let arrived: string | null = null;
-        const note = (request: IncomingMessage) => (arrived = request.url ?? "");
-        server.app.fastify.server.once("request", note);
+        const arrived: string[] = [];
+        const note = (request: IncomingMessage) => arrived.push(request.url ?? "");
+        server.app.fastify.server.on("request", note);
         if (path !== null) {
           await (await fetch(`${endpoints.replace(/\/$/, "")}${path}`)).text();
         }
         server.app.fastify.server.off("request", note);
-        assert.ok(arrived === null || decodeURIComponent(arrived) === route + name, `${arrived}`);
+        for (const target of arrived.filter((each) => !backgroundRequests.includes(each))) {
+          assert.equal(decodeURIComponent(target), route + name);
+        }
       }
     });
   });
