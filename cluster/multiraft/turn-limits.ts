@@ -1,5 +1,5 @@
 import type { Raft } from "../raft/raft.ts";
-import { type Entry, LogIndex, type Term } from "../types.ts";
+import { type Entry, LogIndex, metaShard, type ShardId, type Term } from "../types.ts";
 import type { EntriesAhead } from "./state-machine.ts";
 
 /** Maximum weight of a light command. A turn takes all light commands, however many there are. */
@@ -39,6 +39,7 @@ export class TurnShare {
 
 /** The parts of a replica that `HeavyCommands` uses. */
 interface Proposer {
+  readonly shard: ShardId;
   readonly raft: {
     readonly isLeader: boolean;
     readonly term: Term;
@@ -114,7 +115,8 @@ export class HeavyCommands {
   /** Starts a turn that proposes commands of these replicas. Returns its room for heavy ones. */
   nextTurn(replicas: readonly Proposer[]): TurnShare {
     this.#turnStartMs = this.#clock();
-    const hasLight = replicas.some(({ proposals }) => proposals.hasLight);
+    // The meta shard only does housekeeping, for which bulk work need not pause.
+    const hasLight = replicas.some((each) => each.shard !== metaShard && each.proposals.hasLight);
     if (hasLight) {
       this.#lightAtMs = this.#turnStartMs;
     }

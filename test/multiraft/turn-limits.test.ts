@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { ApplyPace, HeavyCommands } from "../../cluster/multiraft/turn-limits.ts";
-import { LogIndex, Term } from "../../cluster/types.ts";
+import { LogIndex, metaShard, ShardId, Term } from "../../cluster/types.ts";
 
 const MiB = 1024 * 1024;
 
@@ -34,6 +34,7 @@ describe("The pace at which a replica applies entries", () => {
 /** A leader with heavy commands of 1 MiB. The test sets the time. */
 class FakeLeader {
   nowMs = 1000;
+  shard = ShardId(1);
   readonly proposals = { hasLight: false };
   readonly raft = {
     isLeader: true,
@@ -104,6 +105,14 @@ describe("Heavy commands", () => {
     leader.proposals.hasLight = true;
     leader.commit(10, false);
     leader.proposals.hasLight = false;
+    assert.deepEqual([leader.commit(110), leader.commit(110)], [true, true]);
+  });
+
+  test("do not pause for commands of the meta shard", () => {
+    const leader = new FakeLeader();
+    leader.shard = metaShard;
+    leader.proposals.hasLight = true;
+    leader.commit(10, false);
     assert.deepEqual([leader.commit(110), leader.commit(110)], [true, true]);
   });
 
