@@ -5,8 +5,11 @@ import { Violation } from "../violation.ts";
 import { groupOf } from "./moving.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 
-/** Maximum time for which a job may stand still without a reason. */
-const unexplainedMs = 12_000;
+/**
+ * Maximum time for which a job may stand still without a reason. A failing copy counts as progress
+ * during its first three attempts, and for 10 s after its last chunk; see `CopyProgress`.
+ */
+const unexplainedMs = 15_000;
 
 /** Checks the promises of jobs while faults last. */
 export class JobChecks {
