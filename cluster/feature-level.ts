@@ -75,6 +75,10 @@ export const featureLevels = {
   copy_progress: 3,
   /** One command can carry many independent writes of a shard. */
   batch_commands: 3,
+  /** A transaction can use keys of several shards, and events name their transaction. */
+  transactions_over_shards: 3,
+  /** Comparisons can be `<=` and `>=`. */
+  inclusive_comparisons: 3,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -27,6 +27,7 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
       shardsOf: unused,
       queryShard: unused,
     },
+    coordinate: () => null,
     known: Promise.resolve(),
     watches: { watch: unused },
     locks: { acquire: unused },

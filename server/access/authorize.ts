@@ -1,7 +1,8 @@
 import { Buffer } from "node:buffer";
 import type { Permission } from "../../storage/commands/access.ts";
-import { fencesOf, type Need, needsOf } from "../../storage/commands/command-table.ts";
+import { fencesOf, needsOf } from "../../storage/commands/command-table.ts";
 import type { Command } from "../../storage/commands/commands.ts";
+import type { Need } from "../../storage/commands/description.ts";
 import type { Query } from "../../storage/commands/queries.ts";
 import { endOfPrefix, startsWith } from "../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../api/errors.ts";
@@ -27,6 +28,9 @@ export function authorize(principal: Principal, operation: Command | Query): Den
       return lacks(principal, "lock", operation.lock);
     case "locks":
       return lacks(principal, "lock", operation.prefix);
+    case "txn_judge":
+    case "txn_recheck":
+      return authorize(principal, operation.part);
     default:
       return (
         first(needsOf(operation), ({ permission, on }) => lacks(principal, permission, on)) ??

@@ -26,6 +26,9 @@ export function targetsOf(operation: Command | Query): readonly Target[] {
       return [{ type: "prefix", name: operation.prefix }];
     case "lock":
       return [keyTarget(operation.lock)];
+    case "txn_judge":
+    case "txn_recheck":
+      return targetsOf(operation.part);
     default:
       return targetsOfCommand(operation).map(keyTarget);
   }

@@ -66,6 +66,7 @@ export const errorDefinitions = {
   headers_too_large: refusal(431, "The request's head is too large"),
   internal: mystery(500, "Internal error of the node", "final"),
   no_leader: refusal(503, "The shard has no reachable leader", "retryable"),
+  key_locked: refusal(503, "A transaction has locked the key", "retryable"),
   overloaded: refusal(503, "The node is overloaded", "retryable"),
   too_many_watchers: refusal(
     503,

@@ -131,6 +131,8 @@ export type Consistency =
 export interface Served<T> {
   readonly value: T;
   readonly shard: ShardId;
+  /** All shards of a transaction, `shard` first. Absent if the command went to one log. */
+  readonly shards?: readonly ShardId[];
   readonly servedBy: NodeId;
   /**
    * Milliseconds since the answering replica last received a message from its leader. 0 when the

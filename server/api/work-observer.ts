@@ -1,6 +1,13 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 
 /**
+ * The end of a transaction. `read`: it has only read, without locks. `refused`: a condition, a
+ * fence or a limit of a value has kept it from running. `aborted`: it has failed with an error.
+ */
+export type TransactionOutcome =
+  "committed" | "read" | "refused" | "replayed" | "aborted" | "unknown";
+
+/**
  * Receives reports of the work of `server/routing`, which therefore needs no code for metrics. Its
  * methods are called during requests and must not throw.
  */
@@ -24,6 +31,10 @@ export interface WorkObserver {
   onReadIndex(durationMs: number, failure: string | null): void;
   /** Another node sent a request here because its cluster map was outdated. */
   onWrongMap(): void;
+  /** A transaction that this node has coordinated has ended. */
+  onTransaction(outcome: TransactionOutcome, shards: number): void;
+  /** An attempt of such a transaction has met another one, and is repeated. */
+  onConflict(): void;
   /** A recovery has restarted a shard on this node. */
   onRevived(): void;
   /** A backup that this node coordinates has ended. */

@@ -37,9 +37,20 @@ import { type IndependentWrite, JointCommand } from "./joint-command.ts";
 import type { Pass, Passes } from "./passes.ts";
 import { firstOfOneShard, routingKeyOf, type ShardMap } from "./shard-rules.ts";
 
+/** Runs a command that the guard has allowed. */
+export type Coordinated = (
+  context: RequestContext,
+  idempotency: IdempotencyKey | null,
+) => Promise<Served<CommandOutcome>>;
+
 /** The dependencies of a `Guard`. */
 export interface GuardOptions {
   readonly router: ShardMap & Pick<Router, "hasTable" | "execute" | "query" | "queryShard">;
+  /**
+   * Returns the function that runs a command over several shards, or null if the command goes to
+   * the log of one shard. Throws if the command cannot run.
+   */
+  readonly coordinate: (command: Command, hasIdempotencyKey: boolean) => Coordinated | null;
   /** Resolves when the router has its first table. */
   readonly known: Promise<unknown>;
   readonly watches: Pick<WatchService, "watch">;
@@ -67,7 +78,7 @@ interface Guarded {
 type Operation<T> = (present: RequestContext) => Promise<T>;
 
 /**
- * Checks each operation on a shard, and passes it on. No other part of the keyspace has the router.
+ * Checks each operation on a shard, and passes it on. Nothing else in this folder has the router.
  *
  * - Each operation is checked with the client's present rights. So a long request, such as a stream
  *   of keys, fails when the client loses its rights in the meantime.
@@ -91,7 +102,7 @@ export class Guard {
   }
 
   /**
-   * Runs a command on the shard of its keys. A command that no shard can apply is refused before
+   * Runs a command on the shards of its keys. A command that no shard can apply is refused before
    * the rights are checked, and is not recorded. That error may be thrown at once.
    */
   execute(
@@ -135,17 +146,17 @@ export class Guard {
     context: RequestContext,
     idempotency: IdempotencyKey | null,
   ): Promise<Served<CommandOutcome>> {
-    const routingKey = routingKeyOf(this.map, command);
+    const way =
+      this.#options.coordinate(command, idempotency !== null) ?? routingKeyOf(this.map, command);
     return this.#run(ruleOf(command), context, (present) => {
       const { user } = present.principal;
-      const served = router.execute(
-        routingKey,
+      const key = idempotency && { ...idempotency, key: keyOfUser(user, idempotency.key) };
+      const own =
         command.type === "acknowledge"
           ? { ...command, idempotencyKey: keyOfUser(user, command.idempotencyKey) }
-          : command,
-        present,
-        idempotency && { ...idempotency, key: keyOfUser(user, idempotency.key) },
-      );
+          : command;
+      const served =
+        typeof way === "function" ? way(present, key) : router.execute(way, own, present, key);
       return concealed(present.principal, command, served);
     });
   }

@@ -7,6 +7,7 @@ import type {
   TransactionCommand,
   TransactionOperation,
 } from "../../storage/commands/commands.ts";
+import type { StepCommand } from "../../storage/commands/step-commands.ts";
 
 /** An append as a client asks for it. The keyspace adds the limit of the value. */
 export type AppendRequest = Omit<AppendCommand, "valueBytesMax">;
@@ -25,7 +26,7 @@ export interface TransactionRequest {
 
 /** A command as a client asks for it. */
 export type CommandRequest =
-  | Exclude<Command, AppendCommand | TransactionCommand | BatchCommand>
+  | Exclude<Command, AppendCommand | TransactionCommand | BatchCommand | StepCommand>
   | AppendRequest
   | TransactionRequest;
 
@@ -60,7 +61,8 @@ function fencedBranch(branch: readonly Operation[], fence: Fence | null): readon
     : branch.map((operation, at) => (at === first ? { ...operation, fence } : operation));
 }
 
-const judgement = {
+/** An operation that changes nothing, and so can carry a fence. */
+export const judgement = {
   type: "delete",
   key: new Uint8Array(0),
   condition: null,

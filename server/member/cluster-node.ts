@@ -2,8 +2,6 @@ import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { MultiRaftEvents } from "../../cluster/multiraft/options.ts";
 import type { TransportHandlers } from "../../cluster/multiraft/transport.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
-import type { Command } from "../../storage/commands/commands.ts";
-import { type Estimate, noEstimate } from "../../storage/machine/stored-bytes.ts";
 import type { AccessControl } from "../access/access-control.ts";
 import type { Backups } from "../backup/backups.ts";
 import { Budget } from "../budget/budget.ts";
@@ -11,6 +9,7 @@ import type { Coordinator } from "../recovery/coordinator.ts";
 import { ClientRights } from "../routing/client-rights.ts";
 import { FreeKeys } from "../routing/free-keys.ts";
 import type { Keyspace } from "../keyspace/keyspace.ts";
+import type { Finisher } from "../keyspace/transactions/finisher.ts";
 import { Forwarder, idsOfStart } from "../routing/forwarder.ts";
 import { Elastic } from "../elastic/elastic.ts";
 import { accessOf } from "./access-source.ts";
@@ -18,13 +17,23 @@ import { AddressBook } from "./address-book.ts";
 import { Groups } from "./groups.ts";
 import { Healing } from "./healing.ts";
 import { warnOfIgnoredSettings } from "./ignored-settings.ts";
+import { KeyQueues } from "../routing/key-queues.ts";
 import { LeaderTable } from "../routing/leader-table.ts";
-import { backupsOf, keyspaceOf, recoveryOf, restorerOf } from "./node-service.ts";
+import {
+  backupsOf,
+  finisherOf,
+  keyspaceOf,
+  majoritiesOf,
+  originOf,
+  recoveryOf,
+  restorerOf,
+} from "./node-service.ts";
 import { LeaseLimit } from "../routing/lease-limit.ts";
 import { LocalReads } from "../routing/local-reads.ts";
+import { LocalWrites } from "../routing/local-writes.ts";
 import { MapEditor } from "./map-editor.ts";
 import { MapReconciler } from "./map-reconciler.ts";
-import { Majorities } from "../routing/majorities.ts";
+import type { Majorities } from "../routing/majorities.ts";
 import { Member } from "./member.ts";
 import type { ClusterNodeOptions } from "./node-options.ts";
 import { reportDifference, reportedEvents } from "./reports.ts";
@@ -67,6 +76,7 @@ export class ClusterNode {
   readonly watches: WatchService;
   /** The only entrance for the requests of clients. */
   readonly keyspace: Keyspace;
+  readonly finisher: Finisher;
   readonly loads: NodeLoads;
   readonly elastic: Elastic;
   readonly restorer: Restorer;
@@ -81,6 +91,8 @@ export class ClusterNode {
   readonly #addresses: AddressBook;
   readonly #recentLoads: RecentLoads;
   readonly #forwarder: Forwarder;
+  readonly #keyQueues: KeyQueues;
+  readonly #localWrites: LocalWrites;
   readonly #leaseLimit: LeaseLimit;
   readonly #requests: RequestServer;
   readonly #healing: Healing;
@@ -90,9 +102,7 @@ export class ClusterNode {
   constructor(options: ClusterNodeOptions) {
     this.#options = options;
     const { config, home, transport, clock, timers, schedule, random } = options;
-    const { tracer, work = null } = options;
-    const tracing = tracer ? new EntryTracing(tracer, () => this.multiRaft) : null;
-    this.#tracing = tracing;
+    this.#tracing = options.tracer ? new EntryTracing(options.tracer, () => this.multiRaft) : null;
     this.leaders = new LeaderTable(timers, clock);
     this.budget = new Budget(config);
     this.#leaseLimit = new LeaseLimit(config);
@@ -105,6 +115,7 @@ export class ClusterNode {
       onMap: (map) => this.reconciler.follow(map),
       onJobs: () => this.elastic.jobsChanged(),
       onRestore: restoreReporter(options.events),
+      onUnlocked: (shard, locks) => this.#keyQueues.wake(shard, locks),
       onExpired: () => options.events.onExpired?.(),
       clock,
       schedule,
@@ -115,31 +126,30 @@ export class ClusterNode {
       space: options.space ?? (() => "ok"),
     });
     const { multiRaft } = this.groups;
-    this.majorities = this.#makeMajorities();
+    this.majorities = majoritiesOf(this, options);
     this.#forwarder = new Forwarder(
       timers,
       this.majorities.limit,
       (to, request) => multiRaft.request(to, request),
       idsOfStart(home.identity),
     );
-    const localReads = new LocalReads({
-      multiRaft,
-      machine: (shard) => this.groups.machine(shard),
-      majorities: this.majorities,
-      clock,
-      overdueTicks: () => this.#ticker.overdueTicks + this.#leaseLimit.missingTicks,
-      stalenessMs: options.stalenessMs,
-      work,
+    const localReads = this.#makeLocalReads();
+    this.#keyQueues = new KeyQueues({
+      led: (shard) => (multiRaft.replica(shard)?.raft.isLeader ? this.groups.machine(shard) : null),
+      isLost: (shard) => this.majorities.isLost(shard),
+      timers,
     });
+    this.#localWrites = this.#makeLocalWrites();
     const freeKeys = this.#makeFreeKeys(localReads);
     this.access = accessOf(this, localReads, options);
     const rights = new ClientRights(this.access);
-    this.router = this.#makeRouter(localReads, freeKeys, rights, tracing);
+    this.router = this.#makeRouter(localReads, freeKeys, rights);
     this.#addresses = this.#makeAddressBook();
     this.reconciler = this.#makeReconciler();
     this.watches = this.#makeWatches(localReads);
     this.loads = this.#makeLoads();
     this.#recentLoads = new RecentLoads(config.nodeId, this.loads, clock);
+    this.finisher = finisherOf(this, options);
     this.keyspace = keyspaceOf(this, options);
     this.restorer = restorerOf(this, options);
     this.recovery = recoveryOf(this, this.#forwarder, options);
@@ -158,19 +168,27 @@ export class ClusterNode {
     });
   }
 
-  #makeMajorities(): Majorities {
-    const { config, clock, timers } = this.#options;
-    return new Majorities({
-      nodeId: config.nodeId,
-      groupOf: (shard) => {
-        const replica = this.multiRaft.replica(shard);
-        return replica?.takesPart === true ? replica.raft.configuration : null;
-      },
-      isReachable: (peer) => this.multiRaft.isReachable(peer),
-      isDiskLow: (voters) => this.multiRaft.isDiskLow(voters),
-      emptyVoters: (shard) => this.member.diagnosis.emptyVoters(shard),
+  #makeLocalReads(): LocalReads {
+    const { clock, timers, stalenessMs, work = null } = this.#options;
+    return new LocalReads({
+      multiRaft: this.multiRaft,
+      machine: (shard) => this.groups.machine(shard),
+      majorities: this.majorities,
       clock,
       timers,
+      overdueTicks: () => this.#ticker.overdueTicks + this.#leaseLimit.missingTicks,
+      stalenessMs,
+      work,
+    });
+  }
+
+  #makeLocalWrites(): LocalWrites {
+    return new LocalWrites({
+      machine: (shard) => this.groups.machine(shard),
+      queues: this.#keyQueues,
+      shortageFor: (shard, envelope) =>
+        this.groups.shortageFor(shard, envelope, this.majorities.isDiskLow(shard)),
+      clock: this.#options.clock,
     });
   }
 
@@ -185,31 +203,23 @@ export class ClusterNode {
     });
   }
 
-  #makeRouter(
-    localReads: LocalReads,
-    freeKeys: FreeKeys,
-    rights: ClientRights,
-    tracing: EntryTracing | null,
-  ): Router {
+  #makeRouter(localReads: LocalReads, freeKeys: FreeKeys, rights: ClientRights): Router {
     const { home, clock, work = null } = this.#options;
-    const { nodeId, incarnation, instanceId } = home.identity;
     return new Router({
-      nodeId,
+      nodeId: home.identity.nodeId,
       multiRaft: this.multiRaft,
       forwarder: this.#forwarder,
       leaders: this.leaders,
       majorities: this.majorities,
-      window: new RequestWindow(`${nodeId}/${incarnation}/${instanceId}`),
+      window: new RequestWindow(originOf(home.identity)),
       localReads,
       freeKeys,
       rights,
-      estimate: this.#estimate,
-      shortageFor: (shard, envelope) =>
-        this.groups.shortageFor(shard, envelope, this.majorities.isDiskLow(shard)),
+      localWrites: this.#localWrites,
       clock,
       isReachable: (peer) => this.multiRaft.isReachable(peer),
       work,
-      tracing,
+      tracing: this.#tracing,
     });
   }
 
@@ -271,9 +281,6 @@ export class ClusterNode {
     });
   }
 
-  readonly #estimate = (shard: ShardId, command: Command): Estimate =>
-    this.groups.machine(shard)?.storedBytes.estimate(command) ?? noEstimate;
-
   #makeWatches(localReads: LocalReads): WatchService {
     const { config, clock, timers } = this.#options;
     return new WatchService({
@@ -307,9 +314,7 @@ export class ClusterNode {
       localReads,
       freeKeys,
       rights,
-      estimate: this.#estimate,
-      shortageFor: (shard, envelope) =>
-        this.groups.shortageFor(shard, envelope, this.majorities.isDiskLow(shard)),
+      localWrites: this.#localWrites,
       budget: this.budget,
       leaders: this.leaders,
       watches: this.watches,
@@ -403,9 +408,11 @@ export class ClusterNode {
     this.member.stop();
     this.#ticker.stop();
     this.watches.stop();
+    this.finisher.stop();
     this.#forwarder.stop();
     this.leaders.stop();
     await Promise.all([this.backups.stop(), this.multiRaft.stop()]);
+    this.#keyQueues.stop();
   }
 
   #events(): MultiRaftEvents {
@@ -471,6 +478,8 @@ export class ClusterNode {
     this.majorities.tick();
     this.member.tick();
     this.elastic.tick();
+    this.#keyQueues.tick();
+    this.finisher.tick();
     this.#healing.check();
     const { home, clock, space } = this.#options;
     home.payloads.tick(clock(), (space?.() ?? "ok") !== "ok");

@@ -18,6 +18,7 @@ import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import type { CommandEnvelope } from "../../storage/commands/commands.ts";
 import { hasRecords, type RestoreMark } from "../../storage/commands/restore-commands.ts";
 import type { Recovery } from "../../storage/commands/recovery.ts";
+import type { KeyLock } from "../../storage/transactions/key-locks.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { DatabaseLogStore, type Witness } from "../../storage/log/database-log-store.ts";
 import type { KnownDamage } from "../../storage/log/known-damage.ts";
@@ -53,6 +54,8 @@ export interface GroupsOptions {
   readonly onRestore?: (mark: RestoreMark, before: RestoreMark | null) => void;
   /** Called when a replica on this node has deleted keys whose time to live has ended. */
   readonly onExpired?: () => void;
+  /** Called when a transaction has unlocked names of a shard; see `KvStateMachineOptions`. */
+  readonly onUnlocked?: (shard: ShardId, locks: readonly KeyLock[] | null) => void;
   readonly clock: () => number;
   readonly schedule: (run: () => void) => void;
   readonly after: MultiRaftOptions["after"];
@@ -258,6 +261,7 @@ export class Groups {
       onChanges: (index, events) => hub.publish({ shard, index, events }),
       onReplaced: (index) => hub.replaced(shard, index),
       onExpired: () => this.#options.onExpired?.(),
+      onUnlocked: (locks) => this.#options.onUnlocked?.(shard, locks),
       onLockWakeup: (lock, owner) => hub.wakeLockWaiter(shard, lock, owner),
     });
   }

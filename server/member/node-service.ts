@@ -4,6 +4,7 @@ import type { AccessControl } from "../access/access-control.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { isRestoring } from "../../storage/commands/restore-commands.ts";
+import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { notStarted } from "../api/errors.ts";
 import type { ClusterService } from "../api/service.ts";
 import { Backups } from "../backup/backups.ts";
@@ -11,12 +12,14 @@ import { BackupMonitor } from "../backup/schedule/monitor.ts";
 import type { BackupStore } from "../backup/schedule/store.ts";
 import type { Elastic } from "../elastic/elastic.ts";
 import { Keyspace, type KeyspaceOptions } from "../keyspace/keyspace.ts";
+import { Coordinator as TransactionCoordinator } from "../keyspace/transactions/coordinator.ts";
+import { Finisher } from "../keyspace/transactions/finisher.ts";
 import { LockRequests } from "../locks/lock-requests.ts";
 import { TakeRequests } from "../queues/take-requests.ts";
 import { Restorer } from "../restore/restorer.ts";
 import { noMajority } from "../routing/failures.ts";
 import type { Forwarder } from "../routing/forwarder.ts";
-import type { Majorities } from "../routing/majorities.ts";
+import { Majorities } from "../routing/majorities.ts";
 import type { LeaderTable } from "../routing/leader-table.ts";
 import type { NodeLoads } from "../routing/node-loads.ts";
 import { Coordinator } from "../recovery/coordinator.ts";
@@ -26,6 +29,7 @@ import type { WatchService } from "../watch/service.ts";
 import { type Groups, keyDeadlineShare } from "./groups.ts";
 import { MapEditor } from "./map-editor.ts";
 import type { MapReconciler } from "./map-reconciler.ts";
+import type { Member } from "./member.ts";
 import type { ClusterNodeOptions } from "./node-options.ts";
 
 /** The parts of a node on which its keyspace is built. */
@@ -38,12 +42,71 @@ export interface KeyspaceParts extends Pick<KeyspaceOptions, "budget"> {
   readonly reconciler: MapReconciler;
 }
 
+/** Builds the part of a node that knows which shards have lost their majority. */
+export function majoritiesOf(
+  node: { readonly multiRaft: MultiRaft; readonly member: Member },
+  { config, clock, timers }: ClusterNodeOptions,
+): Majorities {
+  const { multiRaft } = node;
+  return new Majorities({
+    nodeId: config.nodeId,
+    groupOf: (shard) => {
+      const replica = multiRaft.replica(shard);
+      return replica?.takesPart === true ? replica.raft.configuration : null;
+    },
+    isReachable: (peer) => multiRaft.isReachable(peer),
+    isDiskLow: (voters) => multiRaft.isDiskLow(voters),
+    // The member is built later.
+    emptyVoters: (shard) => node.member.diagnosis.emptyVoters(shard),
+    clock,
+    timers,
+  });
+}
+
+/** Returns the name under which this process sends requests and coordinates transactions. */
+export function originOf(identity: ClusterNodeOptions["home"]["identity"]): string {
+  return `${identity.nodeId}/${identity.incarnation}/${identity.instanceId}`;
+}
+
+/** Builds the part of a node that ends transactions. */
+export function finisherOf(
+  { router, multiRaft }: Pick<KeyspaceParts, "router"> & Pick<BackupParts, "multiRaft">,
+  { home, log, clock }: ClusterNodeOptions,
+): Finisher {
+  return new Finisher({
+    router,
+    origin: originOf(home.identity),
+    *ledgers() {
+      for (const { shard, raft, machine } of multiRaft.replicas()) {
+        if (raft.isLeader && machine instanceof KvStateMachine) {
+          yield [shard, machine.ledger];
+        }
+      }
+    },
+    isReachable: (peer) => multiRaft.isReachable(peer),
+    onResolved: (resolution) => log.debug(resolution, "ended a transaction that was left open"),
+    clock,
+  });
+}
+
 /** Builds the keyspace of a node. All protocols must share it, so that they share its limits. */
-export function keyspaceOf(node: KeyspaceParts, options: ClusterNodeOptions): Keyspace {
-  const { router, watches, leaders, reconciler, access, budget } = node;
-  const { config, home, audit, events, clock, timers } = options;
+export function keyspaceOf(
+  node: KeyspaceParts & Pick<BackupParts, "multiRaft" | "majorities"> & { finisher: Finisher },
+  options: ClusterNodeOptions,
+): Keyspace {
+  const { router, watches, leaders, reconciler, access, budget, majorities } = node;
+  const { config, home, audit, events, clock, timers, work = null } = options;
   return new Keyspace({
     router,
+    coordinate: new TransactionCoordinator({
+      router,
+      finisher: node.finisher,
+      origin: originOf(home.identity),
+      floor: () => node.multiRaft.floor,
+      lossOf: (shard) => (majorities.isLost(shard) ? noMajority(shard, majorities) : null),
+      clock,
+      work,
+    }).coordinate,
     known: reconciler.known,
     watches,
     locks: new LockRequests({ node, identity: home.identity, clock, timers }),

@@ -1,22 +1,21 @@
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { AppliedResult } from "../../cluster/multiraft/state-machine.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
-import type { Command, CommandEnvelope } from "../../storage/commands/commands.ts";
 import { decodeQueryResult } from "../../storage/commands/query-codec.ts";
 import { textOf } from "../../storage/disk/key-ranges.ts";
-import { type Estimate, noEstimate } from "../../storage/machine/stored-bytes.ts";
 import type { RequestContext } from "../api/service.ts";
 import type { WorkObserver } from "../api/work-observer.ts";
 import type { EntryTracing } from "../tracing/entry-tracing.ts";
 import { type ClientRights, rightLost } from "./client-rights.ts";
-import { outcomeUnknown, overloadOf, type Shortage, tooMuchQueued } from "./failures.ts";
+import { homeInReason, outcomeUnknown, overloadOf, tooMuchQueued } from "./failures.ts";
 import type { Forwarder } from "./forwarder.ts";
 import type { FreeKeys } from "./free-keys.ts";
 import type { LeaderTable } from "./leader-table.ts";
 import type { LocalRead } from "./local-reads.ts";
+import type { Clearance, LocalWrites } from "./local-writes.ts";
 import type { Majorities } from "./majorities.ts";
 import { propose } from "./propose.ts";
-import { backlogBytesMax, bytesHeldFor, readAhead, weightOf, type Write } from "./write.ts";
+import { backlogBytesMax, type Write } from "./write.ts";
 
 /** The dependencies of attempts. */
 export interface AttemptsOptions {
@@ -29,13 +28,7 @@ export interface AttemptsOptions {
   readonly rights: ClientRights;
   /** Returns the epoch of the current cluster map. */
   readonly epoch: () => number;
-  /** Estimates the size of the stored values that a command reads and rewrites. */
-  readonly estimate: (shard: ShardId, command: Command) => Estimate;
-  /** Returns what the shard lacks to apply a command, or null. */
-  readonly shortageFor: (
-    shard: ShardId,
-    envelope: Omit<CommandEnvelope, "request">,
-  ) => Shortage | null;
+  readonly localWrites: LocalWrites;
   readonly clock: () => number;
   readonly work: WorkObserver | null;
   /** Traces log entries. Null while tracing is off. */
@@ -47,12 +40,14 @@ export interface AttemptsOptions {
  *
  * - `done`: the shard has answered.
  * - `retry`: the request was not applied. `leader` is the leader that the asked node knows.
+ * - `locked`: the request was not applied, because a transaction has locked one of its keys.
  * - `uncertain`: the request may have been applied, so it may only be repeated with the same
  *   request id.
  */
 export type Attempt<T> =
   | { readonly type: "done"; readonly value: T; readonly servedBy: NodeId }
   | { readonly type: "retry"; readonly leader: NodeId | null }
+  | { readonly type: "locked"; readonly home: ShardId | null }
   | { readonly type: "uncertain" };
 
 /** The state of one request over all its attempts. */
@@ -64,6 +59,8 @@ export interface Journey {
   readonly context: RequestContext;
   /** Whether an earlier attempt may have been applied. */
   isUncertain: boolean;
+  /** Whether the request is sent again after it has met a locked key. */
+  readonly waits: boolean;
 }
 
 /**
@@ -89,45 +86,53 @@ export class Attempts {
     if (to !== this.#options.nodeId) {
       return this.#forwardWrite(journey, to, write.forwardedBytes(journey.shard));
     }
-    const { multiRaft, clock } = this.#options;
-    const loading = readAhead(multiRaft, journey.shard, () => write.command);
-    if (loading === null) {
-      return this.#writeHere(journey, write);
-    }
-    return loading.then((isLoaded) =>
-      isLoaded && clock() < journey.context.deadlineMs
-        ? this.#writeHere(journey, write)
-        : this.#refused(journey),
-    );
-  }
-
-  #writeHere(journey: Journey, write: Write): Promise<Attempt<AppliedResult>> | Attempt<never> {
-    if (!this.#options.rights.allows(journey.context.principal, write.command)) {
+    const { localWrites, rights } = this.#options;
+    const { shard, context } = journey;
+    const isStillAllowed = (): boolean => rights.allows(context.principal, write.command);
+    if (!isStillAllowed()) {
       return this.#refused(journey, rightLost());
     }
-    const shortage = this.#options.shortageFor(journey.shard, write.envelope);
-    if (shortage !== null) {
-      return this.#refused(journey, overloadOf(journey.shard, shortage));
+    const bytes = write.localBytes(shard);
+    const { envelope, request } = write;
+    const { deadlineMs, hold } = context;
+    const local = {
+      shard,
+      envelope,
+      request,
+      bytes: bytes.length,
+      deadlineMs,
+      hold,
+      isStillAllowed,
+    };
+    const clearance = localWrites.admit(local);
+    return clearance instanceof Promise
+      ? clearance.then((late) => this.#writeHere(journey, bytes, late))
+      : this.#writeHere(journey, bytes, clearance);
+  }
+
+  #writeHere(
+    journey: Journey,
+    bytes: Uint8Array,
+    clearance: Clearance,
+  ): Promise<Attempt<AppliedResult>> | Attempt<never> {
+    switch (clearance.type) {
+      case "admitted":
+        return this.#propose(journey, bytes, clearance.weight, clearance.end);
+      case "locked":
+        return clearance;
+      case "forbidden":
+        return this.#refused(journey, rightLost());
+      case "overloaded": {
+        const { error, shortage = "" } = clearance;
+        return this.#refused(journey, error ?? overloadOf(journey.shard, shortage));
+      }
     }
-    const bytes = write.localBytes(journey.shard);
-    const estimate = this.#options.estimate(journey.shard, write.command);
-    const weight = weightOf(write.command, bytes.length, estimate);
-    if (weight === null) {
-      estimate.end();
-      return this.#refused(journey);
-    }
-    const refusal = journey.context.hold(bytesHeldFor(bytes.length + estimate.storedBytes));
-    if (refusal !== null) {
-      estimate.end();
-      return this.#refused(journey, refusal);
-    }
-    return this.#propose(journey, bytes, weight, estimate);
   }
 
   /** Sends an encoded command without a request id to the given node, which may be this one. */
   writeBytes(journey: Journey, to: NodeId, bytes: Uint8Array): Promise<Attempt<AppliedResult>> {
     return to === this.#options.nodeId
-      ? this.#propose(journey, bytes, bytes.length, noEstimate)
+      ? this.#propose(journey, bytes, bytes.length, () => {})
       : this.#forwardWrite(journey, to, bytes);
   }
 
@@ -135,7 +140,7 @@ export class Attempts {
     journey: Journey,
     bytes: Uint8Array,
     weight: number,
-    estimate: Estimate,
+    end: () => void,
   ): Promise<Attempt<AppliedResult>> {
     const { nodeId, clock, majorities, leaders } = this.#options;
     const { shard, context } = journey;
@@ -151,7 +156,7 @@ export class Attempts {
         trace: context.trace,
       } as const;
       propose(this.#options, command, (proposed) => {
-        estimate.end();
+        end();
         timer.cancel();
         spend(context, "raft", clock() - startedMs);
         switch (proposed.type) {
@@ -256,8 +261,13 @@ export class Attempts {
         };
       case "unknown":
         return { type: "uncertain" };
-      case "overloaded":
-        return this.#refused(journey, overloadOf(shard, textOf(response.payload)));
+      case "overloaded": {
+        const reason = textOf(response.payload);
+        const home = homeInReason(reason);
+        return home === undefined
+          ? this.#refused(journey, overloadOf(shard, reason))
+          : { type: "locked", home };
+      }
       case "forbidden":
         return this.#refused(journey, rightLost());
       case "not_leader":

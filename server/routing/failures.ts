@@ -1,4 +1,4 @@
-import type { NodeId, ShardId } from "../../cluster/types.ts";
+import { type NodeId, ShardId } from "../../cluster/types.ts";
 import { type ErrorCode, ServiceError } from "../api/errors.ts";
 import type { Majorities } from "./majorities.ts";
 
@@ -106,6 +106,45 @@ export function tooManyReads(shard: ShardId): ServiceError {
   return new ServiceError("overloaded", detail, { shard, retryAfterMs });
 }
 
+/**
+ * Returns the error for a request whose key a transaction has locked. `home` is the home shard of
+ * that transaction, or null if it is not known.
+ */
+export function keyLocked(
+  shard: ShardId,
+  home: ShardId | null,
+  missing: readonly NodeId[] = [],
+): ServiceError {
+  const why =
+    home === null
+      ? "other transactions wait for a key of this request"
+      : missing.length === 0
+        ? `a transaction has locked a key of this request, and shard ${home} decides it`
+        : `a transaction has locked a key of this request, and cannot end until shard ${home} has a majority again: start ${missing.join(", ")}, or run \`flotilla recover plan\` if their data is lost`;
+  const extra = {
+    ...(home !== null && { home_shard: home }),
+    ...(missing.length > 0 && { missing_voters: missing }),
+  };
+  return new ServiceError("key_locked", `${why}; nothing was done`, { shard, retryAfterMs, extra });
+}
+
+/** Returns the payload of the response `overloaded` for a locked key. */
+export function lockedReason(home: unknown): string {
+  return `locked ${typeof home === "number" ? home : ""}`;
+}
+
+/** Returns the home shard in a `lockedReason`. Returns undefined for any other reason. */
+export function homeInReason(reason: string): ShardId | null | undefined {
+  const digits = /^locked (\d*)$/.exec(reason)?.[1];
+  return digits === undefined ? undefined : digits === "" ? null : ShardId(Number(digits));
+}
+
+/** Returns how much of its remaining time a request may wait for a locked key. */
+export function lockWaitMs(leftMs: number): number {
+  // The rest is for the commit, so that the outcome is known at the deadline.
+  return Math.max(leftMs / 2, leftMs - 500);
+}
+
 /** Returns the error for a command that may or may not have been applied. */
 export function outcomeUnknown(shard: ShardId, leader: NodeId | null): ServiceError {
   return new ServiceError(
@@ -128,4 +167,5 @@ const refusalsOfLimits = new Set<ErrorCode>([
   "client_limit",
   "disk_full",
   "forbidden",
+  "key_locked",
 ]);

@@ -1,7 +1,7 @@
 import type { ShardId } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { FreeKey } from "../../storage/machine/queues.ts";
-import { textOf } from "../../storage/disk/key-ranges.ts";
+import { endOfPrefix, textOf } from "../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../api/errors.ts";
 import { Slots } from "../runtime/slots.ts";
 import type { LocalReads } from "./local-reads.ts";
@@ -10,7 +10,7 @@ import type { LocalReads } from "./local-reads.ts";
 export interface FreeKeysOptions {
   /** Returns whether the replica on this node leads the shard. */
   readonly leads: (shard: ShardId) => boolean;
-  readonly localReads: Pick<LocalReads, "confirm">;
+  readonly localReads: Pick<LocalReads, "confirm" | "outwait">;
   readonly machine: (shard: ShardId) => KvStateMachine | null;
   readonly clock: () => number;
 }
@@ -108,8 +108,14 @@ export class FreeKeys {
   ): Promise<readonly Uint8Array[] | null> {
     const { localReads, machine, clock } = this.#options;
     try {
-      const isCurrent = await localReads.confirm(shard, deadlineMs);
+      let isCurrent = await localReads.confirm(shard, deadlineMs);
       const from = machine(shard);
+      // A transaction may have added a job. Claimed jobs do not matter, whatever becomes of them.
+      const isFree = (name: string): boolean => !from?.lockHolder(Buffer.from(name, "latin1"));
+      const writers = from?.ledger.locks.writersIn(prefix, endOfPrefix(prefix), isFree) ?? [];
+      if (isCurrent && from !== null && writers.length > 0) {
+        isCurrent = await localReads.outwait(from, writers, deadlineMs);
+      }
       // A former leader must reserve nothing: it would skip these keys if it soon leads again.
       if (!isCurrent || from === null || !this.#options.leads(shard)) {
         return null;
@@ -121,7 +127,7 @@ export class FreeKeys {
       free.forEach((key) => this.#reserved.set(nameOf(key), clock() + reservedMs));
       return free.map(({ key }) => key);
     } catch (error) {
-      if (error instanceof ServiceError) {
+      if (error instanceof ServiceError && error.code !== "key_locked") {
         return null;
       }
       throw error;

@@ -8,12 +8,14 @@ import {
   type Query,
   type QueryResult,
 } from "../../storage/commands/queries.ts";
+import type { PreparedPart } from "../../storage/transactions/rows.ts";
 import { restoreIncomplete } from "../api/restores.ts";
 import type { Consistency, RequestContext } from "../api/service.ts";
 import { runWork } from "../runtime/long-work.ts";
 import { Slots } from "../runtime/slots.ts";
+import { pause, type Timers } from "../runtime/timers.ts";
 import type { WorkObserver } from "../api/work-observer.ts";
-import { readNotConfirmed, tooManyReads } from "./failures.ts";
+import { keyLocked, lockWaitMs, readNotConfirmed, tooManyReads } from "./failures.ts";
 import type { Majorities } from "./majorities.ts";
 
 /** The dependencies of local reads. */
@@ -22,6 +24,7 @@ export interface LocalReadsOptions {
   readonly machine: (shard: ShardId) => KvStateMachine | null;
   readonly majorities: Majorities;
   readonly clock: () => number;
+  readonly timers: Timers;
   /**
    * Returns the number of ticks by which leases must end earlier; see `Ticker.overdueTicks` and
    * `LeaseLimit.missingTicks`.
@@ -55,6 +58,9 @@ const scansMax = 8;
  * request makes covers it.
  */
 const freeBytes = 16 * 1024;
+
+/** Longest pause between two looks at a locked key. */
+const lookMsMax = 100;
 
 /** Serves reads from the replicas on this node, at every level of consistency. */
 export class LocalReads {
@@ -108,9 +114,42 @@ export class LocalReads {
         throw restoreIncomplete();
       }
     }
+    const writers = machine.writersOf(query);
+    const mustWait = writers.length > 0 && consistency.type !== "stale";
+    if (mustWait && !(await this.outwait(machine, writers, terms.deadlineMs))) {
+      return null;
+    }
     const stalenessMs = consistency.type === "stale" ? this.#options.stalenessMs(replica) : 0;
     const answer = this.#answer(machine, query, terms);
     return { value: answer instanceof Promise ? await answer : answer, stalenessMs };
+  }
+
+  /**
+   * Waits until these parts have ended, because their clients may have an answer already. Parts
+   * that are prepared later are newer than the read. Resolves like `confirm`. Throws
+   * `key_locked` if they do not end in time.
+   */
+  async outwait(
+    { shard, ledger }: KvStateMachine,
+    parts: readonly PreparedPart[],
+    deadlineMs: number,
+  ): Promise<boolean> {
+    const { majorities, clock, timers } = this.#options;
+    const endMs = clock() + lockWaitMs(deadlineMs - clock());
+    for (let pauseMs = 1; ; pauseMs = Math.min(lookMsMax, 2 * pauseMs)) {
+      const home = parts.find(({ attempt }) => ledger.parts.has(attempt.id))?.attempt.home;
+      if (home === undefined) {
+        return true;
+      }
+      if ((majorities.isLost(home) && pauseMs > 1) || clock() >= endMs) {
+        throw keyLocked(shard, home, majorities.missing(home));
+      }
+      await pause(timers, Math.min(pauseMs, Math.max(1, endMs - clock())));
+      // A follower would not hear of the commit, or apply it, before the next heartbeat.
+      if (!(await this.confirm(shard, deadlineMs))) {
+        return false;
+      }
+    }
   }
 
   /**

@@ -3,14 +3,12 @@ import type { ForwardRequest, ForwardResponse } from "../../cluster/multiraft/tr
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { CodecError } from "../../storage/codec/wire-codec.ts";
 import { decodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
-import type { Command, CommandEnvelope } from "../../storage/commands/commands.ts";
 import { decodeMetaCommand } from "../../storage/commands/meta-commands.ts";
 import { encodeQueryResult } from "../../storage/commands/query-codec.ts";
-import { type Estimate, noEstimate } from "../../storage/machine/stored-bytes.ts";
 import { type ErrorCode, ServiceError } from "../api/errors.ts";
 import { encodeLoad, type NodeLoad } from "../api/node-load.ts";
 import { type Account, type Budget, Holding } from "../budget/budget.ts";
-import type { Shortage } from "./failures.ts";
+import { lockedReason } from "./failures.ts";
 import { decodeForwardedQuery } from "./forwarded-query.ts";
 import { propose, type Proposed } from "./propose.ts";
 import type { EntryTracing } from "../tracing/entry-tracing.ts";
@@ -18,9 +16,10 @@ import type { ClientRights } from "./client-rights.ts";
 import type { LeaderTable } from "./leader-table.ts";
 import type { FreeKeys } from "./free-keys.ts";
 import type { LocalReads } from "./local-reads.ts";
+import type { Clearance, LocalWrites } from "./local-writes.ts";
 import type { Majorities } from "./majorities.ts";
 import type { WorkObserver } from "../api/work-observer.ts";
-import { backlogBytesMax, bytesHeldFor, readAhead, weightOf } from "./write.ts";
+import { backlogBytesMax, bytesHeldFor } from "./write.ts";
 
 /**
  * Answers requests of other nodes for the changes of one shard. The other nodes send these changes
@@ -41,13 +40,7 @@ export interface RequestServerOptions {
   readonly localReads: LocalReads;
   readonly freeKeys: FreeKeys;
   readonly rights: ClientRights;
-  /** Estimates the size of the stored values that a command reads and rewrites. */
-  readonly estimate: (shard: ShardId, command: Command) => Estimate;
-  /** Returns what the shard lacks to apply a command, or null. */
-  readonly shortageFor: (
-    shard: ShardId,
-    envelope: Omit<CommandEnvelope, "request">,
-  ) => Shortage | null;
+  readonly localWrites: LocalWrites;
   readonly budget: Budget;
   readonly leaders: LeaderTable;
   readonly watches: PollAnswerer;
@@ -142,12 +135,16 @@ export class RequestServer {
     }
     const holding = new Holding(this.#accountOf(from));
     if (request.kind === "write") {
-      this.#writeWhenLoaded(from, request, holding);
+      this.#write(from, request, holding);
       return;
     }
     const answered = this.#answer(from, request, holding);
     answered
       .catch((error: unknown) => {
+        if (error instanceof ServiceError && error.code === "key_locked") {
+          const reason = lockedReason(error.options.extra?.["home_shard"]);
+          return this.#respond(from, request, "overloaded", Buffer.from(reason));
+        }
         const isOverload = error instanceof ServiceError && isLimit(error.code);
         this.#respond(from, request, isOverload ? "overloaded" : "not_ready", nothing);
       })
@@ -164,71 +161,71 @@ export class RequestServer {
     return account;
   }
 
-  #writeWhenLoaded(from: NodeId, request: ForwardRequest, holding: Holding): void {
-    const { shard, payload } = request;
-    const loading = readAhead(this.#options.multiRaft, shard, () => commandIn(payload));
-    if (loading === null) {
-      this.#write(from, request, holding);
-    } else if (holding.hold(payload.length) !== null) {
-      this.#respond(from, request, "overloaded", nothing);
-    } else {
-      void loading.then((isLoaded) => {
-        holding.release();
-        if (isLoaded) {
-          this.#write(from, request, new Holding(this.#accountOf(from)));
-        } else {
-          this.#respond(from, request, "overloaded", nothing);
-        }
-      });
-    }
-  }
-
   #write(from: NodeId, request: ForwardRequest, holding: Holding): void {
-    const { shard, payload, trace } = request;
-    const examined = this.#examine(request);
-    if (examined === null) {
-      this.#respond(from, request, "not_ready", nothing);
-      return;
-    }
-    const { envelope, estimate } = examined;
-    const ownBytes = payload.length + estimate.storedBytes;
-    const shortage = envelope && this.#options.shortageFor(shard, envelope);
-    const weight =
-      envelope === null ? payload.length : weightOf(envelope.command, payload.length, estimate);
-    if (shortage !== null || weight === null || holding.hold(bytesHeldFor(ownBytes)) !== null) {
-      estimate.end();
-      this.#respond(from, request, "overloaded", Buffer.from(shortage ?? ""));
-      return;
-    }
-    const proposal = { shard, command: payload, weight, span: "server", trace } as const;
-    propose(this.#options, proposal, (proposed) => {
-      estimate.end();
+    const go = (clearance: Clearance | null): void => {
+      if (clearance?.type === "admitted") {
+        return this.#propose(from, request, holding, clearance);
+      }
       holding.release();
-      const result = proposed.type === "applied" ? proposed.result.encode() : nothing;
-      this.#respond(from, request, statusOf[proposed.type], result);
-    });
+      if (clearance === null || clearance.type === "forbidden") {
+        return this.#respond(from, request, clearance?.type ?? "not_ready", nothing);
+      }
+      const reason =
+        clearance.type === "locked" ? lockedReason(clearance.home) : (clearance.shortage ?? "");
+      this.#respond(from, request, "overloaded", Buffer.from(reason));
+    };
+    const clearance = this.#admit(request, holding);
+    if (clearance instanceof Promise) {
+      void clearance.then(go, () => go(null));
+    } else {
+      go(clearance);
+    }
   }
 
   /**
-   * Returns the envelope of a write, which is null for the meta shard, and its estimate,
-   * which the caller must end. Returns null if this node cannot decode the command, which
-   * may come from a newer release. Such a command must not enter the log, because every replica
-   * must be able to read it.
+   * Returns null if this node cannot decode the command, which may come from a newer release. Such
+   * a command must not enter the log, because every replica must be able to read it.
    */
-  #examine(
-    request: ForwardRequest,
-  ): { envelope: CommandEnvelope | null; estimate: Estimate } | null {
+  #admit(request: ForwardRequest, holding: Holding): Clearance | Promise<Clearance> | null {
+    const { localWrites, rights, clock } = this.#options;
     const { shard, payload } = request;
     try {
       if (shard === metaShard) {
         decodeMetaCommand(payload);
-        return { envelope: null, estimate: noEstimate };
+        const error = holding.hold(bytesHeldFor(payload.length));
+        return error === null
+          ? { type: "admitted", weight: payload.length, end: () => {} }
+          : { type: "overloaded", error };
       }
       const envelope = decodeCommandEnvelope(payload);
-      return { envelope, estimate: this.#options.estimate(shard, envelope.command) };
+      return localWrites.admit({
+        shard,
+        envelope,
+        request: envelope.request,
+        bytes: payload.length,
+        deadlineMs: clock() + request.timeoutMs,
+        hold: (bytes) => holding.hold(bytes),
+        isStillAllowed: () => rights.holds(request) === true,
+      });
     } catch {
       return null;
     }
+  }
+
+  #propose(
+    from: NodeId,
+    request: ForwardRequest,
+    holding: Holding,
+    { weight, end }: Extract<Clearance, { type: "admitted" }>,
+  ): void {
+    const { shard, payload, trace } = request;
+    const proposal = { shard, command: payload, weight, span: "server", trace } as const;
+    propose(this.#options, proposal, (proposed) => {
+      end();
+      holding.release();
+      const result = proposed.type === "applied" ? proposed.result.encode() : nothing;
+      this.#respond(from, request, statusOf[proposed.type], result);
+    });
   }
 
   #answer(from: NodeId, request: ForwardRequest, holding: Holding): Promise<void> {
@@ -320,13 +317,4 @@ const backlogged = new ServiceError("overloaded", "too many bytes wait for the c
 
 function isLimit(code: ErrorCode): boolean {
   return code === "overloaded" || code === "client_limit";
-}
-
-/** Returns the command of a write, or null if this node cannot decode it. */
-function commandIn(payload: Uint8Array): Command | null {
-  try {
-    return decodeCommandEnvelope(payload).command;
-  } catch {
-    return null;
-  }
 }

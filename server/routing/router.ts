@@ -23,6 +23,7 @@ import {
 } from "./attempts.ts";
 import {
   diskFull,
+  keyLocked,
   mayPassAlone,
   noLeader,
   noMajority,
@@ -32,6 +33,7 @@ import {
 } from "./failures.ts";
 import { encodeForwardedQuery } from "./forwarded-query.ts";
 import { decodeChoice } from "./free-keys.ts";
+import { waitsForKeys } from "./key-queues.ts";
 import type { LocalRead, LocalReads } from "./local-reads.ts";
 import type { RequestWindow } from "./request-window.ts";
 import { Write } from "./write.ts";
@@ -63,6 +65,8 @@ export interface RouterOptions extends Omit<AttemptsOptions, "epoch"> {
 
 /** Maximum time to wait for a new leader before the next attempt. */
 const retryWaitMs = 40;
+/** Time that a request must have left to wait for a locked key once more. */
+const lockRetryMs = 1000;
 
 /**
  * Routes every operation to a replica that can serve it, on this node or on another one. While a
@@ -124,7 +128,7 @@ export class Router {
       return Promise.reject(notStarted());
     }
     const shard = this.shardOf(routingKey);
-    const journey = journeyTo(shard, routingKey, context);
+    const journey = journeyTo(shard, routingKey, context, waitsForKeys(command));
     if (command.type === "batch") {
       return this.#writeBatch(journey, command);
     }
@@ -165,8 +169,10 @@ export class Router {
     shard: ShardId,
     command: Command,
     context: RequestContext,
+    idempotency: IdempotencyKey | null = null,
   ): Promise<Served<CommandOutcome>> {
-    return this.#write(journeyTo(shard, null, context), command, null);
+    const journey = journeyTo(shard, null, context, waitsForKeys(command));
+    return this.#write(journey, command, idempotency);
   }
 
   async #write(
@@ -190,21 +196,29 @@ export class Router {
       work?.onValue("put", command.value.length);
     }
     try {
-      const { value, servedBy } = await this.#travel(journey, (leader) => {
-        if (command.type === "batch" && this.#isScattered(journey, command)) {
-          throw tooMuchQueued(journey.shard);
+      for (;;) {
+        const { value, servedBy } = await this.#travel(journey, (leader) => {
+          if (command.type === "batch" && this.#isScattered(journey, command)) {
+            throw tooMuchQueued(journey.shard);
+          }
+          return this.#attempts.write(journey, leader, write);
+        });
+        const outcome = outcomeOf(value);
+        if (outcome.result.type === "stale_request") {
+          throw this.#outcomeUnknown(journey);
         }
-        return this.#attempts.write(journey, leader, write);
-      });
-      const outcome = outcomeOf(value);
-      if (outcome.result.type === "stale_request") {
-        throw this.#outcomeUnknown(journey);
+        if (outcome.result.type === "restoring") {
+          throw restoreIncomplete();
+        }
+        if (outcome.result.type !== "key_locked") {
+          result = outcome.result.type;
+          return { value: outcome, shard: journey.shard, servedBy, stalenessMs: 0 };
+        }
+        // The shard keeps this answer for all copies of the request, so a new request must follow.
+        write.close();
+        journey.isUncertain = false;
+        this.#checkPatience(journey, outcome.result.home);
       }
-      if (outcome.result.type === "restoring") {
-        throw restoreIncomplete();
-      }
-      result = outcome.result.type;
-      return { value: outcome, shard: journey.shard, servedBy, stalenessMs: 0 };
     } catch (error) {
       result = codeOf(error);
       throw error;
@@ -346,7 +360,9 @@ export class Router {
         return result;
       }
       const { leaders, clock, majorities } = this.#options;
-      if (result.type === "uncertain") {
+      if (result.type === "locked") {
+        this.#checkPatience(journey, result.home);
+      } else if (result.type === "uncertain") {
         journey.isUncertain = true;
       } else if (result.leader !== null && result.leader !== target) {
         leaders.suggest(shard, result.leader);
@@ -366,6 +382,17 @@ export class Router {
       const waitedFromMs = clock();
       await leaders.changed(shard, Math.min(retryWaitMs, leftMs));
       spend(context, "route", clock() - waitedFromMs);
+    }
+  }
+
+  /** Throws unless a request that has met a locked key should be sent again. */
+  #checkPatience(journey: Journey, home: ShardId | null): void {
+    const { majorities, clock } = this.#options;
+    const { shard, waits, context, isUncertain } = journey;
+    const missing = home === null ? [] : majorities.missing(home);
+    const isOver = context.deadlineMs - clock() < lockRetryMs || context.signal?.aborted === true;
+    if (!waits || isOver || missing.length > 0) {
+      throw isUncertain ? this.#outcomeUnknown(journey) : keyLocked(shard, home, missing);
     }
   }
 
@@ -437,8 +464,9 @@ function journeyTo(
   shard: ShardId,
   routingKey: Uint8Array | null,
   context: RequestContext,
+  waits = true,
 ): Journey {
-  return { shard, routingKey, context, isUncertain: false };
+  return { shard, routingKey, context, isUncertain: false, waits };
 }
 
 function codeOf(error: unknown): string {

@@ -1,5 +1,3 @@
-import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
-import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { lightBytesMax } from "../../cluster/multiraft/turn-limits.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import { batchReadBytesMax } from "../../storage/commands/batch-command.ts";
@@ -83,6 +81,11 @@ export class Write {
     return this.#bytes ?? this.#encode(null);
   }
 
+  /** The request id in the last encoded command, or null. */
+  get request(): RequestId | null {
+    return this.#request?.id ?? null;
+  }
+
   forwardedBytes(shard: ShardId): Uint8Array {
     this.#follow(shard);
     this.#request ??= { shard, id: this.#window.open(shard) };
@@ -109,18 +112,4 @@ export class Write {
     const { level, idempotency, command } = this.envelope;
     return encodeCommandEnvelope({ level, request, idempotency, command });
   }
-}
-
-/** Reads the rows of a command from a cold disk in the background; see `RowsAhead`. */
-export function readAhead(
-  multiRaft: MultiRaft,
-  shard: ShardId,
-  command: () => Command | null,
-): Promise<boolean> | null {
-  const machine = multiRaft.replica(shard)?.machine;
-  if (!(machine instanceof KvStateMachine) || !machine.ahead.isCold) {
-    return null;
-  }
-  const known = command();
-  return known === null ? null : machine.ahead.ofCommand(known);
 }

@@ -1,39 +1,8 @@
 import { counts, diskSeconds, outageSeconds, requestSeconds, sizeBytes } from "./buckets.ts";
-import type { HistogramSeries, HistogramTally, NumberSeries, NumberTally } from "./tally.ts";
+import type { Declarations } from "./declarations.ts";
 
 /** All metrics by the name that the code uses. */
 export type Instruments = ReturnType<typeof declareAll>;
-
-/** A count that only grows. `reset` is for a counter that copies a count from elsewhere. */
-export type Counter<Name extends string> = Pick<NumberTally<Name>, "inc" | "reset">;
-/**
- * A current value for each series. `reset` removes all series, so that removed shards and peers
- * disappear.
- */
-export type Gauge<Name extends string> = Pick<NumberTally<Name>, "set" | "inc" | "reset">;
-/** The distribution of observed values over buckets. */
-export type Histogram<Name extends string> = Pick<HistogramTally<Name>, "observe" | "samples">;
-/** A counter without labels. */
-export type PlainCounter = Pick<NumberSeries, "inc" | "reset">;
-/** A gauge without labels. */
-export type PlainGauge = Pick<NumberSeries, "set" | "inc">;
-/** A histogram without labels. */
-export type PlainHistogram = Pick<HistogramSeries, "observe">;
-
-/** Declares metrics of each type. `name` has no prefix, `help` is one or two sentences. */
-export interface Declarations {
-  counter<const Name extends string>(name: string, help: string, labels: Name[]): Counter<Name>;
-  gauge<const Name extends string>(name: string, help: string, labels: Name[]): Gauge<Name>;
-  histogram<const Name extends string>(
-    name: string,
-    help: string,
-    buckets: number[],
-    labels: Name[],
-  ): Histogram<Name>;
-  plainCounter(name: string, help: string): PlainCounter;
-  plainGauge(name: string, help: string): PlainGauge;
-  plainHistogram(name: string, help: string, buckets: number[]): PlainHistogram;
-}
 
 /** Declares all metrics of a node, each with its name, help text, labels and type. */
 export function declareAll(declare: Declarations) {
@@ -41,6 +10,7 @@ export function declareAll(declare: Declarations) {
     ...declareProcess(declare),
     ...declareHttp(declare),
     ...declareKeyValue(declare),
+    ...declareTransactions(declare),
     ...declareShards(declare),
     ...declareReplicas(declare),
     ...declareConsensus(declare),
@@ -148,6 +118,25 @@ function declareKeyValue(declare: Declarations) {
     expiredKeys: declare.plainCounter(
       "expired_keys_total",
       "Keys that expired on replicas of this node. Every replica of a shard counts them, even when it replays its log.",
+    ),
+  };
+}
+
+function declareTransactions(declare: Declarations) {
+  return {
+    transactions: declare.counter(
+      "transactions_total",
+      "Transactions that this node has coordinated, by outcome: committed, read (without locks), refused (by a condition, fence or value), replayed, aborted, unknown. Writing transactions of one shard need no coordinator.",
+      ["outcome"],
+    ),
+    transactionShards: declare.plainHistogram(
+      "transaction_shards",
+      "Number of shards of these transactions.",
+      [1, 2, 4, 8, 16, 32, 64],
+    ),
+    transactionConflicts: declare.plainCounter(
+      "transaction_conflicts_total",
+      "Attempts of these transactions that were given up, because another one was in the way.",
     ),
   };
 }

@@ -1,15 +1,14 @@
 import prom from "prom-client";
-import {
-  type Counter,
-  type Declarations,
-  declareAll,
-  type Gauge,
-  type Histogram,
-  type Instruments,
-  type PlainCounter,
-  type PlainGauge,
-  type PlainHistogram,
-} from "./instruments.ts";
+import type {
+  Counter,
+  Declarations,
+  Gauge,
+  Histogram,
+  PlainCounter,
+  PlainGauge,
+  PlainHistogram,
+} from "./declarations.ts";
+import { declareAll, type Instruments } from "./instruments.ts";
 import { HistogramTally, NumberTally, type Sample } from "./tally.ts";
 
 /**

@@ -2,7 +2,7 @@ import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { HotKeys } from "./hot-keys.ts";
 import type { Instruments } from "./instruments.ts";
 import type { Metrics } from "./metrics.ts";
-import type { WorkObserver } from "../api/work-observer.ts";
+import type { TransactionOutcome, WorkObserver } from "../api/work-observer.ts";
 
 /** Records operations, proposals, forwarded requests and reads as metrics, and finds hot keys. */
 export class WorkMetrics implements WorkObserver {
@@ -44,6 +44,15 @@ export class WorkMetrics implements WorkObserver {
     } else {
       this.#into.readIndexFailures.inc({ reason: failure }, 1);
     }
+  }
+
+  onTransaction(outcome: TransactionOutcome, shards: number): void {
+    this.#into.transactions.inc({ outcome }, 1);
+    this.#into.transactionShards.observe(shards);
+  }
+
+  onConflict(): void {
+    this.#into.transactionConflicts.inc(1);
   }
 
   onBackup(result: "ok" | "failed"): void {

@@ -4,7 +4,7 @@ import * as field from "../codec/fields.ts";
 import { ByteWriter, CodecError, decodeWith } from "../codec/wire-codec.ts";
 import { roleField, userField } from "../commands/access-codec.ts";
 import type { Role, User } from "../commands/access.ts";
-import { contentTypeField } from "../commands/content-types.ts";
+import { contentTypeField } from "../codec/content-types.ts";
 
 /**
  * One item of a backup. Records name no shard, so they fit a cluster with any number of shards.

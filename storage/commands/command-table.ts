@@ -1,7 +1,6 @@
 import { type Feature, featureLevels } from "../../cluster/feature-level.ts";
 import { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
-import type { Permission } from "./access.ts";
 import { batchFields, batchReadBytesMax } from "./batch-command.ts";
 import {
   type Command,
@@ -12,58 +11,21 @@ import {
   type TransactionOperation,
   type TtlChange,
 } from "./commands.ts";
+import {
+  changed,
+  type Description,
+  type Need,
+  need,
+  observed,
+  type RowSizes,
+  rulesOfPart,
+  type ShardView,
+  type Use,
+} from "./description.ts";
 import { operationForms, touchFields, transactionFields } from "./key-command-codec.ts";
 import { loadFields, restoreReadBytesMax, stageField } from "./restore-commands.ts";
-import type { ExpireCommand } from "./time-commands.ts";
-
-/** A permission that a client needs. */
-export interface Need {
-  readonly permission: Permission;
-  /** The key, lock or prefix for which the client needs the permission. */
-  readonly on: Uint8Array;
-}
-
-/** The state of a shard, as far as its leader needs it to admit a command. */
-export interface ShardView {
-  hasKey(key: Uint8Array): boolean;
-  hasGroup(name: Uint8Array): boolean;
-  /** Returns the owner that holds a lock, or null. */
-  holderOf(lock: Uint8Array): string | null;
-  hasDeadline(kind: ExpireCommand["kind"], key: Uint8Array, owner?: string): boolean;
-}
-
-/** Estimates the size in bytes of the stored rows that a command reads; see `StoredBytes`. */
-export interface RowSizes {
-  ofKey(key: Uint8Array): number;
-  ofLock(lock: Uint8Array): number;
-  ofGroup(name: Uint8Array): number;
-  /** Also counts their fences and TTL groups, and notes how they enlarge rows. */
-  ofOperations(operations: readonly (TransactionOperation | CommandOf<"touch">)[]): number;
-  /** Includes the keys that change when the lock or the TTL group ends. */
-  ofEnd(kind: "lock_holder" | "group", name: Uint8Array): number;
-}
-
-/** Everything about one type of command, except how to apply it. It includes the binary form. */
-interface Description<C> extends field.Form<C> {
-  /** Returns the keys, locks and TTL groups that the command is about, the primary one first. */
-  readonly targets: (command: C) => readonly Uint8Array[];
-  /** Returns the fences that must hold. */
-  readonly fences: (command: C) => readonly Fence[];
-  /** Returns the TTL groups that its keys join. */
-  readonly joins: (command: C) => readonly Uint8Array[];
-  /** Whether an Idempotency-Key belongs to the first target. Decides what shards store. */
-  readonly hasResource: boolean;
-  /** Returns the newest feature that the command needs, or null if every release can apply it. */
-  readonly feature: (command: C) => Feature | null;
-  /** Returns whether the command could store more data; see `mayGrow`. */
-  readonly grows: (command: C, shard: ShardView | null) => boolean;
-  /** Returns the kind of deadline that the command could add. A renewal adds none. */
-  readonly deadline: (command: C, shard: ShardView) => ExpireCommand["kind"] | null;
-  /** Returns the size of the stored rows that the command reads, and usually writes again. */
-  readonly reads: (command: C, sizes: RowSizes) => number;
-  /** Returns the permissions that a client needs; see `needsOf`. */
-  readonly needs: (command: C) => readonly Need[];
-}
+import { stepForms } from "./step-codec.ts";
+import { deadlineFields, type ExpireCommand } from "./time-commands.ts";
 
 const noName = new Uint8Array(0);
 const empty: readonly never[] = [];
@@ -82,6 +44,11 @@ const onKey = {
   feature: ({ ttlMs = null }: KeyWrite) => featureOfTtl(ttlMs),
   deadline: ({ key, ttlMs = null }: KeyWrite, shard: ShardView) =>
     isOwnTtl(ttlMs) && !shard.hasDeadline("key", key) ? "key" : null,
+  uses: ({ key, fence, ttlMs = null }: KeyWrite): readonly Use[] => [
+    ...(key.length === 0 ? empty : [changed(key)]),
+    ...(fence === null ? empty : [observed(fence.lock)]),
+    ...(isGroup(ttlMs) ? [observed(ttlMs.group)] : empty),
+  ],
   reads: (command: Parameters<RowSizes["ofOperations"]>[0][number], sizes: RowSizes) =>
     sizes.ofOperations([command]),
 } as const;
@@ -109,6 +76,7 @@ const ofNodes = {
   ...plain,
   grows: never,
   deadline: nothing,
+  uses: none,
   reads: () => 0,
   needs: () => [need("admin", noName)],
 } as const;
@@ -116,13 +84,39 @@ const ofNodes = {
 const { bytes, revision, text, uint } = field;
 const optionalToken = field.checked(field.nullable, (to) => (to === null ? null : Revision(to)));
 const acquireFields = { lock: bytes, owner: text, value: bytes, ttlMs: uint, wait: field.bool };
-const deadlineFields: field.Fields<Omit<ExpireCommand, "type">> = {
-  kind: field.oneOf("kind of deadline", ["key", "lock_holder", "lock_waiter", "group"]),
-  key: bytes,
-  owner: text,
-  deadlineRevision: revision,
-};
 const checkpoints = field.list(field.struct({ ...deadlineFields, remainingMs: uint }), 5);
+
+const transaction: Description<TransactionCommand> = {
+  code: 6,
+  fields: transactionFields,
+  targets: ({ compares, success, failure }) =>
+    [...compares, ...success, ...failure].map(({ key }) => key),
+  fences: (command) => writesOf(command).flatMap(onKey.fences),
+  joins: (command) => writesOf(command).flatMap(onKey.joins),
+  hasResource: true,
+  feature: (command) => writesOf(command).map(featureOf).reduce(newerOf, featureOfForms(command)),
+  grows: (command, shard) => writesOf(command).some((each) => mayGrow(each, shard)),
+  deadline: (command, shard) =>
+    writesOf(command).some((each) => deadlineOf(each, shard) !== null) ? "key" : null,
+  uses: ({ compares, success, failure }) => [
+    ...compares.map(({ key }) => observed(key)),
+    ...[...success, ...failure].flatMap((each) =>
+      each.type === "get" ? observed(each.key) : onKey.uses(each),
+    ),
+  ],
+  reads: ({ compares, success, failure }, sizes) =>
+    compares.reduce((sum, { key }) => sum + sizes.ofKey(key), 0) +
+    Math.max(sizes.ofOperations(success), sizes.ofOperations(failure)),
+  needs: ({ compares, success, failure }) => [
+    ...compares.map(({ key }) => need("read", key)),
+    ...[...success, ...failure].flatMap((each) =>
+      each.type === "get" ? need("read", each.key) : needsOf(each),
+    ),
+  ],
+};
+
+const onPart = rulesOfPart(transaction);
+const ofLedger = { ...ofNodes, targets: none, feature: () => "transactions_over_shards" as const };
 
 const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> } = {
   put: {
@@ -162,31 +156,29 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
       onKey.deadline(command, shard) !== null && shard.hasKey(command.key) ? "key" : null,
     needs: (command) => needsOfWrite(command, false),
   },
-  transaction: {
-    code: 6,
-    fields: transactionFields,
-    targets: ({ compares, success, failure }) =>
-      [...compares, ...success, ...failure].map(({ key }) => key),
-    fences: (command) => writesOf(command).flatMap(onKey.fences),
-    joins: (command) => writesOf(command).flatMap(onKey.joins),
-    hasResource: true,
-    feature: (command) =>
-      writesOf(command)
-        .map(featureOf)
-        .reduce(newerOf, usesNumbers(command) ? "transaction_updates" : null),
-    grows: (command, shard) => writesOf(command).some((each) => mayGrow(each, shard)),
-    deadline: (command, shard) =>
-      writesOf(command).some((each) => deadlineOf(each, shard) !== null) ? "key" : null,
-    reads: ({ compares, success, failure }, sizes) =>
-      compares.reduce((sum, { key }) => sum + sizes.ofKey(key), 0) +
-      Math.max(sizes.ofOperations(success), sizes.ofOperations(failure)),
-    needs: ({ compares, success, failure }) => [
-      ...compares.map(({ key }) => need("read", key)),
-      ...[...success, ...failure].flatMap((each) =>
-        each.type === "get" ? need("read", each.key) : needsOf(each),
-      ),
+  transaction,
+  txn_prepare: {
+    ...onPart,
+    ...stepForms.txn_prepare,
+    // No TTL group of its keys may end, and the groups that they join must keep their room.
+    uses: (command, shard) => [
+      ...onPart.uses(command, shard),
+      ...onPart
+        .targets(command)
+        .flatMap((key) => shard.groupOf(key) ?? empty)
+        .map(observed),
+      ...onPart.joins(command).map(changed),
     ],
   },
+  txn_decide: {
+    ...onPart,
+    ...stepForms.txn_decide,
+    hasResource: true,
+    targets: (command) => [command.resource, ...onPart.targets(command)],
+  },
+  txn_finish: { ...ofLedger, ...stepForms.txn_finish },
+  txn_inquire: { ...ofLedger, ...stepForms.txn_inquire },
+  txn_forget: { ...ofLedger, ...stepForms.txn_forget },
   batch: {
     code: 25,
     fields: batchFields(() => commandField),
@@ -198,6 +190,7 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
     grows: ({ writes }, shard) => writes.some(({ command }) => mayGrow(command, shard)),
     deadline: ({ writes }, shard) =>
       writes.some(({ command }) => deadlineOf(command, shard) !== null) ? "key" : null,
+    uses: ({ writes }, shard) => writes.flatMap(({ command }) => usesOf(command, shard)),
     // Stop at the limit, because finding a length can read the whole value.
     reads: ({ writes }, sizes) =>
       writes.reduce(
@@ -222,8 +215,13 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
     feature: ({ token, served }) => (token === null && served === null ? null : "lock_claims"),
     // A renewal changes only the row that the lock has. But its token may be out of date.
     grows: ({ lock, owner, token, wait }, shard) => {
-      const holder = shard === null ? owner : shard.holderOf(lock);
+      const holder = shard === null ? owner : (shard.holderOf(lock)?.owner ?? null);
       return token === null || holder === null || (holder !== owner && wait);
+    },
+    uses: ({ lock, owner, token }, shard) => {
+      const holder = shard.holderOf(lock);
+      const keepsHolder = holder !== null && (holder.owner !== owner || holder.token === token);
+      return [{ name: lock, changes: !keepsHolder }];
     },
     deadline: ({ lock, owner }, shard) =>
       shard.hasDeadline("lock_holder", lock, owner) || shard.hasDeadline("lock_waiter", lock, owner)
@@ -233,6 +231,7 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
   lock_keep_alive: {
     ...onLock,
     code: 8,
+    uses: ({ lock }) => [observed(lock)],
     fields: { lock: bytes, owner: text, token: revision, ttlMs: uint },
     grows: never,
     deadline: nothing,
@@ -240,6 +239,7 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
   lock_release: {
     ...onLock,
     code: 9,
+    uses: ({ lock }) => [changed(lock)],
     fields: { lock: bytes, owner: text, token: optionalToken },
     grows: never,
     deadline: nothing,
@@ -254,12 +254,14 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
     // A claim is a new row. But a key has at most one, and workers free space by emptying queues.
     grows: never,
     deadline: () => "lock_holder",
+    uses: ({ key }) => [changed(key)],
     reads: ({ key }, sizes) => sizes.ofKey(key),
     needs: ({ key }) => [need("read", key), need("lock", key)],
   },
   group_keep: {
     ...onGroup,
     code: 16,
+    uses: ({ group }, shard) => (shard.hasGroup(group) ? empty : [changed(group)]),
     fields: { group: bytes, ttlMs: uint },
     grows: ({ group }, shard) => shard !== null && !shard.hasGroup(group),
     deadline: ({ group }, shard) => (shard.hasDeadline("group", group) ? null : "group"),
@@ -268,6 +270,7 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
   group_end: {
     ...onGroup,
     code: 17,
+    uses: ({ group }) => [changed(group)],
     fields: { group: bytes },
     grows: never,
     deadline: nothing,
@@ -282,6 +285,7 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
     grows: never,
     deadline: nothing,
     reads: () => 0,
+    uses: none,
     // Idempotency keys are separate for each user, so a user can only remove its own answers.
     needs: none,
   },
@@ -305,6 +309,11 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
         : groups.some(({ name }) => !shard.hasGroup(name))
           ? "group"
           : null,
+    uses: ({ groups, keys }) =>
+      [
+        ...groups.map(({ name }) => name),
+        ...keys.flatMap(({ key, group }) => [key, group ?? key]),
+      ].map(changed),
     // A loading shard has a key only if the command is a repetition, which brings the same bytes.
     reads: ({ attempt, keys }, sizes) =>
       (attempt === null ? keys : empty).reduce(
@@ -422,6 +431,11 @@ export function deadlineOf(command: Command, shard: ShardView): ExpireCommand["k
   return describe(command.type).deadline(command, shard);
 }
 
+/** Returns the names that a command changes or depends on. A name can occur twice. */
+export function usesOf(command: Command, shard: ShardView): readonly Use[] {
+  return describe(command.type).uses(command, shard);
+}
+
 /** Returns the size of the stored rows that a command reads, and usually writes again. */
 export function bytesReadBy(command: Command, sizes: RowSizes): number {
   return describe(command.type).reads(command, sizes);
@@ -441,10 +455,6 @@ type KeyWrite = Pick<CommandOf<"delete">, "key" | "condition" | "fence"> & {
   readonly ttlMs?: TtlChange;
 };
 
-function need(permission: Permission, on: Uint8Array): Need {
-  return { permission, on };
-}
-
 function needsOfWrite({ key, condition, ttlMs = null }: KeyWrite, reveals: boolean): Need[] {
   const needs = [need("write", key)];
   if (reveals || condition !== null) {
@@ -461,11 +471,14 @@ function writesOf(command: TransactionCommand): Exclude<TransactionOperation, { 
   return [...command.success, ...command.failure].filter((each) => each.type !== "get");
 }
 
-function usesNumbers(command: TransactionCommand): boolean {
-  return (
+function featureOfForms(command: TransactionCommand): Feature | null {
+  if (command.compares.some(({ operator }) => operator === "at_most" || operator === "at_least")) {
+    return "inclusive_comparisons";
+  }
+  const usesNumbers =
     command.compares.some(({ target }) => target === "number") ||
-    writesOf(command).some(({ type }) => type === "increment" || type === "append")
-  );
+    writesOf(command).some(({ type }) => type === "increment" || type === "append");
+  return usesNumbers ? "transaction_updates" : null;
 }
 
 function featureOfTtl(ttl: TtlChange): Feature | null {

@@ -1,14 +1,27 @@
-import { unreachable } from "../../cluster/assert.ts";
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
-import type { Revision } from "../../cluster/types.ts";
+import type { Revision, ShardId } from "../../cluster/types.ts";
 import type {
   LockAcquireCommand,
   LockKeepAliveCommand,
   LockParty,
   LockReleaseCommand,
 } from "./lock-commands.ts";
-import type { GroupEndCommand, GroupKeepCommand } from "./group-commands.ts";
-import type { TakeCommand } from "./queue-commands.ts";
+import type {
+  AppendCommand,
+  DeleteCommand,
+  GroupEndCommand,
+  GroupKeepCommand,
+  IncrementCommand,
+  KeyRecord,
+  KeyRefusal,
+  PutCommand,
+  TakeCommand,
+  TouchCommand,
+  TransactionCommand,
+  TransactionOperation,
+  TransactionOperationResult,
+} from "./key-commands.ts";
+import type { StepCommand, StepResult } from "./step-commands.ts";
 import type {
   RestoreDiscardCommand,
   RestoreLoadCommand,
@@ -23,6 +36,8 @@ import type {
   TtlCheckpointCommand,
 } from "./time-commands.ts";
 
+export * from "./key-commands.ts";
+
 /**
  * A change to the state of one shard. Most commands come from clients, some from the shard's
  * leader. All keys of a command belong to the same shard. A command is applied completely or not at
@@ -35,6 +50,7 @@ export type Command =
   | AppendCommand
   | TouchCommand
   | TransactionCommand
+  | StepCommand
   | BatchCommand
   | LockAcquireCommand
   | LockKeepAliveCommand
@@ -63,6 +79,11 @@ interface ResultTypes {
   append: "update" | ValueRefusal | WriteRefusal;
   touch: "touch" | "not_found" | WriteRefusal;
   transaction: "transaction" | ValueRefusal | WriteRefusal;
+  txn_prepare: "prepared" | "too_many_transactions";
+  txn_decide: "decided" | "too_late" | "too_many_transactions" | ValueRefusal | WriteRefusal;
+  txn_finish: "done";
+  txn_inquire: "inquired";
+  txn_forget: "done";
   batch: "batch";
   lock_acquire: "lock_held" | "lock_queued" | "lock_busy" | "value_too_large";
   lock_keep_alive: "lock_held" | "lock_queued" | "lock_lost";
@@ -94,180 +115,7 @@ export type ResultOf<Type extends Command["type"]> = Result<ResultTypes[Type]>;
 
 /** The outcome of a command: one of its own results, or one that any command can have. */
 export interface OutcomeOf<C extends Command> extends CommandOutcome {
-  readonly result: ResultOf<C["type"]> | Result<RetryRefusal | "restoring">;
-}
-
-/** A precondition on one key, checked when the command is applied. */
-export type Condition =
-  /** `If-None-Match: *`: the key does not exist. */
-  | { readonly type: "absent" }
-  /** `If-Match: *`: the key exists. */
-  | { readonly type: "present" }
-  /** `If-Match: "revision"`: the key has one of these revisions. */
-  | { readonly type: "revision_in"; readonly revisions: readonly Revision[] }
-  /** `If-None-Match: "revision"`: the key does not exist, or has none of these revisions. */
-  | { readonly type: "revision_not_in"; readonly revisions: readonly Revision[] };
-
-/** Returns whether a condition holds for a key with this record, or without one. */
-export function isMet(
-  condition: Condition,
-  record: Pick<KeyMetadata, "modRevision"> | null,
-): boolean {
-  switch (condition.type) {
-    case "absent":
-      return record === null;
-    case "present":
-      return record !== null;
-    case "revision_in":
-      return record !== null && condition.revisions.includes(record.modRevision);
-    case "revision_not_in":
-      return record === null || !condition.revisions.includes(record.modRevision);
-    default:
-      return unreachable(condition);
-  }
-}
-
-/**
- * A condition on a lock. The write is refused unless `lock` is held with `token` (`Flotilla-Fence:
- * lock=token`). The lock must belong to the key's shard.
- */
-export interface Fence {
-  readonly lock: Uint8Array;
-  readonly token: Revision;
-}
-
-/**
- * A new time to live, in milliseconds from the moment when the command is applied. Null: the key
- * never expires. `keep`: the deadline does not change, and a new key never expires. `initialMs`: a
- * new key gets this time to live, and the deadline of an existing key does not change. `group`: the
- * key joins a TTL group, which must exist, and expires with it.
- */
-export type TtlChange =
-  number | "keep" | null | { readonly initialMs: number } | { readonly group: Uint8Array };
-
-/** Returns whether a new time to live is that of a TTL group. */
-export function isGroup(ttl: TtlChange): ttl is { readonly group: Uint8Array } {
-  return typeof ttl === "object" && ttl !== null && "group" in ttl;
-}
-
-/** Sets the value, the content type and the time to live of a key. */
-export interface PutCommand {
-  readonly type: "put";
-  readonly key: Uint8Array;
-  readonly value: Uint8Array;
-  readonly contentType: string;
-  readonly ttlMs: TtlChange;
-  readonly condition: Condition | null;
-  readonly fence: Fence | null;
-  readonly wantPrevious: boolean;
-}
-
-/** Removes a key. The result has `deleted: false` if the key did not exist. */
-export interface DeleteCommand {
-  readonly type: "delete";
-  readonly key: Uint8Array;
-  readonly condition: Condition | null;
-  readonly fence: Fence | null;
-  readonly wantPrevious: boolean;
-}
-
-/**
- * Adds `by` to a value that is a decimal integer of up to `numberDigitsMax` digits. An absent key
- * counts as 0 and gets the content type `text/plain`.
- */
-export interface IncrementCommand {
-  readonly type: "increment";
-  readonly key: Uint8Array;
-  readonly by: bigint;
-  readonly ttlMs: TtlChange;
-  readonly condition: Condition | null;
-  readonly fence: Fence | null;
-}
-
-/**
- * Appends bytes to a value. An absent key counts as empty and gets `contentType`. An existing key
- * keeps its content type. The command is refused if the value would exceed `valueBytesMax`.
- */
-export interface AppendCommand {
-  readonly type: "append";
-  readonly key: Uint8Array;
-  readonly value: Uint8Array;
-  readonly valueBytesMax: number;
-  readonly contentType: string;
-  readonly ttlMs: TtlChange;
-  readonly condition: Condition | null;
-  readonly fence: Fence | null;
-}
-
-/** Sets the time to live of a key without changing its value, version or revision. */
-export interface TouchCommand {
-  readonly type: "touch";
-  readonly key: Uint8Array;
-  readonly ttlMs: number | null;
-  readonly condition: Condition | null;
-  readonly fence: Fence | null;
-}
-
-/**
- * Maximum number of digits, without the sign, of the two numbers that an increment adds, and of
- * their sum. The limit keeps the arithmetic cheap.
- */
-export const numberDigitsMax = 4096;
-
-/** The relation that must hold between the key's property and the operand. */
-export type CompareOperator = "equal" | "not_equal" | "less" | "greater";
-
-/** One condition of a transaction. */
-export type Compare = { readonly key: Uint8Array; readonly operator: CompareOperator } & (
-  | {
-      /**
-       * Compares the value in byte order. If the key is absent, only `not_equal` holds.
-       */
-      readonly target: "value";
-      readonly operand: Uint8Array;
-    }
-  | {
-      /**
-       * Compares the value as a decimal integer of up to `numberDigitsMax` digits. An absent key
-       * counts as 0. If the value is not such a number, the transaction returns `not_a_number`.
-       */
-      readonly target: "number";
-      readonly operand: bigint;
-    }
-  | {
-      /** An absent key has version 0 and revisions 0. For `exists`, the operand is 1 or 0. */
-      readonly target: "version" | "create_revision" | "mod_revision" | "exists";
-      readonly operand: number;
-    }
-);
-
-/** The property of a key that a comparison tests. */
-export type CompareTarget = Compare["target"];
-
-/** One operation of a transaction. */
-export type TransactionOperation =
-  | { readonly type: "get"; readonly key: Uint8Array }
-  | PutCommand
-  | DeleteCommand
-  | IncrementCommand
-  | AppendCommand;
-
-/**
- * Runs `success` if all comparisons hold, otherwise `failure`. Each operation sees the changes of
- * the operations before it. All changes have the same revision.
- *
- * Conditions and fences of the chosen branch are checked before its first operation. If one of them
- * fails, the transaction changes nothing and returns `condition_failed` or `lock_lost`. If an
- * increment finds a value that is no number, the transaction changes nothing and returns
- * `not_a_number`. If the branch would return or update more bytes of values than state-limits.ts
- * allows, or if an updated value would be too large, it changes nothing and returns
- * `value_too_large`.
- */
-export interface TransactionCommand {
-  readonly type: "transaction";
-  readonly compares: readonly Compare[];
-  readonly success: readonly TransactionOperation[];
-  readonly failure: readonly TransactionOperation[];
+  readonly result: ResultOf<C["type"]> | Result<RetryRefusal | "restoring" | "key_locked">;
 }
 
 /** One write of a `BatchCommand`. */
@@ -332,31 +180,6 @@ export interface CommandEnvelope {
   readonly request: RequestId | null;
   readonly idempotency: IdempotencyKey | null;
   readonly command: Command;
-}
-
-/**
- * Special time to live of a key that expires with a TTL group. It is longer than every time to live
- * that a client can set.
- */
-export const groupTtlMs: number = Number.MAX_SAFE_INTEGER - 1;
-
-/** The properties of a key besides its value. */
-export interface KeyMetadata {
-  readonly contentType: string;
-  readonly createRevision: Revision;
-  readonly modRevision: Revision;
-  /** Number of changes since the key was created; 1 for a new key. */
-  readonly version: number;
-  /**
-   * The time to live as it was last set, or null if the key does not expire. `groupTtlMs` if the
-   * key expires with a TTL group.
-   */
-  readonly ttlMs: number | null;
-}
-
-/** The value and the properties of a key. */
-export interface KeyRecord extends KeyMetadata {
-  readonly value: Uint8Array;
 }
 
 /**
@@ -430,17 +253,9 @@ export type CommandResult =
   /** The key is no longer free. Other keys of the queue may still be free. */
   | { readonly type: "take_missed" }
   | { readonly type: "group_kept"; readonly created: boolean; readonly ttlMs: number }
-  /** The TTL group does not exist, or its keys are being deleted. */
-  | { readonly type: "no_group" }
-  /** The TTL group has reached its maximum number of keys. */
-  | { readonly type: "group_full" }
-  | { readonly type: "condition_failed"; readonly current: KeyMetadata | null }
+  | KeyRefusal
   /** The key of a touch does not exist. */
   | { readonly type: "not_found" }
-  /** The value of an increment is not a decimal integer of at most `numberDigitsMax` digits. */
-  | { readonly type: "not_a_number" }
-  | { readonly type: "value_too_large"; readonly bytesMax: number }
-  | { readonly type: "lock_lost"; readonly holder: LockParty | null }
   /** The Idempotency-Key was used with a different request. */
   | { readonly type: "idempotency_mismatch" }
   /** The client has used up its share of the kept answers. The command was not applied. */
@@ -453,28 +268,9 @@ export type CommandResult =
   /** An earlier attempt of this request was applied, but its answer was too large to store. */
   | { readonly type: "answer_not_kept" }
   | RestoreResult
+  | StepResult
   /** The result of acknowledge, revive and the commands in time-commands.ts. */
   | { readonly type: "done" };
-
-/** The result of one operation of a transaction. */
-export type TransactionOperationResult =
-  | { readonly type: "get"; readonly record: KeyRecord | null }
-  | {
-      readonly type: "put";
-      readonly created: boolean;
-      readonly version: number;
-      readonly previous: KeyRecord | null;
-    }
-  | { readonly type: "delete"; readonly deleted: boolean; readonly previous: KeyRecord | null }
-  /**
-   * The result of increment and append. `value` is the same as in the result of the single command.
-   */
-  | {
-      readonly type: "update";
-      readonly created: boolean;
-      readonly version: number;
-      readonly value: Uint8Array;
-    };
 
 /**
  * A change of one key, for watchers. The events of a log entry are in the order in which the
@@ -487,4 +283,9 @@ export interface ChangeEvent {
   readonly record: KeyRecord | null;
   readonly previous: KeyRecord | null;
   readonly revision: Revision;
+  /**
+   * The home shard of the transaction that made the change. Together with the revision, it
+   * identifies the transaction. Absent for other changes, and before `transactions_over_shards`.
+   */
+  readonly home?: ShardId;
 }

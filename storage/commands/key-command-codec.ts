@@ -11,7 +11,7 @@ import {
   type TransactionOperation,
   type TtlChange,
 } from "./commands.ts";
-import { contentTypeField } from "./content-types.ts";
+import { contentTypeField } from "../codec/content-types.ts";
 
 /* The binary forms of the commands that change keys, alone or in a transaction. */
 
@@ -176,6 +176,8 @@ const operators = field.oneOf<Compare["operator"]>("comparison", [
   "not_equal",
   "less",
   "greater",
+  "at_most",
+  "at_least",
 ]);
 
 function writeCompare(writer: ByteWriter, compare: Compare): void {

@@ -16,9 +16,10 @@ import type {
   Result,
   TransactionOperationResult,
 } from "./commands.ts";
-import { metadata, optionalRecord, party } from "./record-codec.ts";
+import { operationResults, optionalRecord, party, refusalForms } from "./record-codec.ts";
+import { stepResultForms } from "./step-codec.ts";
 
-const { bool, optional, revision, uint } = field;
+const { bool, revision, uint } = field;
 
 /*
  * outcome := version u8, marks u8, revision, result type u8, fields
@@ -32,27 +33,6 @@ const replayedMark = 1;
 const abridgedMark = 2;
 
 /* The most frequent results are written out, because that is faster; see README.md. */
-
-const putOperationResult = new Field<Extract<TransactionOperationResult, { type: "put" }>>(
-  (writer, result) => {
-    writer.bool(result.created);
-    writer.varuint(result.version);
-    optionalRecord.write(writer, result.previous);
-  },
-  (reader) => ({
-    type: "put",
-    created: reader.bool(),
-    version: reader.varuint(),
-    previous: optionalRecord.read(reader),
-  }),
-);
-
-const operationResults = field.union<TransactionOperationResult>("operation result", {
-  get: { code: 0, fields: { record: optionalRecord } },
-  put: { code: 1, fields: putOperationResult },
-  delete: { code: 2, fields: { deleted: bool, previous: optionalRecord } },
-  update: { code: 3, fields: { created: bool, version: uint, value: field.bytes } },
-});
 
 const putResult = new Field<Result<"put">>(
   (writer, result) => {
@@ -91,17 +71,13 @@ const results: Field<CommandResult> = field.union<CommandResult>("result", {
   touch: { code: 4, fields: { revision, ttlMs: field.nullable } },
   transaction: {
     code: 5,
-    fields: { succeeded: bool, revision, results: field.list(operationResults, 2) },
+    fields: { succeeded: bool, revision, results: operationResults },
   },
   lock_held: { code: 6, fields: { token: revision, ttlMs: uint } },
   lock_queued: { code: 7, fields: { position: uint, holder: party } },
   lock_busy: { code: 8, fields: { holder: party, waiters: uint } },
   lock_released: { code: 9, fields: {} },
-  condition_failed: { code: 10, fields: { current: optional(metadata) } },
   not_found: { code: 11, fields: {} },
-  not_a_number: { code: 12, fields: {} },
-  value_too_large: { code: 13, fields: { bytesMax: uint } },
-  lock_lost: { code: 14, fields: { holder: optional(party) } },
   idempotency_mismatch: { code: 15, fields: {} },
   stale_request: { code: 16, fields: {} },
   answer_not_kept: { code: 17, fields: {} },
@@ -110,9 +86,9 @@ const results: Field<CommandResult> = field.union<CommandResult>("result", {
   taken: { code: 20, fields: { token: revision, ttlMs: uint, record: optionalRecord } },
   take_missed: { code: 21, fields: {} },
   group_kept: { code: 22, fields: { created: bool, ttlMs: uint } },
-  no_group: { code: 23, fields: {} },
-  group_full: { code: 24, fields: {} },
   batch: { code: 25, fields: { outcomes: field.list(new Field(writeOutcome, readOutcome), 4) } },
+  ...refusalForms,
+  ...stepResultForms,
   restoring: { code: 30, fields: {} },
   restore_superseded: { code: 31, fields: {} },
   restore_staged: { code: 32, fields: { keys: uint } },
@@ -201,15 +177,16 @@ function withoutRecords(result: CommandResult): CommandResult {
       return { ...result, previous: null };
     case "taken":
       return { ...result, record: null };
-    case "transaction": {
+    case "transaction":
+    case "decided":
       return { ...result, results: result.results.map(withoutRecord) };
-    }
     default:
       return result;
   }
 }
 
-function withoutRecord(result: TransactionOperationResult): TransactionOperationResult {
+/** Returns the result of an operation without the record that it read. */
+export function withoutRecord(result: TransactionOperationResult): TransactionOperationResult {
   switch (result.type) {
     case "get":
       return { ...result, record: null };

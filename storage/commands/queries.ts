@@ -1,6 +1,7 @@
 import type { LogIndex, Revision } from "../../cluster/types.ts";
-import type { KeyRecord } from "./commands.ts";
+import type { KeyRecord, TransactionCommand } from "./commands.ts";
 import type { LockView } from "./lock-commands.ts";
+import type { Verdict } from "./step-commands.ts";
 
 /** A read of one shard. Encoding: query-codec.ts. */
 export type Query =
@@ -8,7 +9,23 @@ export type Query =
   | GetManyQuery
   | ScanQuery
   | { readonly type: "lock"; readonly lock: Uint8Array }
-  | LocksQuery;
+  | LocksQuery
+  | JudgeQuery
+  | RecheckQuery;
+
+/** Returns the verdict of a part that only reads, without locking anything. */
+export interface JudgeQuery {
+  readonly type: "txn_judge";
+  readonly part: TransactionCommand;
+}
+
+/** Finds out whether a verdict has stayed true. `marks` and `since` are from its result. */
+export interface RecheckQuery {
+  readonly type: "txn_recheck";
+  readonly part: TransactionCommand;
+  readonly marks: readonly number[];
+  readonly since: LogIndex;
+}
 
 /**
  * Reads several keys at one moment, in the given order. Stops before the key whose value would
@@ -91,6 +108,15 @@ export type QueryResult = AsOf &
         /** Whether the range has more keys after the last item. */
         readonly more: boolean;
       }
+    | {
+        readonly type: "txn_judge";
+        readonly verdict: Verdict;
+        /** Numbers that change when a key or a lock of the part changes. */
+        readonly marks: readonly number[];
+        /** Whether a prepared part may change one of them. */
+        readonly isLocked: boolean;
+      }
+    | { readonly type: "txn_recheck"; readonly isUnchanged: boolean }
     | { readonly type: "lock"; readonly lock: LockView }
     | {
         readonly type: "locks";

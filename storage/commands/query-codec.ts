@@ -2,11 +2,14 @@ import { LogIndex } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
+import { transactionFields } from "./key-command-codec.ts";
 import type { NamedLock, Query, QueryResult, ScanItem } from "./queries.ts";
 import { liveRecord, lockView, recordBytesMin } from "./record-codec.ts";
+import { verdictField } from "./step-codec.ts";
 
 const { bool, bytes, list, optional, uint } = field;
 
+const index = field.checked(uint, LogIndex);
 const scan = { start: bytes, end: optional(bytes), limit: uint, bytesMax: uint, keysOnly: bool };
 /** Returns a field that takes no bytes, because the code of the form implies its value. */
 const implied = (value: true | undefined): Field<true | undefined> =>
@@ -48,9 +51,11 @@ const queries = field.union<Query>("query", {
     },
   },
   get_many: { code: 6, fields: { keys: list(bytes), bytesMax: uint } },
+  txn_judge: { code: 9, fields: { part: transactionFields } },
+  txn_recheck: { code: 10, fields: { part: transactionFields, marks: list(uint), since: index } },
 });
 
-const asOf = { revision: field.revision, appliedIndex: field.checked(uint, LogIndex) };
+const asOf = { revision: field.revision, appliedIndex: index };
 const item = new Field<ScanItem>(
   (writer, { key, record }) => {
     writer.bytes(key);
@@ -86,6 +91,11 @@ const results = field.union<QueryResult>("answer", {
   lock: { code: 4, fields: { ...asOf, lock: lockView } },
   locks: { code: 5, fields: { ...asOf, locks: list(namedLock, 3) } },
   get_many: { code: 6, fields: { ...asOf, records: list(optional(liveRecord)) } },
+  txn_judge: {
+    code: 9,
+    fields: { ...asOf, verdict: verdictField, marks: list(uint), isLocked: bool },
+  },
+  txn_recheck: { code: 10, fields: { ...asOf, isUnchanged: bool } },
 });
 
 const queryMessage = field.versioned("a query", 1, queries);

@@ -6,8 +6,15 @@ import {
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
 import { type ByteReader, type ByteWriter, CodecError } from "../codec/wire-codec.ts";
-import type { ChangeEvent, KeyMetadata, KeyRecord } from "./commands.ts";
-import { contentTypeField } from "./content-types.ts";
+import type {
+  ChangeEvent,
+  KeyMetadata,
+  KeyRecord,
+  KeyRefusal,
+  TransactionOperationResult,
+} from "./commands.ts";
+import { contentTypeField } from "../codec/content-types.ts";
+import { shardIdField } from "./job-codec.ts";
 import type { LockParty, LockView } from "./lock-commands.ts";
 import type { LiveRecord } from "./queries.ts";
 
@@ -84,24 +91,33 @@ const kinds: readonly ChangeEvent["kind"][] = ["put", "delete", "expire"];
  */
 export const eventBytesMin = 5;
 
-/** Writes kind, key and revision, then the record and the previous record if there are any. */
+/** Added to the code of the kind if the change belongs to a transaction. */
+const homeMark = 0x80;
+
+/** Writes kind, key, revision, record, previous record, and the home of its transaction. */
 export function writeEvent(writer: ByteWriter, event: ChangeEvent): void {
-  writer.u8(kinds.indexOf(event.kind) + 1);
+  const { home } = event;
+  writer.u8(kinds.indexOf(event.kind) + 1 + (home === undefined ? 0 : homeMark));
   writer.bytes(event.key);
   writer.varuint(event.revision);
   optionalRecord.write(writer, event.record);
   optionalRecord.write(writer, event.previous);
+  if (home !== undefined) {
+    writer.varuint(home);
+  }
 }
 
 /** Reads an event. */
 export function readEvent(reader: ByteReader): ChangeEvent {
-  return {
-    kind: kinds[reader.u8() - 1] ?? field.refuse("malformed", "unknown kind of change"),
+  const code = reader.u8();
+  const event = {
+    kind: kinds[(code % homeMark) - 1] ?? field.refuse("malformed", "unknown kind of change"),
     key: reader.bytes(),
     revision: field.revision.read(reader),
     record: optionalRecord.read(reader),
     previous: optionalRecord.read(reader),
   };
+  return code < homeMark ? event : { ...event, home: shardIdField.read(reader) };
 }
 
 /** A record and its remaining time to live. */
@@ -134,3 +150,40 @@ export const lockView: Field<LockView> = field.struct({
   holder: field.optional(party),
   waiters: field.list(party, 4),
 });
+
+const putOperationResult = new Field<Extract<TransactionOperationResult, { type: "put" }>>(
+  (writer, result) => {
+    writer.bool(result.created);
+    writer.varuint(result.version);
+    optionalRecord.write(writer, result.previous);
+  },
+  (reader) => ({
+    type: "put",
+    created: reader.bool(),
+    version: reader.varuint(),
+    previous: optionalRecord.read(reader),
+  }),
+);
+
+const operationResult = field.union<TransactionOperationResult>("operation result", {
+  get: { code: 0, fields: { record: optionalRecord } },
+  put: { code: 1, fields: putOperationResult },
+  delete: { code: 2, fields: { deleted: field.bool, previous: optionalRecord } },
+  update: { code: 3, fields: { created: field.bool, version: field.uint, value: field.bytes } },
+});
+
+/** The results of the operations of a transaction. */
+export const operationResults: Field<readonly TransactionOperationResult[]> = field.list(
+  operationResult,
+  2,
+);
+
+/** The forms of refusals. Their codes are those of results; see outcome-codec.ts. */
+export const refusalForms: field.Forms<KeyRefusal> = {
+  condition_failed: { code: 10, fields: { current: field.optional(metadata) } },
+  not_a_number: { code: 12, fields: {} },
+  value_too_large: { code: 13, fields: { bytesMax: field.uint } },
+  lock_lost: { code: 14, fields: { holder: field.optional(party) } },
+  no_group: { code: 23, fields: {} },
+  group_full: { code: 24, fields: {} },
+};

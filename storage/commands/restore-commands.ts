@@ -2,7 +2,7 @@ import type { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { roleField, userField } from "./access-codec.ts";
 import type { Role, User } from "./access.ts";
-import { contentTypeField } from "./content-types.ts";
+import { contentTypeField } from "../codec/content-types.ts";
 
 /**
  * The stages of a data shard during one attempt of a restore, in their order.

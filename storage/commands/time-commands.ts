@@ -1,4 +1,5 @@
 import type { Revision } from "../../cluster/types.ts";
+import * as field from "../codec/fields.ts";
 
 /**
  * Ends a key, a lock, a place in a queue or a TTL group. The leader proposes this command when the
@@ -54,3 +55,11 @@ export interface TimePassedCommand {
   readonly clockMs: number;
   readonly elapsedMs: number;
 }
+
+/** The binary form of the name of a deadline. */
+export const deadlineFields: field.Fields<Omit<ExpireCommand, "type">> = {
+  kind: field.oneOf("kind of deadline", ["key", "lock_holder", "lock_waiter", "group"]),
+  key: field.bytes,
+  owner: field.text,
+  deadlineRevision: field.revision,
+};

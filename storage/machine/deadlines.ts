@@ -6,7 +6,7 @@ import type { Checkpoint, ExpireCommand } from "../commands/time-commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import { ExpiryClock, type StoredTime } from "../state/expiry-clock.ts";
 import type { StateStore } from "../state/state-store.ts";
-import { DeadlineHeap, type Timed } from "./deadline-heap.ts";
+import { DeadlineHeap, type Timed } from "../state/deadline-heap.ts";
 import type { ShardFeatures } from "./shard-features.ts";
 
 /** Things that can expire: a key, the holder of a lock, or a place in the queue of a lock. */

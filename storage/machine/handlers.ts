@@ -7,14 +7,15 @@ import type {
   ResultOf,
 } from "../commands/commands.ts";
 import { asAbridged } from "../commands/outcome-codec.ts";
-import type { Checkpoint, ExpireCommand } from "../commands/time-commands.ts";
-import type { StateStore } from "../state/state-store.ts";
+import type { Checkpoint } from "../commands/time-commands.ts";
+import type { Overdue } from "../transactions/rows.ts";
 import type { Deadlines } from "./deadlines.ts";
 import type { Idempotency } from "./idempotency.ts";
-import { KeyCommands } from "./key-commands.ts";
+import { KeyCommands, type KeyCommandsOptions } from "./key-commands.ts";
 import type { Queues } from "./queues.ts";
 import type { ShardRestore } from "./shard-restore.ts";
-import { Transactions, type TransactionsOptions } from "./transactions.ts";
+import type { Transactions } from "./transactions.ts";
+import { TransactionSteps, type TransactionStepsOptions } from "../transactions/steps.ts";
 
 /** For each type of command, the function that applies it. */
 export type Handlers = {
@@ -22,9 +23,9 @@ export type Handlers = {
 };
 
 /** The tables of a shard that commands change. */
-interface Tables extends TransactionsOptions {
-  readonly store: StateStore;
+interface Tables extends KeyCommandsOptions, Omit<TransactionStepsOptions, "expire"> {
   readonly deadlines: Deadlines;
+  readonly transactions: Transactions;
   readonly queues: Queues;
   readonly idempotency: Idempotency;
   readonly restore: ShardRestore;
@@ -35,9 +36,10 @@ interface Tables extends TransactionsOptions {
 
 /** Returns the functions that apply commands to these tables. */
 export function handlersOf(tables: Tables): Handlers {
-  const { store, locks, groups, queues, idempotency, restore } = tables;
+  const { store, locks, groups, queues, idempotency, restore, transactions, ledger } = tables;
   const keyCommands = new KeyCommands(tables);
-  const transactions = new Transactions(tables);
+  const end = (due: Overdue): void => store.ending(() => expire(due, tables, keyCommands));
+  const steps = new TransactionSteps({ ...tables, expire: end });
   return {
     put: (command) => keyCommands.put(command),
     delete: (command) => keyCommands.delete(command),
@@ -45,6 +47,11 @@ export function handlersOf(tables: Tables): Handlers {
     append: (command) => keyCommands.append(command),
     touch: (command) => keyCommands.touch(command),
     transaction: (command) => transactions.run(command),
+    txn_prepare: (command) => steps.prepare(command),
+    txn_decide: (command) => steps.decide(command),
+    txn_finish: done((command) => steps.finish(command)),
+    txn_inquire: (command) => steps.inquire(command),
+    txn_forget: done(({ ids }) => ids.forEach((id) => ledger.forget(id))),
     batch: (command) => batch(command, tables),
     lock_acquire: (command) => locks.acquire(command),
     lock_keep_alive: (command) => locks.keepAlive(command),
@@ -55,7 +62,11 @@ export function handlersOf(tables: Tables): Handlers {
     restore_stage: (command) => restore.stage(command),
     restore_load: (command) => restore.load(command),
     restore_discard: (command) => restore.discard(command),
-    expire: done((command) => store.ending(() => expire(command, tables, keyCommands))),
+    expire: done((command) => {
+      if (!ledger.postpones(command)) {
+        end(command);
+      }
+    }),
     ttl_checkpoint: done(({ remaining }) =>
       remaining.forEach((each) => checkpoint(each, null, tables)),
     ),
@@ -64,7 +75,11 @@ export function handlersOf(tables: Tables): Handlers {
         command.remaining.forEach((each) => checkpoint(each, command.toMs, tables));
       }
     }),
-    revive: done(() => locks.ended.endAll(tables.nextRevision())),
+    revive: done(() => {
+      locks.ended.endAll(tables.nextRevision());
+      // A lost entry may have told another shard that an attempt is aborted.
+      ledger.raiseHorizon(store.revision);
+    }),
     acknowledge: done((command) => idempotency.acknowledge(command)),
     time_passed: done((command) => idempotency.pass(command)),
   };
@@ -101,7 +116,7 @@ function batch({ writes }: BatchCommand, tables: Tables): ResultOf<"batch"> {
   return { type: "batch", outcomes };
 }
 
-function expire(command: ExpireCommand, tables: Tables, keyCommands: KeyCommands): void {
+function expire(command: Overdue, tables: Tables, keyCommands: KeyCommands): void {
   const { kind, key, owner, deadlineRevision } = command;
   if (kind === "group") {
     tables.groups.expire(key, deadlineRevision);

@@ -11,7 +11,7 @@ import { RememberedKeys } from "./remembered-keys.ts";
 import type { ShardFeatures } from "./shard-features.ts";
 
 /** Reasons why a command with an Idempotency-Key is not applied. */
-export type KeyRefusal =
+export type IdempotencyRefusal =
   | { readonly type: "idempotency_mismatch" }
   | { readonly type: "too_many_keys"; readonly retryAfterMs: number };
 
@@ -63,7 +63,7 @@ export class Idempotency {
     applying: {
       readonly run: () => AppliedOutcome;
       readonly keep: (outcome: AppliedOutcome) => Uint8Array;
-      readonly refuse: (refusal: KeyRefusal) => AppliedOutcome;
+      readonly refuse: (refusal: IdempotencyRefusal) => AppliedOutcome;
     },
   ): AppliedOutcome {
     const { run, keep, refuse } = applying;
@@ -80,6 +80,11 @@ export class Idempotency {
       return refuse({ type: "too_many_keys", retryAfterMs: kept.retryAfterMs });
     }
     const outcome = run();
+    const { type } = outcome.outcome.result;
+    if (type === "too_late" || type === "too_many_transactions") {
+      // These refuse one attempt, not the request.
+      return outcome;
+    }
     if (kept?.type === "new") {
       this.#answers.record(kept.place, resource, idempotency, keep(outcome));
     } else {

@@ -35,6 +35,11 @@ export interface Guards {
   readonly groups: TtlGroups;
 }
 
+/** The table in which a written key joins its TTL group. */
+export interface Joining {
+  readonly groups: Pick<TtlGroups, "join">;
+}
+
 /** The parts of a shard's state machine that key commands use. */
 export interface KeyCommandsOptions extends Guards {
   readonly keys: KeyTable;
@@ -197,7 +202,7 @@ export function changeOf(
   found: FoundKey,
   command: PutCommand,
   revision: Revision,
-  guards: Guards,
+  guards: Joining,
 ): KeyChange {
   const { value, contentType } = command;
   return { value, contentType, ttlMs: ttlOf(found, command, guards), revision };
@@ -209,7 +214,7 @@ export function updateOf(
   command: IncrementCommand | AppendCommand,
   value: Uint8Array,
   revision: Revision,
-  guards: Guards,
+  guards: Joining,
 ): KeyChange {
   const { record } = found;
   const newType = command.type === "append" ? command.contentType : "text/plain";
@@ -220,7 +225,7 @@ export function updateOf(
 function ttlOf(
   { record }: FoundKey,
   { key, ttlMs }: PutCommand | IncrementCommand | AppendCommand,
-  { groups }: Guards,
+  { groups }: Joining,
 ): KeyChange["ttlMs"] {
   if (typeof ttlMs === "object" && ttlMs !== null && "initialMs" in ttlMs) {
     return record === null ? ttlMs.initialMs : "keep";

@@ -1,7 +1,8 @@
 import { unreachable } from "../../cluster/assert.ts";
-import { groupTtlMs } from "../commands/commands.ts";
+import { fencesOf, keysOf, targetsOfCommand } from "../commands/command-table.ts";
+import { groupTtlMs, type TransactionCommand } from "../commands/commands.ts";
 import { decodeStoredRecord, groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
-import { endOfPrefix } from "../disk/key-ranges.ts";
+import { endOfPrefix, textOf } from "../disk/key-ranges.ts";
 import { decodeHolder, decodeStoredLock } from "./lock-row.ts";
 import { lockView, type LockTable } from "./lock-table.ts";
 import {
@@ -14,6 +15,7 @@ import {
   type NamedLock,
   type Query,
   type QueryResult,
+  type RecheckQuery,
   type ScanItem,
   type ScanQuery,
 } from "../commands/queries.ts";
@@ -21,6 +23,10 @@ import type { StateRow } from "../state/state-scan.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { StateStore } from "../state/state-store.ts";
+import type { Ledger } from "../transactions/ledger.ts";
+import type { PreparedPart } from "../transactions/rows.ts";
+import type { ChangeHistory } from "./change-history.ts";
+import type { Transactions } from "./transactions.ts";
 
 /** The parts of a shard's state machine that queries use. */
 export interface KeyQueriesOptions {
@@ -28,6 +34,9 @@ export interface KeyQueriesOptions {
   readonly keys: KeyTable;
   readonly locks: LockTable;
   readonly groups: TtlGroups;
+  readonly transactions: Transactions;
+  readonly ledger: Ledger;
+  readonly history: ChangeHistory;
 }
 
 /**
@@ -38,12 +47,14 @@ export class KeyQueries {
   readonly #keys: KeyTable;
   readonly #locks: LockTable;
   readonly #groups: TtlGroups;
+  readonly #options: KeyQueriesOptions;
 
   constructor(options: KeyQueriesOptions) {
     this.#store = options.store;
     this.#keys = options.keys;
     this.#locks = options.locks;
     this.#groups = options.groups;
+    this.#options = options;
   }
 
   get(key: Uint8Array): LiveRecord | null {
@@ -63,9 +74,66 @@ export class KeyQueries {
         return { type: "lock", lock: this.#locks.view(query.lock), ...this.#asOf() };
       case "locks":
         return this.#listLocks(query);
+      case "txn_judge":
+        return {
+          type: "txn_judge",
+          verdict: this.#options.transactions.judge(query.part, this.#store.revision),
+          marks: this.#marksOf(query.part),
+          isLocked: this.writersOf(query).length > 0,
+          ...this.#asOf(),
+        };
+      case "txn_recheck":
+        return { type: "txn_recheck", isUnchanged: this.#isUnchanged(query), ...this.#asOf() };
       default:
         return unreachable(query);
     }
+  }
+
+  /** Returns the prepared parts that may change the result of a query. */
+  writersOf(query: Query): readonly PreparedPart[] {
+    const { locks } = this.#options.ledger;
+    switch (query.type) {
+      case "get":
+        return locks.writersOf([query.key]);
+      case "get_many":
+        return locks.writersOf(query.keys);
+      case "scan":
+        return locks.writersIn(query.start, query.end);
+      case "lock":
+        return locks.writersOf([query.lock]);
+      case "locks":
+        return locks.writersIn(query.prefix, endOfPrefix(query.prefix));
+      case "txn_judge":
+      case "txn_recheck":
+        return locks.writersOf(keysOf(query.part));
+      default:
+        return unreachable(query);
+    }
+  }
+
+  #marksOf(part: TransactionCommand): readonly number[] {
+    const records = targetsOfCommand(part).map((key) => this.#keys.find(key).record);
+    return [
+      ...records.flatMap((record) => [record?.modRevision ?? 0, record?.deadlineRevision ?? 0]),
+      ...fencesOf(part).map(({ lock }) => this.#locks.holder(lock)?.token ?? 0),
+    ];
+  }
+
+  #isUnchanged({ part, marks, since }: RecheckQuery): boolean {
+    if (this.#marksOf(part).some((mark, at) => mark !== marks[at])) {
+      return false;
+    }
+    // An absent key has no revision. It may have come and gone.
+    const absent = new Set(
+      targetsOfCommand(part)
+        .filter((key, at) => key.length > 0 && marks[2 * at] === 0)
+        .map((key) => textOf(key)),
+    );
+    const changes = absent.size === 0 ? [] : this.#options.history.since(since);
+    return (
+      changes !== null &&
+      ![...changes].some(({ events }) => events.some(({ key }) => absent.has(textOf(key))))
+    );
   }
 
   #getMany({ keys, bytesMax }: GetManyQuery): QueryResult {

@@ -1,6 +1,6 @@
-import { Revision } from "../../cluster/types.ts";
+import { Revision, type ShardId } from "../../cluster/types.ts";
 import { groupTtlMs, type ChangeEvent, type KeyRecord } from "../commands/commands.ts";
-import { contentTypeField } from "../commands/content-types.ts";
+import { contentTypeField } from "../codec/content-types.ts";
 import type { DeadlineId, Deadlines } from "./deadlines.ts";
 import {
   checkpointed,
@@ -81,25 +81,9 @@ export class KeyTable {
   put(found: FoundKey, change: KeyChange): StoredRecord {
     const { record: previous } = found;
     const { revision } = change;
-    const keeps = change.ttlMs === "keep";
-    const isMember = typeof change.ttlMs === "object" && change.ttlMs !== null;
-    const ttlMs =
-      change.ttlMs === "keep" ? (previous?.ttlMs ?? null) : isMember ? groupTtlMs : change.ttlMs;
-    const record: StoredRecord = {
-      value: change.value,
-      contentType: change.contentType,
-      createRevision: previous?.createRevision ?? revision,
-      modRevision: revision,
-      version: previous === null ? (change.firstVersion ?? 1) : previous.version + 1,
-      ttlMs,
-      deadlineRevision: keeps
-        ? (previous?.deadlineRevision ?? noRevision)
-        : isMember
-          ? change.ttlMs.groupId
-          : deadlineOf(ttlMs, revision),
-    };
+    const record = recordAfter(previous, change);
     this.#store.put(found.row, writeStoredRecord, record, record.value);
-    if (!keeps) {
+    if (change.ttlMs !== "keep") {
       this.#setDeadline(found.key, previous, record);
       this.#leaveGroup(found.key, previous, record);
     }
@@ -151,6 +135,14 @@ export class KeyTable {
     return this.#deadlines.remainingMs(deadlineId(key)) ?? ttlMs;
   }
 
+  /** Runs the operations of a transaction, and names its home shard in their events. */
+  inTransaction<T>(home: ShardId, run: () => T): T {
+    const from = this.#events.length;
+    const result = run();
+    this.#events.push(...this.#events.splice(from).map((event) => ({ ...event, home })));
+    return result;
+  }
+
   /** Returns the changes since the last call, in order. */
   takeEvents(): readonly ChangeEvent[] {
     const events = this.#events;
@@ -187,6 +179,28 @@ export class KeyTable {
     this.#store.delete(this.#store.find(stateTable.deadlines, key));
     this.#deadlines.remove(deadlineId(key));
   }
+}
+
+/** Returns the record of a key after a change. */
+export function recordAfter(previous: StoredRecord | null, change: KeyChange): StoredRecord {
+  const { revision } = change;
+  const keeps = change.ttlMs === "keep";
+  const isMember = typeof change.ttlMs === "object" && change.ttlMs !== null;
+  const ttlMs =
+    change.ttlMs === "keep" ? (previous?.ttlMs ?? null) : isMember ? groupTtlMs : change.ttlMs;
+  return {
+    value: change.value,
+    contentType: change.contentType,
+    createRevision: previous?.createRevision ?? revision,
+    modRevision: revision,
+    version: previous === null ? (change.firstVersion ?? 1) : previous.version + 1,
+    ttlMs,
+    deadlineRevision: keeps
+      ? (previous?.deadlineRevision ?? noRevision)
+      : isMember
+        ? change.ttlMs.groupId
+        : deadlineOf(ttlMs, revision),
+  };
 }
 
 /** Returns whether a key expires by itself, not with a TTL group. */

@@ -4,23 +4,21 @@ import type { Configuration, Entry, ShardId } from "../../cluster/types.ts";
 import { LogIndex, Revision } from "../../cluster/types.ts";
 import { ChangeHistory } from "./change-history.ts";
 import { decodeCommandEnvelope, encodeCommandEnvelope } from "../commands/command-codec.ts";
-import { deadlineOf, type ShardView } from "../commands/command-table.ts";
-import type { ChangeEvent, Command, CommandEnvelope, CommandResult } from "../commands/commands.ts";
+import { deadlineOf } from "../commands/command-table.ts";
+import type { ShardView } from "../commands/description.ts";
+import type { Command, CommandEnvelope, CommandResult, RequestId } from "../commands/commands.ts";
 import type { LockParty } from "../commands/lock-commands.ts";
-import type { Database } from "../disk/database.ts";
-import { type DeadlineKind, type DeadlineOptions, Deadlines } from "./deadlines.ts";
+import { type DeadlineKind, Deadlines } from "./deadlines.ts";
 import { decodeEntryPayload } from "../commands/entry-payload.ts";
 import { applyCommand, type Handlers, handlersOf } from "./handlers.ts";
 import { Idempotency } from "./idempotency.ts";
 import { KeyQueries } from "./key-queries.ts";
-import { KeyTable } from "./key-table.ts";
+import { groupOf, KeyTable } from "./key-table.ts";
+import type { KvStateMachineOptions } from "./machine-options.ts";
 import { restoreDeadlines } from "./deadline-restore.ts";
 import { LockTable } from "./lock-table.ts";
-import type { DatabaseLogStore } from "../log/database-log-store.ts";
 import { AppliedOutcome, asKept, asReplayed } from "../commands/outcome-codec.ts";
 import type { LiveRecord, Query, QueryResult } from "../commands/queries.ts";
-import type { FilterPool } from "../state/known-rows.ts";
-import type { RowCache } from "../state/row-cache.ts";
 import { RowsAhead } from "../state/rows-ahead.ts";
 import { type FreeKey, Queues } from "./queues.ts";
 import { ShardRestore } from "./shard-restore.ts";
@@ -28,7 +26,6 @@ import { RetryWindows } from "./retry-windows.ts";
 import { applyReadable, ShardFeatures } from "./shard-features.ts";
 import { createSnapshotReader } from "../snapshot/reader.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
-import type { StateLimits } from "../state/state-limits.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
@@ -38,48 +35,16 @@ import {
   expirationBytesOf,
   StoredBytes,
 } from "./stored-bytes.ts";
+import { answerOf } from "../transactions/answers.ts";
+import { Ledger } from "../transactions/ledger.ts";
+import type { PreparedPart } from "../transactions/rows.ts";
+import { lockedOut } from "../transactions/steps.ts";
+import { Transactions } from "./transactions.ts";
 import { TtlGroups } from "./ttl-groups.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 
-/** Dependencies and settings of the state machine of a data shard. */
-export interface KvStateMachineOptions {
-  readonly database: Database;
-  /** The store that provides generations for received snapshots. */
-  readonly store: DatabaseLogStore;
-  /**
-   * Cache shared by all state machines of the node, or null to read every row from the database.
-   */
-  readonly rowCache: RowCache | null;
-  /** Without filters, each missing row costs a read. */
-  readonly filters?: FilterPool;
-  readonly shard: ShardId;
-  readonly limits: StateLimits;
-  readonly deadlines: DeadlineOptions;
-  /** Returns the maximum size of the change history in bytes; see `ChangeHistory`. */
-  readonly historyBytes: () => number;
-  /** Returns whether the node has watches. Without this function, it counts as watched. */
-  readonly isWatched?: () => boolean;
-  /** Returns whether nothing may expire, because a restore keeps clients out of the cluster. */
-  readonly isTimeStopped?: () => boolean;
-  /** Returns the feature level of the newest cluster map on this node. */
-  readonly clusterLevel: () => FeatureLevel;
-  /** Called after a log entry that changed keys was applied. Must not throw. */
-  readonly onChanges: (index: LogIndex, events: readonly ChangeEvent[]) => void;
-  /**
-   * Called after a snapshot or a restore has replaced the state. `index` is the last log entry that
-   * was applied to the old state. `onChanges` is not called for the changes that the new state has
-   * brought. Must not throw.
-   */
-  readonly onReplaced?: (index: LogIndex) => void;
-  /** Called when a key was removed because its time to live had passed. Must not throw. */
-  readonly onExpired?: () => void;
-  /**
-   * Called when a lock passes to a waiting owner, and when an owner loses its place in the queue.
-   * Must not throw.
-   */
-  readonly onLockWakeup?: (lock: Uint8Array, owner: string) => void;
-}
+const none: readonly never[] = [];
 
 /**
  * State machine of a data shard: keys, locks, retries and time to live. It decodes log entries and
@@ -90,12 +55,20 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   readonly history: ChangeHistory;
   readonly storedBytes: StoredBytes;
   readonly ahead: RowsAhead;
+  /** The open transactions. Only commands may change it. */
+  readonly ledger: Ledger;
   readonly view: ShardView = {
     hasKey: (key) => this.#state.lengthOf(stateTable.keys, key) > 0,
     hasGroup: (name) => this.#state.lengthOf(stateTable.groups, name) > 0,
-    holderOf: (lock) => this.#locks.holder(lock)?.owner ?? null,
+    holderOf: (lock) => this.#locks.holder(lock),
+    groupOf: (key) => {
+      const id = groupOf(this.#keys.find(key).record);
+      return id === null ? null : this.#groups.nameOf(id);
+    },
     hasDeadline: (kind, key, owner = "") => this.#deadlines.has({ kind, key, owner }),
   };
+  /** The view for commands, which includes the TTL groups that their log entry has changed. */
+  readonly #entryView: ShardView = { ...this.view, hasGroup: (name) => this.#groups.has(name) };
   readonly #options: KvStateMachineOptions;
   readonly #state: StateStore;
   readonly #features: ShardFeatures;
@@ -148,28 +121,40 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     this.storedBytes = new StoredBytes(store, groups);
     this.ahead = new RowsAhead(store, this.view);
     this.#queues = new Queues({ store, keys, locks, nextRevision });
-    this.#queries = new KeyQueries({ store, keys, locks, groups });
     this.#retryWindows = new RetryWindows(store, limits);
     const { clock, reofferMs } = options.deadlines;
     const idempotency = new Idempotency({ store, features, limits, clock, reofferMs });
     this.#idempotency = idempotency;
     this.#restore = new ShardRestore({ store, keys, groups, idempotency, nextRevision });
-    this.#handlers = handlersOf({
+    const { transactionAnswerBytesMax } = limits;
+    const tables = {
       store,
-      deadlines,
       keys,
       locks,
       groups,
       nextRevision,
       revision,
+      transactionAnswerBytesMax,
+    };
+    const home = (): ShardId | null => (features.has("transactions_over_shards") ? shard : null);
+    const transactions = new Transactions({ ...tables, home });
+    const ledger = new Ledger(store, limits, clock);
+    this.ledger = ledger;
+    this.history = new ChangeHistory(options.historyBytes, store.position, options.isWatched);
+    this.#queries = new KeyQueries({ ...tables, transactions, ledger, history: this.history });
+    this.#handlers = handlersOf({
+      ...tables,
+      deadlines,
+      transactions,
+      ledger,
+      view: this.#entryView,
       queues: this.#queues,
       idempotency,
       restore: this.#restore,
-      transactionAnswerBytesMax: limits.transactionAnswerBytesMax,
       applyOnce: (write) => this.#once(write, store.appliedIndex).outcome,
       onExpired: () => options.onExpired?.(),
+      onUnlocked: (names) => options.onUnlocked?.(names),
     });
-    this.history = new ChangeHistory(options.historyBytes, store.position, options.isWatched);
     this.#restoreDeadlines();
   }
 
@@ -273,6 +258,8 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       this.#idempotency.reload();
       this.#restore.reload();
       this.#locks.reload();
+      this.ledger.reload();
+      this.#options.onUnlocked?.(null);
       this.#beginAnew(lastApplied);
     }
   }
@@ -387,6 +374,16 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return this.#queries.query(query);
   }
 
+  /** Returns the prepared parts that may change the result of a query. */
+  writersOf(query: Query): readonly PreparedPart[] {
+    return this.ledger.parts.size === 0 ? none : this.#queries.writersOf(query);
+  }
+
+  /** Returns whether a request has been applied, so that a retry would get the first answer. */
+  hasAnswered(request: RequestId): boolean {
+    return this.#retryWindows.has(request);
+  }
+
   /** Computes the digest from all rows. The result must equal `digest` at the time of the call. */
   recomputeDigest(): Promise<string> {
     this.#flush();
@@ -434,11 +431,20 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     if (this.#restore.refuses(command)) {
       return this.#outcome({ type: "restoring" });
     }
+    const locked = lockedOut(this.ledger, command, this.#entryView);
+    if (locked !== null) {
+      return this.#outcome(locked);
+    }
     return idempotency === null
       ? this.#execute(command)
       : this.#idempotency.once(idempotency, command, index, {
           run: () => this.#execute(command),
-          keep: (outcome) => this.#keptAnswer(outcome),
+          keep: (applied) =>
+            this.#keptAnswer(
+              command.type === "txn_decide"
+                ? new AppliedOutcome(answerOf(command, applied.outcome))
+                : applied,
+            ),
           refuse: (refusal) => this.#outcome(refusal),
         });
   }
@@ -466,6 +472,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     this.#retryWindows.flush();
     this.#idempotency.flush();
     this.#locks.flush();
+    this.ledger.flush();
   }
 
   #restoreDeadlines(): void {

@@ -68,6 +68,11 @@ export class RetryWindows {
     }
   }
 
+  /** Returns whether a request has been applied, and its answer is still kept. */
+  has({ origin, sequence }: RequestId): boolean {
+    return this.#windows.get(origin)?.answers.has(sequence) === true;
+  }
+
   /** Updates the window of the request's origin. Returns whether the request was applied before. */
   begin(request: RequestId, index: LogIndex): RequestState {
     const window = this.#windows.get(request.origin) ?? this.#create(request.origin);

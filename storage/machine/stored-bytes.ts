@@ -1,8 +1,10 @@
-import { bytesReadBy, type RowSizes } from "../commands/command-table.ts";
+import { bytesReadBy } from "../commands/command-table.ts";
 import { type Command, isGroup, type TransactionOperation } from "../commands/commands.ts";
+import type { RowSizes } from "../commands/description.ts";
 import type { Query } from "../commands/queries.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import { type Growth, PendingGrowth, replacementBytesMin } from "../state/pending-growth.ts";
+import { stateLimits } from "../state/state-limits.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { DeadlineId } from "./deadlines.ts";
@@ -217,6 +219,8 @@ export function checkpointBytesOf({ kind, key }: DeadlineId, store: StateStore):
   return store.lengthOf(kind === "group" ? stateTable.groups : stateTable.locks, key);
 }
 
+const judgedBytesMax = 2 * stateLimits.transactionAnswerBytesMax;
+
 /**
  * Returns the size of the records that a query for given keys returns. Returns 0 for other queries,
  * whose size is not known in advance.
@@ -235,6 +239,13 @@ export function answerBytesOf(query: Query, store: StateStore): number {
     }
     case "lock":
       return store.lengthOf(stateTable.locks, query.lock);
+    case "txn_judge":
+      // Stop at the limit of both branches, as above.
+      return [...query.part.success, ...query.part.failure].reduce(
+        (sum, { key }) => (sum < judgedBytesMax ? sum + store.lengthOf(stateTable.keys, key) : sum),
+        0,
+      );
+    case "txn_recheck":
     case "scan":
     case "locks":
       return 0;

@@ -1,18 +1,17 @@
 import { assert, unreachable } from "../../cluster/assert.ts";
-import type { Revision } from "../../cluster/types.ts";
+import { Revision, type ShardId } from "../../cluster/types.ts";
 import {
   type AppendCommand,
   type Compare,
   type CompareTarget,
   type IncrementCommand,
   isGroup,
-  type Result,
   type ResultOf,
   type TransactionCommand,
   type TransactionOperation,
   type TransactionOperationResult,
-  type WriteRefusal,
 } from "../commands/commands.ts";
+import type { Commit, Trial, Verdict } from "../commands/step-commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import {
   changeOf,
@@ -21,14 +20,23 @@ import {
   updateAnswer,
   updateOf,
   type Guarded,
+  type Joining,
 } from "./key-commands.ts";
-import type { StoredRecord } from "./key-table.ts";
+import {
+  type FoundKey,
+  type KeyChange,
+  type KeyTable,
+  recordAfter,
+  type StoredRecord,
+} from "./key-table.ts";
 import { appended, incremented, integerOf, type ValueRefusal } from "./value-changes.ts";
 
 /** The parts of a shard's state machine that transactions use. */
 export interface TransactionsOptions extends KeyCommandsOptions {
   /** Maximum size of all values that a transaction returns or updates, in bytes. */
   readonly transactionAnswerBytesMax: number;
+  /** Returns this shard if events name their transaction, otherwise null. */
+  readonly home: () => ShardId | null;
 }
 
 /**
@@ -43,48 +51,89 @@ export class Transactions {
   }
 
   run(command: TransactionCommand): ResultOf<"transaction"> {
-    const succeeded = this.#succeeds(command.compares);
-    if (succeeded === null) {
+    const { nextRevision, revision, home } = this.#options;
+    const last = this.#compare(command.compares).at(-1);
+    if (last === null) {
       return { type: "not_a_number" };
     }
+    const succeeded = last ?? true;
     const operations = succeeded ? command.success : command.failure;
-    const refusal = this.#preconditionRefusal(operations) ?? this.#valueRefusal(operations);
+    const { refusal } = this.#check(operations);
     if (refusal !== null) {
-      return refusal;
+      return refusal.result;
     }
-    const changes = new SharedRevision(this.#options.nextRevision);
-    const results = operations.map((operation) => this.#operate(operation, changes));
-    this.#endClaims(operations);
-    const revision = changes.taken ?? this.#options.revision();
-    return { type: "transaction", succeeded, revision, results };
+    // The first change takes the revision, so a transaction without changes uses up none.
+    const changes: { revision?: Revision } = {};
+    const results = this.#apply(operations, () => (changes.revision ??= nextRevision()), home());
+    return { type: "transaction", succeeded, revision: changes.revision ?? revision(), results };
   }
 
-  /**
-   * Returns whether all comparisons hold. Returns null if a comparison needs a number and the value
-   * is not a number. Comparisons after the first one that does not hold are skipped.
-   */
-  #succeeds(compares: readonly Compare[]): boolean | null {
+  /** Returns what a part would do, without changing anything. */
+  judge(part: TransactionCommand, revision: Revision): Verdict {
+    const holds = this.#compare(part.compares);
+    const success = holds.every((each) => each === true) ? this.#try(part.success) : noTrial;
+    return { revision, holds, success, failure: this.#try(part.failure) };
+  }
+
+  /** Applies a branch of a part. Its verdict had no refusal, and has stayed true. */
+  commit(
+    part: TransactionCommand,
+    { succeeded, revision }: Commit,
+    home: ShardId,
+  ): readonly TransactionOperationResult[] {
+    return this.#apply(succeeded ? part.success : part.failure, () => revision, home);
+  }
+
+  #try(operations: readonly TransactionOperation[]): Trial {
+    if (operations.length === 0) {
+      return noTrial;
+    }
+    const { refusal, bytes } = this.#check(operations);
+    const draft = { keys: new Draft(this.#options.keys), groups: { join: noRevision } };
+    const results = refusal ? [] : operations.map((each) => operate(each, draft, noRevision));
+    return { refusal, results, bytes };
+  }
+
+  #apply(
+    operations: readonly TransactionOperation[],
+    revision: () => Revision,
+    home: ShardId | null,
+  ): readonly TransactionOperationResult[] {
+    const run = () => operations.map((each) => operate(each, this.#options, revision));
+    const results = home === null ? run() : this.#options.keys.inTransaction(home, run);
+    this.#endClaims(operations);
+    return results;
+  }
+
+  /** Returns whether each comparison holds, up to the first that does not; see `#holds`. */
+  #compare(compares: readonly Compare[]): readonly (boolean | null)[] {
+    const holds: (boolean | null)[] = [];
     for (const compare of compares) {
-      const holds = this.#holds(compare);
-      if (holds !== true) {
-        return holds;
+      holds.push(this.#holds(compare));
+      if (holds.at(-1) !== true) {
+        break;
       }
     }
-    return true;
+    return holds;
   }
 
-  #preconditionRefusal(operations: readonly TransactionOperation[]): Result<WriteRefusal> | null {
+  #check(operations: readonly TransactionOperation[]): Omit<Trial, "results"> {
+    const refusal = this.#preconditionRefusal(operations);
+    return refusal === null ? this.#checkValues(operations) : { refusal, bytes: 0 };
+  }
+
+  #preconditionRefusal(operations: readonly TransactionOperation[]): Trial["refusal"] {
     const { keys } = this.#options;
     // Check each fence only once, because the row of a lock can be large.
     const checked = new Set<string | null>();
-    for (const operation of operations) {
+    for (const [at, operation] of operations.entries()) {
       if (operation.type !== "get" && isGuarded(operation)) {
         const fence = operation.fence && `${operation.fence.token} ${textOf(operation.fence.lock)}`;
         const guarded = checked.has(fence) ? { ...operation, fence: null } : operation;
         checked.add(fence);
         const refusal = refusalOf(guarded, keys.find(operation.key).record, this.#options);
         if (refusal !== null) {
-          return refusal;
+          return { at, result: refusal };
         }
       }
     }
@@ -95,11 +144,11 @@ export class Transactions {
    * Checks that every increment finds a number, and that all values are within their limits. Takes
    * into account how the operations will change the values.
    */
-  #valueRefusal(operations: readonly TransactionOperation[]): ValueRefusal | null {
+  #checkValues(operations: readonly TransactionOperation[]): Omit<Trial, "results"> {
     const { keys, transactionAnswerBytesMax: bytesMax } = this.#options;
     const written = new Map<string, Uint8Array | null>();
     let bytes = 0;
-    for (const operation of operations) {
+    for (const [at, operation] of operations.entries()) {
       const { key } = operation;
       const name = textOf(key);
       const valueOf = (): Uint8Array | null =>
@@ -107,7 +156,7 @@ export class Transactions {
       if (operation.type === "increment" || operation.type === "append") {
         const value = updated(valueOf(), operation);
         if (!(value instanceof Uint8Array)) {
-          return value;
+          return { refusal: { at, result: value }, bytes };
         }
         written.set(name, value);
         bytes += value.length;
@@ -118,10 +167,10 @@ export class Transactions {
         }
       }
       if (bytes > bytesMax) {
-        return { type: "value_too_large", bytesMax };
+        return { refusal: { at, result: { type: "value_too_large", bytesMax } }, bytes };
       }
     }
-    return null;
+    return { refusal: null, bytes };
   }
 
   /**
@@ -136,48 +185,6 @@ export class Transactions {
       if (fence !== null && deleted.delete(textOf(fence.lock))) {
         this.#options.locks.endClaim(fence.lock, fence);
       }
-    }
-  }
-
-  #operate(operation: TransactionOperation, changes: SharedRevision): TransactionOperationResult {
-    const { keys } = this.#options;
-    const found = keys.find(operation.key);
-    const { record } = found;
-    switch (operation.type) {
-      case "get":
-        return { type: "get", record };
-      case "put": {
-        const { version } = keys.put(
-          found,
-          changeOf(found, operation, changes.take(), this.#options),
-        );
-        const previous = operation.wantPrevious ? record : null;
-        return { type: "put", created: record === null, version, previous };
-      }
-      case "delete": {
-        if (record !== null) {
-          keys.delete(found, "delete", changes.take());
-        }
-        const previous = operation.wantPrevious ? record : null;
-        return { type: "delete", deleted: record !== null, previous };
-      }
-      case "increment":
-      case "append": {
-        const value = updated(record?.value ?? null, operation);
-        assert(value instanceof Uint8Array, "an update was checked before");
-        const { version } = keys.put(
-          found,
-          updateOf(found, operation, value, changes.take(), this.#options),
-        );
-        return {
-          type: "update",
-          created: record === null,
-          version,
-          value: updateAnswer(operation, value),
-        };
-      }
-      default:
-        return unreachable(operation);
     }
   }
 
@@ -201,6 +208,80 @@ export class Transactions {
   }
 }
 
+/** The tables that operations change. */
+interface Written extends Joining {
+  readonly keys: Pick<KeyTable, "find" | "put" | "delete">;
+}
+
+/** Changes of keys that stay in memory, so that a branch can be tried. */
+class Draft {
+  readonly #keys: Pick<KeyTable, "find">;
+  readonly #records = new Map<string, StoredRecord | null>();
+
+  constructor(keys: Pick<KeyTable, "find">) {
+    this.#keys = keys;
+  }
+
+  find(key: Uint8Array): FoundKey {
+    const found = this.#keys.find(key);
+    const record = this.#records.get(textOf(key));
+    return record === undefined ? found : { ...found, record };
+  }
+
+  put(found: FoundKey, change: KeyChange): StoredRecord {
+    const record = recordAfter(found.record, change);
+    this.#records.set(textOf(found.key), record);
+    return record;
+  }
+
+  delete(found: FoundKey): void {
+    this.#records.set(textOf(found.key), null);
+  }
+}
+
+const noRevision = (): Revision => Revision(0);
+const noTrial: Trial = { refusal: null, results: [], bytes: 0 };
+
+function operate(
+  operation: TransactionOperation,
+  tables: Written,
+  revision: () => Revision,
+): TransactionOperationResult {
+  const { keys } = tables;
+  const found = keys.find(operation.key);
+  const { record } = found;
+  switch (operation.type) {
+    case "get":
+      return { type: "get", record };
+    case "put": {
+      const { version } = keys.put(found, changeOf(found, operation, revision(), tables));
+      const previous = operation.wantPrevious ? record : null;
+      return { type: "put", created: record === null, version, previous };
+    }
+    case "delete": {
+      if (record !== null) {
+        keys.delete(found, "delete", revision());
+      }
+      const previous = operation.wantPrevious ? record : null;
+      return { type: "delete", deleted: record !== null, previous };
+    }
+    case "increment":
+    case "append": {
+      const value = updated(record?.value ?? null, operation);
+      assert(value instanceof Uint8Array, "an update was checked before");
+      const { version } = keys.put(found, updateOf(found, operation, value, revision(), tables));
+      return {
+        type: "update",
+        created: record === null,
+        version,
+        value: updateAnswer(operation, value),
+      };
+    }
+    default:
+      return unreachable(operation);
+  }
+}
+
 function isGuarded({ condition, fence, ttlMs = null }: Guarded): boolean {
   return condition !== null || fence !== null || isGroup(ttlMs);
 }
@@ -208,24 +289,6 @@ function isGuarded({ condition, fence, ttlMs = null }: Guarded): boolean {
 /** Returns the order of two numbers as -1, 0 or 1. */
 function orderOf(a: bigint, b: bigint): number {
   return a === b ? 0 : a < b ? -1 : 1;
-}
-
-/**
- * Provides one revision for all changes of a transaction. The first change takes it, so a
- * transaction without changes uses up none.
- */
-class SharedRevision {
-  readonly #next: () => Revision;
-  taken: Revision | null = null;
-
-  constructor(next: () => Revision) {
-    this.#next = next;
-  }
-
-  take(): Revision {
-    this.taken ??= this.#next();
-    return this.taken;
-  }
 }
 
 function numberOf(
@@ -262,6 +325,10 @@ function isOrdered(difference: number, operator: Compare["operator"]): boolean {
       return difference < 0;
     case "greater":
       return difference > 0;
+    case "at_most":
+      return difference <= 0;
+    case "at_least":
+      return difference >= 0;
     default:
       return unreachable(operator);
   }

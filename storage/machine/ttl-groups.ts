@@ -6,8 +6,7 @@ import {
   decodeWith,
   expectVersion,
 } from "../codec/wire-codec.ts";
-import type { Result, ResultOf } from "../commands/commands.ts";
-import type { GroupEndCommand, GroupKeepCommand } from "../commands/group-commands.ts";
+import type { GroupEndCommand, GroupKeepCommand, Result, ResultOf } from "../commands/commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import {
   checkpointed,

@@ -1,8 +1,9 @@
 import type { Entry } from "../../cluster/types.ts";
 import { CodecError } from "../codec/wire-codec.ts";
 import { decodeCommandEnvelope } from "../commands/command-codec.ts";
-import { bytesReadBy, type RowSizes, type ShardView } from "../commands/command-table.ts";
+import { bytesReadBy } from "../commands/command-table.ts";
 import { type Command, isGroup } from "../commands/commands.ts";
+import type { RowSizes, ShardView } from "../commands/description.ts";
 import { decodeEntryPayload } from "../commands/entry-payload.ts";
 import type { Query } from "../commands/queries.ts";
 import type { ExpireCommand } from "../commands/time-commands.ts";
@@ -35,6 +36,8 @@ export class RowsAhead {
         query.keys.forEach((key) => rows.ofKey(key));
       } else if (query.type === "lock") {
         rows.ofLock(query.lock);
+      } else if (query.type === "txn_judge") {
+        rows.ofCommand(query.part);
       }
     });
   }

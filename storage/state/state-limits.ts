@@ -43,6 +43,10 @@ export interface StateLimits {
    * the result fits into one message.
    */
   readonly transactionAnswerBytesMax: number;
+  /** Maximum number of prepared parts of a shard, and of the decisions that it keeps. */
+  readonly openTransactionsMax: number;
+  /** Size of the prepared parts of a shard from which it refuses further ones. */
+  readonly preparedBytesMax: number;
 }
 
 /** Limits that every node uses in production. */
@@ -56,4 +60,6 @@ export const stateLimits: StateLimits = {
   answersBytesMax: 256 * 1024 * 1024,
   answersKeptMs: 10 * 60 * 1000,
   transactionAnswerBytesMax: 4 * 1024 * 1024,
+  openTransactionsMax: 4096,
+  preparedBytesMax: 32 * 1024 * 1024,
 };

@@ -60,6 +60,10 @@ export const stateTable = {
   locksEnded: 29,
   /** One row: the time of the expiry clock. Absent while that time is 0. */
   expiryClock: 32,
+  /** Id of an attempt -> the part of it that this shard has prepared. */
+  preparedParts: 33,
+  /** One row: the ids of the prepared parts, and the decisions. Absent while it would be empty. */
+  transactionLedger: 34,
 } as const;
 
 /** Key of the only row in a table with a single row. */

@@ -19,7 +19,7 @@ async function leader(): Promise<{
   const state = { leads: true, confirm: () => Promise.resolve(true) };
   const freeKeys = new FreeKeys({
     leads: () => state.leads,
-    localReads: { confirm: () => state.confirm() },
+    localReads: { confirm: () => state.confirm(), outwait },
     machine: () => harness.machine,
     clock: () => harness.nowMs,
   });
@@ -28,6 +28,10 @@ async function leader(): Promise<{
     return choice === null ? "not the leader" : textOf(decodeChoice(choice));
   };
   return { harness, state, choose };
+}
+
+function outwait(): never {
+  assert.fail("no key is locked");
 }
 
 function textOf(key: Uint8Array | null): string | null {
@@ -89,7 +93,7 @@ test("a later search has the latest deadline of its own takers", async () => {
   const deadlines: number[] = [];
   const freeKeys = new FreeKeys({
     leads: () => true,
-    localReads: { confirm: async (_shard, deadlineMs) => deadlines.push(deadlineMs) > 0 },
+    localReads: { confirm: async (_shard, deadlineMs) => deadlines.push(deadlineMs) > 0, outwait },
     machine: () => machine,
     clock: () => 0,
   });

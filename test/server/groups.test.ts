@@ -13,7 +13,6 @@ import { noMembership } from "../../storage/directory/identity-file.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
-import { noEstimate } from "../../storage/machine/stored-bytes.ts";
 import { make, plain } from "../support/shard-harness.ts";
 import { snapshotMetadata } from "../support/frames.ts";
 import {
@@ -34,6 +33,7 @@ import {
   readsOf,
   freeKeysOf,
   routerOf,
+  writesOf,
 } from "./lone-router.ts";
 import { idleLoad } from "../support/loads.ts";
 
@@ -256,8 +256,7 @@ function requestsOf(lone: LoneGroups): RequestServer {
     localReads: readsOf(lone),
     freeKeys: freeKeysOf(lone),
     rights: new ClientRights(new MemoryAccess().control),
-    estimate: () => noEstimate,
-    shortageFor: () => null,
+    localWrites: writesOf(lone),
     budget: new Budget({ heldBytesMax: 1e9, ownerBytesMax: 1e9 }),
     leaders: new LeaderTable(systemTimers, clock),
     watches: { answer: () => Promise.resolve(null) },

@@ -9,12 +9,13 @@ import { ClientRights } from "../../server/routing/client-rights.ts";
 import { FreeKeys } from "../../server/routing/free-keys.ts";
 import type { LeaderTable } from "../../server/routing/leader-table.ts";
 import { LocalReads } from "../../server/routing/local-reads.ts";
+import { KeyQueues } from "../../server/routing/key-queues.ts";
+import { LocalWrites } from "../../server/routing/local-writes.ts";
 import { Majorities } from "../../server/routing/majorities.ts";
 import { RequestWindow } from "../../server/routing/request-window.ts";
 import { Router } from "../../server/routing/router.ts";
 import { systemTimers } from "../../server/runtime/timers.ts";
 import { MemoryAccess } from "./memory-access.ts";
-import { noEstimate } from "../../storage/machine/stored-bytes.ts";
 import { change, found } from "../support/maps.ts";
 import { type LoneGroups, n1, n2, n3 } from "./lone-groups.ts";
 
@@ -41,9 +42,19 @@ export function readsOf({ groups }: LoneGroups): LocalReads {
     machine: (id) => groups.machine(id),
     majorities,
     clock,
+    timers: systemTimers,
     overdueTicks: () => 0,
     stalenessMs: () => 0,
     work: null,
+  });
+}
+
+export function writesOf({ groups }: LoneGroups): LocalWrites {
+  return new LocalWrites({
+    machine: (id) => groups.machine(id),
+    queues: new KeyQueues({ led: () => null, isLost: () => false, timers: systemTimers }),
+    shortageFor: () => null,
+    clock,
   });
 }
 
@@ -72,8 +83,7 @@ export function routerOf(
     localReads: readsOf(lone),
     freeKeys: freeKeysOf(lone),
     rights: new ClientRights(access.control),
-    estimate: () => noEstimate,
-    shortageFor: () => null,
+    localWrites: writesOf(lone),
     majorities,
     clock,
     isReachable: () => true,

@@ -64,6 +64,7 @@ function partsOf(
   return {
     ...shared,
     router: service,
+    coordinate: () => null,
     watches: service,
     restore: () => service.restores.mark,
     locks: service.locks,

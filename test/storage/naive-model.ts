@@ -347,6 +347,8 @@ function compares<T extends string | number | bigint>(
     not_equal: left !== right,
     less: left < right,
     greater: left > right,
+    at_most: left <= right,
+    at_least: left >= right,
   };
   return outcomes[operator];
 }

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import fc from "fast-check";
 import type { Command } from "../../storage/commands/commands.ts";
-import { DeadlineHeap } from "../../storage/machine/deadline-heap.ts";
+import { DeadlineHeap } from "../../storage/state/deadline-heap.ts";
 import { bytes, make, ShardHarness } from "../support/shard-harness.ts";
 import { fuzzParameters } from "../support/seed.ts";
 

@@ -106,6 +106,8 @@ const operator = fc.constantFrom(
   "not_equal" as const,
   "less" as const,
   "greater" as const,
+  "at_most" as const,
+  "at_least" as const,
 );
 const compare: fc.Arbitrary<Compare> = fc.oneof(
   fc.record({

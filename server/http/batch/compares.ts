@@ -6,7 +6,14 @@ import { jsonKeyOf, jsonValueOf, revisionOf, valueMembers } from "../forms/json-
 import { integerOf } from "./operations.ts";
 
 /** Names of the comparison operators by their symbols. */
-const operators = { "=": "equal", "!=": "not_equal", "<": "less", ">": "greater" } as const;
+const operators = {
+  "=": "equal",
+  "!=": "not_equal",
+  "<": "less",
+  ">": "greater",
+  "<=": "at_most",
+  ">=": "at_least",
+} as const;
 
 /** The properties of a key that a comparison can test, by their names in answers. */
 const targets = {
@@ -25,7 +32,7 @@ export const compareSchema = Type.Object(
     key64: Type.Optional(Type.String()),
     target: Type.Unsafe<keyof typeof targets>({ type: "string", enum: Object.keys(targets) }),
     op: Type.Optional(
-      Type.Unsafe<keyof typeof operators>({ type: "string", enum: ["=", "!=", "<", ">"] }),
+      Type.Unsafe<keyof typeof operators>({ type: "string", enum: Object.keys(operators) }),
     ),
     value: Type.Optional(Type.Union([Type.String(), Type.Boolean()])),
     encoding: valueMembers.encoding,

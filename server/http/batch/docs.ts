@@ -92,7 +92,7 @@ export function txnDocs(form: AnyQueryForm): RouteDocs {
       failure: [{ op: "get", key: "{ada}name" }],
     },
     description:
-      "If all compares hold, `success` runs, else `failure`. All keys must live on one shard: give them the same {tag}. The target `number` compares values as decimal integers; a missing key counts as 0. A compare that fails is not an error: 200 with `succeeded: false`.",
+      "If all compares hold, `success` runs, else `failure`. The keys can be on different shards; keys with the same {tag} share one, which is faster. The target `number` compares values as decimal integers; a missing key counts as 0. A compare that fails is not an error: 200 with `succeeded: false`.",
     tags,
     query: form,
     headers: {
@@ -107,7 +107,11 @@ export function txnDocs(form: AnyQueryForm): RouteDocs {
         Type.Object({
           succeeded: Type.Boolean(),
           revision: revisionSchema,
-          shard: Type.Integer(),
+          shard: Type.Integer({ description: "The shard of the first key." }),
+          shards: Type.Array(Type.Integer(), { description: "All shards of the transaction." }),
+          transaction_id: Type.Optional(
+            Type.String({ description: "Also in the events of its changes. Absent without any." }),
+          ),
           results: Type.Array(
             Type.Object({
               op: Type.String(),
@@ -134,7 +138,7 @@ export function txnDocs(form: AnyQueryForm): RouteDocs {
         `\`body_too_large\`, \`value_too_large\`: of the body, or the branch that would run reads or updates more than ${stateLimits.transactionAnswerBytesMax} bytes of values. Nothing was changed.`,
       ),
       422: problem(
-        "`cross_shard`, with the shards; `not_a_number`: of a value to increment or to compare as a number. Nothing was changed.",
+        "`cross_shard`: too many shards, or a key apart from its TTL group; `not_a_number`: of a value to increment or to compare as a number. Nothing was changed.",
       ),
     },
   };

@@ -8,6 +8,7 @@ import {
   jsonRecord,
   jsonUpdate,
   jsonWrite,
+  transactionId,
 } from "../forms/json-values.ts";
 import { problemOf } from "../forms/problem.ts";
 
@@ -32,7 +33,7 @@ export function jsonBatchResult(each: BatchResult, requestId: string): object {
 
 /** Converts the answer to a transaction to JSON. `ran` is the branch that it has chosen. */
 export function jsonTransaction(
-  { value, shard }: Executed<"transaction">,
+  { value, shard, shards = [shard] }: Executed<"transaction">,
   ran: readonly Operation[],
 ): object {
   const { succeeded, results } = value.result;
@@ -48,7 +49,11 @@ export function jsonTransaction(
   };
   // A fence may have added an operation at the end. Its result is not part of the answer.
   const asked = results.flatMap((result, at) => (ran[at] ? jsonResult(ran[at], result) : []));
-  return { succeeded, revision, shard, results: asked };
+  const hasChanged = results.some((each) =>
+    each.type === "delete" ? each.deleted : each.type !== "get",
+  );
+  const id = hasChanged ? { transaction_id: transactionId(shard, value.result.revision) } : {};
+  return { succeeded, revision, shard, shards, ...id, results: asked };
 }
 
 /** Returns the size in bytes of the value in a result. */

@@ -18,7 +18,7 @@ import { withOldHeader, withOldResults } from "../deprecated/answers.ts";
 
 /**
  * Adds the routes for several keys. POST /v1/batch runs independent operations. POST /v1/txn makes
- * comparisons, and then runs one of two lists of operations atomically on one shard.
+ * comparisons, and then runs one of two lists of operations atomically.
  */
 export const manyRoutes: Routes = (app, kit) => {
   const { batchOperationsMax: max } = kit.config;

@@ -33,6 +33,11 @@ export function jsonGroup(name: Uint8Array | undefined): object {
   return "key" in json ? { ttl_group: json.key } : { ttl_group64: json.key64 };
 }
 
+/** Returns the id of a transaction. Its home shard uses each revision only once. */
+export function transactionId(home: number, revision: number): string {
+  return `${home}-${revision}`;
+}
+
 /** Converts the metadata of a key to JSON. */
 export function jsonMetadata(record: KeyMetadata) {
   return {

@@ -6,7 +6,7 @@ import { decodePositions, encodePositions } from "../../watch/positions.ts";
 import { runWork } from "../../runtime/long-work.ts";
 import { type EventData, eventData, EventStream } from "../kit/event-stream.ts";
 import type { Heartbeats } from "../kit/heartbeats.ts";
-import { jsonKey, jsonRecord } from "../forms/json-values.ts";
+import { jsonKey, jsonRecord, transactionId } from "../forms/json-values.ts";
 import { keyOfBase64 } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
 import {
@@ -162,7 +162,7 @@ function dataOf(item: WatchItem, wantPrevious: boolean): Written {
   const cache = wantPrevious ? writtenWithPrevious : written;
   let data = cache.get(item.event);
   if (data === undefined) {
-    const { kind, key, record, revision } = item.event;
+    const { kind, key, record, revision, home } = item.event;
     const previous = wantPrevious ? item.event.previous : null;
     const bytes = (record?.value.length ?? 0) + (previous?.value.length ?? 0);
     data = runWork(bytes, () =>
@@ -170,6 +170,7 @@ function dataOf(item: WatchItem, wantPrevious: boolean): Written {
         kind,
         ...jsonKey(key),
         ...(record === null ? { revision: String(revision) } : jsonRecord(record)),
+        ...(home === undefined ? {} : { transaction_id: transactionId(home, revision) }),
         ...(wantPrevious ? { previous: previous && jsonRecord(previous) } : {}),
       }),
     );

@@ -1,4 +1,4 @@
-import { Field, refuse } from "../codec/fields.ts";
+import { Field, refuse } from "./fields.ts";
 
 /**
  * Common content types. Each is encoded as one byte: its index in this list plus 1. The byte 0

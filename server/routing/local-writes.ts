@@ -1,0 +1,122 @@
+import type { ShardId } from "../../cluster/types.ts";
+import type { CommandEnvelope, RequestId } from "../../storage/commands/commands.ts";
+import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
+import { noEstimate } from "../../storage/machine/stored-bytes.ts";
+import type { ServiceError } from "../api/errors.ts";
+import { lockWaitMs, type Shortage } from "./failures.ts";
+import type { KeyQueues, Turn } from "./key-queues.ts";
+import { bytesHeldFor, weightOf } from "./write.ts";
+
+/** The dependencies of `LocalWrites`. */
+export interface LocalWritesOptions {
+  readonly machine: (shard: ShardId) => KvStateMachine | null;
+  readonly queues: Pick<KeyQueues, "enter">;
+  /** Returns what the shard lacks to apply a command, or null. */
+  readonly shortageFor: (
+    shard: ShardId,
+    envelope: Omit<CommandEnvelope, "request">,
+  ) => Shortage | null;
+  readonly clock: () => number;
+}
+
+/** A write that this node is asked to propose, by a client or by another node. */
+export interface LocalWrite {
+  readonly shard: ShardId;
+  readonly envelope: Omit<CommandEnvelope, "request">;
+  readonly request: RequestId | null;
+  /** Size of the encoded command. */
+  readonly bytes: number;
+  readonly deadlineMs: number;
+  readonly hold: (bytes: number) => ServiceError | null;
+  /** Returns whether the client has kept its right to the write while the write has waited. */
+  readonly isStillAllowed: () => boolean;
+}
+
+/** Says whether a write may be proposed. Only an admitted write can be applied. */
+export type Clearance =
+  /** `end` must be called when the write was applied, or will not be applied. */
+  | { readonly type: "admitted"; readonly weight: number; readonly end: () => void }
+  | Extract<Turn, { type: "locked" }>
+  | { readonly type: "forbidden" }
+  /** `error` is that of `hold`. */
+  | { readonly type: "overloaded"; readonly shortage?: Shortage; readonly error?: ServiceError };
+
+const overloaded: Clearance = { type: "overloaded" };
+
+/**
+ * Prepares writes for their proposal: reads their rows from a cold disk, waits for locked keys,
+ * checks disk space, and reserves memory.
+ */
+export class LocalWrites {
+  readonly #options: LocalWritesOptions;
+
+  constructor(options: LocalWritesOptions) {
+    this.#options = options;
+  }
+
+  /** Returns a promise only if the write has to wait. */
+  admit(write: LocalWrite): Clearance | Promise<Clearance> {
+    const { machine, clock } = this.#options;
+    const loading = machine(write.shard)?.ahead.ofCommand(write.envelope.command) ?? null;
+    if (loading === null) {
+      return this.#queue(write, false);
+    }
+    const error = write.hold(write.bytes);
+    return error !== null
+      ? { type: "overloaded", error }
+      : loading.then((isLoaded) =>
+          isLoaded && clock() < write.deadlineMs ? this.#queue(write, true) : overloaded,
+        );
+  }
+
+  #queue(write: LocalWrite, hasWaited: boolean): Clearance | Promise<Clearance> {
+    const { queues, clock } = this.#options;
+    const { shard, envelope, request, deadlineMs } = write;
+    const waitMs = (): number => lockWaitMs(deadlineMs - clock());
+    const turn = queues.enter(shard, envelope.command, request, waitMs);
+    if (!(turn instanceof Promise)) {
+      return this.#take(write, turn, hasWaited);
+    }
+    const error = hasWaited ? null : write.hold(write.bytes);
+    if (error !== null) {
+      void turn.then((late) => late.type === "granted" && late.end());
+      return { type: "overloaded", error };
+    }
+    return turn.then((late) => this.#take(write, late, true));
+  }
+
+  #take(write: LocalWrite, turn: Turn, hasWaited: boolean): Clearance {
+    if (turn.type === "locked") {
+      return turn;
+    }
+    let clearance: Clearance = { type: "forbidden" };
+    try {
+      clearance = hasWaited && !write.isStillAllowed() ? clearance : this.#weigh(write, turn.end);
+      return clearance;
+    } finally {
+      if (clearance.type !== "admitted") {
+        turn.end();
+      }
+    }
+  }
+
+  #weigh({ shard, envelope, bytes, hold }: LocalWrite, endTurn: () => void): Clearance {
+    const { machine, shortageFor } = this.#options;
+    const shortage = shortageFor(shard, envelope);
+    if (shortage !== null) {
+      return { type: "overloaded", shortage };
+    }
+    const estimate = machine(shard)?.storedBytes.estimate(envelope.command) ?? noEstimate;
+    const weight = weightOf(envelope.command, bytes, estimate);
+    const error = weight === null ? null : hold(bytesHeldFor(bytes + estimate.storedBytes));
+    if (weight === null || error !== null) {
+      estimate.end();
+      return error === null ? overloaded : { type: "overloaded", error };
+    }
+    const end = (): void => {
+      estimate.end();
+      endTurn();
+    };
+    return { type: "admitted", weight, end };
+  }
+}

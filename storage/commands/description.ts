@@ -1,0 +1,99 @@
+import type { Form } from "../codec/fields.ts";
+import type { Permission } from "./access.ts";
+import type { CommandOf, Fence, TransactionOperation } from "./commands.ts";
+import type { LockParty } from "./lock-commands.ts";
+import type { ExpireCommand } from "./time-commands.ts";
+import type { Feature } from "../../cluster/feature-level.ts";
+
+/** A permission that a client needs. */
+export interface Need {
+  readonly permission: Permission;
+  /** The key, lock or prefix for which the client needs the permission. */
+  readonly on: Uint8Array;
+}
+
+/** A key, a lock or a TTL group that a command changes, or only depends on. */
+export interface Use {
+  readonly name: Uint8Array;
+  readonly changes: boolean;
+}
+
+/** The state of a shard, as far as its leader needs it to admit a command. */
+export interface ShardView {
+  hasKey(key: Uint8Array): boolean;
+  hasGroup(name: Uint8Array): boolean;
+  /** Returns the holder of a lock, or null. */
+  holderOf(lock: Uint8Array): Pick<LockParty, "owner" | "token"> | null;
+  /** Returns the name of the TTL group with which a key expires, or null. */
+  groupOf(key: Uint8Array): Uint8Array | null;
+  hasDeadline(kind: ExpireCommand["kind"], key: Uint8Array, owner?: string): boolean;
+}
+
+/** Estimates the size in bytes of the stored rows that a command reads; see `StoredBytes`. */
+export interface RowSizes {
+  ofKey(key: Uint8Array): number;
+  ofLock(lock: Uint8Array): number;
+  ofGroup(name: Uint8Array): number;
+  /** Also counts their fences and TTL groups, and notes how they enlarge rows. */
+  ofOperations(operations: readonly (TransactionOperation | CommandOf<"touch">)[]): number;
+  /** Includes the keys that change when the lock or the TTL group ends. */
+  ofEnd(kind: "lock_holder" | "group", name: Uint8Array): number;
+}
+
+/** Everything about one type of command, except how to apply it. It includes the binary form. */
+export interface Description<C> extends Form<C> {
+  /** Returns the keys, locks and TTL groups that the command is about, the primary one first. */
+  readonly targets: (command: C) => readonly Uint8Array[];
+  /** Returns the fences that must hold. */
+  readonly fences: (command: C) => readonly Fence[];
+  /** Returns the TTL groups that its keys join. */
+  readonly joins: (command: C) => readonly Uint8Array[];
+  /** Whether an Idempotency-Key belongs to the first target. Decides what shards store. */
+  readonly hasResource: boolean;
+  /** Returns the newest feature that the command needs, or null if every release can apply it. */
+  readonly feature: (command: C) => Feature | null;
+  /** Returns whether the command could store more data; see `mayGrow`. */
+  readonly grows: (command: C, shard: ShardView | null) => boolean;
+  /** Returns the kind of deadline that the command could add. A renewal adds none. */
+  readonly deadline: (command: C, shard: ShardView) => ExpireCommand["kind"] | null;
+  /** Returns the names for which the command has to wait if a transaction has locked them. */
+  readonly uses: (command: C, shard: ShardView) => readonly Use[];
+  /** Returns the size of the stored rows that the command reads, and usually writes again. */
+  readonly reads: (command: C, sizes: RowSizes) => number;
+  /** Returns the permissions that a client needs; see `needsOf`. */
+  readonly needs: (command: C) => readonly Need[];
+}
+
+/** The properties of a description, without the binary form. */
+export type Rules<C> = Omit<Description<C>, keyof Form<C>>;
+
+/** Returns the rules of a command that carries a part: those of the part as a transaction. */
+export function rulesOfPart<Part>(rules: Rules<Part>): Rules<{ readonly part: Part }> {
+  return {
+    targets: ({ part }) => rules.targets(part),
+    fences: ({ part }) => rules.fences(part),
+    joins: ({ part }) => rules.joins(part),
+    hasResource: false,
+    feature: () => "transactions_over_shards",
+    grows: ({ part }, shard) => rules.grows(part, shard),
+    deadline: ({ part }, shard) => rules.deadline(part, shard),
+    uses: ({ part }, shard) => rules.uses(part, shard),
+    reads: ({ part }, sizes) => rules.reads(part, sizes),
+    needs: ({ part }) => rules.needs(part),
+  };
+}
+
+/** Returns the use of a name that a command changes. */
+export function changed(name: Uint8Array): Use {
+  return { name, changes: true };
+}
+
+/** Returns the use of a name on which a command only depends. */
+export function observed(name: Uint8Array): Use {
+  return { name, changes: false };
+}
+
+/** Returns the need for a permission. */
+export function need(permission: Permission, on: Uint8Array): Need {
+  return { permission, on };
+}

@@ -1,0 +1,266 @@
+import { unreachable } from "../../cluster/assert.ts";
+import type { Revision } from "../../cluster/types.ts";
+import type { LockParty } from "./lock-commands.ts";
+
+/** A precondition on one key, checked when the command is applied. */
+export type Condition =
+  /** `If-None-Match: *`: the key does not exist. */
+  | { readonly type: "absent" }
+  /** `If-Match: *`: the key exists. */
+  | { readonly type: "present" }
+  /** `If-Match: "revision"`: the key has one of these revisions. */
+  | { readonly type: "revision_in"; readonly revisions: readonly Revision[] }
+  /** `If-None-Match: "revision"`: the key does not exist, or has none of these revisions. */
+  | { readonly type: "revision_not_in"; readonly revisions: readonly Revision[] };
+
+/** Returns whether a condition holds for a key with this record, or without one. */
+export function isMet(
+  condition: Condition,
+  record: Pick<KeyMetadata, "modRevision"> | null,
+): boolean {
+  switch (condition.type) {
+    case "absent":
+      return record === null;
+    case "present":
+      return record !== null;
+    case "revision_in":
+      return record !== null && condition.revisions.includes(record.modRevision);
+    case "revision_not_in":
+      return record === null || !condition.revisions.includes(record.modRevision);
+    default:
+      return unreachable(condition);
+  }
+}
+
+/**
+ * A condition on a lock. The write is refused unless `lock` is held with `token` (`Flotilla-Fence:
+ * lock=token`). The lock must belong to the key's shard.
+ */
+export interface Fence {
+  readonly lock: Uint8Array;
+  readonly token: Revision;
+}
+
+/**
+ * A new time to live, in milliseconds from the moment when the command is applied. Null: the key
+ * never expires. `keep`: the deadline does not change, and a new key never expires. `initialMs`: a
+ * new key gets this time to live, and the deadline of an existing key does not change. `group`: the
+ * key joins a TTL group, which must exist, and expires with it.
+ */
+export type TtlChange =
+  number | "keep" | null | { readonly initialMs: number } | { readonly group: Uint8Array };
+
+/** Returns whether a new time to live is that of a TTL group. */
+export function isGroup(ttl: TtlChange): ttl is { readonly group: Uint8Array } {
+  return typeof ttl === "object" && ttl !== null && "group" in ttl;
+}
+
+/** Sets the value, the content type and the time to live of a key. */
+export interface PutCommand {
+  readonly type: "put";
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly contentType: string;
+  readonly ttlMs: TtlChange;
+  readonly condition: Condition | null;
+  readonly fence: Fence | null;
+  readonly wantPrevious: boolean;
+}
+
+/** Removes a key. The result has `deleted: false` if the key did not exist. */
+export interface DeleteCommand {
+  readonly type: "delete";
+  readonly key: Uint8Array;
+  readonly condition: Condition | null;
+  readonly fence: Fence | null;
+  readonly wantPrevious: boolean;
+}
+
+/**
+ * Adds `by` to a value that is a decimal integer of up to `numberDigitsMax` digits. An absent key
+ * counts as 0 and gets the content type `text/plain`.
+ */
+export interface IncrementCommand {
+  readonly type: "increment";
+  readonly key: Uint8Array;
+  readonly by: bigint;
+  readonly ttlMs: TtlChange;
+  readonly condition: Condition | null;
+  readonly fence: Fence | null;
+}
+
+/**
+ * Appends bytes to a value. An absent key counts as empty and gets `contentType`. An existing key
+ * keeps its content type. The command is refused if the value would exceed `valueBytesMax`.
+ */
+export interface AppendCommand {
+  readonly type: "append";
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly valueBytesMax: number;
+  readonly contentType: string;
+  readonly ttlMs: TtlChange;
+  readonly condition: Condition | null;
+  readonly fence: Fence | null;
+}
+
+/** Sets the time to live of a key without changing its value, version or revision. */
+export interface TouchCommand {
+  readonly type: "touch";
+  readonly key: Uint8Array;
+  readonly ttlMs: number | null;
+  readonly condition: Condition | null;
+  readonly fence: Fence | null;
+}
+
+/**
+ * Maximum number of digits, without the sign, of the two numbers that an increment adds, and of
+ * their sum. The limit keeps the arithmetic cheap.
+ */
+export const numberDigitsMax = 4096;
+
+/** The relation that must hold between the key's property and the operand. */
+export type CompareOperator = "equal" | "not_equal" | "less" | "greater" | "at_most" | "at_least";
+
+/** One condition of a transaction. */
+export type Compare = { readonly key: Uint8Array; readonly operator: CompareOperator } & (
+  | {
+      /**
+       * Compares the value in byte order. If the key is absent, only `not_equal` holds.
+       */
+      readonly target: "value";
+      readonly operand: Uint8Array;
+    }
+  | {
+      /**
+       * Compares the value as a decimal integer of up to `numberDigitsMax` digits. An absent key
+       * counts as 0. If the value is not such a number, the transaction returns `not_a_number`.
+       */
+      readonly target: "number";
+      readonly operand: bigint;
+    }
+  | {
+      /** An absent key has version 0 and revisions 0. For `exists`, the operand is 1 or 0. */
+      readonly target: "version" | "create_revision" | "mod_revision" | "exists";
+      readonly operand: number;
+    }
+);
+
+/** The property of a key that a comparison tests. */
+export type CompareTarget = Compare["target"];
+
+/** One operation of a transaction. */
+export type TransactionOperation =
+  | { readonly type: "get"; readonly key: Uint8Array }
+  | PutCommand
+  | DeleteCommand
+  | IncrementCommand
+  | AppendCommand;
+
+/**
+ * Runs `success` if all comparisons hold, otherwise `failure`. Each operation sees the changes of
+ * the operations before it. All changes have the same revision.
+ *
+ * Conditions and fences of the chosen branch are checked before its first operation. If one of them
+ * fails, the transaction changes nothing and returns `condition_failed` or `lock_lost`. If an
+ * increment finds a value that is no number, the transaction changes nothing and returns
+ * `not_a_number`. If the branch would return or update more bytes of values than state-limits.ts
+ * allows, or if an updated value would be too large, it changes nothing and returns
+ * `value_too_large`.
+ */
+export interface TransactionCommand {
+  readonly type: "transaction";
+  readonly compares: readonly Compare[];
+  readonly success: readonly TransactionOperation[];
+  readonly failure: readonly TransactionOperation[];
+}
+
+/**
+ * Claims a key of a queue. A queue consists of all keys with a prefix, and its keys are taken in
+ * byte order. A claim is the lock with the name of the key. So it has a token and a time to live,
+ * and it can be renewed and released like any lock.
+ *
+ * Returns `taken`. Returns `take_missed` if the key does not exist any more, or if it is locked.
+ *
+ * When the key is deleted with the claim's token as the fence, the claim ends, too. If the claim
+ * ends in another way, the key returns to the queue with a new revision, so that watches report it.
+ */
+export interface TakeCommand {
+  readonly type: "take";
+  readonly key: Uint8Array;
+  readonly owner: string;
+  readonly ttlMs: number;
+}
+
+/**
+ * Creates a TTL group, or restarts its time to live. A key joins the group when a write sets its
+ * `ttlMs` to the group. When the group ends, its keys are deleted. Returns `group_kept`.
+ */
+export interface GroupKeepCommand {
+  readonly type: "group_keep";
+  readonly group: Uint8Array;
+  readonly ttlMs: number;
+}
+
+/** Ends a TTL group now. Returns `delete`, with `deleted: false` if there was no such group. */
+export interface GroupEndCommand {
+  readonly type: "group_end";
+  readonly group: Uint8Array;
+}
+
+/**
+ * Special time to live of a key that expires with a TTL group. It is longer than every time to live
+ * that a client can set.
+ */
+export const groupTtlMs: number = Number.MAX_SAFE_INTEGER - 1;
+
+/** The properties of a key besides its value. */
+export interface KeyMetadata {
+  readonly contentType: string;
+  readonly createRevision: Revision;
+  readonly modRevision: Revision;
+  /** Number of changes since the key was created; 1 for a new key. */
+  readonly version: number;
+  /**
+   * The time to live as it was last set, or null if the key does not expire. `groupTtlMs` if the
+   * key expires with a TTL group.
+   */
+  readonly ttlMs: number | null;
+}
+
+/** The value and the properties of a key. */
+export interface KeyRecord extends KeyMetadata {
+  readonly value: Uint8Array;
+}
+
+/** The result of one operation of a transaction. */
+export type TransactionOperationResult =
+  | { readonly type: "get"; readonly record: KeyRecord | null }
+  | {
+      readonly type: "put";
+      readonly created: boolean;
+      readonly version: number;
+      readonly previous: KeyRecord | null;
+    }
+  | { readonly type: "delete"; readonly deleted: boolean; readonly previous: KeyRecord | null }
+  /**
+   * The result of increment and append. `value` is the same as in the result of the single command.
+   */
+  | {
+      readonly type: "update";
+      readonly created: boolean;
+      readonly version: number;
+      readonly value: Uint8Array;
+    };
+
+/** The reasons why a write or a transaction changes nothing. */
+export type KeyRefusal =
+  | { readonly type: "lock_lost"; readonly holder: LockParty | null }
+  | { readonly type: "condition_failed"; readonly current: KeyMetadata | null }
+  /** The TTL group does not exist, or its keys are being deleted. */
+  | { readonly type: "no_group" }
+  /** The TTL group has reached its maximum number of keys. */
+  | { readonly type: "group_full" }
+  /** The value of an increment is not a decimal integer of at most `numberDigitsMax` digits. */
+  | { readonly type: "not_a_number" }
+  | { readonly type: "value_too_large"; readonly bytesMax: number };

@@ -1,0 +1,81 @@
+import * as field from "../codec/fields.ts";
+import { shardIdField } from "./job-codec.ts";
+import { transactionFields } from "./key-command-codec.ts";
+import type { KeyRefusal } from "./key-commands.ts";
+import { operationResults, refusalForms } from "./record-codec.ts";
+import type {
+  Attempt,
+  Commit,
+  Layout,
+  Place,
+  StepCommand,
+  StepResult,
+  Trial,
+  Verdict,
+} from "./step-commands.ts";
+
+/* The binary forms of the steps of a transaction over several shards, and of their results. */
+
+const { bool, bytes, list, optional, revision, struct, text, uint } = field;
+
+/** The binary form of an attempt. */
+export const attemptField: field.Field<Attempt> = struct<Attempt>({
+  id: text,
+  stamp: revision,
+  home: shardIdField,
+});
+
+/** The binary form of a decision to commit. */
+export const commitField: field.Field<Commit> = struct<Commit>({ succeeded: bool, revision });
+
+const refusal = field.union<KeyRefusal>("refusal", refusalForms);
+const trial = struct<Trial>({
+  refusal: optional(struct({ at: uint, result: refusal })),
+  results: operationResults,
+  bytes: uint,
+});
+
+/** The binary form of a verdict. */
+export const verdictField: field.Field<Verdict> = struct<Verdict>({
+  revision,
+  holds: list(optional(bool)),
+  success: trial,
+  failure: trial,
+});
+
+const places = list(struct<Place>({ part: uint, answers: bool }), 2);
+const layout = struct<Layout>({
+  compares: list(uint),
+  success: places,
+  failure: places,
+  isSingle: bool,
+});
+const head = { attempt: attemptField, part: transactionFields, waits: bool };
+
+/** The forms of the steps. */
+export const stepForms: field.Forms<StepCommand> = {
+  txn_prepare: { code: 32, fields: { ...head, patienceMs: uint } },
+  txn_decide: {
+    code: 33,
+    fields: {
+      ...head,
+      resource: bytes,
+      layout,
+      others: list(struct({ shard: shardIdField, verdict: verdictField }), 9),
+      isAbridged: bool,
+    },
+  },
+  txn_finish: { code: 34, fields: { id: text, commit: optional(commitField) } },
+  txn_inquire: { code: 35, fields: { attempt: attemptField } },
+  txn_forget: { code: 36, fields: { ids: list(text) } },
+};
+
+/** The forms of their results. */
+export const stepResultForms: field.Forms<StepResult> = {
+  prepared: { code: 40, fields: { verdict: verdictField } },
+  decided: { code: 41, fields: { succeeded: bool, revision, results: operationResults } },
+  inquired: { code: 42, fields: { commit: optional(commitField) } },
+  too_late: { code: 43, fields: { horizon: revision } },
+  too_many_transactions: { code: 44, fields: {} },
+  key_locked: { code: 45, fields: { home: shardIdField } },
+};

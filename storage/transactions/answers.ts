@@ -1,0 +1,109 @@
+import { Revision } from "../../cluster/types.ts";
+import type {
+  CommandOutcome,
+  CommandResult,
+  KeyRecord,
+  KeyRefusal,
+  TransactionOperationResult,
+} from "../commands/commands.ts";
+import { asAbridged } from "../commands/outcome-codec.ts";
+import type { Commit, DecideCommand, Layout, Trial, Verdict } from "../commands/step-commands.ts";
+
+/* Joins the verdicts of parts to the answer that one shard with all keys would give. */
+
+type Results = readonly TransactionOperationResult[];
+
+/** Returns the trial of a branch. */
+export function trialOf({ success, failure }: Verdict, succeeded: boolean): Trial {
+  return succeeded ? success : failure;
+}
+
+/** Returns whether all comparisons hold, or the reason why the transaction changes nothing. */
+export function branchOf(
+  layout: Layout,
+  verdicts: readonly Verdict[],
+  bytesMax: number,
+): boolean | KeyRefusal {
+  const next = counter();
+  const holds = layout.compares.map((part) => verdicts[part]?.holds[next(part)]);
+  const first = holds.findIndex((each) => each !== true);
+  if (holds[first] === null) {
+    return { type: "not_a_number" };
+  }
+  const succeeded = first < 0;
+  const trials = verdicts.map((verdict) => trialOf(verdict, succeeded));
+  const position = counter();
+  const refusals = (succeeded ? layout.success : layout.failure).flatMap(({ part }) => {
+    const refusal = trials[part]?.refusal;
+    return position(part) === refusal?.at ? [refusal.result] : [];
+  });
+  const isTooLarge = trials.reduce((sum, { bytes }) => sum + bytes, 0) > bytesMax;
+  // All conditions and fences are checked before any value.
+  return (
+    refusals.find(({ type }) => type !== "not_a_number" && type !== "value_too_large") ??
+    refusals[0] ??
+    (isTooLarge ? { type: "value_too_large", bytesMax } : succeeded)
+  );
+}
+
+/** Returns the result of a transaction from the results of the chosen branch in each part. */
+export function resultOf(layout: Layout, parts: readonly Results[], commit: Commit): CommandResult {
+  const { succeeded, revision } = commit;
+  const next = counter();
+  const results = (succeeded ? layout.success : layout.failure).flatMap(({ part, answers }) => {
+    const result = parts[part]?.[next(part)];
+    return answers && result !== undefined ? [withRevision(result, revision)] : [];
+  });
+  const [only] = results;
+  return layout.isSingle && only !== undefined && only.type !== "get"
+    ? { ...only, revision }
+    : { type: "transaction", succeeded, revision, results };
+}
+
+/** Returns the client's answer from the outcome of a decision. */
+export function answerOf(
+  { layout, others, isAbridged }: Pick<DecideCommand, "layout" | "others" | "isAbridged">,
+  outcome: CommandOutcome,
+): CommandOutcome {
+  const { result } = outcome;
+  if (result.type !== "decided") {
+    return outcome;
+  }
+  const parts = others.map(({ verdict }) => trialOf(verdict, result.succeeded).results);
+  const answer = { ...outcome, result: resultOf(layout, [result.results, ...parts], result) };
+  return isAbridged || outcome.isAbridged ? asAbridged(answer) : answer;
+}
+
+/** Returns the newest revision of these verdicts. */
+export function newestOf(verdicts: readonly Verdict[]): Revision {
+  return Revision(verdicts.reduce((newest, { revision }) => Math.max(newest, revision), 0));
+}
+
+/** Puts the revision into a record that an earlier operation of the transaction has written. */
+function withRevision(
+  result: TransactionOperationResult,
+  revision: Revision,
+): TransactionOperationResult {
+  const filled = (record: KeyRecord | null): KeyRecord | null =>
+    record === null || record.modRevision > 0
+      ? record
+      : {
+          ...record,
+          modRevision: revision,
+          createRevision: record.createRevision > 0 ? record.createRevision : revision,
+        };
+  if (result.type === "get") {
+    return { ...result, record: filled(result.record) };
+  }
+  return result.type === "update" ? result : { ...result, previous: filled(result.previous) };
+}
+
+/** Returns a function that counts 0, 1, 2 for each part. */
+function counter(): (part: number) => number {
+  const counts: number[] = [];
+  return (part) => {
+    const count = counts[part] ?? 0;
+    counts[part] = count + 1;
+    return count;
+  };
+}

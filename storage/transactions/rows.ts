@@ -1,0 +1,105 @@
+import { Revision, type ShardId } from "../../cluster/types.ts";
+import * as field from "../codec/fields.ts";
+import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
+import type { TransactionCommand } from "../commands/commands.ts";
+import { shardIdField } from "../commands/job-codec.ts";
+import { transactionFields } from "../commands/key-command-codec.ts";
+import { attemptField, commitField } from "../commands/step-codec.ts";
+import type { Attempt, Commit } from "../commands/step-commands.ts";
+import { deadlineFields, type ExpireCommand } from "../commands/time-commands.ts";
+import type { StateStore } from "../state/state-store.ts";
+import { soleRow, stateTable } from "../state/state-tables.ts";
+import type { KeyLock } from "./key-locks.ts";
+
+/** A part that a shard has prepared and not finished. */
+export interface PreparedPart {
+  readonly attempt: Attempt;
+  readonly patienceMs: number;
+  /** The revision that preparing it has taken. */
+  readonly revision: Revision;
+  readonly locks: readonly KeyLock[];
+  /** The encoded part; see `partOf`. It keeps no log entry in memory. */
+  readonly bytes: Uint8Array;
+}
+
+/** A decision to commit that some shards may not have carried out. */
+export interface Decision {
+  readonly id: string;
+  readonly commit: Commit;
+  /** The shards of the other parts. */
+  readonly shards: readonly ShardId[];
+}
+
+/** An expiration that waits until its name is no longer locked. */
+export type Overdue = Omit<ExpireCommand, "type">;
+
+/** The content of the table `transactionLedger`. */
+export interface LedgerRow {
+  /** Attempts with a lower stamp and without a decision are aborted. */
+  readonly horizon: Revision;
+  /** The keys of the table `preparedParts`. */
+  readonly prepared: readonly string[];
+  readonly decisions: readonly Decision[];
+  readonly overdue: readonly Overdue[];
+}
+
+const { bool, bytes, list, revision, struct, text, uint, versioned } = field;
+
+const name = new field.Field<string>(
+  (writer, value) => writer.bytes(Buffer.from(value, "latin1")),
+  (reader) => Buffer.from(reader.bytes()).toString("latin1"),
+);
+
+/** The binary form of a row of the table `preparedParts`. */
+export const partField: field.Field<PreparedPart> = versioned(
+  "a prepared part",
+  1,
+  struct<PreparedPart>({
+    attempt: attemptField,
+    patienceMs: uint,
+    revision,
+    locks: list(struct<KeyLock>({ name, changes: bool }), 2),
+    bytes,
+  }),
+);
+
+/** The binary form of the row of the table `transactionLedger`. */
+export const ledgerField: field.Field<LedgerRow> = versioned(
+  "the ledger of transactions",
+  1,
+  struct<LedgerRow>({
+    horizon: revision,
+    prepared: list(text),
+    decisions: list(
+      struct<Decision>({ id: text, commit: commitField, shards: list(shardIdField) }),
+      4,
+    ),
+    overdue: list(struct<Overdue>(deadlineFields), 4),
+  }),
+);
+
+/** Encodes a part for `PreparedPart.bytes`. */
+export function bytesOfPart(part: TransactionCommand): Uint8Array {
+  return encodeWith(transactionFields.write, part);
+}
+
+/** Returns the comparisons and operations of a prepared part. */
+export function partOf({ bytes: encoded }: PreparedPart): TransactionCommand {
+  return decodeWith(transactionFields.read, encoded);
+}
+
+/** Reads the ledger and the prepared parts of a state. */
+export function readLedger(
+  state: Pick<StateStore, "get">,
+): Omit<LedgerRow, "prepared"> & { readonly prepared: readonly PreparedPart[] } {
+  const body = state.get(stateTable.transactionLedger, soleRow);
+  if (body === null) {
+    return { horizon: Revision(0), prepared: [], decisions: [], overdue: [] };
+  }
+  const row = decodeWith(ledgerField.read, body);
+  const prepared = row.prepared.map((id) => {
+    const part = state.get(stateTable.preparedParts, Buffer.from(id));
+    return decodeWith(partField.read, part ?? field.refuse("malformed", `no row for ${id}`));
+  });
+  return { ...row, prepared };
+}

@@ -1,0 +1,148 @@
+import { Revision, type ShardId } from "../../cluster/types.ts";
+import { usesOf } from "../commands/command-table.ts";
+import type {
+  Command,
+  Result,
+  ResultOf,
+  TransactionCommand,
+  TransactionOperationResult,
+} from "../commands/commands.ts";
+import type { ShardView } from "../commands/description.ts";
+import type {
+  Commit,
+  Verdict,
+  DecideCommand,
+  FinishCommand,
+  InquireCommand,
+  PrepareCommand,
+} from "../commands/step-commands.ts";
+import type { StateStore } from "../state/state-store.ts";
+import { branchOf, newestOf } from "./answers.ts";
+import { type KeyLock, locksFor } from "./key-locks.ts";
+import type { Ledger } from "./ledger.ts";
+import { bytesOfPart, type Overdue, partOf } from "./rows.ts";
+
+/** The parts of a shard's state machine that the steps of transactions use. */
+export interface TransactionStepsOptions {
+  readonly store: StateStore;
+  readonly ledger: Ledger;
+  readonly view: ShardView;
+  readonly transactions: {
+    /** Returns what a part would do, without changing anything. */
+    judge(part: TransactionCommand, revision: Revision): Verdict;
+    commit(
+      part: TransactionCommand,
+      commit: Commit,
+      home: ShardId,
+    ): readonly TransactionOperationResult[];
+  };
+  readonly nextRevision: () => Revision;
+  readonly transactionAnswerBytesMax: number;
+  /** Applies an expiration that has waited for a key lock. */
+  readonly expire: (overdue: Overdue) => void;
+  /** Called when a part has given up its locks. Must not throw. */
+  readonly onUnlocked: (locks: readonly KeyLock[]) => void;
+}
+
+/** Applies the steps of transactions over several shards; see README.md. */
+export class TransactionSteps {
+  readonly #options: TransactionStepsOptions;
+
+  constructor(options: TransactionStepsOptions) {
+    this.#options = options;
+  }
+
+  prepare(command: PrepareCommand): ResultOf<"txn_prepare"> {
+    const { ledger, view, transactions, nextRevision } = this.#options;
+    const { attempt, part, patienceMs } = command;
+    let revision = ledger.parts.get(attempt.id)?.revision;
+    if (revision === undefined) {
+      if (!ledger.hasRoomForPart) {
+        return { type: "too_many_transactions" };
+      }
+      revision = nextRevision();
+      const locks = locksFor(usesOf(command, view));
+      ledger.addPart({ attempt, patienceMs, revision, locks, bytes: bytesOfPart(part) });
+    }
+    return { type: "prepared", verdict: transactions.judge(part, revision) };
+  }
+
+  decide({ attempt, part, layout, others }: DecideCommand): ResultOf<"txn_decide"> {
+    const { store, ledger, transactions, transactionAnswerBytesMax } = this.#options;
+    if (attempt.stamp < ledger.horizon) {
+      return { type: "too_late", horizon: ledger.horizon };
+    }
+    if (!ledger.hasRoomForDecision) {
+      return { type: "too_many_transactions" };
+    }
+    const own = transactions.judge(part, store.revision);
+    const verdicts = [own, ...others.map(({ verdict }) => verdict)];
+    const succeeded = branchOf(layout, verdicts, transactionAnswerBytesMax);
+    if (typeof succeeded !== "boolean") {
+      return succeeded;
+    }
+    const commit = { succeeded, revision: this.#revisionAbove(newestOf(verdicts)) };
+    const results = transactions.commit(part, commit, attempt.home);
+    ledger.addDecision({ id: attempt.id, commit, shards: others.map(({ shard }) => shard) });
+    this.#unlock(attempt.id);
+    return { type: "decided", ...commit, results };
+  }
+
+  finish({ id, commit }: FinishCommand): void {
+    const { ledger, transactions } = this.#options;
+    const prepared = ledger.parts.get(id);
+    if (prepared === undefined) {
+      return;
+    }
+    this.#revisionAbove(commit?.revision ?? prepared.revision);
+    // A part that is newer than its commit comes from a late copy of its `txn_prepare`.
+    if (commit !== null && prepared.revision < commit.revision) {
+      transactions.commit(partOf(prepared), commit, prepared.attempt.home);
+    }
+    this.#unlock(id);
+  }
+
+  inquire({ attempt }: InquireCommand): ResultOf<"txn_inquire"> {
+    const { ledger } = this.#options;
+    const commit = ledger.decisions.get(attempt.id)?.commit ?? null;
+    if (commit === null) {
+      this.#revisionAbove(attempt.stamp);
+      ledger.raiseHorizon(Revision(attempt.stamp + 1));
+    }
+    return { type: "inquired", commit };
+  }
+
+  #revisionAbove(revision: Revision): Revision {
+    const { store, nextRevision } = this.#options;
+    const next = nextRevision();
+    return next > revision ? next : store.nextRevision(revision);
+  }
+
+  #unlock(id: string): void {
+    const { ledger, expire, onUnlocked } = this.#options;
+    const prepared = ledger.parts.get(id);
+    if (prepared !== undefined) {
+      ledger.removePart(prepared).forEach((overdue) => expire(overdue));
+      onUnlocked(prepared.locks);
+    }
+  }
+}
+
+/** Returns whether a command belongs to an attempt that has its locks on this shard already. */
+export function isPrepared(ledger: Pick<Ledger, "parts">, command: Command): boolean {
+  const hasPart = command.type === "txn_prepare" || command.type === "txn_decide";
+  return hasPart && ledger.parts.has(command.attempt.id);
+}
+
+/** Returns the result of a command that a prepared part excludes, or null if it may run. */
+export function lockedOut(
+  ledger: Ledger,
+  command: Command,
+  view: ShardView,
+): Result<"key_locked"> | null {
+  if (ledger.parts.size === 0 || isPrepared(ledger, command)) {
+    return null;
+  }
+  const rival = ledger.rivalOf(locksFor(usesOf(command, view)), command.type === "txn_prepare");
+  return rival && { type: "key_locked", home: rival.attempt.home };
+}
