@@ -56,9 +56,11 @@ export class CutReader {
   async #pull(node: NodeId, shard: ShardId, block: number): Promise<RecordBlock | null> {
     const { ask, clock, timers } = this.#options;
     const { signal } = this.#ending;
+    const { id, decisions: all } = this.#cut;
+    const decisions = block === 0 ? all.filter(({ shards }) => shards.includes(shard)) : [];
     for (const deadlineMs = clock() + patienceMs; ; await pause(timers, restMs)) {
       signal.throwIfAborted();
-      const answer = await ask(node, { type: "pull", id: this.#cut.id, shard, block }, pullMs);
+      const answer = await ask(node, { type: "pull", id, shard, block, decisions }, pullMs);
       signal.throwIfAborted();
       if (answer?.type === "pulled") {
         return answer.block;

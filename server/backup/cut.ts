@@ -1,5 +1,6 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { ShardCut } from "../../storage/backup/records.ts";
+import type { Decision } from "../../storage/transactions/rows.ts";
 import type { ServiceError } from "../api/errors.ts";
 import { pause, type Timers } from "../runtime/timers.ts";
 import { errorOf, type Setback } from "./failures.ts";
@@ -30,6 +31,8 @@ export interface Cut {
   readonly shards: readonly ShardCut[];
   /** The node that has the state of each shard. */
   readonly holders: ReadonlyMap<ShardId, NodeId>;
+  /** The decisions in the states of those shards that are the home of a prepared part. */
+  readonly decisions: readonly Decision[];
 }
 
 /**
@@ -104,29 +107,43 @@ async function tryCut(
   }
   const nodes = [...new Set(holders.values())];
   const cuts: ShardCut[] = [];
+  const homes = new Set<ShardId>();
+  const decisions: Decision[] = [];
   const hold = async (node: NodeId): Promise<Setback | null> => {
     const led = shards.filter((shard) => holders.get(shard) === node);
     const answer = await ask(node, { type: "hold", id, shards: led, holdMs }, holdMs + travelMs);
-    cuts.push(...(answer?.type === "held" ? answer.cuts : []));
-    return answer?.type === "held" ? null : setbackOf(node, answer);
+    if (answer?.type !== "held") {
+      return setbackOf(node, answer);
+    }
+    cuts.push(...answer.cuts);
+    answer.homes.forEach((home) => homes.add(home));
+    return null;
   };
   const confirm = async (node: NodeId): Promise<Setback | null> => {
     const answer = await ask(node, { type: "confirm", id }, confirmMs + travelMs);
     return answer?.type === "ok" ? null : setbackOf(node, answer);
   };
+  const collect = async ([shard, node]: readonly [ShardId, NodeId]): Promise<Setback | null> => {
+    const answer = await ask(node, { type: "decisions", id, shard }, travelMs);
+    decisions.push(...(answer?.type === "decided" ? answer.decisions : []));
+    return answer?.type === "decided" ? null : setbackOf(node, answer);
+  };
   const unheld = await firstSetback(nodes.map(hold));
   // This is the moment: every state is frozen, and none is confirmed yet.
   const takenAtMs = Math.floor(wallClock());
-  const setback = unheld ?? (await firstSetback(nodes.map(confirm)));
+  const setback =
+    unheld ??
+    (await firstSetback(nodes.map(confirm))) ??
+    (await firstSetback([...holders].filter(([shard]) => homes.has(shard)).map(collect)));
   if (setback !== null) {
     closeCut(options, { id, holders });
     return setback;
   }
-  return { id, takenAtMs, shards: cuts.sort((a, b) => a.shard - b.shard), holders };
+  return { id, takenAtMs, shards: cuts.sort((a, b) => a.shard - b.shard), holders, decisions };
 }
 
 /** Resolves to the first setback at once, or to null when all steps have succeeded. */
 function firstSetback(steps: readonly Promise<Setback | null>[]): Promise<Setback | null> {
   const all = Promise.all(steps).then((results) => results.find((each) => each !== null) ?? null);
-  return Promise.race(steps.map(async (step) => (await step) ?? all));
+  return Promise.race([all, ...steps.map(async (step) => (await step) ?? all)]);
 }

@@ -10,13 +10,20 @@ import {
   type ShardRecords,
 } from "../../storage/backup/shard-records.ts";
 import { isRestoring } from "../../storage/commands/restore-commands.ts";
+import type { Commit } from "../../storage/commands/step-commands.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { MetaStateMachine } from "../../storage/machine/meta-state-machine.ts";
+import type { Decision } from "../../storage/transactions/rows.ts";
 import { type Miss, miss } from "./protocol.ts";
 
 /** The part of one shard in a cut, on the shard's leader. README.md has the steps. */
 export class HeldShard {
   readonly shard: ShardId;
+  /** The decisions in the frozen state, and the home shards of its prepared parts. */
+  decisions: readonly Decision[] = [];
+  homes: readonly ShardId[] = [];
+  /** The commits that the frozen states of these home shards have, by the id of the attempt. */
+  readonly #commits = new Map<string, Commit>();
   readonly #multiRaft: MultiRaft;
   readonly #replica: Replica;
   readonly #term: Term;
@@ -54,7 +61,12 @@ export class HeldShard {
     }
     const { appliedIndex, revision, digest } = machine;
     const cut = { shard: this.shard, appliedIndex, revision, digest };
-    this.#frozen = { cut, records: recordsOf(this.#replica) };
+    this.#frozen = { cut, records: recordsOf(this.#replica, this.#commits) };
+    if (machine instanceof KvStateMachine) {
+      const { decisions, parts } = machine.ledger;
+      this.decisions = [...decisions.values()];
+      this.homes = [...parts.values()].map(({ attempt }) => attempt.home);
+    }
     return cut;
   }
 
@@ -86,9 +98,11 @@ export class HeldShard {
 
   /**
    * Returns the block with this number, and begins to read the next one. Returns null unless the
-   * number is that of the last call or the one after it.
+   * number is that of the last call or the one after it. The first call must have the decisions of
+   * other shards that concern this one.
    */
-  pull(number: number): Promise<RecordBlock | null> | null {
+  pull(number: number, decisions: readonly Decision[]): Promise<RecordBlock | null> | null {
+    decisions.forEach(({ id, commit }) => this.#commits.set(id, commit));
     const records = this.#frozen?.records;
     if (records !== undefined && number === this.#number + 1) {
       this.#number = number;
@@ -116,10 +130,12 @@ export class HeldShard {
   }
 }
 
-function recordsOf({ machine }: Replica): ShardRecords {
+function recordsOf({ machine }: Replica, commits: ReadonlyMap<string, Commit>): ShardRecords {
   if (machine instanceof MetaStateMachine) {
     return accessRecords(machine.access);
   }
   assert(machine instanceof KvStateMachine, "a shard has an unknown state machine");
-  return dataRecords(machine.freeze(), machine.digest);
+  // Reading the digest writes the ledger to the state.
+  const { digest } = machine;
+  return dataRecords(machine.freeze(), digest, (id) => commits.get(id) ?? null);
 }

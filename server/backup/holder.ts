@@ -82,7 +82,11 @@ export class Holder {
     holding.lease.cancel();
     holding.lease = this.#lease(from, leaseMs);
     if (request.type === "pull") {
-      return this.#pull(holding, request.shard, request.block);
+      return this.#pull(holding, request);
+    }
+    if (request.type === "decisions") {
+      const decisions = holding.shards.get(request.shard)?.decisions;
+      return decisions === undefined ? miss("forgotten") : { type: "decided", decisions };
     }
     return request.type === "confirm" ? this.#confirm(holding) : ok;
   }
@@ -122,7 +126,8 @@ export class Holder {
       [...holding.shards.values()].map((held) => Promise.race([held.freeze(), late(held.shard)])),
     );
     const cuts = results.filter((result): result is ShardCut => !("reason" in result));
-    return results.find((result) => "reason" in result) ?? { type: "held", cuts };
+    const homes = [...new Set([...holding.shards.values()].flatMap((held) => held.homes))];
+    return results.find((result) => "reason" in result) ?? { type: "held", cuts, homes };
   }
 
   #beginPause(holding: Holding, holdMs: number): Pause {
@@ -159,9 +164,12 @@ export class Holder {
     return misses.find((each) => each !== null) ?? ok;
   }
 
-  async #pull(holding: Holding, shard: ShardId, number: number): Promise<BackupAnswer> {
+  async #pull(
+    holding: Holding,
+    { shard, block: number, decisions }: Extract<BackupRequest, { type: "pull" }>,
+  ): Promise<BackupAnswer> {
     const held = holding.shards.get(shard);
-    const pulled = held?.pull(number) ?? null;
+    const pulled = held?.pull(number, decisions) ?? null;
     if (held === undefined || pulled === null) {
       return miss("forgotten");
     }

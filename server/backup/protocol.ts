@@ -2,6 +2,7 @@ import { ShardId } from "../../cluster/types.ts";
 import { countFields, type ShardCut, shardCutField } from "../../storage/backup/records.ts";
 import type { RecordBlock } from "../../storage/backup/shard-records.ts";
 import * as field from "../../storage/codec/fields.ts";
+import { type Decision, decisionField } from "../../storage/transactions/rows.ts";
 
 /** A request from a backup's coordinator to a holder. `id` names one attempt to make a cut. */
 export type BackupRequest = { readonly id: string } & (
@@ -9,8 +10,18 @@ export type BackupRequest = { readonly id: string } & (
     { readonly type: "hold"; readonly shards: readonly ShardId[]; readonly holdMs: number }
     /** Let the writes continue, and confirm that the frozen states were current until now. */
   | { readonly type: "confirm" }
-  /** Send the block with this number, counted from 0 in each shard. Can be repeated. */
-  | { readonly type: "pull"; readonly shard: ShardId; readonly block: number }
+  /** Send the decisions in the frozen state of this home shard. */
+  | { readonly type: "decisions"; readonly shard: ShardId }
+  /**
+   * Send the block with this number, counted from 0 in each shard. Can be repeated. The request for
+   * block 0 has the decisions that concern the shard.
+   */
+  | {
+      readonly type: "pull";
+      readonly shard: ShardId;
+      readonly block: number;
+      readonly decisions: readonly Decision[];
+    }
   /** Keep the frozen states for some more time. */
   | { readonly type: "keep" }
   | { readonly type: "close" }
@@ -43,7 +54,13 @@ export interface Miss {
 /** The answer to a `BackupRequest`. */
 export type BackupAnswer =
   | { readonly type: "ok" }
-  | { readonly type: "held"; readonly cuts: readonly ShardCut[] }
+  /** `homes` are the home shards of the prepared parts in the frozen states. */
+  | {
+      readonly type: "held";
+      readonly cuts: readonly ShardCut[];
+      readonly homes: readonly ShardId[];
+    }
+  | { readonly type: "decided"; readonly decisions: readonly Decision[] }
   /** Null: the shard has no more records. */
   | { readonly type: "pulled"; readonly block: RecordBlock | null }
   | Miss;
@@ -55,6 +72,7 @@ export function miss(reason: Miss["reason"], shard: ShardId | null = null): Miss
 
 const { bytes, list, optional, struct, text: id, uint } = field;
 const shard = field.checked(uint, ShardId);
+const decisions = list(decisionField, 4);
 
 /** The binary form of a request. */
 export const requestField: field.Field<BackupRequest> = field.union<BackupRequest>(
@@ -62,9 +80,10 @@ export const requestField: field.Field<BackupRequest> = field.union<BackupReques
   {
     hold: { code: 1, fields: { id, shards: list(shard), holdMs: uint } },
     confirm: { code: 2, fields: { id } },
-    pull: { code: 3, fields: { id, shard, block: uint } },
+    pull: { code: 3, fields: { id, shard, block: uint, decisions } },
     keep: { code: 4, fields: { id } },
     close: { code: 5, fields: { id } },
+    decisions: { code: 6, fields: { id, shard } },
   },
 );
 
@@ -75,12 +94,13 @@ export const answerField: field.Field<BackupAnswer> = field.union<BackupAnswer>(
   "answer for a backup",
   {
     ok: { code: 1, fields: {} },
-    held: { code: 2, fields: { cuts: list(shardCutField) } },
+    held: { code: 2, fields: { cuts: list(shardCutField), homes: list(shard) } },
     pulled: { code: 3, fields: { block: optional(block) } },
     miss: {
       code: 4,
       fields: { reason: field.oneOf("reason", missReasons), shard: optional(shard) },
     },
+    decided: { code: 5, fields: { decisions } },
   },
 );
 

@@ -14,6 +14,7 @@ import { expiryClockOf, remainingAt } from "../state/expiry-clock.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import { stateTable } from "../state/state-tables.ts";
+import { type CommitOf, DecidedWrites } from "./decided-writes.ts";
 import {
   type BackupRecord,
   blockBytes,
@@ -50,9 +51,15 @@ export function accessRecords({ isOn, epoch, roles, users }: AccessState): Shard
 /**
  * Returns the records of a data shard. `next` rejects with a StoreFailure if a row does not match
  * its seal, or if all rows together do not match `digest`.
+ *
+ * @param commitOf says which prepared parts count as finished. It is not called before `next`.
  */
-export function dataRecords(state: FrozenState, digest: string): ShardRecords {
-  return inBlocks(recordsOf(state, digest), () => state.close());
+export function dataRecords(
+  state: FrozenState,
+  digest: string,
+  commitOf: CommitOf = () => null,
+): ShardRecords {
+  return inBlocks(recordsOf(state, digest, commitOf), () => state.close());
 }
 
 /** Number of rows per read. Requests wait while the event loop handles them. */
@@ -65,7 +72,11 @@ const copiedTables: readonly number[] = [
   stateTable.answers,
 ];
 
-async function* recordsOf(state: FrozenState, expected: string): AsyncGenerator<BackupRecord[]> {
+async function* recordsOf(
+  state: FrozenState,
+  expected: string,
+  commitOf: CommitOf,
+): AsyncGenerator<BackupRecord[]> {
   const digest = new StateDigest();
   const clockMs = expiryClockOf(state);
   for await (const rows of rowsOf(state, stateTable.groups, digest)) {
@@ -74,7 +85,7 @@ async function* recordsOf(state: FrozenState, expected: string): AsyncGenerator<
       return { type: "group", name: key, ttlMs, remainingMs: remainingAt(time, clockMs) };
     });
   }
-  yield* keysOf(state, digest, clockMs);
+  yield* keysOf(state, digest, clockMs, new DecidedWrites(state, commitOf));
   for await (const rows of rowsOf(state, stateTable.answers, digest)) {
     yield rows.map(({ key, body }) => {
       const { resource, client, fingerprint, outcome } = decodeAnswer(body);
@@ -92,11 +103,12 @@ async function* recordsOf(state: FrozenState, expected: string): AsyncGenerator<
   }
 }
 
-/** Joins keys and deadlines. Both tables have the same order, and each deadline has its key. */
+/** Joins keys, deadlines and decided writes. All have one order, and each deadline has its key. */
 async function* keysOf(
   state: FrozenState,
   digest: StateDigest,
   clockMs: number,
+  writes: DecidedWrites,
 ): AsyncGenerator<BackupRecord[]> {
   const scan = state.scan(stateTable.deadlines, digest);
   try {
@@ -105,6 +117,7 @@ async function* keysOf(
     for await (const rows of rowsOf(state, stateTable.keys, digest)) {
       const records: BackupRecord[] = [];
       for (const { key, body } of rows) {
+        addNewKeys(records, state, writes, key);
         const stored = decodeStoredRecord(body);
         let remainingMs: number | null = null;
         if (hasOwnDeadline(stored)) {
@@ -114,13 +127,40 @@ async function* keysOf(
           }
           remainingMs = remainingOf(key, deadlines[at++], clockMs);
         }
-        records.push(keyRecord(state, key, stored, remainingMs));
+        const decided = writes.take(key);
+        const record = decided === undefined ? stored : writes.recordAfter(stored, decided);
+        if (record !== null) {
+          const keepsTime = record.deadlineRevision === stored.deadlineRevision;
+          records.push(keyRecord(state, key, record, keepsTime ? remainingMs : fullTimeOf(record)));
+        }
       }
       yield records;
     }
+    const last: BackupRecord[] = [];
+    addNewKeys(last, state, writes, null);
+    yield last;
   } finally {
     await scan.close();
   }
+}
+
+/** Adds the keys below `end` that decided writes create. */
+function addNewKeys(
+  records: BackupRecord[],
+  state: FrozenState,
+  writes: DecidedWrites,
+  end: Uint8Array | null,
+): void {
+  for (let next = writes.takeBelow(end); next !== undefined; next = writes.takeBelow(end)) {
+    const record = writes.recordAfter(null, next);
+    if (record !== null) {
+      records.push(keyRecord(state, next.key, record, fullTimeOf(record)));
+    }
+  }
+}
+
+function fullTimeOf(record: StoredRecord): number | null {
+  return hasOwnDeadline(record) ? record.ttlMs : null;
 }
 
 function remainingOf(key: Uint8Array, deadline: StateRow | undefined, clockMs: number): number {

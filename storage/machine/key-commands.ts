@@ -199,7 +199,7 @@ export function refusalOf(
 
 /** Returns the new content of a key after a put. The key joins the TTL group of the command. */
 export function changeOf(
-  found: FoundKey,
+  found: Pick<FoundKey, "record">,
   command: PutCommand,
   revision: Revision,
   guards: Joining,
@@ -210,7 +210,7 @@ export function changeOf(
 
 /** Returns the new content of a key after an increment or append. A new key gets a content type. */
 export function updateOf(
-  found: FoundKey,
+  found: Pick<FoundKey, "record">,
   command: IncrementCommand | AppendCommand,
   value: Uint8Array,
   revision: Revision,
@@ -223,7 +223,7 @@ export function updateOf(
 }
 
 function ttlOf(
-  { record }: FoundKey,
+  { record }: Pick<FoundKey, "record">,
   { key, ttlMs }: PutCommand | IncrementCommand | AppendCommand,
   { groups }: Joining,
 ): KeyChange["ttlMs"] {

@@ -209,8 +209,12 @@ export class Transactions {
 }
 
 /** The tables that operations change. */
-interface Written extends Joining {
-  readonly keys: Pick<KeyTable, "find" | "put" | "delete">;
+interface Written<Found> extends Joining {
+  readonly keys: {
+    find(key: Uint8Array): Found;
+    put(found: Found, change: KeyChange): StoredRecord;
+    delete(found: Found, kind: "delete", revision: Revision): void;
+  };
 }
 
 /** Changes of keys that stay in memory, so that a branch can be tried. */
@@ -242,9 +246,26 @@ class Draft {
 const noRevision = (): Revision => Revision(0);
 const noTrial: Trial = { refusal: null, results: [], bytes: 0 };
 
-function operate(
+/** Returns the record of a key after operations on it, whose verdict had no refusal. */
+export function recordAfterAll(
+  stored: StoredRecord | null,
+  operations: readonly TransactionOperation[],
+  revision: Revision,
+  groups: Joining["groups"],
+): StoredRecord | null {
+  const found = { record: stored };
+  const keys = {
+    find: () => found,
+    put: (_: typeof found, change: KeyChange) => (found.record = recordAfter(found.record, change)),
+    delete: () => (found.record = null),
+  };
+  operations.forEach((each) => operate(each, { keys, groups }, () => revision));
+  return found.record;
+}
+
+function operate<Found extends Pick<FoundKey, "record">>(
   operation: TransactionOperation,
-  tables: Written,
+  tables: Written<Found>,
   revision: () => Revision,
 ): TransactionOperationResult {
   const { keys } = tables;

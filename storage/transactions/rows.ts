@@ -63,6 +63,13 @@ export const partField: field.Field<PreparedPart> = versioned(
   }),
 );
 
+/** The binary form of a decision. */
+export const decisionField: field.Field<Decision> = struct<Decision>({
+  id: text,
+  commit: commitField,
+  shards: list(shardIdField),
+});
+
 /** The binary form of the row of the table `transactionLedger`. */
 export const ledgerField: field.Field<LedgerRow> = versioned(
   "the ledger of transactions",
@@ -70,10 +77,7 @@ export const ledgerField: field.Field<LedgerRow> = versioned(
   struct<LedgerRow>({
     horizon: revision,
     prepared: list(text),
-    decisions: list(
-      struct<Decision>({ id: text, commit: commitField, shards: list(shardIdField) }),
-      4,
-    ),
+    decisions: list(decisionField, 4),
     overdue: list(struct<Overdue>(deadlineFields), 4),
   }),
 );

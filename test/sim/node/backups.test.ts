@@ -191,7 +191,8 @@ test("a holder sends the same block again if its answer was lost", async () => {
   const cluster = await start({ shards: 1 }, 1);
   const ask = (request: BackupRequest) =>
     cluster.run("n1", ({ backups }) => backups.holder.answer(NodeId("n2"), request), 1000);
-  const pull = (block: number) => ask({ type: "pull", id: "a", shard: metaShard, block });
+  const pull = (block: number) =>
+    ask({ type: "pull", id: "a", shard: metaShard, decisions: [], block });
   await ask({ type: "hold", id: "a", shards: [metaShard], holdMs: 80 });
   const first = await pull(0);
   assert.ok(first.type === "pulled" && first.block !== null);
