@@ -13,7 +13,7 @@ test("the documented features work through each of three processes", async (cont
   const client = new Client(urls);
   const ids = cluster.nodes.map(({ id }) => id);
   await context.test("a transaction runs one of its branches, as a whole", () => txn(client));
-  await context.test("a transaction over several shards is refused", () => crossShard(client));
+  await context.test("a transaction writes to several shards", () => crossShard(client));
   await context.test("a batch has a result for each operation", () => batch(client));
   await context.test("numbers beyond 2^53 are counted exactly", () => increment(client));
   await context.test("appending through all nodes at once loses nothing", () => append(client));
@@ -72,11 +72,13 @@ async function txn(client: Client): Promise<void> {
 async function crossShard(client: Client): Promise<void> {
   const success = manyKeys.map((key) => ({ op: "put", key: `x${key}`, value: "1" }));
   const answer = await client.send(2, "/v1/txn", { method: "POST", json: { success } });
-  assert.equal(answer.status, 422);
-  const { code, applied, shards } = documentOf(answer);
-  assert.deepEqual([code, applied], ["cross_shard", "no"]);
+  assert.equal(answer.status, 200, answer.text);
+  const { succeeded, shards } = documentOf(answer);
+  assert.equal(succeeded, true);
   assert.ok(Array.isArray(shards) && shards.length > 1);
-  assert.equal((await client.get(0, "xmany/0")).status, 404);
+  for (const [at, { key }] of success.entries()) {
+    assert.equal((await client.get(at, key)).text, "1");
+  }
 }
 
 async function batch(client: Client): Promise<void> {
