@@ -279,8 +279,8 @@ async function locks(client: Client): Promise<void> {
   assert.deepEqual([late.status, documentOf(late)["code"]], [412, "lock_lost"]);
   assert.equal((await client.send(0, path, keep)).status, 412);
   assert.equal((await write(2, "{l}guarded", next["token"])).status, 200);
-  const elsewhere = await Promise.all(manyKeys.map((key) => write(0, key, next["token"])));
-  assert.ok(elsewhere.some(({ status }) => status === 422));
+  const elsewhere = await Promise.all(manyKeys.map((key) => write(0, `l${key}`, next["token"])));
+  assert.deepEqual(new Set(elsewhere.map(({ status }) => status)), new Set([201]));
 }
 
 /** Requests that would change the result if a node executed them a second time. */

@@ -65,7 +65,7 @@ describe("the keyspace applies its rules without HTTP", () => {
     await assert.rejects(execute(append), { code: "value_too_large" });
   });
 
-  test("the key, its fence and its TTL group must be on one shard", async () => {
+  test("without a coordinator, the key, its fence and its TTL group must be on one shard", async () => {
     const away = bytes(awayFrom("a"));
     const put = make.put("a", "v");
     const crossShard = { code: "cross_shard" };

@@ -303,7 +303,7 @@ describe("keys over HTTP", () => {
     assert.equal(late.json<{ code: string }>().code, "lock_lost");
   });
 
-  test("a fence on another shard is refused as such", async () => {
+  test("without a coordinator, a fence on another shard is refused", async () => {
     const shards = new Map<number, string>();
     for (let at = 0; shards.size < 2; at++) {
       shards.set(server.service.shardOf(Buffer.from(`k${at}`)), `k${at}`);

@@ -105,7 +105,7 @@ describe("a fence around several operations", () => {
     assert.equal(response.json<{ results: readonly Body[] }>().results[0]?.["status"], 201);
   });
 
-  test("a lock on another shard is refused before anything is written", async () => {
+  test("without a coordinator, a lock on another shard is refused before any write", async () => {
     const shardOf = (key: string) => server.service.shardOf(Buffer.from(key));
     const away = Array.from({ length: 100 }, (_, at) => `away${at}`).find(
       (key) => shardOf(key) !== shardOf("{j}lock"),

@@ -305,7 +305,7 @@ describe("several keys in one request", () => {
     assert.equal((await server.request({ url: "/v1/kv/%7Bv%7Da" })).statusCode, 404);
   });
 
-  test("keys on several shards are refused with the shards", async () => {
+  test("without a coordinator, keys on several shards are refused with the shards", async () => {
     const keys = Array.from({ length: 20 }, (_, at) => `k${at}`);
     const response = await post("/v1/txn", { success: keys.map((key) => ({ op: "get", key })) });
     assert.equal(response.statusCode, 422);

@@ -64,6 +64,7 @@ function partsOf(
   return {
     ...shared,
     router: service,
+    // As below feature level 3, each command has one shard. test/e2e and test/sim cover the others.
     coordinate: () => null,
     watches: service,
     restore: () => service.restores.mark,
