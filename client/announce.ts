@@ -86,7 +86,7 @@ export class Announcement implements AsyncDisposable {
 }
 
 /** The methods of a client that an announcement needs. */
-interface Keys {
+export interface AnnouncedKeys {
   put(key: string, value: Value, options: { readonly ttl: Duration }): Promise<unknown>;
   touch(key: string, ttl: Duration, options: { readonly timeout: Duration }): Promise<boolean>;
   delete(key: string): Promise<unknown>;
@@ -94,7 +94,7 @@ interface Keys {
 
 /** Announces one key. */
 export async function announce(
-  keys: Keys,
+  keys: AnnouncedKeys,
   key: string,
   value: Value,
   ttl: Duration,
@@ -124,7 +124,7 @@ export async function announceAll(
   const send = async (method: "PUT" | "DELETE", timeout: Duration) => {
     const path = groupPath(group, method === "PUT" ? { ttl: ttlText(ttlMs) } : {});
     const request = { method, path, kind: "repeatable", key: keyBytes(group) } as const;
-    return parseDocument((await caller.call(request, { timeout })).body);
+    return parseDocument((await caller.call({ ...request, isUrgent: true }, { timeout })).body);
   };
   /** Earliest time at which the group can expire. */
   let aliveUntilMs = -Infinity;

@@ -2,6 +2,7 @@ import { failureOf, problemOf, reasonOf, unanswered, type Miss } from "./calls/m
 import { Combiner } from "./combining/combiner.ts";
 import { AttemptTimeout } from "./combining/flight.ts";
 import type { WholeAnswer } from "./combining/frames.ts";
+import { Gates, type Applicant, type Place } from "./combining/gate.ts";
 import { randomName } from "./encoding.ts";
 import { Endpoints, type Endpoint } from "./endpoints.ts";
 import { moreInformative, NotDoneError, OutcomeUnknownError, type Failure } from "./errors.ts";
@@ -77,6 +78,11 @@ export interface ApiRequest {
   readonly isCleanUp?: boolean;
   /** Whether the request may be combined with others: it is for one key, and never waits. */
   readonly mayCombine?: boolean;
+  /**
+   * Whether the request passes the calls that wait in the client, because a delay could cost a lock
+   * or a time to live. A request with a `waitMs` above 0 always does.
+   */
+  readonly isUrgent?: boolean;
 }
 
 /** A successful answer. */
@@ -129,6 +135,11 @@ const pauseMsMax = 500;
 const keylessMs = 30_000;
 const askMs = 1000;
 const closed: Failure = { code: "closed", message: "the client was closed" };
+const unsent: Failure = {
+  code: "timeout",
+  message:
+    "the call was not sent, because it has waited too long behind other calls of this client: make fewer calls at a time, or raise the timeout",
+};
 
 /**
  * Sends a request to one node after another, until a node answers or the time limit of the call has
@@ -142,6 +153,7 @@ export class Caller {
   readonly #closing = new AbortController();
   readonly #combiner: Combiner;
   readonly #combines: boolean;
+  readonly #gates = new Gates();
   readonly #session = new Session();
   /** Work that `close` waits for. */
   readonly #unfinished = new Set<Promise<unknown>>();
@@ -195,57 +207,71 @@ export class Caller {
    */
   async call(request: ApiRequest, options: WriteOptions = {}): Promise<ApiAnswer> {
     const { waitMs = 0, attemptMs = attemptMsMin } = request;
-    const timeoutMs = milliseconds(options.timeout ?? this.#timeout);
-    const deadlineMs = now() + waitMs + timeoutMs;
-    const lastStartMs = deadlineMs - Math.min(answerMsMin, answerShareMax * timeoutMs);
+    const { deadlineMs, lastStartMs } = timesOf(waitMs, options.timeout ?? this.#timeout);
     const isWrite = request.kind === "write";
     const idempotencyKey = isWrite
       ? (options.idempotencyKey ?? request.name ?? randomName())
       : null;
     const closing = request.isCleanUp === true ? new AbortController().signal : this.closing;
+    const signal = options.signal ?? undefined;
     const tried = new Set<Endpoint>();
     let mayCombine = this.#combines && request.mayCombine === true;
+    let hasKey = false;
     let isUnknown = false;
     let failure: Failure | null = null;
-    for (let attempt = 0; ; attempt++) {
-      const hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
-      const wasOpen = !closing.aborted;
-      const throwIfEnded = (mayBeApplied: boolean): void => {
-        options.signal?.throwIfAborted();
-        if (closing.aborted && isWrite && mayBeApplied) {
-          throw new OutcomeUnknownError(closed, hasKey ? idempotencyKey : null);
-        }
-        closing.throwIfAborted();
-      };
-      const endpoint = this.endpoints.choose(request.key ?? null, tried);
-      const outcome = await this.#attempt(endpoint, request, {
-        signal: options.signal ?? undefined,
+    // A final answer to a repeated write is also the answer to the earlier attempts.
+    const errorOf = (last: Failure): Error =>
+      isUnknown && !finalCodes.has(last.code)
+        ? new OutcomeUnknownError(last, hasKey ? idempotencyKey : null)
+        : new NotDoneError(last);
+    const throwIfEnded = (): void => {
+      signal?.throwIfAborted();
+      if (closing.aborted) {
+        throw isWrite ? errorOf(closed) : new NotDoneError(closed);
+      }
+    };
+    for (let attempt = 0; ;) {
+      const place = await this.#gates.enter(
+        () => this.endpoints.choose(request.key ?? null, tried),
+        {
+          kind: kindOf(request, attempt),
+          bytes: request.body?.length ?? 0,
+          isAlone: !mayCombine,
+          lastStartMs,
+          signals: signal === undefined ? [closing] : [signal, closing],
+        },
+      );
+      if (place === null) {
+        throwIfEnded();
+        throw errorOf(failure ?? unsent);
+      }
+      hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
+      const limitMs = Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs;
+      const outcome = await this.#attempt(place, request, {
+        signal,
         closing,
         mayCombine,
         idempotencyKey: hasKey ? idempotencyKey : null,
-        deadlineMs: Math.min(
-          deadlineMs,
-          now() + Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs,
-        ),
+        deadlineMs: Math.min(deadlineMs, now() + limitMs),
       });
+      if (outcome === null) {
+        mayCombine = false;
+        continue;
+      }
       if ("body" in outcome) {
         return isUnknown ? { ...outcome, followsLostAnswer: true } : outcome;
       }
-      throwIfEnded(isUnknown || wasOpen);
+      isUnknown ||= outcome.applied === "unknown" && request.method !== "GET";
+      throwIfEnded();
       // A proxy may have kept the answer until a slower part of the request was answered.
       mayCombine &&= outcome.failure.code !== "timeout";
-      isUnknown ||= outcome.applied === "unknown" && request.method !== "GET";
-      const pauseMs = this.#pauseAfter(endpoint, tried, attempt, outcome.retryAfterMs);
+      const pauseMs = this.#pauseAfter(place.endpoint, tried, attempt++, outcome.retryAfterMs);
       failure = outcome.isRetryable ? moreInformative(failure, outcome.failure) : outcome.failure;
       const mayRetry = outcome.isRetryable && (!isWrite || hasKey || !isUnknown);
-      if (!mayRetry || now() + pauseMs >= lastStartMs) {
-        // A final answer to a repeated write is also the answer to the earlier attempts.
-        const isAnswered = finalCodes.has(failure.code);
-        throw isUnknown && !isAnswered
-          ? new OutcomeUnknownError(failure, hasKey ? idempotencyKey : null)
-          : new NotDoneError(failure);
+      if (!mayRetry || now() + pauseMs >= lastStartMs(0)) {
+        throw errorOf(failure);
       }
-      await sleep(pauseMs, options.signal ?? closing).catch(() => throwIfEnded(isUnknown));
+      await sleep(pauseMs, signal ?? closing);
     }
   }
 
@@ -302,8 +328,9 @@ export class Caller {
     return options.idempotencyKey !== undefined || isUnknown || now() >= this.#keylessUntilMs;
   }
 
+  /** Makes one attempt, and leaves its place. Resolves to null like `Combiner.send`. */
   async #attempt(
-    endpoint: Endpoint,
+    { endpoint, gate, leave }: Place,
     request: ApiRequest,
     how: {
       readonly signal: AbortSignal | undefined;
@@ -312,7 +339,7 @@ export class Caller {
       readonly deadlineMs: number;
       readonly mayCombine: boolean;
     },
-  ): Promise<ApiAnswer | Miss> {
+  ): Promise<ApiAnswer | Miss | null> {
     const { url } = endpoint;
     const headers: Record<string, string> = { ...request.headers };
     if (how.idempotencyKey !== null) {
@@ -320,22 +347,30 @@ export class Caller {
     }
     try {
       const identity = await this.#identity();
-      const attempt = { url, identity, deadlineMs: how.deadlineMs, signal: how.signal };
+      const attempt = { url, identity, gate, deadlineMs: how.deadlineMs, signal: how.signal };
       const { method, path, body = null } = request;
       const sent = { method, path, headers, body };
       const answer = await (how.mayCombine
         ? this.#combiner.send(sent, attempt)
         : this.#combiner.sendAlone(sent, attempt, how.closing));
+      if (answer === null) {
+        return null;
+      }
       this.#note(endpoint, request, answer);
       return answer.status < 300
         ? { url, body: answer.body, header: (name) => answer.header(name) }
         : this.#refused(endpoint, failureOf(answer, answer.body));
     } catch (error) {
-      if (error instanceof NotDoneError) {
+      // The reason of `closing` ends requests that were sent.
+      if (error instanceof NotDoneError && error !== how.closing.reason) {
         return { applied: "no", isRetryable: false, retryAfterMs: 0, failure: error };
       }
-      this.endpoints.failed(endpoint, error instanceof AttemptTimeout);
+      if (!how.closing.aborted) {
+        this.endpoints.failed(endpoint, error instanceof AttemptTimeout);
+      }
       return unanswered(url, error);
+    } finally {
+      leave();
     }
   }
 
@@ -427,4 +462,20 @@ export class Caller {
     }
     return parseDocument(body);
   }
+}
+
+/** Returns the end of a call that begins now, and the last start of an attempt. */
+function timesOf(waitMs: number, timeout: Duration) {
+  const timeoutMs = milliseconds(timeout);
+  const deadlineMs = now() + waitMs + timeoutMs;
+  const lastStartMs = (answerMs: number): number =>
+    deadlineMs - Math.min(Math.max(answerMsMin, 2 * answerMs), answerShareMax * timeoutMs);
+  return { deadlineMs, lastStartMs };
+}
+
+function kindOf({ isUrgent = false, waitMs = 0 }: ApiRequest, attempt: number): Applicant["kind"] {
+  if (isUrgent || waitMs > 0) {
+    return "urgent";
+  }
+  return attempt === 0 ? "first" : "repeated";
 }

@@ -164,7 +164,7 @@ export async function renew(
   // A node that does not answer must not use up the time that the claim has left.
   const attemptMs = Math.max(renewalAttemptMsMin, ttlMs / 10);
   void caller.endpoints.discover();
-  await caller.call({ ...request, key: keyBytes(name), attemptMs }, { timeout });
+  await caller.call({ ...request, key: keyBytes(name), attemptMs, isUrgent: true }, { timeout });
   return sentMs + ttlMs;
 }
 
@@ -180,6 +180,7 @@ export async function leave(
   const { name, owner, token } = claim;
   const path = lockPath(name, { owner, token });
   const request = { method: "DELETE", path, kind: "repeatable", key: keyBytes(name) } as const;
-  const leaving = caller.call({ ...request, attemptMs: timeout / 4, isCleanUp: true }, { timeout });
+  const how = { attemptMs: timeout / 4, isCleanUp: true, isUrgent: true };
+  const leaving = caller.call({ ...request, ...how }, { timeout });
   await caller.beforeClose(leaving).catch((_error: unknown) => {});
 }

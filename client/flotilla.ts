@@ -26,7 +26,13 @@ import { takeBackup } from "./calls/take-backup.ts";
 import { runTransaction } from "./calls/transaction.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
 import { acquire, elect, holder, type Lock, type LockHolder, type LockOptions } from "./lock.ts";
-import { announce, announceAll, type Announcement, type GroupTtl } from "./announce.ts";
+import {
+  announce,
+  announceAll,
+  type AnnouncedKeys,
+  type Announcement,
+  type GroupTtl,
+} from "./announce.ts";
 import type { ClaimOptions } from "./claim.ts";
 import { jobKey, take, work, type Job } from "./queue.ts";
 import { Mirror, type MirrorOptions } from "./mirror.ts";
@@ -43,6 +49,9 @@ import type { Duration } from "./time.ts";
 import { keyBytes, type Entry, type Key, type Value } from "./values.ts";
 import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
 import * as wire from "./wire.ts";
+
+/** The parts of a write that its key and its options do not determine. */
+type Content = Pick<ApiRequest, "body" | "headers" | "name" | "isUrgent">;
 
 /**
  * A client for a Flotilla cluster. It finds the other nodes and the leader of each key by itself,
@@ -169,8 +178,7 @@ export class FlotillaClient implements AsyncDisposable {
   /** Sets a new time to live. Returns false if there is no such key. */
   async touch(key: Key, ttl: Duration | "none", options: KeyOptions = {}): Promise<boolean> {
     checkOptions("touch", options);
-    const query = { op: "touch", ...wire.ttlQuery(ttl) };
-    return (await orNull(this.#write("POST", key, query, {}, options))) !== null;
+    return this.#touch(key, ttl, options);
   }
 
   /** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
@@ -278,7 +286,7 @@ export class FlotillaClient implements AsyncDisposable {
     // The name of the job is the idempotency key, so that a repeated call stores the same key.
     const name = /^job:(\d{15}-.*)$/.exec(options.idempotencyKey ?? "")?.[1] ?? jobKey("");
     const key = `${prefix}${name}`;
-    await this.#put(key, value, options, `job:${name}`);
+    await this.#put(key, value, options, { name: `job:${name}` });
     return key;
   }
 
@@ -315,7 +323,13 @@ export class FlotillaClient implements AsyncDisposable {
    * people that are present. Delete it with `end`, or use `await using`.
    */
   announce(key: string, value: Value, ttl: Duration = "15s"): Promise<Announcement> {
-    return announce(this, key, value, ttl);
+    const isUrgent = true;
+    const keys: AnnouncedKeys = {
+      put: (...all) => this.#put(...all, { isUrgent }),
+      touch: (...all) => this.#touch(...all, { isUrgent }),
+      delete: (name) => this.delete(name),
+    };
+    return announce(keys, key, value, ttl);
   }
 
   /**
@@ -391,18 +405,28 @@ export class FlotillaClient implements AsyncDisposable {
     return this.close();
   }
 
-  async #put(key: Key, value: Value, options: PutOptions, name?: string): Promise<PutResult> {
-    const content = { ...wire.valueBody(value, options.contentType), name };
+  async #put(key: Key, value: Value, options: PutOptions, more: Content = {}): Promise<PutResult> {
+    const content = { ...wire.valueBody(value, options.contentType), ...more };
     const query = { ...wire.ttlQuery(options.ttl), previous: options.previous };
     const answer = await this.#write("PUT", key, query, content, options);
     return wire.putResultOf(key, wire.parseDocument(answer.body));
+  }
+
+  async #touch(
+    key: Key,
+    ttl: Duration | "none",
+    options: KeyOptions,
+    more: Content = {},
+  ): Promise<boolean> {
+    const query = { op: "touch", ...wire.ttlQuery(ttl) };
+    return (await orNull(this.#write("POST", key, query, more, options))) !== null;
   }
 
   #write(
     method: "PUT" | "POST" | "DELETE",
     key: Key,
     query: wire.Query,
-    content: Pick<ApiRequest, "body" | "headers" | "name">,
+    content: Content,
     options: KeyOptions,
   ): Promise<ApiAnswer> {
     const headers = { ...content.headers, ...wire.fenceHeaders(options.fence) };

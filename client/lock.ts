@@ -181,7 +181,7 @@ async function acquireOrLeave(caller: Caller, name: string, options: LockOptions
         // `stay` keeps the place in the queue until the next request.
         const path = lockPath(name, { wait: `${waitMs}ms`, stay: !isLast });
         const request = { method: "POST", path, kind: "repeatable", key, waitMs, ...body } as const;
-        const answer = await caller.call(request, call);
+        const answer = await caller.call({ ...request, isUrgent: true }, call);
         return { claim: { name, owner, token: text(parseDocument(answer.body)["token"]) } };
       },
     );

@@ -27,7 +27,7 @@ export class Job extends Lock {
   async finish(): Promise<void> {
     const { keyBytes: key } = this.entry;
     const path = queuePath(this.name, { token: this.token });
-    await this.#caller.call({ method: "DELETE", path, kind: "write", key });
+    await this.#caller.call({ method: "DELETE", path, kind: "write", key, isUrgent: true });
     this.end();
   }
 }
@@ -47,7 +47,7 @@ export async function take(caller: Caller, prefix: string, options: ClaimOptions
       const path = queuePath(prefix, query);
       const key = keyBytes(prefix);
       const answer = await caller.call(
-        { method: "POST", path, kind: "repeatable", key, waitMs },
+        { method: "POST", path, kind: "repeatable", key, waitMs, isUrgent: true },
         call,
       );
       const document = parseDocument(answer.body);

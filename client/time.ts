@@ -64,6 +64,29 @@ export function sleep(ms: number, signal: AbortSignal): Promise<void> {
   });
 }
 
+const abortListeners = new WeakMap<AbortSignal, Set<() => void>>();
+
+/**
+ * Calls `run` when `signal` is aborted, and returns a function that cancels this. All callers share
+ * one listener, because a signal searches its whole list for each listener that it adds.
+ */
+export function onAbort(signal: AbortSignal, run: () => void): () => void {
+  const all = abortListeners.get(signal) ?? new Set();
+  abortListeners.set(signal, all);
+  if (all.add(run).size === 1) {
+    signal.addEventListener("abort", runAbortListeners);
+  }
+  return () => {
+    if (all.delete(run) && all.size === 0) {
+      signal.removeEventListener("abort", runAbortListeners);
+    }
+  };
+}
+
+function runAbortListeners(this: AbortSignal): void {
+  abortListeners.get(this)?.forEach((run) => run());
+}
+
 /** Returns the time in milliseconds on a clock that never goes back. */
 export function now(): number {
   return performance.now();

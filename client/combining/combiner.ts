@@ -1,8 +1,9 @@
 import { limit, now, soon } from "../time.ts";
-import type { Transport } from "../transport.ts";
+import { ConnectError, type Transport } from "../transport.ts";
 import { currentNamesOnly, headerNames } from "../wire.ts";
 import { AttemptTimeout, Flight, Passenger, type Terms, type Verdict } from "./flight.ts";
 import { frameOf, type PlainRequest, type WholeAnswer } from "./frames.ts";
+import type { Gate } from "./gate.ts";
 
 /** Maximum number of calls in one request. A node takes 256. */
 const partsMax = 128;
@@ -18,11 +19,14 @@ type Identity = Readonly<Record<string, string>>;
 export interface Attempt extends Terms {
   readonly url: string;
   readonly identity: Identity;
+  /** The gate that has admitted the attempt. */
+  readonly gate: Gate;
 }
 
 /** Attempts that leave together. They have the same node and the same token. */
 interface Group {
   readonly identity: Identity;
+  readonly gate: Gate;
   readonly passengers: Passenger[];
   bytes: number;
 }
@@ -32,7 +36,7 @@ interface Lane {
   readonly url: string;
   /** Number of requests in progress. */
   requests: number;
-  aloneUntilMs: number;
+  readonly aloneUntilMs: Record<Verdict, number>;
   /** The attempts that leave next, by token. */
   readonly groups: Map<string | undefined, Group>;
 }
@@ -41,8 +45,8 @@ interface Lane {
  * Sends attempts to nodes, and combines concurrent ones into one request for each node.
  *
  * An attempt leaves at once if its node has no other. Otherwise it waits for the attempts that the
- * program starts in the same iteration of the event loop. It never waits for an answer, so a slow
- * call delays no other, and a group never grows beyond one request.
+ * program starts in the same iteration of the event loop. It never waits here for an answer, and
+ * a group never grows beyond one request.
  */
 export class Combiner {
   readonly #transport: Transport;
@@ -59,15 +63,18 @@ export class Combiner {
     });
   }
 
-  /** Sends a request for one key, together with others if possible. Rejects like `sendAlone`. */
-  async send(request: PlainRequest, attempt: Attempt): Promise<WholeAnswer> {
+  /**
+   * Sends a request for one key, together with others if possible. Resolves to null if it was not
+   * executed, because it must go alone and no connection is free. Rejects like `sendAlone`.
+   */
+  async send(request: PlainRequest, attempt: Attempt): Promise<WholeAnswer | null> {
+    const { gate } = attempt;
     const lane = this.#laneTo(attempt.url);
     const isLone = lane.requests === 0 && lane.groups.size === 0;
-    const mayWait = !isLone && attempt.signal?.aborted !== true && now() >= lane.aloneUntilMs;
+    const mayWait = !isLone && attempt.signal?.aborted !== true && mayCombine(lane, gate);
     const frame = mayWait ? frameOf(request) : null;
-    const answer =
-      frame && (await this.#join(lane, attempt.identity, new Passenger(frame, attempt)));
-    if (answer !== null) {
+    const answer = frame && (await this.#join(lane, attempt, new Passenger(frame, attempt)));
+    if (answer !== null || !gate.openRequest(false)) {
       return answer;
     }
     lane.requests += 1;
@@ -75,6 +82,7 @@ export class Combiner {
       return await this.sendAlone(request, attempt, this.#closing);
     } finally {
       lane.requests -= 1;
+      gate.closeRequest();
     }
   }
 
@@ -89,6 +97,9 @@ export class Combiner {
   ): Promise<WholeAnswer> {
     const time = limit(deadlineMs - now(), signal === undefined ? [closing] : [signal, closing]);
     try {
+      if (time.signal.aborted) {
+        throw new ConnectError("the request was not sent", { cause: time.signal.reason });
+      }
       const headers = { ...currentNamesOnly, ...own, ...identity };
       const request = { method, url: `${url}${path}`, headers, body };
       const answer = await this.#transport.send(request, time.signal);
@@ -104,13 +115,17 @@ export class Combiner {
   #laneTo(url: string): Lane {
     let lane = this.#lanes.get(url);
     if (lane === undefined) {
-      lane = { url, requests: 0, aloneUntilMs: 0, groups: new Map() };
+      lane = { url, requests: 0, aloneUntilMs: { refused: 0, troubled: 0 }, groups: new Map() };
       this.#lanes.set(url, lane);
     }
     return lane;
   }
 
-  #join(lane: Lane, identity: Identity, passenger: Passenger): Promise<WholeAnswer | null> {
+  #join(
+    lane: Lane,
+    { identity, gate }: Attempt,
+    passenger: Passenger,
+  ): Promise<WholeAnswer | null> {
     const token = identity[headerNames.authorization];
     const { bytes } = passenger.frame;
     if (lane.groups.size === 0) {
@@ -125,7 +140,7 @@ export class Combiner {
       group = undefined;
     }
     if (group === undefined) {
-      group = { identity, passengers: [], bytes: 0 };
+      group = { identity, gate, passengers: [], bytes: 0 };
       lane.groups.set(token, group);
     }
     group.passengers.push(passenger);
@@ -135,18 +150,29 @@ export class Combiner {
 
   #depart(lane: Lane, group: Group): void {
     const passengers = group.passengers.filter(({ isSettled }) => !isSettled);
-    if (passengers.length < 2 || this.#closing.aborted || now() < lane.aloneUntilMs) {
+    const { gate } = group;
+    const isWanted = passengers.length > 1 && !this.#closing.aborted && mayCombine(lane, gate);
+    if (!isWanted || !gate.openRequest(true)) {
       passengers.forEach((each) => each.settle(null));
       return;
     }
     const flight = new Flight(passengers, (verdict) => {
-      lane.aloneUntilMs = Math.max(lane.aloneUntilMs, now() + aloneMs[verdict]);
+      lane.aloneUntilMs[verdict] = now() + aloneMs[verdict];
     });
     lane.requests += 1;
     this.#flights.add(flight);
     void flight.run(this.#transport, lane.url, group.identity).then(() => {
       lane.requests -= 1;
+      gate.closeRequest();
       this.#flights.delete(flight);
     });
   }
+}
+
+/**
+ * Returns whether calls may share requests now. A crowd does so even after trouble, because single
+ * requests would slow down a node that is already slow. Calls that fail then are repeated alone.
+ */
+function mayCombine({ aloneUntilMs }: Lane, gate: Gate): boolean {
+  return now() >= aloneUntilMs.refused && (now() >= aloneUntilMs.troubled || gate.isCrowded);
 }

@@ -108,9 +108,18 @@ test("A write is not done when no connection opens in time", async (context) => 
   await assert.rejects(client.put("a", "1"), NotDoneError);
 });
 
+/** Returns the address of a port on which nothing listens. */
+async function deadUrl(): Promise<string> {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address() as AddressInfo;
+  await server[Symbol.asyncDispose]();
+  return `http://127.0.0.1:${port}`;
+}
+
 test("A node that refuses connections is skipped", async (context) => {
   const node = await startScriptedNode(context, stored);
-  await using client = new Flotilla({ endpoints: ["http://127.0.0.1:1", node.url] });
+  await using client = new Flotilla({ endpoints: [await deadUrl(), node.url] });
   assert.equal((await client.put("a", "1")).revision, "7");
 });
 
@@ -124,14 +133,6 @@ test("a read reports why its shard has no leader, although later attempts learn 
 
 describe("The error of a call", () => {
   const starting = refuses(503, "starting", { retryable: true });
-  /** Returns the address of a port on which nothing listens. */
-  async function deadUrl(): Promise<string> {
-    const server = createServer().listen(0, "127.0.0.1");
-    await once(server, "listening");
-    const { port } = server.address() as AddressInfo;
-    await server[Symbol.asyncDispose]();
-    return `http://127.0.0.1:${port}`;
-  }
 
   test("is the survivor's answer, wherever the dead nodes stand", async (context) => {
     const { url } = await startScriptedNode(context, noLeader);
