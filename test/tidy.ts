@@ -76,7 +76,13 @@ const arrows: Readonly<Record<string, readonly string[]>> = {
     "cluster/sharding/",
   ],
   // Only the command reads and writes backups. The client library has no dependencies.
-  "client/cli/": ["client/", "cluster/types.ts", "cluster/sharding/", "storage/backup/"],
+  "client/cli/": [
+    "client/",
+    "cluster/types.ts",
+    "cluster/feature-level.ts",
+    "cluster/sharding/",
+    "storage/backup/",
+  ],
   "scripts/": ["client/", "cluster/", "proto/", "server/", "storage/"],
   "test/": [""],
 };

@@ -85,7 +85,14 @@ class NodeCompaction {
 
   async run(url: string): Promise<Compaction> {
     const nodeId = this.#nodeId;
-    let status = await this.#send(url, "POST", paths.compaction);
+    let status = await this.#send(url, "POST", paths.compaction).catch((cause: unknown) => {
+      // A 404 without an error document comes from a proxy.
+      if (cause instanceof FlotillaError && cause.status === 404 && cause.code !== "bad_answer") {
+        const message = "its release cannot compact on request: upgrade the node";
+        throw new NotDoneError({ code: "upgrade_pending", message, cause });
+      }
+      throw cause;
+    });
     while (status["node_id"] === nodeId && status["state"] === "running") {
       this.#options.onProgress?.(nodeId, Number(status["progress"]));
       await sleep(pollMs, this.#options.signal ?? this.#caller.closing);

@@ -1,3 +1,5 @@
+import { featureLevels, newestFeatureLevel, type Feature } from "../../cluster/feature-level.ts";
+
 /** The state of a node, as all nodes together report it. */
 export interface NodeState {
   readonly id: string;
@@ -12,6 +14,8 @@ export interface NodeState {
   readonly isCutOff?: boolean;
   /** The reason why the node has not answered the command, or null. */
   readonly silence?: string | null;
+  /** The highest feature level that the node agrees to. Null if no node can tell. */
+  readonly featureLevel?: number | null;
 }
 
 /** The report of a node that has answered the command. */
@@ -55,6 +59,7 @@ export interface ShardState {
 export interface ClusterState {
   readonly clusterId: string;
   readonly epoch: string;
+  readonly featureLevel?: number;
   /** The backup whose restore is not complete, if there is one. */
   readonly restoringBackupId?: string;
   readonly nodes: readonly NodeState[];
@@ -102,16 +107,59 @@ function judgeReplicas(state: ClusterState): Verdict {
   ];
   // One copy can be what the operator has chosen, so it does not change the health.
   const single = shards.filter((shard) => copiesOf(shard, nodes) === 1);
-  const notes =
-    single.length > 0
+  const copies = supports(state, "backups") ? "backups" : "exports";
+  const upgrade = unfinishedUpgrade(state);
+  const notes = [
+    ...(single.length > 0
       ? [
-          `No redundancy: only one copy of ${shardNames(single)} is available. Keep all data directories, and take backups.`,
+          `No redundancy: only one copy of ${shardNames(single)} is available. Keep all data directories, and take ${copies}.`,
         ]
-      : [];
+      : []),
+    ...nodes
+      .filter((node) => isDrained(node, state))
+      .map(
+        ({ id, isUp }) =>
+          `${id} is drained${isUp ? " and may be stopped" : ", so no shard needs it"}.`,
+      ),
+    ...(upgrade === null ? [] : [`${upgrade.detail} ${upgrade.next}`]),
+  ];
   if (sentences.length === 0) {
     return { health: "good", sentences: ["All nodes and shards work.", ...notes] };
   }
   return { health: loss.length > 0 ? "bad" : "warning", sentences: [...sentences, ...notes] };
+}
+
+/** Returns whether the feature level of the cluster allows a feature. */
+export function supports(
+  { featureLevel = newestFeatureLevel }: ClusterState,
+  feature: Feature,
+): boolean {
+  return featureLevel >= featureLevels[feature];
+}
+
+/** Names the nodes that keep the cluster below the feature level of this release, if any do. */
+export function unfinishedUpgrade(
+  state: ClusterState,
+): { readonly detail: string; readonly next: string } | null {
+  const { featureLevel = newestFeatureLevel } = state;
+  const names = state.nodes
+    .filter((node) => node.state !== "dead" && (node.featureLevel ?? 0) < newestFeatureLevel)
+    .map(({ id, featureLevel: own }) => `${id} (${own ? `level ${own}` : "not reachable"})`);
+  if (featureLevel >= newestFeatureLevel || names.length === 0) {
+    return null;
+  }
+  const lack = supports(state, "backups") ? "" : " So it cannot take backups.";
+  return {
+    detail: `The cluster has feature level ${featureLevel} instead of ${newestFeatureLevel}, held back by ${names.join(", ")}.${lack}`,
+    next: "To finish the upgrade, start these nodes with the new release and without --feature-level, one at a time.",
+  };
+}
+
+/** Returns whether a drain has ended. Like every member, the node still follows the meta shard. */
+export function isDrained({ id, state }: NodeState, { shards }: ClusterState): boolean {
+  const holds = (shard: ShardState): boolean =>
+    shard.voters.includes(id) || (shard.id !== 0 && shard.learners.includes(id));
+  return state === "draining" && !shards.some(holds);
 }
 
 function isDown(id: string, nodes: readonly NodeState[]): boolean {
@@ -195,6 +243,12 @@ export function lossSentences({ nodes, shards }: ClusterState): readonly string[
         : "Start the nodes that are away. If their data is lost for good, run `flotilla recover plan`.",
     );
   }
+  const old = nodes.filter(
+    ({ isUp, featureLevel }) => isUp && (featureLevel ?? Infinity) < featureLevels.recovery,
+  );
+  if (gone.length + waiting.length > 0 && old.length > 0) {
+    sentences.push(`Before a recovery, upgrade ${old.map(({ id }) => id).join(", ")}.`);
+  }
   if (electing.length > 0) {
     sentences.push(
       `Keys of ${shardNames(electing)} cannot be used until a leader is elected. If this lasts, check the network between the nodes.`,
@@ -207,6 +261,6 @@ export function lossSentences({ nodes, shards }: ClusterState): readonly string[
 export function shardNames(shards: readonly Pick<ShardState, "id">[]): string {
   const ids = shards.map(({ id }) => id);
   const names =
-    ids.length > 8 ? `${ids.slice(0, 8).join(", ")} and ${ids.length - 8} more` : ids.join(", ");
+    ids.length > 9 ? `${ids.slice(0, 8).join(", ")} and ${ids.length - 8} more` : ids.join(", ");
   return `${ids.length === 1 ? "shard" : "shards"} ${names}`;
 }

@@ -289,7 +289,7 @@ const dryRunOption = { "--dry-run": "only show what would move" };
 const changeCommands: readonly CommandDescription[] = [
   {
     usage: "drain <node>",
-    summary: "move all replicas away from a node, while clients work",
+    summary: "move all replicas away from a node; stop it when status shows it as drained",
     group: "Changes of the cluster",
     options: dryRunOption,
     examples: ["flotilla drain n2 --dry-run", "flotilla drain n2"],

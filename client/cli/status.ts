@@ -1,6 +1,6 @@
 import { keyOf, listOf, parseDocument, paths, placePath, text } from "../wire.ts";
 import { printBackups, readBackups } from "./backup/history.ts";
-import { judge, type ClusterState, type NodeState } from "./cluster.ts";
+import { isDrained, judge, supports, type ClusterState, type NodeState } from "./cluster.ts";
 import { exitCodes } from "./failure.ts";
 import { readCluster } from "./health/state.ts";
 import type { Input } from "./input.ts";
@@ -30,7 +30,7 @@ export async function status(input: Input, { caller }: Connection): Promise<void
   }
   print(`${bold("Cluster")} ${state.clusterId}`);
   verdict.sentences.forEach((sentence) => print(mark(sentence, verdict.health)));
-  printBackups(backups);
+  printBackups(supports(state, "backups") ? backups : null);
   print("");
   await printTable(
     ["node", "state", "address", "leads", "replicas", "behind", "memory", "disk free", "up for"],
@@ -38,23 +38,25 @@ export async function status(input: Input, { caller }: Connection): Promise<void
   );
 }
 
-function nodeRow(
-  { id, address, isUp, isCutOff, state, load }: NodeState,
-  { shards }: ClusterState,
-): string[] {
+function nodeRow(node: NodeState, cluster: ClusterState): string[] {
+  const { id, address, isUp, isCutOff, state, load } = node;
+  const { shards } = cluster;
+  const drained = isDrained(node, cluster);
+  const drain = state === "draining" ? [drained ? "drained" : state] : [];
+  const held = shards.filter(({ voters, learners }) => [...voters, ...learners].includes(id));
   const behind = Math.max(0, ...shards.map(({ lag }) => lag.get(id) ?? 0));
   const lacksData = shards.some(
     ({ leader, emptyVoters }) => leader === null && emptyVoters.includes(id),
   );
   const presence = isUp
-    ? mark(state === "draining" ? state : "up", "good")
-    : mark(isCutOff ? "cut off" : "down", "bad");
+    ? mark(drain[0] ?? "up", "good")
+    : mark([isCutOff ? "cut off" : "down", ...drain].join(", "), drained ? "warning" : "bad");
   return [
     id,
     lacksData ? mark("no data", "bad") : presence,
     address,
     String(shards.filter(({ leader }) => leader === id).length),
-    String(shards.filter(({ voters, learners }) => [...voters, ...learners].includes(id)).length),
+    String(drained ? 0 : held.length),
     isUp ? String(behind) : "",
     load === null ? "" : sizeText(load.memoryBytes),
     load?.freeBytes ? sizeText(load.freeBytes) : "",

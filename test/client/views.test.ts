@@ -15,7 +15,11 @@ function viewOf(nodeId: string, reached: string[], leader: string, term = 1): Vi
   }));
   const local = { role: leader === nodeId ? "leader" : "follower", term };
   const shards = [{ shard: 1, leader, voters: ids, local }];
-  return { url: `http://${nodeId}`, nodeId, document: { epoch: "1", nodes, shards } };
+  return {
+    url: `http://${nodeId}`,
+    nodeId,
+    document: { epoch: "1", feature_level: 3, nodes, shards },
+  };
 }
 
 function stateOf(first: View, ...others: View[]) {

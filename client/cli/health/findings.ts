@@ -2,10 +2,13 @@ import type { BackupStatus } from "../../calls/backups.ts";
 import {
   copiesOf,
   disagreements,
+  isDrained,
   judge,
   lagging,
   lossSentences,
   shardNames,
+  supports,
+  unfinishedUpgrade,
   type ClusterState,
   type NodeState,
 } from "../cluster.ts";
@@ -37,6 +40,7 @@ const risk = (detail: string, next: string): Finding => ({ severity: "risk", det
 
 /** Returns what is wrong or risky, the problems first. */
 export function diagnose({ state, backups, metrics }: Evidence): readonly Finding[] {
+  const upgrade = unfinishedUpgrade(state);
   return [
     ...outages(state),
     ...state.nodes.flatMap((node) => nodeFindings(node, state)),
@@ -46,10 +50,11 @@ export function diagnose({ state, backups, metrics }: Evidence): readonly Findin
         "Check the network between the nodes, and --endpoints. Then run `flotilla status`.",
       ),
     ),
-    ...[...metrics].flatMap(([id, text]) => metricFindings(id, text)),
-    ...clusterWide(metrics),
+    ...[...metrics].flatMap(([id, text]) => metricFindings(id, text, state)),
+    ...waitingJobs(metrics),
+    ...(upgrade === null ? mixedBuilds(metrics) : [risk(upgrade.detail, upgrade.next)]),
     ...layoutRisks(state),
-    ...(backups === null ? [] : backupFindings(backups)),
+    ...backupFindings(backups, state),
   ].sort((a, b) => a.severity.localeCompare(b.severity));
 }
 
@@ -70,13 +75,22 @@ function nodeFindings(node: NodeState, cluster: ClusterState): readonly Finding[
   const { views = [] } = cluster;
   const { id, isUp, isCutOff, state, load, silence, address } = node;
   const found: Finding[] = [];
+  const drained = isDrained(node, cluster);
+  const release = `\`flotilla undrain ${id}\`, or \`flotilla remove ${id}\` if it is no longer needed.`;
+  if (drained && !isUp && !isCutOff) {
+    const detail = `${id} is drained and not reachable. No shard needs it.`;
+    return [risk(detail, `Start it and run ${release}`)];
+  }
   if (!isUp && !isCutOff) {
     // A removal needs a majority of every shard of the node.
     const remedy = lossSentences(cluster).length > 0 ? "recover plan" : `remove ${id}`;
+    const lost = supports(cluster, "jobs")
+      ? ` If it is gone for good, run \`flotilla ${remedy}\`.`
+      : "";
     found.push(
       problem(
         `${id} is not reachable${silence ? ` (${silence})` : ""}.`,
-        `Read its log, and start or resume it. If it is gone for good, run \`flotilla ${remedy}\`.`,
+        `Read its log, and start or resume it.${lost}`,
       ),
     );
   } else if (!views.some(({ nodeId }) => nodeId === id)) {
@@ -88,8 +102,11 @@ function nodeFindings(node: NodeState, cluster: ClusterState): readonly Finding[
     );
   }
   if (state === "draining") {
-    const next = `Run \`flotilla undrain ${id}\` or \`flotilla remove ${id}\`.`;
-    found.push(risk(`${id} is drained, so it takes no replicas.`, next));
+    found.push(
+      drained
+        ? risk(`${id} is drained, so it takes no replicas. It may be stopped.`, `Run ${release}`)
+        : risk(`${id} is draining, and still has replicas.`, "`flotilla jobs` shows the progress."),
+    );
   }
   if (
     load?.sizeBytes &&
@@ -113,7 +130,7 @@ function samplesOf(metrics: string, name: string): { labels: string; value: numb
 }
 
 /** Metrics of a node that must be 0, and their meaning otherwise. */
-const alarms: Readonly<Record<string, (id: string) => Finding>> = {
+const alarms: Readonly<Record<string, (id: string, state: ClusterState) => Finding>> = {
   storage_disk_low: (id) =>
     problem(
       `The disk of ${id} is nearly full. Writes fail when this is true for a majority.`,
@@ -124,10 +141,10 @@ const alarms: Readonly<Record<string, (id: string) => Finding>> = {
       `Replicas on ${id} have lost their data and wait for a copy.`,
       "Stop no other node. `flotilla jobs` and `flotilla shards` show the repair.",
     ),
-  digest_mismatches_total: (id) =>
+  digest_mismatches_total: (id, state) =>
     risk(
       `${id} has found replicas with different contents since its start.`,
-      "Run `flotilla backup TARGET`, keep the logs, and report a bug.",
+      `Run ${saveCommand(state)}, keep the logs, and report a bug.`,
     ),
   storage_damaged_replicas_total: (id) =>
     risk(
@@ -136,10 +153,10 @@ const alarms: Readonly<Record<string, (id: string) => Finding>> = {
     ),
 };
 
-function metricFindings(id: string, metrics: string): readonly Finding[] {
+function metricFindings(id: string, metrics: string, state: ClusterState): readonly Finding[] {
   const found = Object.entries(alarms)
     .filter(([name]) => samplesOf(metrics, name).some(({ value }) => value > 0))
-    .map(([, describe]) => describe(id));
+    .map(([, describe]) => describe(id, state));
   const seconds = samplesOf(metrics, "certificate_remaining_seconds").map(({ value }) => value);
   const leftMs = 1000 * Math.min(...seconds);
   const renew = "Renew it, for example with `flotilla certs`.";
@@ -151,20 +168,20 @@ function metricFindings(id: string, metrics: string): readonly Finding[] {
   return found;
 }
 
-function clusterWide(metrics: Evidence["metrics"]): readonly Finding[] {
-  const all = [...metrics.values()].join("\n");
-  const found: Finding[] = [];
-  if (samplesOf(all, "jobs").some(({ labels, value }) => labels.includes("waiting") && value > 0)) {
-    found.push(risk("A change of the cluster waits.", "`flotilla jobs` shows what it waits for."));
-  }
-  const builds = samplesOf(all, "build_info").map(({ labels }) =>
+function waitingJobs(metrics: Evidence["metrics"]): readonly Finding[] {
+  const jobs = samplesOf([...metrics.values()].join("\n"), "jobs");
+  return jobs.some(({ labels, value }) => labels.includes("waiting") && value > 0)
+    ? [risk("A change of the cluster waits.", "`flotilla jobs` shows what it waits for.")]
+    : [];
+}
+
+/** Finds releases that differ although their feature levels do not. */
+function mixedBuilds(metrics: Evidence["metrics"]): readonly Finding[] {
+  const builds = samplesOf([...metrics.values()].join("\n"), "build_info").map(({ labels }) =>
     labels.match(/\b(version|commit)="[^"]*"/g)?.join(),
   );
-  if (new Set(builds).size > 1) {
-    const next = "Finish the upgrade. Run `flotilla can-stop NODE` before each restart.";
-    found.push(risk("The nodes run different releases.", next));
-  }
-  return found;
+  const next = "Finish the upgrade. Run `flotilla can-stop NODE` before each restart.";
+  return new Set(builds).size > 1 ? [risk("The nodes run different releases.", next)] : [];
 }
 
 function layoutRisks(state: ClusterState): readonly Finding[] {
@@ -200,7 +217,18 @@ function layoutRisks(state: ClusterState): readonly Finding[] {
   return found;
 }
 
-function backupFindings(backups: BackupStatus): readonly Finding[] {
+/** Returns the command that saves all keys at the feature level of the cluster. */
+function saveCommand(state: ClusterState): string {
+  return supports(state, "backups") ? "`flotilla backup TARGET`" : "`flotilla export > FILE`";
+}
+
+function backupFindings(backups: BackupStatus | null, state: ClusterState): readonly Finding[] {
+  if (!supports(state, "backups")) {
+    return [risk("There is no backup.", `Until the upgrade ends, run ${saveCommand(state)}.`)];
+  }
+  if (backups === null) {
+    return [];
+  }
   const { schedule, lastBackup, lastFailure, failuresInRow } = backups;
   const byHand = "run `flotilla backup TARGET`";
   const found: Finding[] = [];

@@ -1,3 +1,4 @@
+import { firstFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { Caller } from "../../caller.ts";
 import { hasCode } from "../../errors.ts";
 import { listOf, parseDocument, paths, text, type Document } from "../../wire.ts";
@@ -71,6 +72,7 @@ export function combine({ views: all, foreignUrls, silences }: Survey): ClusterS
   return {
     clusterId: text(document["cluster_id"]),
     epoch: text(document["epoch"]),
+    featureLevel: Number(document["feature_level"] ?? firstFeatureLevel),
     nodes,
     shards,
     ...(typeof restoring === "string" ? { restoringBackupId: restoring } : {}),
@@ -128,8 +130,17 @@ function nodesOf(
       zone: text(node["zone"]),
       isCutOff,
       silence: unreached.has(id) ? null : (silence ?? null),
+      featureLevel: levelOf(id, views),
     };
   });
+}
+
+/** Returns the feature level of a node from its own view, or else from that of a peer. */
+function levelOf(id: string, views: readonly View[]): number | null {
+  const level = [...views.filter(({ nodeId }) => nodeId === id), ...views]
+    .flatMap(({ document }) => listOf(document["nodes"]))
+    .find((node) => node["node_id"] === id && typeof node["feature_level"] === "number");
+  return level === undefined ? null : Number(level["feature_level"]);
 }
 
 function viewStateOf(view: View, shards: readonly ShardState[]): NodeViewState {

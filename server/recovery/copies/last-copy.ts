@@ -4,7 +4,7 @@ import { isActive, isOpen, type Job, type JobMove } from "../../../cluster/shard
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { Census, Copy } from "./census.ts";
 
-/** Maximum number of shards that a message names. */
+/** Number of shards that a message names if two or more remain. */
 const namedMax = 8;
 
 /**
@@ -59,6 +59,7 @@ export function openMoves(jobs: readonly Job[]): readonly JobMove[] {
 
 /** Returns a text such as `shards 1, 4`. */
 export function shardNames(shards: readonly ShardId[]): string {
-  const more = shards.length > namedMax ? ` and ${shards.length - namedMax} more` : "";
-  return `${shards.length === 1 ? "shard" : "shards"} ${shards.slice(0, namedMax).join(", ")}${more}`;
+  const named = shards.length > namedMax + 1 ? shards.slice(0, namedMax) : shards;
+  const more = named === shards ? "" : ` and ${shards.length - namedMax} more`;
+  return `${shards.length === 1 ? "shard" : "shards"} ${named.join(", ")}${more}`;
 }

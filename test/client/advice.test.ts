@@ -1,0 +1,91 @@
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { once } from "node:events";
+import { mkdtemp, rm } from "node:fs/promises";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test, type TestContext } from "node:test";
+import { shardNames } from "../../client/cli/cluster.ts";
+import { ShardId } from "../../cluster/types.ts";
+import { shardNames as serverShardNames } from "../../server/recovery/copies/last-copy.ts";
+
+const main = join(import.meta.dirname, "../../client/cli/main.ts");
+const voters = ["n1", "n2", "n3"];
+
+/** Starts a stand-in for n1 that describes a cluster, and returns a runner of commands. */
+async function start(
+  context: TestContext,
+  level: number,
+  nodes: object[],
+  learners: string[][] = [],
+) {
+  const server = createServer((request, response) => {
+    const cluster = {
+      ...{ cluster_id: "c", node_id: "n1", epoch: "1", feature_level: level },
+      nodes: nodes.map((node, at) => ({
+        ...{ node_id: `n${at + 1}`, http_address: address, state: "active", is_connected: true },
+        ...{ feature_level: 3, ...node },
+      })),
+      shards: [0, 1].map((shard) => ({ shard, leader: "n1", voters, learners: learners[shard] })),
+    };
+    const document = {
+      "/v1/cluster": cluster,
+      "/v1/nodes": { nodes: [] },
+      "/v1/backups": { schedule: null, last_backup: null, running: null, last_failure: null },
+    }[request.url ?? ""];
+    response.writeHead(document === undefined ? 404 : 200);
+    response.end(JSON.stringify(document ?? { code: "no_such_route", detail: "no such route" }));
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const address: string = `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const cwd = await mkdtemp(join(tmpdir(), "flotilla-advice-"));
+  context.after(async () => {
+    server.close();
+    await rm(cwd, { recursive: true });
+  });
+  return (...args: string[]) =>
+    new Promise<string>((resolve) => {
+      const all = [main, ...args, "--endpoints", address, "--timeout", "1m"];
+      execFile(process.execPath, all, { cwd, env: { HOME: cwd } }, (error, stdout, stderr) =>
+        resolve(`${stdout}${stderr}exit ${error?.code ?? 0}`),
+      );
+    });
+}
+
+test("status and doctor name the nodes that hold back an upgrade, and advise no backup", async (context) => {
+  const run = await start(context, 2, [{}, { feature_level: 2 }, { feature_level: 2 }]);
+  for (const output of [await run("status"), await run("doctor")]) {
+    assert.match(output, /held back by n2 \(level 2\), n3 \(level 2\)\..*exit 0$/s);
+    assert.doesNotMatch(output, /flotilla backup|--backup-target/);
+  }
+});
+
+test("compact says that an old node needs an upgrade", async (context) => {
+  const run = await start(context, 2, [{ feature_level: 2 }, {}, {}]);
+  assert.match(await run("compact", "n1"), /n1 was not compacted: .*upgrade the node\nexit 1$/);
+});
+
+test("status tells drained nodes from draining ones, also when they are stopped", async (context) => {
+  const state = "draining";
+  const nodes = [{}, {}, {}, { state }, { state }, { state, is_connected: false }];
+  const run = await start(context, 3, nodes, [["n4", "n5", "n6"], ["n5"]]);
+  const output = await run("status");
+  assert.match(output, /n4 is drained and may be stopped\.\nn6 is drained, so no shard needs it/);
+  assert.match(output, /^n4\s+drained\s+\S+\s+0\s+0\s.*^n5\s+draining\s.*^n6\s+down, drained\s/ms);
+  assert.match(output, /flotilla backup TARGET.*exit 1$/s);
+  assert.doesNotMatch(await run("status", "-o", "json"), /"state": ?"drained"/);
+  const findings = await run("doctor");
+  assert.match(findings, /n4 is drained.*n5 is draining.*Risk: n6 is drained and not reachable/s);
+  assert.doesNotMatch(findings, /Problem/);
+});
+
+test("a list of shards does not shorten its last shard to a count", () => {
+  const ids = (count: number) => Array.from({ length: count }, (_, id) => ShardId(id));
+  const clientShardNames = (all: ShardId[]) => shardNames(all.map((id) => ({ id })));
+  for (const names of [clientShardNames, serverShardNames]) {
+    assert.match(names(ids(9)), /7, 8$/);
+    assert.match(names(ids(10)), /7 and 2 more$/);
+  }
+});
