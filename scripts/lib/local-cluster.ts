@@ -59,6 +59,8 @@ export interface LocalClusterOptions {
   readonly env?: Readonly<Record<string, string>>;
   /** Returns additional options of Node.js for one node. */
   readonly nodeFlagsOf?: (id: string) => readonly string[];
+  /** Returns the main file of another release for one node, or null for this version. */
+  readonly mainFileOf?: (id: string) => string | null;
   /**
    * Returns the address to which other nodes connect. Needed if they reach the node through a
    * proxy.
@@ -250,9 +252,10 @@ export class LocalCluster {
 
   #spawn(running: Running): void {
     const { node } = running;
-    const { env, nodeFlagsOf } = this.#options;
+    const { env, nodeFlagsOf, mainFileOf } = this.#options;
     const ownFlags = nodeFlagsOf?.(node.id) ?? [];
-    const args = [...nodeFlags, ...ownFlags, mainFile, ...this.#flags(running)];
+    const main = mainFileOf?.(node.id) ?? mainFile;
+    const args = [...nodeFlags, ...ownFlags, main, ...this.#flags(running)];
     const child = spawn(process.execPath, args, {
       stdio: ["ignore", "pipe", "pipe"],
       env: { NODE_COMPILE_CACHE: compileCache, ...allocatorEnvironment(), ...process.env, ...env },

@@ -2,16 +2,26 @@ import assert from "node:assert/strict";
 import { readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { Flotilla } from "../../client/index.ts";
+import { newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { Client, documentOf } from "../support/client.ts";
 import { startCluster } from "../support/cluster.ts";
-import { clusterSeenBy, getJson } from "../support/cluster-view.ts";
+import { clusterSeenBy, getJson, keyOfEachShard } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+import { bodyOf, reading, transact, valuesOf } from "../support/transactions.ts";
 import { Writers } from "../support/writers.ts";
+import { previousRelease, unpackPreviousRelease } from "./previous-release.ts";
 
-test("a cluster is upgraded node by node while clients write, and its feature level rises at the end", async (context) => {
+test("a cluster is upgraded node by node while clients write, and then runs transactions over all shards", async (context) => {
+  const { commit, featureLevel } = previousRelease;
+  let mainFile = await unpackPreviousRelease(await temporaryDirectory(context));
   // With this flag, a node sends the same messages as the previous release.
-  const flags = [`--feature-level=${firstFeatureLevel}`];
-  const { cluster, urls, directory } = await startCluster(context, { flags, shards: 4 });
+  const flags = mainFile === null ? [`--feature-level=${featureLevel}`] : [];
+  context.diagnostic(`the old nodes run ${flags[0] ?? commit}`);
+  const options = { flags, shards: 4, mainFileOf: () => mainFile };
+  const { cluster, urls, directory } = await startCluster(context, options);
+  const keys = [...(await keyOfEachShard(urls[0] ?? "")).values()];
   const recordedLevel = async (id: string): Promise<unknown> => {
     const text = await readFile(join(directory, id, "flotilla.json"), "utf8");
     return (JSON.parse(text) as { readonly featureLevel: unknown }).featureLevel;
@@ -24,10 +34,20 @@ test("a cluster is upgraded node by node while clients write, and its feature le
   });
   context.after(() => writers.stop());
   flags.splice(0);
+  mainFile = null;
+  let count = 0;
   for (const { id, url } of cluster.nodes) {
     const { feature_level: level } = await clusterSeenBy(url);
-    assert.equal(level, firstFeatureLevel, `before the upgrade of ${id}`);
-    assert.equal(await recordedLevel(id), firstFeatureLevel);
+    assert.equal(level, featureLevel, `before the upgrade of ${id}`);
+    assert.equal(await recordedLevel(id), featureLevel);
+    count = await countThroughEach(urls, keys, count);
+    if (id !== "n1") {
+      assert.match((await new Client(urls).send(0, "/metrics")).text, /route="\/v1\/combined"/);
+    }
+    for (const node of urls.keys()) {
+      const refused = await transact(new Client(urls), node, { success: increments(keys) });
+      assert.equal(documentOf(refused)["code"], "cross_shard", refused.text);
+    }
     await cluster.stop(id);
     await cluster.restart(id);
     await cluster.ready(120_000, [id]);
@@ -38,6 +58,7 @@ test("a cluster is upgraded node by node while clients write, and its feature le
     const hasRisen = views.every((view) => view.feature_level === newestFeatureLevel);
     return hasRisen && levels.every((each) => each === newestFeatureLevel) ? true : null;
   });
+  await transactThroughEach(urls, keys, await countThroughEach(urls, keys, count));
   const risenMs = performance.now();
   await eventually("every writer has written at the new feature level", 30_000, () =>
     Promise.resolve(writers.allWrittenSince(risenMs)),
@@ -48,6 +69,54 @@ test("a cluster is upgraded node by node while clients write, and its feature le
     assert.deepEqual(await writers.lostAt(url), []);
   }
 });
+
+function increments(keys: readonly string[]): readonly object[] {
+  return keys.map((key) => ({ op: "increment", key }));
+}
+
+/**
+ * Increments keys that have the value `count` through each node: with concurrent calls, which the
+ * client combines if the node can, and with a batch. Resolves to their new value.
+ */
+async function countThroughEach(urls: readonly string[], keys: readonly string[], count: number) {
+  const calls = 4;
+  for (const url of urls) {
+    await using client = new Flotilla({ endpoints: url, timeout: "60s" });
+    const many = keys.flatMap((key) => Array.from({ length: calls }, () => key));
+    await Promise.all(many.map((key) => client.increment(key)));
+    const request = { method: "POST", json: { operations: increments(keys) } };
+    const batch = await new Client([url]).send(0, "/v1/batch?timeout=60s", request);
+    const results = keys.map((key) => ({ key, status: 200 }));
+    assert.partialDeepStrictEqual(documentOf(batch), { results });
+    count += calls + 1;
+    const entries = await Promise.all(keys.map((key) => client.get(key)));
+    assert.deepEqual(
+      entries.map((entry) => entry?.text()),
+      keys.map(() => String(count)),
+      url,
+    );
+  }
+  return count;
+}
+
+/** Increments keys that have the value `count` in one transaction through each node. */
+async function transactThroughEach(
+  urls: readonly string[],
+  keys: readonly string[],
+  count: number,
+) {
+  const client = new Client(urls);
+  for (const node of urls.keys()) {
+    const compare = keys.map((key) => ({ key, target: "number", op: ">=", value: `${count}` }));
+    const body = bodyOf(await transact(client, node, { compare, success: increments(keys) }));
+    assert.deepEqual([body.succeeded, body.shards.length], [true, keys.length]);
+    count += 1;
+    assert.deepEqual(
+      valuesOf(bodyOf(await transact(client, node + 1, reading(keys)))),
+      keys.map(() => String(count)),
+    );
+  }
+}
 
 test("a node that goes back to the previous level with an empty directory gets all its replicas", async (context) => {
   const previous = "--feature-level=2";

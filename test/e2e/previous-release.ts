@@ -1,0 +1,24 @@
+import { symlink } from "node:fs/promises";
+import { join } from "node:path";
+import { run, runWell } from "../ops/support/run.ts";
+import { root } from "../tiers.ts";
+
+/** The commit of the previous release, and its feature level. */
+export const previousRelease = { commit: "5aaf3e4c", featureLevel: 2 } as const;
+
+/**
+ * Unpacks the previous release into an empty directory, and resolves to the main file of its node.
+ * It uses the packages of this version. Resolves to null if this copy lacks the release's commit.
+ */
+export async function unpackPreviousRelease(directory: string): Promise<string | null> {
+  const { commit } = previousRelease;
+  const options = { cwd: root, timeoutMs: 60_000 };
+  if ((await run("git", ["cat-file", "-e", commit], options)).code !== 0) {
+    return null;
+  }
+  const archive = join(directory, "release.tar");
+  await runWell("git", ["archive", `--output=${archive}`, commit], options);
+  await runWell("tar", ["-xf", archive, "-C", directory], options);
+  await symlink(join(root, "node_modules"), join(directory, "node_modules"));
+  return join(directory, "server/main.ts");
+}
