@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { firstFeatureLevel, hasFeature, newestFeatureLevel } from "../../cluster/feature-level.ts";
-import { LogIndex, Revision } from "../../cluster/types.ts";
+import { LogIndex, Revision, ShardId } from "../../cluster/types.ts";
 import type {
   AppendCommand,
   Command,
@@ -142,6 +142,111 @@ const deadline = {
   deadlineRevision: revision,
 };
 
+const metadataFields = {
+  contentType,
+  createRevision: revision,
+  modRevision: revision,
+  version: counted,
+  ttlMs: fc.option(counted),
+};
+const metadata: fc.Arbitrary<KeyMetadata> = fc.record(metadataFields);
+const record: fc.Arbitrary<KeyRecord> = fc.record({ ...metadataFields, value: bytes });
+const liveRecord: fc.Arbitrary<LiveRecord> = fc.record({
+  ...metadataFields,
+  value: bytes,
+  expiresInMs: fc.option(counted),
+});
+const party: fc.Arbitrary<LockParty> = fc.record({
+  owner: text,
+  value: bytes,
+  ttlMs: counted,
+  token: revision,
+});
+const lock: fc.Arbitrary<LockView> = fc.record({
+  holder: fc.option(party),
+  waiters: fc.array(party, { maxLength: 3 }),
+});
+
+const operationResult: fc.Arbitrary<TransactionOperationResult> = fc.oneof(
+  fc.record({ type: fc.constant("get" as const), record: fc.option(record) }),
+  fc.record({
+    type: fc.constant("put" as const),
+    created: fc.boolean(),
+    version: counted,
+    previous: fc.option(record),
+  }),
+  fc.record({
+    type: fc.constant("delete" as const),
+    deleted: fc.boolean(),
+    previous: fc.option(record),
+  }),
+  fc.record({
+    type: fc.constant("update" as const),
+    created: fc.boolean(),
+    version: counted,
+    value: bytes,
+  }),
+);
+
+const refusal = fc.oneof(
+  fc.record({ type: fc.constant("condition_failed" as const), current: fc.option(metadata) }),
+  fc.record({ type: fc.constant("value_too_large" as const), bytesMax: counted }),
+  fc.record({ type: fc.constant("lock_lost" as const), holder: fc.option(party) }),
+  fc.record({ type: fc.constantFrom("no_group", "group_full", "not_a_number") }),
+);
+
+const transaction = fc.record({
+  type: fc.constant("transaction" as const),
+  compares: fc.array(compare, { maxLength: 4 }),
+  success: fc.array(operation, { maxLength: 4 }),
+  failure: fc.array(operation, { maxLength: 4 }),
+});
+const shard = fc.nat(300).map(ShardId);
+const attempt = fc.record({ id: text, stamp: revision, home: shard });
+const few = <T>(item: fc.Arbitrary<T>) => fc.array(item, { maxLength: 3 });
+const results = few(operationResult);
+const trial = fc.record({
+  refusal: fc.option(fc.record({ at: counted, result: refusal })),
+  results,
+  bytes: counted,
+});
+const verdict = fc.record({
+  revision,
+  holds: few(fc.option(fc.boolean())),
+  success: trial,
+  failure: trial,
+});
+const commit = fc.option(fc.record({ succeeded: fc.boolean(), revision }));
+const places = few(fc.record({ part: fc.nat(3), answers: fc.boolean() }));
+const head = { attempt, part: transaction, waits: fc.boolean() };
+const steps: readonly fc.Arbitrary<Command>[] = [
+  fc.record({ type: fc.constant("txn_prepare"), ...head, patienceMs: counted }),
+  fc.record({
+    type: fc.constant("txn_decide"),
+    ...head,
+    resource: bytes,
+    layout: fc.record({
+      compares: few(fc.nat(3)),
+      success: places,
+      failure: places,
+      isSingle: fc.boolean(),
+    }),
+    others: few(fc.record({ shard, verdict })),
+    isAbridged: fc.boolean(),
+  }),
+  fc.record({ type: fc.constant("txn_finish"), id: text, commit }),
+  fc.record({ type: fc.constant("txn_inquire"), attempt }),
+  fc.record({ type: fc.constant("txn_forget"), ids: few(text) }),
+];
+const stepResults: readonly fc.Arbitrary<CommandResult>[] = [
+  fc.record({ type: fc.constant("prepared"), verdict }),
+  fc.record({ type: fc.constant("decided"), succeeded: fc.boolean(), revision, results }),
+  fc.record({ type: fc.constant("inquired"), commit }),
+  fc.record({ type: fc.constant("too_late"), horizon: revision }),
+  fc.record({ type: fc.constant("too_many_transactions") }),
+  fc.record({ type: fc.constant("key_locked"), home: shard }),
+];
+
 /** Any command, including commands whose combination of fields makes no sense. */
 export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
   put,
@@ -195,12 +300,8 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
     condition,
     fence,
   }),
-  fc.record({
-    type: fc.constant("transaction" as const),
-    compares: fc.array(compare, { maxLength: 4 }),
-    success: fc.array(operation, { maxLength: 4 }),
-    failure: fc.array(operation, { maxLength: 4 }),
-  }),
+  transaction,
+  ...steps,
   fc.record({
     type: fc.constant("lock_acquire" as const),
     lock: bytes,
@@ -270,52 +371,6 @@ export const anyEnvelope: fc.Arbitrary<CommandEnvelope> = fc
       : { ...envelope, idempotency: { ...idempotency, client: "" } };
   });
 
-const metadataFields = {
-  contentType,
-  createRevision: revision,
-  modRevision: revision,
-  version: counted,
-  ttlMs: fc.option(counted),
-};
-const metadata: fc.Arbitrary<KeyMetadata> = fc.record(metadataFields);
-const record: fc.Arbitrary<KeyRecord> = fc.record({ ...metadataFields, value: bytes });
-const liveRecord: fc.Arbitrary<LiveRecord> = fc.record({
-  ...metadataFields,
-  value: bytes,
-  expiresInMs: fc.option(counted),
-});
-const party: fc.Arbitrary<LockParty> = fc.record({
-  owner: text,
-  value: bytes,
-  ttlMs: counted,
-  token: revision,
-});
-const lock: fc.Arbitrary<LockView> = fc.record({
-  holder: fc.option(party),
-  waiters: fc.array(party, { maxLength: 3 }),
-});
-
-const operationResult: fc.Arbitrary<TransactionOperationResult> = fc.oneof(
-  fc.record({ type: fc.constant("get" as const), record: fc.option(record) }),
-  fc.record({
-    type: fc.constant("put" as const),
-    created: fc.boolean(),
-    version: counted,
-    previous: fc.option(record),
-  }),
-  fc.record({
-    type: fc.constant("delete" as const),
-    deleted: fc.boolean(),
-    previous: fc.option(record),
-  }),
-  fc.record({
-    type: fc.constant("update" as const),
-    created: fc.boolean(),
-    version: counted,
-    value: bytes,
-  }),
-);
-
 const result: fc.Arbitrary<CommandResult> = fc.oneof(
   fc.record({
     type: fc.constant("put" as const),
@@ -354,18 +409,14 @@ const result: fc.Arbitrary<CommandResult> = fc.oneof(
   fc.record({ type: fc.constant("lock_held" as const), token: revision, ttlMs: counted }),
   fc.record({ type: fc.constant("lock_queued" as const), position: counted, holder: party }),
   fc.record({ type: fc.constant("lock_busy" as const), holder: party, waiters: counted }),
-  fc.record({ type: fc.constant("condition_failed" as const), current: fc.option(metadata) }),
-  fc.record({ type: fc.constant("value_too_large" as const), bytesMax: counted }),
+  refusal,
+  ...stepResults,
   fc.record({ type: fc.constant("too_many_keys" as const), retryAfterMs: counted }),
-  fc.record({ type: fc.constant("lock_lost" as const), holder: fc.option(party) }),
   fc.record({
     type: fc.constantFrom(
       "lock_released" as const,
       "take_missed" as const,
-      "no_group" as const,
-      "group_full" as const,
       "not_found" as const,
-      "not_a_number" as const,
       "idempotency_mismatch" as const,
       "stale_request" as const,
       "answer_not_kept" as const,
@@ -382,6 +433,13 @@ export const anyOutcome: fc.Arbitrary<CommandOutcome> = fc.record({
 });
 
 export const anyQuery: fc.Arbitrary<Query> = fc.oneof(
+  fc.record({ type: fc.constant("txn_judge"), part: transaction }),
+  fc.record({
+    type: fc.constant("txn_recheck"),
+    part: transaction,
+    marks: few(counted),
+    since: counted.map(LogIndex),
+  }),
   fc.record({ type: fc.constant("get" as const), key: bytes }),
   fc.record({
     type: fc.constant("get_many" as const),
@@ -413,6 +471,14 @@ const item: fc.Arbitrary<ScanItem> = fc.record(
 );
 
 export const anyQueryResult: fc.Arbitrary<QueryResult> = fc.oneof(
+  fc.record({
+    type: fc.constant("txn_judge"),
+    ...asOf,
+    verdict,
+    marks: few(counted),
+    isLocked: fc.boolean(),
+  }),
+  fc.record({ type: fc.constant("txn_recheck"), ...asOf, isUnchanged: fc.boolean() }),
   fc.record({ type: fc.constant("get" as const), ...asOf, record: fc.option(liveRecord) }),
   fc.record({
     type: fc.constant("get_many" as const),
