@@ -1,5 +1,12 @@
+const worlds = {
+  core: () => import("./core/run.ts"),
+  node: () => import("./node/run.ts"),
+  recovery: () => import("./recovery/run.ts"),
+  transactions: () => import("./transactions/run.ts"),
+};
+
 /** Name of a simulator on the command line. */
-export type WorldName = "core" | "node" | "recovery";
+export type WorldName = keyof typeof worlds;
 
 /** Result of one seed, in a form that can be sent to another process. */
 export interface SeedResult {
@@ -25,13 +32,10 @@ export interface World<Result extends SeedResult = SeedResult> {
  * Loads one simulator. The others are not loaded, because loading whole nodes takes a
  * moment.
  */
-export async function worldOf(name: WorldName): Promise<World> {
-  if (name === "recovery") {
-    return import("./recovery/run.ts");
-  }
-  return name === "core" ? await import("./core/run.ts") : await import("./node/run.ts");
+export function worldOf(name: WorldName): Promise<World> {
+  return worlds[name]();
 }
 
 export function isWorldName(name: string | undefined): name is WorldName {
-  return name === "core" || name === "node" || name === "recovery";
+  return name !== undefined && Object.hasOwn(worlds, name);
 }
