@@ -66,7 +66,7 @@ export class KeyQueues {
     request: RequestId | null,
     waitMs: () => number,
   ): Turn | Promise<Turn> {
-    const { led, isLost, timers } = this.#options;
+    const { led, timers } = this.#options;
     const machine = led(shard);
     const wouldLock = command.type === "txn_prepare";
     const isCalm = machine?.ledger.parts.size === 0 && !this.#shards.has(shard);
@@ -80,8 +80,7 @@ export class KeyQueues {
     if (obstacle === null) {
       return wouldLock ? this.#granted(this.#add(ticket)) : atOnce;
     }
-    const isHopeless = obstacle.home !== null && isLost(obstacle.home);
-    if (isHopeless || !waitsForKeys(command) || this.#waiting >= waitingMax) {
+    if (this.#isHopeless(obstacle) || !waitsForKeys(command) || this.#waiting >= waitingMax) {
       return obstacle;
     }
     return new Promise((resolve) => {
@@ -111,11 +110,24 @@ export class KeyQueues {
     }
   }
 
-  /** Ends the waits in shards that this node no longer leads. Call this at every tick. */
+  /**
+   * Ends the waits in shards that this node no longer leads, and those for a transaction whose home
+   * has lost its majority. Call this at every tick.
+   */
   tick(): void {
-    for (const shard of this.#shards.keys()) {
-      if (this.#options.led(shard) === null) {
+    const { led, isLost } = this.#options;
+    for (const [shard, queues] of this.#shards) {
+      const machine = led(shard);
+      const parts = [...(machine?.ledger.parts.values() ?? [])];
+      if (machine === null) {
         this.wake(shard, null);
+      } else if ([...new Set(parts.map(({ attempt }) => attempt.home))].some(isLost)) {
+        // A waiting step keeps its locks in other shards, and so would spread the outage.
+        for (const ticket of new Set([...queues.values()].flatMap((queue) => [...queue]))) {
+          if (ticket.answer !== null && this.#isHopeless(this.#obstacleOf(ticket))) {
+            this.#refuse(ticket);
+          }
+        }
       }
     }
   }
@@ -145,6 +157,10 @@ export class KeyQueues {
     return locks.some((lock) => this.#isBehind(ticket, lock))
       ? { type: "locked", home: null }
       : null;
+  }
+
+  #isHopeless(obstacle: Extract<Turn, { type: "locked" }> | null): boolean {
+    return obstacle !== null && obstacle.home !== null && this.#options.isLost(obstacle.home);
   }
 
   /** Returns whether an earlier ticket for this name must go first. Plain writes never must. */

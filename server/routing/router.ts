@@ -205,7 +205,16 @@ export class Router {
         });
         const outcome = outcomeOf(value);
         if (outcome.result.type === "stale_request") {
-          throw this.#outcomeUnknown(journey);
+          if (journey.isUncertain) {
+            throw this.#outcomeUnknown(journey);
+          }
+          // Later requests have pushed this one out of the window, for example while it waited for
+          // a key. No copy was applied, so it may be sent again with a new request id.
+          write.close();
+          if (clock() >= journey.context.deadlineMs) {
+            throw tooMuchQueued(journey.shard);
+          }
+          continue;
         }
         if (outcome.result.type === "restoring") {
           throw restoreIncomplete();

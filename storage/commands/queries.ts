@@ -28,8 +28,11 @@ export interface RecheckQuery {
 }
 
 /**
- * Reads several keys at one moment, in the given order. Stops before the key whose value would
- * bring the total above `bytesMax` bytes, even if that is the first key.
+ * Reads several keys from one state, in the given order. That state may lack a transaction which
+ * began during the read, so the keys are linearizable one by one.
+ *
+ * Stops before the key whose value would bring the total above `bytesMax` bytes, even if that is
+ * the first key.
  */
 export interface GetManyQuery {
   readonly type: "get_many";

@@ -41,6 +41,8 @@ export const clientTransactionsMax = 512;
 const unlockedReadsMax = 2;
 /** Time that must be left for another attempt. */
 const attemptMsMin = 200;
+/** Maximum number of attempts. A leader with full queues refuses each of them at once. */
+const attemptsMax = 16;
 
 /** Runs transactions over several shards, on the node that the client has asked. */
 export class Coordinator {
@@ -143,7 +145,8 @@ export class Coordinator {
     idempotency: IdempotencyKey | null,
   ): Promise<Served<CommandOutcome>> {
     const { clock, work } = this.#options;
-    for (let inOrder = false; ; inOrder = true) {
+    for (let attempts = 1; ; attempts++) {
+      const inOrder = attempts > 1;
       const commit = this.#begin(plan, context);
       const ended = await commit.run(inOrder, idempotency).finally(() => {
         void commit.finished.then(() => (this.#open -= 1));
@@ -154,7 +157,7 @@ export class Coordinator {
       work?.onConflict();
       this.#horizon = Revision(Math.max(this.#horizon, ended.horizon));
       const isOver = context.deadlineMs - clock() < attemptMsMin && inOrder;
-      if (isOver || ended.isFinal || context.signal?.aborted === true) {
+      if (isOver || attempts === attemptsMax || ended.isFinal || context.signal?.aborted === true) {
         throw ended.error;
       }
     }
