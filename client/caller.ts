@@ -62,9 +62,9 @@ export interface ApiRequest {
   readonly key?: Uint8Array;
   /**
    * Whether the request needs an idempotency key so that it can be repeated safely. A `write` does,
-   * a `repeatable` request does not.
+   * a `repeatable` request does not. A `read` is repeatable and changes nothing, like every GET.
    */
-  readonly kind: "repeatable" | "write";
+  readonly kind: "read" | "repeatable" | "write";
   /** The idempotency key of a write, unless the program gives one. The default is random. */
   readonly name?: string | undefined;
   /**
@@ -261,7 +261,7 @@ export class Caller {
       if ("body" in outcome) {
         return isUnknown ? { ...outcome, followsLostAnswer: true } : outcome;
       }
-      isUnknown ||= outcome.applied === "unknown" && request.method !== "GET";
+      isUnknown ||= outcome.applied === "unknown" && mayChange(request);
       throwIfEnded();
       // A proxy may have kept the answer until a slower part of the request was answered.
       mayCombine &&= outcome.failure.code !== "timeout";
@@ -379,9 +379,9 @@ export class Caller {
       this.#keylessUntilMs = now() + keylessMs;
       return { ...miss, retryAfterMs: 0 };
     }
-    // Do not avoid this node if the shard has no leader: the other nodes cannot serve the request,
+    // Do not avoid this node if the cause is in the shard: the other nodes cannot serve the request,
     // either.
-    if (miss.failure.status === 503 && miss.failure.code !== "no_leader") {
+    if (miss.failure.status === 503 && !["no_leader", "key_locked"].includes(miss.failure.code)) {
       this.endpoints.failed(endpoint);
     }
     return miss;
@@ -478,4 +478,8 @@ function kindOf({ isUrgent = false, waitMs = 0 }: ApiRequest, attempt: number): 
     return "urgent";
   }
   return attempt === 0 ? "first" : "repeated";
+}
+
+function mayChange({ method, kind }: ApiRequest): boolean {
+  return method !== "GET" && kind !== "read";
 }

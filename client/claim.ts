@@ -51,6 +51,7 @@ const temporaryCodes = [
   "unreachable",
   "timeout",
   "no_leader",
+  "key_locked",
   "outcome_unknown",
   "starting",
   "shutting_down",

@@ -1,6 +1,13 @@
 /** Error codes of the client itself. All other codes come from the server: see docs/errors.md. */
 export type ClientCode =
-  "unreachable" | "timeout" | "closed" | "bad_answer" | "no_token" | "answer_lost";
+  | "unreachable"
+  | "timeout"
+  | "closed"
+  | "bad_answer"
+  | "no_token"
+  | "answer_lost"
+  | "conflict"
+  | "aborted";
 
 /** Details of a failed call. */
 export interface Failure {

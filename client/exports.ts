@@ -14,6 +14,7 @@ export type {
   ListOptions,
   PutOptions,
   ReadOptions,
+  TransactionOptions,
 } from "./calls/options.ts";
 export type { Announcement, GroupTtl } from "./announce.ts";
 export type { BackupEvent, BackupStatus } from "./calls/backups.ts";
@@ -26,6 +27,7 @@ export type { Mirror, MirrorOptions } from "./mirror.ts";
 export type { Compaction, CompactOptions } from "./calls/compaction.ts";
 export type * from "./operations.ts";
 export type { Duration } from "./time.ts";
+export type { OpenTransaction } from "./transactions/attempt.ts";
 export type { TlsOptions } from "./transport.ts";
 export type { Entry, Key, Value } from "./values.ts";
 export type { WatchEvent, WatchOptions } from "./watch.ts";

@@ -12,6 +12,7 @@ import type {
   ListOptions,
   PutOptions,
   ReadOptions,
+  TransactionOptions,
 } from "./calls/options.ts";
 import { PageSize } from "./calls/page-size.ts";
 import { getEntry, orNull, sessionHeaders } from "./calls/read.ts";
@@ -46,6 +47,8 @@ import type {
   Ttl,
 } from "./operations.ts";
 import type { Duration } from "./time.ts";
+import type { OpenTransaction } from "./transactions/attempt.ts";
+import { Transact } from "./transactions/transact.ts";
 import { keyBytes, type Entry, type Key, type Value } from "./values.ts";
 import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
 import * as wire from "./wire.ts";
@@ -216,9 +219,25 @@ export class FlotillaClient implements AsyncDisposable {
   }
 
   /**
-   * Compares and writes several keys in one atomic step. All keys must share a shard: give them the
-   * same `{tag}`.
+   * Runs `body`, and commits its writes in one atomic step if nothing that it has read has changed.
+   * Otherwise runs it again, so it should have no other effects. Resolves to its value.
+   *
+   *     await client.transaction(async (tx) => {
+   *       tx.put("copy", (await tx.get("original"))?.value ?? "");
+   *     });
    */
+  async transaction<Result>(
+    body: (tx: OpenTransaction) => Result | Promise<Result>,
+    options: TransactionOptions = {},
+  ): Promise<Result> {
+    if (typeof body !== "function") {
+      throw new TypeError("transaction needs a function; txn takes comparisons and operations");
+    }
+    checkOptions("transaction", options);
+    return new Transact(this.#caller, body, options).run();
+  }
+
+  /** Compares and writes several keys in one atomic step, with one request. */
   async txn<
     const Success extends readonly Operation[],
     const Failure extends readonly Operation[] = [],
@@ -229,8 +248,7 @@ export class FlotillaClient implements AsyncDisposable {
     checkOptions("txn", options);
     checkTransaction(transaction);
     const json = wire.transactionJson(transaction);
-    const get = (key: Key) => this.get(key, callOptionsOf(options));
-    const result = await runTransaction(this.#caller, json, options, get);
+    const result = await runTransaction(this.#caller, json, options);
     return result as unknown as TransactionResult<Success, Failure>;
   }
 

@@ -102,7 +102,10 @@ export type ResultsOf<Of extends readonly Operation[]> = {
 };
 
 /** A comparison of a transaction. The default for `is` is `=`. */
-export type Comparison = { readonly key: Key; readonly is?: "=" | "!=" | "<" | ">" } & (
+export type Comparison = {
+  readonly key: Key;
+  readonly is?: "=" | "!=" | "<" | ">" | "<=" | ">=";
+} & (
   | { readonly value: Value }
   /** Compares values as numbers. */
   | { readonly number: number | bigint }
@@ -126,7 +129,11 @@ export interface Transaction<
 export type TransactionResult<
   Success extends readonly Operation[],
   Failure extends readonly Operation[],
-> = { readonly revision: string } & (
+> = {
+  readonly revision: string;
+  /** Also in the watch events of its changes. Absent if the transaction has changed nothing. */
+  readonly transactionId?: string;
+} & (
   | { readonly succeeded: true; readonly results: ResultsOf<Success> }
   | { readonly succeeded: false; readonly results: ResultsOf<Failure> }
 );

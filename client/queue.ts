@@ -1,10 +1,21 @@
 import { randomName } from "./encoding.ts";
 import type { Caller } from "./caller.ts";
+import { checkOperations } from "./calls/checks.ts";
+import { runTransaction } from "./calls/transaction.ts";
 import { ttlOf, waitForClaim, type Claim, type ClaimOptions } from "./claim.ts";
 import { hasCode } from "./errors.ts";
 import { Lock } from "./lock.ts";
+import type { Operation } from "./operations.ts";
 import { keyBytes, textOf, type Entry } from "./values.ts";
-import { documentOf, entryOf, keyOf, parseDocument, queuePath, text } from "./wire.ts";
+import {
+  documentOf,
+  entryOf,
+  keyOf,
+  parseDocument,
+  queuePath,
+  text,
+  transactionJson,
+} from "./wire.ts";
 
 /**
  * A job that this program has taken from a queue. The claim is a lock with the name of the key: the
@@ -15,6 +26,8 @@ export class Job extends Lock {
   /** The key and the value of the job. */
   readonly entry: Entry;
   readonly #caller: Caller;
+  /** Whether a transaction has finished the job. */
+  #isCommitted = false;
 
   /** Do not call this constructor. `Flotilla.take` returns jobs. */
   constructor(caller: Caller, entry: Entry, claim: Claim, ttlMs: number, validUntilMs: number) {
@@ -23,12 +36,28 @@ export class Job extends Lock {
     this.entry = entry;
   }
 
-  /** Deletes the job. Rejects with the code `lock_lost` if another worker may have it now. */
-  async finish(): Promise<void> {
+  /** Records that a transaction has deleted a job and ended its claim. */
+  static markFinished(job: Job): void {
+    job.#isCommitted = true;
+    job.end();
+  }
+
+  /**
+   * Deletes the job, and applies `writes` in the same atomic step. Rejects with the code `lock_lost`
+   * if another worker may have the job now.
+   */
+  async finish(writes: readonly Operation[] = []): Promise<void> {
+    checkOperations("writes", writes);
     const { keyBytes: key } = this.entry;
-    const path = queuePath(this.name, { token: this.token });
-    await this.#caller.call({ method: "DELETE", path, kind: "write", key, isUrgent: true });
-    this.end();
+    if (writes.length > 0) {
+      const json = transactionJson({ success: [{ op: "delete", key }, ...writes] });
+      await runTransaction(this.#caller, json, { fence: this });
+      Job.markFinished(this);
+    } else if (!this.#isCommitted) {
+      const path = queuePath(this.name, { token: this.token });
+      await this.#caller.call({ method: "DELETE", path, kind: "write", key, isUrgent: true });
+      this.end();
+    }
   }
 }
 

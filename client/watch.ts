@@ -5,7 +5,16 @@ import { FlotillaError, moreInformative, NotDoneError, type Failure } from "./er
 import { parseEvents } from "./server-sent-events.ts";
 import { after, now, sleep } from "./time.ts";
 import { keyBytes, textOf, type Entry, type Key } from "./values.ts";
-import { entryOf, headerNames, keyOf, keysOf, parseDocument, text, watchPath } from "./wire.ts";
+import {
+  entryOf,
+  headerNames,
+  keyOf,
+  keysOf,
+  parseDocument,
+  text,
+  transactionIdOf,
+  watchPath,
+} from "./wire.ts";
 
 /** Keys to watch, and what to report about them. Without `prefix` and `key`: all keys. */
 export interface WatchOptions extends ConnectionOptions {
@@ -27,6 +36,8 @@ export type WatchEvent = {
    * Position in the stream of changes. To continue from here in a later watch, pass it as `after`.
    */
   readonly position: string;
+  /** The transaction that has made this change, if any. Its other changes have the same id. */
+  readonly transactionId?: string;
 } & (
   | { readonly type: "put"; readonly key: string; readonly entry: Entry }
   /** The key was deleted, or its time to live has ended. */
@@ -207,14 +218,21 @@ function eventOf(
 ): WatchEvent | null {
   switch (name) {
     case "put": {
-      const entry = entryOf(parseDocument(keyBytes(data)));
-      return { type: "put", key: entry.key, entry, position };
+      const document = parseDocument(keyBytes(data));
+      const entry = entryOf(document);
+      return { type: "put", key: entry.key, entry, position, ...transactionIdOf(document) };
     }
     case "delete":
     case "expire": {
       const document = parseDocument(keyBytes(data));
       const revision = text(document["revision"]);
-      return { type: name, key: textOf(keyOf(document)), revision, position };
+      return {
+        type: name,
+        key: textOf(keyOf(document)),
+        revision,
+        position,
+        ...transactionIdOf(document),
+      };
     }
     case "synced":
     case "reset":

@@ -373,6 +373,11 @@ export function transactionJson(
   };
 }
 
+/** Reads the id of the transaction in an answer or an event. */
+export function transactionIdOf({ transaction_id: id }: Document): { transactionId?: string } {
+  return typeof id === "string" ? { transactionId: id } : {};
+}
+
 function comparisonJson(given: Comparison): Document {
   const members = Object.entries(given).filter(([, value]) => value !== undefined);
   const comparison = Object.fromEntries(members) as Comparison;

@@ -1,4 +1,4 @@
-import type { ApiAnswer, Caller } from "../caller.ts";
+import type { ApiAnswer, ApiRequest, Caller } from "../caller.ts";
 import { randomName } from "../encoding.ts";
 import { FlotillaError } from "../errors.ts";
 import type { Operation } from "../operations.ts";
@@ -51,20 +51,21 @@ export async function runBatch(
   });
 }
 
-/** Sends a JSON document as a write. `key` decides which node is asked first. */
+/** Sends a JSON document. `key` decides which node is asked first. */
 export function postJson(
   caller: Caller,
   path: string,
   document: object,
   options: KeyOptions,
   key: Key | undefined,
+  kind: ApiRequest["kind"] = "write",
 ): Promise<ApiAnswer> {
   const { body, headers } = wire.jsonBody(document);
   return caller.call(
     {
       method: "POST",
       path,
-      kind: "write",
+      kind,
       body,
       headers: { ...headers, ...wire.fenceHeaders(options.fence) },
       ...(key === undefined ? {} : { key: keyBytes(key) }),

@@ -66,6 +66,7 @@ const optionsByMethod = {
     onError: "function",
   } satisfies Members<MirrorOptions>,
   txn: write,
+  transaction: { ...read, fence: "any" },
   batch: write,
   lock,
   elect: lock,
@@ -121,6 +122,7 @@ const misleadingByMethod: Readonly<Partial<Record<Method, readonly string[]>>> =
   deletePrefix: ["ifRevision"],
   list: ["key", "after"],
   txn: ["ifRevision", "ttl"],
+  transaction: ["ifRevision", "ttl", "idempotencyKey"],
   batch: ["ifRevision", "ttl"],
 };
 
@@ -166,6 +168,14 @@ export function checkOperations(name: string, operations: readonly Operation[]):
     }
     checkMembers(`${name}[${at}]`, operation, membersByOperation[op]);
   }
+}
+
+/** Throws unless a write of an open transaction has only options that take effect. */
+export function checkWriteOptions(op: Operation["op"], given: object): void {
+  const members = Object.entries(membersByOperation[op]).filter(
+    ([name]) => !["op", "key", "value", "previous"].includes(name),
+  );
+  checkMembers(`the options of ${op} in a transaction`, given, Object.fromEntries(members));
 }
 
 /** Throws if a transaction has a part that would be ignored. */

@@ -40,6 +40,9 @@ export interface DeleteOptions extends KeyOptions {
   readonly previous?: boolean;
 }
 
+/** Options of `transaction`. The time limit is for all attempts together. */
+export interface TransactionOptions extends CallOptions, Pick<KeyOptions, "fence"> {}
+
 /** The result of a compare-and-set. */
 export type CasResult =
   | { readonly swapped: true; readonly revision: string; readonly previous?: Entry | null }

@@ -1,26 +1,31 @@
 import type { Caller } from "../caller.ts";
 import { OutcomeUnknownError } from "../errors.ts";
-import type { Entry } from "../values.ts";
 import * as wire from "../wire.ts";
 import { postJson } from "./batch.ts";
 import type { KeyOptions } from "./options.ts";
+import { getEntry } from "./read.ts";
 
 /** Runs a transaction in the form of the HTTP API, and returns the results of its operations. */
 export async function runTransaction(
   caller: Caller,
   json: wire.TransactionJson,
   options: KeyOptions,
-  get: (key: Uint8Array) => Promise<Entry | null>,
 ) {
   const first = json.compare[0] ?? json.success[0] ?? json.failure[0];
   const key = first && wire.keyOf(first);
-  const { body } = await postJson(caller, wire.paths.transaction, json, options, key);
+  // With an idempotency key, even a read needs a log entry, which keeps its answer.
+  const isRead =
+    typeof options.idempotencyKey !== "string" &&
+    [...json.success, ...json.failure].every((each) => wire.operationOf(each).op === "get");
+  const kind = isRead ? "read" : "write";
+  const { body } = await postJson(caller, wire.paths.transaction, json, options, key, kind);
   const document = wire.parseDocument(body);
   const succeeded = document["succeeded"] === true;
   const revision = wire.text(document["revision"]);
   const answers = wire.listOf(document["results"]);
   const operations = (succeeded ? json.success : json.failure).map(wire.operationOf);
   const results = operations.map((each, at) => wire.operationResultOf(each, answers[at] ?? {}));
+  const call = { timeout: options.timeout ?? caller.timeoutMs, signal: options.signal };
   // The cluster does not keep large values for a repeated request. Null would claim that there was
   // no such key, so read the key again. That is the same value if nothing has changed the key.
   for (const [at, { key: read }] of operations.entries()) {
@@ -30,7 +35,7 @@ export async function runTransaction(
     const isWrittenLater = operations
       .slice(at)
       .some((each) => each.op !== "get" && String(each.key) === String(read));
-    const entry = isWrittenLater ? null : await get(read).catch(() => null);
+    const entry = isWrittenLater ? null : await getEntry(caller, read, call).catch(() => null);
     if (entry === null || BigInt(entry.revision) > BigInt(revision)) {
       const branch = succeeded ? "success" : "failure";
       const message = `the transaction has run its ${branch} operations, but the values that it read were lost with the first answer`;
@@ -38,5 +43,5 @@ export async function runTransaction(
     }
     results[at] = entry;
   }
-  return { succeeded, revision, results };
+  return { succeeded, revision, ...wire.transactionIdOf(document), results };
 }

@@ -96,6 +96,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     group: "Keys",
     examples: [
       `echo '{"compare": [{"key": "{u1}name", "exists": false}], "success": [{"op": "put", "key": "{u1}name", "value": "Ada"}]}' | flotilla txn`,
+      `echo '{"compare": [{"key": "stock", "is": ">=", "number": 0}], "success": [{"op": "increment", "key": "stock"}, {"op": "increment", "key": "deliveries"}]}' | flotilla txn`,
     ],
     load: async () => (await import("./documents/txn.ts")).txn,
   },

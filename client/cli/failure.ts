@@ -30,6 +30,7 @@ const codesByError: Readonly<Record<string, number>> = {
   unreachable: exitCodes.unavailable,
   timeout: exitCodes.unavailable,
   no_leader: exitCodes.unavailable,
+  key_locked: exitCodes.unavailable,
   restoring: exitCodes.unavailable,
   starting: exitCodes.unavailable,
   shutting_down: exitCodes.unavailable,
@@ -46,7 +47,10 @@ const adviceByError: Readonly<Record<string, string>> = {
   timeout: "See `flotilla status`, or give it more time with --timeout.",
   no_leader: "`flotilla status` shows whether nodes are away or have lost their data.",
   disk_full: "Delete keys with `flotilla del`, or give the nodes more space.",
-  cross_shard: "Give all keys the same {tag}, such as {user1}name and {user1}mail.",
+  key_locked:
+    "The key is free when that transaction ends. Try again; if it stays locked, `flotilla status` shows which nodes are away.",
+  cross_shard:
+    "Keys with the same {tag} share a shard, such as {user1}name and {user1}mail. Transactions over several shards need all nodes upgraded.",
   unauthenticated:
     "Give a valid token with --token or FLOTILLA_TOKEN, or save it: `flotilla context`.",
 };

@@ -10,7 +10,7 @@ const charactersMax = 16_000_000;
 /** A line of the output. */
 type Line =
   | Extract<WatchEvent, { type: "put" }>
-  | { readonly type: "delete" | "expire"; readonly key: string }
+  | { readonly type: "delete" | "expire"; readonly key: string; readonly transactionId?: string }
   | { readonly type: "reset" | "synced" };
 
 /** Prints changes until it is interrupted. */
@@ -35,7 +35,11 @@ export async function watch(input: Input, { client }: Connection): Promise<void>
 
 function jsonOf(line: Line): string {
   const key = "key" in line ? { key: line.key } : {};
-  return JSON.stringify({ kind: line.type, ...("entry" in line ? entryJson(line.entry) : key) });
+  return JSON.stringify({
+    kind: line.type,
+    ...("entry" in line ? entryJson(line.entry) : key),
+    transaction_id: "key" in line ? line.transactionId : undefined,
+  });
 }
 
 function textOf(line: Line): string {

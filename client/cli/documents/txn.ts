@@ -27,13 +27,18 @@ const shortTargets = ["value", "number", "revision", "createRevision", "version"
 const targets = shortTargets.map(targetOf);
 
 /** Runs a transaction that is written in JSON. */
-export async function txn(input: Input, { client, caller }: Connection): Promise<void> {
+export async function txn(input: Input, { caller }: Connection): Promise<void> {
   const [file] = input.args;
   const name = inputName(file);
   const json = parseTransaction(decodeText(await readAll(file), name), name);
-  const result = await runTransaction(caller, json, {}, (key) => client.get(key));
-  printJson({ ...result, results: result.results.map(resultJson) });
-  if (!result.succeeded) {
+  const { succeeded, revision, transactionId, results } = await runTransaction(caller, json, {});
+  printJson({
+    succeeded,
+    revision,
+    transaction_id: transactionId,
+    results: results.map(resultJson),
+  });
+  if (!succeeded) {
     throw new Exit(exitCodes.preconditionFailed);
   }
 }
@@ -106,7 +111,7 @@ function comparisonOf(part: Part): Document {
     part.fail(`there is nothing to compare with; give ${operands.join(" or ")}`);
   }
   const target = named ?? targetOf(operand);
-  const op = part.choice(part.oneOf(["op", "is"]), ["=", "!=", "<", ">"]) ?? "=";
+  const op = part.choice(part.oneOf(["op", "is"]), ["=", "!=", "<", ">", "<=", ">="]) ?? "=";
   const shared = { ...keyOf(part), target, op };
   if (target === "value") {
     return { ...shared, ...valueOf(part) };

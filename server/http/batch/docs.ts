@@ -103,7 +103,7 @@ export function txnDocs(form: AnyQueryForm): RouteDocs {
     responses: {
       ...commonProblems,
       200: json(
-        "What ran, and one result per operation of that branch.",
+        "What ran, and one result per operation of that branch. The header Flotilla-Session covers all its shards.",
         Type.Object({
           succeeded: Type.Boolean(),
           revision: revisionSchema,

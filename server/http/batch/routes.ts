@@ -11,6 +11,7 @@ import { batchDocs, txnDocs } from "./docs.ts";
 import { type JsonOperation, operationOf, operationSchema } from "./operations.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { bytesParameter, queryForm, switchParameter } from "../forms/query.ts";
+import { sessionToken } from "../forms/session-token.ts";
 import { sendJson } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type Routes } from "../kit/route-kit.ts";
 import { compareOf, compareSchema } from "./compares.ts";
@@ -79,7 +80,11 @@ export const manyRoutes: Routes = (app, kit) => {
       if (replayed) {
         void reply.headers(withOldHeader(request, "Flotilla-Replayed", "true"));
       }
-      void reply.type("application/json");
+      const session = (served.shards ?? [served.shard]).reduce(
+        (token, shard) => sessionToken(token, shard, result.revision),
+        request.headers["flotilla-session"]?.toString(),
+      );
+      void reply.type("application/json").header("Flotilla-Session", session);
       return runWork(bytes, () => JSON.stringify(jsonTransaction(served, ran)));
     },
   );

@@ -57,7 +57,7 @@ test("a mistake in a transaction is refused with its line and its name", () => {
     ['{"success": {}}', /must be a list/],
     ['{"compare": [{"key": "a"}]}', /nothing to compare/],
     ['{"compare": [{"key": "a", "value": "1", "version": 2}]}', /not both/],
-    ['{"compare": [{"key": "a", "is": ">=", "number": 2}]}', /unknown is ">="/],
+    ['{"compare": [{"key": "a", "is": "=>", "number": 2}]}', /unknown is "=>"/],
     ['{"compare": [{"key": "a", "exists": "false"}]}', /true or false/],
     [putOf('"value": "a b!", "encoding": "base64"'), /not base64/],
     [putOf('"value": "00", "encoding": "hex"'), /unknown encoding "hex"/],

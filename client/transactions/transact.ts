@@ -1,0 +1,154 @@
+import type { Caller, CallOptions } from "../caller.ts";
+import type { TransactionOptions } from "../calls/options.ts";
+import { getEntry } from "../calls/read.ts";
+import { runTransaction } from "../calls/transaction.ts";
+import { hasCode, NotDoneError, OutcomeUnknownError } from "../errors.ts";
+import { Job } from "../queue.ts";
+import { limit, milliseconds, now, sleep } from "../time.ts";
+import type { Entry, Key } from "../values.ts";
+import { transactionJson } from "../wire.ts";
+import { Attempt, type Footprint, type OpenTransaction } from "./attempt.ts";
+import { pauseLimitMs } from "./backoff.ts";
+
+/** Time that a commit gets even after the deadline, so that its outcome is known. */
+const commitMsMin = 2000;
+/** Time by which the function may pass the deadline, so that a failed read can name its cause. */
+const graceMs = 100;
+
+/** One call of `Flotilla.transaction`. It runs the function until an attempt has no conflict. */
+export class Transact<Result> {
+  readonly #caller: Caller;
+  readonly #body: (tx: OpenTransaction) => Result | Promise<Result>;
+  readonly #options: TransactionOptions;
+  readonly #timeoutMs: number;
+  readonly #deadlineMs: number;
+  readonly #signal: AbortSignal;
+  /** The errors of reads. They do not depend on values, so another attempt would not help. */
+  readonly #readErrors = new Set<unknown>();
+
+  constructor(
+    caller: Caller,
+    body: (tx: OpenTransaction) => Result | Promise<Result>,
+    options: TransactionOptions,
+  ) {
+    this.#caller = caller;
+    this.#body = body;
+    this.#options = options;
+    this.#timeoutMs = milliseconds(options.timeout ?? caller.timeoutMs);
+    this.#deadlineMs = now() + this.#timeoutMs;
+    this.#signal = options.signal ?? new AbortController().signal;
+  }
+
+  /** Resolves to the value of the attempt that has committed. */
+  async run(): Promise<Result> {
+    for (let conflicts = 0; ;) {
+      const startedMs = now();
+      const done = await this.#attempt().catch((error: unknown) => {
+        // If conflicts have used up most of the time, they are the cause.
+        const isLate = conflicts > 0 && this.#deadlineMs - startedMs < this.#timeoutMs / 2;
+        const isCutOff = hasCode(error, "timeout") && error.applied === "no";
+        throw isLate && isCutOff && now() >= this.#deadlineMs ? gaveUp(conflicts) : error;
+      });
+      if (done !== null) {
+        return done.value;
+      }
+      conflicts++;
+      const attemptMs = now() - startedMs;
+      const leftMs = this.#deadlineMs - now();
+      if (leftMs <= attemptMs) {
+        throw gaveUp(conflicts);
+      }
+      await sleep(Math.random() * pauseLimitMs({ conflicts, attemptMs, leftMs }), this.#signal);
+    }
+  }
+
+  /** Resolves to null after a conflict. */
+  async #attempt(): Promise<{ readonly value: Result } | null> {
+    this.#throwIfAborted();
+    const attempt = new Attempt((keys) => this.#read(keys), this.#options.fence);
+    const time = limit(this.#deadlineMs + graceMs - now(), [this.#signal]);
+    const stopped = new Promise<null>((resolve) => {
+      time.signal.addEventListener("abort", () => resolve(null));
+    });
+    const running = async () => ({ value: await this.#body(attempt) });
+    const ended = await Promise.race([running().catch((error: unknown) => ({ error })), stopped]);
+    const footprint = attempt.end();
+    time.end();
+    this.#throwIfAborted();
+    if (ended === null) {
+      const message = `the function of the transaction has not ended within ${this.#timeoutMs} ms; nothing was done`;
+      throw new NotDoneError({ code: "timeout", message });
+    }
+    if ("value" in ended) {
+      return (await this.#commit(footprint)) ? ended : null;
+    }
+    // Values of different moments can break an invariant that the stored keys never break.
+    const reads = { ...footprint, writes: [], fence: undefined, job: null };
+    if (this.#readErrors.has(ended.error) || (await this.#commit(reads))) {
+      throw ended.error;
+    }
+    return null;
+  }
+
+  async #read(keys: readonly Key[]): Promise<readonly (Entry | null)[]> {
+    const [only] = keys;
+    try {
+      if (only !== undefined && keys.length === 1) {
+        return [await getEntry(this.#caller, only, this.#callOptions(0))];
+      }
+      const json = transactionJson({ success: keys.map((key) => ({ op: "get", key })) });
+      const { results } = await runTransaction(this.#caller, json, this.#callOptions(0));
+      return results as readonly (Entry | null)[];
+    } catch (error) {
+      const failure = hasCode(error, "answer_lost") ? new NotDoneError(error) : error;
+      this.#readErrors.add(failure);
+      throw failure;
+    }
+  }
+
+  /** Applies the writes if no key that was read has changed. Resolves to false otherwise. */
+  async #commit({ compare, isOneMoment, writes, fence, job }: Footprint): Promise<boolean> {
+    const hasWrites = writes.length > 0;
+    if (!hasWrites && (compare.length === 0 || (isOneMoment && fence === undefined))) {
+      return true;
+    }
+    const json = { ...transactionJson({ compare, success: [] }), success: writes };
+    const call = this.#callOptions(Math.min(commitMsMin, this.#timeoutMs));
+    try {
+      const { succeeded } = await runTransaction(this.#caller, json, {
+        ...call,
+        ...(fence && { fence }),
+      });
+      if (succeeded && job !== null) {
+        Job.markFinished(job);
+      }
+      return succeeded;
+    } catch (error) {
+      // A new run would send another request, so the idempotency key is of no use to the program.
+      if (error instanceof OutcomeUnknownError) {
+        throw Object.assign(error, { idempotencyKey: null });
+      }
+      if (hasWrites && this.#signal.aborted && error === this.#signal.reason) {
+        const message = "the transaction was aborted during its commit";
+        throw new OutcomeUnknownError({ code: "aborted", message, cause: error }, null);
+      }
+      throw error;
+    }
+  }
+
+  #callOptions(timeoutMsMin: number): CallOptions {
+    const timeout = Math.max(timeoutMsMin, this.#deadlineMs - now());
+    return { timeout, signal: this.#options.signal };
+  }
+
+  #throwIfAborted(): void {
+    this.#signal.throwIfAborted();
+    this.#caller.closing.throwIfAborted();
+  }
+}
+
+function gaveUp(conflicts: number): NotDoneError {
+  const attempts = conflicts === 1 ? "its only attempt" : `${conflicts} attempts`;
+  const message = `others have changed keys that the transaction had read in ${attempts}, and its time is over; nothing was done`;
+  return new NotDoneError({ code: "conflict", message });
+}

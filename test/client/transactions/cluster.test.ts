@@ -1,0 +1,224 @@
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { Flotilla } from "../../../client/index.ts";
+import type { OpenTransaction } from "../../../client/index.ts";
+import { startCluster } from "../../support/cluster.ts";
+import { eventually } from "../../support/eventually.ts";
+import { firstWrite, startLossyProxy, startShell } from "../input/shell.ts";
+
+const timeout = "2m";
+const named = (prefix: string, length: number) => Array.from({ length }, (_, at) => prefix + at);
+
+function connect(context: TestContext, endpoints: string): Flotilla {
+  const client = new Flotilla({ endpoints, timeout });
+  context.after(() => client.close());
+  return client;
+}
+
+test("Transactions over shards", async (context) => {
+  const { urls } = await startCluster(context, { nodes: 1, replicationFactor: 1 });
+  const [url = ""] = urls;
+  const client = connect(context, url);
+  const spread = { success: named("probe", 8).map((key) => ({ op: "get", key }) as const) };
+  await eventually("feature level 3", 120_000, () => client.txn(spread));
+  for (const [name, run] of Object.entries({ ...conflicts, ...commits, ...others })) {
+    await context.test(name, (inner) => run({ context: inner, client, url }));
+  }
+});
+
+type Cases = Record<
+  string,
+  (given: { context: TestContext; client: Flotilla; url: string }) => Promise<void>
+>;
+
+const conflicts: Cases = {
+  async "a change of any key that was read repeats the function"({ client }) {
+    await client.put("c/changed", "1");
+    await client.put("c/deleted", "1");
+    const rivals = [
+      () => client.put("c/changed", "2"),
+      () => client.delete("c/deleted"),
+      () => client.put("c/absent", "3"),
+      () => client.put("c/unread", "4"),
+    ];
+    let runs = 0;
+    const seen = await client.transaction(async (tx) => {
+      const entries = await tx.get(["c/changed", "c/deleted", "c/absent"]);
+      await rivals[runs++]?.();
+      tx.increment("c/commits");
+      return entries.map((entry) => entry?.text());
+    });
+    assert.deepEqual([runs, seen], [4, ["2", undefined, "3"]]);
+    assert.equal((await client.get("c/commits"))?.text(), "1");
+  },
+
+  async "values of different moments are neither returned nor blamed"({ client }) {
+    for (const throws of [false, true]) {
+      let runs = 0;
+      const isEqual = await client.transaction(async (tx) => {
+        const left = await tx.get("m/left");
+        if (runs++ === 0) {
+          await client.transaction((rival) => ["m/left", "m/right"].map((k) => rival.increment(k)));
+        }
+        const right = await tx.get("m/right");
+        assert.ok(!throws || left?.text() === right?.text());
+        return left?.text() === right?.text();
+      });
+      assert.deepEqual([isEqual, runs], [true, 2]);
+    }
+  },
+
+  async "an error after consistent reads is reported, and nothing is written"({ client }) {
+    const error = new Error("no funds");
+    const failing = client.transaction(async (tx) => {
+      tx.put("e/written", `${await tx.get("e/a")} ${await tx.get("e/b")}`);
+      throw error;
+    });
+    await assert.rejects(failing, (thrown) => thrown === error);
+    assert.equal(await client.get("e/written"), null);
+  },
+
+  async "64 clients on 10 keys all commit, and the total stays the same"({ context, client, url }) {
+    const keys = named("bank/", 10);
+    const transfers = named("", 64).map(async (_, at) => {
+      const own = connect(context, url);
+      const pair = [keys[at % 10] ?? "", keys[(at + 1 + (at % 7)) % 10] ?? ""] as const;
+      await own.transaction(async (tx) => {
+        const [from, to] = await tx.get(pair);
+        tx.put(pair[0], (from?.json<number>() ?? 0) - at);
+        tx.put(pair[1], (to?.json<number>() ?? 0) + at);
+      });
+    });
+    await Promise.all(transfers);
+    const entries = await client.transaction((tx) => tx.get(keys));
+    const sum = (of: (entry: (typeof entries)[0]) => unknown) =>
+      entries.reduce((total, entry) => total + Number(of(entry)), 0);
+    assert.deepEqual([sum((each) => each?.text()), sum((each) => each?.version)], [0, 128]);
+  },
+};
+
+const commits: Cases = {
+  async "reads see the buffered writes, as the commit stores them"({ client }) {
+    const keys = [...named("own/", 5), Uint8Array.of(255, 0)] as const;
+    await Promise.all(named("own/", 4).map((key) => client.put(key, 40)));
+    const seen = await client.transaction(async (tx) => {
+      const bytes = Uint8Array.of(1, 2);
+      tx.put("own/0", "a", { ttl: "1h", contentType: "text/x" });
+      tx.append(Buffer.from("own/0"), "b");
+      tx.delete("own/1");
+      tx.increment("own/2", { by: 2 });
+      tx.delete("own/3");
+      tx.increment("own/3");
+      tx.append("own/4", "new");
+      tx.append(Uint8Array.of(255, 0), bytes);
+      bytes.fill(9);
+      assert.equal((await client.get("own/1"))?.text(), "40");
+      return tx.get(keys);
+    });
+    const stored = await Promise.all(keys.map((key) => client.get(key)));
+    const shown = (all: typeof stored) => all.map((each) => [each?.text(), each?.contentType]);
+    assert.deepEqual(shown(seen), shown(stored));
+    const texts = stored.map((each) => each?.text());
+    assert.deepEqual(texts, ["ab", undefined, "42", "1", "new", "\x01\x02"]);
+    assert.ok((stored[0]?.expiresInMs ?? 0) > 0);
+  },
+
+  async "a commit whose answer is lost is applied once"({ context, client, url }) {
+    const lossy = connect(context, await startLossyProxy(context, url, firstWrite()));
+    let runs = 0;
+    await lossy.transaction(async (tx) => {
+      runs++;
+      tx.put("once/a", ((await tx.get("once/a"))?.json<number>() ?? 0) + 1);
+      named("once/", 4).forEach((key) => tx.increment(key));
+    });
+    const entries = await client.transaction((tx) => tx.get(["once/a", "once/3"]));
+    assert.deepEqual([runs, ...entries.map((each) => each?.text())], [1, "1", "1"]);
+  },
+
+  async "a lost lock refuses the commit"({ client }) {
+    const lock = await client.lock("fence", { ttl: "1h" });
+    const write = (tx: OpenTransaction) => named("fenced/", 4).forEach((key) => tx.increment(key));
+    await client.transaction(write, { fence: lock });
+    await lock.release();
+    const lost = { code: "lock_lost", applied: "no" };
+    await assert.rejects(client.transaction(write, { fence: lock }), lost);
+    await assert.rejects(
+      client.transaction((tx) => [tx.fence(lock), write(tx)]),
+      lost,
+    );
+    assert.equal((await client.get("fenced/0"))?.text(), "1");
+  },
+
+  async "a job is finished together with writes in other shards"({ client }) {
+    const keys = named("results/", 4);
+    const writes = keys.map((key) => ({ op: "increment", key }) as const);
+    await Promise.all(named("", 2).map((value) => client.enqueue("{q}jobs/", value)));
+    const late = await client.take("{q}jobs/", { ttl: "1h" });
+    await late.release();
+    await assert.rejects(late.finish(writes), { code: "lock_lost" });
+    const first = await client.take("{q}jobs/", { ttl: "1h" });
+    await first.finish(writes);
+    const stop = new AbortController();
+    await client.work("{q}jobs/", { ttl: "1h", signal: stop.signal }, async (job) => {
+      await client.transaction((tx) => [keys.forEach((key) => tx.increment(key)), tx.finish(job)]);
+      assert.deepEqual([job.remainingMs, await client.holder(job.name)], [0, null]);
+      stop.abort();
+    });
+    assert.deepEqual([first.remainingMs, await client.holder(first.name)], [0, null]);
+    assert.equal((await client.list({ prefix: "{q}jobs/" }).next()).done, true);
+    const results = await client.transaction((tx) => tx.get(keys));
+    assert.deepEqual(new Set(results.map((each) => each?.text())), new Set(["2"]));
+  },
+};
+
+const others: Cases = {
+  async "the events of a transaction have its id"({ client }) {
+    await client.put("w/old", "x");
+    const events = client.watch({ prefix: "w/" });
+    await events.next();
+    const puts = named("w/", 4).map((key) => ({ op: "put", key, value: "v" }) as const);
+    const { transactionId } = await client.txn({
+      compare: [{ key: "w/none", is: "<=", number: 0 }],
+      success: [...puts, { op: "delete", key: "w/old" }],
+    });
+    assert.ok(transactionId);
+    for (let count = 0; count < 5; count++) {
+      assert.equal((await events.next()).value.transactionId, transactionId);
+    }
+    await events.return(null);
+  },
+
+  async "a session covers all shards of a transaction"({ context, url }) {
+    let token = "";
+    const proxy = await startLossyProxy(context, url, ({ headers }) => {
+      token = String(headers["flotilla-session"]);
+      return false;
+    });
+    const own = connect(context, proxy);
+    const success = named("s/", 8).map((key) => ({ op: "put", key, value: "v" }) as const);
+    const revision = Number((await own.txn({ success })).revision).toString(36);
+    await own.get("s/7", { consistency: "session" });
+    const expected = new Set<string>();
+    for (const { key } of success) {
+      const { headers } = await fetch(`${url}/v1/kv/${key}`, { method: "HEAD" });
+      expected.add(`${headers.get("flotilla-shard")}-${revision}`);
+    }
+    assert.ok(expected.size > 1);
+    assert.deepEqual(new Set(token.split(".")), expected);
+  },
+
+  async "the command compares with <= and >="({ context, url }) {
+    const { run } = await startShell(context, url);
+    const line = `echo '${JSON.stringify({
+      compare: [
+        { key: "cli/a", is: ">=", number: 0 },
+        { key: "cli/b", target: "number", op: "<=", value: "0" },
+      ],
+      success: ["cli/b", ...named("cli/", 4)].map((key) => ({ op: "increment", key })),
+    })}' | flotilla txn`;
+    const done = await run(line);
+    assert.equal(done.code, 0, done.stderr);
+    assert.ok(JSON.parse(done.stdout).transaction_id);
+    assert.equal((await run(line)).code, 4);
+  },
+};
