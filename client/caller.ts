@@ -379,8 +379,8 @@ export class Caller {
       this.#keylessUntilMs = now() + keylessMs;
       return { ...miss, retryAfterMs: 0 };
     }
-    // Do not avoid this node if the cause is in the shard: the other nodes cannot serve the request,
-    // either.
+    // Do not avoid this node if the cause is in the shard: the other nodes cannot serve the
+    // request, either.
     if (miss.failure.status === 503 && !["no_leader", "key_locked"].includes(miss.failure.code)) {
       this.endpoints.failed(endpoint);
     }

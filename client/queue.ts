@@ -43,8 +43,8 @@ export class Job extends Lock {
   }
 
   /**
-   * Deletes the job, and applies `writes` in the same atomic step. Rejects with the code `lock_lost`
-   * if another worker may have the job now.
+   * Deletes the job, and applies `writes` in the same atomic step. Rejects with the code
+   * `lock_lost` if another worker may have the job now.
    */
   async finish(writes: readonly Operation[] = []): Promise<void> {
     checkOperations("writes", writes);

@@ -22,8 +22,8 @@ type OptionsOf<Of> = Omit<Of, "op" | "key" | "value" | "previous">;
  */
 export interface OpenTransaction {
   /**
-   * Returns an entry, or null if there is no such key. The entry includes the earlier writes of this
-   * transaction; its revisions and its version are then empty, and `expiresInMs` is null.
+   * Returns an entry, or null if there is no such key. The entry includes the earlier writes of
+   * this transaction; its revisions and its version are then empty, and `expiresInMs` is null.
    */
   get(key: Key): Promise<Entry | null>;
   /** Reads several keys at one moment, with one request. */
@@ -141,7 +141,7 @@ export class Attempt implements OpenTransaction {
     this.#job = job;
   }
 
-  /** Refuses further calls. Reads without an answer are left out: the function has not seen them. */
+  /** Refuses further calls. Leaves out unanswered reads, which the function has not seen. */
   end(): Footprint {
     this.#hasEnded = true;
     return {

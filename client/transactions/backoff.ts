@@ -8,18 +8,18 @@ export interface Contention {
   readonly leftMs: number;
 }
 
-const pauseMsMax = 1000;
+const pauseMsMax = 2000;
 /** A pause takes at most this share of the time that is left. */
-const leftShareMax = 1 / 8;
+const leftShareMax = 1 / 4;
 
 /**
  * Returns the longest pause before the next attempt. The pause itself is a random part of it.
  *
  * The unit is the duration of an attempt, because that is how long rivals get in each other's way,
- * on a fast cluster as on a busy one. The pause doubles with each conflict, so that few attempts
- * overlap. But newcomers do not pause, and ever longer pauses would leave the keys to them. So the
- * pause has a limit, which shrinks towards the deadline: the oldest transactions try most often.
+ * on a fast cluster as on a busy one. The pause grows fast with each conflict, so that few
+ * attempts overlap. But newcomers do not pause, and ever longer pauses would leave the keys to
+ * them. So the pause has a limit, which shrinks towards the deadline.
  */
 export function pauseLimitMs({ conflicts, attemptMs, leftMs }: Contention): number {
-  return Math.min(Math.max(1, attemptMs) * 2 ** conflicts, pauseMsMax, leftMs * leftShareMax);
+  return Math.min(Math.max(1, attemptMs) * 4 ** conflicts, pauseMsMax, leftMs * leftShareMax);
 }

@@ -102,7 +102,7 @@ test("pauses grow with conflicts, and shrink towards the deadline", () => {
     pauseLimitMs({ conflicts, attemptMs: 10, leftMs });
   assert.ok(pause(1, 9000) < pause(4, 9000));
   assert.ok(pause(2000, 1000) < pause(2000, 5000));
-  assert.ok(pause(2000, Infinity) <= 1000);
+  assert.ok(pause(2000, Infinity) <= 2000);
 });
 
 test("the command explains a locked key, and exits with 5", async (context) => {
