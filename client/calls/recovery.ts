@@ -26,6 +26,8 @@ export interface RecoveryPlan {
   /** Nodes that do not answer. Their data directories would be banned. */
   readonly bans: readonly string[];
   readonly shards: readonly LostShard[];
+  /** Number of open transactions of these shards. They can end half applied. */
+  readonly openTransactions: number;
 }
 
 /** The effects of a recovery that has ended. */
@@ -60,6 +62,7 @@ export async function planRecovery(caller: Caller, options: CallOptions): Promis
       lostVoters: namesOf(lost["lost_voters"]),
       mayLose: wire.text(lost["may_lose"]),
     })),
+    openTransactions: Number(answer["open_transactions"] ?? 0),
   };
 }
 

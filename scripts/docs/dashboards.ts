@@ -243,6 +243,33 @@ export const shards: Dashboard = {
         },
       ]),
     ),
+    row(
+      "Transactions",
+      series("Oldest key lock", "Other requests for a locked key wait, or fail.", "s", [
+        {
+          expr: 'max by (shard) (flotilla_key_lock_age_seconds{shard=~"$shard"})',
+          legend: "shard {{shard}}",
+        },
+      ]),
+      series("Open transactions", "Parts lock keys. Decisions wait for other shards.", "short", [
+        { expr: 'sum(flotilla_transaction_open_parts{shard=~"$shard"})', legend: "parts" },
+        { expr: 'sum(flotilla_transaction_open_decisions{shard=~"$shard"})', legend: "decisions" },
+      ]),
+      series("Outcomes", "Coordinated transactions of the whole cluster, per second.", "ops", [
+        {
+          expr: "sum by (outcome) (rate(flotilla_transactions_total[$__rate_interval]))",
+          legend: "{{outcome}}",
+        },
+        {
+          expr: "sum(rate(flotilla_transaction_conflicts_total[$__rate_interval]))",
+          legend: "conflicts",
+        },
+        {
+          expr: "sum(rate(flotilla_transaction_resolutions_total[$__rate_interval]))",
+          legend: "left open",
+        },
+      ]),
+    ),
   ],
 };
 

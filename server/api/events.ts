@@ -52,6 +52,8 @@ export type ClusterEventKind =
   | "job_waiting"
   /** An operator has revived shards that had lost their majority. Writes may have been lost. */
   | "recovered"
+  /** This node has ended transactions in place of their coordinators. `detail` counts them. */
+  | "transactions_resolved"
   /** A job has ended or was cancelled. */
   | "job_ended"
   /** An attempt to restore a backup into the whole cluster has begun. */

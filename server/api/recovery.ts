@@ -24,6 +24,8 @@ export interface RecoveryPlan {
   /** Nodes that do not answer. Their data directories would be banned. */
   readonly bans: readonly NodeId[];
   readonly shards: readonly LostShard[];
+  /** Number of open transactions of these shards that the survivors know. Not part of `id`. */
+  readonly openTransactions: number;
 }
 
 /** The effects of a recovery that has ended. */
@@ -43,8 +45,9 @@ export interface RecoveryService {
   /** Changes nothing. */
   plan(): Promise<RecoveryPlan>;
   /**
-   * Carries out a plan, or continues it. Resolves when all its shards have a leader. Rejects with
-   * `cluster_refuses` if the plan does not fit the cluster any more.
+   * Carries out a plan, or continues it. Resolves when all its shards have a leader, and their
+   * open transactions have ended. Rejects with `cluster_refuses` if the plan does not fit the
+   * cluster any more.
    *
    * @param empty the shards without a survivor, which start without any data
    */

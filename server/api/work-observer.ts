@@ -14,7 +14,7 @@ export type TransactionOutcome =
 export interface WorkObserver {
   /**
    * A client's operation has ended, on this node or on another node. `result` is the type of its
-   * result or the code of its error.
+   * result or the code of its error. The steps of transactions, `txn_*`, arrive here too.
    */
   onOperation(operation: string, consistency: string, result: string, durationMs: number): void;
   onValue(operation: string, bytes: number): void;
@@ -35,6 +35,8 @@ export interface WorkObserver {
   onTransaction(outcome: TransactionOutcome, shards: number): void;
   /** An attempt of such a transaction has met another one, and is repeated. */
   onConflict(): void;
+  /** This node has ended a transaction that its coordinator had left open. */
+  onResolved(outcome: "committed" | "aborted"): void;
   /** A recovery has restarted a shard on this node. */
   onRevived(): void;
   /** A backup that this node coordinates has ended. */

@@ -14,6 +14,7 @@ import type { Elastic } from "../elastic/elastic.ts";
 import { Keyspace, type KeyspaceOptions } from "../keyspace/keyspace.ts";
 import { Coordinator as TransactionCoordinator } from "../keyspace/transactions/coordinator.ts";
 import { Finisher } from "../keyspace/transactions/finisher.ts";
+import { Resolutions } from "../keyspace/transactions/resolutions.ts";
 import { LockRequests } from "../locks/lock-requests.ts";
 import { TakeRequests } from "../queues/take-requests.ts";
 import { Restorer } from "../restore/restorer.ts";
@@ -71,7 +72,7 @@ export function originOf(identity: ClusterNodeOptions["home"]["identity"]): stri
 /** Builds the part of a node that ends transactions. */
 export function finisherOf(
   { router, multiRaft }: Pick<KeyspaceParts, "router"> & Pick<BackupParts, "multiRaft">,
-  { home, log, clock }: ClusterNodeOptions,
+  { config, home, events, log, clock, work }: ClusterNodeOptions,
 ): Finisher {
   return new Finisher({
     router,
@@ -84,7 +85,13 @@ export function finisherOf(
       }
     },
     isReachable: (peer) => multiRaft.isReachable(peer),
-    onResolved: (resolution) => log.debug(resolution, "ended a transaction that was left open"),
+    resolutions: new Resolutions({
+      nodeId: config.nodeId,
+      onEvent: (event) => events.onEvent?.(event),
+      work: work ?? null,
+      log,
+      clock,
+    }),
     clock,
   });
 }

@@ -16,6 +16,7 @@ import {
   type NodeState,
   type RecoveryRequest,
 } from "./messages.ts";
+import { countOpen, locksFromBefore } from "./open-transactions.ts";
 import {
   absentNodes,
   again,
@@ -39,7 +40,6 @@ export interface CoordinatorOptions extends SurvivorOptions {
 
 const answerMs = 3000;
 const roundPauseMs = 50;
-const question: RecoveryRequest = { recovery: null, shards: [] };
 
 /**
  * Plans a recovery and carries it out, on the node that an operator has asked. It keeps nothing in
@@ -61,7 +61,11 @@ export class Coordinator implements RecoveryService {
   async plan(): Promise<RecoveryPlan> {
     const census = await this.#census(this.#map());
     this.#checkAgreement(census);
-    return planOf(census);
+    const plan = planOf(census);
+    const lost = plan.shards.map(({ shard }) => shard);
+    const openTransactions =
+      lost.length === 0 ? 0 : countOpen(await this.#census(census.map, lost));
+    return { ...plan, openTransactions };
   }
 
   async apply(id: string, empty: readonly ShardId[], deadlineMs: number): Promise<RecoveryResult> {
@@ -75,7 +79,9 @@ export class Coordinator implements RecoveryService {
       const { map, recovery } = groups;
       if (map !== null && recovery?.id === id) {
         if (await this.#continue(await this.#census(map), recovery)) {
-          return this.#finish(map, recovery, isNews);
+          const result = this.#finish(map, recovery, isNews);
+          await this.#outwaitTransactions(map, recovery, deadlineMs);
+          return result;
         }
       }
       if (clock() >= deadlineMs) {
@@ -83,6 +89,23 @@ export class Coordinator implements RecoveryService {
         throw new ServiceError("outcome_unknown", detail);
       }
       isNews = true;
+      await pause(timers, roundPauseMs);
+    }
+  }
+
+  /** Waits until the leaders have ended the transactions that the loss has left open. */
+  async #outwaitTransactions(
+    map: ClusterMap,
+    recovery: Recovery,
+    deadlineMs: number,
+  ): Promise<void> {
+    const { clock, timers } = this.#options;
+    const lost = recovery.shards.map(({ shard }) => shard);
+    while (locksFromBefore(await this.#census(map, lost), recovery)) {
+      if (clock() >= deadlineMs) {
+        const detail = `the shards work again, but open transactions still lock keys: repeat flotilla recover apply ${recovery.id}`;
+        throw new ServiceError("outcome_unknown", detail);
+      }
       await pause(timers, roundPauseMs);
     }
   }
@@ -143,7 +166,7 @@ export class Coordinator implements RecoveryService {
   async #revive(recovery: Recovery, revivals: readonly Revival[]): Promise<void> {
     const states = await Promise.all(
       [...Map.groupBy(revivals, ({ node }) => node)].map(([node, own]) =>
-        this.#ask(node, { recovery, shards: own.map(({ shard }) => shard) }),
+        this.#ask(node, { recovery, shards: own.map(({ shard }) => shard), lost: [] }),
       ),
     );
     const objection = states.find((state) => state !== null && state.objection !== "")?.objection;
@@ -200,10 +223,10 @@ export class Coordinator implements RecoveryService {
     }
   }
 
-  async #census(map: ClusterMap): Promise<Census> {
+  async #census(map: ClusterMap, lost: readonly ShardId[] = []): Promise<Census> {
     const states = await Promise.all(
       map.nodes.map(async ({ id, instanceId }) => {
-        const state = await this.#ask(id, question);
+        const state = await this.#ask(id, { recovery: null, shards: [], lost });
         return state?.instanceId === instanceId ? [[id, state] as const] : [];
       }),
     );

@@ -17,6 +17,15 @@ export interface ReplicaState {
   readonly revision: number;
   readonly voters: readonly NodeId[];
   readonly votersOutgoing: readonly NodeId[];
+  /** Its open transactions in which one of the request's lost shards takes part. */
+  readonly transactions: readonly OpenTransaction[];
+}
+
+/** A prepared part or a decision. */
+export interface OpenTransaction {
+  readonly id: string;
+  /** The stamp of a part. Null for a decision, which locks no key. */
+  readonly stamp: number | null;
 }
 
 /** The answer of a node to every request of a recovery. */
@@ -41,6 +50,8 @@ export interface NodeState {
 export interface RecoveryRequest {
   readonly recovery: Recovery | null;
   readonly shards: readonly ShardId[];
+  /** The shards whose open transactions the answer lists. */
+  readonly lost: readonly ShardId[];
 }
 
 const { bool, list, struct, text, uint } = field;
@@ -49,7 +60,11 @@ const nodeIds = list(nodeIdField);
 const request = field.versioned(
   "a request of a recovery",
   1,
-  struct<RecoveryRequest>({ recovery: field.optional(recoveryField), shards: list(shardIdField) }),
+  struct<RecoveryRequest>({
+    recovery: field.optional(recoveryField),
+    shards: list(shardIdField),
+    lost: list(shardIdField),
+  }),
 );
 
 const replica = struct<ReplicaState>({
@@ -62,6 +77,7 @@ const replica = struct<ReplicaState>({
   revision: uint,
   voters: nodeIds,
   votersOutgoing: nodeIds,
+  transactions: list(struct<OpenTransaction>({ id: text, stamp: field.nullable }), 2),
 });
 
 const state = field.versioned(

@@ -38,7 +38,7 @@ export function absentNodes({ map, nodes }: Census): readonly NodeId[] {
 }
 
 /** Returns what a recovery would do. The same state of the cluster gives the same plan. */
-export function planOf(census: Census): RecoveryPlan {
+export function planOf(census: Census): Omit<RecoveryPlan, "openTransactions"> {
   const shards = census.map.shards.flatMap((shard) => lostShard(census, shard) ?? []);
   if (shards.length === 0) {
     return { id: null, bans: [], shards };

@@ -12,6 +12,7 @@ import type { ClusterEvent } from "../api/events.ts";
 import type { WorkObserver } from "../api/work-observer.ts";
 import type { Log } from "../runtime/log.ts";
 import type { NodeState, RecoveryRequest, ReplicaState } from "./messages.ts";
+import { openOn } from "./open-transactions.ts";
 
 /** The Raft groups of a node, as far as a recovery needs them. */
 export interface SurvivingGroups {
@@ -44,13 +45,14 @@ export class Survivor {
   }
 
   /** Revives the shards that the request names, and returns the state of this node. */
-  answer({ recovery, shards }: RecoveryRequest): NodeState {
+  answer({ recovery, shards, lost }: RecoveryRequest): NodeState {
     const { nodeId, instanceId, groups } = this.#options;
     const { multiRaft, map } = groups;
     const objections =
       recovery?.shards
         .filter(({ shard, node }) => node === nodeId && shards.includes(shard))
         .flatMap((revival) => this.#revive(recovery, revival) ?? []) ?? [];
+    const lostShards = new Set(lost);
     return {
       instanceId,
       epoch: map?.epoch ?? 0,
@@ -58,7 +60,10 @@ export class Survivor {
       floor: multiRaft.floor,
       mayStartEmpty: !groups.store.hasLostTurns,
       reachable: map?.nodes.map(({ id }) => id).filter((id) => multiRaft.isReachable(id)) ?? [],
-      replicas: [...multiRaft.replicas()].map(stateOf),
+      replicas: [...multiRaft.replicas()].map((replica) => ({
+        ...stateOf(replica),
+        transactions: openOn(replica, lostShards),
+      })),
       objection: objections[0] ?? "",
     };
   }
@@ -146,7 +151,7 @@ export class Survivor {
   }
 }
 
-function stateOf(replica: Replica): ReplicaState {
+function stateOf(replica: Replica): Omit<ReplicaState, "transactions"> {
   const { shard, raft, machine } = replica;
   const { isLeader, term, lastIndex } = raft;
   const { voters, votersOutgoing } = raft.configuration;

@@ -1,5 +1,6 @@
 import { counts, diskSeconds, outageSeconds, requestSeconds, sizeBytes } from "./buckets.ts";
 import type { Declarations } from "./declarations.ts";
+import { declareTransactions } from "./transaction-instruments.ts";
 
 /** All metrics by the name that the code uses. */
 export type Instruments = ReturnType<typeof declareAll>;
@@ -118,25 +119,6 @@ function declareKeyValue(declare: Declarations) {
     expiredKeys: declare.plainCounter(
       "expired_keys_total",
       "Keys that expired on replicas of this node. Every replica of a shard counts them, even when it replays its log.",
-    ),
-  };
-}
-
-function declareTransactions(declare: Declarations) {
-  return {
-    transactions: declare.counter(
-      "transactions_total",
-      "Transactions that this node has coordinated, by outcome: committed, read (without locks), refused (by a condition, fence or value), replayed, aborted, unknown. Writing transactions of one shard need no coordinator.",
-      ["outcome"],
-    ),
-    transactionShards: declare.plainHistogram(
-      "transaction_shards",
-      "Number of shards of these transactions.",
-      [1, 2, 4, 8, 16, 32, 64],
-    ),
-    transactionConflicts: declare.plainCounter(
-      "transaction_conflicts_total",
-      "Attempts of these transactions that were given up, because another one was in the way.",
     ),
   };
 }

@@ -111,6 +111,9 @@ function shardInstruments(into: Instruments): readonly { reset(): void }[] {
     into.logEntries,
     into.keptAnswerBytes,
     into.deadlineBytes,
+    into.transactionParts,
+    into.transactionDecisions,
+    into.keyLockAgeSeconds,
     into.proposalsPending,
     into.followerLagEntries,
     into.followerLagSeconds,
@@ -134,6 +137,11 @@ function collectReplica(into: Instruments, replica: ShardSnapshot): void {
   into.deadlineBytes.set(label, replica.deadlineBytes);
   if (replica.leaderSilenceMs !== null) {
     into.leaderLastContactSeconds.set(label, replica.leaderSilenceMs / 1000);
+  }
+  if (replica.ledger !== null) {
+    into.transactionParts.set(label, replica.ledger.parts);
+    into.transactionDecisions.set(label, replica.ledger.decisions);
+    into.keyLockAgeSeconds.set(label, replica.ledger.keyLockAgeMs / 1000);
   }
   if (replica.spareVoters !== null) {
     into.shardSpareVoters.set(label, replica.spareVoters);

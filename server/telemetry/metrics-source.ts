@@ -79,6 +79,16 @@ export interface ShardSnapshot {
    * Null on other replicas, and for shards with fewer than three voters.
    */
   readonly spareVoters: number | null;
+  /** On the leader of a data shard, its open transactions. Null on other replicas. */
+  readonly ledger: LedgerSnapshot | null;
+}
+
+/** The open transactions of a shard. */
+export interface LedgerSnapshot {
+  readonly parts: number;
+  readonly decisions: number;
+  /** Age of the oldest part, or 0. */
+  readonly keyLockAgeMs: number;
 }
 
 /** The role of a replica in its group. */

@@ -16,6 +16,7 @@ import type { Budget } from "../budget/budget.ts";
 import type { ClusterView, NodeView, ShardView } from "../api/service.ts";
 import type {
   DiskSnapshot,
+  LedgerSnapshot,
   MetricsSource,
   NodeSnapshot,
   PeerSnapshot,
@@ -290,7 +291,14 @@ export class Observation implements MetricsSource, HealthSource {
         [...status.progress].map(([member, { matchIndex }]) => [member, matchIndex]),
       ),
       spareVoters: status.role === "leader" ? this.#spareVoters(status) : null,
+      ledger: raft.isLeader && machine instanceof KvStateMachine ? this.#ledger(machine) : null,
     };
+  }
+
+  #ledger({ ledger: { parts, decisions } }: KvStateMachine): LedgerSnapshot {
+    const [oldest] = parts.values();
+    const keyLockAgeMs = oldest === undefined ? 0 : this.#options.clock() - oldest.sinceMs;
+    return { parts: parts.size, decisions: decisions.size, keyLockAgeMs };
   }
 
   #spareVoters({ configuration, progress }: Status): number | null {

@@ -12,9 +12,19 @@ export class WorkMetrics implements WorkObserver {
   constructor(metrics: Metrics, hotKeys: HotKeys) {
     this.#hotKeys = hotKeys;
     this.#into = metrics.instruments;
+    // Prometheus does not notice the first increase of a series that starts above zero.
+    for (const outcome of ["committed", "aborted"]) {
+      this.#into.transactions.inc({ outcome }, 0);
+      this.#into.transactionResolutions.inc({ outcome }, 0);
+    }
   }
 
   onOperation(op: string, consistency: string, result: string, durationMs: number): void {
+    // A transaction counts as one operation, however many steps it takes.
+    if (op.startsWith("txn_")) {
+      this.#into.transactionSteps.inc({ step: op, result }, 1);
+      return;
+    }
     this.#into.operations.inc({ op, result }, 1);
     this.#into.operationSeconds.observe({ op, consistency }, durationMs / 1000);
   }
@@ -53,6 +63,10 @@ export class WorkMetrics implements WorkObserver {
 
   onConflict(): void {
     this.#into.transactionConflicts.inc(1);
+  }
+
+  onResolved(outcome: "committed" | "aborted"): void {
+    this.#into.transactionResolutions.inc({ outcome }, 1);
   }
 
   onBackup(result: "ok" | "failed"): void {

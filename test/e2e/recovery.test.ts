@@ -152,6 +152,7 @@ test("two of five disks are wiped", async (context) => {
   const plan = await client.planRecovery();
   assert.deepEqual(plan.bans.toSorted(), wiped.toSorted());
   assert.deepEqual(plan.shards.at(-1)?.lostVoters, wiped.toSorted());
+  assert.equal(plan.openTransactions, 0);
   const printed = await operator.flotilla("recover", "plan", "-o", "json");
   assert.match(printed.text, /^{"plan_id":"\w{12}","bans":.*"survivor":{"node_id":"n\d"/);
   await assert.rejects(client.applyRecovery("../plan"), { code: "bad_request" });

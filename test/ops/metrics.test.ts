@@ -2,11 +2,14 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Raft } from "../../cluster/raft/raft.ts";
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
+import { Resolutions } from "../../server/keyspace/transactions/resolutions.ts";
 import { GroupMetrics } from "../../server/telemetry/group-metrics.ts";
+import { HotKeys } from "../../server/telemetry/hot-keys.ts";
 import { MetricsCollector } from "../../server/telemetry/metrics-collector.ts";
 import type { NodeSnapshot } from "../../server/telemetry/metrics-source.ts";
 import { Metrics } from "../../server/telemetry/metrics.ts";
 import { ShardObserver } from "../../server/telemetry/shard-observer.ts";
+import { WorkMetrics } from "../../server/telemetry/work-metrics.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import { nodeSnapshot, peerSnapshot, replicaSnapshot } from "./support/snapshots.ts";
 import { smallOptions } from "../raft/options.ts";
@@ -43,6 +46,45 @@ test("names and labels follow the rules in docs/metrics.md", () => {
     assert.ok(!labels.some((label) => ["key", "url", "value"].includes(label)), name);
     assert.match(help, /^[A-Z0-9].*\.$/, `${name}: the help text must be a sentence`);
   }
+});
+
+test("only the leader of a shard shows its open transactions", async () => {
+  const { collector, show } = collectorOver(nodeSnapshot(2));
+  const text = await collector.scrape(0);
+  const names = ["key_lock_age_seconds", "transaction_open_parts", "transaction_open_decisions"];
+  const valuesIn = (scraped: string) =>
+    names.flatMap((name) => samples(scraped, `flotilla_${name}`).map((line) => line.split("{")[1]));
+  assert.deepEqual(valuesIn(text), ['shard="0"} 1.5', 'shard="0"} 2', 'shard="0"} 3']);
+  show({ ...nodeSnapshot(0), shards: [replicaSnapshot({ shard: ShardId(0) })] });
+  assert.deepEqual(valuesIn(await collector.scrape(0)), []);
+});
+
+test("resolutions count once for each transaction, and many of them make few events", async () => {
+  const metrics = new Metrics();
+  const events: string[] = [];
+  let nowMs = 0;
+  const resolutions = new Resolutions({
+    nodeId: NodeId("n1"),
+    onEvent: ({ kind, detail }) => events.push(`${kind}${detail.slice(detail.indexOf(":"))}`),
+    work: new WorkMetrics(metrics, new HotKeys({ clock: () => nowMs, random: () => 0 })),
+    log: { info: () => {} },
+    clock: () => nowMs,
+  });
+  for (; nowMs < 60_000; nowMs += 50) {
+    const number = Math.floor(nowMs / 100);
+    if (number < 100) {
+      resolutions.add(`t${number}`, number % 4 === 0 ? "aborted" : "committed");
+    }
+    resolutions.tick();
+  }
+  assert.deepEqual(events, [
+    "transactions_resolved: 8 committed, 3 aborted",
+    "transactions_resolved: 67 committed, 22 aborted",
+  ]);
+  assert.deepEqual(samples(await metrics.render(), "flotilla_transaction_resolutions_total"), [
+    'flotilla_transaction_resolutions_total{outcome="committed"} 75',
+    'flotilla_transaction_resolutions_total{outcome="aborted"} 25',
+  ]);
 });
 
 test("a scrape shows each shard's role, indexes and the lag of its followers", async () => {

@@ -32,6 +32,7 @@ const rare = [
   "flotilla_snapshots_total",
   "flotilla_storage_errors_total",
   "flotilla_trace_spans_total",
+  "flotilla_transaction_steps_total",
 ];
 
 /** Returns the queries of all dashboards. The variables of Grafana are replaced by values. */

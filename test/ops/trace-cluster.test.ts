@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { test, type TestContext } from "node:test";
+import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { startCluster } from "../support/cluster.ts";
 import { clusterSeenBy, keyOfEachShard } from "../support/cluster-view.ts";
 import { OtlpReceiver, type ReceivedSpan } from "./support/otlp-receiver.ts";
@@ -13,13 +14,19 @@ function named(span: ReceivedSpan): string {
   return `${span.instance} ${span.name}`;
 }
 
-test("one trace of one PUT through a follower shows every node that took part", async (context) => {
+async function startTraced(context: TestContext, options = {}) {
   const receiver = new OtlpReceiver();
   const endpoint = await receiver.start();
   context.after(() => receiver.stop());
   const { cluster } = await startCluster(context, {
+    ...options,
     env: { OTEL_EXPORTER_OTLP_ENDPOINT: endpoint, OTEL_BSP_SCHEDULE_DELAY: "100" },
   });
+  return { cluster, receiver };
+}
+
+test("one trace of one PUT through a follower shows every node that took part", async (context) => {
+  const { cluster, receiver } = await startTraced(context);
   const [first] = cluster.nodes;
   assert.ok(first !== undefined);
   const keys = await keyOfEachShard(first.url);
@@ -77,4 +84,49 @@ test("one trace of one PUT through a follower shows every node that took part", 
   });
   assert.equal(untraced.status, 200);
   assert.ok(receiver.spans.every((span) => span.traceId !== "1".repeat(32)));
+});
+
+test("a transaction over three shards is one trace and one operation", async (context) => {
+  const { cluster, receiver } = await startTraced(context, {
+    nodes: 1,
+    shards: 3,
+    replicationFactor: 1,
+  });
+  const url = cluster.nodes[0]?.url ?? assert.fail();
+  const scrape = async () => (await (await fetch(`${url}/metrics`)).text()).split("\n");
+  await eventually("the newest feature level", 20_000, async () =>
+    (await scrape()).includes(`flotilla_feature_level ${newestFeatureLevel}`) ? true : null,
+  );
+  const keys = await keyOfEachShard(url);
+  const response = await fetch(`${url}/v1/txn?timeout=30s`, {
+    method: "POST",
+    body: JSON.stringify({ success: [...keys.values()].map((key) => ({ op: "increment", key })) }),
+    headers: { traceparent: `00-${traceId}-${callerSpanId}-01` },
+  });
+  assert.equal(response.status, 200, await response.text());
+
+  // The home shard decides. Each other shard prepares and finishes.
+  const [home, ...others] = keys.keys();
+  const steps = await eventually("an applied entry for each step", 20_000, () => {
+    const applied = receiver.spans.filter(
+      (it) => it.traceId === traceId && it.name === "raft.apply",
+    );
+    const count = (shard?: number) =>
+      applied.filter(({ attributes }) => attributes.get("shard") === String(shard)).length;
+    return Promise.resolve(
+      count(home) >= 1 && others.every((it) => count(it) >= 2) ? applied : null,
+    );
+  });
+  assert.ok(steps.every(({ statusCode }) => statusCode === 0));
+
+  const lines = await scrape();
+  const samples = (name: string) => lines.filter((line) => line.startsWith(`flotilla_${name}{`));
+  assert.deepEqual(samples("operations_total"), [
+    'flotilla_operations_total{op="transaction",result="transaction"} 1',
+  ]);
+  assert.match(samples("transaction_steps_total").join(), /step="txn_decide",result="decided"\} 1/);
+  assert.deepEqual(
+    samples("key_lock_age_seconds").map((line) => line.split(" ")[1]),
+    ["0", "0", "0"],
+  );
 });

@@ -21,7 +21,7 @@ function rowOf({ shard, survivor, mayLose }: LostShard): string[] {
   return [String(shard), survivor?.nodeId ?? "none", survivor?.lastIndex ?? "", mayLose];
 }
 
-function adviceOf({ planId, bans, shards }: RecoveryPlan): readonly string[] {
+function adviceOf({ planId, bans, shards, openTransactions }: RecoveryPlan): readonly string[] {
   const bare = shards.filter(({ survivor }) => survivor === null).map(({ shard }) => shard);
   const lines = ["", "Nothing has been changed."];
   if (bans.length > 0) {
@@ -32,6 +32,10 @@ function adviceOf({ planId, bans, shards }: RecoveryPlan): readonly string[] {
     );
   }
   lines.push("It ends the locks and claims of these shards, and their watches start again.");
+  lines.push(
+    `Open transactions of these shards: ${openTransactions}. The recovery ends them, and unlocks their keys.`,
+    "A transaction over several shards stays half applied if some of its writes are lost, even one that has ended.",
+  );
   if (bare.length > 0) {
     lines.push(`--empty gives up all keys of shard ${bare.join(", ")}.`);
   }

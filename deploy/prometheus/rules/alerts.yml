@@ -260,6 +260,16 @@ groups:
           summary: "A change of the cluster does not progress"
           description: "{{ $value }} jobs wait for something, for example for a node that can take replicas. GET /v1/jobs says what is missing."
           runbook: deploy/README.md#flotillajobwaiting
+      # While all shards work, a transaction keeps its key locks for about ten seconds at most.
+      - alert: FlotillaKeysLocked
+        expr: max by (job, shard) (flotilla_key_lock_age_seconds) > 30
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Keys of shard {{ $labels.shard }} stay locked"
+          description: "A transaction has been open for {{ $value | humanizeDuration }}. Requests for its keys fail with key_locked."
+          runbook: deploy/README.md#flotillakeyslocked
       - alert: FlotillaRequestsDenied
         expr: sum by (job) (rate(flotilla_http_rejected_total{code=~"unauthenticated|forbidden"}[5m])) > 1
         for: 5m

@@ -344,6 +344,33 @@ tests:
               runbook: deploy/README.md#flotillajobwaiting
       - { alertname: FlotillaJobWaiting, eval_time: 40m, exp_alerts: [] }
 
+  - name: Keys that stay locked are reported across a change of leaders, and brief locks are not
+    interval: 15s
+    input_series:
+      - {
+          series: 'flotilla_key_lock_age_seconds{job="kv",instance="n1",shard="1"}',
+          values: "0+15x5 stale",
+        }
+      - {
+          series: 'flotilla_key_lock_age_seconds{job="kv",instance="n2",shard="1"}',
+          values: "_x6 90+15x6 0x9",
+        }
+      - {
+          series: 'flotilla_key_lock_age_seconds{job="kv",instance="n1",shard="2"}',
+          values: "10x20",
+        }
+    alert_rule_test:
+      - { alertname: FlotillaKeysLocked, eval_time: 1m, exp_alerts: [] }
+      - alertname: FlotillaKeysLocked
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: kv, shard: "1" }
+            exp_annotations:
+              summary: Keys of shard 1 stay locked
+              description: A transaction has been open for 2m 0s. Requests for its keys fail with key_locked.
+              runbook: deploy/README.md#flotillakeyslocked
+      - { alertname: FlotillaKeysLocked, eval_time: 4m, exp_alerts: [] }
+
   - name: A certificate that expires within two weeks is reported
     interval: 1m
     input_series:

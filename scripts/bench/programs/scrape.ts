@@ -30,6 +30,7 @@ function snapshotOf(shard: ShardId): ShardSnapshot {
     leaderSilenceMs: isLeader ? null : 20,
     matchIndexes: new Map(isLeader ? [[NodeId("n2"), 1000]] : []),
     spareVoters: isLeader ? 1 : null,
+    ledger: isLeader ? { parts: 0, decisions: 0, keyLockAgeMs: 0 } : null,
   };
 }
 

@@ -51,6 +51,9 @@ const planDocs: RouteDocs = {
             may_lose: Type.String(),
           }),
         ),
+        open_transactions: Type.Integer({
+          description: "Open transactions of these shards. They can end half applied.",
+        }),
       }),
     ),
     409: refused,
@@ -68,7 +71,7 @@ const applyDocs: RouteDocs = {
   responses: {
     ...commonProblems,
     200: json(
-      "All shards of the plan have a leader.",
+      "All shards of the plan have a leader, and their open transactions have ended.",
       Type.Object({
         plan_id: Type.String(),
         banned: nodeIds("Nodes that can return only with an empty data directory."),
@@ -99,8 +102,13 @@ export const recoveryRoutes: Routes = (app, kit) => {
   const planning = { config: { access: "admin", docs: planDocs } } as const;
   app.get("/v1/recovery/plan", planning, async (request, reply) => {
     planForm.parse(splitTarget(request.raw.url ?? "").query);
-    const { id, bans, shards } = await kit.service.recovery.plan();
-    sendJson(reply, request.exchange, 200, { plan_id: id, bans, shards: shards.map(jsonShard) });
+    const { id, bans, shards, openTransactions } = await kit.service.recovery.plan();
+    sendJson(reply, request.exchange, 200, {
+      plan_id: id,
+      bans,
+      shards: shards.map(jsonShard),
+      open_transactions: openTransactions,
+    });
   });
   const docs = { ...applyDocs, query: applyForm };
   const applying = { config: { access: "admin", docs } } as const;

@@ -28,7 +28,10 @@ export interface CoordinatorOptions {
   /** Returns the error for a shard that has lost its majority, otherwise null. */
   readonly lossOf: (shard: ShardId) => ServiceError | null;
   readonly clock: () => number;
-  readonly work: Pick<WorkObserver, "onOperation" | "onTransaction" | "onConflict"> | null;
+  readonly work: Pick<
+    WorkObserver,
+    "onKey" | "onOperation" | "onTransaction" | "onConflict"
+  > | null;
 }
 
 /** Maximum time for which one attempt keeps keys locked, unless a shard has no majority. */
@@ -87,6 +90,7 @@ export class Coordinator {
     const { clock, work } = this.#options;
     const startedMs = clock();
     let result = "internal";
+    work?.onKey(plan.home.shard, plan.resource);
     try {
       const read = isRead ? await this.#read(plan, context) : null;
       const served = read ?? (await this.#limited(plan, context, idempotency));

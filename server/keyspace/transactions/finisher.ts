@@ -7,15 +7,7 @@ import { ServiceError } from "../../api/errors.ts";
 import { nodeItself } from "../../api/principal.ts";
 import { holdFreely } from "../../api/service.ts";
 import type { Router } from "../../routing/router.ts";
-
-/** A transaction that its coordinator has left open, and that another node has ended. */
-export interface Resolution {
-  readonly id: string;
-  readonly home: ShardId;
-  /** The shards whose keys were unlocked. */
-  readonly shards: readonly ShardId[];
-  readonly isCommitted: boolean;
-}
+import type { Resolutions } from "./resolutions.ts";
 
 /** The dependencies of a `Finisher`. */
 export interface FinisherOptions {
@@ -25,7 +17,7 @@ export interface FinisherOptions {
   /** Returns the shards that this node leads, with their open transactions. */
   readonly ledgers: () => Iterable<readonly [ShardId, Ledger]>;
   readonly isReachable: (peer: NodeId) => boolean;
-  readonly onResolved: (resolution: Resolution) => void;
+  readonly resolutions: Pick<Resolutions, "add" | "tick">;
   readonly clock: () => number;
 }
 
@@ -75,20 +67,27 @@ export class Finisher {
 
   /**
    * Asks the home shard, which aborts an undecided attempt, and tells these shards. Resolves to the
-   * decision, or to null if some shard has not answered.
+   * decision, or to null if home has not answered. A shard that was not told asks again by itself.
    *
    * `false` does not prove that the attempt was aborted: home forgets a decision when all shards
    * have carried it out. So a client must never be told.
+   *
+   * @param isOpen returns false if the shards have finished meanwhile. The result is then null.
    */
-  async inquire(attempt: Attempt, shards: readonly ShardId[], trace = ""): Promise<boolean | null> {
+  async inquire(
+    attempt: Attempt,
+    shards: readonly ShardId[],
+    trace = "",
+    isOpen = (): boolean => true,
+  ): Promise<boolean | null> {
     const result = await this.#send(attempt.home, { type: "txn_inquire", attempt }, trace);
-    if (result?.type !== "inquired") {
+    if (result?.type !== "inquired" || !isOpen()) {
       return null;
     }
     // Other shards may still need the decision, so it must not be forgotten here.
     const command = { type: "txn_finish", id: attempt.id, commit: result.commit } as const;
-    const results = await Promise.all(shards.map((shard) => this.#send(shard, command, trace)));
-    return results.includes(null) ? null : result.commit !== null;
+    await Promise.all(shards.map((shard) => this.#send(shard, command, trace)));
+    return result.commit !== null;
   }
 
   /** Removes finished decisions, and resolves transactions that have been left open. */
@@ -97,12 +96,14 @@ export class Finisher {
       void this.#send(home, { type: "txn_forget", ids }, "");
     }
     this.#finished.clear();
+    this.#options.resolutions.tick();
     const nowMs = this.#options.clock();
     for (const [shard, { parts, decisions }] of this.#options.ledgers()) {
       for (const part of parts.values()) {
         if (this.#isOrphan(part, nowMs)) {
           const { attempt } = part;
-          this.#resolve(part, attempt, [shard], () => this.inquire(attempt, [shard]));
+          const isOpen = (): boolean => parts.has(attempt.id);
+          this.#resolve(part, attempt.id, () => this.inquire(attempt, [shard], "", isOpen));
         }
       }
       for (const decision of decisions.values()) {
@@ -112,7 +113,7 @@ export class Finisher {
         }
         const attempt = { id, home: shard };
         const push = async () => (await this.finish(attempt, shards, commit)) || null;
-        this.#resolve(decision, attempt, shards, push);
+        this.#resolve(decision, id, push);
       }
     }
   }
@@ -129,13 +130,8 @@ export class Finisher {
     return isGone || nowMs - sinceMs > patienceMs;
   }
 
-  #resolve(
-    record: object,
-    { id, home }: Pick<Attempt, "id" | "home">,
-    shards: readonly ShardId[],
-    run: () => Promise<boolean | null>,
-  ): void {
-    const { clock, onResolved } = this.#options;
+  #resolve(record: object, id: string, run: () => Promise<boolean | null>): void {
+    const { clock, resolutions } = this.#options;
     if (this.#resolving >= resolvingMax || clock() < (this.#dueMs.get(record) ?? -Infinity)) {
       return;
     }
@@ -145,7 +141,7 @@ export class Finisher {
       this.#resolving -= 1;
       this.#dueMs.set(record, clock() + againMs);
       if (isCommitted !== null) {
-        onResolved({ id, home, shards, isCommitted });
+        resolutions.add(id, isCommitted ? "committed" : "aborted");
       }
     });
   }

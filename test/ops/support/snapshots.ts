@@ -23,6 +23,7 @@ export function replicaSnapshot(changes: Partial<ShardSnapshot>): ShardSnapshot 
     leaderSilenceMs: 20,
     matchIndexes: new Map(),
     spareVoters: null,
+    ledger: null,
     ...changes,
   };
 }
@@ -78,6 +79,7 @@ export function nodeSnapshot(shards: number): NodeSnapshot {
               [n3, 990],
             ]),
             spareVoters: 1,
+            ledger: { parts: 2, decisions: 3, keyLockAgeMs: 1500 },
           })
         : replicaSnapshot({ shard: ShardId(id), leader: n2 }),
     ),

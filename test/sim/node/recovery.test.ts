@@ -47,7 +47,12 @@ const banned = (cluster: ScriptedCluster) =>
 
 test("nothing is recovered while a majority is alive, or after a node has returned", async () => {
   const { cluster, operator } = await afterLoss(3, ["n3"]);
-  assert.deepEqual(await operator.plan("n1"), { id: null, bans: [], shards: [] });
+  assert.deepEqual(await operator.plan("n1"), {
+    id: null,
+    bans: [],
+    shards: [],
+    openTransactions: 0,
+  });
   cluster.machine("n2").end("power");
   await cluster.pass(3000);
   const plan = accepted(await operator.plan("n1"));
