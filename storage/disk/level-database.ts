@@ -57,7 +57,8 @@ export class LevelDatabase implements Database {
     clock: () => performance.now(),
     diskReads: () => {
       const { majorPageFault, fsRead } = process.resourceUsage();
-      return majorPageFault + fsRead;
+      // `fsRead` counts blocks of 512 bytes.
+      return Math.max(majorPageFault, fsRead / 8);
     },
   });
   readonly garbage = new GarbageMap((key) => this.#lengthOf(key));

@@ -20,7 +20,7 @@ export interface ReadAheadOptions {
   readonly read: (keys: Uint8Array[]) => Promise<unknown>;
   /** Returns monotonic milliseconds. */
   readonly clock: () => number;
-  /** Returns a number that grows when the process reads from a disk, not from a cache. */
+  /** Returns the number of pages that the process has read from a disk, not from a cache. */
   readonly diskReads: () => number;
 }
 
@@ -45,12 +45,13 @@ export class ReadAhead {
   #waitingKeys = 0;
   #readers = 0;
   #stalledMs = 0;
-  #diskReads: number;
+  /** The slow reads that `#stalledMs` counts, and `diskReads` after the first of them. */
+  #slowReads = 0;
+  #diskReads = 0;
   #coldUntilMs: number | null = null;
 
   constructor(options: ReadAheadOptions) {
     this.#options = options;
-    this.#diskReads = options.diskReads();
   }
 
   /** Whether reads have recently blocked the event loop while they waited for the disk. */
@@ -63,15 +64,21 @@ export class ReadAhead {
 
   /** Records for how long a read has blocked the event loop. */
   blocked(tookMs: number): void {
-    const countedMs = tookMs > slowMs ? Math.min(tookMs, slowCountedMs) : -fastCreditMs;
-    this.#stalledMs = Math.max(0, this.#stalledMs + countedMs);
+    if (tookMs <= slowMs) {
+      this.#stalledMs = Math.max(0, this.#stalledMs - fastCreditMs);
+      return;
+    }
+    if (this.#stalledMs === 0) {
+      this.#slowReads = 0;
+      this.#diskReads = this.#options.diskReads();
+    }
+    this.#slowReads += 1;
+    this.#stalledMs += Math.min(tookMs, slowCountedMs);
     if (this.#stalledMs >= stalledMs) {
       // Large values and a busy processor also make reads slow, but reading ahead would not help.
-      const diskReads = this.#options.diskReads();
-      if (diskReads > this.#diskReads) {
+      if (this.#options.diskReads() - this.#diskReads >= this.#slowReads / 2) {
         this.#coldUntilMs = this.#options.clock() + coldMs;
       }
-      this.#diskReads = diskReads;
       this.#stalledMs = 0;
     }
   }

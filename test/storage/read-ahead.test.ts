@@ -26,12 +26,18 @@ const keys = (count: number): Uint8Array[] => Array(count).fill(new Uint8Array(1
 
 test("a disk counts as cold for a while after reads have waited for it", () => {
   const { world, ahead } = create();
+  let pagesPerRead = 0;
   const isColdAfter = (...times: number[]): boolean => {
-    times.forEach((tookMs) => ahead.blocked(tookMs));
+    for (const tookMs of times) {
+      world.diskReads += pagesPerRead;
+      ahead.blocked(tookMs);
+    }
     return ahead.isCold;
   };
   assert.equal(isColdAfter(8, 8, 8), false, "only the processor was busy");
-  world.diskReads = 1;
+  world.diskReads = 100;
+  assert.equal(isColdAfter(8, 8, 8), false, "the disk was read earlier");
+  pagesPerRead = 1;
   const rare = [500, ...Array(300).fill(0.01)];
   assert.equal(isColdAfter(...rare, ...rare, ...rare, ...rare), false);
   assert.equal(isColdAfter(8, 8, 8), true);
