@@ -6,6 +6,7 @@ import { overload } from "./overload.ts";
 import { keys, shards, values } from "./scaling-suites.ts";
 import type { Report } from "./table.ts";
 import { tls } from "./tls-suite.ts";
+import { transactions } from "./transaction-suite.ts";
 import { volume } from "./volume-suite.ts";
 import { watchers } from "./watcher-suite.ts";
 
@@ -28,6 +29,7 @@ export const suites: Readonly<Record<string, Suite>> = {
   keys: { about: "writes and reads with more and more keys", run: keys },
   volume: { about: "gigabytes on each node: rates, memory, restart, catching up", run: volume },
   watchers: { about: "writes while clients watch", run: watchers },
+  transactions: { about: "transactions over two shards beside single writes", run: transactions },
   idle: { about: "processor time and memory without load", run: idle },
   memory: { about: "memory under load", run: memory },
   overload: { about: "more load than the cluster can serve", run: overload },

@@ -14,13 +14,21 @@ export function hasWrk(): boolean {
   return spawnSync("wrk", ["--version"]).error === undefined;
 }
 
+/** Other requests than those of a workload. */
+export interface CustomLoad {
+  /** Lua that is appended to the usual script, and replaces some of its functions. */
+  readonly lua: string;
+  readonly threads: number;
+}
+
 /** Runs wrk with its connections spread evenly over all nodes. */
-export async function runWrk(options: LoadOptions): Promise<LoadResult> {
+export async function runWrk(options: LoadOptions, custom?: CustomLoad): Promise<LoadResult> {
   const file = join(options.directory, `load-${options.dialect}-${options.workload}.lua`);
   // The gateway takes values in base64, so it receives random bytes if the file has text.
   const isBinary = options.dialect === "flotilla" && options.isBinary === true;
-  await writeFile(file, luaScript(options, await valuesFile(options.directory, isBinary)));
-  const threads = Math.min(options.urls.length, options.connections);
+  const script = luaScript(options, await valuesFile(options.directory, isBinary));
+  await writeFile(file, script + (custom?.lua ?? ""));
+  const threads = custom?.threads ?? Math.min(options.urls.length, options.connections);
   return runGenerator("sh", [
     "-c",
     // Raise the limit of open files as far as possible, because each connection needs one.
