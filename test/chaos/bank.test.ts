@@ -39,7 +39,10 @@ test("transfers between accounts in 8 shards keep the total through kills, pause
     onExit: (id, how, expected) => void (expected || crashes.push(`${id}: ${how}`)),
   });
   const bank = new Bank(urls);
-  context.after(() => bank.abandon());
+  context.after(() => {
+    bank.abandon();
+    context.diagnostic(JSON.stringify(bank.counts));
+  });
   assert.equal((await bank.open(random)).length, 8);
   await progress(bank);
 
@@ -62,7 +65,6 @@ test("transfers between accounts in 8 shards keep the total through kills, pause
   }
   await until(bank, "a comparison has declined a transfer", () => bank.counts.declined > 0);
   await bank.close();
-  context.diagnostic(`${done.length} faults; ${JSON.stringify(bank.counts)}`);
 
   assert.ok(bank.counts.interrupted > 0, "no fault has hit a request");
   await assertUnlocked(urls);

@@ -40,12 +40,14 @@ export class Bank {
     interrupted: 0,
     replayed: 0,
     audits: 0,
+    refusedAudits: 0,
   };
   readonly #client: Client;
   readonly #outcomes = new Map<Transfer, Outcome>();
   readonly #abandoned = new AbortController();
   #running: Promise<unknown> = Promise.resolve();
   #isClosing = false;
+  #isAuditOverdue = false;
   #failure: Error | null = null;
 
   constructor(urls: readonly string[]) {
@@ -126,7 +128,11 @@ export class Bank {
 
   async #audit(teller: Teller): Promise<void> {
     const answer = await this.#send(teller, reading(accounts));
-    if (typeof answer !== "string") {
+    if (answer === "refused") {
+      this.counts.refusedAudits += 1;
+      this.#isAuditOverdue = true;
+    } else if (answer !== "unknown") {
+      this.#isAuditOverdue = false;
       const balances = valuesOf(bodyOf(answer)).map(Number);
       const total = balances.reduce((sum, each) => sum + each, 0);
       assert.equal(total, accounts.length * firstBalance, `the total of ${balances.join(" ")}`);
@@ -137,6 +143,11 @@ export class Bank {
   }
 
   async #transfer(teller: Teller, id: string): Promise<void> {
+    // An audit waits for its turn in 8 shards. On a slow machine, that can exceed its deadline.
+    if (this.#isAuditOverdue) {
+      await delay(50);
+      return;
+    }
     const { random } = teller;
     // Otherwise no client would return to a node that has failed.
     teller.node += random.chance(0.1) ? 1 : 0;
