@@ -37,6 +37,7 @@ export class Faults implements StepListener {
   readonly #cures = new Set<() => void>();
   #lateRate = 0;
   #twiceRate = 0;
+  #refusedRate = 0;
   #isOn = false;
 
   constructor(options: FaultsOptions) {
@@ -52,6 +53,7 @@ export class Faults implements StepListener {
     this.#isOn = true;
     this.#lateRate = random.pick([0, 0.02, 0.1]);
     this.#twiceRate = random.pick([0, 0.05, 0.2, 1]);
+    this.#refusedRate = random.pick([0, 0, 0.02, 0.08]);
     for (const step of random.sample(stepNames, random.between(1, 4))) {
       const moment = random.pick(["before", "after"] as const);
       sometime(() => this.#traps.add({ step, moment, role: random.pick(roles) }));
@@ -71,12 +73,22 @@ export class Faults implements StepListener {
     this.#options.cluster.network.heal();
   }
 
-  delayMs({ command }: Step): number {
+  delayMs(step: Step): number | null {
     const { random, count } = this.#options;
+    const name = nameOf(step.command);
+    // Then others try to end the transaction while its step is still on the way.
+    if (random.chance(0.4) && this.#spring(step, "before")) {
+      count("late", name);
+      return 100 + random.next() * 1000;
+    }
+    if (this.#isOn && random.chance(this.#refusedRate * (/finish|inquire/.test(name) ? 8 : 1))) {
+      count("refused", name);
+      return null;
+    }
     if (!this.#isOn || !random.chance(this.#lateRate)) {
       return 0;
     }
-    count("late", nameOf(command));
+    count("late", name);
     return this.#someMs();
   }
 
@@ -110,7 +122,8 @@ export class Faults implements StepListener {
     return 0.1 + random.next() * random.pick([5, 30, 300, 2500]);
   }
 
-  #spring(step: Step, moment: Trap["moment"]): void {
+  /** Returns whether a trap has waited for this step. */
+  #spring(step: Step, moment: Trap["moment"]): boolean {
     const { cluster, random, count } = this.#options;
     for (const trap of this.#traps) {
       const isDue = trap.step === nameOf(step.command) && trap.moment === moment;
@@ -122,8 +135,10 @@ export class Faults implements StepListener {
         // A little later, the step may have reached some of the logs.
         const delayMs = moment === "before" && random.chance(0.5) ? random.next() * 0.5 : 0;
         cluster.time.after(delayMs, () => this.#isOn && this.#harm(victim, harm));
+        return true;
       }
     }
+    return false;
   }
 
   #machineIn(role: Trap["role"], { command, shard, leader }: Step): Machine | null {

@@ -19,8 +19,8 @@ export interface Step {
 
 /** Receives the steps of all transactions of a cluster. */
 export interface StepListener {
-  /** Returns the time by which the step is late, or 0. */
-  delayMs(step: Step): number;
+  /** Returns the time by which the step is late, or 0. Null: the leader is too busy for it. */
+  delayMs(step: Step): number | null;
   /** Called when the leader proposes a step. */
   before(step: Step): void;
   /** Called when the leader has applied a step, before it answers. */
@@ -61,6 +61,9 @@ export class Steps {
         return propose(shard, bytes, answer, ...rest);
       };
       const delayMs = this.#listener.delayMs(step);
+      if (delayMs === null) {
+        return "overloaded";
+      }
       if (delayMs === 0) {
         return now();
       }
