@@ -55,6 +55,15 @@ export const text: Field<string> = new Field(
 /** A revision, written like any integer. */
 export const revision: Field<Revision> = new Field(uint.write, (from) => Revision(from.varuint()));
 
+/** Highest revision to which a command may raise a shard. Later changes need the rest. */
+export const floorMax: number = 2 ** 53 - 2 ** 48;
+
+/** A revision above which a shard continues. */
+export const floor: Field<Revision> = new Field(uint.write, (reader) => {
+  const value = reader.varuint();
+  return value <= floorMax ? Revision(value) : refuse("malformed", "a revision is too high");
+});
+
 /** An integer or null: 0 for null, otherwise the integer + 1. */
 export const nullable: Field<number | null> = new Field<number | null>(
   (writer, value) => writer.varuint(value === null ? 0 : value + 1),

@@ -292,7 +292,7 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
   restore_stage: {
     ...ofNodes,
     code: 20,
-    fields: { attempt: uint, stage: stageField, revision },
+    fields: { attempt: uint, stage: stageField, revision: field.floor },
     targets: none,
     feature: () => "restore",
   },

@@ -16,17 +16,20 @@ import type {
 
 /* The binary forms of the steps of a transaction over several shards, and of their results. */
 
-const { bool, bytes, list, optional, revision, struct, text, uint } = field;
+const { bool, bytes, floor, list, optional, revision, struct, text, uint } = field;
 
 /** The binary form of an attempt. */
 export const attemptField: field.Field<Attempt> = struct<Attempt>({
   id: text,
-  stamp: revision,
+  stamp: floor,
   home: shardIdField,
 });
 
 /** The binary form of a decision to commit. */
-export const commitField: field.Field<Commit> = struct<Commit>({ succeeded: bool, revision });
+export const commitField: field.Field<Commit> = struct<Commit>({
+  succeeded: bool,
+  revision: floor,
+});
 
 const refusal = field.union<KeyRefusal>("refusal", refusalForms);
 const trial = struct<Trial>({
@@ -37,7 +40,7 @@ const trial = struct<Trial>({
 
 /** The binary form of a verdict. */
 export const verdictField: field.Field<Verdict> = struct<Verdict>({
-  revision,
+  revision: floor,
   holds: list(optional(bool)),
   success: trial,
   failure: trial,

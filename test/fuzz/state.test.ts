@@ -3,6 +3,7 @@ import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import fc from "fast-check";
+import { Revision, ShardId } from "../../cluster/types.ts";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { sealBytes, sealRecord } from "../../storage/disk/checksum.ts";
@@ -70,6 +71,13 @@ test(`Every command that can be read can be applied and written (SEED=${seed})`,
   assert.equal(harness.machine.digest, digest);
   assert.equal(await harness.machine.recomputeDigest(), digest);
   assert.ok(applied > samples.length, `${applied} were applied`);
+});
+
+test("A command that would use up the revisions of its shard cannot be read", () => {
+  const stamp = Revision(Number.MAX_SAFE_INTEGER - 2);
+  const command = { type: "txn_inquire", attempt: { id: "a", stamp, home: ShardId(1) } } as const;
+  const encoded = encodeCommandEnvelope({ level: 3, request: null, idempotency: null, command });
+  assert.equal(readable(encoded), null);
 });
 
 function applyOrTell(harness: ShardHarness, envelope: CommandEnvelope, encoded: Uint8Array): void {

@@ -32,7 +32,7 @@ const counted = fc.oneof(
   fc.integer({ min: 0, max: 300 }),
   fc.maxSafeNat().map((n) => Math.min(n, Number.MAX_SAFE_INTEGER - 2)),
 );
-const revision: fc.Arbitrary<Revision> = counted.map(Revision);
+const revision: fc.Arbitrary<Revision> = counted.map((n) => Revision(Math.min(n, 2 ** 52)));
 const text = fc.string({ unit: "grapheme", maxLength: 60 });
 const contentType = fc.oneof(fc.constantFrom("", "text/plain", "application/json"), text);
 
