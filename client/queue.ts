@@ -51,7 +51,7 @@ export class Job extends Lock {
     const { keyBytes: key } = this.entry;
     if (writes.length > 0) {
       const json = transactionJson({ success: [{ op: "delete", key }, ...writes] });
-      await runTransaction(this.#caller, json, { fence: this });
+      await runTransaction(this.#caller, json, { fence: this }, true);
       Job.markFinished(this);
     } else if (!this.#isCommitted) {
       const path = queuePath(this.name, { token: this.token });

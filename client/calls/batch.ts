@@ -58,14 +58,14 @@ export function postJson(
   document: object,
   options: KeyOptions,
   key: Key | undefined,
-  kind: ApiRequest["kind"] = "write",
+  how: Pick<ApiRequest, "kind" | "isUrgent"> = { kind: "write" },
 ): Promise<ApiAnswer> {
   const { body, headers } = wire.jsonBody(document);
   return caller.call(
     {
       method: "POST",
       path,
-      kind,
+      ...how,
       body,
       headers: { ...headers, ...wire.fenceHeaders(options.fence) },
       ...(key === undefined ? {} : { key: keyBytes(key) }),

@@ -5,11 +5,15 @@ import { postJson } from "./batch.ts";
 import type { KeyOptions } from "./options.ts";
 import { getEntry } from "./read.ts";
 
-/** Runs a transaction in the form of the HTTP API, and returns the results of its operations. */
+/**
+ * Runs a transaction in the form of the HTTP API, and returns the results of its operations. One
+ * that finishes a job is urgent, because the job would run again if it came too late.
+ */
 export async function runTransaction(
   caller: Caller,
   json: wire.TransactionJson,
   options: KeyOptions,
+  isUrgent = false,
 ) {
   const first = json.compare[0] ?? json.success[0] ?? json.failure[0];
   const key = first && wire.keyOf(first);
@@ -17,8 +21,8 @@ export async function runTransaction(
   const isRead =
     typeof options.idempotencyKey !== "string" &&
     [...json.success, ...json.failure].every((each) => wire.operationOf(each).op === "get");
-  const kind = isRead ? "read" : "write";
-  const { body } = await postJson(caller, wire.paths.transaction, json, options, key, kind);
+  const how = { kind: isRead ? "read" : "write", isUrgent } as const;
+  const { body } = await postJson(caller, wire.paths.transaction, json, options, key, how);
   const document = wire.parseDocument(body);
   const succeeded = document["succeeded"] === true;
   const revision = wire.text(document["revision"]);

@@ -4,7 +4,7 @@ import { getEntry } from "../calls/read.ts";
 import { runTransaction } from "../calls/transaction.ts";
 import { hasCode, NotDoneError, OutcomeUnknownError } from "../errors.ts";
 import { Job } from "../queue.ts";
-import { limit, milliseconds, now, sleep } from "../time.ts";
+import { after, milliseconds, now, onAbort } from "../time.ts";
 import type { Entry, Key } from "../values.ts";
 import { transactionJson } from "../wire.ts";
 import { Attempt, type Footprint, type OpenTransaction } from "./attempt.ts";
@@ -58,7 +58,7 @@ export class Transact<Result> {
       if (leftMs <= attemptMs) {
         throw gaveUp(conflicts);
       }
-      await sleep(Math.random() * pauseLimitMs({ conflicts, attemptMs, leftMs }), this.#signal);
+      await this.#limit(Math.random() * pauseLimitMs({ conflicts, attemptMs, leftMs })).over;
     }
   }
 
@@ -66,12 +66,9 @@ export class Transact<Result> {
   async #attempt(): Promise<{ readonly value: Result } | null> {
     this.#throwIfAborted();
     const attempt = new Attempt((keys) => this.#read(keys), this.#options.fence);
-    const time = limit(this.#deadlineMs + graceMs - now(), [this.#signal]);
-    const stopped = new Promise<null>((resolve) => {
-      time.signal.addEventListener("abort", () => resolve(null));
-    });
+    const time = this.#limit(this.#deadlineMs + graceMs - now());
     const running = async () => ({ value: await this.#body(attempt) });
-    const ended = await Promise.race([running().catch((error: unknown) => ({ error })), stopped]);
+    const ended = await Promise.race([running().catch((error: unknown) => ({ error })), time.over]);
     const footprint = attempt.end();
     time.end();
     this.#throwIfAborted();
@@ -115,10 +112,8 @@ export class Transact<Result> {
     const json = { ...transactionJson({ compare, success: [] }), success: writes };
     const call = this.#callOptions(Math.min(commitMsMin, this.#timeoutMs));
     try {
-      const { succeeded } = await runTransaction(this.#caller, json, {
-        ...call,
-        ...(fence && { fence }),
-      });
+      const options = { ...call, ...(fence && { fence }) };
+      const { succeeded } = await runTransaction(this.#caller, json, options, job !== null);
       if (succeeded && job !== null) {
         Job.markFinished(job);
       }
@@ -134,6 +129,27 @@ export class Transact<Result> {
       }
       throw error;
     }
+  }
+
+  /** `over` resolves after `ms`, or when the call is aborted or the client is closed. */
+  #limit(ms: number): { readonly over: Promise<null>; readonly end: () => void } {
+    let resolve = (_: null): void => {};
+    const over = new Promise<null>((done) => (resolve = done));
+    const stop = (): void => {
+      end();
+      resolve(null);
+    };
+    const timer = after(ms, stop);
+    const signals = [this.#signal, this.#caller.closing];
+    const listeners = signals.map((signal) => onAbort(signal, stop));
+    const end = (): void => {
+      timer.cancel();
+      listeners.forEach((remove) => remove());
+    };
+    if (signals.some(({ aborted }) => aborted)) {
+      stop();
+    }
+    return { over, end };
   }
 
   #callOptions(timeoutMsMin: number): CallOptions {

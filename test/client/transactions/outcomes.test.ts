@@ -97,6 +97,12 @@ test("mistakes are refused, and nothing is sent", async (context) => {
   assert.deepEqual(keys, []);
 });
 
+test("closing the client ends a transaction whose function hangs", async (context) => {
+  const { client } = await scripted(context);
+  const hanging = client.transaction(() => new Promise(() => {}), { timeout: "1d" });
+  await Promise.all([assert.rejects(hanging, { applied: "no" }), client.close()]);
+});
+
 test("pauses grow with conflicts, and shrink towards the deadline", () => {
   const pause = (conflicts: number, leftMs: number) =>
     pauseLimitMs({ conflicts, attemptMs: 10, leftMs });
