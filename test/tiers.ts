@@ -18,7 +18,7 @@ const simulations = /^test\/sim\/node\//;
 
 /** Tests that overload the machine, or that judge how soon real nodes react. */
 const solitary =
-  /^test\/(chaos\/|hostile\/|queues\/|ops\/containers|e2e\/(broken-nodes|dashboard|locks|ttl)\.)/;
+  /^test\/(chaos\/|hostile\/|queues\/|ops\/containers|e2e\/(broken-nodes|dashboard|locks|transactions|ttl)\.)/;
 
 /** Returns the stages of a tier. Each test file is in exactly one stage of one tier. */
 export function stagesOf(tier: Tier): readonly Stage[] {

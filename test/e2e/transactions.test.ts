@@ -217,6 +217,10 @@ async function events({ root, spread }: Scene): Promise<void> {
     return changes.sort();
   };
   try {
+    // Earlier changes would arrive as a part of the initial state, which names no transaction.
+    for (let name = ""; name !== "synced";) {
+      name = (await stream.next()).value?.event ?? assert.fail("the watch has ended");
+    }
     const { revision: alone } = documentOf(await root.put(0, third, "old"));
     assert.deepEqual(await next(1), [[third, "put", alone, undefined]]);
     const success = [...puts([first, second], "new"), { op: "delete", key: third }];
@@ -240,7 +244,8 @@ async function replays({ root, spread }: Scene): Promise<void> {
   const answers = [...atOnce, await send(0, "1"), await send(1, "1"), await send(2, "1")];
   const [first, ...others] = answers.map(bodyOf);
   others.forEach((each) => assert.deepEqual(each, first));
-  assert.equal(answers.filter((each) => !each.headers.has("flotilla-replayed")).length, 1);
+  // The first answer counts as replayed, too, if a node has had to repeat its request.
+  assert.ok(answers.filter((each) => !each.headers.has("flotilla-replayed")).length <= 1);
   assertRefused(await send(1, "2"), 422, "idempotency_mismatch");
   assert.deepEqual(await root.values(keys), ["1", "1", "1"]);
 }

@@ -23,7 +23,7 @@ const names = fc
   .map((parts) => parts.join(""));
 const examples = ["/app/config", "app//config", "app/config", "app/", "a/../b", "ä".repeat(400)];
 /** HAProxy's health check and the clients' discovery can arrive at any time. */
-const backgroundRequests = ["/readyz", "/v1/cluster"];
+const backgroundRequests = ["/readyz", "/v1/cluster", "/v1/cluster/tokens"];
 
 function nginxWith(location: string, target: string) {
   return (context: TestContext, port: number) => {
