@@ -8,7 +8,7 @@ import { recordAfterAll } from "../machine/transactions.ts";
 import { decodeStoredGroup } from "../machine/ttl-groups.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import { stateTable } from "../state/state-tables.ts";
-import { partOf, readLedger } from "../transactions/rows.ts";
+import { isLateCopy, partOf, readLedger } from "../transactions/rows.ts";
 
 /** Returns the commit that the home shard had for an attempt at the moment of a backup, or null. */
 export type CommitOf = (id: string) => Commit | null;
@@ -34,8 +34,7 @@ export class DecidedWrites {
     const keys = new Map<string, DecidedKey>();
     for (const part of readLedger(state).prepared) {
       const commit = commitOf(part.attempt.id);
-      // A part that is newer than its commit is a late copy. The shard has applied the original.
-      if (commit === null || part.revision >= commit.revision) {
+      if (commit === null || isLateCopy(part, commit)) {
         continue;
       }
       const { revision, succeeded } = commit;

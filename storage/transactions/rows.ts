@@ -92,6 +92,11 @@ export function partOf({ bytes: encoded }: PreparedPart): TransactionCommand {
   return decodeWith(transactionFields.read, encoded);
 }
 
+/** Returns whether a part was prepared again after its shard had carried out the commit. */
+export function isLateCopy(part: PreparedPart, commit: Commit): boolean {
+  return part.revision >= commit.revision;
+}
+
 /** Reads the ledger and the prepared parts of a state. */
 export function readLedger(
   state: Pick<StateStore, "get">,

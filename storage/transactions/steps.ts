@@ -20,7 +20,7 @@ import type { StateStore } from "../state/state-store.ts";
 import { branchOf, newestOf } from "./answers.ts";
 import { type KeyLock, locksFor } from "./key-locks.ts";
 import type { Ledger } from "./ledger.ts";
-import { bytesOfPart, type Overdue, partOf } from "./rows.ts";
+import { bytesOfPart, isLateCopy, type Overdue, partOf } from "./rows.ts";
 
 /** The parts of a shard's state machine that the steps of transactions use. */
 export interface TransactionStepsOptions {
@@ -95,8 +95,7 @@ export class TransactionSteps {
       return;
     }
     this.#revisionAbove(commit?.revision ?? prepared.revision);
-    // A part that is newer than its commit comes from a late copy of its `txn_prepare`.
-    if (commit !== null && prepared.revision < commit.revision) {
+    if (commit !== null && !isLateCopy(prepared, commit)) {
       transactions.commit(partOf(prepared), commit, prepared.attempt.home);
     }
     this.#unlock(id);
