@@ -18,7 +18,7 @@ import { Resolutions } from "../keyspace/transactions/resolutions.ts";
 import { LockRequests } from "../locks/lock-requests.ts";
 import { TakeRequests } from "../queues/take-requests.ts";
 import { Restorer } from "../restore/restorer.ts";
-import { noMajority } from "../routing/failures.ts";
+import { lossOf } from "../routing/failures.ts";
 import type { Forwarder } from "../routing/forwarder.ts";
 import { Majorities } from "../routing/majorities.ts";
 import type { LeaderTable } from "../routing/leader-table.ts";
@@ -110,7 +110,7 @@ export function keyspaceOf(
       finisher: node.finisher,
       origin: originOf(home.identity),
       floor: () => node.multiRaft.floor,
-      lossOf: (shard) => (majorities.isLost(shard) ? noMajority(shard, majorities) : null),
+      lossOf: (shard) => lossOf(shard, majorities),
       clock,
       work,
     }).coordinate,
@@ -180,7 +180,7 @@ export function backupsOf(
     forwarder,
     map: () => reconciler.map,
     leaderOf,
-    lossOf: (shard) => (majorities.isLost(shard) ? noMajority(shard, majorities) : null),
+    lossOf: (shard) => lossOf(shard, majorities),
     isDiskLow: () => (space?.() ?? "ok") !== "ok",
     onEvent: (event) => events.onEvent?.(event),
     work,

@@ -38,6 +38,11 @@ export function noMajority(shard: ShardId, majorities: Majorities): ServiceError
   return new ServiceError("no_leader", detail, { shard, retryAfterMs, extra });
 }
 
+/** Returns the error for a shard that has lost its majority, otherwise null. */
+export function lossOf(shard: ShardId, majorities: Majorities): ServiceError | null {
+  return majorities.isLost(shard) ? noMajority(shard, majorities) : null;
+}
+
 /**
  * Returns the error for a request that was not applied because all members of its shard are
  * stopping, including this node.
@@ -78,6 +83,12 @@ export function tooMuchQueued(shard: ShardId): ServiceError {
     `shard ${shard} has too much work queued; nothing was done`,
     { shard, retryAfterMs },
   );
+}
+
+/** Returns the error for a step that found no room among the open transactions of its shard. */
+export function tooManyTransactions(shard: ShardId): ServiceError {
+  const detail = `shard ${shard} has too many open transactions; nothing was done`;
+  return new ServiceError("overloaded", detail, { shard, retryAfterMs });
 }
 
 /** Returns the error for a command that was refused because its deadline would need memory. */

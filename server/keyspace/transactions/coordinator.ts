@@ -35,11 +35,11 @@ export interface CoordinatorOptions {
 }
 
 /** Maximum time for which one attempt keeps keys locked, unless a shard has no majority. */
-export const attemptMsMax = 10_000;
+const attemptMsMax = 10_000;
 /** Maximum number of attempts with locks that a node has not finished. */
-export const openAttemptsMax = 2048;
+const openAttemptsMax = 2048;
 /** Maximum number of transactions with locks that one client runs on a node. */
-export const clientTransactionsMax = 512;
+const clientTransactionsMax = 512;
 /** Number of times that a transaction without writes tries to read without locks. */
 const unlockedReadsMax = 2;
 /** Time that must be left for another attempt. */

@@ -97,10 +97,10 @@ function piecesOf(operation: TransactionOperation, map: ShardMap): readonly Piec
   if ("ttlMs" in operation && isGroup(operation.ttlMs)) {
     requireOneShard(map, [key, operation.ttlMs.group]);
   }
-  const fence = operation.type === "get" ? null : operation.fence;
-  if (fence === null || operation.type === "get") {
+  if (operation.type === "get" || operation.fence === null) {
     return [{ name: key, piece: operation, answers: true }];
   }
+  const { fence } = operation;
   if (key.length === 0 || map.shardOf(key) === map.shardOf(fence.lock)) {
     return [{ name: fence.lock, piece: operation, answers: true }];
   }

@@ -12,7 +12,7 @@ import { stateLimits } from "../../../storage/state/state-limits.ts";
 import { answerOf } from "../../../storage/transactions/answers.ts";
 import { errorDefinitions, ServiceError } from "../../api/errors.ts";
 import type { RequestContext, Served } from "../../api/service.ts";
-import { noLeader, tooMuchQueued } from "../../routing/failures.ts";
+import { noLeader, tooManyTransactions, tooMuchQueued } from "../../routing/failures.ts";
 import type { Router } from "../../routing/router.ts";
 import { allOf } from "./consistent-read.ts";
 import type { Finisher } from "./finisher.ts";
@@ -198,7 +198,7 @@ function conflictOf(error: unknown): Conflict {
     throw error;
   }
   const { shard, leader = null } = error.options;
-  // Whatever has become of a prepare, nothing is applied without a decision.
+  // A shard applies nothing without a decision, even if it has prepared its part.
   if (error.code === "outcome_unknown" && shard !== undefined) {
     return new Conflict(noLeader(shard, leader));
   }
@@ -226,9 +226,4 @@ function shortened(command: DecideCommand, isKept: boolean): DecideCommand {
     verdict: { ...verdict, success: short(verdict.success), failure: short(verdict.failure) },
   }));
   return { ...command, others, isAbridged: true };
-}
-
-function tooManyTransactions(shard: ShardId): ServiceError {
-  const detail = `shard ${shard} has too many open transactions; nothing was done`;
-  return new ServiceError("overloaded", detail, { shard, retryAfterMs: 1000 });
 }
