@@ -2,6 +2,7 @@ import { metaShard, type NodeId, type ShardId } from "../types.ts";
 import type { ClusterMap, ShardRecord } from "./cluster-map.ts";
 import type { ReplicaMove } from "./jobs.ts";
 import { metaVotersMax } from "./placement.ts";
+import { votingNodes } from "./readers.ts";
 
 /** The parts of a cluster map on which a plan depends. */
 export type PlacedMap = Pick<ClusterMap, "nodes" | "shards" | "replicationFactor">;
@@ -49,7 +50,7 @@ export class BalancePlan {
   readonly #factor: number;
 
   constructor(map: PlacedMap, weightOf: (shard: ShardId) => number, busy: ReadonlySet<ShardId>) {
-    const nodes = map.nodes.filter(({ state }) => state === "active");
+    const nodes = votingNodes(map);
     const zones = [...new Set(nodes.map(({ zone }) => zone))];
     this.#factor = map.replicationFactor;
     this.#places = nodes.map(({ id, zone }) => {

@@ -2,6 +2,7 @@ import { featureLevels } from "../feature-level.ts";
 import { metaShard, type NodeId, type ShardId } from "../types.ts";
 import type { ClusterMap, MapResult, NodeRecord, ShardRecord } from "./cluster-map.ts";
 import { whatIsWrongBesideTokens } from "./map-check.ts";
+import { isReader } from "./readers.ts";
 
 /**
  * Amount by which a recovery raises revisions and epochs. The lost nodes may have used higher
@@ -36,13 +37,19 @@ export interface Ban {
 /**
  * Returns the map in which the lost data directories are banned and have no replicas. Groups then
  * have too few voters, and grow again like the groups of a cluster that gets more nodes.
+ *
+ * A shard that is revived on a reader moves its vote to another node. If only readers have
+ * survived, they all become voters.
  */
 export function banLost(map: ClusterMap, { alive, shards }: Ban): MapResult {
+  const promotes = map.nodes.every((node) => isReader(node) || !alive.includes(node.instanceId));
   const nodes = map.nodes.map((node): NodeRecord => {
-    const stays = alive.includes(node.instanceId) || isBanned(node);
-    return stays ? node : { ...node, instanceId: bannedId(node.instanceId), state: "dead" };
+    if (alive.includes(node.instanceId) || isBanned(node)) {
+      return promotes && !isBanned(node) ? asVoter(node) : node;
+    }
+    return { ...node, instanceId: bannedId(node.instanceId), state: "dead" };
   });
-  const staying = nodes.filter((node) => !isBanned(node)).map(({ id }) => id);
+  const staying = nodes.filter((node) => !isBanned(node));
   const survivors = new Map(shards.map(({ shard, node }) => [shard, node]));
   const next: ClusterMap = {
     ...map,
@@ -56,11 +63,24 @@ export function banLost(map: ClusterMap, { alive, shards }: Ban): MapResult {
   return reason === null ? { type: "ok", map: next } : { type: "refused", reason };
 }
 
-function placed(shard: ShardRecord, staying: readonly NodeId[], survivor?: NodeId): ShardRecord {
-  const kept = shard.voters.filter((id) => staying.includes(id));
-  const wanted = survivor === undefined ? kept : [...new Set([survivor, ...kept])];
+function asVoter({
+  id,
+  peerAddress,
+  httpAddress,
+  zone,
+  instanceId,
+  state,
+}: NodeRecord): NodeRecord {
+  return { id, peerAddress, httpAddress, zone, instanceId, state };
+}
+
+function placed(shard: ShardRecord, nodes: readonly NodeRecord[], survivor?: NodeId): ShardRecord {
+  const staying = nodes.map(({ id }) => id);
+  const voting = nodes.filter((node) => !isReader(node)).map(({ id }) => id);
+  const first = survivor === undefined ? [] : [survivor];
+  const wanted = [...new Set([...first, ...shard.voters])].filter((id) => voting.includes(id));
   // A shard that was moving to a lost node has no voter left. Its leader moves it to any other.
-  const voters = (wanted.length > 0 ? wanted : staying.slice(0, 1)).slice(0, shard.voters.length);
+  const voters = (wanted.length > 0 ? wanted : voting.slice(0, 1)).slice(0, shard.voters.length);
   const learners = staying.filter(
     (id) => !voters.includes(id) && (shard.id === metaShard || shard.learners.includes(id)),
   );

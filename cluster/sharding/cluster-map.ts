@@ -48,6 +48,8 @@ export interface NodeRecord {
    */
   readonly instanceId: string;
   readonly state: NodeState;
+  /** Present if the node is a reader (readers.ts). Absent if the node can hold votes. */
+  readonly role?: "reader";
 }
 
 /**

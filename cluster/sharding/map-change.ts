@@ -17,6 +17,7 @@ import {
   whatIsWrongWithMembers,
 } from "./map-check.ts";
 import { metaVotersMax, planPlacement } from "./placement.ts";
+import { roleOf, withReaders } from "./readers.ts";
 import { chooseTokens } from "./tokens.ts";
 
 /**
@@ -69,7 +70,8 @@ export function changeMap(map: ClusterMap, change: MapChange): MapResult {
   if (typeof changed === "string") {
     return refused(changed);
   }
-  const next = { ...map, ...changed, epoch: map.epoch + 1 };
+  const merged = { ...map, ...changed };
+  const next = { ...merged, shards: withReaders(merged), epoch: map.epoch + 1 };
   const hasNewTokens = change.type === "putShard" || change.type === "removeShard";
   const reason = hasNewTokens ? whatIsWrong(next) : whatIsWrongBesideTokens(next);
   return reason === null ? { type: "ok", map: next } : refused(reason);
@@ -92,8 +94,12 @@ export function whatIsWrongWithSuccessor(current: ClusterMap, next: ClusterMap):
 /** Returns the changed fields of the map, or the reason why the change is refused. */
 function applyChange(map: ClusterMap, change: MapChange): Partial<ClusterMap> | string {
   switch (change.type) {
-    case "putNode":
-      return { nodes: put(map.nodes, change.node) };
+    case "putNode": {
+      const known = map.nodes.find(({ id }) => id === change.node.id) ?? change.node;
+      return roleOf(known) === roleOf(change.node)
+        ? { nodes: put(map.nodes, change.node) }
+        : `${known.id} is a ${roleOf(known)}, and the role of a node cannot change`;
+    }
     case "removeNode":
       return map.nodes.some((node) => node.id === change.id)
         ? { nodes: map.nodes.filter((node) => node.id !== change.id) }

@@ -1,5 +1,7 @@
+import { featureLevels, hasFeature } from "../feature-level.ts";
 import { isNodeId, metaShard } from "../types.ts";
 import type { ClusterMap, NodeRecord, ShardRecord } from "./cluster-map.ts";
+import { isReader } from "./readers.ts";
 import type { RoutingRule } from "./routing.ts";
 import { circle } from "./tokens.ts";
 
@@ -44,7 +46,7 @@ export function whatIsWrong(map: ClusterMap): string | null {
  * checking them takes too long for a change that leaves them as they are.
  */
 export function whatIsWrongBesideTokens(map: ClusterMap): string | null {
-  return whatIsWrongWithMembers(map) ?? wrongShards(map) ?? wrongRouting(map);
+  return whatIsWrongWithMembers(map) ?? wrongShards(map) ?? wrongReaders(map) ?? wrongRouting(map);
 }
 
 /**
@@ -155,6 +157,16 @@ function wrongShard(shard: ShardRecord, nodes: ReadonlySet<string>): string | nu
     return "the meta shard owns no keys, so it has no tokens";
   }
   return null;
+}
+
+function wrongReaders({ nodes, shards, featureLevel }: ClusterMap): string | null {
+  return firstOf(nodes.filter(isReader), ({ id }) => {
+    if (!hasFeature(featureLevel, "readers")) {
+      return `${id} is a reader, which needs feature level ${featureLevels.readers}, not ${featureLevel}`;
+    }
+    const shard = shards.find(({ voters }) => voters.includes(id));
+    return shard === undefined ? null : `${id} is a reader and cannot vote in shard ${shard.id}`;
+  });
 }
 
 function wrongTokens(shards: readonly ShardRecord[]): string | null {

@@ -18,8 +18,8 @@ class Malformed extends Error {}
  */
 export function encodeMap(map: ClusterMap): Uint8Array {
   const { epoch, clusterId, replicationFactor, tokensPerShard } = map;
-  const nodes = map.nodes.map(({ id, peerAddress, httpAddress, zone, instanceId, state }) => {
-    return { id, peerAddress, httpAddress, zone, instanceId, state };
+  const nodes = map.nodes.map(({ id, peerAddress, httpAddress, zone, instanceId, state, role }) => {
+    return { id, peerAddress, httpAddress, zone, instanceId, state, role };
   });
   const shards = map.shards.map(({ id, voters, learners, weight, tokens }) => {
     return `${JSON.stringify({ id, voters, learners, weight }).slice(0, -1)},"tokens":${textOf(tokens)}}`;
@@ -126,7 +126,11 @@ function parseFeatureLevel(value: unknown): FeatureLevel {
 
 function parseNode(value: unknown): NodeRecord {
   const names = ["id", "peerAddress", "httpAddress", "zone", "instanceId", "state"];
-  const fields = record(value, "node", names);
+  const hasRole = value instanceof Object && "role" in value;
+  const fields = record(value, "node", hasRole ? [...names, "role"] : names);
+  if (hasRole && fields.get("role") !== "reader") {
+    throw new Malformed(`${JSON.stringify(fields.get("role"))} is not a role in a map`);
+  }
   return {
     id: nodeId(fields.get("id")),
     peerAddress: string(fields.get("peerAddress"), "peerAddress"),
@@ -134,6 +138,7 @@ function parseNode(value: unknown): NodeRecord {
     zone: string(fields.get("zone"), "zone"),
     instanceId: string(fields.get("instanceId"), "instanceId"),
     state: nodeState(fields.get("state")),
+    ...(hasRole ? { role: "reader" } : {}),
   };
 }
 

@@ -2,6 +2,7 @@ import { metaShard } from "../types.ts";
 import type { NodeId } from "../types.ts";
 import { assign } from "./assignment.ts";
 import type { ClusterMap, NodeRecord, ShardRecord, ShardReplicas } from "./cluster-map.ts";
+import { votingNodes } from "./readers.ts";
 
 /**
  * Maximum number of voters of the meta shard. All other nodes have learners of it, so that every
@@ -32,7 +33,7 @@ export function planPlacement(
   map: Pick<ClusterMap, "nodes" | "shards" | "replicationFactor">,
   metaVoters = metaVotersMax,
 ): readonly ShardReplicas[] {
-  const nodes = map.nodes.filter((node) => node.state === "active");
+  const nodes = votingNodes(map);
   if (nodes.length === 0) {
     return map.shards.map(({ id, voters, learners }) => ({ id, voters, learners }));
   }

@@ -1,6 +1,7 @@
 import { metaShard, type NodeId, type ShardId } from "../types.ts";
 import type { ClusterMap, NodeRecord, ShardRecord, ShardReplicas } from "./cluster-map.ts";
 import type { ReplicaMove } from "./jobs.ts";
+import { votingNodes } from "./readers.ts";
 
 /** The moves that free a node of its replicas, and the shards that have to wait. */
 export interface LeavingPlan {
@@ -27,7 +28,7 @@ export function planLeaving(
   failed: readonly ReplicaMove[] = [],
 ): LeavingPlan {
   const places = new Places(map, begun, mayTake, failed);
-  const fit = map.nodes.filter(({ id, state }) => state === "active" && mayTake(id));
+  const fit = votingNodes(map).filter(({ id }) => mayTake(id));
   const isFit = (id: NodeId): boolean => fit.some((node) => node.id === id);
   const moves: ReplicaMove[] = [];
   const stuck: ShardRecord[] = [];
@@ -100,7 +101,7 @@ export class Places {
     failed: readonly ReplicaMove[] = [],
   ) {
     this.#failed = Map.groupBy(failed, ({ shard }) => shard);
-    this.#nodes = map.nodes.filter(({ id, state }) => state === "active" && mayTake(id));
+    this.#nodes = votingNodes(map).filter(({ id }) => mayTake(id));
     this.#zones = new Map(map.nodes.map(({ id, zone }) => [id, zone]));
     const placed = map.shards.flatMap(({ voters }) => voters);
     for (const id of [...placed, ...begun.flatMap(({ to }) => to)]) {

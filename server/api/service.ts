@@ -123,9 +123,14 @@ export const holdFreely = (): null => null;
 export type Consistency =
   | { readonly type: "linearizable" }
   | { readonly type: "lease" }
-  | { readonly type: "stale" }
+  | ({ readonly type: "stale" } & AgeLimit)
   /** The answer is at least as new as everything that this client has seen. */
-  | { readonly type: "session"; readonly revisions: ReadonlyMap<ShardId, Revision> };
+  | ({ readonly type: "session"; readonly revisions: ReadonlyMap<ShardId, Revision> } & AgeLimit);
+
+/** The bound on the age of an answer. A replica whose state is older does not answer. */
+interface AgeLimit {
+  readonly maxStalenessMs?: number;
+}
 
 /** An answer, with the shard and the node that it came from. */
 export interface Served<T> {

@@ -8,6 +8,7 @@ import {
   newJob,
   type ReplicaMove,
 } from "../../cluster/sharding/jobs.ts";
+import { isReader, votingNodes } from "../../cluster/sharding/readers.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../storage/commands/meta-commands.ts";
 import type { Log } from "../runtime/log.ts";
@@ -94,15 +95,17 @@ export class Balancer {
 
   /**
    * Returns whether this leader may balance now. All nodes must be connected, and no other job may
-   * run. Otherwise, the same replicas could move twice.
+   * run. Otherwise, the same replicas could move twice. Readers and their jobs do not count.
    */
   #isCalm({ nodes, featureLevel }: ClusterMap): boolean {
     const { clock, jobs, leadsMeta, isConnected } = this.#options;
-    const active = nodes.filter(({ state }) => state === "active");
+    const active = votingNodes({ nodes });
+    const isOfReader = (job: Job): boolean =>
+      nodes.some((node) => node.id === job.node && isReader(node));
     const mayStart =
       leadsMeta() &&
       hasFeature(featureLevel, "jobs") &&
-      !jobs().some(isActive) &&
+      jobs().filter(isActive).every(isOfReader) &&
       active.every(({ id }) => isConnected(id));
     const present = mayStart ? active.map(({ id, zone }) => `${id} ${zone}`).join() : "";
     if (present !== this.#nodes) {

@@ -2,6 +2,7 @@ import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { HelloRequest } from "../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { isOpen, type Job } from "../../cluster/sharding/jobs.ts";
+import { isReader } from "../../cluster/sharding/readers.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../storage/commands/meta-commands.ts";
 import type { ClusterEvent } from "../api/events.ts";
@@ -136,8 +137,10 @@ export class Elastic {
 
   async #ask(): Promise<ReadonlyMap<NodeId, NodeReport>> {
     const { nodeId, multiRaft, map } = this.#options;
-    const others =
-      map()?.nodes.filter(({ id }) => id !== nodeId && multiRaft.isConnected(id)) ?? [];
+    // A reader leads no group, and may be slow. Only a drain needs to know its replicas.
+    const others = (map()?.nodes ?? [])
+      .filter((node) => !isReader(node) || node.state === "draining")
+      .filter(({ id }) => id !== nodeId && multiRaft.isConnected(id));
     const reports = new Map([[nodeId, this.#ownReport()]]);
     await Promise.all(
       others.map(async ({ id }) => {

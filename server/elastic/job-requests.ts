@@ -1,6 +1,7 @@
 import { hasFeature } from "../../cluster/feature-level.ts";
 import type { ClusterMap, MapChange, NodeRecord } from "../../cluster/sharding/cluster-map.ts";
 import { isActive, type Job, type JobKind, newJob } from "../../cluster/sharding/jobs.ts";
+import { isReader } from "../../cluster/sharding/readers.ts";
 import { planLeaving } from "../../cluster/sharding/replacement.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../storage/commands/meta-commands.ts";
@@ -85,7 +86,9 @@ export class JobRequests implements ClusterOperations {
         return store(own, null, map);
       }
       const job = own === undefined ? newJob(nextId(jobs), kind, id, []) : { ...own, kind };
-      const change = withState(node, isRemoval && node.state === "dead" ? "dead" : "draining");
+      // A reader loses its learners only while it is draining.
+      const staysDead = isRemoval && node.state === "dead" && !isReader(node);
+      const change = withState(node, staysDead ? "dead" : "draining");
       return store(job, change, map);
     });
   }

@@ -1,5 +1,6 @@
 import type { ClusterMap, NodeRecord, NodeState } from "../../cluster/sharding/cluster-map.ts";
 import { isActive, type Job, jobLimits, newJob } from "../../cluster/sharding/jobs.ts";
+import { isReader } from "../../cluster/sharding/readers.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { MapCommand } from "../../storage/commands/meta-commands.ts";
 import type { Survey } from "./survey.ts";
@@ -27,8 +28,8 @@ export class Silence {
   /** The most bytes that each node has checked at a start since its last connection. */
   readonly #checkedBytes = new Map<NodeId, number>();
   /**
-   * Nodes that are dead according to the cluster map, and the time of the last addition to this
-   * set.
+   * Nodes other than readers that are dead according to the cluster map, and the time of the last
+   * addition to this set.
    */
   readonly #dead = new Set<NodeId>();
   #declaredMs = -Infinity;
@@ -46,12 +47,13 @@ export class Silence {
       return;
     }
     const nowMs = clock();
-    for (const { id, state } of map?.nodes ?? []) {
+    for (const node of map?.nodes ?? []) {
+      const { id, state } = node;
       if (!this.#heardMs.has(id) || isConnected(id)) {
         this.#heardMs.set(id, nowMs);
         this.#checkedBytes.delete(id);
       }
-      if (state !== "dead") {
+      if (state !== "dead" || isReader(node)) {
         this.#dead.delete(id);
       } else if (!this.#dead.has(id)) {
         this.#dead.add(id);
@@ -90,7 +92,7 @@ export class Silence {
    *
    * A node is dead only if no leader of any group receives messages from it. `replaceAfterMs` must
    * pass before another node is declared dead: if several nodes disconnect at once, the usual cause
-   * is the network.
+   * is the network. A reader needs no such pause, because no replica moves when it is dead.
    */
   nextChange(map: ClusterMap, jobs: readonly Job[], survey: Survey): MapCommand | null {
     const back = map.nodes.find((node) => this.#isBack(node));
@@ -107,7 +109,14 @@ export class Silence {
       return { type: "job", job, change: null, ifEpoch: map.epoch };
     }
     const { clock, replaceAfterMs } = this.#options;
-    const dead = map.nodes.find((node) => this.#isSilent(node, jobs) && !survey.isHeard(node.id));
+    const silent = map.nodes.filter(
+      (node) => this.#isSilent(node, jobs) && !survey.isHeard(node.id),
+    );
+    const reader = silent.find(isReader);
+    if (reader !== undefined) {
+      return { type: "change", change: withState(reader, "dead"), ifEpoch: map.epoch };
+    }
+    const [dead] = silent;
     const isFull = jobs.filter(isActive).length >= jobLimits.active;
     if (dead === undefined || isFull || clock() - this.#declaredMs < replaceAfterMs) {
       return null;
@@ -139,10 +148,12 @@ export class Silence {
    * Returns whether a node has been away for too long. A drained node never is: its drain moves its
    * replicas anyway, and only its state records that it must stay empty when it returns.
    */
-  #isSilent({ id, state }: NodeRecord, jobs: readonly Job[]): boolean {
+  #isSilent(node: NodeRecord, jobs: readonly Job[]): boolean {
+    const { id, state } = node;
     const isRemoved = (job: Job): boolean =>
       job.kind === "remove" && job.state === "running" && job.node === id;
-    const mayDie = state === "active" || (state === "draining" && jobs.some(isRemoved));
+    const mayDie =
+      state === "active" || (state === "draining" && !isReader(node) && jobs.some(isRemoved));
     return mayDie && this.ofNode(id) > this.#options.replaceAfterMs;
   }
 

@@ -14,7 +14,7 @@ export interface AnnouncerOptions {
   readonly clock: () => number;
   readonly map: () => ClusterMap | null;
   /** Returns the correct entry for this node in the cluster map. */
-  readonly own: () => Omit<NodeRecord, "state">;
+  readonly own: () => Omit<NodeRecord, "state" | "role">;
   /** Returns the first map of a new cluster, or null. All founding nodes return the same map. */
   readonly foundingMap: () => ClusterMap | null;
   /** Returns whether this node leads the meta shard. */
@@ -112,7 +112,7 @@ export class Announcer {
       this.#agreed = current;
       return null;
     }
-    const node = { ...wanted, state: known.state };
+    const node = { ...known, ...wanted };
     return { type: "change", change: { type: "putNode", node }, ifEpoch: current.epoch };
   }
 

@@ -9,9 +9,17 @@ const code = { linearizable: 1, lease: 2, stale: 3, session: 4 } as const satisf
   number
 >;
 
+/** Returns the highest age of a replica's state that a read accepts, or Infinity. */
+export function maxStalenessOf(consistency: Consistency): number {
+  return ("maxStalenessMs" in consistency ? consistency.maxStalenessMs : null) ?? Infinity;
+}
+
 /**
  * Encodes a read for another node as the consistency (u8), the minimum revision (varuint, 0 if none
  * is required) and the query.
+ *
+ * A read with a bound on its age is sent as a `lease` read. Its answer is then current, so it keeps
+ * the bound however long the messages travel, and nodes of every release understand it.
  */
 export function encodeForwardedQuery(
   query: Query,
@@ -21,7 +29,7 @@ export function encodeForwardedQuery(
   const encoded = encodeQuery(query);
   const required = consistency.type === "session" ? (consistency.revisions.get(shard) ?? 0) : 0;
   return encodeWith((writer) => {
-    writer.u8(code[consistency.type]);
+    writer.u8(code[maxStalenessOf(consistency) < Infinity ? "lease" : consistency.type]);
     writer.varuint(required);
     writer.raw(encoded);
   }, undefined);

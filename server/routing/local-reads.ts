@@ -16,6 +16,7 @@ import { Slots } from "../runtime/slots.ts";
 import { pause, type Timers } from "../runtime/timers.ts";
 import type { WorkObserver } from "../api/work-observer.ts";
 import { keyLocked, lockWaitMs, readNotConfirmed, tooManyReads } from "./failures.ts";
+import { maxStalenessOf } from "./forwarded-query.ts";
 import type { Majorities } from "./majorities.ts";
 
 /** The dependencies of local reads. */
@@ -101,6 +102,7 @@ export class LocalReads {
     }
     if (
       replica.isStopped ||
+      this.#isTooOld(replica, consistency) ||
       (!this.#mayAnswerNow(replica, consistency) && !(await this.confirm(shard, terms.deadlineMs)))
     ) {
       return null;
@@ -120,6 +122,9 @@ export class LocalReads {
       return null;
     }
     const stalenessMs = consistency.type === "stale" ? this.#options.stalenessMs(replica) : 0;
+    if (stalenessMs > maxStalenessOf(consistency)) {
+      return null;
+    }
     const answer = this.#answer(machine, query, terms);
     return { value: answer instanceof Promise ? await answer : answer, stalenessMs };
   }
@@ -180,6 +185,11 @@ export class LocalReads {
       await runWork(bytes, () => pay(terms, bytes));
       return result;
     });
+  }
+
+  #isTooOld(replica: Replica, consistency: Consistency): boolean {
+    const limitMs = maxStalenessOf(consistency);
+    return limitMs < Infinity && this.#options.stalenessMs(replica) > limitMs;
   }
 
   #mayAnswerNow(replica: Replica, consistency: Consistency): boolean {

@@ -6,6 +6,7 @@ import type {
   ShardReplicas,
 } from "../../cluster/sharding/cluster-map.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
+import { isReader } from "../../cluster/sharding/readers.ts";
 import type { RoutingRule } from "../../cluster/sharding/routing.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import * as field from "../codec/fields.ts";
@@ -59,7 +60,7 @@ export type MetaOutcome =
 
 const { list, struct, text, uint } = field;
 
-const node = struct<NodeRecord>({
+const node = struct<Omit<NodeRecord, "role">>({
   id: nodeIdField,
   peerAddress: text,
   httpAddress: text,
@@ -67,6 +68,8 @@ const node = struct<NodeRecord>({
   instanceId: text,
   state: field.oneOf("state of a node", ["active", "draining", "dead"]),
 });
+
+const reader = field.checked(node, (record): NodeRecord => ({ ...record, role: "reader" }));
 
 const replicas = { id: shardIdField, voters: list(nodeIdField), learners: list(nodeIdField) };
 
@@ -81,7 +84,11 @@ const rule = field.union<RoutingRule>(
 );
 
 const change = field.union<MapChange>("change of the map", {
-  putNode: { code: 1, fields: { node } },
+  putNode: {
+    code: 1,
+    fields: { node },
+    later: { code: 60, fields: { node: reader }, isNeeded: (put) => isReader(put.node) },
+  },
   removeNode: { code: 2, fields: { id: nodeIdField } },
   setReplicas: { code: 3, fields: { replicas: list(struct<ShardReplicas>(replicas), 3) } },
   putShard: {
