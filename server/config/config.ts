@@ -4,6 +4,7 @@ import { accessRules, accessSettings } from "./access.ts";
 import { isAddress, isHost, isLoopback, parseAddresses, parseInitialCluster } from "./addresses.ts";
 import { backupRules, backupSettings } from "./backups.ts";
 import { scrubSettings } from "./scrubbing.ts";
+import { largeValueLimit, valueSettings } from "./values.ts";
 import { type LogFormat, logFormats, type LogLevel, logLevels } from "../runtime/log.ts";
 import { type MemoryPlan, planMemory } from "./memory-plan.ts";
 import { deprecatedSettings, effectiveValues } from "./deprecated.ts";
@@ -190,7 +191,7 @@ const table = {
   ),
   bodyTimeoutMs: milliseconds(
     http,
-    "Time limit for receiving a whole request",
+    "Time limit for receiving a whole request; for a value that arrives as a stream, the longest silence",
     30_000,
     100,
     600_000,
@@ -230,13 +231,7 @@ const table = {
     min: "1",
     max: "4KiB",
   }),
-  valueBytesMax: bytes({
-    section: limits,
-    help: "Maximum size of a value",
-    default: "1MiB",
-    min: "1",
-    max: "8MiB",
-  }),
+  ...valueSettings,
   batchOperationsMax: integer({
     section: limits,
     help: "Maximum number of operations in a batch or transaction",
@@ -394,7 +389,9 @@ export function readConfig(
 
 /** Returns the default settings with the given changes, for tests. */
 export function defaultConfig(changes: Partial<Config> = {}): Config {
-  return { ...configOf(readSettings(table, [], [], {})), ...changes };
+  const config = configOf(readSettings(table, [], [], {}));
+  const large = largeValueLimit(config.largeValueBytesMax, new Set(Object.keys(changes)));
+  return { ...config, largeValueBytesMax: large, ...changes };
 }
 
 /** All settings, from which docs/configuration.md is generated. */
@@ -412,7 +409,8 @@ function configOf(reading: Reading): Config {
   const given = new Set(
     [...reading.texts].filter(([, { source }]) => source !== "default").map(([name]) => name),
   );
-  const own = { data, nodeId, isNamed, join, initialCluster, given };
+  const largeValueBytesMax = largeValueLimit(values.largeValueBytesMax, given);
+  const own = { data, nodeId, isNamed, join, initialCluster, given, largeValueBytesMax };
   return { ...planMemory(values.memoryBudget), ...values, ...own };
 }
 

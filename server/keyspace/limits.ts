@@ -8,6 +8,7 @@ export type Limits = Pick<
   Config,
   | "keyBytesMax"
   | "valueBytesMax"
+  | "largeValueBytesMax"
   | "batchBytesMax"
   | "batchOperationsMax"
   | "pageItemsMax"

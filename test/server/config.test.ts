@@ -180,3 +180,10 @@ test("help names every flag, print-config every value and its source", () => {
   assert.match(shown, /^zone = default {2}# default$/m);
   assert.equal(printOf(["--version"]), "1.2.3");
 });
+
+test("--value-bytes-max limits all values, unless large values have a limit of their own", () => {
+  const limitOf = (...flags: string[]) => configOf(flags).largeValueBytesMax;
+  assert.equal(limitOf(), 5 * 1024 ** 3);
+  assert.equal(limitOf("--value-bytes-max=1MiB"), 0);
+  assert.equal(limitOf("--value-bytes-max=1MiB", "--large-value-bytes-max=1GiB"), 1024 ** 3);
+});
