@@ -1,0 +1,111 @@
+import type { ShardId } from "../types.ts";
+import { hash32 } from "./hash.ts";
+import { type CompiledRule, routingKey } from "./routing.ts";
+import { circle, type TokenOwner } from "./tokens.ts";
+
+/** The hashes from `first` to `last`, both included. An arc never crosses zero. */
+export interface Arc {
+  readonly first: number;
+  readonly last: number;
+}
+
+/** A set of hashes. Its arcs are in ascending order, and neither overlap nor touch. */
+export type Arcs = readonly Arc[];
+
+/** One attempt to give arcs to another shard. */
+export interface ArcMove {
+  /** At least 1, and higher than the id of every earlier attempt in the cluster. */
+  readonly id: number;
+  readonly from: ShardId;
+  readonly to: ShardId;
+  readonly arcs: Arcs;
+}
+
+/** Returns the hash of a key on the circle, or null if a rule assigns the key to a shard. */
+export function hashOf(key: Uint8Array, rules: readonly CompiledRule[]): number | null {
+  const route = routingKey(key, rules);
+  return route.type === "shard" ? null : hash32(key, 0, route.start, route.end);
+}
+
+/** Returns the hashes that one of these shards owns. */
+export function arcsOf(shards: readonly TokenOwner[], shard: ShardId): Arcs {
+  const all = new Uint32Array(shards.reduce((sum, { tokens }) => sum + tokens.length, 0));
+  let filled = 0;
+  for (const { tokens } of shards) {
+    all.set(tokens, filled);
+    filled += tokens.length;
+  }
+  all.sort();
+  const own = new Set(shards.find(({ id }) => id === shard)?.tokens);
+  const arcs: Arc[] = [];
+  all.forEach((token, at) => {
+    if (own.has(token)) {
+      arcs.push({ first: (all[at - 1] ?? -1) + 1, last: token });
+    }
+  });
+  if (own.has(all[0] ?? -1)) {
+    arcs.push({ first: (all.at(-1) ?? 0) + 1, last: circle - 1 });
+  }
+  return union(arcs, []);
+}
+
+/** Returns whether a set contains a hash. */
+export function contains(arcs: Arcs, hash: number): boolean {
+  let [low, high] = [0, arcs.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if ((arcs[middle]?.last ?? 0) < hash) {
+      low = middle + 1;
+    } else {
+      high = middle;
+    }
+  }
+  return (arcs[low]?.first ?? circle) <= hash;
+}
+
+/** Returns the hashes that are in either list. The lists may be in any order. */
+export function union(a: readonly Arc[], b: readonly Arc[]): Arcs {
+  const merged: Arc[] = [];
+  for (const arc of [...a, ...b].sort((x, y) => x.first - y.first)) {
+    const before = merged.at(-1);
+    if (before !== undefined && arc.first <= before.last + 1) {
+      merged[merged.length - 1] = { first: before.first, last: Math.max(before.last, arc.last) };
+    } else if (arc.first <= arc.last) {
+      merged.push(arc);
+    }
+  }
+  return merged;
+}
+
+/** Returns the hashes of `a` that are not in `b`. */
+export function difference(a: Arcs, b: Arcs): Arcs {
+  return complement(union(complement(a), b));
+}
+
+/** Returns the hashes that are in both sets. */
+export function intersection(a: Arcs, b: Arcs): Arcs {
+  return difference(a, complement(b));
+}
+
+/** Returns the number of hashes in a set. */
+export function hashCount(arcs: Arcs): number {
+  return arcs.reduce((sum, { first, last }) => sum + last - first + 1, 0);
+}
+
+/** Returns whether a list is a set as `Arcs` describes it. */
+export function areArcs(arcs: readonly Arc[]): boolean {
+  return arcs.every(
+    ({ first, last }, at) =>
+      Number.isInteger(first) &&
+      Number.isInteger(last) &&
+      first > (arcs[at - 1]?.last ?? -2) + 1 &&
+      first <= last &&
+      last < circle,
+  );
+}
+
+function complement(arcs: Arcs): Arcs {
+  return [...arcs, { first: circle, last: circle }]
+    .map(({ first }, at) => ({ first: (arcs[at - 1]?.last ?? -1) + 1, last: first - 1 }))
+    .filter(({ first, last }) => first <= last);
+}
