@@ -1,5 +1,5 @@
 import { AccessControl } from "../../server/access/access-control.ts";
-import type { AccessState } from "../../storage/commands/access.ts";
+import type { AccessState } from "../../storage/access/access.ts";
 
 /** Returns access control with users and roles that never change. */
 export function fixedAccess(state: AccessState): AccessControl {

@@ -9,8 +9,8 @@ import {
   openAccess,
   type Token,
   type User,
-} from "../../storage/commands/access.ts";
-import { grantsOf, hasAdministrator, isValidAt } from "../../storage/commands/access-rules.ts";
+} from "../../storage/access/access.ts";
+import { grantsOf, hasAdministrator, isValidAt } from "../../storage/meta/access-rules.ts";
 import { ServiceError } from "../api/errors.ts";
 import { allRights, anyone, type Principal, type Rights, rightsOf } from "../api/principal.ts";
 import { noLongerValid } from "./authorize.ts";

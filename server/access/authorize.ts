@@ -1,5 +1,5 @@
 import { Buffer } from "node:buffer";
-import type { Permission } from "../../storage/commands/access.ts";
+import type { Permission } from "../../storage/access/access.ts";
 import { fencesOf, needsOf } from "../../storage/commands/command-table.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import type { Need } from "../../storage/commands/description.ts";

@@ -1,4 +1,4 @@
-import { type Permission, permissions } from "../../storage/commands/access.ts";
+import { type Permission, permissions } from "../../storage/access/access.ts";
 
 /**
  * The client of a request and its rights. The rights may be outdated: `AccessControl.renewed`

@@ -11,7 +11,7 @@ import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import { metaShard, type ShardId } from "../../cluster/types.ts";
 import type { Database } from "../../storage/disk/database.ts";
-import type { AccessState } from "../../storage/commands/access.ts";
+import type { AccessState } from "../../storage/access/access.ts";
 import { type BackupLedger, emptyLedger } from "../../storage/commands/backup-ledger.ts";
 import { mayGrow } from "../../storage/commands/command-table.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";

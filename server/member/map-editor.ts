@@ -1,6 +1,6 @@
 import { metaShard } from "../../cluster/types.ts";
-import type { AccessCommand, AccessOutcome } from "../../storage/commands/access.ts";
-import { decodeAccessOutcome } from "../../storage/commands/access-codec.ts";
+import type { AccessCommand, AccessOutcome } from "../../storage/access/access.ts";
+import { decodeAccessOutcome } from "../../storage/access/access-codec.ts";
 import type { BackupCommand } from "../../storage/commands/backup-ledger.ts";
 import {
   decodeMetaOutcome,

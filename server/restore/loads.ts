@@ -9,7 +9,7 @@ import type {
   RestoredTime,
 } from "../../storage/commands/restore-commands.ts";
 import { textOf } from "../../storage/disk/key-ranges.ts";
-import { nameBytes } from "../../storage/machine/kept-answers.ts";
+import { nameBytes } from "../../storage/retries/kept-answers.ts";
 import { ServiceError } from "../api/errors.ts";
 import { checkedKey, checkValue, isHeaderValue, type Limits } from "../keyspace/limits.ts";
 import type { RoutingTable } from "../routing/router.ts";

@@ -5,13 +5,13 @@ import {
   hasAdministrator,
   objectionToRestored,
   withRestored,
-} from "../../storage/commands/access-rules.ts";
+} from "../../storage/meta/access-rules.ts";
 import {
   accessLimits,
   type AccessState,
   adminRole,
   type User,
-} from "../../storage/commands/access.ts";
+} from "../../storage/access/access.ts";
 import type { RestoredAccess } from "../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../api/errors.ts";
 import type { Principal } from "../api/principal.ts";

@@ -1,6 +1,6 @@
 import { hash } from "node:crypto";
 import type { BackupRecord } from "../../storage/backup/records.ts";
-import type { AccessState } from "../../storage/commands/access.ts";
+import type { AccessState } from "../../storage/access/access.ts";
 import {
   hasRecords,
   isRestoring,

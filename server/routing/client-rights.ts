@@ -1,7 +1,7 @@
 import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
 import { metaShard } from "../../cluster/types.ts";
 import { CodecError } from "../../storage/codec/wire-codec.ts";
-import type { AccessAuthor } from "../../storage/commands/access.ts";
+import type { AccessAuthor } from "../../storage/access/access.ts";
 import { decodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import type { AccessControl } from "../access/access-control.ts";

@@ -2,8 +2,8 @@ import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { ByteWriter, CodecError, decodeWith } from "../codec/wire-codec.ts";
-import { roleField, userField } from "../commands/access-codec.ts";
-import type { Role, User } from "../commands/access.ts";
+import { roleField, userField } from "../access/access-codec.ts";
+import type { Role, User } from "../access/access.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 
 /**

@@ -1,6 +1,6 @@
-import type { AccessState } from "../commands/access.ts";
+import type { AccessState } from "../access/access.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import { decodeAnswer } from "../machine/kept-answers.ts";
+import { decodeAnswer } from "../retries/kept-answers.ts";
 import {
   decodeKeyDeadline,
   decodeStoredRecord,

@@ -12,27 +12,29 @@ import {
   type TtlChange,
 } from "./commands.ts";
 import {
+  always,
   changed,
   type Description,
+  type Descriptions,
+  empty,
   type Need,
   need,
+  never,
+  noName,
+  none,
+  nothing,
   observed,
+  ofNodes,
+  plain,
   type RowSizes,
   rulesOfPart,
   type ShardView,
   type Use,
 } from "./description.ts";
 import { operationForms, touchFields, transactionFields } from "./key-command-codec.ts";
-import { loadFields, restoreReadBytesMax, stageField } from "./restore-commands.ts";
+import { nodeDescriptions } from "./node-descriptions.ts";
 import { stepForms } from "./step-codec.ts";
-import { deadlineFields, type ExpireCommand } from "./time-commands.ts";
-
-const noName = new Uint8Array(0);
-const empty: readonly never[] = [];
-const none = (): readonly never[] => empty;
-const nothing = (): null => null;
-const always = (): boolean => true;
-const never = (): boolean => false;
+import type { ExpireCommand } from "./time-commands.ts";
 
 /** Common to the commands that change one key. */
 const onKey = {
@@ -53,9 +55,6 @@ const onKey = {
     sizes.ofOperations([command]),
 } as const;
 
-/** Common to the commands that have no fence, join no TTL group and take no Idempotency-Key. */
-const plain = { fences: none, joins: none, hasResource: false } as const;
-
 const onLock = {
   ...plain,
   targets: ({ lock }: { readonly lock: Uint8Array }) => [lock],
@@ -71,20 +70,9 @@ const onGroup = {
   needs: ({ group }: { readonly group: Uint8Array }) => [need("write", group)],
 } as const;
 
-/** Common to the commands that only nodes send. */
-const ofNodes = {
-  ...plain,
-  grows: never,
-  deadline: nothing,
-  uses: none,
-  reads: () => 0,
-  needs: () => [need("admin", noName)],
-} as const;
-
 const { bytes, revision, text, uint } = field;
 const optionalToken = field.checked(field.nullable, (to) => (to === null ? null : Revision(to)));
 const acquireFields = { lock: bytes, owner: text, value: bytes, ttlMs: uint, wait: field.bool };
-const checkpoints = field.list(field.struct({ ...deadlineFields, remainingMs: uint }), 5);
 
 const transaction: Description<TransactionCommand> = {
   code: 6,
@@ -118,7 +106,7 @@ const transaction: Description<TransactionCommand> = {
 const onPart = rulesOfPart(transaction);
 const ofLedger = { ...ofNodes, targets: none, feature: () => "transactions_over_shards" as const };
 
-const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> } = {
+const table: Descriptions<Command["type"]> = {
   put: {
     ...onKey,
     ...operationForms.put,
@@ -289,76 +277,7 @@ const table: { readonly [Type in Command["type"]]: Description<CommandOf<Type>> 
     // Idempotency keys are separate for each user, so a user can only remove its own answers.
     needs: none,
   },
-  restore_stage: {
-    ...ofNodes,
-    code: 20,
-    fields: { attempt: uint, stage: stageField, revision: field.floor },
-    targets: none,
-    feature: () => "restore",
-  },
-  restore_load: {
-    ...ofNodes,
-    code: 21,
-    fields: loadFields,
-    targets: none,
-    feature: () => "restore",
-    grows: always,
-    deadline: ({ groups, keys }, shard) =>
-      keys.some(({ key, time }) => time !== null && !shard.hasKey(key))
-        ? "key"
-        : groups.some(({ name }) => !shard.hasGroup(name))
-          ? "group"
-          : null,
-    uses: ({ groups, keys }) =>
-      [
-        ...groups.map(({ name }) => name),
-        ...keys.flatMap(({ key, group }) => [key, group ?? key]),
-      ].map(changed),
-    // A loading shard has a key only if the command is a repetition, which brings the same bytes.
-    reads: ({ attempt, keys }, sizes) =>
-      (attempt === null ? keys : empty).reduce(
-        (sum, { key }) => (sum < restoreReadBytesMax ? sum + sizes.ofKey(key) : sum),
-        0,
-      ),
-  },
-  restore_discard: {
-    ...ofNodes,
-    code: 22,
-    fields: { attempt: uint, keys: field.list(bytes) },
-    targets: none,
-    feature: () => "restore",
-    reads: () => restoreReadBytesMax,
-  },
-  revive: { ...ofNodes, code: 24, fields: {}, targets: none, feature: () => "recovery" },
-  expire: {
-    ...ofNodes,
-    code: 10,
-    fields: deadlineFields,
-    targets: ({ key }) => [key],
-    feature: ({ kind }) => (kind === "group" ? "ttl_groups" : null),
-  },
-  ttl_checkpoint: {
-    ...ofNodes,
-    code: 11,
-    fields: { remaining: checkpoints },
-    targets: none,
-    feature: ({ remaining }) =>
-      remaining.some(({ kind }) => kind === "group") ? "ttl_groups" : null,
-  },
-  expiry_clock: {
-    ...ofNodes,
-    code: 28,
-    fields: { fromMs: uint, toMs: uint, remaining: checkpoints },
-    targets: none,
-    feature: () => "expiry_clock",
-  },
-  time_passed: {
-    ...ofNodes,
-    code: 14,
-    fields: { clockMs: uint, elapsedMs: uint },
-    targets: none,
-    feature: () => "kept_answers",
-  },
+  ...nodeDescriptions,
 };
 
 /** The binary form of a command, in the log and between nodes. */

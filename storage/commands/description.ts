@@ -1,6 +1,6 @@
 import type { Form } from "../codec/fields.ts";
-import type { Permission } from "./access.ts";
-import type { CommandOf, Fence, TransactionOperation } from "./commands.ts";
+import type { Permission } from "../access/access.ts";
+import type { Command, CommandOf, Fence, TransactionOperation } from "./commands.ts";
 import type { LockParty } from "./lock-commands.ts";
 import type { ExpireCommand } from "./time-commands.ts";
 import type { Feature } from "../../cluster/feature-level.ts";
@@ -63,6 +63,37 @@ export interface Description<C> extends Form<C> {
   /** Returns the permissions that a client needs; see `needsOf`. */
   readonly needs: (command: C) => readonly Need[];
 }
+
+/** The descriptions of the commands of these types. */
+export type Descriptions<Types extends Command["type"]> = {
+  readonly [Type in Types]: Description<CommandOf<Type>>;
+};
+
+/** The name of nothing. As a prefix, it stands for all keys. */
+export const noName: Uint8Array = new Uint8Array(0);
+/** The list that all properties without elements share. */
+export const empty: readonly never[] = [];
+/** The property of a command that has no such names. */
+export const none = (): readonly never[] => empty;
+/** The property of a command that needs no feature, or adds no deadline. */
+export const nothing = (): null => null;
+/** A property that holds for every command of a type. */
+export const always = (): boolean => true;
+/** A property that holds for no command of a type. */
+export const never = (): boolean => false;
+
+/** Common to the commands that have no fence, join no TTL group and take no Idempotency-Key. */
+export const plain = { fences: none, joins: none, hasResource: false } as const;
+
+/** Common to the commands that only nodes send. */
+export const ofNodes = {
+  ...plain,
+  grows: never,
+  deadline: nothing,
+  uses: none,
+  reads: () => 0,
+  needs: () => [need("admin", noName)],
+} as const;
 
 /** The properties of a description, without the binary form. */
 export type Rules<C> = Omit<Description<C>, keyof Form<C>>;

@@ -1,7 +1,7 @@
 import type { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
-import { roleField, userField } from "./access-codec.ts";
-import type { Role, User } from "./access.ts";
+import { roleField, userField } from "../access/access-codec.ts";
+import type { Role, User } from "../access/access.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 
 /**

@@ -7,7 +7,7 @@ import { textOf } from "../disk/key-ranges.ts";
 import { ExpiryClock, type StoredTime } from "../state/expiry-clock.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { DeadlineHeap, type Timed } from "../state/deadline-heap.ts";
-import type { ShardFeatures } from "./shard-features.ts";
+import type { ShardFeatures } from "../state/shard-features.ts";
 
 /** Things that can expire: a key, the holder of a lock, or a place in the queue of a lock. */
 export type DeadlineKind = ExpireCommand["kind"];

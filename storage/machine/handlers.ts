@@ -10,7 +10,7 @@ import { asAbridged } from "../commands/outcome-codec.ts";
 import type { Checkpoint } from "../commands/time-commands.ts";
 import type { Overdue } from "../transactions/rows.ts";
 import type { Deadlines } from "./deadlines.ts";
-import type { Idempotency } from "./idempotency.ts";
+import type { Idempotency } from "../retries/idempotency.ts";
 import { KeyCommands, type KeyCommandsOptions } from "./key-commands.ts";
 import type { Queues } from "./queues.ts";
 import type { ShardRestore } from "./shard-restore.ts";

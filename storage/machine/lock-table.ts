@@ -20,7 +20,7 @@ import {
   type StoredParty,
   writeStoredLock,
 } from "./lock-row.ts";
-import type { ShardFeatures } from "./shard-features.ts";
+import type { ShardFeatures } from "../state/shard-features.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
 

@@ -12,8 +12,8 @@ import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import type { Configuration, Entry, LogIndex, Revision } from "../../cluster/types.ts";
 import { metaShard } from "../../cluster/types.ts";
 import type { Database } from "../disk/database.ts";
-import type { AccessCommand, AccessOutcome, AccessState } from "../commands/access.ts";
-import { encodeAccessOutcome } from "../commands/access-codec.ts";
+import type { AccessCommand, AccessOutcome, AccessState } from "../access/access.ts";
+import { encodeAccessOutcome } from "../access/access-codec.ts";
 import {
   type BackupCommand,
   type BackupLedger,
@@ -35,7 +35,7 @@ import { MarkTable } from "../meta/mark-table.ts";
 import { AccessTable } from "../meta/access-table.ts";
 import { JobTable } from "../meta/job-table.ts";
 import { type BanCommand, type Recovery, recoveryField } from "../commands/recovery.ts";
-import { applyReadable } from "./shard-features.ts";
+import { applyReadable } from "../state/shard-features.ts";
 import { createSnapshotReader } from "../snapshot/reader.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";

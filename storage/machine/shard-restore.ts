@@ -15,7 +15,7 @@ import {
 } from "../commands/restore-commands.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
-import type { Idempotency } from "./idempotency.ts";
+import type { Idempotency } from "../retries/idempotency.ts";
 import { type FoundKey, groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
 

@@ -11,8 +11,8 @@ import {
   type Role,
   type Token,
   type User,
-} from "./access.ts";
-import type { RestoredAccess } from "./restore-commands.ts";
+} from "../access/access.ts";
+import type { RestoredAccess } from "../commands/restore-commands.ts";
 
 /** Result of `changeAccess`: the changed state, or the reason why the change was refused. */
 export type ChangedAccess =

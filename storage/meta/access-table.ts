@@ -5,14 +5,14 @@ import {
   openAccess,
   type Role,
   type User,
-} from "../commands/access.ts";
+} from "../access/access.ts";
 import {
   readAccessOutcome,
   roleField,
   userField,
   writeAccessOutcome,
-} from "../commands/access-codec.ts";
-import { changeAccess, withRestored } from "../commands/access-rules.ts";
+} from "../access/access-codec.ts";
+import { changeAccess, withRestored } from "./access-rules.ts";
 import type { RestoredAccess } from "../commands/restore-commands.ts";
 import {
   ByteReader,

@@ -8,7 +8,7 @@ import type { StateLimits } from "../state/state-limits.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { KeptAnswers, timePassedMsMax } from "./kept-answers.ts";
 import { RememberedKeys } from "./remembered-keys.ts";
-import type { ShardFeatures } from "./shard-features.ts";
+import type { ShardFeatures } from "../state/shard-features.ts";
 
 /** Reasons why a command with an Idempotency-Key is not applied. */
 export type IdempotencyRefusal =

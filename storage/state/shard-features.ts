@@ -14,8 +14,8 @@ import {
 } from "../codec/wire-codec.ts";
 import { readFeatureLevel } from "../commands/record-codec.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import { soleRow, stateTable } from "../state/state-tables.ts";
-import type { StateStore } from "../state/state-store.ts";
+import { soleRow, stateTable } from "./state-tables.ts";
+import type { StateStore } from "./state-store.ts";
 
 /**
  * The feature level of a data shard. It decides how log entries are applied and which formats are

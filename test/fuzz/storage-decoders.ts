@@ -30,8 +30,8 @@ import {
   type AccessOutcome,
   accessRefusals,
   permissions,
-} from "../../storage/commands/access.ts";
-import { decodeAccessOutcome, encodeAccessOutcome } from "../../storage/commands/access-codec.ts";
+} from "../../storage/access/access.ts";
+import { decodeAccessOutcome, encodeAccessOutcome } from "../../storage/access/access-codec.ts";
 import {
   decodeMetaCommand,
   decodeMetaOutcome,

@@ -11,8 +11,8 @@ import {
   type AccessState,
   openAccess,
   type Permission,
-} from "../../storage/commands/access.ts";
-import { changeAccess } from "../../storage/commands/access-rules.ts";
+} from "../../storage/access/access.ts";
+import { changeAccess } from "../../storage/meta/access-rules.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { make, plain } from "../support/shard-harness.ts";
 

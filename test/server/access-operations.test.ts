@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import type { InjectOptions } from "fastify";
-import type { Permission } from "../../storage/commands/access.ts";
+import type { Permission } from "../../storage/access/access.ts";
 import { MemoryAccess } from "./memory-access.ts";
 import { startServer, type TestServer } from "./support.ts";
 

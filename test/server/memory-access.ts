@@ -9,8 +9,8 @@ import {
   adminRole,
   openAccess,
   type Permission,
-} from "../../storage/commands/access.ts";
-import { changeAccess } from "../../storage/commands/access-rules.ts";
+} from "../../storage/access/access.ts";
+import { changeAccess } from "../../storage/meta/access-rules.ts";
 
 interface Options {
   readonly bootstrapToken?: string | null;

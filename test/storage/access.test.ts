@@ -9,8 +9,8 @@ import {
   type AccessOutcome,
   type AccessState,
   openAccess,
-} from "../../storage/commands/access.ts";
-import { changeAccess, grantsOf, hasAdministrator } from "../../storage/commands/access-rules.ts";
+} from "../../storage/access/access.ts";
+import { changeAccess, grantsOf, hasAdministrator } from "../../storage/meta/access-rules.ts";
 import { decodeMetaCommand, encodeMetaCommand } from "../../storage/commands/meta-commands.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { founding, MetaHarness } from "./meta-harness.ts";

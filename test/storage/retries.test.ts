@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { Command, CommandEnvelope, CommandOutcome } from "../../storage/commands/commands.ts";
-import { timePassedMsMax } from "../../storage/machine/kept-answers.ts";
+import { timePassedMsMax } from "../../storage/retries/kept-answers.ts";
 import { stateLimits } from "../../storage/state/state-limits.ts";
 import { bytes, type HarnessOptions, make, plain, ShardHarness } from "../support/shard-harness.ts";
 

@@ -13,7 +13,7 @@ import type { Served } from "../../../server/api/service.ts";
 import type { QueryResult } from "../../../storage/commands/queries.ts";
 import { Gate } from "../../../server/http/kit/gate.ts";
 import { instantKeyspace, unused } from "../instant-keyspace.ts";
-import { type AccessState, openAccess } from "../../../storage/commands/access.ts";
+import { type AccessState, openAccess } from "../../../storage/access/access.ts";
 import { fixedAccess } from "../fixed-access.ts";
 import { median } from "../table.ts";
 

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { parseArgs, promisify } from "node:util";
 import fastify, { type FastifyInstance } from "fastify";
 import { LogIndex, NodeId, Revision, ShardId } from "../../../cluster/types.ts";
-import { openAccess } from "../../../storage/commands/access.ts";
+import { openAccess } from "../../../storage/access/access.ts";
 import { EventLog } from "../../../server/telemetry/event-log.ts";
 import type { Served } from "../../../server/api/service.ts";
 import { buildApp } from "../../../server/http/app.ts";

@@ -1,5 +1,5 @@
 import Type from "typebox";
-import { permissions } from "../../../storage/commands/access.ts";
+import { permissions } from "../../../storage/access/access.ts";
 import { durationPattern } from "../forms/duration.ts";
 import { counterSchema } from "../forms/json-values.ts";
 import { commonProblems, json, problem, type RouteDocs } from "../kit/route-kit.ts";

@@ -10,7 +10,7 @@ import {
   permissions,
   type Role,
   type User,
-} from "../../../storage/commands/access.ts";
+} from "../../../storage/access/access.ts";
 import { durationOf } from "../forms/json-input.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";

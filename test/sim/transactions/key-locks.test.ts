@@ -5,7 +5,7 @@ import { hashOf } from "../../../server/access/access-control.ts";
 import { ServiceError } from "../../../server/api/errors.ts";
 import { anyone } from "../../../server/api/principal.ts";
 import { keyLocked } from "../../../server/routing/failures.ts";
-import { type AccessChange, adminRole } from "../../../storage/commands/access.ts";
+import { type AccessChange, adminRole } from "../../../storage/access/access.ts";
 import { bytes } from "../node/simulated-door.ts";
 import { acquire, append, get, transaction } from "./requests.ts";
 import { codeOf, done, Scene } from "./scene.ts";

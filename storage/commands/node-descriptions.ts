@@ -1,0 +1,90 @@
+import * as field from "../codec/fields.ts";
+import { always, changed, type Descriptions, empty, none, ofNodes } from "./description.ts";
+import { loadFields, restoreReadBytesMax, stageField } from "./restore-commands.ts";
+import { deadlineFields } from "./time-commands.ts";
+
+const { bytes, uint } = field;
+const checkpoints = field.list(field.struct({ ...deadlineFields, remainingMs: uint }), 5);
+
+/** The part of the command table for restores, recoveries and the passing of time. */
+export const nodeDescriptions: Descriptions<
+  | "restore_stage"
+  | "restore_load"
+  | "restore_discard"
+  | "revive"
+  | "expire"
+  | "ttl_checkpoint"
+  | "expiry_clock"
+  | "time_passed"
+> = {
+  restore_stage: {
+    ...ofNodes,
+    code: 20,
+    fields: { attempt: uint, stage: stageField, revision: field.floor },
+    targets: none,
+    feature: () => "restore",
+  },
+  restore_load: {
+    ...ofNodes,
+    code: 21,
+    fields: loadFields,
+    targets: none,
+    feature: () => "restore",
+    grows: always,
+    deadline: ({ groups, keys }, shard) =>
+      keys.some(({ key, time }) => time !== null && !shard.hasKey(key))
+        ? "key"
+        : groups.some(({ name }) => !shard.hasGroup(name))
+          ? "group"
+          : null,
+    uses: ({ groups, keys }) =>
+      [
+        ...groups.map(({ name }) => name),
+        ...keys.flatMap(({ key, group }) => [key, group ?? key]),
+      ].map(changed),
+    // A loading shard has a key only if the command is a repetition, which brings the same bytes.
+    reads: ({ attempt, keys }, sizes) =>
+      (attempt === null ? keys : empty).reduce(
+        (sum, { key }) => (sum < restoreReadBytesMax ? sum + sizes.ofKey(key) : sum),
+        0,
+      ),
+  },
+  restore_discard: {
+    ...ofNodes,
+    code: 22,
+    fields: { attempt: uint, keys: field.list(bytes) },
+    targets: none,
+    feature: () => "restore",
+    reads: () => restoreReadBytesMax,
+  },
+  revive: { ...ofNodes, code: 24, fields: {}, targets: none, feature: () => "recovery" },
+  expire: {
+    ...ofNodes,
+    code: 10,
+    fields: deadlineFields,
+    targets: ({ key }) => [key],
+    feature: ({ kind }) => (kind === "group" ? "ttl_groups" : null),
+  },
+  ttl_checkpoint: {
+    ...ofNodes,
+    code: 11,
+    fields: { remaining: checkpoints },
+    targets: none,
+    feature: ({ remaining }) =>
+      remaining.some(({ kind }) => kind === "group") ? "ttl_groups" : null,
+  },
+  expiry_clock: {
+    ...ofNodes,
+    code: 28,
+    fields: { fromMs: uint, toMs: uint, remaining: checkpoints },
+    targets: none,
+    feature: () => "expiry_clock",
+  },
+  time_passed: {
+    ...ofNodes,
+    code: 14,
+    fields: { clockMs: uint, elapsedMs: uint },
+    targets: none,
+    feature: () => "kept_answers",
+  },
+};
