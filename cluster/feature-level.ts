@@ -79,6 +79,8 @@ export const featureLevels = {
   transactions_over_shards: 3,
   /** Comparisons can be `<=` and `>=`. */
   inclusive_comparisons: 3,
+  /** A value can be stored in chunks, which are spread over the shards. */
+  large_values: 3,
   /** A node can be a reader, which receives every shard and never votes. */
   readers: 3,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;

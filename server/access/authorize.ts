@@ -19,6 +19,8 @@ export function authorize(principal: Principal, operation: Command | Query): Den
   }
   switch (operation.type) {
     case "get":
+    case "upload":
+    case "chunk":
       return lacks(principal, "read", operation.key);
     case "get_many":
       return first(operation.keys, (key) => lacks(principal, "read", key));

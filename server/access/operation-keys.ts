@@ -17,6 +17,9 @@ export interface Target {
 export function targetsOf(operation: Command | Query): readonly Target[] {
   switch (operation.type) {
     case "get":
+    case "upload":
+    case "chunk":
+    case "chunk_put":
       return [keyTarget(operation.key)];
     case "get_many":
       return operation.keys.map(keyTarget);

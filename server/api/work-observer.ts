@@ -8,6 +8,12 @@ export type TransactionOutcome =
   "committed" | "read" | "refused" | "replayed" | "aborted" | "unknown";
 
 /**
+ * Work for large values. `uploaded` and `downloaded` count bytes, `collected` counts uploads, and
+ * `swept` and `lost` count chunks.
+ */
+export type LargeWork = "uploaded" | "downloaded" | "collected" | "swept" | "lost";
+
+/**
  * Receives reports of the work of `server/routing`, which therefore needs no code for metrics. Its
  * methods are called during requests and must not throw.
  */
@@ -37,6 +43,8 @@ export interface WorkObserver {
   onConflict(): void;
   /** This node has ended a transaction that its coordinator had left open. */
   onResolved(outcome: "committed" | "aborted"): void;
+  /** This node has done some work for large values. */
+  onLarge(work: LargeWork, amount: number): void;
   /** A recovery has restarted a shard on this node. */
   onRevived(): void;
   /** A backup that this node coordinates has ended. */

@@ -36,6 +36,10 @@ import type { WatchService } from "../watch/service.ts";
 import { type IndependentWrite, JointCommand } from "./joint-command.ts";
 import type { Pass, Passes } from "./passes.ts";
 import { firstOfOneShard, routingKeyOf, type ShardMap } from "./shard-rules.ts";
+import {
+  type LargeCommand,
+  routingKeyOfLarge,
+} from "../../storage/commands/large/large-commands.ts";
 
 /** Runs a command that the guard has allowed. */
 export type Coordinated = (
@@ -186,6 +190,35 @@ export class Guard {
       this.#options.router.queryShard(shard, query, consistency, present),
     );
     return value as QueryResultOf<Type>;
+  }
+
+  /** Throws if `execute` would refuse a command without asking a shard. Call after `started`. */
+  check(command: Command, context: RequestContext): void {
+    if (this.#options.coordinate(command, false) === null) {
+      routingKeyOf(this.map, command);
+    }
+    this.#admit(ruleOf(command), context);
+  }
+
+  /** Runs a step of an upload. The audit log has only denied steps, and the put at the end. */
+  async executeStep(
+    command: LargeCommand,
+    context: RequestContext,
+  ): Promise<Served<CommandOutcome>> {
+    const present = this.#admit(ruleOf(command), context);
+    return this.#options.router.execute(routingKeyOfLarge(command), command, present, null);
+  }
+
+  /** Like `executeStep`, for the reads of uploads and downloads. */
+  async queryStep<Type extends "get" | "chunk">(
+    query: Extract<Query, { type: "get" | "chunk" }> & { readonly type: Type },
+    consistency: Consistency,
+    context: RequestContext,
+  ): Promise<Served<QueryResultOf<Type>>> {
+    const present = this.#admit(ruleOf(query), context);
+    const key = "index" in query ? routingKeyOfLarge(query) : query.key;
+    const served = await this.#options.router.query(key, query, consistency, present);
+    return served as Served<QueryResultOf<Type>>;
   }
 
   acquireLock(request: LockRequest, context: RequestContext): Promise<Served<CommandOutcome>> {

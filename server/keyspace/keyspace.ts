@@ -38,11 +38,14 @@ import { commandOf, type CommandRequest } from "./operations.ts";
 import { Passes } from "./passes.ts";
 import { type Executed, successOf } from "./results.ts";
 import { requireFeature } from "./shard-rules.ts";
+import type { LargeValues } from "./large-values.ts";
 
 /** The parts of a node that the keyspace uses. */
 export interface KeyspaceOptions extends Omit<GuardOptions, "passes"> {
   readonly limits: Limits & AdmissionLimits;
   readonly budget: Budget;
+  /** Builds the part that transfers large values. */
+  readonly large: (guard: Guard) => LargeValues;
   /** Returns the HTTP address of the leader of a shard, or null if it is not known. */
   readonly leaderAddress: (shard: ShardId) => string | null;
   /** Called for each request that is refused because the node has reached a limit. */
@@ -74,6 +77,8 @@ export class Keyspace {
   readonly passes: Passes;
   /** Records deletions by prefix. */
   readonly deletions: DeletionLog;
+  /** Uploads and downloads values that are too large for one command. */
+  readonly large: LargeValues;
   readonly #guard: Guard;
   readonly #clock: () => number;
   readonly #restore: KeyspaceOptions["restore"];
@@ -84,6 +89,7 @@ export class Keyspace {
     this.admission = new Admission(options.limits, options.budget, options.onRefused);
     this.passes = new Passes(options.access, options.timers);
     this.#guard = new Guard({ ...options, passes: this.passes });
+    this.large = options.large(this.#guard);
     this.deletions = new DeletionLog({ onEvent: () => {}, ...options });
     this.#clock = options.clock;
     this.#restore = options.restore;

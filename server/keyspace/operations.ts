@@ -8,6 +8,7 @@ import type {
   TransactionOperation,
 } from "../../storage/commands/commands.ts";
 import type { StepCommand } from "../../storage/commands/step-commands.ts";
+import type { LargeCommand } from "../../storage/commands/large/large-commands.ts";
 
 /** An append as a client asks for it. The keyspace adds the limit of the value. */
 export type AppendRequest = Omit<AppendCommand, "valueBytesMax">;
@@ -26,7 +27,7 @@ export interface TransactionRequest {
 
 /** A command as a client asks for it. */
 export type CommandRequest =
-  | Exclude<Command, AppendCommand | TransactionCommand | BatchCommand | StepCommand>
+  | Exclude<Command, AppendCommand | TransactionCommand | BatchCommand | StepCommand | LargeCommand>
   | AppendRequest
   | TransactionRequest;
 

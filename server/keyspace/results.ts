@@ -1,12 +1,20 @@
-import type { Command, CommandOutcome, Result, ResultOf } from "../../storage/commands/commands.ts";
+import type {
+  Command,
+  CommandOutcome,
+  KeyMetadata,
+  Result,
+  ResultOf,
+} from "../../storage/commands/commands.ts";
 import { noSuchKey, ServiceError } from "../api/errors.ts";
-import type { Served } from "../api/service.ts";
+import type { Served, ShardId } from "../api/service.ts";
 
 /** The results with which a shard refuses a command. `refusalOf` has an error for each. */
 type Refusal = Result<
   | "condition_failed"
   | "not_found"
   | "not_a_number"
+  | "large_value"
+  | "upload_lost"
   | "value_too_large"
   | "lock_lost"
   | "no_group"
@@ -34,6 +42,19 @@ export function successOf<Type extends Command["type"]>(
   return served as Executed<Type>;
 }
 
+/** Returns the error for a key that does not meet a condition. */
+export function conditionFailed(current: KeyMetadata | null, shard: ShardId): ServiceError {
+  const detail =
+    current === null ? "the key does not exist" : `the key is at revision ${current.modRevision}`;
+  return new ServiceError("precondition_failed", detail, { shard, current });
+}
+
+/** Returns the error for an upload that its home has given up. */
+export function uploadExpired(): ServiceError {
+  const detail = "this node could not reach the shard of the key for too long; nothing was stored";
+  return new ServiceError("upload_expired", detail);
+}
+
 function refusalOf(
   type: Command["type"],
   { value, shard }: Served<CommandOutcome>,
@@ -41,13 +62,15 @@ function refusalOf(
   const { result } = value;
   switch (result.type) {
     case "condition_failed":
+      return conditionFailed(result.current, shard);
+    case "large_value":
       return new ServiceError(
-        "precondition_failed",
-        result.current === null
-          ? "the key does not exist"
-          : `the key is at revision ${result.current.modRevision}`,
-        { shard, current: result.current },
+        "large_value",
+        "a large value cannot be compared, incremented or appended to; compare its revision, or replace it; nothing was changed",
+        { shard },
       );
+    case "upload_lost":
+      return uploadExpired();
     case "not_found":
       return noSuchKey(shard);
     case "not_a_number":

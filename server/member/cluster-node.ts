@@ -21,6 +21,7 @@ import { KeyQueues } from "../routing/key-queues.ts";
 import { LeaderTable } from "../routing/leader-table.ts";
 import {
   backupsOf,
+  collectorOf,
   finisherOf,
   keyspaceOf,
   majoritiesOf,
@@ -77,6 +78,7 @@ export class ClusterNode {
   /** The only entrance for the requests of clients. */
   readonly keyspace: Keyspace;
   readonly finisher: Finisher;
+  readonly collector: ReturnType<typeof collectorOf>;
   readonly loads: NodeLoads;
   readonly elastic: Elastic;
   readonly restorer: Restorer;
@@ -150,6 +152,7 @@ export class ClusterNode {
     this.loads = this.#makeLoads();
     this.#recentLoads = new RecentLoads(config.nodeId, this.loads, clock);
     this.finisher = finisherOf(this, options);
+    this.collector = collectorOf(this, options);
     this.keyspace = keyspaceOf(this, options);
     this.restorer = restorerOf(this, options);
     this.recovery = recoveryOf(this, this.#forwarder, options);
@@ -409,6 +412,7 @@ export class ClusterNode {
     this.#ticker.stop();
     this.watches.stop();
     this.finisher.stop();
+    this.collector.errands.stop();
     this.#forwarder.stop();
     this.leaders.stop();
     await Promise.all([this.backups.stop(), this.multiRaft.stop()]);
@@ -480,6 +484,7 @@ export class ClusterNode {
     this.elastic.tick();
     this.#keyQueues.tick();
     this.finisher.tick();
+    this.collector.tick();
     this.#healing.check();
     const { home, clock, space } = this.#options;
     home.payloads.tick(clock(), (space?.() ?? "ok") !== "ok");

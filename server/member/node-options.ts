@@ -15,6 +15,7 @@ import type { Log } from "../runtime/log.ts";
 import type { Timers } from "../runtime/timers.ts";
 import type { Tracer } from "../tracing/tracing.ts";
 import type { GroupsHome } from "./groups.ts";
+import type { LargeLimits } from "../keyspace/large/large-limits.ts";
 
 /** The parts of a data directory that the node's groups use. */
 export interface NodeHome extends GroupsHome {
@@ -66,6 +67,8 @@ export interface ClusterNodeOptions {
   readonly events: ClusterNodeEvents;
   /** Receives measurements of the router and of reads. */
   readonly work?: WorkObserver;
+  /** Replaces the sizes and times of large values, in simulations. */
+  readonly largeLimits?: LargeLimits;
   /** Records spans. Undefined when tracing is off. */
   readonly tracer?: Tracer;
 }

@@ -32,6 +32,10 @@ import { MapEditor } from "./map-editor.ts";
 import type { MapReconciler } from "./map-reconciler.ts";
 import type { Member } from "./member.ts";
 import type { ClusterNodeOptions } from "./node-options.ts";
+import { Collector } from "../keyspace/large/collector.ts";
+import { largeLimits } from "../keyspace/large/large-limits.ts";
+import { Errands } from "../keyspace/large/errands.ts";
+import { Transfers } from "../keyspace/large/transfers.ts";
 
 /** The parts of a node on which its keyspace is built. */
 export interface KeyspaceParts extends Pick<KeyspaceOptions, "budget"> {
@@ -77,13 +81,7 @@ export function finisherOf(
   return new Finisher({
     router,
     origin: originOf(home.identity),
-    *ledgers() {
-      for (const { shard, raft, machine } of multiRaft.replicas()) {
-        if (raft.isLeader && machine instanceof KvStateMachine) {
-          yield [shard, machine.ledger];
-        }
-      }
-    },
+    ledgers: () => ofLedShards(multiRaft, ({ ledger }) => ledger),
     isReachable: (peer) => multiRaft.isReachable(peer),
     resolutions: new Resolutions({
       nodeId: config.nodeId,
@@ -96,19 +94,52 @@ export function finisherOf(
   });
 }
 
+/** Yields a part of each data shard that this node leads. */
+function* ofLedShards<T>(
+  multiRaft: MultiRaft,
+  partOf: (machine: KvStateMachine) => T,
+): Iterable<readonly [ShardId, T]> {
+  for (const { shard, raft, machine } of multiRaft.replicas()) {
+    if (raft.isLeader && machine instanceof KvStateMachine) {
+      yield [shard, partOf(machine)];
+    }
+  }
+}
+
+/** Builds the part of a node that removes the chunks that no large value needs. */
+export function collectorOf(
+  node: Pick<KeyspaceParts, "router"> & Pick<BackupParts, "multiRaft">,
+  options: ClusterNodeOptions,
+): Collector {
+  const { log, clock, work = null } = options;
+  const { router, multiRaft } = node;
+  return new Collector({
+    leads: () => (router.hasTable ? ofLedShards(multiRaft, ({ large }) => large) : []),
+    shardOf: (key) => router.shardOf(key),
+    errands: new Errands(router, clock),
+    limits: options.largeLimits ?? largeLimits,
+    work,
+    onError: (shard, err) => log.warn({ shard, err }, "collecting large values has failed"),
+    clock,
+  });
+}
+
 /** Builds the keyspace of a node. All protocols must share it, so that they share its limits. */
 export function keyspaceOf(
-  node: KeyspaceParts & Pick<BackupParts, "multiRaft" | "majorities"> & { finisher: Finisher },
+  node: KeyspaceParts &
+    Pick<BackupParts, "multiRaft" | "majorities"> & { finisher: Finisher; collector: Collector },
   options: ClusterNodeOptions,
 ): Keyspace {
   const { router, watches, leaders, reconciler, access, budget, majorities } = node;
   const { config, home, audit, events, clock, timers, work = null } = options;
+  const { errands, limits } = node.collector;
+  const origin = originOf(home.identity);
   return new Keyspace({
     router,
     coordinate: new TransactionCoordinator({
       router,
       finisher: node.finisher,
-      origin: originOf(home.identity),
+      origin,
       floor: () => node.multiRaft.floor,
       lossOf: (shard) => lossOf(shard, majorities),
       clock,
@@ -122,6 +153,8 @@ export function keyspaceOf(
     restore: () => node.groups.restore,
     audit,
     budget,
+    large: (guard) =>
+      new Transfers(guard, { errands, limits, sizes: config, origin, work, clock, timers }),
     limits: config,
     leaderAddress: (shard) => {
       const leader = leaders.leader(shard);

@@ -1,6 +1,7 @@
 import { counts, diskSeconds, outageSeconds, requestSeconds, sizeBytes } from "./buckets.ts";
 import type { Declarations } from "./declarations.ts";
 import { declareTransactions } from "./transaction-instruments.ts";
+import { declareLargeValues } from "./large-instruments.ts";
 
 /** All metrics by the name that the code uses. */
 export type Instruments = ReturnType<typeof declareAll>;
@@ -12,6 +13,7 @@ export function declareAll(declare: Declarations) {
     ...declareHttp(declare),
     ...declareKeyValue(declare),
     ...declareTransactions(declare),
+    ...declareLargeValues(declare),
     ...declareShards(declare),
     ...declareReplicas(declare),
     ...declareConsensus(declare),

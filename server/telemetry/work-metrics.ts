@@ -2,7 +2,7 @@ import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { HotKeys } from "./hot-keys.ts";
 import type { Instruments } from "./instruments.ts";
 import type { Metrics } from "./metrics.ts";
-import type { TransactionOutcome, WorkObserver } from "../api/work-observer.ts";
+import type { LargeWork, TransactionOutcome, WorkObserver } from "../api/work-observer.ts";
 
 /** Records operations, proposals, forwarded requests and reads as metrics, and finds hot keys. */
 export class WorkMetrics implements WorkObserver {
@@ -23,6 +23,10 @@ export class WorkMetrics implements WorkObserver {
     // A transaction counts as one operation, however many steps it takes.
     if (op.startsWith("txn_")) {
       this.#into.transactionSteps.inc({ step: op, result }, 1);
+      return;
+    }
+    if (op.startsWith("upload") || op.startsWith("chunk")) {
+      this.#into.largeSteps.inc({ step: op, result }, 1);
       return;
     }
     this.#into.operations.inc({ op, result }, 1);
@@ -71,6 +75,15 @@ export class WorkMetrics implements WorkObserver {
 
   onBackup(result: "ok" | "failed"): void {
     this.#into.backupReads.inc({ result }, 1);
+  }
+
+  onLarge(work: LargeWork, amount: number): void {
+    if (work === "uploaded" || work === "downloaded") {
+      this.#into.largeBytes.inc({ direction: work === "uploaded" ? "in" : "out" }, amount);
+    } else {
+      const { largeCollected, largeSwept, largeLost } = this.#into;
+      ({ collected: largeCollected, swept: largeSwept, lost: largeLost })[work].inc(amount);
+    }
   }
 
   onRevived(): void {

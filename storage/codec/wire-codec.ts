@@ -182,9 +182,14 @@ export class ByteReader {
 
   /** Skips the next byte if it is 0, and returns whether it was. */
   skipsZero(): boolean {
-    const isZero = this.#bytes[this.#offset] === 0;
-    this.#offset += Number(isZero);
-    return isZero;
+    return this.skips(0);
+  }
+
+  /** Reads the next byte only if it has this value. Returns whether it has. */
+  skips(byte: number): boolean {
+    const isNext = this.#bytes[this.#offset] === byte;
+    this.#offset += Number(isNext);
+    return isNext;
   }
 
   varuint(): number {

@@ -35,6 +35,7 @@ import { operationForms, touchFields, transactionFields } from "./key-command-co
 import { nodeDescriptions } from "./node-descriptions.ts";
 import { stepForms } from "./step-codec.ts";
 import type { ExpireCommand } from "./time-commands.ts";
+import { largeDescriptions } from "./large-descriptions.ts";
 
 /** Common to the commands that change one key. */
 const onKey = {
@@ -111,6 +112,7 @@ const table: Descriptions<Command["type"]> = {
     ...onKey,
     ...operationForms.put,
     grows: always,
+    feature: (command) => (command.large === undefined ? onKey.feature(command) : "large_values"),
     needs: (command) => needsOfWrite(command, command.wantPrevious),
   },
   delete: {
@@ -145,6 +147,7 @@ const table: Descriptions<Command["type"]> = {
     needs: (command) => needsOfWrite(command, false),
   },
   transaction,
+  ...largeDescriptions,
   txn_prepare: {
     ...onPart,
     ...stepForms.txn_prepare,

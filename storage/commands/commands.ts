@@ -35,6 +35,7 @@ import type {
   TimePassedCommand,
   TtlCheckpointCommand,
 } from "./time-commands.ts";
+import type { LargeCommand, LargeResultTypes } from "./large/large-commands.ts";
 
 export * from "./key-commands.ts";
 
@@ -52,6 +53,7 @@ export type Command =
   | TransactionCommand
   | StepCommand
   | BatchCommand
+  | LargeCommand
   | LockAcquireCommand
   | LockKeepAliveCommand
   | LockReleaseCommand
@@ -72,7 +74,7 @@ export type Command =
 export type CommandOf<Type extends Command["type"]> = Extract<Command, { type: Type }>;
 
 /** The types of the results that applying each command can have. */
-interface ResultTypes {
+interface ResultTypes extends LargeResultTypes {
   put: "put" | WriteRefusal;
   delete: "delete" | WriteRefusal;
   increment: "update" | ValueRefusal | WriteRefusal;
@@ -102,9 +104,10 @@ interface ResultTypes {
   time_passed: "done";
 }
 
-/** Types of the results of a write whose fence, condition or TTL group refuses it. */
-export type WriteRefusal = "lock_lost" | "condition_failed" | "no_group" | "group_full";
-type ValueRefusal = "not_a_number" | "value_too_large";
+/** Types of the results of a write whose fence, condition, TTL group or upload refuses it. */
+export type WriteRefusal =
+  "lock_lost" | "condition_failed" | "no_group" | "group_full" | "upload_lost";
+type ValueRefusal = "not_a_number" | "value_too_large" | "large_value";
 type RetryRefusal = "idempotency_mismatch" | "too_many_keys" | "stale_request" | "answer_not_kept";
 
 /** The results with these types. */

@@ -32,6 +32,7 @@ export interface ShardView {
 /** Estimates the size in bytes of the stored rows that a command reads; see `StoredBytes`. */
 export interface RowSizes {
   ofKey(key: Uint8Array): number;
+  ofChunk(chunkKey: Uint8Array): number;
   ofLock(lock: Uint8Array): number;
   ofGroup(name: Uint8Array): number;
   /** Also counts their fences and TTL groups, and notes how they enlarge rows. */

@@ -12,6 +12,7 @@ import {
   type TtlChange,
 } from "./commands.ts";
 import { contentTypeField } from "../codec/content-types.ts";
+import { readManifest, withManifest, writeManifest } from "./large/manifest.ts";
 
 /* The binary forms of the commands that change keys, alone or in a transaction. */
 
@@ -97,22 +98,27 @@ const put = new Field<CommandOf<"put">>(
   (writer, command) => {
     writer.bytes(command.key);
     writer.bytes(command.value);
+    writeManifest(writer, command);
     contentTypeField.write(writer, command.contentType);
     writer.bool(command.wantPrevious);
     writeTtl(writer, command.ttlMs);
     condition.write(writer, command.condition);
     fence.write(writer, command.fence);
   },
-  (reader) => ({
-    type: "put",
-    key: reader.bytes(),
-    value: reader.bytes(),
-    contentType: contentTypeField.read(reader),
-    wantPrevious: reader.bool(),
-    ttlMs: readTtl(reader),
-    condition: condition.read(reader),
-    fence: fence.read(reader),
-  }),
+  (reader) => {
+    const key = reader.bytes();
+    const value = reader.bytes();
+    return withManifest<CommandOf<"put">>(readManifest(reader), {
+      type: "put",
+      key,
+      value,
+      contentType: contentTypeField.read(reader),
+      wantPrevious: reader.bool(),
+      ttlMs: readTtl(reader),
+      condition: condition.read(reader),
+      fence: fence.read(reader),
+    });
+  },
 );
 
 const deletion = new Field<CommandOf<"delete">>(

@@ -1,6 +1,7 @@
 import { unreachable } from "../../cluster/assert.ts";
 import type { Revision } from "../../cluster/types.ts";
 import type { LockParty } from "./lock-commands.ts";
+import type { MaybeLarge } from "./large/manifest.ts";
 
 /** A precondition on one key, checked when the command is applied. */
 export type Condition =
@@ -55,8 +56,11 @@ export function isGroup(ttl: TtlChange): ttl is { readonly group: Uint8Array } {
   return typeof ttl === "object" && ttl !== null && "group" in ttl;
 }
 
-/** Sets the value, the content type and the time to live of a key. */
-export interface PutCommand {
+/**
+ * Sets the value, the content type and the time to live of a key. With a manifest, it completes an
+ * open upload of that key.
+ */
+export interface PutCommand extends MaybeLarge {
   readonly type: "put";
   readonly key: Uint8Array;
   readonly value: Uint8Array;
@@ -229,7 +233,7 @@ export interface KeyMetadata {
 }
 
 /** The value and the properties of a key. */
-export interface KeyRecord extends KeyMetadata {
+export interface KeyRecord extends KeyMetadata, MaybeLarge {
   readonly value: Uint8Array;
 }
 
@@ -263,4 +267,8 @@ export type KeyRefusal =
   | { readonly type: "group_full" }
   /** The value of an increment is not a decimal integer of at most `numberDigitsMax` digits. */
   | { readonly type: "not_a_number" }
+  /** An increment, an append or a comparison needs the bytes of a large value. */
+  | { readonly type: "large_value" }
+  /** The upload of a large value is not open any more. */
+  | { readonly type: "upload_lost" }
   | { readonly type: "value_too_large"; readonly bytesMax: number };

@@ -2,6 +2,7 @@ import type { LogIndex, Revision } from "../../cluster/types.ts";
 import type { KeyRecord, TransactionCommand } from "./commands.ts";
 import type { LockView } from "./lock-commands.ts";
 import type { Verdict } from "./step-commands.ts";
+import type { LargeAnswer, LargeQuery } from "./large/large-commands.ts";
 
 /** A read of one shard. Encoding: query-codec.ts. */
 export type Query =
@@ -10,6 +11,7 @@ export type Query =
   | ScanQuery
   | { readonly type: "lock"; readonly lock: Uint8Array }
   | LocksQuery
+  | LargeQuery
   | JudgeQuery
   | RecheckQuery;
 
@@ -120,6 +122,7 @@ export type QueryResult = AsOf &
         readonly isLocked: boolean;
       }
     | { readonly type: "txn_recheck"; readonly isUnchanged: boolean }
+    | LargeAnswer
     | { readonly type: "lock"; readonly lock: LockView }
     | {
         readonly type: "locks";

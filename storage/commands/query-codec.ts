@@ -6,6 +6,7 @@ import { transactionFields } from "./key-command-codec.ts";
 import type { NamedLock, Query, QueryResult, ScanItem } from "./queries.ts";
 import { liveRecord, lockView, recordBytesMin } from "./record-codec.ts";
 import { verdictField } from "./step-codec.ts";
+import { largeQueryForms, stageField } from "./large/large-codec.ts";
 
 const { bool, bytes, list, optional, uint } = field;
 
@@ -51,6 +52,7 @@ const queries = field.union<Query>("query", {
     },
   },
   get_many: { code: 6, fields: { keys: list(bytes), bytesMax: uint } },
+  ...largeQueryForms,
   txn_judge: { code: 9, fields: { part: transactionFields } },
   txn_recheck: { code: 10, fields: { part: transactionFields, marks: list(uint), since: index } },
 });
@@ -95,6 +97,8 @@ const results = field.union<QueryResult>("answer", {
     code: 9,
     fields: { ...asOf, verdict: verdictField, marks: list(uint), isLocked: bool },
   },
+  upload: { code: 15, fields: { ...asOf, stage: stageField } },
+  chunk: { code: 16, fields: { ...asOf, bytes: optional(bytes) } },
   txn_recheck: { code: 10, fields: { ...asOf, isUnchanged: bool } },
 });
 

@@ -17,6 +17,7 @@ import { contentTypeField } from "../codec/content-types.ts";
 import { shardIdField } from "./job-codec.ts";
 import type { LockParty, LockView } from "./lock-commands.ts";
 import type { LiveRecord } from "./queries.ts";
+import { readManifest, withManifest, writeManifest } from "./large/manifest.ts";
 
 /*
  * Encodings that are used in the results of both commands and queries. Scans and watches carry
@@ -60,20 +61,23 @@ export const metadata: Field<KeyMetadata> = new Field(
 );
 
 function writeRecord(writer: ByteWriter, record: KeyRecord): void {
+  writeManifest(writer, record);
   metadata.write(writer, record);
   writer.bytes(record.value);
 }
 
-/** A record or null. A record is its metadata, then its value. */
+/** A record or null. A record is its manifest if it has one, its metadata, then its value. */
 export const optionalRecord: Field<KeyRecord | null> = field.optional(
-  new Field(writeRecord, (reader) => ({
-    contentType: contentTypeField.read(reader),
-    createRevision: field.revision.read(reader),
-    modRevision: field.revision.read(reader),
-    version: reader.varuint(),
-    ttlMs: field.nullable.read(reader),
-    value: reader.bytes(),
-  })),
+  new Field(writeRecord, (reader) =>
+    withManifest(readManifest(reader), {
+      contentType: contentTypeField.read(reader),
+      createRevision: field.revision.read(reader),
+      modRevision: field.revision.read(reader),
+      version: reader.varuint(),
+      ttlMs: field.nullable.read(reader),
+      value: reader.bytes(),
+    }),
+  ),
 );
 
 /**
@@ -126,15 +130,16 @@ export const liveRecord: Field<LiveRecord> = new Field(
     writeRecord(writer, record);
     field.nullable.write(writer, record.expiresInMs);
   },
-  (reader) => ({
-    contentType: contentTypeField.read(reader),
-    createRevision: field.revision.read(reader),
-    modRevision: field.revision.read(reader),
-    version: reader.varuint(),
-    ttlMs: field.nullable.read(reader),
-    value: reader.bytes(),
-    expiresInMs: field.nullable.read(reader),
-  }),
+  (reader) =>
+    withManifest(readManifest(reader), {
+      contentType: contentTypeField.read(reader),
+      createRevision: field.revision.read(reader),
+      modRevision: field.revision.read(reader),
+      version: reader.varuint(),
+      ttlMs: field.nullable.read(reader),
+      value: reader.bytes(),
+      expiresInMs: field.nullable.read(reader),
+    }),
 );
 
 /** The holder of a lock or a waiting client. */
@@ -186,4 +191,6 @@ export const refusalForms: field.Forms<KeyRefusal> = {
   lock_lost: { code: 14, fields: { holder: field.optional(party) } },
   no_group: { code: 23, fields: {} },
   group_full: { code: 24, fields: {} },
+  large_value: { code: 55, fields: {} },
+  upload_lost: { code: 56, fields: {} },
 };

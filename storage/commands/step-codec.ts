@@ -11,6 +11,7 @@ import type {
   StepCommand,
   StepResult,
   Trial,
+  Holds,
   Verdict,
 } from "./step-commands.ts";
 
@@ -38,10 +39,17 @@ const trial = struct<Trial>({
   bytes: uint,
 });
 
+const answer = optional(bool);
+const largeCode = 2;
+const holds = new field.Field<Holds>(
+  (writer, value) => (value === "large" ? writer.u8(largeCode) : answer.write(writer, value)),
+  (reader) => (reader.skips(largeCode) ? "large" : answer.read(reader)),
+);
+
 /** The binary form of a verdict. */
 export const verdictField: field.Field<Verdict> = struct<Verdict>({
   revision: floor,
-  holds: list(optional(bool)),
+  holds: list(holds),
   success: trial,
   failure: trial,
 });

@@ -43,8 +43,8 @@ export interface Trial {
 export interface Verdict {
   /** The revision of the shard. For a prepared part, it was new. */
   readonly revision: Revision;
-  /** Whether each comparison holds, up to the first that does not. Null: the value is no number. */
-  readonly holds: readonly (boolean | null)[];
+  /** Whether each comparison holds, up to the first that does not. */
+  readonly holds: readonly Holds[];
   readonly success: Trial;
   readonly failure: Trial;
 }
@@ -126,3 +126,6 @@ export type StepResult =
    * changed nothing, and its Idempotency-Key is unused.
    */
   | { readonly type: "key_locked"; readonly home: ShardId };
+
+/** The result of a comparison. Null: the value is no number. `large`: it is a large value. */
+export type Holds = boolean | null | "large";

@@ -49,8 +49,11 @@ export const recordKind = {
  */
 export type StateTable = number;
 
-/** The table of user keys. Only its rows are stored with payloads. */
+/** The table of user keys. Its rows can be stored with payloads. */
 export const userKeysTable = 1;
+
+/** The table of the chunks of large values, the only other one with payloads. */
+export const chunksTable = 41;
 
 /**
  * Length of `[kind][shard][generation]`, the start of every state key. Only this part of the key

@@ -52,6 +52,7 @@ export function handlersOf(tables: Tables): Handlers {
     txn_finish: done((command) => steps.finish(command)),
     txn_inquire: (command) => steps.inquire(command),
     txn_forget: done(({ ids }) => ids.forEach((id) => ledger.forget(id))),
+    ...tables.large.handlers,
     batch: (command) => batch(command, tables),
     lock_acquire: (command) => locks.acquire(command),
     lock_keep_alive: (command) => locks.keepAlive(command),

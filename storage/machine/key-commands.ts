@@ -24,15 +24,18 @@ import {
 } from "./key-table.ts";
 import type { LockTable } from "./lock-table.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
-import { appended, incremented, type ValueRefusal } from "./value-changes.ts";
+import { updated, type ValueRefusal } from "./value-changes.ts";
+import type { MaybeLarge } from "../commands/large/manifest.ts";
+import type { LargeTables } from "../large/large-tables.ts";
 
 /**
  * The tables that can refuse a write: `locks` if the write's fence is out of date, `groups` if the
- * key cannot join the TTL group.
+ * key cannot join the TTL group, `large` if its upload is not open.
  */
 export interface Guards {
   readonly locks: LockTable;
   readonly groups: TtlGroups;
+  readonly large: LargeTables;
 }
 
 /** The table in which a written key joins its TTL group. */
@@ -104,8 +107,7 @@ export class KeyCommands {
     if (refusal !== null) {
       return refusal;
     }
-    const value = found.record?.value ?? null;
-    return this.#update(found, command, incremented(value, command.by));
+    return this.#update(found, command, updated(found.record, command));
   }
 
   append(command: AppendCommand): ResultOf<"append"> {
@@ -114,9 +116,7 @@ export class KeyCommands {
     if (refusal !== null) {
       return refusal;
     }
-    const { value, valueBytesMax } = command;
-    const present = found.record?.value ?? null;
-    return this.#update(found, command, appended(present, value, valueBytesMax));
+    return this.#update(found, command, updated(found.record, command));
   }
 
   touch(command: TouchCommand): ResultOf<"touch"> {
@@ -172,7 +172,8 @@ export class KeyCommands {
 }
 
 /** The parts of a write that can be the reason to refuse the write. */
-export interface Guarded {
+export interface Guarded extends MaybeLarge {
+  readonly key: Uint8Array;
   readonly fence: Fence | null;
   readonly condition: Condition | null;
   readonly ttlMs?: TtlChange;
@@ -183,10 +184,13 @@ export interface Guarded {
  * not take the key. Returns null if the command may run.
  */
 export function refusalOf(
-  { fence, condition, ttlMs = null }: Guarded,
+  { key, fence, condition, ttlMs = null, large: manifest }: Guarded,
   record: StoredRecord | null,
-  { locks, groups }: Guards,
+  { locks, groups, large }: Guards,
 ): Result<WriteRefusal> | null {
+  if (manifest !== undefined && !large.uploads.admits(key, manifest)) {
+    return { type: "upload_lost" };
+  }
   const refusal = fence === null ? null : locks.refusal(fence);
   if (refusal !== null) {
     return refusal;
@@ -204,8 +208,8 @@ export function changeOf(
   revision: Revision,
   guards: Joining,
 ): KeyChange {
-  const { value, contentType } = command;
-  return { value, contentType, ttlMs: ttlOf(found, command, guards), revision };
+  const { value, contentType, large } = command;
+  return { value, contentType, large, ttlMs: ttlOf(found, command, guards), revision };
 }
 
 /** Returns the new content of a key after an increment or append. A new key gets a content type. */

@@ -27,6 +27,8 @@ import type { Ledger } from "../transactions/ledger.ts";
 import type { PreparedPart } from "../transactions/rows.ts";
 import type { ChangeHistory } from "./change-history.ts";
 import type { Transactions } from "./transactions.ts";
+import { withManifest } from "../commands/large/manifest.ts";
+import type { LargeTables } from "../large/large-tables.ts";
 
 /** The parts of a shard's state machine that queries use. */
 export interface KeyQueriesOptions {
@@ -36,6 +38,7 @@ export interface KeyQueriesOptions {
   readonly groups: TtlGroups;
   readonly transactions: Transactions;
   readonly ledger: Ledger;
+  readonly large: LargeTables;
   readonly history: ChangeHistory;
 }
 
@@ -74,6 +77,9 @@ export class KeyQueries {
         return { type: "lock", lock: this.#locks.view(query.lock), ...this.#asOf() };
       case "locks":
         return this.#listLocks(query);
+      case "upload":
+      case "chunk":
+        return { ...this.#options.large.query(query), ...this.#asOf() };
       case "txn_judge":
         return {
           type: "txn_judge",
@@ -103,6 +109,9 @@ export class KeyQueries {
         return locks.writersOf([query.lock]);
       case "locks":
         return locks.writersIn(query.prefix, endOfPrefix(query.prefix));
+      case "upload":
+      case "chunk":
+        return [];
       case "txn_judge":
       case "txn_recheck":
         return locks.writersOf(keysOf(query.part));
@@ -230,6 +239,10 @@ export class KeyQueries {
   }
 
   #live(key: Uint8Array, record: StoredRecord): LiveRecord {
+    return withManifest(record.large, this.#timed(key, record));
+  }
+
+  #timed(key: Uint8Array, record: StoredRecord): LiveRecord {
     const { value, contentType, createRevision, modRevision, version, ttlMs } = record;
     if (ttlMs === groupTtlMs) {
       const time = this.#groups.timeOf(record.deadlineRevision);

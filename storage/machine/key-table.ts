@@ -17,6 +17,13 @@ import {
   type ByteWriter,
   decodeWith,
 } from "../codec/wire-codec.ts";
+import {
+  type MaybeLarge,
+  readManifest,
+  withManifest,
+  writeManifest,
+} from "../commands/large/manifest.ts";
+import type { Uploads } from "../large/uploads.ts";
 
 /** The stored record of a key. */
 export interface StoredRecord extends KeyRecord {
@@ -36,7 +43,7 @@ export interface FoundKey {
 }
 
 /** New content of a key. */
-export interface KeyChange {
+export interface KeyChange extends MaybeLarge {
   readonly value: Uint8Array;
   readonly contentType: string;
   /** The new time to live; see `TtlChange`. `groupId`: the key expires with this TTL group. */
@@ -47,12 +54,13 @@ export interface KeyChange {
 }
 
 /**
- * The table of user keys. Keeps their deadlines up to date, and collects an event for each change,
- * for watchers.
+ * The table of user keys. Keeps their deadlines and the uploads of their large values up to date,
+ * and collects an event for each change, for watchers.
  */
 export class KeyTable {
   readonly #store: StateStore;
   readonly #deadlines: Deadlines;
+  readonly #uploads: Pick<Uploads, "replaced">;
   readonly #onGroupLeft: (group: Revision, key: Uint8Array) => void;
   #events: ChangeEvent[] = [];
 
@@ -64,10 +72,12 @@ export class KeyTable {
   constructor(
     store: StateStore,
     deadlines: Deadlines,
+    uploads: Pick<Uploads, "replaced">,
     onGroupLeft: (group: Revision, key: Uint8Array) => void,
   ) {
     this.#store = store;
     this.#deadlines = deadlines;
+    this.#uploads = uploads;
     this.#onGroupLeft = onGroupLeft;
   }
 
@@ -83,6 +93,7 @@ export class KeyTable {
     const { revision } = change;
     const record = recordAfter(previous, change);
     this.#store.put(found.row, writeStoredRecord, record, record.value);
+    this.#uploads.replaced(found.key, previous?.large, record.large);
     if (change.ttlMs !== "keep") {
       this.#setDeadline(found.key, previous, record);
       this.#leaveGroup(found.key, previous, record);
@@ -102,6 +113,7 @@ export class KeyTable {
   delete(found: FoundKey, kind: "delete" | "expire", revision: Revision): void {
     const { key, record: previous } = found;
     this.#store.delete(found.row);
+    this.#uploads.replaced(key, previous?.large, undefined);
     if (hasOwnDeadline(previous)) {
       this.#removeDeadline(key);
     }
@@ -188,7 +200,7 @@ export function recordAfter(previous: StoredRecord | null, change: KeyChange): S
   const isMember = typeof change.ttlMs === "object" && change.ttlMs !== null;
   const ttlMs =
     change.ttlMs === "keep" ? (previous?.ttlMs ?? null) : isMember ? groupTtlMs : change.ttlMs;
-  return {
+  return withManifest(change.large, {
     value: change.value,
     contentType: change.contentType,
     createRevision: previous?.createRevision ?? revision,
@@ -200,7 +212,7 @@ export function recordAfter(previous: StoredRecord | null, change: KeyChange): S
       : isMember
         ? change.ttlMs.groupId
         : deadlineOf(ttlMs, revision),
-  };
+  });
 }
 
 /** Returns whether a key expires by itself, not with a TTL group. */
@@ -226,11 +238,13 @@ function deadlineOf(ttlMs: number | null, revision: Revision): Revision {
 const version = 1;
 
 /**
- * Writes the format's version as u8, content type, create revision, mod revision, the key's
- * version, ttl + 1 (0: none), deadline revision if there is a ttl, then the value.
+ * Writes the format's version as u8, the manifest if there is one, content type, create revision,
+ * mod revision, the key's version, ttl + 1 (0: none), deadline revision if there is a ttl, then the
+ * value.
  */
 function writeStoredRecord(writer: ByteWriter, record: StoredRecord): void {
   writer.u8(version);
+  writeManifest(writer, record);
   contentTypeField.write(writer, record.contentType);
   writer.varuint(record.createRevision);
   writer.varuint(record.modRevision);
@@ -251,13 +265,14 @@ export function decodeStoredRecord(body: Uint8Array): StoredRecord {
 
 function readStoredRecord(reader: ByteReader): StoredRecord {
   expectVersion(reader, version, "the record of a key");
+  const large = readManifest(reader);
   const contentType = contentTypeField.read(reader);
   const createRevision = Revision(reader.varuint());
   const modRevision = Revision(reader.varuint());
   const changes = reader.varuint();
   const ttl = reader.varuint();
   const deadlineRevision = ttl === 0 ? noRevision : Revision(reader.varuint());
-  return {
+  return withManifest(large, {
     value: reader.raw(reader.remaining),
     contentType,
     createRevision,
@@ -265,7 +280,7 @@ function readStoredRecord(reader: ByteReader): StoredRecord {
     version: changes,
     ttlMs: ttl === 0 ? null : ttl - 1,
     deadlineRevision,
-  };
+  });
 }
 
 /** The time to live of a key as it is stored in the state. */

@@ -43,6 +43,7 @@ import { Transactions } from "./transactions.ts";
 import { TtlGroups } from "./ttl-groups.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
+import { LargeTables } from "../large/large-tables.ts";
 
 const none: readonly never[] = [];
 
@@ -57,6 +58,8 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   readonly ahead: RowsAhead;
   /** The open transactions. Only commands may change it. */
   readonly ledger: Ledger;
+  /** The uploads and chunks of large values. Only commands may change them. */
+  readonly large: LargeTables;
   readonly view: ShardView = {
     hasKey: (key) => this.#state.lengthOf(stateTable.keys, key) > 0,
     hasGroup: (name) => this.#state.lengthOf(stateTable.groups, name) > 0,
@@ -102,7 +105,10 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     const deadlines = new Deadlines(options.deadlines, store, features);
     const nextRevision = (): Revision => store.nextRevision(this.#floor);
     const revision = (): Revision => store.revision;
-    const keys = new KeyTable(store, deadlines, (group, key) => this.#groups.left(group, key));
+    this.large = new LargeTables(store, (key) => this.#keys.find(key).record?.large);
+    const keys = new KeyTable(store, deadlines, this.large.uploads, (group, key) =>
+      this.#groups.left(group, key),
+    );
     const locks = new LockTable({
       store,
       deadlines,
@@ -132,6 +138,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       keys,
       locks,
       groups,
+      large: this.large,
       nextRevision,
       revision,
       transactionAnswerBytesMax,

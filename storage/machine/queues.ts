@@ -76,8 +76,8 @@ export class Queues {
     const { keys, nextRevision } = this.#options;
     const found = keys.find(key);
     if (found.record !== null) {
-      const { value, contentType } = found.record;
-      keys.put(found, { value, contentType, ttlMs: "keep", revision: nextRevision() });
+      const { value, contentType, large } = found.record;
+      keys.put(found, { value, contentType, large, ttlMs: "keep", revision: nextRevision() });
     }
   }
 

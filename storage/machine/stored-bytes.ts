@@ -9,6 +9,8 @@ import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { DeadlineId } from "./deadlines.ts";
 import { decodeStoredGroup, groupBytesMax, sweepBytesMax, type TtlGroups } from "./ttl-groups.ts";
+import { chunkKeyOf } from "../commands/large/large-commands.ts";
+import { storedBytesOfChunk } from "../large/chunks.ts";
 
 /** The estimate for a command that waits to be applied. */
 export interface Estimate {
@@ -78,6 +80,10 @@ class Tally implements RowSizes {
 
   ofKey(key: Uint8Array): number {
     return this.#lengthOf(stateTable.keys, key);
+  }
+
+  ofChunk(chunkKey: Uint8Array): number {
+    return storedBytesOfChunk(this.#store, chunkKey);
   }
 
   ofLock(lock: Uint8Array): number {
@@ -245,6 +251,9 @@ export function answerBytesOf(query: Query, store: StateStore): number {
         (sum, { key }) => (sum < judgedBytesMax ? sum + store.lengthOf(stateTable.keys, key) : sum),
         0,
       );
+    case "chunk":
+      return storedBytesOfChunk(store, chunkKeyOf(query));
+    case "upload":
     case "txn_recheck":
     case "scan":
     case "locks":

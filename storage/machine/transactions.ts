@@ -1,17 +1,15 @@
 import { assert, unreachable } from "../../cluster/assert.ts";
 import { Revision, type ShardId } from "../../cluster/types.ts";
 import {
-  type AppendCommand,
   type Compare,
   type CompareTarget,
-  type IncrementCommand,
   isGroup,
   type ResultOf,
   type TransactionCommand,
   type TransactionOperation,
   type TransactionOperationResult,
 } from "../commands/commands.ts";
-import type { Commit, Trial, Verdict } from "../commands/step-commands.ts";
+import type { Commit, Holds, Trial, Verdict } from "../commands/step-commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import {
   changeOf,
@@ -29,7 +27,7 @@ import {
   recordAfter,
   type StoredRecord,
 } from "./key-table.ts";
-import { appended, incremented, integerOf, type ValueRefusal } from "./value-changes.ts";
+import { type Content, integerOf, updated } from "./value-changes.ts";
 
 /** The parts of a shard's state machine that transactions use. */
 export interface TransactionsOptions extends KeyCommandsOptions {
@@ -53,8 +51,8 @@ export class Transactions {
   run(command: TransactionCommand): ResultOf<"transaction"> {
     const { nextRevision, revision, home } = this.#options;
     const last = this.#compare(command.compares).at(-1);
-    if (last === null) {
-      return { type: "not_a_number" };
+    if (last === null || last === "large") {
+      return { type: last === null ? "not_a_number" : "large_value" };
     }
     const succeeded = last ?? true;
     const operations = succeeded ? command.success : command.failure;
@@ -106,8 +104,8 @@ export class Transactions {
   }
 
   /** Returns whether each comparison holds, up to the first that does not; see `#holds`. */
-  #compare(compares: readonly Compare[]): readonly (boolean | null)[] {
-    const holds: (boolean | null)[] = [];
+  #compare(compares: readonly Compare[]): readonly Holds[] {
+    const holds: Holds[] = [];
     for (const compare of compares) {
       holds.push(this.#holds(compare));
       if (holds.at(-1) !== true) {
@@ -146,24 +144,25 @@ export class Transactions {
    */
   #checkValues(operations: readonly TransactionOperation[]): Omit<Trial, "results"> {
     const { keys, transactionAnswerBytesMax: bytesMax } = this.#options;
-    const written = new Map<string, Uint8Array | null>();
+    const written = new Map<string, Content | null>();
     let bytes = 0;
     for (const [at, operation] of operations.entries()) {
       const { key } = operation;
       const name = textOf(key);
-      const valueOf = (): Uint8Array | null =>
-        written.get(name) ?? (written.has(name) ? null : (keys.find(key).record?.value ?? null));
+      const valueOf = (): Content | null =>
+        written.get(name) ?? (written.has(name) ? null : keys.find(key).record);
       if (operation.type === "increment" || operation.type === "append") {
         const value = updated(valueOf(), operation);
         if (!(value instanceof Uint8Array)) {
           return { refusal: { at, result: value }, bytes };
         }
-        written.set(name, value);
+        written.set(name, { value });
         bytes += value.length;
       } else {
-        bytes += operation.type === "get" || operation.wantPrevious ? (valueOf()?.length ?? 0) : 0;
+        bytes +=
+          operation.type === "get" || operation.wantPrevious ? (valueOf()?.value.length ?? 0) : 0;
         if (operation.type !== "get") {
-          written.set(name, operation.type === "put" ? operation.value : null);
+          written.set(name, operation.type === "put" ? operation : null);
         }
       }
       if (bytes > bytesMax) {
@@ -188,13 +187,12 @@ export class Transactions {
     }
   }
 
-  /**
-   * Returns whether a comparison holds. Returns null if it needs a number and the value is not a
-   * number.
-   */
-  #holds(compare: Compare): boolean | null {
+  #holds(compare: Compare): Holds {
     const record = this.#options.keys.find(compare.key).record;
     const { target, operator, operand } = compare;
+    if (record?.large !== undefined && (target === "value" || target === "number")) {
+      return "large";
+    }
     if (target === "value") {
       return record === null
         ? operator === "not_equal"
@@ -288,7 +286,7 @@ function operate<Found extends Pick<FoundKey, "record">>(
     }
     case "increment":
     case "append": {
-      const value = updated(record?.value ?? null, operation);
+      const value = updated(record, operation);
       assert(value instanceof Uint8Array, "an update was checked before");
       const { version } = keys.put(found, updateOf(found, operation, value, revision(), tables));
       return {
@@ -303,8 +301,8 @@ function operate<Found extends Pick<FoundKey, "record">>(
   }
 }
 
-function isGuarded({ condition, fence, ttlMs = null }: Guarded): boolean {
-  return condition !== null || fence !== null || isGroup(ttlMs);
+function isGuarded({ condition, fence, ttlMs = null, large }: Guarded): boolean {
+  return condition !== null || fence !== null || isGroup(ttlMs) || large !== undefined;
 }
 
 /** Returns the order of two numbers as -1, 0 or 1. */
@@ -353,16 +351,4 @@ function isOrdered(difference: number, operator: Compare["operator"]): boolean {
     default:
       return unreachable(operator);
   }
-}
-
-/**
- * Returns the value after an increment or append, or the reason why the value cannot be changed.
- */
-function updated(
-  value: Uint8Array | null,
-  operation: IncrementCommand | AppendCommand,
-): Uint8Array | ValueRefusal {
-  return operation.type === "increment"
-    ? incremented(value, operation.by)
-    : appended(value, operation.value, operation.valueBytesMax);
 }

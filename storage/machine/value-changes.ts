@@ -1,10 +1,36 @@
-import { numberDigitsMax, type CommandResult } from "../commands/commands.ts";
+import {
+  type AppendCommand,
+  type CommandResult,
+  type IncrementCommand,
+  type KeyRecord,
+  numberDigitsMax,
+} from "../commands/commands.ts";
 
 /** The result of a command that cannot change a value as requested. */
-export type ValueRefusal = Extract<CommandResult, { type: "not_a_number" | "value_too_large" }>;
+export type ValueRefusal = Extract<
+  CommandResult,
+  { type: "not_a_number" | "value_too_large" | "large_value" }
+>;
+
+/** The value of a record. */
+export type Content = Pick<KeyRecord, "value" | "large">;
+
+/** Returns the value after an increment or append, or the reason why it cannot be changed. */
+export function updated(
+  content: Content | null,
+  operation: IncrementCommand | AppendCommand,
+): Uint8Array | ValueRefusal {
+  if (content?.large !== undefined) {
+    return { type: "large_value" };
+  }
+  const value = content?.value ?? null;
+  return operation.type === "increment"
+    ? incremented(value, operation.by)
+    : appended(value, operation.value, operation.valueBytesMax);
+}
 
 /** Adds a number to a value. An absent value counts as 0. */
-export function incremented(value: Uint8Array | null, by: bigint): Uint8Array | ValueRefusal {
+function incremented(value: Uint8Array | null, by: bigint): Uint8Array | ValueRefusal {
   const present = integerOf(value);
   if (present === null) {
     return { type: "not_a_number" };
@@ -16,7 +42,7 @@ export function incremented(value: Uint8Array | null, by: bigint): Uint8Array | 
 }
 
 /** Appends bytes to a value. An absent value counts as empty. */
-export function appended(
+function appended(
   value: Uint8Array | null,
   tail: Uint8Array,
   bytesMax: number,

@@ -8,7 +8,7 @@ import {
   type RecordPart,
 } from "../disk/database.ts";
 import { textOf } from "../disk/key-ranges.ts";
-import { recordKind, statePrefixBytes, userKeysTable } from "../disk/keys.ts";
+import { chunksTable, recordKind, statePrefixBytes, userKeysTable } from "../disk/keys.ts";
 import { Appender } from "./appender.ts";
 import {
   type LiveRow,
@@ -138,7 +138,8 @@ export class StatePayloads extends ResolvingDatabase {
     value: Uint8Array,
     parts: readonly RecordPart[],
   ): readonly RecordPart[] {
-    const isOfUser = key[0] === recordKind.state && key[statePrefixBytes] === userKeysTable;
+    const table = key[0] === recordKind.state ? key[statePrefixBytes] : undefined;
+    const isOfUser = table === userKeysTable || table === chunksTable;
     if (value.length < this.partBytesMin || !isOfUser) {
       return noParts;
     }

@@ -81,7 +81,7 @@ export class Idempotency {
     }
     const outcome = run();
     const { type } = outcome.outcome.result;
-    if (type === "too_late" || type === "too_many_transactions") {
+    if (type === "too_late" || type === "too_many_transactions" || type === "upload_lost") {
       // These refuse one attempt, not the request.
       return outcome;
     }

@@ -9,6 +9,7 @@ import type { Query } from "../commands/queries.ts";
 import type { ExpireCommand } from "../commands/time-commands.ts";
 import type { StateStore } from "./state-store.ts";
 import { stateTable } from "./state-tables.ts";
+import { chunkKeyOf } from "../commands/large/large-commands.ts";
 
 /**
  * Reads the rows of queries, commands and log entries before they are needed; see `ReadAhead`. It
@@ -36,6 +37,8 @@ export class RowsAhead {
         query.keys.forEach((key) => rows.ofKey(key));
       } else if (query.type === "lock") {
         rows.ofLock(query.lock);
+      } else if (query.type === "chunk") {
+        rows.ofChunk(chunkKeyOf(query));
       } else if (query.type === "txn_judge") {
         rows.ofCommand(query.part);
       }
@@ -101,6 +104,10 @@ class Rows implements RowSizes {
 
   ofKey(key: Uint8Array): number {
     return this.#add(stateTable.keys, key);
+  }
+
+  ofChunk(chunkKey: Uint8Array): number {
+    return this.#add(stateTable.chunkLabels, chunkKey) + this.#add(stateTable.chunks, chunkKey);
   }
 
   ofLock(lock: Uint8Array): number {

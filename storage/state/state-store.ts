@@ -12,6 +12,7 @@ import { StateDigest } from "./digest.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import {
   appliedKey,
+  chunksTable,
   prefixRange,
   stateKey,
   statePrefix,
@@ -212,6 +213,11 @@ export class StateStore {
     }
   }
 
+  /** Returns the cache for a row. One large value would push all other rows out of it. */
+  #cacheOf(key: Uint8Array): RowCache | null {
+    return key[statePrefixBytes] === chunksTable ? null : this.#cache;
+  }
+
   #stored(key: Uint8Array): Uint8Array | null {
     const known = this.#cache?.get(key);
     if (known !== undefined) {
@@ -224,7 +230,7 @@ export class StateStore {
     if (record === null) {
       this.#known?.missed();
     }
-    this.#cache?.loaded(key, record, this.#isEnding);
+    this.#cacheOf(key)?.loaded(key, record, this.#isEnding);
     return record;
   }
 
@@ -305,9 +311,9 @@ export class StateStore {
     if (installed === null) {
       for (const { key, record, parts } of this.#overlay.staged()) {
         if (parts === undefined || record === null) {
-          this.#cache?.written(key, record);
+          this.#cacheOf(key)?.written(key, record);
         } else {
-          this.#cache?.replaced(key, record.length);
+          this.#cacheOf(key)?.replaced(key, record.length);
         }
       }
       return false;

@@ -1,4 +1,4 @@
-import { userKeysTable } from "../disk/keys.ts";
+import { chunksTable, userKeysTable } from "../disk/keys.ts";
 
 /**
  * Numbers of the tables of a shard's state. The number is the byte after the generation in a state
@@ -64,6 +64,12 @@ export const stateTable = {
   preparedParts: 33,
   /** One row: the ids of the prepared parts, and the decisions. Absent while it would be empty. */
   transactionLedger: 34,
+  /** Id of an upload and its key -> its stage. Only uploads that are not live have a row. */
+  uploads: 40,
+  /** Id of an upload and an index -> the bytes of that chunk. */
+  chunks: chunksTable,
+  /** The key of a chunk -> its size, and the key of its value. */
+  chunkLabels: 42,
 } as const;
 
 /** Key of the only row in a table with a single row. */

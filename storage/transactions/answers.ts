@@ -13,6 +13,8 @@ import type { Commit, DecideCommand, Layout, Trial, Verdict } from "../commands/
 
 type Results = readonly TransactionOperationResult[];
 
+const aboutValues: readonly string[] = ["not_a_number", "value_too_large", "large_value"];
+
 /** Returns the trial of a branch. */
 export function trialOf({ success, failure }: Verdict, succeeded: boolean): Trial {
   return succeeded ? success : failure;
@@ -27,8 +29,8 @@ export function branchOf(
   const next = counter();
   const holds = layout.compares.map((part) => verdicts[part]?.holds[next(part)]);
   const first = holds.findIndex((each) => each !== true);
-  if (holds[first] === null) {
-    return { type: "not_a_number" };
+  if (holds[first] === null || holds[first] === "large") {
+    return { type: holds[first] === null ? "not_a_number" : "large_value" };
   }
   const succeeded = first < 0;
   const trials = verdicts.map((verdict) => trialOf(verdict, succeeded));
@@ -40,7 +42,7 @@ export function branchOf(
   const isTooLarge = trials.reduce((sum, { bytes }) => sum + bytes, 0) > bytesMax;
   // All conditions and fences are checked before any value.
   return (
-    refusals.find(({ type }) => type !== "not_a_number" && type !== "value_too_large") ??
+    refusals.find(({ type }) => !aboutValues.includes(type)) ??
     refusals[0] ??
     (isTooLarge ? { type: "value_too_large", bytesMax } : succeeded)
   );

@@ -11,6 +11,9 @@ import { AuditLog } from "../../server/access/audit-log.ts";
 import { systemTimers } from "../../server/runtime/timers.ts";
 import { MemoryAccess } from "./memory-access.ts";
 import { MemoryService } from "./memory-service.ts";
+import { Errands } from "../../server/keyspace/large/errands.ts";
+import { largeLimits } from "../../server/keyspace/large/large-limits.ts";
+import { Transfers } from "../../server/keyspace/large/transfers.ts";
 
 /** The HTTP server of a node, with a `MemoryService` instead of a cluster. */
 export interface TestServer {
@@ -70,6 +73,16 @@ function partsOf(
     restore: () => service.restores.mark,
     locks: service.locks,
     takes: service.takes,
+    large: (guard) =>
+      new Transfers(guard, {
+        errands: new Errands(service, () => performance.now()),
+        limits: largeLimits,
+        sizes: config,
+        origin: crypto.randomUUID(),
+        work: null,
+        clock: () => performance.now(),
+        timers: systemTimers,
+      }),
     limits: config,
     leaderAddress: () => service.leader,
     onRefused: (code) => observer?.onRefused(code),

@@ -1,0 +1,25 @@
+/** Sizes and times of large values. Only tests and simulations change them. */
+export interface LargeLimits {
+  /** Size of the chunks of new uploads. */
+  readonly chunkBytes: number;
+  /** Number of chunks that one upload or download has in flight. */
+  readonly chunksInFlight: number;
+  /** Time after which an open upload expires, unless its node keeps it. */
+  readonly openMs: number;
+  /** Time for which the chunks of a replaced value stay, unless a reader keeps them. */
+  readonly retiredMs: number;
+  /** Time between two looks of a leader at the uploads of its shard. */
+  readonly collectMs: number;
+  /** Time between two steps of the sweep for stray chunks. */
+  readonly sweepMs: number;
+}
+
+/** The limits of a server. */
+export const largeLimits: LargeLimits = {
+  chunkBytes: 256 * 1024,
+  chunksInFlight: 4,
+  openMs: 60_000,
+  retiredMs: 30_000,
+  collectMs: 1000,
+  sweepMs: 60_000,
+};

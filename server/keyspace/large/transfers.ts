@@ -1,0 +1,66 @@
+import { hash } from "node:crypto";
+import { assert } from "../../../cluster/assert.ts";
+import { type IdempotencyKey, isMet } from "../../../storage/commands/commands.ts";
+import { uploadIdLength } from "../../../storage/commands/large/manifest.ts";
+import type { Call } from "../call.ts";
+import type { Guard } from "../guard.ts";
+import type { DownloadRequest, LargeValues, Uploaded, UploadRequest } from "../large-values.ts";
+import { checkSizes, type Limits } from "../limits.ts";
+import { conditionFailed } from "../results.ts";
+import { requireFeature } from "../shard-rules.ts";
+import { Download } from "./download.ts";
+import type { TransferOptions } from "./steps.ts";
+import { tooLarge, Upload } from "./upload.ts";
+
+/** The parts of a node that uploads and downloads use. */
+export interface TransfersOptions extends Omit<TransferOptions, "guard" | "bytesMax"> {
+  readonly sizes: Limits;
+  /** A name that no other process has or will have. The ids of uploads derive from it. */
+  readonly origin: string;
+}
+
+/** Checks the requests for large values, and starts their uploads and downloads. */
+export class Transfers implements LargeValues {
+  readonly #guard: Guard;
+  readonly #options: TransfersOptions & TransferOptions;
+  #ids = 0;
+
+  constructor(guard: Guard, options: TransfersOptions) {
+    const { valueBytesMax, largeValueBytesMax } = options.sizes;
+    this.#guard = guard;
+    this.#options = { ...options, guard, bytesMax: Math.max(valueBytesMax, largeValueBytesMax) };
+  }
+
+  async upload(
+    request: UploadRequest,
+    call: Call,
+    idempotency: IdempotencyKey | null = null,
+  ): Promise<Uploaded> {
+    const guard = this.#guard;
+    const { sizes, bytesMax, origin } = this.#options;
+    const put = { ...request.put, value: new Uint8Array(0) };
+    checkSizes(put, sizes);
+    if ((request.announcedBytes ?? 0) > bytesMax) {
+      throw tooLarge(bytesMax);
+    }
+    await guard.started(call.step());
+    requireFeature(guard.map, "large_values", "a value of this size");
+    guard.check(put, call.step());
+    // A retry must get its first answer, and a lost lock is reported before a condition.
+    if (put.condition !== null && put.fence === null && idempotency === null) {
+      const query = { type: "get", key: put.key } as const;
+      const { value, shard } = await guard.queryStep(query, { type: "linearizable" }, call.step());
+      if (!isMet(put.condition, value.record)) {
+        throw conditionFailed(value.record, shard);
+      }
+    }
+    const newId = () => hash("sha256", `${origin}/${this.#ids++}`, "hex").slice(0, uploadIdLength);
+    return new Upload(this.#options, request, call).run(newId, idempotency);
+  }
+
+  download(request: DownloadRequest, call: Call): AsyncGenerator<Uint8Array, void> {
+    const { start, end, large } = request;
+    assert(start >= 0 && start <= end && end <= large.sizeBytes, "a range is outside its value");
+    return new Download(this.#options, request, call).pieces();
+  }
+}
