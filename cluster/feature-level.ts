@@ -83,6 +83,8 @@ export const featureLevels = {
   large_values: 3,
   /** A node can be a reader, which receives every shard and never votes. */
   readers: 3,
+  /** Jobs add and remove shards, and change the replication factor. */
+  shard_jobs: 3,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -84,5 +84,6 @@ function placed(shard: ShardRecord, nodes: readonly NodeRecord[], survivor?: Nod
   const learners = staying.filter(
     (id) => !voters.includes(id) && (shard.id === metaShard || shard.learners.includes(id)),
   );
-  return { ...shard, voters, learners };
+  const { bornOn: _, ...born } = shard;
+  return { ...born, voters, learners };
 }

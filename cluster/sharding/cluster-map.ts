@@ -1,5 +1,6 @@
 import type { FeatureLevel } from "../feature-level.ts";
 import type { NodeId, ShardId } from "../types.ts";
+import type { ArcMove } from "./arcs.ts";
 import type { RoutingRule } from "./routing.ts";
 import type { TokenOwner } from "./tokens.ts";
 
@@ -28,6 +29,11 @@ export interface ClusterMap {
   /** All shards. The first is the meta shard. */
   readonly shards: readonly ShardRecord[];
   readonly routing: readonly RoutingRule[];
+  /**
+   * The highest id that a shard has ever had. Absent while that shard exists. Ids are never reused;
+   * see `nextShardId`.
+   */
+  readonly lastShardId?: number;
 }
 
 /** One member of the cluster. */
@@ -62,7 +68,20 @@ export type NodeState = "active" | "draining" | "dead";
  * One shard: its tokens on the ring, and the nodes that should have its replicas. The configuration
  * of its Raft group contains the nodes that have them now.
  */
-export interface ShardRecord extends TokenOwner, ShardReplicas {}
+export interface ShardRecord extends TokenOwner, ShardReplicas {
+  /** Id of the last arc move that has changed the arcs of the shard. Absent means 0. */
+  readonly lastMove?: number;
+  /**
+   * Present if the shard has given away all its arcs. It still answers retries and questions about
+   * transactions, until it is deleted.
+   */
+  readonly retired?: true;
+  /**
+   * Instance id of the only voter of a new shard, which creates the group. Present until the
+   * replicas of the shard change for the first time.
+   */
+  readonly bornOn?: string;
+}
 
 /** The nodes that should have the replicas of a shard. */
 export interface ShardReplicas {
@@ -103,11 +122,15 @@ export type MapChange =
    */
   | { readonly type: "setReplicas"; readonly replicas: readonly ShardReplicas[] }
   /**
-   * Adds a shard, or replaces the shard with the same id. A new shard has no tokens, and so no
-   * keys, until parts of the ring are handed over to it.
+   * Adds a shard, or replaces the shard with the same id. The meta shard refuses it; see
+   * `changeLiveMap`.
    */
   | { readonly type: "putShard"; readonly shard: ShardRecord }
-  /** Removes a data shard. Its neighbours on the ring receive its keys. */
+  /** Adds shards without tokens, with the next ids. Each is born on one of these nodes. */
+  | { readonly type: "addShards"; readonly nodes: readonly NodeId[] }
+  /** Gives arcs to another shard. A shard that gives away its last arc is retired. */
+  | { readonly type: "moveArcs"; readonly move: ArcMove }
+  /** Removes a data shard. The meta shard refuses it while the shard has tokens. */
   | { readonly type: "removeShard"; readonly id: ShardId }
   | { readonly type: "setRouting"; readonly routing: readonly RoutingRule[] }
   | { readonly type: "setReplicationFactor"; readonly replicationFactor: number }

@@ -18,6 +18,7 @@ import {
 } from "./map-check.ts";
 import { metaVotersMax, planPlacement } from "./placement.ts";
 import { roleOf, withReaders } from "./readers.ts";
+import { withArcsMoved, withNewShards, withoutShard } from "./shard-changes.ts";
 import { chooseTokens } from "./tokens.ts";
 
 /**
@@ -70,11 +71,31 @@ export function changeMap(map: ClusterMap, change: MapChange): MapResult {
   if (typeof changed === "string") {
     return refused(changed);
   }
-  const merged = { ...map, ...changed };
+  const { lastShardId = 0, ...rest } = { ...map, ...changed };
+  const merged = lastShardId > (rest.shards.at(-1)?.id ?? 0) ? { ...rest, lastShardId } : rest;
   const next = { ...merged, shards: withReaders(merged), epoch: map.epoch + 1 };
   const hasNewTokens = change.type === "putShard" || change.type === "removeShard";
   const reason = hasNewTokens ? whatIsWrong(next) : whatIsWrongBesideTokens(next);
   return reason === null ? { type: "ok", map: next } : refused(reason);
+}
+
+/**
+ * Does the same as `changeMap` for a cluster that holds data. Refuses every change that could give
+ * keys to another shard without an arc move, because the keys would be lost.
+ */
+export function changeLiveMap(map: ClusterMap, change: MapChange): MapResult {
+  const reroutes =
+    change.type === "putShard" ||
+    change.type === "setRouting" ||
+    (change.type === "removeShard" &&
+      map.shards.some(({ id, tokens }) => id === change.id && tokens.length > 0));
+  if (reroutes) {
+    return refused("only an arc move may give keys to another shard");
+  }
+  const isNew = change.type === "addShards" || change.type === "moveArcs";
+  return isNew && !hasFeature(map.featureLevel, "shard_jobs")
+    ? refused(`the feature level of the cluster is ${map.featureLevel}`)
+    : changeMap(map, change);
 }
 
 /**
@@ -114,10 +135,12 @@ function applyChange(map: ClusterMap, change: MapChange): Partial<ClusterMap> | 
     }
     case "putShard":
       return { shards: put(map.shards, change.shard) };
+    case "addShards":
+      return withNewShards(map, change.nodes);
+    case "moveArcs":
+      return withArcsMoved(map, change.move);
     case "removeShard":
-      return map.shards.some((shard) => shard.id === change.id)
-        ? { shards: map.shards.filter((shard) => shard.id !== change.id) }
-        : `there is no shard ${change.id}`;
+      return withoutShard(map, change.id);
     case "setRouting":
       return { routing: sortedBy(change.routing, (rule) => rule.prefix) };
     case "setReplicationFactor":
@@ -136,7 +159,14 @@ function withReplicas(
   replicas: readonly ShardReplicas[],
 ): readonly ShardRecord[] {
   const byId = new Map(replicas.map((entry) => [entry.id, entry]));
-  return shards.map((shard) => ({ ...shard, ...byId.get(shard.id) }));
+  return shards.map((shard) => {
+    const entry = byId.get(shard.id);
+    if (entry === undefined) {
+      return shard;
+    }
+    const { bornOn: _, ...born } = shard;
+    return { ...born, voters: entry.voters, learners: entry.learners };
+  });
 }
 
 function put<T extends { readonly id: string | number }>(

@@ -126,12 +126,15 @@ function wrongShards(map: ClusterMap): string | null {
   if (!isCount(shards.length - 1, mapLimits.dataShards)) {
     return `a cluster has 1 to ${mapLimits.dataShards} data shards, not ${shards.length - 1}`;
   }
+  if (map.lastShardId !== undefined && map.lastShardId <= (shards.at(-1)?.id ?? 0)) {
+    return `the last shard id must be above the ids of all shards, not ${map.lastShardId}`;
+  }
   const nodes = new Set<string>(map.nodes.map((node) => node.id));
   return (
     wrongOrder(
       "shard",
       shards.map((shard) => shard.id),
-    ) ?? firstOf(shards, (shard) => wrongShard(shard, nodes))
+    ) ?? firstOf(shards, (shard) => wrongShard(shard, nodes) ?? wrongLife(shard))
   );
 }
 
@@ -167,6 +170,19 @@ function wrongReaders({ nodes, shards, featureLevel }: ClusterMap): string | nul
     const shard = shards.find(({ voters }) => voters.includes(id));
     return shard === undefined ? null : `${id} is a reader and cannot vote in shard ${shard.id}`;
   });
+}
+
+function wrongLife(shard: ShardRecord): string | null {
+  const { id, lastMove, retired, bornOn, tokens } = shard;
+  if (lastMove !== undefined && !isCount(lastMove, Number.MAX_SAFE_INTEGER)) {
+    return `the last move of shard ${id} must be a whole number from 1, not ${lastMove}`;
+  }
+  if ((retired === true || bornOn !== undefined) && (tokens.length > 0 || id === metaShard)) {
+    return `shard ${id} is in use, so it is neither retired nor being born`;
+  }
+  return bornOn !== undefined && shard.voters.length + shard.learners.length > 1
+    ? `shard ${id} is being born, so it has one replica`
+    : null;
 }
 
 function wrongTokens(shards: readonly ShardRecord[]): string | null {

@@ -21,8 +21,10 @@ export function encodeMap(map: ClusterMap): Uint8Array {
   const nodes = map.nodes.map(({ id, peerAddress, httpAddress, zone, instanceId, state, role }) => {
     return { id, peerAddress, httpAddress, zone, instanceId, state, role };
   });
-  const shards = map.shards.map(({ id, voters, learners, weight, tokens }) => {
-    return `${JSON.stringify({ id, voters, learners, weight }).slice(0, -1)},"tokens":${textOf(tokens)}}`;
+  const shards = map.shards.map((shard) => {
+    const { id, voters, learners, weight, lastMove, retired, bornOn } = shard;
+    const start = JSON.stringify({ id, voters, learners, weight, lastMove, retired, bornOn });
+    return `${start.slice(0, -1)},"tokens":${textOf(shard.tokens)}}`;
   });
   const routing = map.routing.map((rule) => {
     const { type, prefix } = rule;
@@ -38,6 +40,7 @@ export function encodeMap(map: ClusterMap): Uint8Array {
     clusterId,
     replicationFactor,
     tokensPerShard,
+    lastShardId: map.lastShardId,
   };
   const start = JSON.stringify({ ...head, nodes }).slice(0, -1);
   const text = `${start},"shards":[${shards.join()}],"routing":${JSON.stringify(routing)}}`;
@@ -78,7 +81,7 @@ function parseJson(bytes: Uint8Array): unknown {
 
 function parseMap(value: unknown): ClusterMap {
   const featureLevel = parseFeatureLevel(value);
-  const fields = record(value, "map", [
+  const names = [
     "version",
     ...(featureLevel === firstFeatureLevel ? [] : ["featureLevel"]),
     "epoch",
@@ -88,7 +91,8 @@ function parseMap(value: unknown): ClusterMap {
     "nodes",
     "shards",
     "routing",
-  ]);
+  ];
+  const fields = record(value, "map", names, ["lastShardId"]);
   if (fields.get("version") !== formatVersion) {
     throw new Malformed(`format version ${JSON.stringify(fields.get("version"))} is not known`);
   }
@@ -101,6 +105,7 @@ function parseMap(value: unknown): ClusterMap {
     nodes: list(fields.get("nodes"), "nodes").map(parseNode),
     shards: list(fields.get("shards"), "shards").map(parseShard),
     routing: list(fields.get("routing"), "routing").map(parseRule),
+    ...(fields.has("lastShardId") && { lastShardId: shardId(fields.get("lastShardId")) }),
   };
 }
 
@@ -150,13 +155,20 @@ function nodeState(value: unknown): NodeState {
 }
 
 function parseShard(value: unknown): ShardRecord {
-  const fields = record(value, "shard", ["id", "voters", "learners", "weight", "tokens"]);
+  const names = ["id", "voters", "learners", "weight", "tokens"];
+  const fields = record(value, "shard", names, ["lastMove", "retired", "bornOn"]);
+  if (fields.has("retired") && fields.get("retired") !== true) {
+    throw new Malformed("retired is true or absent");
+  }
   return {
     id: shardId(fields.get("id")),
     voters: list(fields.get("voters"), "voters").map(nodeId),
     learners: list(fields.get("learners"), "learners").map(nodeId),
     weight: number(fields.get("weight"), "weight"),
     tokens: list(fields.get("tokens"), "tokens").map((token) => number(token, "token")),
+    ...(fields.has("lastMove") && { lastMove: number(fields.get("lastMove"), "lastMove") }),
+    ...(fields.has("retired") && { retired: true }),
+    ...(fields.has("bornOn") && { bornOn: string(fields.get("bornOn"), "bornOn") }),
   };
 }
 
@@ -185,11 +197,12 @@ function parseRule(value: unknown): RoutingRule {
   }
 }
 
-/** Returns the fields of an object. Throws unless the object has exactly the fields `names`. */
+/** Returns the fields of an object. Throws unless it has `names`, and otherwise only `optional`. */
 function record(
   value: unknown,
   what: string,
   names: readonly string[],
+  optional: readonly string[] = [],
 ): ReadonlyMap<string, unknown> {
   if (typeof value !== "object" || value === null || Array.isArray(value)) {
     throw new Malformed(`a ${what} is an object`);
@@ -199,7 +212,7 @@ function record(
   if (missing !== undefined) {
     throw new Malformed(`a ${what} lacks the field ${missing}`);
   }
-  const unknown = [...fields.keys()].find((name) => !names.includes(name));
+  const unknown = [...fields.keys()].find((name) => !names.includes(name) && !optional.includes(name));
   if (unknown !== undefined) {
     throw new Malformed(`a ${what} has no field ${JSON.stringify(unknown)}`);
   }

@@ -24,7 +24,8 @@ export function votingNodes({ nodes }: Pick<ClusterMap, "nodes">): readonly Node
  * after every change, so no other code places these learners.
  *
  * An active reader has a learner of every shard. A draining reader has no learner of a data shard.
- * A dead reader keeps its learners, so that it continues with its data when it returns.
+ * A shard gets its learners when it is born. A dead reader keeps its learners,
+ * so that it continues with its data when it returns.
  */
 export function withReaders(map: Pick<ClusterMap, "nodes" | "shards">): readonly ShardRecord[] {
   const readers = map.nodes.filter(isReader);
@@ -34,6 +35,9 @@ export function withReaders(map: Pick<ClusterMap, "nodes" | "shards">): readonly
   const active = readers.filter(({ state }) => state === "active").map(({ id }) => id);
   const drained = readers.filter(({ state }) => state === "draining").map(({ id }) => id);
   return map.shards.map((shard) => {
+    if (shard.bornOn !== undefined) {
+      return shard;
+    }
     const kept = shard.learners.filter((id) => shard.id === metaShard || !drained.includes(id));
     const added = active.filter((id) => !kept.includes(id) && !shard.voters.includes(id));
     const isSame = added.length === 0 && kept.length === shard.learners.length;

@@ -1,5 +1,6 @@
 import { hasFeature } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { isUnfilled } from "../../cluster/sharding/shard-changes.ts";
 import { metaShard, type NodeId, Revision } from "../../cluster/types.ts";
 import {
   type BackupRecord,
@@ -118,7 +119,8 @@ export class Backups implements BackupSource {
 
   async *#blocks(run: Run): AsyncGenerator<Uint8Array> {
     const { id, map, ending } = run;
-    const shards = map.shards.map((shard) => shard.id).sort((a, b) => a - b);
+    // A retired shard has no keys, but it may have decided transactions.
+    const shards = map.shards.filter((shard) => !isUnfilled(shard)).map(({ id }) => id);
     const cut = await makeCut(this.#options, id, shards, ending.signal);
     run.reader = new CutReader(this.#options, cut, ending);
     if (ending.signal.aborted) {

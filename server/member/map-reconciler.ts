@@ -2,7 +2,8 @@ import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { DesiredReplicas } from "../../cluster/multiraft/options.ts";
 import type { ClusterMap, ShardRecord } from "../../cluster/sharding/cluster-map.ts";
 import { Ring } from "../../cluster/sharding/ring.ts";
-import { metaShard, type Configuration, type NodeId, type ShardId } from "../../cluster/types.ts";
+import { hasKeys } from "../../cluster/sharding/shard-changes.ts";
+import type { Configuration, NodeId, ShardId } from "../../cluster/types.ts";
 import type { Router } from "../routing/router.ts";
 import type { AddressBook } from "./address-book.ts";
 
@@ -64,7 +65,7 @@ export class MapReconciler {
       epoch: map.epoch,
       featureLevel: map.featureLevel,
       ring: this.#ring,
-      shards: map.shards.map((shard) => shard.id).filter((id) => id !== metaShard),
+      shards: map.shards.filter(hasKeys).map(({ id }) => id),
       members: new Map(
         map.shards.map(({ id, voters, learners }) => [id, [...voters, ...learners]]),
       ),
@@ -82,7 +83,8 @@ export class MapReconciler {
   #fitReplicas(map: ClusterMap): void {
     const { multiRaft, nodeId } = this.#options;
     for (const shard of map.shards) {
-      if (shard.voters.includes(nodeId) || shard.learners.includes(nodeId)) {
+      const isHere = shard.voters.includes(nodeId) || shard.learners.includes(nodeId);
+      if (isHere && shard.bornOn === undefined) {
         const configuration = configurationOf(shard);
         multiRaft.create({ shard: shard.id, configuration, isQuarantined: true });
       }

@@ -8,6 +8,7 @@ import type { Transport } from "../../cluster/multiraft/transport.ts";
 import { isActive, type Job } from "../../cluster/sharding/jobs.ts";
 import type { Status } from "../../cluster/raft/status.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { isInUse } from "../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { FailureDetector } from "./failure-detector.ts";
@@ -147,7 +148,7 @@ export class Observation implements MetricsSource, HealthSource {
       shards: [...multiRaft.replicas()].map((replica) => this.#shard(replica)),
       jobs: countJobs(this.#options.jobs()),
       isRestoring: this.#options.isRestoring(),
-      leaderless: (map()?.shards ?? [])
+      leaderless: (map()?.shards ?? []).filter(isInUse)
         .map(({ id }) => id)
         .filter((id) => this.#options.leaderOf(id) === null),
       peers: this.#peers(),
@@ -157,6 +158,8 @@ export class Observation implements MetricsSource, HealthSource {
 
   health(): HealthSnapshot {
     const { nodeId, clock, map, multiRaft, leaderOf, missingVoters, emptyVoters } = this.#options;
+    const unused = new Set(map()?.shards.flatMap((shard) => (isInUse(shard) ? [] : shard.id)));
+    const replicas = [...multiRaft.replicas()].filter(({ shard }) => !unused.has(shard));
     return {
       nodeId,
       storeFailure: this.#storeFailure,
@@ -172,7 +175,7 @@ export class Observation implements MetricsSource, HealthSource {
           missingVoters: missingVoters(id),
           emptyVoters: emptyVoters(id),
         })),
-      replicas: [...multiRaft.replicas()].map((replica) => ({
+      replicas: replicas.map((replica) => ({
         shard: replica.shard,
         leader: replica.raft.leader,
         isLearner: replica.raft.configuration.learners.includes(nodeId),
@@ -193,7 +196,7 @@ export class Observation implements MetricsSource, HealthSource {
       epoch: current?.epoch ?? 0,
       featureLevel: current?.featureLevel ?? firstFeatureLevel,
       nodes: (current?.nodes ?? []).map((node) => this.#node(node)),
-      shards: (current?.shards ?? []).map(({ id, voters, learners }) =>
+      shards: (current?.shards ?? []).filter(isInUse).map(({ id, voters, learners }) =>
         this.#shardView(id, voters, learners),
       ),
     };

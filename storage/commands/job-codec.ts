@@ -1,3 +1,4 @@
+import { type Arc, type ArcMove, areArcs } from "../../cluster/sharding/arcs.ts";
 import { type Job, jobLimits, type JobMove } from "../../cluster/sharding/jobs.ts";
 import { isNodeId, NodeId, ShardId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
@@ -16,6 +17,16 @@ export const nodeIdField: Field<NodeId> = checked(text, (id) =>
 export const shardIdField: Field<ShardId> = checked(uint, (id) =>
   id < 2 ** 31 ? ShardId(id) : refuse("malformed", `shard id out of range: ${id}`),
 );
+
+/** An arc move. */
+export const arcMoveField: Field<ArcMove> = field.struct<ArcMove>({
+  id: uint,
+  from: shardIdField,
+  to: shardIdField,
+  arcs: checked(list(field.struct<Arc>({ first: uint, last: uint }), 2), (arcs) =>
+    areArcs(arcs) ? arcs : refuse("malformed", "arcs overlap or are not sorted"),
+  ),
+});
 
 const move = field.struct<JobMove>({
   shard: shardIdField,

@@ -2,12 +2,12 @@ import type {
   ClusterMap,
   MapChange,
   NodeRecord,
-  ShardRecord,
   ShardReplicas,
 } from "../../cluster/sharding/cluster-map.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import { isReader } from "../../cluster/sharding/readers.ts";
 import type { RoutingRule } from "../../cluster/sharding/routing.ts";
+import type { TokenOwner } from "../../cluster/sharding/tokens.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
@@ -15,7 +15,7 @@ import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import type { AccessCommand } from "../access/access.ts";
 import { accessChangeField, readAuthor, writeAuthor } from "../access/access-codec.ts";
 import { type BackupCommand, backupChangeField } from "./backup-ledger.ts";
-import { jobField, nodeIdField, shardIdField } from "./job-codec.ts";
+import { arcMoveField, jobField, nodeIdField, shardIdField } from "./job-codec.ts";
 import { readFeatureLevel } from "./record-codec.ts";
 import { markCommandFields, type RestoreMarkCommand } from "./restore-commands.ts";
 import { type BanCommand, recoveryField } from "./recovery.ts";
@@ -93,9 +93,11 @@ const change = field.union<MapChange>("change of the map", {
   setReplicas: { code: 3, fields: { replicas: list(struct<ShardReplicas>(replicas), 3) } },
   putShard: {
     code: 4,
-    fields: { shard: struct<ShardRecord>({ ...replicas, weight: uint, tokens: list(uint) }) },
+    fields: { shard: struct<ShardReplicas & TokenOwner>({ ...replicas, weight: uint, tokens: list(uint) }) },
   },
   removeShard: { code: 5, fields: { id: shardIdField } },
+  addShards: { code: 61, fields: { nodes: list(nodeIdField) } },
+  moveArcs: { code: 62, fields: { move: arcMoveField } },
   setRouting: { code: 6, fields: { routing: list(rule, 2) } },
   setReplicationFactor: { code: 7, fields: { replicationFactor: uint } },
   raiseFeatureLevel: { code: 8, fields: { featureLevel: new Field(uint.write, readFeatureLevel) } },

@@ -7,7 +7,7 @@ import { firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import { banLost, recoveryJump } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
-import { changeMap } from "../../cluster/sharding/map-change.ts";
+import { changeLiveMap } from "../../cluster/sharding/map-change.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import type { Configuration, Entry, LogIndex, Revision } from "../../cluster/types.ts";
 import { metaShard } from "../../cluster/types.ts";
@@ -270,7 +270,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     if (command.type === "job") {
       return this.#executeJob(map, command, floor);
     }
-    const next = changeMap(map, command.change);
+    const next = changeLiveMap(map, command.change);
     return next.type === "ok"
       ? this.#replace(next.map, floor)
       : { type: "refused", epoch, reason: next.reason };
@@ -304,7 +304,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
         ? { type: "stale", epoch }
         : { type: "refused", epoch, reason: objection };
     }
-    const next = change === null ? null : changeMap(map, change);
+    const next = change === null ? null : changeLiveMap(map, change);
     if (next?.type === "refused") {
       return { type: "refused", epoch, reason: next.reason };
     }

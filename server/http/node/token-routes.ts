@@ -1,5 +1,6 @@
 import Type from "typebox";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
+import { isInUse } from "../../../cluster/sharding/shard-changes.ts";
 import { counterSchema } from "../forms/json-values.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
@@ -26,7 +27,7 @@ function jsonTokens(map: Pick<ClusterMap, "epoch" | "routing" | "shards">) {
       segments: rule.type === "segments" ? rule.count : null,
       shard: rule.type === "shard" ? rule.shard : null,
     })),
-    shards: map.shards.map(({ id, tokens }) => ({ shard: id, tokens })),
+    shards: map.shards.filter(isInUse).map(({ id, tokens }) => ({ shard: id, tokens })),
   };
 }
 
