@@ -212,7 +212,9 @@ function record(
   if (missing !== undefined) {
     throw new Malformed(`a ${what} lacks the field ${missing}`);
   }
-  const unknown = [...fields.keys()].find((name) => !names.includes(name) && !optional.includes(name));
+  const unknown = [...fields.keys()].find(
+    (name) => !names.includes(name) && !optional.includes(name),
+  );
   if (unknown !== undefined) {
     throw new Malformed(`a ${what} has no field ${JSON.stringify(unknown)}`);
   }

@@ -148,7 +148,8 @@ export class Observation implements MetricsSource, HealthSource {
       shards: [...multiRaft.replicas()].map((replica) => this.#shard(replica)),
       jobs: countJobs(this.#options.jobs()),
       isRestoring: this.#options.isRestoring(),
-      leaderless: (map()?.shards ?? []).filter(isInUse)
+      leaderless: (map()?.shards ?? [])
+        .filter(isInUse)
         .map(({ id }) => id)
         .filter((id) => this.#options.leaderOf(id) === null),
       peers: this.#peers(),
@@ -196,9 +197,9 @@ export class Observation implements MetricsSource, HealthSource {
       epoch: current?.epoch ?? 0,
       featureLevel: current?.featureLevel ?? firstFeatureLevel,
       nodes: (current?.nodes ?? []).map((node) => this.#node(node)),
-      shards: (current?.shards ?? []).filter(isInUse).map(({ id, voters, learners }) =>
-        this.#shardView(id, voters, learners),
-      ),
+      shards: (current?.shards ?? [])
+        .filter(isInUse)
+        .map(({ id, voters, learners }) => this.#shardView(id, voters, learners)),
     };
   }
 

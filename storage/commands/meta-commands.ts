@@ -93,7 +93,9 @@ const change = field.union<MapChange>("change of the map", {
   setReplicas: { code: 3, fields: { replicas: list(struct<ShardReplicas>(replicas), 3) } },
   putShard: {
     code: 4,
-    fields: { shard: struct<ShardReplicas & TokenOwner>({ ...replicas, weight: uint, tokens: list(uint) }) },
+    fields: {
+      shard: struct<ShardReplicas & TokenOwner>({ ...replicas, weight: uint, tokens: list(uint) }),
+    },
   },
   removeShard: { code: 5, fields: { id: shardIdField } },
   addShards: { code: 61, fields: { nodes: list(nodeIdField) } },
