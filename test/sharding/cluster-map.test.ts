@@ -149,7 +149,7 @@ describe("A change", () => {
     }
     assert.equal(rings[2]?.shares().size, 9);
     const removed = change(withTokens, { type: "removeShard", id: ShardId(9) });
-    assert.deepEqual({ ...removed, epoch: 1 }, map);
+    assert.deepEqual({ ...removed, epoch: 1 }, { ...map, lastShardId: 9 });
   });
 
   test("does not remove a shard that is not there, or the meta shard", () => {
