@@ -65,7 +65,7 @@ export class MultiRaft {
       replicas: () => this.#replicas.values(),
       desired: (replica) => this.#desired.get(replica.shard) ?? null,
       mark: (replica) => this.#turn.mark(replica),
-      remove: (replica) => this.#remove(replica),
+      remove: (replica) => this.discard(replica.shard),
       quarantine: (replica) => this.#quarantine(replica),
       writeAgeMs: (nowMs) => this.#turn.writeAgeMs(nowMs),
       get isStopping() {
@@ -420,13 +420,16 @@ export class MultiRaft {
     }
   }
 
-  /** Stops a replica, answers its waiting callers and deletes its data. */
-  #remove(replica: Replica): void {
-    this.#replicas.delete(replica.shard);
-    this.#heartbeats.forget(replica.shard);
-    this.#housekeeping.forget(replica);
-    replica.stop();
-    this.#turn.remove(replica);
+  /** Stops the replica of a shard, answers its waiting callers and deletes its data. */
+  discard(shard: ShardId): void {
+    const replica = this.#replicas.get(shard);
+    if (replica !== undefined) {
+      this.#replicas.delete(shard);
+      this.#heartbeats.forget(shard);
+      this.#housekeeping.forget(replica);
+      replica.stop();
+      this.#turn.remove(replica);
+    }
   }
 
   /**
@@ -440,10 +443,7 @@ export class MultiRaft {
 
   /** Creates an empty replica. The same batch deletes the present replica, if there is one. */
   replace(next: NewReplica): void {
-    const present = this.#replicas.get(next.shard);
-    if (present !== undefined) {
-      this.#remove(present);
-    }
+    this.discard(next.shard);
     this.create(next);
   }
 

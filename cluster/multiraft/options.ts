@@ -230,6 +230,8 @@ export interface NewReplica {
    * leader of an older term.
    */
   readonly term?: Term;
+  /** Whether this is the first member of a new group, on which no other member relies. */
+  readonly isFirst?: boolean;
 }
 
 /** Returns the stored form of a new replica, which has members but no entries. */

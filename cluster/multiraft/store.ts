@@ -63,9 +63,15 @@ export interface StateBatch {
 export interface TurnBatch {
   /**
    * Adds a replica with an empty log and the members in `configuration`. `isQuarantined` says that
-   * the replica may have lost a log on which other members rely.
+   * the replica may have lost a log on which other members rely. `isFirst` says that the group has
+   * never had another member.
    */
-  createShard(shard: ShardId, configuration: Configuration, isQuarantined: boolean): void;
+  createShard(
+    shard: ShardId,
+    configuration: Configuration,
+    isQuarantined: boolean,
+    isFirst?: boolean,
+  ): void;
   setHardState(shard: ShardId, hardState: HardState): void;
   /**
    * Replaces the log from the index of the first entry on. `entries` must not be empty. May be

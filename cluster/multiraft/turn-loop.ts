@@ -346,8 +346,8 @@ export class TurnLoop {
       batch.removeShard(shard);
     }
     this.#removing = [];
-    for (const { shard, configuration, isQuarantined, term } of created) {
-      batch.createShard(shard, configuration, isQuarantined);
+    for (const { shard, configuration, isQuarantined, term, isFirst } of created) {
+      batch.createShard(shard, configuration, isQuarantined, isFirst);
       if (term !== undefined) {
         batch.setHardState(shard, { term, vote: null, commit: LogIndex(0) });
       }

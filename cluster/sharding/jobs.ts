@@ -1,4 +1,7 @@
 import type { NodeId, ShardId } from "../types.ts";
+import type { Transfer } from "./arc-plan.ts";
+import type { ArcMove } from "./arcs.ts";
+import { circle } from "./tokens.ts";
 
 /**
  * One step of a plan: a change of the voters of one shard. The Raft group makes it in a single
@@ -46,8 +49,60 @@ export interface JobMove extends ReplicaMove {
  * - `replace`: moves the replicas of a node that is dead.
  * - `balance`: moves replicas to nodes with less load, for example to a node that has joined.
  * - `repair`: moves a replica that does not recover, although its node is healthy.
+ * - `add_shards`: creates shards, and gives them arcs of the others.
+ * - `remove_shard`: gives the arcs of a shard to the others.
+ * - `resize`: gives every data shard as many voters as a new replication factor says.
  */
-export type JobKind = "drain" | "remove" | "replace" | "balance" | "repair";
+export type JobKind = (typeof jobKinds)[number];
+
+/** All kinds of jobs. Their order is part of the stored format. */
+export const jobKinds = [
+  "drain",
+  "remove",
+  "replace",
+  "balance",
+  "repair",
+  "add_shards",
+  "remove_shard",
+  "resize",
+] as const;
+
+/** A transfer as a part of a job. It gets its arcs when it begins, so that the job stays small. */
+export interface JobTransfer extends Transfer {
+  readonly state: MoveState;
+}
+
+/** The arc move that carries out the `moving` transfer, and how far it has come. */
+export interface Attempt {
+  readonly move: ArcMove;
+  readonly stage: string;
+  /** Whether the move is known to be past its point of no return. */
+  readonly isReleased: boolean;
+  readonly keys: number;
+  readonly bytes: number;
+}
+
+/** The plan and the progress of a job that adds or removes shards. */
+export interface RingWork {
+  /** Identifies the request to add shards, so that its repetition starts no second job. */
+  readonly request: string | null;
+  /** Number of shards to add. 0 for a removal. */
+  readonly count: number;
+  /** The shard that leaves, or the new shards. These get their ids when the job begins. */
+  readonly shards: readonly ShardId[];
+  /** Empty until the job begins. */
+  readonly transfers: readonly JobTransfer[];
+  readonly attempt: Attempt | null;
+  /** Number and size of the keys that the finished transfers have moved. */
+  readonly keys: number;
+  readonly bytes: number;
+}
+
+/** The old and the new replication factor. */
+export interface Resize {
+  readonly from: number;
+  readonly to: number;
+}
 
 /**
  * State of a job. `cancelling` means that no further move begins, and that the job ends when the
@@ -63,7 +118,7 @@ export interface Job {
   /** Ids grow and are never reused. */
   readonly id: number;
   readonly kind: JobKind;
-  /** Node that the job is about. Null for `balance` and `repair`. */
+  /** Node that the job is about. Null unless it drains, removes or replaces a node. */
   readonly node: NodeId | null;
   readonly state: JobState;
   /** Number of updates of this job. */
@@ -75,7 +130,14 @@ export interface Job {
    * progresses.
    */
   readonly waiting: string | null;
+  /** Present if the kind is `add_shards` or `remove_shard`. */
+  readonly ring?: RingWork;
+  /** Present if the kind is `resize`. */
+  readonly resize?: Resize;
 }
+
+/** A job that adds or removes shards. Such jobs run one at a time, in the order of their ids. */
+export type RingJob = Job & { readonly ring: RingWork };
 
 /** Limits of the table of jobs. */
 export const jobLimits = {
@@ -85,6 +147,8 @@ export const jobLimits = {
   ended: 32,
   /** Maximum number of jobs that have not ended. */
   active: 64,
+  /** Maximum number of them that add or remove shards, so that repairs have room. */
+  ring: 48,
 } as const;
 
 /** Returns whether a job has not ended yet. */
@@ -97,6 +161,41 @@ export function isOpen({ state }: Pick<JobMove, "state">): boolean {
   return state === "planned" || state === "moving";
 }
 
+/** Returns whether a job adds or removes shards. */
+export function isRingJob(job: Job): job is RingJob {
+  return job.ring !== undefined;
+}
+
+/** Returns the last active job that changes the ring before the job `id`. */
+export function jobBefore(jobs: readonly Job[], id: number): Job | undefined {
+  return jobs.findLast((job) => job.id < id && isActive(job) && isRingJob(job));
+}
+
+/** Returns a move as a part of a job. */
+export function plannedMove({ shard, from, to }: ReplicaMove): JobMove {
+  return { shard, from, to, state: "planned", waiting: null };
+}
+
+/** Returns a transfer as a part of a job. */
+export function plannedTransfer(transfer: Transfer): JobTransfer {
+  return { ...transfer, state: "planned" };
+}
+
+/** Returns how far a job has changed the ring. Includes what the present attempt has copied. */
+export function progressOf({ transfers, attempt, keys, bytes }: RingWork) {
+  const done = transfers.filter(({ state }) => state === "done");
+  const shareOf = (some: readonly Transfer[]): number =>
+    some.reduce((sum, { hashes }) => sum + hashes, 0) / circle;
+  return {
+    movesDone: done.length,
+    moves: transfers.length,
+    shareMoved: shareOf(done),
+    share: shareOf(transfers),
+    keys: keys + (attempt?.keys ?? 0),
+    bytes: bytes + (attempt?.bytes ?? 0),
+  };
+}
+
 /** Returns the first state of a job, to be stored in the meta shard. */
 export function newJob(
   id: number,
@@ -104,8 +203,6 @@ export function newJob(
   node: NodeId | null,
   moves: readonly ReplicaMove[],
 ): Job {
-  const planned = moves.map(({ shard, from, to }): JobMove => {
-    return { shard, from, to, state: "planned", waiting: null };
-  });
+  const planned = moves.map(plannedMove);
   return { id, kind, node, state: "running", step: 0, moves: planned, waiting: null };
 }

@@ -109,8 +109,8 @@ export class Places {
     }
   }
 
-  /** Returns the best node for the replica on `leaving`, or null if no node can take it. */
-  take(shard: ShardReplicas, leaving: NodeId): NodeId | null {
+  /** Returns the best node for the replica on `leaving` or for a new one, or null. */
+  take(shard: ShardReplicas, leaving: NodeId | null): NodeId | null {
     const staying = shard.voters.filter((id) => id !== leaving);
     const crowd = (zone: string): number =>
       staying.filter((id) => this.#zones.get(id) === zone).length;

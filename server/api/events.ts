@@ -67,7 +67,9 @@ export type ClusterEventKind =
   /** This node has given up reading a backup. `detail` has the reason. */
   | "backup_aborted"
   /** A group has the members that a job has planned. */
-  | "replica_moved";
+  | "replica_moved"
+  /** A shard has given arcs to another shard, with all their keys. */
+  | "arcs_moved";
 
 /** An event in the list of events, with its id and time. */
 export interface RecordedEvent extends ClusterEvent {

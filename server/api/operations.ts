@@ -18,6 +18,13 @@ export interface StopAnswer {
   readonly alone: readonly NodeId[];
 }
 
+/** A request to change the number of shards, or the replication factor. */
+export type ShardChange =
+  /** Requests with the same `request` are copies of each other. */
+  | { readonly type: "add"; readonly count: number; readonly request: string }
+  | { readonly type: "remove"; readonly shard: ShardId }
+  | { readonly type: "resize"; readonly factor: number };
+
 /**
  * Operations that change the cluster itself. Any node accepts them. They throw a `ServiceError`
  * (errors.ts). Repeating a request is harmless: it returns the job that the first request has
@@ -33,6 +40,10 @@ export interface ClusterOperations {
   vacate(node: NodeId, isRemoval: boolean, deadlineMs: number): Promise<Job>;
   /** Returns the job that `vacate` would start now, without an id. Changes nothing. */
   preview(node: NodeId, isRemoval: boolean): Job;
+  /** Starts a job for a change. Rejects if the change is impossible. */
+  reshape(change: ShardChange, deadlineMs: number): Promise<Job>;
+  /** Resolves to the job that `reshape` would start now, with its plan. Changes nothing. */
+  previewReshape(change: ShardChange): Promise<Job>;
   /**
    * Returns whether nodes can be stopped together without any shard losing its majority. Rejects if
    * a node does not exist.
@@ -43,7 +54,10 @@ export interface ClusterOperations {
    * the job. Returns null if there is no such job.
    */
   undrain(node: NodeId, deadlineMs: number): Promise<Job | null>;
-  /** Cancels a job. Moves that cannot be taken back are still completed. */
+  /**
+   * Cancels a job. Moves that cannot be taken back are still completed. Rejects if
+   * nothing else is left.
+   */
   cancel(job: number, deadlineMs: number): Promise<Job>;
   /** Lets a voter lead a shard. It takes over within seconds. */
   prefer(shard: ShardId, leader: NodeId, deadlineMs: number): Promise<void>;

@@ -9,13 +9,15 @@ import {
   type ReplicaMove,
 } from "../../cluster/sharding/jobs.ts";
 import { isReader, votingNodes } from "../../cluster/sharding/readers.ts";
+import { isInUse } from "../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../storage/commands/meta-commands.ts";
 import type { Log } from "../runtime/log.ts";
-import { pause, type Timers } from "../runtime/timers.ts";
-import type { NodeReport } from "./node-report.ts";
+import type { Timers } from "../runtime/timers.ts";
+import type { NodeReport } from "./replicas/node-report.ts";
 import { idleCost } from "./shard-costs.ts";
-import { Survey } from "./survey.ts";
+import { inSlices } from "./shards/slices.ts";
+import { Survey } from "./replicas/survey.ts";
 
 /** The dependencies of the balancer. */
 export interface BalancerOptions {
@@ -37,8 +39,6 @@ export interface BalancerOptions {
  * share one plan, and the restart of a node moves nothing.
  */
 const settleMs = 3_000;
-/** Maximum time for which planning blocks the event loop. */
-const sliceMs = 4;
 /** Interval between two comparisons of the nodes' data and load. */
 const compareEveryMs = 60_000;
 /**
@@ -158,20 +158,10 @@ export class Balancer {
     costs: ReadonlyMap<ShardId, number>,
     evensWeights: boolean,
   ): Promise<readonly ReplicaMove[]> {
-    const { clock, timers } = this.#options;
     const weightOf = (id: ShardId): number => costs.get(id) ?? idleCost;
-    const steps = planBalance(map, { weightOf, busy: new Set(), evensWeights });
-    let startedMs = clock();
-    for (;;) {
-      const { done, value } = steps.next();
-      if (done === true) {
-        // The number of moves of one job is limited. The next job makes the remaining moves.
-        return value.slice(0, jobLimits.moves);
-      }
-      if (clock() - startedMs >= sliceMs) {
-        await pause(timers, 0);
-        startedMs = clock();
-      }
-    }
+    const placed = { ...map, shards: map.shards.filter(isInUse) };
+    const steps = planBalance(placed, { weightOf, busy: new Set(), evensWeights });
+    // The number of moves of one job is limited. The next job makes the remaining moves.
+    return (await inSlices(steps, this.#options)).slice(0, jobLimits.moves);
   }
 }

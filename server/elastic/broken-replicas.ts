@@ -2,8 +2,8 @@ import type { ClusterMap, ShardRecord } from "../../cluster/sharding/cluster-map
 import { isActive, isOpen, type Job, jobLimits, newJob } from "../../cluster/sharding/jobs.ts";
 import { Places } from "../../cluster/sharding/replacement.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
-import type { JobCommand } from "./steps.ts";
-import type { Survey } from "./survey.ts";
+import type { JobCommand } from "./replicas/steps.ts";
+import type { Survey } from "./replicas/survey.ts";
 
 /** The dependencies of `BrokenReplicas`. */
 export interface BrokenReplicasOptions {

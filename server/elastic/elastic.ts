@@ -1,12 +1,13 @@
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { HelloRequest } from "../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import { isOpen, type Job } from "../../cluster/sharding/jobs.ts";
+import { isActive, isOpen, isRingJob, type Job } from "../../cluster/sharding/jobs.ts";
 import { isReader } from "../../cluster/sharding/readers.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../storage/commands/meta-commands.ts";
 import type { ClusterEvent } from "../api/events.ts";
 import type { Forwarder } from "../routing/forwarder.ts";
+import type { Loads } from "../routing/node-loads.ts";
 import type { Log } from "../runtime/log.ts";
 import type { Timers } from "../runtime/timers.ts";
 import { JobEvents } from "./job-events.ts";
@@ -14,13 +15,22 @@ import { Balancer } from "./balancer.ts";
 import { JobRequests } from "./job-requests.ts";
 import { Leftovers } from "./leftovers.ts";
 import { Mover } from "./mover.ts";
-import { decodeNodeReport, encodeNodeReport, type NodeReport, reportOf } from "./node-report.ts";
+import {
+  decodeNodeReport,
+  encodeNodeReport,
+  type NodeReport,
+  reportOf,
+} from "./replicas/node-report.ts";
 import { ShardCosts } from "./shard-costs.ts";
+import type { ArcRunnerOptions } from "./shards/arc-runner.ts";
+import { LocalShards } from "./shards/local-shards.ts";
 import { Silence } from "./silence.ts";
 
 /** The dependencies of `Elastic`. */
-export interface ElasticOptions {
+export interface ElasticOptions extends Pick<ArcRunnerOptions, "runArcMove"> {
   readonly nodeId: NodeId;
+  readonly instanceId: string;
+  readonly loads: () => Promise<Loads>;
   readonly multiRaft: MultiRaft;
   readonly forwarder: Forwarder;
   readonly log: Log;
@@ -43,7 +53,7 @@ export interface ElasticOptions {
 
 const reportTimeoutMs = 1000;
 
-/** Moves replicas between nodes: accepts jobs, carries them out, and replaces dead nodes. */
+/** Moves replicas and arcs: accepts jobs, carries them out, and replaces dead nodes. */
 export class Elastic {
   readonly requests: JobRequests;
   readonly #options: ElasticOptions;
@@ -53,6 +63,9 @@ export class Elastic {
   readonly #events: JobEvents;
   readonly #balancer: Balancer;
   readonly #costs: ShardCosts;
+  readonly #local: LocalShards;
+  /** The newest job that this node has seen. */
+  #lastJob = 0;
   #isLeaving = false;
 
   constructor(options: ElasticOptions) {
@@ -77,12 +90,28 @@ export class Elastic {
       isConnected,
       ask: () => this.#ask(),
     });
-    this.requests = new JobRequests({ ...options, isConnected, ask: () => this.#ask() });
+    this.requests = new JobRequests({
+      ...options,
+      isConnected,
+      ask: () => this.#ask(),
+      sizes: () => this.#sizes(),
+    });
+    this.#local = new LocalShards(options);
+  }
+
+  /** Stops the mover. Another node continues the jobs. */
+  stop(): void {
+    this.#mover.stop();
   }
 
   /** Must be called when the jobs have changed. */
   jobsChanged(): void {
     this.requests.changed();
+    const last = this.#options.jobs().at(-1);
+    if (last !== undefined && last.id > this.#lastJob && isActive(last) && isRingJob(last)) {
+      this.#lastJob = last.id;
+      this.#mover.hurry();
+    }
     this.#events.update(this.#options.jobs());
   }
 
@@ -98,6 +127,7 @@ export class Elastic {
   tick(): void {
     this.#silence.tick(this.#options.map());
     this.#mover.check();
+    this.#local.check();
     this.#leftovers.check();
     if (this.#options.map() !== null) {
       this.#events.update(this.#options.jobs());
@@ -133,6 +163,17 @@ export class Elastic {
   #ownReport(): NodeReport {
     const { multiRaft, map } = this.#options;
     return reportOf(multiRaft, map(), (replica) => this.#costs.of(replica));
+  }
+
+  async #sizes(): Promise<ReadonlyMap<ShardId, number>> {
+    const { multiRaft, sizeOf } = this.#options;
+    const sizes = new Map<ShardId, number>();
+    for (const { shard, raft } of [...multiRaft.replicas()]) {
+      if (shard !== metaShard && !raft.isQuarantined) {
+        sizes.set(shard, await sizeOf(shard));
+      }
+    }
+    return sizes;
   }
 
   async #ask(): Promise<ReadonlyMap<NodeId, NodeReport>> {

@@ -1,4 +1,5 @@
 import { isActive, type Job, type JobMove } from "../../cluster/sharding/jobs.ts";
+import { circle } from "../../cluster/sharding/tokens.ts";
 import type { ClusterEvent } from "../api/events.ts";
 
 /** A job as this node last saw it. */
@@ -60,6 +61,13 @@ export class JobEvents {
     for (const move of moved) {
       this.#onEvent({ kind: "replica_moved", detail: describe(move), shard: move.shard });
     }
+    for (const [index, { from, to, hashes, state }] of job.ring?.transfers.entries() ?? []) {
+      if (state === "done" && known?.job.ring?.transfers[index]?.state === "moving") {
+        const share = `${((100 * hashes) / circle).toPrecision(3)} % of the ring`;
+        const detail = `shard ${from} has given ${share} to shard ${to}`;
+        this.#onEvent({ kind: "arcs_moved", detail, shard: to });
+      }
+    }
     if (job.waiting !== null && job.waiting !== known?.job.waiting) {
       this.#onEvent({ kind: "job_waiting", detail: `${name} waits: ${job.waiting}`, ...about });
     }
@@ -70,8 +78,8 @@ export class JobEvents {
   }
 }
 
-/** Returns why the cluster started a job automatically. Empty if an operator requested the job. */
-function reasonOf({ kind, node, moves }: Job): string {
+/** Returns why the cluster started a job automatically, or what an operator has asked for. */
+function reasonOf({ kind, node, moves, ring, resize }: Job): string {
   switch (kind) {
     case "replace":
       return `: no node reaches ${node} any more`;
@@ -81,6 +89,12 @@ function reasonOf({ kind, node, moves }: Job): string {
       return isExchange(moves)
         ? ": some nodes have much more data or load than others"
         : ": some nodes have more replicas than others, or a shard has too few";
+    case "add_shards":
+      return `: it adds ${ring?.count === 1 ? "a shard" : `${ring?.count} shards`}`;
+    case "remove_shard":
+      return `: it removes shard ${ring?.shards[0]}`;
+    case "resize":
+      return `: the replication factor changes from ${resize?.from} to ${resize?.to}`;
     case "drain":
     case "remove":
       return "";

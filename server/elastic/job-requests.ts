@@ -1,18 +1,25 @@
 import { hasFeature } from "../../cluster/feature-level.ts";
 import type { ClusterMap, MapChange, NodeRecord } from "../../cluster/sharding/cluster-map.ts";
-import { isActive, type Job, type JobKind, newJob } from "../../cluster/sharding/jobs.ts";
+import { isActive, isOpen, type Job, type JobKind, newJob } from "../../cluster/sharding/jobs.ts";
 import { isReader } from "../../cluster/sharding/readers.ts";
 import { planLeaving } from "../../cluster/sharding/replacement.ts";
+import { isPublished } from "../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../storage/commands/meta-commands.ts";
 import { ServiceError } from "../api/errors.ts";
-import type { ClusterOperations, StopAnswer } from "../api/operations.ts";
+import type { ClusterOperations, ShardChange, StopAnswer } from "../api/operations.ts";
+import { requireFeature } from "../keyspace/shard-rules.ts";
+import type { Loads } from "../routing/node-loads.ts";
 import type { Timers } from "../runtime/timers.ts";
-import type { NodeReport } from "./node-report.ts";
+import type { NodeReport } from "./replicas/node-report.ts";
+import { jobFor, sameJob, withPlan } from "./shards/new-jobs.ts";
+import { tooLateText } from "./shards/reasons.ts";
+import { lackOfRoom } from "./shards/room.ts";
+import { inSlices } from "./shards/slices.ts";
 import { withState } from "./silence.ts";
-import { noPlaceFor } from "./steps.ts";
+import { noPlaceFor } from "./replicas/steps.ts";
 import { objectionsToStop } from "./stop-check.ts";
-import { Survey } from "./survey.ts";
+import { Survey } from "./replicas/survey.ts";
 
 /** The dependencies of the requests. */
 export interface JobRequestsOptions {
@@ -24,6 +31,9 @@ export interface JobRequestsOptions {
   readonly propose: (command: MapCommand) => Promise<MetaOutcome>;
   /** Asks all nodes for their groups. */
   readonly ask: () => Promise<ReadonlyMap<NodeId, NodeReport>>;
+  readonly loads: () => Promise<Loads>;
+  /** Resolves to the sizes in bytes of the shards that have a replica on this node. */
+  readonly sizes: () => Promise<ReadonlyMap<ShardId, number>>;
 }
 
 /**
@@ -105,6 +115,39 @@ export class JobRequests implements ClusterOperations {
     return { ...job, waiting: stuck.length > 0 ? noPlaceFor(stuck) : null };
   }
 
+  async reshape(change: ShardChange, deadlineMs: number): Promise<Job> {
+    await this.previewReshape(change);
+    return this.#decide(deadlineMs, (map, jobs) => {
+      const same = sameJob(jobs, change);
+      if (same !== undefined) {
+        return isActive(same) ? store(same, null, map) : { result: same, command: null };
+      }
+      const job = jobFor(map, jobs, change);
+      const replicationFactor = job.resize?.to;
+      return replicationFactor === undefined
+        ? store(job, null, map)
+        : store(job, { type: "setReplicationFactor", replicationFactor }, map);
+    });
+  }
+
+  async previewReshape(change: ShardChange): Promise<Job> {
+    const options = this.#options;
+    const [loads, sizes] = await Promise.all([options.loads(), options.sizes()]);
+    const [map, jobs] = [options.map() ?? this.#map(), this.jobs()];
+    requireFeature(map, "shard_jobs", "a change of the shards or of the replication factor");
+    const same = sameJob(jobs, change);
+    if (same !== undefined) {
+      return same;
+    }
+    const steps = withPlan(map, jobs, jobFor(map, jobs, change), options.isConnected);
+    const job = await inSlices(steps, options);
+    const lack = await inSlices(lackOfRoom(map, job, sizes, loads), options);
+    if (lack !== null) {
+      throw new ServiceError("cluster_refuses", lack);
+    }
+    return { ...job, id: 0 };
+  }
+
   async canStop(nodes: readonly NodeId[]): Promise<StopAnswer> {
     const reports = await this.#options.ask();
     const map = this.#map();
@@ -137,6 +180,11 @@ export class JobRequests implements ClusterOperations {
       }
       if (job.state !== "running") {
         return { result: job, command: null };
+      }
+      refuseLateCancel(map, job);
+      if (job.resize !== undefined) {
+        const back = { type: "setReplicationFactor", replicationFactor: job.resize.from } as const;
+        return store({ ...job, state: "cancelling" }, back, map);
       }
       // The node that the job would have freed becomes active again, even if it is dead. In that
       // case, the mover notices again that the node is dead, and replaces its replicas.
@@ -221,6 +269,16 @@ function store(job: Job, change: MapChange | null, { epoch }: ClusterMap): Decis
     result: { ...job, step: job.step + 1 },
     command: { type: "job", job, change, ifEpoch: epoch },
   };
+}
+
+/** Throws if only one arc move of a job is left, and it is past its point of no return. */
+function refuseLateCancel(map: ClusterMap, { id, ring }: Job): void {
+  const attempt = ring?.attempt ?? null;
+  const isLast = ring?.transfers.filter(isOpen).length === 1;
+  if (attempt !== null && isLast && (attempt.isReleased || isPublished(map, attempt.move))) {
+    const detail = `${tooLateText(attempt.move)}, and job ${id} ends with it`;
+    throw new ServiceError("cluster_refuses", detail);
+  }
 }
 
 function nextId(jobs: readonly Job[]): number {

@@ -4,8 +4,8 @@ import { hasFeature } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { Log } from "../runtime/log.ts";
-import type { NodeReport } from "./node-report.ts";
-import { Survey } from "./survey.ts";
+import type { NodeReport } from "./replicas/node-report.ts";
+import { Survey } from "./replicas/survey.ts";
 
 /** The dependencies of `Leftovers`. */
 export interface LeftoversOptions {

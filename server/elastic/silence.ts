@@ -3,7 +3,7 @@ import { isActive, type Job, jobLimits, newJob } from "../../cluster/sharding/jo
 import { isReader } from "../../cluster/sharding/readers.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { MapCommand } from "../../storage/commands/meta-commands.ts";
-import type { Survey } from "./survey.ts";
+import type { Survey } from "./replicas/survey.ts";
 
 /** The dependencies of `Silence`. */
 export interface SilenceOptions {

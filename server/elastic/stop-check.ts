@@ -1,7 +1,7 @@
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { StopObjection } from "../api/operations.ts";
-import type { Survey } from "./survey.ts";
+import type { Survey } from "./replicas/survey.ts";
 
 /**
  * Returns the shards that would stop serving if these nodes were stopped together. A shard needs a

@@ -12,7 +12,11 @@ export type ShardMap = Pick<Router, "featureLevel" | "shardOf" | "shardsOf">;
  * Throws if the cluster does not have a feature yet, because some of its nodes run an earlier
  * release. `what` names the operation that needs the feature.
  */
-export function requireFeature(map: ShardMap, feature: Feature | null, what: string): void {
+export function requireFeature(
+  map: Pick<ShardMap, "featureLevel">,
+  feature: Feature | null,
+  what: string,
+): void {
   if (feature !== null && !hasFeature(map.featureLevel, feature)) {
     throw new ServiceError(
       "upgrade_pending",

@@ -11,7 +11,7 @@ import { FreeKeys } from "../routing/free-keys.ts";
 import type { Keyspace } from "../keyspace/keyspace.ts";
 import type { Finisher } from "../keyspace/transactions/finisher.ts";
 import { Forwarder, idsOfStart } from "../routing/forwarder.ts";
-import { Elastic } from "../elastic/elastic.ts";
+import type { Elastic } from "../elastic/elastic.ts";
 import { accessOf } from "./access-source.ts";
 import { AddressBook } from "./address-book.ts";
 import { Groups } from "./groups.ts";
@@ -22,6 +22,7 @@ import { LeaderTable } from "../routing/leader-table.ts";
 import {
   backupsOf,
   collectorOf,
+  elasticOf,
   finisherOf,
   keyspaceOf,
   majoritiesOf,
@@ -32,7 +33,6 @@ import {
 import { LeaseLimit } from "../routing/lease-limit.ts";
 import { LocalReads } from "../routing/local-reads.ts";
 import { LocalWrites } from "../routing/local-writes.ts";
-import { MapEditor } from "./map-editor.ts";
 import { MapReconciler } from "./map-reconciler.ts";
 import type { Majorities } from "../routing/majorities.ts";
 import { Member } from "./member.ts";
@@ -156,7 +156,7 @@ export class ClusterNode {
     this.keyspace = keyspaceOf(this, options);
     this.restorer = restorerOf(this, options);
     this.recovery = recoveryOf(this, this.#forwarder, options);
-    this.elastic = this.#makeElastic();
+    this.elastic = elasticOf(this, this.#forwarder, options);
     this.backups = backupsOf(this, this.#forwarder, options);
     this.#requests = this.#makeRequestServer(localReads, freeKeys, rights);
     const { groups, router, leaderOf } = this;
@@ -261,26 +261,6 @@ export class ClusterNode {
         this.watches.refresh();
         log.debug({ epoch: map.epoch }, "new cluster map");
       },
-    });
-  }
-
-  #makeElastic(): Elastic {
-    const { config, log, clock, timers } = this.#options;
-    const editor = new MapEditor(this.router, clock);
-    return new Elastic({
-      nodeId: config.nodeId,
-      multiRaft: this.multiRaft,
-      forwarder: this.#forwarder,
-      log,
-      clock,
-      timers,
-      map: () => this.groups.map,
-      jobs: () => this.groups.jobs,
-      propose: (command) => editor.propose(command),
-      onEvent: (event) => this.#options.events.onEvent?.(event),
-      onRemoved: () => this.#options.events.onRemoved(),
-      sizeOf: async (shard) => this.groups.machine(shard)?.sizeOnDisk() ?? 0,
-      replaceAfterMs: config.replaceAfterMs,
     });
   }
 
@@ -412,6 +392,7 @@ export class ClusterNode {
     this.#ticker.stop();
     this.watches.stop();
     this.finisher.stop();
+    this.elastic.stop();
     this.collector.errands.stop();
     this.#forwarder.stop();
     this.leaders.stop();

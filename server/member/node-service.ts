@@ -10,7 +10,7 @@ import type { ClusterService } from "../api/service.ts";
 import { Backups } from "../backup/backups.ts";
 import { BackupMonitor } from "../backup/schedule/monitor.ts";
 import type { BackupStore } from "../backup/schedule/store.ts";
-import type { Elastic } from "../elastic/elastic.ts";
+import { Elastic } from "../elastic/elastic.ts";
 import { Keyspace, type KeyspaceOptions } from "../keyspace/keyspace.ts";
 import { Coordinator as TransactionCoordinator } from "../keyspace/transactions/coordinator.ts";
 import { Finisher } from "../keyspace/transactions/finisher.ts";
@@ -121,6 +121,33 @@ export function collectorOf(
     work,
     onError: (shard, err) => log.warn({ shard, err }, "collecting large values has failed"),
     clock,
+  });
+}
+
+/** Builds the part of a node that accepts and carries out jobs. */
+export function elasticOf(
+  { router, groups, loads }: { router: Router; groups: Groups; loads: NodeLoads },
+  forwarder: Forwarder,
+  { config, home, events, log, clock, timers }: ClusterNodeOptions,
+): Elastic {
+  const editor = new MapEditor(router, clock);
+  return new Elastic({
+    nodeId: config.nodeId,
+    instanceId: home.identity.instanceId,
+    multiRaft: groups.multiRaft,
+    forwarder,
+    log,
+    clock,
+    timers,
+    map: () => groups.map,
+    jobs: () => groups.jobs,
+    loads: () => loads.all(),
+    propose: (command) => editor.propose(command),
+    runArcMove: () => Promise.resolve({ type: "refused", reason: "shards cannot move rows" }),
+    onEvent: (event) => events.onEvent?.(event),
+    onRemoved: () => events.onRemoved(),
+    sizeOf: async (shard) => groups.machine(shard)?.sizeOnDisk() ?? 0,
+    replaceAfterMs: config.replaceAfterMs,
   });
 }
 

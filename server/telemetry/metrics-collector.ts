@@ -49,6 +49,7 @@ export class MetricsCollector {
     into.snapshotsInProgress.set({ op: "receive" }, snapshot.snapshotsReceiving);
     into.jobs.set({ state: "active" }, snapshot.jobs.active);
     into.jobs.set({ state: "waiting" }, snapshot.jobs.waiting);
+    collectShape(into, snapshot.shape);
     into.restoreIncomplete.set(Number(snapshot.isRestoring));
     into.ringOwnership.reset();
     for (const [node, ratio] of snapshot.ownership) {
@@ -148,6 +149,19 @@ function collectReplica(into: Instruments, replica: ShardSnapshot): void {
   }
   for (const [peer, matchIndex] of replica.matchIndexes) {
     into.followerLagEntries.set({ shard, peer }, Math.max(0, replica.lastIndex - matchIndex));
+  }
+}
+
+function collectShape(into: Instruments, shape: NodeSnapshot["shape"]): void {
+  if (shape !== undefined) {
+    Object.entries(shape.shards).forEach(([state, count]) =>
+      into.clusterShards.set({ state }, count),
+    );
+    Object.entries(shape.arcMoves).forEach(([state, count]) =>
+      into.jobArcMoves.set({ state }, count),
+    );
+    into.replicationFactor.set(shape.replicationFactor);
+    into.jobMovedBytes.set(shape.movedBytes);
   }
 }
 

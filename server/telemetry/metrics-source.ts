@@ -31,6 +31,8 @@ export interface NodeSnapshot {
   readonly shards: readonly ShardSnapshot[];
   /** Number of jobs that change the cluster, and how many of them wait for something. */
   readonly jobs: { readonly active: number; readonly waiting: number };
+  /** Absent before the node knows the cluster map. */
+  readonly shape?: ShapeSnapshot | undefined;
   /** Whether a restore of the whole cluster has begun and not ended. */
   readonly isRestoring: boolean;
   /**
@@ -119,4 +121,12 @@ export interface DiskSnapshot {
   readonly usedBytes: number;
   /** Size of the payload files among them, and of the stored values in these. */
   readonly payloads?: { readonly bytes: number; readonly liveBytes: number } | undefined;
+}
+
+/** The data shards of the cluster, and the work of the job that adds or removes shards now. */
+export interface ShapeSnapshot {
+  readonly replicationFactor: number;
+  readonly shards: Readonly<Record<"new" | "serving" | "retired", number>>;
+  readonly arcMoves: Readonly<Record<"done" | "open", number>>;
+  readonly movedBytes: number;
 }

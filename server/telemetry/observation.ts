@@ -5,13 +5,14 @@ import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
 import { type FeatureLevel, firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { Transport } from "../../cluster/multiraft/transport.ts";
-import { isActive, type Job } from "../../cluster/sharding/jobs.ts";
+import type { Job } from "../../cluster/sharding/jobs.ts";
 import type { Status } from "../../cluster/raft/status.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { isInUse } from "../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { FailureDetector } from "./failure-detector.ts";
+import { countJobs, shapeOf } from "./job-counts.ts";
 import { hasCaughtUp, type HealthSnapshot, type HealthSource } from "./health.ts";
 import type { Budget } from "../budget/budget.ts";
 import type { ClusterView, NodeView, ShardView } from "../api/service.ts";
@@ -147,6 +148,7 @@ export class Observation implements MetricsSource, HealthSource {
       snapshotsReceiving: receiving,
       shards: [...multiRaft.replicas()].map((replica) => this.#shard(replica)),
       jobs: countJobs(this.#options.jobs()),
+      shape: shapeOf(map(), this.#options.jobs()),
       isRestoring: this.#options.isRestoring(),
       leaderless: (map()?.shards ?? [])
         .filter(isInUse)
@@ -339,13 +341,4 @@ export async function sizeOfFiles(directory: string): Promise<number> {
     }
   }
   return bytes;
-}
-
-/** Counts the jobs that have not ended, and how many of them wait for something. */
-function countJobs(jobs: readonly Job[]): NodeSnapshot["jobs"] {
-  const active = jobs.filter(isActive);
-  const waiting = active.filter(
-    (job) => job.waiting !== null || job.moves.some((move) => move.waiting !== null),
-  );
-  return { active: active.length, waiting: waiting.length };
 }

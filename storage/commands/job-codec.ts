@@ -1,5 +1,14 @@
 import { type Arc, type ArcMove, areArcs } from "../../cluster/sharding/arcs.ts";
-import { type Job, jobLimits, type JobMove } from "../../cluster/sharding/jobs.ts";
+import {
+  type Attempt,
+  type Job,
+  jobKinds,
+  jobLimits,
+  type JobMove,
+  type JobTransfer,
+  type Resize,
+  type RingWork,
+} from "../../cluster/sharding/jobs.ts";
 import { isNodeId, NodeId, ShardId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import type { Field } from "../codec/fields.ts";
@@ -28,18 +37,47 @@ export const arcMoveField: Field<ArcMove> = field.struct<ArcMove>({
   ),
 });
 
+const moveState = oneOf("state of a move", ["planned", "moving", "done", "dropped"] as const);
+
 const move = field.struct<JobMove>({
   shard: shardIdField,
   from: list(nodeIdField),
   to: list(nodeIdField),
-  state: oneOf("state of a move", ["planned", "moving", "done", "dropped"]),
+  state: moveState,
   waiting: optional(text),
 });
 
-/** A job. */
-export const jobField: Field<Job> = field.struct<Job>({
+const ring = field.struct<RingWork>({
+  request: optional(text),
+  count: uint,
+  shards: list(shardIdField),
+  transfers: list(
+    field.struct<JobTransfer>({
+      from: shardIdField,
+      to: shardIdField,
+      hashes: uint,
+      state: moveState,
+    }),
+    4,
+  ),
+  attempt: optional(
+    field.struct<Attempt>({
+      move: arcMoveField,
+      stage: text,
+      isReleased: field.bool,
+      keys: uint,
+      bytes: uint,
+    }),
+  ),
+  keys: uint,
+  bytes: uint,
+});
+
+const resize = field.struct<Resize>({ from: uint, to: uint });
+
+const common = field.struct<Omit<Job, "ring" | "resize">>({
   id: uint,
-  kind: oneOf("kind of job", ["drain", "remove", "replace", "balance", "repair"]),
+  kind: oneOf("kind of job", jobKinds),
   node: optional(nodeIdField),
   state: oneOf("state of a job", ["running", "cancelling", "done", "cancelled"]),
   step: uint,
@@ -50,3 +88,22 @@ export const jobField: Field<Job> = field.struct<Job>({
       : refuse("malformed", `a job has at most ${jobLimits.moves} moves`),
   ),
 });
+
+/** A job. Some kinds have a part of their own after the common fields. */
+export const jobField: Field<Job> = new field.Field<Job>(
+  (writer, job) => {
+    common.write(writer, job);
+    if (job.ring !== undefined) {
+      ring.write(writer, job.ring);
+    } else if (job.resize !== undefined) {
+      resize.write(writer, job.resize);
+    }
+  },
+  (reader) => {
+    const job = common.read(reader);
+    if (job.kind === "add_shards" || job.kind === "remove_shard") {
+      return { ...job, ring: ring.read(reader) };
+    }
+    return job.kind === "resize" ? { ...job, resize: resize.read(reader) } : job;
+  },
+);

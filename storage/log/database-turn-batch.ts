@@ -100,9 +100,14 @@ export class DatabaseTurnBatch implements TurnBatch, StateRecords {
     this.put(appliedKey(shard), encodeAppliedRecord(shard, record));
   }
 
-  createShard(shard: ShardId, configuration: Configuration, isQuarantined: boolean): void {
+  createShard(
+    shard: ShardId,
+    configuration: Configuration,
+    isQuarantined: boolean,
+    isFirst = false,
+  ): void {
     assert(!this.#host.heads.has(shard), `shard ${shard} has a replica here already`);
-    if (this.#host.hasLostTurns() && !isQuarantined) {
+    if (this.#host.hasLostTurns() && !isQuarantined && !isFirst) {
       throw new StoreFailure(
         "corrupt",
         `this store has lost data, perhaps a replica of shard ${shard}. A new replica could contradict votes and acknowledgements of the lost replica: ` +

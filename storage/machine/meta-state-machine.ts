@@ -6,7 +6,7 @@ import type {
 import { firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import { banLost, recoveryJump } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import type { Job } from "../../cluster/sharding/jobs.ts";
+import { isActive, isRingJob, type Job } from "../../cluster/sharding/jobs.ts";
 import { changeLiveMap } from "../../cluster/sharding/map-change.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import type { Configuration, Entry, LogIndex, Revision } from "../../cluster/types.ts";
@@ -30,7 +30,11 @@ import {
   type MapCommand,
   type MetaOutcome,
 } from "../commands/meta-commands.ts";
-import type { RestoreMark, RestoreMarkCommand } from "../commands/restore-commands.ts";
+import {
+  isRestoring,
+  type RestoreMark,
+  type RestoreMarkCommand,
+} from "../commands/restore-commands.ts";
 import { MarkTable } from "../meta/mark-table.ts";
 import { AccessTable } from "../meta/access-table.ts";
 import { JobTable } from "../meta/job-table.ts";
@@ -236,6 +240,11 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     if (!hasFeature(this.#map?.featureLevel ?? firstFeatureLevel, "restore")) {
       return { type: "refused", epoch, reason: upgradeFirst };
     }
+    const rival = this.jobs.filter(isRingJob).find(isActive);
+    if (rival !== undefined && isRestoring(mark)) {
+      const reason = `job ${rival.id} changes the shards: restore when it has ended, or cancel it`;
+      return { type: "refused", epoch, reason };
+    }
     if (!this.#marks.replace(mark)) {
       return { type: "stale", epoch };
     }
@@ -303,6 +312,9 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       return objection === "stale"
         ? { type: "stale", epoch }
         : { type: "refused", epoch, reason: objection };
+    }
+    if (isRingJob(job) && isRestoring(this.restore)) {
+      return { type: "refused", epoch, reason: "a restore has begun: finish or abandon it first" };
     }
     const next = change === null ? null : changeLiveMap(map, change);
     if (next?.type === "refused") {

@@ -58,7 +58,7 @@ import {
   decodeNodeReport,
   encodeNodeReport,
   type GroupReport,
-} from "../../server/elastic/node-report.ts";
+} from "../../server/elastic/replicas/node-report.ts";
 import { change, found, node, nodesArbitrary } from "../support/maps.ts";
 import { anyEnvelope, anyOutcome, anyQuery, anyQueryResult } from "../support/arbitraries.ts";
 import {
@@ -239,6 +239,7 @@ const messages = [
       held: fc.array(anyShard, { maxLength: 3 }),
       led: fc.array(anyGroup, { maxLength: 2 }),
       copies: fc.array(fc.record({ shard: anyShard, to: anyNodeId }), { maxLength: 2 }),
+      needed: fc.array(anyShard, { maxLength: 2 }),
     }),
     encode: encodeNodeReport,
     decode: decodeNodeReport,

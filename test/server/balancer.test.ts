@@ -4,7 +4,7 @@ import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import { LogIndex, NodeId, ShardId } from "../../cluster/types.ts";
 import { Balancer } from "../../server/elastic/balancer.ts";
-import type { NodeReport } from "../../server/elastic/node-report.ts";
+import type { NodeReport } from "../../server/elastic/replicas/node-report.ts";
 import { idleCost, ShardCosts } from "../../server/elastic/shard-costs.ts";
 import { createLog } from "../../server/runtime/log.ts";
 import { found } from "../support/maps.ts";
@@ -19,6 +19,7 @@ function balancing(map: ClusterMap, costs: Map<ShardId, number>) {
     epoch: map.epoch,
     held: [],
     copies: [],
+    needed: [],
     led: map.shards.map(({ id, voters, learners }) => ({
       shard: id,
       term: 1,

@@ -2,7 +2,7 @@ import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import { changeMap } from "../../cluster/sharding/map-change.ts";
 import { LogIndex, NodeId } from "../../cluster/types.ts";
-import type { NodeReport } from "../../server/elastic/node-report.ts";
+import type { NodeReport } from "../../server/elastic/replicas/node-report.ts";
 import { JobRequests } from "../../server/elastic/job-requests.ts";
 import { systemTimers } from "../../server/runtime/timers.ts";
 import type { MapCommand, MetaOutcome } from "../../storage/commands/meta-commands.ts";
@@ -13,6 +13,7 @@ function reportOf({ epoch, shards }: ClusterMap): NodeReport {
     epoch,
     held: [],
     copies: [],
+    needed: [],
     led: shards.map(({ id, voters, learners }) => {
       const members = { voters, learners, alive: voters, following: voters, complete: voters };
       return {
@@ -52,6 +53,8 @@ export function memoryOperations(first: ClusterMap): JobRequests {
     jobs: () => [...jobs.values()],
     isConnected: () => true,
     propose,
+    loads: () => Promise.resolve(new Map()),
+    sizes: () => Promise.resolve(new Map()),
     ask: () => Promise.resolve(new Map([[NodeId("n1"), reportOf(map)]])),
   });
   return requests;

@@ -251,6 +251,8 @@ describe("names, types and units", () => {
       ["POST", "/v1/nodes/n1/drain"],
       ["POST", "/v1/nodes/n1/undrain"],
       ["POST", "/v1/nodes/n9/undrain"],
+      ["POST", "/v1/shards?dry_run=1", { add: 2 }],
+      ["PUT", "/v1/replication-factor?dry_run=1", { replication_factor: 1 }],
       ["GET", "/v1/jobs"],
       ["GET", "/v1/jobs/1"],
       ["DELETE", "/v1/jobs/1"],

@@ -1,4 +1,5 @@
 import Type from "typebox";
+import { mapLimits } from "../../../cluster/sharding/map-check.ts";
 import { isNodeId, NodeId } from "../../../cluster/types.ts";
 import type { Config } from "../../config/config.ts";
 import { queryForm, switchParameter, textParameter } from "../forms/query.ts";
@@ -9,6 +10,7 @@ import {
   problem,
   type RouteDocs,
 } from "../kit/route-kit.ts";
+import { jobSchema } from "./job-json.ts";
 
 /** Returns the query parameters of the routes about jobs. */
 export function jobForms(config: Config) {
@@ -32,27 +34,25 @@ export function jobForms(config: Config) {
   };
 }
 
-const nullable = Type.Union([Type.String(), Type.Null()]);
-const nodeIds = Type.Array(Type.String());
+const strict = { additionalProperties: false };
 
-const jobSchema = Type.Object({
-  job_id: Type.Integer({ description: "0 for a dry run." }),
-  kind: Type.String({ description: "drain, remove, replace, balance or repair." }),
-  node_id: nullable,
-  state: Type.String({ description: "running, cancelling, done or cancelled." }),
-  waiting: Type.Union([Type.String(), Type.Null()], {
-    description: "Why the job makes no progress, and what an operator can do.",
-  }),
-  moves: Type.Array(
-    Type.Object({
-      shard: Type.Integer(),
-      from: nodeIds,
-      to: nodeIds,
-      state: Type.String({ description: "planned, moving, done or dropped." }),
-      waiting: nullable,
+/** Schema of the body of requests that add shards. */
+export const addBody = Type.Object(
+  {
+    add: Type.Integer({
+      minimum: 1,
+      maximum: mapLimits.dataShards,
+      description: "The number of new shards.",
     }),
-  ),
-});
+  },
+  strict,
+);
+
+/** Schema of the body of requests that change the replication factor. */
+export const factorBody = Type.Object(
+  { replication_factor: Type.Integer({ minimum: 1, maximum: mapLimits.replicationFactor }) },
+  strict,
+);
 
 type Rest = Omit<RouteDocs, "id" | "summary" | "tags">;
 
@@ -64,13 +64,39 @@ const problems = {
 };
 const planned = { ...problems, 200: json("The plan of a dry run.", jobSchema), 202: started };
 
+function route(id: string, summary: string, rest: Rest): RouteDocs {
+  return { id, summary, tags: ["cluster"], ...rest };
+}
+
+/** Describes the routes that change shards and the replication factor for OpenAPI. */
+export function shardDocs({ vacate: query }: ReturnType<typeof jobForms>) {
+  return {
+    addShards: route("addShards", "Add shards, which take their keys from the others", {
+      example: { dry_run: true },
+      body: { add: 4 },
+      headers: {
+        "Idempotency-Key": "A repetition with the same key gets the job of the first request.",
+      },
+      query,
+      responses: { ...planned, 422: problem("`idempotency_mismatch`.") },
+    }),
+    removeShard: route("removeShard", "Give the keys of a shard to the others, and remove it", {
+      example: { id: 1, dry_run: true },
+      query,
+      responses: planned,
+    }),
+    resize: route("setReplicationFactor", "Change the number of replicas of every shard", {
+      example: { dry_run: true },
+      body: { replication_factor: 1 },
+      query,
+      responses: planned,
+    }),
+  };
+}
+
 /** Describes the routes about jobs for OpenAPI. */
 export function jobDocs(forms: ReturnType<typeof jobForms>) {
-  const tags = ["cluster"];
   const [node, job] = [{ id: "n1" }, { id: 1 }];
-  const route = (id: string, summary: string, rest: Rest): RouteDocs => {
-    return { id, summary, tags, ...rest };
-  };
   return {
     drain: route("drainNode", "Move all replicas away from a node", {
       example: node,
@@ -128,7 +154,7 @@ export function jobDocs(forms: ReturnType<typeof jobForms>) {
     cancel: route("cancelJob", "Cancel a job", {
       example: job,
       description:
-        "Moves that have not begun are dropped. A move in progress is taken back if that is still possible.",
+        "Moves that have not begun are dropped. A move in progress is taken back if that is still possible. Finished moves stay.",
       query: forms.plain,
       responses: { ...problems, 202: started },
     }),

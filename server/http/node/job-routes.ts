@@ -1,13 +1,24 @@
+import { randomUUID } from "node:crypto";
 import type { FastifyReply, FastifyRequest } from "fastify";
+import type { Static } from "typebox";
 import { isActive, type Job } from "../../../cluster/sharding/jobs.ts";
 import { isNodeId, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../api/errors.ts";
+import type { ShardChange } from "../../api/operations.ts";
+import { idempotencyKeyOf } from "../forms/conditions.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { eventData, type EventStream } from "../kit/event-stream.ts";
 import { sendLiveEvents } from "../kit/live-events.ts";
 import { sendJson } from "../kit/responses.ts";
-import { callOf, type RouteDocs, type RouteKit, type Routes } from "../kit/route-kit.ts";
-import { jobDocs, jobForms } from "./job-docs.ts";
+import {
+  callOf,
+  refuseBody,
+  type RouteDocs,
+  type RouteKit,
+  type Routes,
+} from "../kit/route-kit.ts";
+import { jsonJob } from "./job-json.ts";
+import { addBody, factorBody, jobDocs, jobForms, shardDocs } from "./job-docs.ts";
 
 const metrics = (docs: RouteDocs) => ({ config: { access: "metrics", docs } }) as const;
 const admin = (docs: RouteDocs) => ({ config: { access: "admin", docs } }) as const;
@@ -15,12 +26,13 @@ const admin = (docs: RouteDocs) => ({ config: { access: "admin", docs } }) as co
 type Named = { readonly Params: { readonly id: string } };
 
 /**
- * Adds the routes that drain, remove and undrain nodes, hand over leaderships, and show and cancel
- * jobs. A job continues when the client disconnects.
+ * Adds the routes that drain, remove and undrain nodes, hand over leaderships, change shards and
+ * the replication factor, and show and cancel jobs. A job continues when the client disconnects.
  */
 export const jobRoutes: Routes = (app, kit) => {
   const forms = jobForms(kit.config);
   const docs = jobDocs(forms);
+  shardRoutes(app, kit);
   /** Checks the client again, and returns the deadline of its change. */
   const begin = async (request: FastifyRequest, timeout: number | null): Promise<number> => {
     const { deadlineMs } = callOf(request, timeout).context();
@@ -76,6 +88,52 @@ export const jobRoutes: Routes = (app, kit) => {
   });
 };
 
+const shardRoutes: Routes = (app, kit) => {
+  const forms = jobForms(kit.config);
+  const docs = shardDocs(forms);
+  const reshape = async (request: FastifyRequest, reply: Reply, change: ShardChange) => {
+    const { operations } = kit.service;
+    const { timeout, dry_run: isDryRun } = forms.vacate.parse(queryOf(request));
+    const { deadlineMs } = callOf(request, timeout).context();
+    if (isDryRun) {
+      kit.gate.noteChange(request, { dry_run: true });
+      return sendJson(
+        reply,
+        request.exchange,
+        200,
+        jsonJob(await operations.previewReshape(change)),
+      );
+    }
+    await kit.gate.confirmAdministrator(request);
+    const job = await operations.reshape(change, deadlineMs);
+    kit.gate.noteChange(request, { job_id: job.id });
+    sendJson(reply, request.exchange, 202, jsonJob(job));
+  };
+  app.post<{ Body: Static<typeof addBody> }>(
+    "/v1/shards",
+    { schema: { body: addBody }, ...admin(docs.addShards) },
+    (request, reply) => {
+      const { add: count } = request.body;
+      kit.gate.noteChange(request, { add: count });
+      const key = idempotencyKeyOf(request.headers) ?? randomUUID();
+      return reshape(request, reply, { type: "add", count, request: key });
+    },
+  );
+  app.delete<Named>("/v1/shards/:id", admin(docs.removeShard), (request, reply) => {
+    refuseBody(request.body, "the removal of a shard");
+    const shard = ShardId(numberOf(request.params.id, "shard"));
+    return reshape(request, reply, { type: "remove", shard });
+  });
+  app.put<{ Body: Static<typeof factorBody> }>(
+    "/v1/replication-factor",
+    { schema: { body: factorBody }, ...admin(docs.resize) },
+    (request, reply) => {
+      kit.gate.noteChange(request, request.body);
+      return reshape(request, reply, { type: "resize", factor: request.body.replication_factor });
+    },
+  );
+};
+
 type Reply = FastifyReply;
 
 /** Sends the job after each of its steps, until it has ended. */
@@ -126,8 +184,4 @@ function numberOf(text: string, what: "job" | "shard"): number {
     throw new ServiceError(`no_such_${what}`, `the path does not have the number of a ${what}`);
   }
   return Number(text);
-}
-
-function jsonJob({ id, kind, node, state, waiting, moves }: Job) {
-  return { job_id: id, kind, node_id: node, state, waiting, moves };
 }

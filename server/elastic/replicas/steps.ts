@@ -3,7 +3,8 @@ import type {
   MapChange,
   ShardRecord,
   ShardReplicas,
-} from "../../cluster/sharding/cluster-map.ts";
+} from "../../../cluster/sharding/cluster-map.ts";
+import { fitsFactor, keepsDeadVoter } from "../../../cluster/sharding/group-sizes.ts";
 import {
   isActive,
   isOpen,
@@ -11,11 +12,12 @@ import {
   type JobKind,
   jobLimits,
   type JobMove,
-} from "../../cluster/sharding/jobs.ts";
-import { afterMove, planLeaving, spareVoterCount } from "../../cluster/sharding/replacement.ts";
-import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
-import type { MapCommand } from "../../storage/commands/meta-commands.ts";
+} from "../../../cluster/sharding/jobs.ts";
+import { afterMove, planLeaving, spareVoterCount } from "../../../cluster/sharding/replacement.ts";
+import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
+import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
 import {
+  healthOf,
   type Obstacle,
   obstacleToBegin,
   obstacleToEnd,
@@ -45,6 +47,9 @@ const priority: Readonly<Record<JobKind, number>> = {
   repair: 0,
   drain: 1,
   remove: 1,
+  resize: 1,
+  add_shards: 2,
+  remove_shard: 2,
   balance: 2,
 };
 
@@ -55,13 +60,18 @@ const priority: Readonly<Record<JobKind, number>> = {
  */
 export function nextStep(world: World): JobCommand | null {
   const active = world.jobs.filter(isActive).sort((a, b) => priority[a.kind] - priority[b.kind]);
-  for (const job of active) {
+  for (const job of active.filter((each) => !hasPlanner(each) || each.moves.some(isOpen))) {
     const command = new Step(world, job).run();
     if (command !== null) {
       return command;
     }
   }
   return null;
+}
+
+/** Returns whether the code in shards/ plans the moves of a job, and ends it. */
+function hasPlanner({ ring, resize }: Job): boolean {
+  return ring !== undefined || resize !== undefined;
 }
 
 /** Computes the next step of one job. */
@@ -108,7 +118,7 @@ class Step {
       return this.#command({ waiting: noPlaceFor(stuck) }, null);
     }
     if (!this.#moves.some(isOpen)) {
-      return this.#finish();
+      return hasPlanner(this.#job) ? this.#command({ waiting: null }, null) : this.#finish();
     }
     return this.#command({ waiting: this.#isStalled ? reasonOf(this.#moves) : null }, null);
   }
@@ -148,7 +158,7 @@ class Step {
     const isIntact = move.from.length > 0 && move.from.every(votes);
     const hasBegun = group === null || group.isJoint || (move.to.some(votes) && !isIntact);
     const silent = move.to.find((id) => silentMs(id) > patienceMs || isLost(shard.id, id));
-    if (!hasBegun && (silent !== undefined || this.#job.state === "cancelling")) {
+    if (!hasBegun && (silent !== undefined || !this.#isWanted(shard, move, shard.voters.length))) {
       const { to: from, from: to } = move;
       this.#places.set(shard.id, afterMove(this.#world.map, shard, { from, to }));
       return { ...move, state: "dropped", waiting: null };
@@ -170,7 +180,8 @@ class Step {
       (this.#job.node === null ||
         move.to.length > 0 ||
         move.from.length === spareVoterCount(shard, map.replicationFactor));
-    if (!isPossible || this.#job.state === "cancelling") {
+    const size = (shard?.voters.length ?? 0) + move.to.length - move.from.length;
+    if (!isPossible || !this.#isWanted(shard, move, size)) {
       return { ...move, state: "dropped", waiting: null };
     }
     if (this.#places.has(shard.id)) {
@@ -185,6 +196,23 @@ class Step {
     this.#places.set(shard.id, afterMove(map, shard, move));
     this.#running.push({ job: this.#job.id, move: begun });
     return begun;
+  }
+
+  /** Returns whether the job still wants a move, after which the group has `size` voters. */
+  #isWanted(shard: ShardRecord, move: JobMove, size: number): boolean {
+    const { map } = this.#world;
+    const isCancelling = this.#job.state === "cancelling";
+    if (this.#job.kind !== "resize") {
+      // The replication factor may have fallen since the move was planned.
+      const grows = shard.id !== metaShard && move.to.length > move.from.length;
+      return !isCancelling && !(grows && size > map.replicationFactor);
+    }
+    // A cancelled resize shrinks the groups that it has enlarged.
+    return (
+      (!isCancelling || (move.to.length === 0 && shard.id !== metaShard)) &&
+      fitsFactor(map, shard, size) &&
+      !keepsDeadVoter(shard, move, healthOf(this.#world))
+    );
   }
 
   /** Returns the move with the reason that users see. */

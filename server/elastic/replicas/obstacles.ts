@@ -1,6 +1,7 @@
-import type { ShardRecord } from "../../cluster/sharding/cluster-map.ts";
-import type { Job, JobMove, ReplicaMove } from "../../cluster/sharding/jobs.ts";
-import type { NodeId } from "../../cluster/types.ts";
+import type { ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
+import type { Health } from "../../../cluster/sharding/group-sizes.ts";
+import type { Job, JobMove, ReplicaMove } from "../../../cluster/sharding/jobs.ts";
+import type { NodeId } from "../../../cluster/types.ts";
 import type { GroupReport } from "./node-report.ts";
 import type { Survey } from "./survey.ts";
 
@@ -107,6 +108,14 @@ export function obstacleToEnd(
         : `${late} has not caught up yet`,
     )
   );
+}
+
+/** Returns the state of the nodes for plans. */
+export function healthOf({ survey, silentMs }: Surroundings): Health {
+  return {
+    mayTake: (id) => silentMs(id) === 0,
+    isDown: (shard, id) => silentMs(id) > 0 || survey.group(shard)?.alive.includes(id) === false,
+  };
 }
 
 /** Returns what a job with these moves waits for. Null if one of its moves progresses. */

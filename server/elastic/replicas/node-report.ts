@@ -1,11 +1,12 @@
-import { hasFeature } from "../../cluster/feature-level.ts";
-import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
-import type { Replica } from "../../cluster/multiraft/replica.ts";
-import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import { LogIndex, type NodeId, type ShardId } from "../../cluster/types.ts";
-import { type ByteReader, type ByteWriter, readList } from "../../storage/codec/wire-codec.ts";
-import { decodeWith, encodeWith, writeList } from "../../storage/codec/wire-codec.ts";
-import { nodeIdField, shardIdField } from "../../storage/commands/job-codec.ts";
+import { hasFeature } from "../../../cluster/feature-level.ts";
+import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
+import type { Replica } from "../../../cluster/multiraft/replica.ts";
+import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
+import { LogIndex, type NodeId, type ShardId } from "../../../cluster/types.ts";
+import { type ByteReader, type ByteWriter, readList } from "../../../storage/codec/wire-codec.ts";
+import { decodeWith, encodeWith, writeList } from "../../../storage/codec/wire-codec.ts";
+import { nodeIdField, shardIdField } from "../../../storage/commands/job-codec.ts";
+import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
 
 /** Actual members of a Raft group, reported by its leader. */
 export interface GroupReport {
@@ -40,6 +41,8 @@ export interface NodeReport {
   readonly led: readonly GroupReport[];
   /** The copies from this node that progress. Empty without the feature `copy_progress`. */
   readonly copies: readonly CopyReport[];
+  /** Retired shards that a transaction in one of the led groups still needs. */
+  readonly needed: readonly ShardId[];
 }
 
 /** Returns the report of this node. `costOf` returns the cost of a shard that it leads. */
@@ -55,6 +58,7 @@ export function reportOf(
     copies: senders.flatMap((replica) =>
       multiRaft.copies.receivers(replica).map((to) => ({ shard: replica.shard, to })),
     ),
+    needed: neededShards(replicas, map),
     held: replicas.map(({ shard }) => shard),
     led: replicas.flatMap((replica) => {
       const { shard, raft } = replica;
@@ -80,6 +84,21 @@ export function reportOf(
   };
 }
 
+function neededShards(replicas: readonly Replica[], map: ClusterMap | null): readonly ShardId[] {
+  const retired = map?.shards.filter((shard) => shard.retired === true) ?? [];
+  const needed = new Set<ShardId>();
+  for (const { shard, raft, machine } of retired.length > 0 ? replicas : []) {
+    if (raft.isLeader && machine instanceof KvStateMachine) {
+      const { parts, decisions } = machine.ledger;
+      parts.forEach(({ attempt }) => needed.add(attempt.home));
+      if (parts.size + decisions.size > 0) {
+        needed.add(shard);
+      }
+    }
+  }
+  return retired.map(({ id }) => id).filter((id) => needed.has(id));
+}
+
 /** Encodes a report, to be sent to the mover. */
 export function encodeNodeReport(report: NodeReport): Uint8Array {
   return encodeWith(writeReport, report);
@@ -90,7 +109,8 @@ export function decodeNodeReport(bytes: Uint8Array): NodeReport {
   return decodeWith(readReport, bytes);
 }
 
-function writeReport(writer: ByteWriter, { epoch, held, led, copies }: NodeReport): void {
+function writeReport(writer: ByteWriter, report: NodeReport): void {
+  const { epoch, held, led, copies, needed } = report;
   writer.varuint(epoch);
   writeList(writer, held, (to, shard) => to.varuint(shard));
   writeList(writer, led, (to, group) => {
@@ -103,12 +123,15 @@ function writeReport(writer: ByteWriter, { epoch, held, led, copies }: NodeRepor
       writeList(to, ids, (into, id) => into.string(id));
     }
   });
-  // Older releases refuse a report with this list, even if the list is empty.
-  if (copies.length > 0) {
+  // Older releases refuse a report with these lists, even if they are empty.
+  if (copies.length + needed.length > 0) {
     writeList(writer, copies, (into, { shard, to }) => {
       into.varuint(shard);
       into.string(to);
     });
+  }
+  if (needed.length > 0) {
+    writeList(writer, needed, shardIdField.write);
   }
 }
 
@@ -130,6 +153,7 @@ function readReport(reader: ByteReader): NodeReport {
       };
     }),
     copies: reader.remaining === 0 ? [] : readList(reader, 2, readCopy),
+    needed: reader.remaining === 0 ? [] : readList(reader, 1, shardIdField.read),
   };
 }
 

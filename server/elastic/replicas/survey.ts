@@ -1,7 +1,7 @@
-import { hasFeature } from "../../cluster/feature-level.ts";
-import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import type { ReplicaMove } from "../../cluster/sharding/jobs.ts";
-import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
+import { hasFeature } from "../../../cluster/feature-level.ts";
+import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
+import type { ReplicaMove } from "../../../cluster/sharding/jobs.ts";
+import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { GroupReport, NodeReport } from "./node-report.ts";
 
 /**
@@ -77,6 +77,14 @@ export class Survey {
   hasLeader(shard: ShardId): boolean {
     return [...this.#reports.values()].some(({ led }) =>
       led.some((group) => group.shard === shard),
+    );
+  }
+
+  /** Returns whether the leaders of all shards report that no transaction needs a retired shard. */
+  isForgotten(shard: ShardId): boolean {
+    return (
+      this.#map.shards.every(({ id }) => this.#groups.has(id)) &&
+      ![...this.#reports.values()].some(({ needed }) => needed.includes(shard))
     );
   }
 
