@@ -54,6 +54,9 @@ function messageOf({ keyword, instancePath, params, parentSchema = {} }: SchemaE
       const bound = keyword === "minLength" ? "at least" : "at most";
       return `${where} must have ${bound} ${String(params["limit"])} ${unit}`;
     }
+    case "minimum":
+    case "maximum":
+      return `${where} must be at ${keyword === "minimum" ? "least" : "most"} ${String(params["limit"])}`;
     case "pattern":
       return `${where} must be ${parentSchema.description ?? "of another form"}`;
     default:
