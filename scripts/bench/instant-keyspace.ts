@@ -28,7 +28,7 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
       queryShard: unused,
     },
     coordinate: () => null,
-    large: () => ({ upload: unused, download: unused }),
+    large: () => ({ upload: unused, check: unused, download: unused }),
     known: Promise.resolve(),
     watches: { watch: unused },
     locks: { acquire: unused },

@@ -94,6 +94,8 @@ export class Account {
   readonly batchWrites = new Slots(batchWritesMax);
   /** Number of the owner's requests in progress. `Admission` counts them. */
   requests = 0;
+  /** Number of those requests that are transfers; see `Admission.enterTransfer`. */
+  transfers = 0;
   readonly #bytesMax: number;
   readonly #pool: Pool;
   #heldBytes = 0;

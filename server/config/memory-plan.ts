@@ -12,6 +12,8 @@ export interface MemoryPlan {
   readonly ownerBytesMax: number;
   /** Maximum number of watches, long polls and waits for locks. */
   readonly watchersMax: number;
+  /** Maximum number of uploads and downloads of large values. */
+  readonly transfersMax: number;
   /** Memory for the watches of clients that have reached their limit. */
   readonly watchReserveBytes: number;
   /** Maximum memory of the deadlines of keys, locks and TTL groups. */
@@ -71,6 +73,7 @@ export function planMemory(budgetBytes: number): MemoryPlan {
     heldBytesMax: part(192 * MiB),
     ownerBytesMax: part(96 * MiB),
     watchersMax: part(10_000),
+    transfersMax: part(128),
     watchReserveBytes: part(8 * MiB),
     deadlineBytesMax: part(128 * MiB),
     rowCacheBytes: part(32 * MiB),

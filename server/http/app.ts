@@ -287,7 +287,8 @@ async function addRoutes(
         next(unfit);
         return;
       }
-      const announcedBytes = Number(headers["content-length"] ?? 0);
+      const length = Number(headers["content-length"] ?? 0);
+      const announcedBytes = Math.min(length, config.heldBodyBytesMax ?? length);
       const full = admittance === "always" ? null : exchange.admit(announcedBytes);
       const refusal = full ?? gate.refusal(request, config.access);
       const proceed = (final: ServiceError | null): void => next(final ?? undefined);

@@ -5,6 +5,7 @@ import type { Account, Budget, Holding } from "../budget/budget.ts";
 export interface AdmissionLimits {
   readonly inflightRequestsMax: number;
   readonly watchersMax: number;
+  readonly transfersMax: number;
   /** Maximum size of a body. It is the memory limit of one client; see `BudgetLimits`. */
   readonly ownerBytesMax: number;
 }
@@ -32,6 +33,7 @@ export class Admission {
   readonly #onRefused: (code: ErrorCode) => void;
   #requests = 0;
   #watchers = 0;
+  #transfers = 0;
 
   /** Calls `onRefused` for every refused request. */
   constructor(
@@ -122,6 +124,31 @@ export class Admission {
 
   leaveWatcher(): void {
     this.#watchers -= 1;
+  }
+
+  /**
+   * Counts a request in progress as a transfer, too: an upload or a download that lasts as long as
+   * its client likes. Returns an error when a limit is reached. The limit is far below that of
+   * requests, so slow transfers cannot crowd other requests out. One client may use half of it.
+   */
+  enterTransfer(account: Account): ServiceError | null {
+    const { transfersMax } = this.#limits;
+    if (account.transfers >= Math.ceil(transfersMax / 2)) {
+      const detail = `${account.transfers} uploads and downloads of this client are in progress on this node`;
+      return this.#refusal("client_limit", detail);
+    }
+    if (this.#transfers >= transfersMax) {
+      const detail = `this node is at its limit of ${transfersMax} uploads and downloads`;
+      return this.#refusal("overloaded", detail);
+    }
+    this.#transfers += 1;
+    account.transfers += 1;
+    return null;
+  }
+
+  leaveTransfer(account: Account): void {
+    this.#transfers -= 1;
+    account.transfers -= 1;
   }
 
   #refusal(

@@ -52,6 +52,7 @@ export class Call {
   #deadlineMs: number | null = null;
   #isAdmitted = false;
   #isWatching = false;
+  #isTransfer = false;
   #isGone = false;
   /**
    * Whether the memory has been released. Queries to other shards can still finish afterwards.
@@ -135,6 +136,16 @@ export class Call {
     this.#leaveWork();
   }
 
+  /** Counts the call as a transfer, once; see `Admission.enterTransfer`. */
+  becomeTransfer(): ServiceError | null {
+    if (this.#isTransfer || this.#hasEnded) {
+      return null;
+    }
+    const refusal = this.#options.admission.enterTransfer(this.#account);
+    this.#isTransfer = refusal === null;
+    return refusal;
+  }
+
   /** Returns the context of an operation. All operations of the call share one deadline. */
   context(): RequestContext {
     this.#deadlineMs ??= this.#options.clock() + this.timeoutMs;
@@ -196,6 +207,10 @@ export class Call {
     this.#holdings.forEach((holding) => holding.release());
     if (this.#isWatching) {
       this.#options.admission.leaveWatcher();
+    }
+    if (this.#isTransfer) {
+      this.#options.admission.leaveTransfer(this.#account);
+      this.#isTransfer = false;
     }
   }
 

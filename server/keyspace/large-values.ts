@@ -42,6 +42,8 @@ export interface LargeValues {
     call: Call,
     idempotency?: IdempotencyKey | null,
   ): Promise<Uploaded>;
+  /** Throws if a put of any size would be refused for its key, its rights or its condition. */
+  check(put: UploadRequest["put"], call: Call, idempotency: IdempotencyKey | null): Promise<void>;
   /**
    * Yields a range of the version that a record names, also if the key changes meanwhile. Each step
    * can throw, so a protocol waits for the first piece before it begins its answer.

@@ -89,8 +89,13 @@ export function checkValue({ length }: Uint8Array, where: string, limits: Limits
 }
 
 /** Returns the error for a value that was refused before its end arrived. */
-export function unreadValueTooLarge({ valueBytesMax }: Limits): ServiceError {
-  return valueTooLarge("this node accepts values of up to", valueBytesMax, " bytes");
+export function unreadValueTooLarge(bytesMax: number): ServiceError {
+  return valueTooLarge("this node accepts values of up to", bytesMax, " bytes");
+}
+
+/** Returns whether a value may be larger than `valueBytesMax`. */
+export function takesLargeValues({ valueBytesMax, largeValueBytesMax }: Limits): boolean {
+  return largeValueBytesMax > valueBytesMax;
 }
 
 /**

@@ -1,43 +1,21 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { execFile } from "node:child_process";
-import { mkdtemp, rm, stat, statfs, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { rm, stat, statfs, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import { promisify } from "node:util";
 import { spaceLimits } from "../../storage/directory/disk-space.ts";
 import { Client, documentOf } from "../support/client.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { onSmallDisk, whyNoSmallDisk } from "../support/small-disk.ts";
 
-const run = promisify(execFile);
 const valueBytes = 64 * 1024;
 const writesMax = 4000;
 /** So many that turns are larger than the write buffer, at any speed of the machine. */
 const clients = 32;
 
-/** Mounts a file system of 64 MiB. */
-async function mountSmall(directory: string): Promise<void> {
-  await run("mount", ["-t", "tmpfs", "-o", "size=64m", "tmpfs", directory]);
-}
-
-/** Returns the reason why no file system can be mounted here, or null. */
-async function whyNoMount(): Promise<string | null> {
-  const directory = await mkdtemp(join(tmpdir(), "flotilla-mount-"));
-  try {
-    await mountSmall(directory);
-    await run("umount", [directory]);
-    return null;
-  } catch (error) {
-    return `no file system can be mounted here: ${String(error)}`;
-  } finally {
-    await rm(directory, { recursive: true });
-  }
-}
-
 test("a node whose disk is filled by writes keeps its promises and recovers", async (context) => {
-  const obstacle = await whyNoMount();
+  const obstacle = await whyNoSmallDisk();
   if (obstacle !== null) {
     context.skip(obstacle);
     return;
@@ -45,10 +23,7 @@ test("a node whose disk is filled by writes keeps its promises and recovers", as
   const { cluster, directory, urls, lines } = await startCluster(context, {
     nodes: 1,
     shards: 4,
-    prepare: mountSmall,
-    cleanUp: async (directory) => {
-      await run("umount", [directory]);
-    },
+    ...onSmallDisk,
   });
   const client = new Client(urls);
   // The store compresses values, so they must be random.

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
+import { hash, randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { createServer, get, type IncomingMessage } from "node:http";
+import { createServer, get, type IncomingMessage, request } from "node:http";
 import type { AddressInfo } from "node:net";
 import { json } from "node:stream/consumers";
 import { describe, test, type TestContext } from "node:test";
@@ -77,6 +78,35 @@ for (const name of ["nginx", "haproxy"] as const) {
         assert.equal(answer.status, 201);
         assert.equal((await server.request({ url: `/v1/kv/${key}` })).body, key);
       }
+      const fresh = await startShipped(context, name, [await freePorts(1), port, port]);
+      const body = randomBytes(2 * 1024 * 1024);
+      assert.equal((await fetch(`${fresh}/v1/kv/big`, { method: "PUT", body })).status, 201);
+      assert.ok((await server.request({ url: "/v1/kv/big" })).rawPayload.equals(body));
+    });
+
+    test("passes a large value on while it arrives, and a range of it", async (context) => {
+      const { server, port } = await startNode(context);
+      const url = await startShipped(context, name, [port, port, port]);
+      const value = randomBytes(17 * 1024 * 1024);
+      for (const headers of [{ "content-length": value.length }, {}]) {
+        const isStoring = Promise.withResolvers<void>();
+        server.service.intercept = (_context, { type }) => {
+          if (type === "chunk_put") {
+            isStoring.resolve();
+          }
+        };
+        const upload = request(`${url}/flotilla/v1/kv//big`, { method: "PUT", headers });
+        upload.write(value.subarray(0, -1));
+        await isStoring.promise;
+        const [answer] = (await once(upload.end(value.subarray(-1)), "response")) as [
+          IncomingMessage,
+        ];
+        assert.partialDeepStrictEqual(await json(answer), {
+          large: { sha256: hash("sha256", value) },
+        });
+      }
+      const end = await fetch(`${url}/v1/kv//big`, { headers: { range: "bytes=-9" } });
+      assert.deepEqual(Buffer.from(await end.bytes()), value.subarray(-9));
     });
 
     test("does not repeat a write that a node has received", async (context) => {
@@ -96,7 +126,13 @@ for (const name of ["nginx", "haproxy"] as const) {
       for (const method of ["PUT", "DELETE"]) {
         assert.equal((await fetch(`${url}/v1/kv/a`, { method })).status, 502);
       }
-      assert.deepEqual(writes, ["PUT", "DELETE"]);
+      for (const body of [Buffer.alloc(1_000_000), new Blob(["short"]).stream()]) {
+        // The first proxy has given up on the nodes that failed.
+        const fresh = await startShipped(context, name, [port, port, port]);
+        // The proxy may close the connection before the client has read the 502.
+        await fetch(`${fresh}/v1/kv/a`, { method: "PUT", body, duplex: "half" }).catch(() => {});
+      }
+      assert.deepEqual(writes, ["PUT", "DELETE", "PUT", "PUT"]);
     });
   });
 }

@@ -134,7 +134,7 @@ const table: readonly [what: string, request: InjectOptions, status: number, cod
   ],
   [
     "a value one byte too large",
-    { method: "PUT", url: "/v1/kv/a", payload: Buffer.alloc(1024 * 1024 + 1) },
+    { method: "PUT", url: "/v1/kv/a", headers: { "content-length": String(5 * 1024 ** 3 + 1) } },
     413,
     "value_too_large",
   ],

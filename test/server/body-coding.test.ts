@@ -6,7 +6,7 @@ import { brotliCompressSync, deflateSync, gzipSync } from "node:zlib";
 import { startServer } from "./support.ts";
 
 const MiB = 1024 * 1024;
-const server = await startServer();
+const server = await startServer({ valueBytesMax: MiB });
 const { port } = await server.listen();
 after(() => server.close());
 

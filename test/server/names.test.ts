@@ -38,7 +38,11 @@ interface Row {
 }
 
 /** Standard headers, which are not in the table. */
-const standardHeaders = new Set(["etag", "link", "content-security-policy"]);
+const standardHeaders = new Set([
+  ...["etag", "link", "content-security-policy"],
+  ...["range", "if-range", "accept-ranges", "content-range"],
+  ...["content-digest", "repr-digest", "want-repr-digest"],
+]);
 
 function readTable(): ReadonlyMap<string, Row> {
   const page = readFileSync(new URL("../../docs/api.md", import.meta.url), "utf8");

@@ -35,7 +35,7 @@ export function jsonBatchResult(each: BatchResult, requestId: string): object {
 export function jsonTransaction(
   { value, shard, shards = [shard] }: Executed<"transaction">,
   ran: readonly Operation[],
-): object {
+) {
   const { succeeded, results } = value.result;
   const revision = String(value.result.revision);
   const jsonResult = (operation: Operation, result: TransactionOperationResult): object => {

@@ -16,6 +16,7 @@ import { sendJson } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type Routes } from "../kit/route-kit.ts";
 import { compareOf, compareSchema } from "./compares.ts";
 import { withOldHeader, withOldResults } from "../deprecated/answers.ts";
+import { guarded } from "../deprecated/large-values.ts";
 
 /**
  * Adds the routes for several keys. POST /v1/batch runs independent operations. POST /v1/txn makes
@@ -52,7 +53,8 @@ export const manyRoutes: Routes = (app, kit) => {
       request.exchange.holdAnswer(answer.valueBytes);
       await runWork(answer.valueBytes, () => {
         const results = answer.results.map((each) => jsonBatchResult(each, request.id));
-        sendJson(reply, request.exchange, 200, { results: withOldResults(request, results) });
+        const shown = withOldResults(request, guarded(request, { results }).results);
+        sendJson(reply, request.exchange, 200, { results: shown });
       });
     },
   );
@@ -85,7 +87,7 @@ export const manyRoutes: Routes = (app, kit) => {
         request.headers["flotilla-session"]?.toString(),
       );
       void reply.type("application/json").header("Flotilla-Session", session);
-      return runWork(bytes, () => JSON.stringify(jsonTransaction(served, ran)));
+      return runWork(bytes, () => JSON.stringify(guarded(request, jsonTransaction(served, ran))));
     },
   );
 };

@@ -1,6 +1,6 @@
-import { Buffer } from "node:buffer";
+import type { Buffer } from "node:buffer";
 import type { IncomingHttpHeaders } from "node:http";
-import { createGunzip, createInflate } from "node:zlib";
+import { createGunzip, createInflate, type Gunzip, type Inflate } from "node:zlib";
 import { ServiceError } from "../../api/errors.ts";
 
 /**
@@ -45,35 +45,54 @@ export function codingRefusal(headers: IncomingHttpHeaders): ServiceError | null
 }
 
 /**
- * Decompresses a body. Awaits `onPart` with the size of each part of the result, and stops if it
- * rejects. So a body that expands beyond a limit is never decompressed completely.
+ * Decompresses a body as fast as the result is read. So a body that expands beyond a limit is never
+ * decompressed completely. A part of `source` is no longer used when the next one is asked for.
  */
-export async function decodeBody(
-  body: Buffer,
+export async function* decodedParts(
+  source: AsyncIterable<Buffer> | Iterable<Buffer>,
   coding: string,
-  onPart: (bytes: number) => Promise<void>,
-): Promise<Buffer> {
+): AsyncGenerator<Buffer, void> {
   const decoder = decoders.get(coding)?.({ chunkSize: partBytes });
   if (decoder === undefined) {
     throw unknownCoding();
   }
-  const invalid = `the body is not valid ${coding}, although Content-Encoding says so`;
-  const parts: Buffer[] = [];
+  const failed = Promise.withResolvers<never>();
+  decoder.on("error", failed.reject);
+  const fed = Promise.race([feed(decoder, source), failed.promise]);
+  fed.catch((error: Error) => decoder.destroy(error));
   try {
-    for await (const part of decoder.end(body) as AsyncIterable<Buffer>) {
-      await onPart(part.length);
-      parts.push(part);
-    }
+    yield* decoder.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>;
+    // The compressed data may end before the body does.
+    await fed;
   } catch (cause) {
+    const invalid = `the body is not valid ${coding}, although Content-Encoding says so`;
     throw cause instanceof ServiceError
       ? cause
       : new ServiceError("bad_request", invalid, { cause });
+  } finally {
+    decoder.destroy();
   }
-  // The decoder ignores bytes after the end of the compressed data.
-  if (decoder.bytesWritten !== body.length) {
-    throw new ServiceError("bad_request", invalid);
+}
+
+async function feed(
+  decoder: Gunzip | Inflate,
+  source: AsyncIterable<Buffer> | Iterable<Buffer>,
+): Promise<void> {
+  let length = 0;
+  for await (const part of source) {
+    length += part.length;
+    await new Promise((resolve) => decoder.write(part, resolve));
+    // The decoder ignores bytes after the end of the compressed data.
+    if (decoder.bytesWritten !== length) {
+      throw new Error("bytes follow the compressed data");
+    }
   }
-  return Buffer.concat(parts);
+  if (length === 0) {
+    // An empty body stays empty, although it lacks the header of its coding.
+    decoder.push(null);
+  } else {
+    decoder.end();
+  }
 }
 
 function unknownCoding(): ServiceError {

@@ -2,7 +2,8 @@ import { Buffer } from "node:buffer";
 import { IncomingMessage } from "node:http";
 import type { FastifyRequest } from "fastify";
 import { ServiceError } from "../../api/errors.ts";
-import { codingOf, decodeBody, decoderBytes } from "./body-coding.ts";
+import { codingOf, decodedParts, decoderBytes } from "./body-coding.ts";
+import { DigestCheck, hasDigest } from "./digests.ts";
 
 /**
  * Maximum size of a body that needs no counting, because `requestBytes` in admission.ts covers it.
@@ -12,7 +13,7 @@ const freeBytes = 8 * 1024;
  * Estimated memory per byte of a body. A body exists in several copies: as received bytes, as a
  * command, and as a message to the shard's leader.
  */
-const formsOfBody = 4;
+export const formsOfBody = 4;
 /** Minimum size of a part whose memory is freed at once. */
 const largePartBytes = 16 * 1024;
 /** Number of bytes of a large body that are read in one slice. */
@@ -28,19 +29,26 @@ type Done = (error: Error | null, body?: Buffer) => void;
 
 /**
  * Reads the body of a request, and decompresses it if necessary. Calls `done` once: with the body,
- * or with an error if the body is too large or does not arrive completely.
+ * or with an error if the body is too large, does not arrive completely, or has another digest.
  */
 export function readBody(request: FastifyRequest, limit: BodyLimit, done: Done): void {
-  const coding = codingOf(request.headers);
-  if (coding === null) {
+  const { headers, raw } = request;
+  const coding = codingOf(headers);
+  const digests = hasDigest(headers) ? new DigestCheck(headers) : null;
+  if (coding === null && digests === null) {
     receive(request, limit, done);
     return;
   }
+  const checked = async (body: Buffer): Promise<Buffer> => {
+    digests?.update(body);
+    digests?.verify(raw.trailers);
+    return coding === null || body.length === 0 ? body : decode(request, limit, body, coding);
+  };
   receive(request, limit, (error, body) => {
-    if (body === undefined || body.length === 0) {
-      done(error, body);
+    if (body === undefined) {
+      done(error);
     } else {
-      decode(request, limit, body, coding).then((decoded) => done(null, decoded), done);
+      checked(body).then((decoded) => done(null, decoded), done);
     }
   });
 }
@@ -61,17 +69,20 @@ async function decode(
   };
   let length = 0;
   hold(decoderBytes);
-  return decodeBody(body, coding, async (bytes) => {
-    length += bytes;
+  const parts: Buffer[] = [];
+  for await (const part of decodedParts([body], coding)) {
+    length += part.length;
     if (length > bytesMax) {
       throw refusal();
     }
-    hold(formsOfBody * bytes);
+    hold(formsOfBody * part.length);
+    parts.push(part);
     await exchange.nextSlice();
     if (!exchange.isOpen) {
       throw new ServiceError("bad_request", "the client has disconnected");
     }
-  });
+  }
+  return Buffer.concat(parts, length);
 }
 
 /**

@@ -6,6 +6,7 @@ import {
   type KeyRecord,
   type TransactionOperationResult,
 } from "../../../storage/commands/commands.ts";
+import type { LargeValue } from "../../../storage/commands/large/manifest.ts";
 import type { LiveRecord } from "../../../storage/commands/queries.ts";
 
 /** Converts a value to JSON: to text if it is UTF-8, otherwise to base64. */
@@ -49,18 +50,33 @@ export function jsonMetadata(record: KeyMetadata) {
   };
 }
 
+/** The properties of a large value that clients see. */
+export type LargeSummary = Pick<LargeValue, "sizeBytes" | "sha256">;
+
+/** Converts the member `large`, which stands for the bytes of a large value, to JSON. */
+export function jsonLarge({ sizeBytes, sha256 }: LargeSummary) {
+  return { size_bytes: sizeBytes, sha256: asBuffer(sha256).toString("hex") };
+}
+
+function jsonContent({ value, large }: KeyRecord, withValue: boolean) {
+  if (large !== undefined) {
+    return { large: jsonLarge(large) };
+  }
+  return withValue ? jsonValue(value) : {};
+}
+
 /** Converts the value and the metadata of a key to JSON. */
 export function jsonRecord(record: KeyRecord) {
-  return { ...jsonValue(record.value), ...jsonMetadata(record) };
+  return { ...jsonContent(record, true), ...jsonMetadata(record) };
 }
 
 /**
  * Converts the metadata of a key and its remaining time to live to JSON, with the value if
- * `withValue` is set.
+ * `withValue` is set. A large value always has its size and digest.
  */
 export function jsonLiveRecord(record: LiveRecord, withValue: boolean) {
   return {
-    ...(withValue ? jsonValue(record.value) : {}),
+    ...jsonContent(record, withValue),
     ...jsonMetadata(record),
     expires_in_ms: record.expiresInMs === null ? null : Math.ceil(record.expiresInMs),
   };
@@ -116,6 +132,19 @@ const metadataSchema = {
   version: versionSchema,
   ttl_ms: Type.Union([Type.Integer(), Type.Null()]),
 };
+/** Schema of the result of `jsonLarge`. */
+export const largeSchema = Type.Optional(
+  Type.Object(
+    {
+      size_bytes: Type.Integer(),
+      sha256: Type.String({ description: "SHA-256 of the value, in hexadecimal." }),
+    },
+    {
+      title: "LargeValue",
+      description: "In place of `value`, if the value is large. GET /v1/kv/{key} has its bytes.",
+    },
+  ),
+);
 const valueSchema = {
   value: Type.String(),
   encoding: Type.Union([Type.Literal("utf8"), Type.Literal("base64")]),
@@ -128,8 +157,17 @@ export const keySchema = {
     Type.String({ description: "The bytes of the key in base64url, if it is not UTF-8." }),
   ),
 };
-/** Schema of the result of `jsonRecord`. */
-export const recordSchema = Type.Object({ ...valueSchema, ...metadataSchema }, { title: "Record" });
+/**
+ * Schema of the result of `jsonRecord`. `value` is required, as in all releases. So a client that
+ * validates answers fails at a large value, instead of taking it for an empty one.
+ */
+export const recordSchema = Type.Object(
+  { ...valueSchema, large: largeSchema, ...metadataSchema },
+  {
+    title: "Record",
+    description: "A record with `large` is an exception: it has no `value` and no `encoding`.",
+  },
+);
 /** Schema of the record before a change, which clients get if they ask for it. */
 export const previousSchema = Type.Optional(Type.Union([recordSchema, Type.Null()]));
 /**
@@ -145,6 +183,7 @@ export const liveRecordSchema = Type.Object(
     ...keySchema,
     value: Type.Optional(valueSchema.value),
     encoding: Type.Optional(valueSchema.encoding),
+    large: largeSchema,
     ...metadataSchema,
     expires_in_ms: Type.Union([Type.Integer(), Type.Null()]),
     ttl_group: Type.Optional(

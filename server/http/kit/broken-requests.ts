@@ -17,7 +17,8 @@ const parserCodes: Readonly<Record<string, readonly [ErrorCode, string]>> = {
 interface LatestRequest {
   readonly isOpen: boolean;
   readonly isReceived: boolean;
-  readonly mayBegin: boolean;
+  readonly mayRefuse: boolean;
+  extend(): boolean;
   refuse(refusal: ServiceError): void;
   afterAnswer(run: () => void): void;
 }
@@ -45,18 +46,23 @@ export class BrokenRequests {
 
   /**
    * Answers a request that Node could not parse. Returns the code of the error that the client
-   * gets, or null if the connection is closed or already has such an answer.
+   * gets. Returns null if the connection is closed or already has such an answer, or if the request
+   * is an upload that only takes long.
    */
   answer(error: Error & { readonly code?: string }, socket: Socket): ErrorCode | null {
     if (error.code === "ECONNRESET" || socket.destroyed || this.#broken.has(socket)) {
       return null;
     }
-    this.#broken.add(socket);
     const latest = this.#latest.get(socket);
-    const refusal = refusalOf(error, latest?.mayBegin === true && latest.isReceived);
+    // Node reports this once for a request, and leaves the connection usable.
+    if (error.code === "ERR_HTTP_REQUEST_TIMEOUT" && latest?.extend() === true) {
+      return null;
+    }
+    this.#broken.add(socket);
+    const refusal = refusalOf(error, latest?.mayRefuse === true && latest.isReceived);
     if (latest === undefined || !latest.isOpen) {
       closeWith(socket, refusal);
-    } else if (latest.mayBegin) {
+    } else if (latest.mayRefuse) {
       latest.refuse(refusal);
     } else {
       latest.afterAnswer(() => closeWith(socket, refusal));

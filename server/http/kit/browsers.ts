@@ -17,6 +17,19 @@ export const inertHeaders: readonly string[] = [
   "same-origin",
 ];
 
+/** Browsers play sound and video in a page of their own, which loads the value again. */
+const mediaHeaders = inertHeaders.with(
+  inertHeaders.indexOf("Content-Security-Policy") + 1,
+  "sandbox allow-same-origin; default-src 'none'; media-src 'self'",
+);
+/** Browsers use the last type of a list, and show types that end in `+xml` as documents. */
+const mediaType = /^(audio|video)\/[\w.-]+(;[^,]*)?$/;
+
+/** Returns the `inertHeaders` for a stored value. They let a browser play sound and video. */
+export function valueGuardHeaders(contentType: string): readonly string[] {
+  return mediaType.test(contentType) ? mediaHeaders : inertHeaders;
+}
+
 const safeMethods = new Set(["GET", "HEAD", "OPTIONS"]);
 const preflightMaxAgeSeconds = 600;
 

@@ -24,6 +24,13 @@ interface EarlyAnswer {
   readonly body: Buffer;
 }
 
+/** Returns whether the client is still sending the body of its request. */
+export function isReceiving({ complete, headers }: IncomingMessage): boolean {
+  const length = headers["transfer-encoding"] ?? headers["content-length"] ?? "0";
+  // Requests that tests inject have no `complete`.
+  return complete === false && length !== "0";
+}
+
 /**
  * Answers a request whose body has not arrived completely, and then reads the rest without keeping
  * it. If the server closed the connection at once, the operating system would reset the connection,

@@ -22,6 +22,12 @@ export interface ExchangeOptions extends CallOptions {
   readonly onFree: () => void;
 }
 
+/** A body that the handler of its request reads. `BodyStream` implements this interface. */
+interface StreamedBody {
+  readonly isRead: boolean;
+  fail(error: ServiceError): void;
+}
+
 const clientLeft = 499;
 
 /**
@@ -38,6 +44,8 @@ function soundTraceparent(header: string): string {
  */
 export class Exchange extends Call {
   readonly startedMs = performance.now();
+  /** Set if the handler begins before the body has arrived. */
+  streamedBody: StreamedBody | null = null;
   readonly #request: IncomingMessage;
   readonly #response: ServerResponse;
   readonly #options: ExchangeOptions;
@@ -144,16 +152,30 @@ export class Exchange extends Call {
     return this.#request.complete;
   }
 
-  /** Whether the request's handler can still be called. */
-  get mayBegin(): boolean {
-    return !this.#hasBegun && !this.#response.headersSent;
+  /** Whether the request can still be refused: its handler has not got the whole body. */
+  get mayRefuse(): boolean {
+    const isPending = this.streamedBody === null ? !this.#hasBegun : !this.streamedBody.isRead;
+    return isPending && !this.#response.headersSent;
   }
 
   /**
-   * Answers the request with an error instead of calling its handler, and closes the connection.
-   * `mayBegin` must be true.
+   * Returns whether the request may take longer than the time limit for a whole request. A body
+   * that is still arriving as a stream may, and counts as a transfer from then on.
+   */
+  extend(): boolean {
+    const isStreaming = this.streamedBody !== null && !this.isReceived && this.mayRefuse;
+    return isStreaming && this.becomeTransfer() === null;
+  }
+
+  /**
+   * Answers the request with an error instead of its handler, and closes the connection. Does
+   * nothing if an answer has begun.
    */
   refuse(refusal: ServiceError): void {
+    this.streamedBody?.fail(refusal);
+    if (this.#response.headersSent) {
+      return;
+    }
     const body = Buffer.from(JSON.stringify(problemOf(refusal, this.id)));
     this.#response.writeHead(refusal.status, {
       "content-type": "application/problem+json",

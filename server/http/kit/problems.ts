@@ -1,9 +1,8 @@
-import type { IncomingMessage } from "node:http";
 import type { FastifyError, FastifyReply, FastifyRequest } from "fastify";
 import { type ErrorCode, errorForClient, ServiceError } from "../../api/errors.ts";
 import { problemOf } from "../forms/problem.ts";
 import type { Log } from "../../runtime/log.ts";
-import { answerEarly } from "./early-answer.ts";
+import { answerEarly, isReceiving } from "./early-answer.ts";
 
 /**
  * Answers a request with an error as `application/problem+json`. All routes and Fastify itself use
@@ -42,13 +41,6 @@ export function answerProblem(
   } else {
     void reply.send(body);
   }
-}
-
-/** Returns whether the client is still sending the body of its request. */
-function isReceiving({ complete, headers }: IncomingMessage): boolean {
-  const length = headers["transfer-encoding"] ?? headers["content-length"] ?? "0";
-  // Requests that tests inject have no `complete`.
-  return complete === false && length !== "0";
 }
 
 /** Codes and messages for clients by the code of Fastify's error. */

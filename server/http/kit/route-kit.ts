@@ -28,6 +28,8 @@ declare module "fastify" {
   }
   interface FastifyContextConfig {
     docs?: RouteDocs;
+    /** Set if the route reads longer bodies as streams, so that their length is no memory. */
+    heldBodyBytesMax?: number;
   }
 }
 

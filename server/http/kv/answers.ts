@@ -1,6 +1,8 @@
 import { Buffer } from "node:buffer";
 import type { Revision, Served } from "../../api/service.ts";
 import type { LiveRecord } from "../../../storage/commands/queries.ts";
+import { guardedRecord } from "../deprecated/large-values.ts";
+import { digestField } from "../forms/digests.ts";
 import { jsonRecord } from "../forms/json-values.ts";
 import type { CommandOutcome, KeyRecord } from "../../../storage/commands/commands.ts";
 import type { HeaderList } from "../kit/responses.ts";
@@ -71,6 +73,8 @@ export function sendChange(
     readonly status: number;
     /** The key's new revision. Null if the key no longer exists. */
     readonly etag: Revision | null;
+    /** The digest of the value that was stored. */
+    readonly sha256?: Uint8Array | undefined;
     readonly body: string;
   },
 ): void {
@@ -85,6 +89,9 @@ export function sendChange(
   if (change.etag !== null) {
     headers.push("ETag", `"${change.etag}"`, "Flotilla-Revision", String(change.etag));
   }
+  if (change.sha256 !== undefined) {
+    headers.push("Repr-Digest", digestField(change.sha256));
+  }
   if (served.value.replayed) {
     headers.push("Flotilla-Replayed", "true");
   }
@@ -97,6 +104,7 @@ export function sendChange(
  * record was too large to keep.
  */
 export function previousMember(
+  request: KeyRequest,
   wanted: boolean,
   previous: KeyRecord | null,
   { isAbridged }: Pick<CommandOutcome, "isAbridged">,
@@ -106,5 +114,5 @@ export function previousMember(
   }
   return isAbridged
     ? ',"previous_omitted":true'
-    : `,"previous":${JSON.stringify(previous && jsonRecord(previous))}`;
+    : `,"previous":${JSON.stringify(previous && guardedRecord(request, jsonRecord(previous)))}`;
 }

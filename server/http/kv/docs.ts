@@ -2,6 +2,7 @@ import Type from "typebox";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
 import {
   keySchema,
+  largeSchema,
   liveRecordSchema,
   previousOmittedSchema,
   previousSchema,
@@ -50,6 +51,21 @@ const answerHeaders = {
   "Flotilla-Session": "Send it with ?consistency=session to read no older state, on any node.",
 };
 
+const digestHeaders = {
+  "Repr-Digest":
+    "SHA-256 of the whole value, as `sha-256=:BASE64:`. A small value has it only on request.",
+};
+const valueHeaders = {
+  ...answerHeaders,
+  ...recordHeaders,
+  ...digestHeaders,
+  "Content-Digest": "The same as Repr-Digest, if the body is the whole value.",
+  "Accept-Ranges": "bytes",
+};
+const wantDigestHeader = {
+  "Want-Repr-Digest": "`sha-256=1` asks for the digest of a small value.",
+};
+
 const writtenHeaders = {
   ...answerHeaders,
   "Flotilla-Replayed": "true: an earlier request with the same Idempotency-Key did it.",
@@ -80,8 +96,9 @@ export function kvDocs(
   forms: WriteForms,
   deletion: ReturnType<typeof deletePrefixForm>,
 ) {
-  const get = readDocs(read);
-  const [put, head, post] = [putDocs(forms), headDocs(get), postDocs(forms)];
+  const whole = readDocs(read);
+  const get = withRanges(whole);
+  const [put, head, post] = [putDocs(forms), headDocs(whole), postDocs(forms)];
   return {
     /** The key is in the path. */
     byPath: { put, get, head, post, delete: deleteDocs(forms) },
@@ -110,6 +127,27 @@ function headDocs(get: RouteDocs): RouteDocs {
   };
 }
 
+/** Adds ranges, which HEAD does not have, to the description of a read. */
+function withRanges(read: RouteDocs): RouteDocs {
+  return {
+    ...read,
+    headers: {
+      ...read.headers,
+      Range: "One range of bytes: `bytes=0-99`, `bytes=100-`, or `bytes=-100` for the last ones.",
+      "If-Range": "An ETag: send the whole value instead of the range if the key has another one.",
+    },
+    responses: {
+      ...read.responses,
+      206: {
+        description: "The bytes that Range asks for.",
+        content: { "*/*": Type.String({ format: "binary" }) },
+        headers: { ...valueHeaders, "Content-Range": "Their position, and the size of the value." },
+      },
+      416: problem("`range_not_satisfiable`: Content-Range has the size of the value."),
+    },
+  };
+}
+
 function readDocs(form: ReturnType<typeof getForm>): RouteDocs {
   return {
     id: "getKey",
@@ -121,12 +159,13 @@ function readDocs(form: ReturnType<typeof getForm>): RouteDocs {
       "If-None-Match": "Answer 304 while the key has this revision; with ?wait= a long poll.",
       "If-Match": conditionHeaders["If-Match"],
       "Flotilla-Session": "For ?consistency=session.",
+      ...wantDigestHeader,
     },
     responses: {
       200: {
-        description: "The value, as it was stored.",
+        description: "The value, as it was stored. After a failure, the connection closes early.",
         content: { "*/*": Type.String({ format: "binary" }) },
-        headers: { ...answerHeaders, ...recordHeaders },
+        headers: valueHeaders,
       },
       304: { description: "The value has not changed.", headers: answerHeaders },
       307: { description: "With ?redirect=1: the leader's address." },
@@ -170,10 +209,16 @@ function putDocs(forms: WriteForms): RouteDocs {
   return {
     id: "putKey",
     summary: "Store a value",
-    description: unkept,
+    description: `A body above --value-bytes-max is stored as a large value while it arrives, with or without Content-Length. ${unkept}`,
     tags,
     query: forms.put,
-    headers: writeHeaders,
+    headers: {
+      ...writeHeaders,
+      ...wantDigestHeader,
+      "Content-Digest":
+        "`sha-256=:BASE64:` or sha-512, of the body as it is sent. Another body gets `digest_mismatch`.",
+      "Repr-Digest": "The same as Content-Digest.",
+    },
     example: { key: "greeting" },
     body: "hello",
     responses: {
@@ -182,13 +227,18 @@ function putDocs(forms: WriteForms): RouteDocs {
           "Replaced.",
           Type.Object({
             ...changed,
+            large: largeSchema,
             previous: previousSchema,
             previous_omitted: previousOmittedSchema,
           }),
         ),
-        headers: writtenHeaders,
+        headers: { ...writtenHeaders, ...digestHeaders },
       },
-      201: json("Created.", Type.Object({ ...changed, previous: previousSchema })),
+      201: json(
+        "Created.",
+        Type.Object({ ...changed, large: largeSchema, previous: previousSchema }),
+      ),
+      408: problem("`request_timeout`: the client was silent for --body-timeout-ms."),
       413: problem("`value_too_large`"),
       ...failures,
     },

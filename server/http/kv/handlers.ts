@@ -1,11 +1,13 @@
 import { ServiceError } from "../../api/errors.ts";
 import { schemeOf } from "../../config/access.ts";
+import { BodyStream } from "../forms/body-stream.ts";
 import { keyOfRequest, parseTarget } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { parameterOf } from "../forms/query.ts";
 import type { RouteKit } from "../kit/route-kit.ts";
 import type { KeyReply, KeyRequest } from "./key-request.ts";
 import { get, getForm } from "./reads.ts";
+import { putStream } from "./upload.ts";
 import {
   acknowledge,
   append,
@@ -73,7 +75,10 @@ export function keyHandlers(kit: RouteKit): Readonly<Record<KeyMethod, KeyHandle
   };
   return {
     GET: onGet,
-    PUT: writing(forms.put, put),
+    PUT: writing(forms.put, (_kit, write) => {
+      const { body } = write.request;
+      return body instanceof BodyStream ? putStream(kit, write, body) : put(kit, write);
+    }),
     POST: onPost,
     DELETE: writing(forms.delete, remove),
   };

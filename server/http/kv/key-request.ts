@@ -2,6 +2,9 @@ import type { IncomingHttpHeaders } from "node:http";
 import type { FastifyReply } from "fastify";
 import type { Call } from "../../keyspace/call.ts";
 import type { Gathering } from "../../keyspace/gathering.ts";
+import type { Log } from "../../runtime/log.ts";
+import { sendStream, type StreamedAnswer } from "../kit/byte-stream.ts";
+import { answerEarly, isReceiving } from "../kit/early-answer.ts";
 import { commonHeaders, type HeaderList, sendRaw } from "../kit/responses.ts";
 
 /** A request for one key. It is either Fastify's request, or a part of a combined request. */
@@ -25,6 +28,8 @@ export interface KeyReply {
   tagError(etag: string): void;
   /** Sends the complete answer; see `sendRaw`. */
   send(status: number, headers: HeaderList, body: Uint8Array | string | null): void;
+  /** Sends a large value; see `sendStream`. Missing if the answer must fit into memory. */
+  stream?(answer: StreamedAnswer, log: Log): Promise<void>;
 }
 
 /** Sends the answer to a request that has arrived alone. */
@@ -44,6 +49,19 @@ export class SingleReply implements KeyReply {
   }
 
   send(status: number, headers: HeaderList, body: Uint8Array | string | null): void {
-    sendRaw(this.#reply, status, headers, body);
+    const reply = this.#reply;
+    if (status === 307 && isReceiving(reply.request.raw)) {
+      // The client sends its large body to the other node instead.
+      const pairs = headers.flatMap((name, at) => (at % 2 === 0 ? [[name, headers[at + 1]]] : []));
+      const answer = { status, headers: Object.fromEntries(pairs), body: Buffer.alloc(0) };
+      reply.hijack();
+      answerEarly(reply.request.raw, reply.raw, answer);
+    } else {
+      sendRaw(reply, status, headers, body);
+    }
+  }
+
+  stream(answer: StreamedAnswer, log: Log): Promise<void> {
+    return sendStream(this.#reply, answer, log);
   }
 }

@@ -1,12 +1,15 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest, onRequestHookHandler } from "fastify";
-import { unreadValueTooLarge } from "../../keyspace/limits.ts";
+import { takesLargeValues, unreadValueTooLarge } from "../../keyspace/limits.ts";
 import { deletePrefix, deletePrefixForm } from "./delete-prefix.ts";
 import { getForm } from "./reads.ts";
 import { kvDocs } from "./docs.ts";
 import { bareRoute, type KeyHandler, keyHandlers } from "./handlers.ts";
 import { SingleReply } from "./key-request.ts";
 import { writeForms } from "./writes.ts";
+import { codingOf } from "../forms/body-coding.ts";
 import { readBody } from "../forms/body-reader.ts";
+import { BodyStream } from "../forms/body-stream.ts";
+import { hasDigest } from "../forms/digests.ts";
 import { namesKey } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
 import type { RouteKit, Routes } from "../kit/route-kit.ts";
@@ -47,8 +50,10 @@ export const kvRoutes: Routes = (app, kit) => {
 
   const docs = kvDocs(read, range, forms, deletion);
   const onRequest = acceptAnyType;
+  const { limits } = kit.keyspace;
+  const streamed = takesLargeValues(limits) ? { heldBodyBytesMax: limits.valueBytesMax } : {};
   const add = (url: string, routes: typeof docs.byPath): void => {
-    app.put(url, { onRequest, config: { access: "user", docs: routes.put } }, onPut);
+    app.put(url, { onRequest, config: { access: "user", docs: routes.put, ...streamed } }, onPut);
     app.get(url, { config: { access: "user", docs: routes.get } }, onGet);
     app.head(url, { config: { access: "user", docs: routes.head } }, onGet);
     app.post(url, { onRequest, config: { access: "user", docs: routes.post } }, onPost);
@@ -58,16 +63,40 @@ export const kvRoutes: Routes = (app, kit) => {
   add(bareRoute, docs.byQuery);
 };
 
-/** Makes the routes read bodies of every content type as bytes. */
-function readRawBodies(app: FastifyInstance, kit: RouteKit): void {
-  const limit = {
-    bytesMax: kit.keyspace.limits.valueBytesMax,
-    refusal: () => unreadValueTooLarge(kit.config),
+/**
+ * Makes the routes read bodies of every content type as bytes. A body that may be a large value
+ * reaches its handler unread, as a `BodyStream`.
+ */
+function readRawBodies(app: FastifyInstance, { config, keyspace }: RouteKit): void {
+  const { valueBytesMax, largeValueBytesMax } = keyspace.limits;
+  const limit = { bytesMax: valueBytesMax, refusal: () => unreadValueTooLarge(valueBytesMax) };
+  const streamLimit = {
+    bytesMax: largeValueBytesMax,
+    refusal: () => unreadValueTooLarge(largeValueBytesMax),
+    silenceMs: config.bodyTimeoutMs,
   };
+  const streams = takesLargeValues(keyspace.limits);
   app.removeAllContentTypeParsers();
   // Do not use "*", but a pattern that matches every content type. Fastify remembers a parser that
   // it has found by a pattern. With "*", it repeats the search for every request.
-  app.addContentTypeParser(/^/, (request, _payload, done) => readBody(request, limit, done));
+  app.addContentTypeParser(/^/, (request, _payload, done) => {
+    if (streams && request.method === "PUT" && mayExceed(request, valueBytesMax)) {
+      done(null, new BodyStream(request, streamLimit));
+    } else {
+      readBody(request, limit, done);
+    }
+  });
+}
+
+/** Returns whether the decoded body of a request may have more than `bytesMax` bytes. */
+function mayExceed({ raw }: FastifyRequest, bytesMax: number): boolean {
+  const { headers } = raw;
+  if (codingOf(headers) !== null) {
+    return true;
+  }
+  return headers["transfer-encoding"] === undefined
+    ? Number(headers["content-length"]) > bytesMax
+    : !raw.complete || raw.readableLength > bytesMax;
 }
 
 /**
@@ -76,7 +105,8 @@ function readRawBodies(app: FastifyInstance, kit: RouteKit): void {
  */
 const acceptAnyType: onRequestHookHandler = (request, _reply, next) => {
   const type = request.raw.headers["content-type"] ?? "";
-  if (type !== "" && !/^[\w.+-]+\/[\w.+-]+(;|$)/.test(type)) {
+  // Without a type, Fastify reads no empty body, and its digest would not be checked.
+  if (type === "" ? hasDigest(request.raw.headers) : !/^[\w.+-]+\/[\w.+-]+(;|$)/.test(type)) {
     request.headers = { "content-type": "application/octet-stream" };
   }
   next();

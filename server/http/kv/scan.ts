@@ -2,6 +2,7 @@ import { Readable } from "node:stream";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { problemOf } from "../forms/problem.ts";
 import { metadataBytes, type ScanItem } from "../../../storage/commands/queries.ts";
+import { guardedRecord } from "../deprecated/large-values.ts";
 import { jsonGroup, jsonKey, jsonLiveRecord } from "../forms/json-values.ts";
 import { type Listed, type Listing, rangeOf } from "../../keyspace/listing.ts";
 import { cursorParameter, nextLink, readCursor, writeCursor } from "../forms/cursor.ts";
@@ -106,7 +107,8 @@ export async function scan(
       break;
     }
     if (listed.type === "item") {
-      items.push(jsonItem(listed, !form.keys_only));
+      const item = jsonItem(listed, !form.keys_only);
+      items.push(form.keys_only ? item : guardedRecord(request, item));
       const itemBytes = listed.key.length + listed.record.value.length;
       bytes += itemBytes;
       // If the client has reached its memory limit, end the page early instead of failing.

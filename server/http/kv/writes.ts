@@ -1,10 +1,12 @@
+import { hash } from "node:crypto";
 import type { Revision } from "../../api/service.ts";
-import type { TtlChange } from "../../../storage/commands/commands.ts";
+import type { IdempotencyKey, PutCommand, TtlChange } from "../../../storage/commands/commands.ts";
 import { numberDigitsMax } from "../../../storage/commands/commands.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { conditionOf, fenceOf, idempotencyKeyOf, idempotencyOf } from "../forms/conditions.ts";
 import { parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";
-import { jsonValue } from "../forms/json-values.ts";
+import { hasDigest, wantsDigest } from "../forms/digests.ts";
+import { jsonLarge, jsonValue, type LargeSummary } from "../forms/json-values.ts";
 import { previousMember, sendChange } from "./answers.ts";
 import type { CommandRequest } from "../../keyspace/operations.ts";
 import type { Executed } from "../../keyspace/results.ts";
@@ -98,12 +100,19 @@ export interface WriteRequest<Form> {
   readonly form: Form;
 }
 
-type Write<Name extends keyof WriteForms> = WriteRequest<ReturnType<WriteForms[Name]["parse"]>>;
+/** A request for the operation `Name`. */
+export type Write<Name extends keyof WriteForms> = WriteRequest<
+  ReturnType<WriteForms[Name]["parse"]>
+>;
 
 /** Answers PUT: stores the body as the value of the key. */
 export async function put(kit: RouteKit, write: Write<"put">): Promise<void> {
-  const { request, reply, key, form } = write;
-  const served = await execute(kit, write, {
+  sendPut(write, await execute(kit, write, putOf(write)), null);
+}
+
+/** Returns the command of a PUT. Its value is empty if the body is a stream. */
+export function putOf({ request, key, form }: Write<"put">): PutCommand {
+  return {
     type: "put",
     key,
     value: bodyOf(request),
@@ -112,13 +121,25 @@ export async function put(kit: RouteKit, write: Write<"put">): Promise<void> {
     condition: conditionFor(form.ttl, conditionOf(request.headers)),
     fence: fenceOf(request.headers),
     wantPrevious: form.previous,
-  });
+  };
+}
+
+/** Sends the answer to a PUT. `large` is null if it has stored an ordinary value. */
+export function sendPut(
+  { request, reply, form }: Write<"put">,
+  served: Executed<"put">,
+  large: LargeSummary | null,
+): void {
   const { result } = served.value;
-  const { revision, created, previous } = result;
+  const { headers } = request;
+  const isHashed = large === null && (hasDigest(headers) || wantsDigest(headers));
+  const summary = large === null ? "" : `,"large":${JSON.stringify(jsonLarge(large))}`;
+  const previous = previousMember(request, form.previous, result.previous, served.value);
   sendChange(request, reply, served, {
-    status: created ? 201 : 200,
-    etag: revision,
-    body: `{${changeMembers(result)}${previousMember(form.previous, previous, served.value)}}\n`,
+    status: result.created ? 201 : 200,
+    etag: result.revision,
+    sha256: isHashed ? hash("sha256", bodyOf(request), "buffer") : large?.sha256,
+    body: `{${changeMembers(result)}${summary}${previous}}\n`,
   });
 }
 
@@ -137,7 +158,7 @@ export async function remove(kit: RouteKit, write: Write<"delete">): Promise<voi
   sendChange(request, reply, served, {
     status: 200,
     etag: null,
-    body: `{"deleted":${deleted},"revision":"${revision}"${previousMember(form.previous, previous, served.value)}}\n`,
+    body: `{"deleted":${deleted},"revision":"${revision}"${previousMember(request, form.previous, previous, served.value)}}\n`,
   });
 }
 
@@ -243,22 +264,34 @@ function changeMembers({
   return `"revision":"${revision}","created":${created},"version":"${version}"`;
 }
 
-/** Runs a command. After a failed condition, adds the key's current ETag to the reply. */
 function execute<Request extends CommandRequest>(
   kit: RouteKit,
-  { request, reply, form }: WriteRequest<{ readonly timeout: number | null }>,
+  write: WriteRequest<{ readonly timeout: number | null }>,
   command: Request,
 ): Promise<Executed<Request["type"]>> {
-  const idempotency = idempotencyOf({
+  const { request, form } = write;
+  const idempotency = idempotencyFor(request);
+  // Writes that share a command also share its deadline.
+  const executor = (form.timeout === null ? request.gathering : null) ?? kit.keyspace;
+  return tagged(write, executor.execute(command, callOf(request, form.timeout), idempotency));
+}
+
+/** Returns the `Idempotency-Key` of a request. Its fingerprint leaves out a streamed body. */
+export function idempotencyFor(request: KeyRequest): IdempotencyKey | null {
+  return idempotencyOf({
     client: request.exchange.client,
     method: request.method,
     target: request.raw.url ?? "",
     headers: request.raw.headers,
     body: bodyOf(request),
   });
-  // Writes that share a command also share its deadline.
-  const executor = (form.timeout === null ? request.gathering : null) ?? kit.keyspace;
-  const served = executor.execute(command, callOf(request, form.timeout), idempotency);
+}
+
+/** Returns `served`. If its condition fails, the reply gets the key's current ETag. */
+export function tagged<T>(
+  { request, reply }: WriteRequest<unknown>,
+  served: Promise<T>,
+): Promise<T> {
   if (request.headers["if-match"] === undefined && request.headers["if-none-match"] === undefined) {
     return served;
   }

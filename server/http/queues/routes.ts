@@ -4,6 +4,7 @@ import { ServiceError } from "../../api/errors.ts";
 import { durationMaxMs } from "../../runtime/duration.ts";
 import { idempotencyOf } from "../forms/conditions.ts";
 import { revisionOf } from "../forms/json-input.ts";
+import { guardedRecord } from "../deprecated/large-values.ts";
 import { jsonKey, jsonRecord } from "../forms/json-values.ts";
 import { parseTarget } from "../forms/keys.ts";
 import { durationParameter, queryForm, textParameter } from "../forms/query.ts";
@@ -106,7 +107,7 @@ async function onTake(
   const { key, record, token } = taken;
   sendJson(reply, request.exchange, 200, {
     ...jsonKey(key),
-    record: jsonRecord(record),
+    record: guardedRecord(request, jsonRecord(record)),
     owner,
     token: String(token),
     ttl_ms: ttlMs,

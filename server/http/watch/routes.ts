@@ -6,6 +6,7 @@ import { decodePositions, encodePositions } from "../../watch/positions.ts";
 import { runWork } from "../../runtime/long-work.ts";
 import { type EventData, eventData, EventStream } from "../kit/event-stream.ts";
 import type { Heartbeats } from "../kit/heartbeats.ts";
+import { warnOfLargeValue } from "../deprecated/large-values.ts";
 import { jsonKey, jsonRecord, transactionId } from "../forms/json-values.ts";
 import { keyOfBase64 } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
@@ -120,6 +121,9 @@ async function sendEvents(
       await request.exchange.nextSlice();
       if (watch.signal.aborted) {
         break;
+      }
+      if (item.type === "change" && item.event.record?.large !== undefined) {
+        warnOfLargeValue(request, stream);
       }
       await sendItem(stream, item, watch);
     }

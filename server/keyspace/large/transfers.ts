@@ -36,15 +36,25 @@ export class Transfers implements LargeValues {
     call: Call,
     idempotency: IdempotencyKey | null = null,
   ): Promise<Uploaded> {
-    const guard = this.#guard;
-    const { sizes, bytesMax, origin } = this.#options;
-    const put = { ...request.put, value: new Uint8Array(0) };
-    checkSizes(put, sizes);
+    const { bytesMax, origin } = this.#options;
     if ((request.announcedBytes ?? 0) > bytesMax) {
       throw tooLarge(bytesMax);
     }
+    await this.check(request.put, call, idempotency);
+    requireFeature(this.#guard.map, "large_values", "a value of this size");
+    const newId = () => hash("sha256", `${origin}/${this.#ids++}`, "hex").slice(0, uploadIdLength);
+    return new Upload(this.#options, request, call).run(newId, idempotency);
+  }
+
+  async check(
+    head: UploadRequest["put"],
+    call: Call,
+    idempotency: IdempotencyKey | null,
+  ): Promise<void> {
+    const guard = this.#guard;
+    const put = { ...head, value: new Uint8Array(0) };
+    checkSizes(put, this.#options.sizes);
     await guard.started(call.step());
-    requireFeature(guard.map, "large_values", "a value of this size");
     guard.check(put, call.step());
     // A retry must get its first answer, and a lost lock is reported before a condition.
     if (put.condition !== null && put.fence === null && idempotency === null) {
@@ -54,8 +64,6 @@ export class Transfers implements LargeValues {
         throw conditionFailed(value.record, shard);
       }
     }
-    const newId = () => hash("sha256", `${origin}/${this.#ids++}`, "hex").slice(0, uploadIdLength);
-    return new Upload(this.#options, request, call).run(newId, idempotency);
   }
 
   download(request: DownloadRequest, call: Call): AsyncGenerator<Uint8Array, void> {

@@ -1,0 +1,97 @@
+import assert from "node:assert/strict";
+import { execFile, spawn } from "node:child_process";
+import { hash, randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { buffer } from "node:stream/consumers";
+import { test, type TestContext } from "node:test";
+import { promisify } from "node:util";
+import { Client } from "../support/client.ts";
+import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { onSmallDisk, whyNoSmallDisk } from "../support/small-disk.ts";
+
+const MiB = 1024 * 1024;
+const value = randomBytes(24 * MiB + 5);
+const sha256 = hash("sha256", value);
+const quiet = ["--silent", "--show-error", "--noproxy", "*"];
+
+async function curl(...args: string[]): Promise<string> {
+  return (await promisify(execFile)("curl", [...quiet, ...args])).stdout;
+}
+
+/** Starts curl. The test controls its speed through the pipes. */
+function startCurl(context: TestContext, ...args: string[]) {
+  const child = spawn("curl", [...quiet, ...args], { stdio: ["pipe", "pipe", "inherit"] });
+  context.after(() => child.kill());
+  const exitCode = once(child, "exit").then(([code]) => code as number);
+  const write = (bytes: Buffer) => new Promise((resolve) => child.stdin.write(bytes, resolve));
+  return { child, exitCode, write };
+}
+
+async function scratchFile(context: TestContext, bytes: Buffer): Promise<string> {
+  const directory = await mkdtemp(join(tmpdir(), "flotilla-curl-"));
+  context.after(() => rm(directory, { recursive: true }));
+  await writeFile(join(directory, "file"), bytes);
+  return join(directory, "file");
+}
+
+test("curl stores and reads large values in a cluster", async (context) => {
+  const flags = ["--body-timeout-ms=600000", "--request-timeout-ms=60000"];
+  const { cluster, urls } = await startCluster(context, { shards: 3, flags });
+  const [first = "", second = ""] = urls.map((url) => `${url}/v1/kv`);
+
+  await context.test("-T stores a file, and -C - resumes its download", async (context) => {
+    const stored = await curl("-T", await scratchFile(context, value), `${first}/film`);
+    assert.deepEqual(JSON.parse(stored).large, { size_bytes: value.length, sha256 });
+    const copy = await scratchFile(context, value.subarray(0, 20 * MiB + 1));
+    const size = await curl("-C", "-", "-o", copy, "-w", "%{size_download}", `${second}/film`);
+    assert.equal(Number(size), 4 * MiB + 4);
+    assert.equal(hash("sha256", await readFile(copy)), sha256);
+  });
+
+  await context.test("a stalled upload and a killed node disturb nobody", async (context) => {
+    const upload = startCurl(context, "-T", "-", `${first}/piped`);
+    await upload.write(value.subarray(0, 12 * MiB));
+    const client = new Client(urls);
+    for (let at = 0; at < 20; at++) {
+      assert.equal((await client.put(0, `small-${at}`, "value")).status, 201);
+    }
+    assert.equal((await client.get(1, "piped")).status, 404);
+
+    // Nobody reads the output yet, so this download is in progress, too.
+    const download = startCurl(context, "--fail", `${second}/film`);
+    await once(download.child.stdout, "readable");
+    upload.child.stdin.end(value.subarray(12 * MiB));
+    await cluster.kill("n3");
+    const [answer, bytes] = await Promise.all(
+      [upload, download].map(({ child }) => buffer(child.stdout)),
+    );
+    assert.equal(JSON.parse(String(answer)).large?.sha256, sha256, String(answer));
+    assert.deepEqual([await download.exitCode, hash("sha256", bytes ?? "")], [0, sha256]);
+    const piped = await fetch(`${second}/piped`);
+    assert.equal(hash("sha256", await piped.bytes()), sha256);
+  });
+});
+
+const skip = (await whyNoSmallDisk()) ?? false;
+
+test(
+  "an upload that fills the disk gets 507 and leaves the old value",
+  { skip },
+  async (context) => {
+    const { urls } = await startCluster(context, { nodes: 1, shards: 2, ...onSmallDisk });
+    const url = `${urls[0]}/v1/kv/film`;
+    const old = value.subarray(0, 3 * MiB);
+    assert.equal((await fetch(url, { method: "PUT", body: old })).status, 201);
+    const file = await scratchFile(context, Buffer.concat([value, value, value]));
+    const refusal = JSON.parse(await curl("-T", file, url));
+    assert.partialDeepStrictEqual(refusal, { status: 507, code: "disk_full", applied: "no" });
+    assert.ok(old.equals(await (await fetch(url)).bytes()));
+    await eventually("the space of the upload has returned", 120_000, async () => {
+      return (await new Client(urls).put(0, "small", "value")).status === 201 || null;
+    });
+  },
+);
