@@ -381,7 +381,10 @@ export class Caller {
     }
     // Do not avoid this node if the cause is in the shard: the other nodes cannot serve the
     // request, either.
-    if (miss.failure.status === 503 && !["no_leader", "key_locked"].includes(miss.failure.code)) {
+    if (
+      miss.failure.status === 503 &&
+      !["no_leader", "key_locked", "key_moving"].includes(miss.failure.code)
+    ) {
       this.endpoints.failed(endpoint);
     }
     return miss;

@@ -52,6 +52,7 @@ const temporaryCodes = [
   "timeout",
   "no_leader",
   "key_locked",
+  "key_moving",
   "outcome_unknown",
   "starting",
   "shutting_down",

@@ -81,6 +81,8 @@ export const featureLevels = {
   inclusive_comparisons: 3,
   /** A value can be stored in chunks, which are spread over the shards. */
   large_values: 3,
+  /** Shards know their arcs, and can give some of them to another shard. */
+  arc_moves: 3,
   /** A node can be a reader, which receives every shard and never votes. */
   readers: 3,
   /** Jobs add and remove shards, and change the replication factor. */

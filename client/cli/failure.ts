@@ -31,6 +31,7 @@ const codesByError: Readonly<Record<string, number>> = {
   timeout: exitCodes.unavailable,
   no_leader: exitCodes.unavailable,
   key_locked: exitCodes.unavailable,
+  key_moving: exitCodes.unavailable,
   restoring: exitCodes.unavailable,
   starting: exitCodes.unavailable,
   shutting_down: exitCodes.unavailable,

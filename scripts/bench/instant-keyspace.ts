@@ -20,6 +20,8 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
   const budget = new Budget(config);
   const keyspace = new Keyspace({
     router: {
+      lastMove: 0,
+      pauseForMove: unused,
       ...answers,
       hasTable: true,
       featureLevel: newestFeatureLevel,

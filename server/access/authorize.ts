@@ -30,6 +30,8 @@ export function authorize(principal: Principal, operation: Command | Query): Den
       return lacks(principal, "lock", operation.lock);
     case "locks":
       return lacks(principal, "lock", operation.prefix);
+    case "arcs":
+      return lacks(principal, "admin", everyKey);
     case "txn_judge":
     case "txn_recheck":
       return authorize(principal, operation.part);

@@ -29,6 +29,8 @@ export function targetsOf(operation: Command | Query): readonly Target[] {
       return [{ type: "prefix", name: operation.prefix }];
     case "lock":
       return [keyTarget(operation.lock)];
+    case "arcs":
+      return [];
     case "txn_judge":
     case "txn_recheck":
       return targetsOf(operation.part);

@@ -71,6 +71,7 @@ export const errorDefinitions = {
   value_incomplete: mystery(500, "A part of a large value is lost", "final"),
   no_leader: refusal(503, "The shard has no reachable leader", "retryable"),
   key_locked: refusal(503, "A transaction has locked the key", "retryable"),
+  key_moving: refusal(503, "The key is moving to another shard", "retryable"),
   overloaded: refusal(503, "The node is overloaded", "retryable"),
   too_many_watchers: refusal(
     503,

@@ -138,6 +138,8 @@ export interface Served<T> {
   readonly shard: ShardId;
   /** All shards of a transaction, `shard` first. Absent if the command went to one log. */
   readonly shards?: readonly ShardId[];
+  /** The id of the last arc move that the node knew. Absent if there was none. */
+  readonly lastMove?: number | undefined;
   readonly servedBy: NodeId;
   /**
    * Milliseconds since the answering replica last received a message from its leader. 0 when the

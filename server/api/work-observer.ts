@@ -35,7 +35,7 @@ export interface WorkObserver {
    * otherwise the reason.
    */
   onReadIndex(durationMs: number, failure: string | null): void;
-  /** Another node sent a request here because its cluster map was outdated. */
+  /** A request has reached a shard while one of its keys was moving, or had moved. */
   onWrongMap(): void;
   /** A transaction that this node has coordinated has ended. */
   onTransaction(outcome: TransactionOutcome, shards: number): void;

@@ -98,12 +98,12 @@ export class Batch {
     await this.#guard.started(this.#call.context());
     this.#checkFence();
     const results = new Array<BatchResult>(operations.length);
-    const shards = [...this.#readsByShard()];
-    const reading = Promise.all(shards.map(([shard, asked]) => this.#read(shard, asked)));
+    const gets = operations.flatMap(({ type, key }, at) => (type === "get" ? { at, key } : []));
+    const reading = this.#readAll(gets);
     await this.#writeAll(results);
     // Add the read values only after all writes, so that previous values get the room first. The
     // client can repeat a read, but it cannot get a previous value again.
-    for (const each of (await reading).flat().sort((a, b) => a.at - b.at)) {
+    for (const each of (await reading).toSorted((a, b) => a.at - b.at)) {
       results[each.at] = this.#readResult(each);
     }
     return { results, valueBytes: this.#limits.batchBytesMax - this.#room };
@@ -126,11 +126,9 @@ export class Batch {
     }
   }
 
-  #readsByShard(): ReadonlyMap<ShardId, readonly Asked[]> {
-    const gets = this.#request.operations.flatMap(({ type, key }, at) =>
-      type === "get" ? { at, key } : [],
-    );
-    return Map.groupBy(gets, ({ key }) => this.#guard.map.shardOf(key));
+  async #readAll(gets: readonly Asked[]): Promise<readonly Found[]> {
+    const shards = [...Map.groupBy(gets, ({ key }) => this.#guard.map.shardOf(key))];
+    return (await Promise.all(shards.map(([shard, asked]) => this.#read(shard, asked)))).flat();
   }
 
   /** Begins all writes. Their results are in `results` when the promise resolves. */
@@ -176,6 +174,12 @@ export class Batch {
       });
     } catch (thrown) {
       const error = errorForClient(thrown);
+      if (
+        error.code === "key_moving" &&
+        asked.some(({ key }) => this.#guard.map.shardOf(key) !== shard)
+      ) {
+        return this.#readAll(asked);
+      }
       if (error.code === "forbidden" && asked.length > 1) {
         // The client has no right to read at least one of these keys. Read each key in a query of
         // its own, so that one forbidden key does not affect other keys of its shard.

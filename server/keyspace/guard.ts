@@ -1,4 +1,5 @@
 import type { ShardId } from "../../cluster/types.ts";
+import { fencesOf } from "../../storage/commands/command-table.ts";
 import type { Command, CommandOutcome, IdempotencyKey } from "../../storage/commands/commands.ts";
 import type { Query, QueryResultOf } from "../../storage/commands/queries.ts";
 import { isRestoring, type RestoreMark } from "../../storage/commands/restore-commands.ts";
@@ -30,6 +31,7 @@ import type {
 } from "../api/service.ts";
 import type { LockRequests } from "../locks/lock-requests.ts";
 import type { TakeRequests } from "../queues/take-requests.ts";
+import { isKeyMoving } from "../routing/failures.ts";
 import type { Router } from "../routing/router.ts";
 import type { Timers } from "../runtime/timers.ts";
 import type { WatchService } from "../watch/service.ts";
@@ -160,8 +162,28 @@ export class Guard {
           ? { ...command, idempotencyKey: keyOfUser(user, command.idempotencyKey) }
           : command;
       const served =
-        typeof way === "function" ? way(present, key) : router.execute(way, own, present, key);
+        typeof way === "function"
+          ? way(present, key)
+          : this.#onOneShard(router, way, own, present, key);
       return concealed(present.principal, command, served);
+    });
+  }
+
+  #onOneShard(
+    router: Pick<Router, "execute">,
+    ...request: Parameters<Router["execute"]>
+  ): Promise<Served<CommandOutcome>> {
+    const [, command, context, idempotency] = request;
+    const served = router.execute(...request);
+    if (command.type !== "transaction" && fencesOf(command).length === 0) {
+      return served;
+    }
+    // An arc move may separate its names. The command then runs over several shards.
+    return served.catch((error: unknown) => {
+      const way = isKeyMoving(error)
+        ? this.#options.coordinate(command, idempotency !== null)
+        : null;
+      return way === null ? Promise.reject(error) : way(context, idempotency);
     });
   }
 

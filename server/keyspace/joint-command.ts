@@ -63,13 +63,19 @@ export class JointCommand {
       );
   }
 
-  #deliver({ value: whole, shard, servedBy }: Answer): void {
+  #deliver({ value: whole, shard, servedBy, lastMove }: Answer): void {
     const { result, replayed } = whole;
     this.#writes.forEach(({ resolve }, at) => {
       // Any other result, such as `stale_request`, applies to all writes.
       const own = result.type === "batch" ? result.outcomes[at] : whole;
       assert(own !== undefined, "each write has an outcome");
-      resolve({ value: replayed ? { ...own, replayed } : own, shard, servedBy, stalenessMs: 0 });
+      resolve({
+        value: replayed ? { ...own, replayed } : own,
+        shard,
+        servedBy,
+        lastMove,
+        stalenessMs: 0,
+      });
     });
   }
 }

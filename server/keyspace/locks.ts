@@ -65,11 +65,16 @@ export async function listLocks(
   const hasPages = hasFeature(guard.map.featureLevel, "lock_pages");
   const first = start ?? (hasPages ? prefix : null);
   const query = { type: "locks", prefix, start: first, limit: limit + 1 } as const;
+  const { lastMove } = guard.map;
   const answers = await Promise.all(
     guard.map
       .shardsOf(prefix)
       .map((shard) => guard.queryShard(shard, query, consistency, call.step())),
   );
+  if (guard.map.lastMove !== lastMove) {
+    // A lock that has moved may be in two answers, or in none.
+    return listLocks(guard, { prefix, start, limit, consistency }, call);
+  }
   const lists = answers.map(({ locks }) => locks);
   const shortened = lists.filter((list) => locksBytes(list.slice(0, -1)) >= lockListBytes);
   const ends = new Set(shortened.map((list) => list.at(-1)));

@@ -46,7 +46,7 @@ const chunkBytesMin = 64 * 1024;
 /**
  * Reads a range of keys from several shards in byte order. Reads each shard in chunks and merges
  * them. Each chunk has the requested consistency, but the whole result is not a snapshot of one
- * moment.
+ * moment. When the ring changes, it drops its chunks and continues with the new shards.
  */
 export class MergedScan {
   /** The shards whose keys a partial scan has left out, wholly or from some key on. */
@@ -54,16 +54,21 @@ export class MergedScan {
   readonly #guard: Guard;
   readonly #call: Call;
   readonly #range: ScanRange;
-  readonly #shards: readonly ShardId[];
+  readonly #held = new Map<ShardId, HeldPart>();
   readonly #chunkItems: number;
   readonly #chunkBytes: number;
   /**
-   * The shards that still have keys in the range, ordered by their next key. Null before the first
-   * read.
+   * The shards that still have keys in the range, ordered by their next key. Null if all must be
+   * read anew.
    */
   #parts: ShardPart[] | null = null;
   /** Number of keys that the scan has returned. */
   #taken = 0;
+  /** The last key that the scan has returned, unless it has skipped to `#start` since. */
+  #last: Uint8Array | null = null;
+  #start: Uint8Array;
+  /** `Router.lastMove` when the parts were chosen. */
+  #lastMove = 0;
 
   constructor(guard: Guard, call: Call, range: ScanRange) {
     this.#guard = guard;
@@ -71,8 +76,8 @@ export class MergedScan {
     this.#range = range;
     const all = guard.map.shardsOf(range.prefix);
     this.missing = all.filter((shard) => range.partial?.skipped.includes(shard));
-    this.#shards = all.filter((shard) => !this.missing.includes(shard));
-    const shards = Math.max(1, this.#shards.length);
+    this.#start = range.start;
+    const shards = Math.max(1, all.length - this.missing.length);
     this.#chunkItems = Math.min(range.limit, chunkItemsMin + Math.ceil(range.limit / shards));
     this.#chunkBytes = Math.max(chunkBytesMin, Math.ceil(range.bytesMax / shards));
   }
@@ -88,6 +93,7 @@ export class MergedScan {
     const parts = await this.#filled();
     const first = parts.shift();
     if (first !== undefined) {
+      this.#last = first.items[first.at]?.key ?? null;
       first.at += 1;
       this.#taken += 1;
       await this.#reinsert(parts, first);
@@ -98,6 +104,7 @@ export class MergedScan {
   async skipTo(key: Uint8Array): Promise<void> {
     const parts = await this.#filled();
     this.#parts = [];
+    [this.#last, this.#start] = [null, key];
     for (const part of parts) {
       while (part.at < part.items.length && isBefore(part.items[part.at], key)) {
         part.at += 1;
@@ -107,30 +114,41 @@ export class MergedScan {
         part.items = [];
       }
     }
+    await this.#refillAll(parts);
+  }
+
+  get #hasMoved(): boolean {
+    return this.#guard.map.lastMove !== this.#lastMove;
+  }
+
+  async #refillAll(parts: readonly ShardPart[]): Promise<void> {
     await Promise.all(parts.map((part) => this.#refill(part)));
-    this.#parts = sorted(parts);
+    this.#parts = this.#hasMoved ? null : sorted(parts);
   }
 
   async #filled(): Promise<ShardPart[]> {
-    if (this.#parts === null) {
-      const { start } = this.#range;
-      const parts = this.#shards.map((shard): ShardPart => ({
-        shard,
-        held: this.#call.part(),
-        items: [],
-        at: 0,
-        start,
-        hasMore: true,
-        takenBefore: 0,
-      }));
-      await Promise.all(parts.map((part) => this.#refill(part)));
-      this.#parts = sorted(parts);
+    while (this.#parts === null) {
+      const { map } = this.#guard;
+      const start = this.#last === null ? this.#start : keyAfter(this.#last);
+      this.#lastMove = map.lastMove;
+      this.#held.forEach((held) => held.release());
+      const shards = map.shardsOf(this.#range.prefix).filter((id) => !this.missing.includes(id));
+      const parts = shards.map((shard): ShardPart => {
+        const held = this.#held.get(shard) ?? this.#call.part();
+        this.#held.set(shard, held);
+        return { shard, held, items: [], at: 0, start, hasMore: true, takenBefore: this.#taken };
+      });
+      await this.#refillAll(parts);
     }
     return this.#parts;
   }
 
   async #reinsert(parts: ShardPart[], part: ShardPart): Promise<void> {
     await this.#refill(part);
+    if (this.#hasMoved) {
+      this.#parts = null;
+      return;
+    }
     const item = part.items[part.at];
     if (item === undefined) {
       return;
@@ -151,7 +169,7 @@ export class MergedScan {
 
   /** Reads the next chunk of a shard if the current chunk has no more keys. */
   async #refill(part: ShardPart): Promise<void> {
-    if (part.at < part.items.length) {
+    if (part.at < part.items.length || this.#hasMoved) {
       return;
     }
     try {

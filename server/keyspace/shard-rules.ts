@@ -6,7 +6,10 @@ import { ServiceError } from "../api/errors.ts";
 import type { Router } from "../routing/router.ts";
 
 /** The part of the router that knows the cluster map. Throws `starting` while it has none. */
-export type ShardMap = Pick<Router, "featureLevel" | "shardOf" | "shardsOf">;
+export type ShardMap = Pick<
+  Router,
+  "featureLevel" | "shardOf" | "shardsOf" | "lastMove" | "pauseForMove"
+>;
 
 /**
  * Throws if the cluster does not have a feature yet, because some of its nodes run an earlier

@@ -303,7 +303,6 @@ export class ClusterNode {
       watches: this.watches,
       load: () => this.loads.own(),
       clock,
-      ringEpoch: () => this.reconciler.ringEpoch,
       work,
       tracing: this.#tracing,
       answerRecovery: this.recovery.answer,
@@ -395,7 +394,7 @@ export class ClusterNode {
     this.elastic.stop();
     this.collector.errands.stop();
     this.#forwarder.stop();
-    this.leaders.stop();
+    this.leaders.wakeAll();
     await Promise.all([this.backups.stop(), this.multiRaft.stop()]);
     this.#keyQueues.stop();
   }

@@ -25,7 +25,6 @@ export class MapReconciler {
   readonly #known = Promise.withResolvers<void>();
   #map: ClusterMap | null = null;
   #ring: Ring | null = null;
-  #ringEpoch = 0;
 
   constructor(options: MapReconcilerOptions) {
     this.#options = options;
@@ -41,11 +40,6 @@ export class MapReconciler {
     return this.#known.promise;
   }
 
-  /** The epoch of the last cluster map that moved keys to other shards. */
-  get ringEpoch(): number {
-    return this.#ringEpoch;
-  }
-
   /** Applies a cluster map. Ignores a map that is not newer than the current one. */
   follow(map: ClusterMap): void {
     if (this.#map !== null && map.epoch <= this.#map.epoch) {
@@ -56,7 +50,6 @@ export class MapReconciler {
     const { multiRaft, router, addresses, onMap } = this.#options;
     if (previous === null || !sameRoutes(previous, map) || this.#ring === null) {
       this.#ring = new Ring(map);
-      this.#ringEpoch = map.epoch;
     }
     addresses.follow(map);
     multiRaft.setDesired(desiredReplicas(map), map.epoch);
@@ -70,6 +63,7 @@ export class MapReconciler {
         map.shards.map(({ id, voters, learners }) => [id, [...voters, ...learners]]),
       ),
       voters: new Map(map.shards.map(({ id, voters }) => [id, voters])),
+      lastMoves: new Map(map.shards.map(({ id, lastMove = 0 }) => [id, lastMove])),
     });
     this.#known.resolve();
     onMap(map);

@@ -11,7 +11,7 @@ import { WaitingLine } from "./waiting-line.ts";
 /** The parts of a node that `TakeRequests` uses. */
 export interface TakeRequestsOptions {
   readonly node: {
-    readonly router: Pick<Router, "chooseKey" | "execute" | "query" | "shardsOf">;
+    readonly router: Pick<Router, "chooseKey" | "execute" | "query" | "shardsOf" | "lastMove">;
     readonly watches: Pick<WatchService, "watch">;
   };
   /** Returns the time in milliseconds on a monotonic clock. */
@@ -95,7 +95,9 @@ export class TakeRequests {
 
   /** Tries to take a key from each shard of the queue in turn. */
   async #attempt(request: TakeRequest, context: RequestContext): Promise<TakenKey | null> {
-    const shards = this.#options.node.router.shardsOf(request.prefix);
+    const { router } = this.#options.node;
+    const { lastMove } = router;
+    const shards = router.shardsOf(request.prefix);
     this.#turns += 1;
     for (let at = 0; at < shards.length; at++) {
       const shard = shards[(this.#turns + at) % shards.length];
@@ -104,7 +106,8 @@ export class TakeRequests {
         return taken;
       }
     }
-    return null;
+    // A key may have moved to a shard that had already answered.
+    return router.lastMove === lastMove ? null : this.#attempt(request, context);
   }
 
   async #takeFrom(

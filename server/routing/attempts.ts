@@ -61,6 +61,8 @@ export interface Journey {
   isUncertain: boolean;
   /** Whether the request is sent again after it has met a locked key. */
   readonly waits: boolean;
+  /** The pauses for an arc move so far, and the time at which the request gives up. */
+  move: { tries: number; readonly endMs: number } | null;
 }
 
 /**

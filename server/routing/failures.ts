@@ -139,6 +139,17 @@ export function keyLocked(
   return new ServiceError("key_locked", `${why}; nothing was done`, { shard, retryAfterMs, extra });
 }
 
+/** Returns the error for a request whose keys were between two shards. */
+export function keyMoving(shard: ShardId): ServiceError {
+  const detail = `a key of this request is moving from or to shard ${shard}; nothing was done. If this lasts, see \`flotilla jobs\``;
+  return new ServiceError("key_moving", detail, { shard, retryAfterMs });
+}
+
+/** Returns whether a request can succeed after it has been divided among shards again. */
+export function isKeyMoving(error: unknown): error is ServiceError {
+  return error instanceof ServiceError && error.code === "key_moving";
+}
+
 /** Returns the payload of the response `overloaded` for a locked key. */
 export function lockedReason(home: unknown): string {
   return `locked ${typeof home === "number" ? home : ""}`;
@@ -179,4 +190,5 @@ const refusalsOfLimits = new Set<ErrorCode>([
   "disk_full",
   "forbidden",
   "key_locked",
+  "key_moving",
 ]);

@@ -15,8 +15,13 @@ export interface FreeKeysOptions {
   readonly clock: () => number;
 }
 
-/** The result of a search for one taker: a key, or `none` if no key is free. */
-type Choice = Uint8Array | "none";
+/** The result of a search for one taker. */
+export interface Choice {
+  /** Null if no key is free. */
+  readonly key: Uint8Array | null;
+  /** If no key is free: the last move that had changed the arcs of the shard. */
+  readonly lastMove: number;
+}
 
 /** A request for a key. `choose` gets null if no quorum confirms that this node leads. */
 interface Taker {
@@ -90,8 +95,13 @@ export class FreeKeys {
       const served = takers.splice(0, takersPerSearch);
       const deadlineMs = Math.max(...served.map((taker) => taker.deadlineMs));
       try {
+        const lastMove = this.#options.machine(shard)?.ownership.lastMove ?? 0;
         const keys = await this.#search(shard, prefix, served.length, deadlineMs);
-        served.forEach(({ choose }, at) => choose(keys && (keys[at] ?? "none")));
+        const isValid =
+          keys !== null && this.#options.machine(shard)?.ownership.lastMove === lastMove;
+        served.forEach(({ choose }, at) =>
+          choose(isValid ? { key: keys[at] ?? null, lastMove } : null),
+        );
       } catch (error) {
         served.forEach(({ fail }) => fail(error));
       }
@@ -145,12 +155,16 @@ export class FreeKeys {
   }
 }
 
-/** Encodes a choice as one byte, followed by the key if there is one. */
-function encodeChoice(choice: Uint8Array | "none"): Uint8Array {
-  return choice === "none" ? Uint8Array.of(0) : Buffer.concat([Uint8Array.of(1), choice]);
+/** Encodes a choice as 1 and the key, or as 0 and the digits of the last move, if there was one. */
+function encodeChoice({ key, lastMove }: Choice): Uint8Array {
+  const digits = Buffer.from(lastMove === 0 ? "" : String(lastMove));
+  return Buffer.concat([Uint8Array.of(key === null ? 0 : 1), key ?? digits]);
 }
 
-/** Decodes the result of `FreeKeys.choose`. Returns null if no key is free. */
-export function decodeChoice(bytes: Uint8Array): Uint8Array | null {
-  return bytes[0] === 1 ? bytes.subarray(1) : null;
+/** Decodes the result of `FreeKeys.choose`. */
+export function decodeChoice(bytes: Uint8Array): Choice {
+  const rest = bytes.subarray(1);
+  return bytes[0] === 1
+    ? { key: rest, lastMove: 0 }
+    : { key: null, lastMove: Number(textOf(rest)) };
 }

@@ -90,7 +90,7 @@ export class LeaderTable {
   }
 
   /** Wakes all waiting requests. */
-  stop(): void {
+  wakeAll(): void {
     for (const shard of [...this.#waiting.keys()]) {
       this.#wake(shard);
     }

@@ -47,11 +47,6 @@ export interface RequestServerOptions {
   /** Measures the load of this node. */
   readonly load: () => NodeLoad;
   readonly clock: () => number;
-  /**
-   * Returns the epoch of the last cluster map that moved keys to other shards. A request that was
-   * routed by an older map is refused, because its key may now belong to another shard.
-   */
-  readonly ringEpoch: () => number;
   /** Answers a request of a recovery. Throws CodecError if it cannot be decoded. */
   readonly answerRecovery: (request: Uint8Array) => Uint8Array;
   readonly work: WorkObserver | null;
@@ -99,11 +94,6 @@ export class RequestServer {
         (answer) => this.#respond(from, request, "ok", answer),
         () => this.#respond(from, request, "not_ready", nothing),
       );
-      return;
-    }
-    if (request.epoch < this.#options.ringEpoch()) {
-      this.#options.work?.onWrongMap();
-      this.#respond(from, request, "wrong_epoch", nothing);
       return;
     }
     const isAllowed = this.#options.rights.holds(request);

@@ -1,72 +1,35 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
-import type { Ring } from "../../cluster/sharding/ring.ts";
-import type { NodeId, ShardId } from "../../cluster/types.ts";
+import { metaShard, type ShardId } from "../../cluster/types.ts";
 import type {
   BatchCommand,
   Command,
   CommandOutcome,
   IdempotencyKey,
 } from "../../storage/commands/commands.ts";
-import { mayGrow } from "../../storage/commands/command-table.ts";
+import { keysOf, mayGrow } from "../../storage/commands/command-table.ts";
 import { outcomeOf } from "../../storage/commands/outcome-codec.ts";
 import type { Query, QueryResult } from "../../storage/commands/queries.ts";
+import { namesOfQuery } from "../../storage/machine/key-queries.ts";
 import { notStarted, ServiceError } from "../api/errors.ts";
 import { restoreIncomplete } from "../api/restores.ts";
 import type { Consistency, RequestContext, Served } from "../api/service.ts";
-import {
-  type Attempt,
-  Attempts,
-  type AttemptsOptions,
-  type Journey,
-  retryAnywhere,
-  spend,
-} from "./attempts.ts";
-import {
-  diskFull,
-  keyLocked,
-  mayPassAlone,
-  noLeader,
-  noMajority,
-  outcomeUnknown,
-  shuttingDown,
-  tooMuchQueued,
-} from "./failures.ts";
+import { Attempts, type AttemptsOptions, type Journey, retryAnywhere, spend } from "./attempts.ts";
+import { diskFull, keyMoving, mayPassAlone, tooMuchQueued } from "./failures.ts";
 import { encodeForwardedQuery } from "./forwarded-query.ts";
 import { decodeChoice } from "./free-keys.ts";
 import { waitsForKeys } from "./key-queues.ts";
 import type { LocalRead, LocalReads } from "./local-reads.ts";
 import type { RequestWindow } from "./request-window.ts";
+import { type RoutingTable, Travel, type TravelOptions } from "./travel.ts";
 import { Write } from "./write.ts";
 
-/**
- * The data of the current cluster map that the router needs. Each new map replaces the whole table.
- */
-export interface RoutingTable {
-  readonly epoch: number;
-  /** The feature level of the cluster. Every shard applies commands of this level. */
-  readonly featureLevel: FeatureLevel;
-  readonly ring: Ring;
-  /** The ids of all data shards in ascending order. */
-  readonly shards: readonly ShardId[];
-  /**
-   * The nodes with a replica of each shard. The router asks them when it does not know the leader.
-   */
-  readonly members: ReadonlyMap<ShardId, readonly NodeId[]>;
-  readonly voters: ReadonlyMap<ShardId, readonly NodeId[]>;
-}
+export type { RoutingTable };
 
 /** The dependencies of the router. */
-export interface RouterOptions extends Omit<AttemptsOptions, "epoch"> {
+export interface RouterOptions extends Omit<AttemptsOptions, "epoch">, TravelOptions {
   readonly window: RequestWindow;
   readonly localReads: LocalReads;
-  /** Whether a node is connected and not silent. */
-  readonly isReachable: (peer: NodeId) => boolean;
 }
-
-/** Maximum time to wait for a new leader before the next attempt. */
-const retryWaitMs = 40;
-/** Time that a request must have left to wait for a locked key once more. */
-const lockRetryMs = 1000;
 
 /**
  * Routes every operation to a replica that can serve it, on this node or on another one. While a
@@ -77,17 +40,34 @@ const lockRetryMs = 1000;
 export class Router {
   readonly #options: RouterOptions;
   readonly #attempts: Attempts;
+  readonly #travel: Travel;
   #table: RoutingTable | null = null;
-  #next = 0;
+  #lastMove = 0;
 
   constructor(options: RouterOptions) {
     this.#options = options;
     this.#attempts = new Attempts({ ...options, epoch: () => this.table.epoch });
+    this.#travel = new Travel(options, () => this.table);
   }
 
   setTable(table: RoutingTable): void {
     this.#table = table;
     this.#options.majorities.follow(table.voters);
+    const lastMove = Math.max(this.#lastMove, ...table.lastMoves.values());
+    if (lastMove > this.#lastMove) {
+      this.#lastMove = lastMove;
+      this.#options.leaders.wakeAll();
+    }
+  }
+
+  /** The id of the last arc move that this node knows, or 0. It changes whenever the ring does. */
+  get lastMove(): number {
+    return this.#lastMove;
+  }
+
+  /** Waits before a request that has failed with `key_moving` is divided among shards again. */
+  pauseForMove(tries: number): Promise<void> {
+    return this.#travel.pauseForMove(metaShard, tries);
   }
 
   /** The current routing table. Throws `starting` if this node has no cluster map yet. */
@@ -197,16 +177,13 @@ export class Router {
     }
     try {
       for (;;) {
-        const { value, servedBy } = await this.#travel(journey, (leader) => {
-          if (command.type === "batch" && this.#isScattered(journey, command)) {
-            throw tooMuchQueued(journey.shard);
-          }
-          return this.#attempts.write(journey, leader, write);
-        });
+        const { value, servedBy } = await this.#travel.run(journey, (leader) =>
+          this.#attempts.write(journey, leader, write),
+        );
         const outcome = outcomeOf(value);
         if (outcome.result.type === "stale_request") {
           if (journey.isUncertain) {
-            throw this.#outcomeUnknown(journey);
+            throw this.#travel.outcomeUnknown(journey);
           }
           // Later requests have pushed this one out of the window, for example while it waited for
           // a key. No copy was applied, so it may be sent again with a new request id.
@@ -219,14 +196,18 @@ export class Router {
         if (outcome.result.type === "restoring") {
           throw restoreIncomplete();
         }
-        if (outcome.result.type !== "key_locked") {
+        if (outcome.result.type !== "key_locked" && outcome.result.type !== "moved") {
           result = outcome.result.type;
-          return { value: outcome, shard: journey.shard, servedBy, stalenessMs: 0 };
+          return this.#marked({ value: outcome, shard: journey.shard, servedBy, stalenessMs: 0 });
         }
         // The shard keeps this answer for all copies of the request, so a new request must follow.
         write.close();
         journey.isUncertain = false;
-        this.#checkPatience(journey, outcome.result.home);
+        if (outcome.result.type === "key_locked") {
+          this.#travel.checkPatience(journey, outcome.result.home);
+        } else {
+          await this.#followWrite(journey, command);
+        }
       }
     } catch (error) {
       result = codeOf(error);
@@ -237,9 +218,17 @@ export class Router {
     }
   }
 
-  /** Returns whether keys of a batch have moved to another shard while it waited. */
-  #isScattered({ shard, isUncertain }: Journey, { writes }: BatchCommand): boolean {
-    return !isUncertain && writes.some(({ command }) => this.shardOf(command.key) !== shard);
+  #followWrite(journey: Journey, command: Command): Promise<void> {
+    this.#options.work?.onWrongMap();
+    // A step of a transaction must not wait with its locks, and no write of a batch for another.
+    if (journey.routingKey === null || command.type === "batch") {
+      throw keyMoving(journey.shard);
+    }
+    return this.#travel.follow(journey, keysOf(command));
+  }
+
+  #marked<T>(served: Served<T>): Served<T> {
+    return this.#lastMove === 0 ? served : { ...served, lastMove: this.#lastMove };
   }
 
   /** Runs an encoded command on the given shard. Used for changes of the cluster map. */
@@ -249,7 +238,7 @@ export class Router {
     context: RequestContext,
   ): Promise<Uint8Array> {
     const journey = journeyTo(shard, null, context);
-    const { value } = await this.#travel(journey, (leader) =>
+    const { value } = await this.#travel.run(journey, (leader) =>
       this.#attempts.writeBytes(journey, leader, bytes),
     );
     return value.encode();
@@ -280,25 +269,51 @@ export class Router {
     query: Query,
     consistency: Consistency,
   ): Promise<Served<QueryResult>> {
-    const { shard, context } = journey;
+    const { context } = journey;
     const { clock, work, nodeId } = this.#options;
     const startedMs = clock();
     let result = "ok";
+    // The session may have written to a shard that this node's ring does not send it to.
+    const isAhead =
+      consistency.type === "session" &&
+      (consistency.revisions.get(metaShard) ?? 0) > this.#lastMove;
     try {
-      const reading = this.#readHere(shard, query, consistency, context);
-      const local = await reading;
-      if (reading !== null) {
-        spend(context, "read", clock() - startedMs);
+      for (let needed = isAhead ? linearizable : consistency; ;) {
+        const { shard } = journey;
+        const readFromMs = clock();
+        const reading = this.#readHere(shard, query, needed, context);
+        const local = await reading;
+        if (reading !== null) {
+          spend(context, "read", clock() - readFromMs);
+        }
+        const served =
+          local === null
+            ? await this.#readAnywhere(journey, query, needed)
+            : { value: local.value, shard, servedBy: nodeId, stalenessMs: local.stalenessMs };
+        const lead = this.#leadOf(served.shard, served.value.lastMove);
+        if (fits(served.value, lead, needed)) {
+          return this.#marked(served);
+        }
+        if (lead < 0 && needed.type !== "linearizable") {
+          needed = linearizable;
+        } else {
+          work?.onWrongMap();
+          await this.#travel.follow(journey, namesOfQuery(query));
+        }
       }
-      return local === null
-        ? await this.#readAnywhere(journey, query, consistency)
-        : { value: local.value, shard, servedBy: nodeId, stalenessMs: local.stalenessMs };
     } catch (error) {
       result = codeOf(error);
       throw error;
     } finally {
       work?.onOperation(query.type, consistency.type, result, clock() - startedMs);
     }
+  }
+
+  /**
+   * Returns a number above 0 if a replica knows a later move than the map, below 0 if it lacks one.
+   */
+  #leadOf(shard: ShardId, lastMove = 0): number {
+    return lastMove - (this.table.lastMoves.get(shard) ?? 0);
   }
 
   /** Serves a read that the replica on this node could not serve. */
@@ -308,7 +323,7 @@ export class Router {
     consistency: Consistency,
   ): Promise<Served<QueryResult>> {
     const { nodeId } = this.#options;
-    const { value, servedBy } = await this.#travel(journey, async (target) => {
+    const { value, servedBy } = await this.#travel.run(journey, async (target) => {
       const { shard, context } = journey;
       if (target !== nodeId) {
         const payload = encodeForwardedQuery(query, consistency, shard);
@@ -328,10 +343,16 @@ export class Router {
     context: RequestContext,
   ): Promise<Uint8Array | null> {
     const journey = journeyTo(shard, null, context);
-    const { value } = await this.#travel(journey, (leader) =>
-      this.#attempts.chooseKey(journey, leader, prefix),
-    );
-    return decodeChoice(value);
+    for (;;) {
+      const { value } = await this.#travel.run(journey, (leader) =>
+        this.#attempts.chooseKey(journey, leader, prefix),
+      );
+      const { key, lastMove } = decodeChoice(value);
+      if (key !== null || this.#leadOf(shard, lastMove) === 0) {
+        return key;
+      }
+      await this.#travel.follow(journey, []);
+    }
   }
 
   /** Reads from the replica on this node. Returns null when the replica cannot serve the read. */
@@ -344,129 +365,17 @@ export class Router {
     const { localReads } = this.#options;
     return localReads.hosts(shard) ? localReads.read(shard, query, consistency, context) : null;
   }
+}
 
-  /**
-   * Repeats `attempt` until it succeeds. Throws when the deadline has passed, or earlier when no
-   * leader can be expected.
-   *
-   * Each attempt goes to the shard that has the key now. But after an attempt with an unknown
-   * outcome, the request stays with its shard: only that shard can recognise the retry.
-   */
-  async #travel<T>(
-    journey: Journey,
-    attempt: (target: NodeId) => Promise<Attempt<T>> | Attempt<T>,
-  ): Promise<{ value: T; servedBy: NodeId }> {
-    const { context, routingKey } = journey;
-    for (let isRetry = false; ; isRetry = true) {
-      if (isRetry && routingKey !== null && !journey.isUncertain) {
-        journey.shard = this.shardOf(routingKey);
-      }
-      const { shard } = journey;
-      const target = this.#target(shard);
-      const result: Attempt<T> =
-        target === null ? { type: "retry", leader: null } : await attempt(target);
-      if (result.type === "done") {
-        return result;
-      }
-      const { leaders, clock, majorities } = this.#options;
-      if (result.type === "locked") {
-        this.#checkPatience(journey, result.home);
-      } else if (result.type === "uncertain") {
-        journey.isUncertain = true;
-      } else if (result.leader !== null && result.leader !== target) {
-        leaders.suggest(shard, result.leader);
-        if (this.#isReachable(result.leader)) {
-          continue;
-        }
-      } else if (target !== null && target === leaders.leader(shard) && !this.#hears(shard)) {
-        // The node in the table did not act as leader. This node has no replica that would report
-        // the new leader, so remove the entry and ask another member next.
-        leaders.doubt(shard);
-      }
-      const leftMs = context.deadlineMs - clock();
-      const isOver = leftMs <= 0 || context.signal?.aborted === true;
-      if (isOver || majorities.isLost(shard) || this.#isHopeless(shard)) {
-        throw this.#unanswered(journey);
-      }
-      const waitedFromMs = clock();
-      await leaders.changed(shard, Math.min(retryWaitMs, leftMs));
-      spend(context, "route", clock() - waitedFromMs);
-    }
-  }
+const linearizable: Consistency = { type: "linearizable" };
 
-  /** Throws unless a request that has met a locked key should be sent again. */
-  #checkPatience(journey: Journey, home: ShardId | null): void {
-    const { majorities, clock } = this.#options;
-    const { shard, waits, context, isUncertain } = journey;
-    const missing = home === null ? [] : majorities.missing(home);
-    const isOver = context.deadlineMs - clock() < lockRetryMs || context.signal?.aborted === true;
-    if (!waits || isOver || missing.length > 0) {
-      throw isUncertain ? this.#outcomeUnknown(journey) : keyLocked(shard, home, missing);
-    }
-  }
-
-  /**
-   * Returns the node to which the next attempt goes: the leader if it is known and reachable.
-   * Otherwise returns null if a replica on this node will report the new leader. If there is no
-   * such replica, returns the members of the shard in turn, because each of them may know the
-   * leader.
-   */
-  #target(shard: ShardId): NodeId | null {
-    const { leaders, isReachable, multiRaft, majorities } = this.#options;
-    const leader = leaders.leader(shard);
-    if (leader !== null && this.#isReachable(leader)) {
-      return leader;
-    }
-    if (this.#hears(shard)) {
-      // Ask the replica, because the table may lack its leader: the replica reports a leader only
-      // once, and the entry may have been removed while the replica did not take part yet.
-      const followed = multiRaft.replica(shard)?.raft.leader ?? null;
-      return followed !== null && this.#isReachable(followed) ? followed : null;
-    }
-    const empty = majorities.empty(shard);
-    const members = (this.table.members.get(shard) ?? []).filter(
-      (id) => isReachable(id) && !empty.includes(id),
-    );
-    this.#next += 1;
-    return members[this.#next % Math.max(1, members.length)] ?? null;
-  }
-
-  #isReachable(node: NodeId): boolean {
-    return node === this.#options.nodeId || this.#options.isReachable(node);
-  }
-
-  /**
-   * Returns whether the shard will get no leader before this node has stopped. This is the case
-   * when this node and all members of the shard are stopping, and this node has no working replica.
-   */
-  #isHopeless(shard: ShardId): boolean {
-    const members = this.table.members.get(shard) ?? [];
-    return !this.#hears(shard) && this.#options.multiRaft.areAllLeaving(members);
-  }
-
-  /**
-   * Returns whether this node has a working replica of the shard, which reports every new leader.
-   */
-  #hears(shard: ShardId): boolean {
-    return this.#options.multiRaft.replica(shard)?.takesPart ?? false;
-  }
-
-  /** Returns the error for a request that the shard did not answer in time. */
-  #unanswered({ shard, isUncertain }: Journey): ServiceError {
-    const { leaders, majorities } = this.#options;
-    const leader = leaders.leader(shard);
-    if (isUncertain) {
-      return outcomeUnknown(shard, leader);
-    }
-    if (majorities.isLost(shard)) {
-      return noMajority(shard, majorities);
-    }
-    return this.#isHopeless(shard) ? shuttingDown(shard) : noLeader(shard, leader);
-  }
-
-  #outcomeUnknown({ shard }: Journey): ServiceError {
-    return outcomeUnknown(shard, this.#options.leaders.leader(shard));
-  }
+/**
+ * Returns whether an answer counts, although the replica's arcs may differ from those in the map.
+ */
+function fits({ type }: QueryResult, lead: number, consistency: Consistency): boolean {
+  // The ranges of all shards must add up to the circle. A session may have seen a later owner.
+  const isRange = type === "scan" || type === "locks";
+  return type !== "moved" && (isRange ? lead === 0 : lead >= 0 || consistency.type !== "session");
 }
 
 function journeyTo(
@@ -475,7 +384,7 @@ function journeyTo(
   context: RequestContext,
   waits = true,
 ): Journey {
-  return { shard, routingKey, context, isUncertain: false, waits };
+  return { shard, routingKey, context, isUncertain: false, waits, move: null };
 }
 
 function codeOf(error: unknown): string {

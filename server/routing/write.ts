@@ -2,6 +2,7 @@ import { lightBytesMax } from "../../cluster/multiraft/turn-limits.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import { batchReadBytesMax } from "../../storage/commands/batch-command.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
+import { shareOf } from "../../storage/commands/command-table.ts";
 import type { Command, CommandEnvelope, RequestId } from "../../storage/commands/commands.ts";
 import type { Estimate } from "../../storage/machine/stored-bytes.ts";
 import type { RequestWindow } from "./request-window.ts";
@@ -39,9 +40,11 @@ export function bytesHeldFor(weight: number): number {
  */
 export function weightOf(command: Command, bytes: number, estimate: Estimate): number | null {
   const weight = bytes + estimate.storedBytes + estimate.sharedBytes;
-  // Heavy commands pause for light ones, so a small load would slow down its own restore.
-  if (command.type === "restore_load") {
-    return Math.max(weight, lightBytesMax + 1);
+  const share = shareOf(command);
+  if (share !== null) {
+    return share === "heavy"
+      ? Math.max(weight, lightBytesMax + 1)
+      : Math.min(weight, lightBytesMax);
   }
   if (command.type !== "batch") {
     return weight;

@@ -358,6 +358,11 @@ export function usesOf(command: Command, shard: ShardView): readonly Use[] {
   return describe(command.type).uses(command, shard);
 }
 
+/** Returns the share of a turn in which a command runs, or null if its size decides. */
+export function shareOf(command: Command): "light" | "heavy" | null {
+  return describe(command.type).share?.(command) ?? null;
+}
+
 /** Returns the size of the stored rows that a command reads, and usually writes again. */
 export function bytesReadBy(command: Command, sizes: RowSizes): number {
   return describe(command.type).reads(command, sizes);

@@ -21,6 +21,7 @@ import type {
   TransactionOperation,
   TransactionOperationResult,
 } from "./key-commands.ts";
+import type { ArcCommand, ArcResult } from "./arc-commands.ts";
 import type { StepCommand, StepResult } from "./step-commands.ts";
 import type {
   RestoreDiscardCommand,
@@ -52,6 +53,7 @@ export type Command =
   | TouchCommand
   | TransactionCommand
   | StepCommand
+  | ArcCommand
   | BatchCommand
   | LargeCommand
   | LockAcquireCommand
@@ -87,6 +89,12 @@ interface ResultTypes extends LargeResultTypes {
   txn_inquire: "inquired";
   txn_forget: "done";
   batch: "batch";
+  arcs_open: "arcs";
+  arcs_store: "arcs";
+  arcs_pace: "arcs";
+  arcs_release: "arcs";
+  arcs_cancel: "arcs";
+  arcs_purge: "arcs";
   lock_acquire: "lock_held" | "lock_queued" | "lock_busy" | "value_too_large";
   lock_keep_alive: "lock_held" | "lock_queued" | "lock_lost";
   lock_release: "lock_released" | "lock_lost";
@@ -118,7 +126,8 @@ export type ResultOf<Type extends Command["type"]> = Result<ResultTypes[Type]>;
 
 /** The outcome of a command: one of its own results, or one that any command can have. */
 export interface OutcomeOf<C extends Command> extends CommandOutcome {
-  readonly result: ResultOf<C["type"]> | Result<RetryRefusal | "restoring" | "key_locked">;
+  readonly result:
+    ResultOf<C["type"]> | Result<RetryRefusal | "restoring" | "key_locked" | "moved">;
 }
 
 /** One write of a `BatchCommand`. */
@@ -272,6 +281,7 @@ export type CommandResult =
   | { readonly type: "answer_not_kept" }
   | RestoreResult
   | StepResult
+  | ArcResult
   /** The result of acknowledge, revive and the commands in time-commands.ts. */
   | { readonly type: "done" };
 

@@ -63,6 +63,11 @@ export interface Description<C> extends Form<C> {
   readonly reads: (command: C, sizes: RowSizes) => number;
   /** Returns the permissions that a client needs; see `needsOf`. */
   readonly needs: (command: C) => readonly Need[];
+  /**
+   * Returns the share of a turn in which the command runs, if that does not depend on its size.
+   * Heavy commands pause for light ones.
+   */
+  readonly share?: (command: C) => "light" | "heavy";
 }
 
 /** The descriptions of the commands of these types. */

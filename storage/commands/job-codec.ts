@@ -1,4 +1,3 @@
-import { type Arc, type ArcMove, areArcs } from "../../cluster/sharding/arcs.ts";
 import {
   type Attempt,
   type Job,
@@ -9,6 +8,8 @@ import {
   type Resize,
   type RingWork,
 } from "../../cluster/sharding/jobs.ts";
+import { type Arc, type ArcMove, type Arcs, areArcs } from "../../cluster/sharding/arcs.ts";
+import type { RoutingRule } from "../../cluster/sharding/routing.ts";
 import { isNodeId, NodeId, ShardId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import type { Field } from "../codec/fields.ts";
@@ -27,17 +28,31 @@ export const shardIdField: Field<ShardId> = checked(uint, (id) =>
   id < 2 ** 31 ? ShardId(id) : refuse("malformed", `shard id out of range: ${id}`),
 );
 
+/** A set of hashes. */
+export const arcsField: Field<Arcs> = checked(
+  list(field.struct<Arc>({ first: uint, last: uint }), 2),
+  (arcs) => (areArcs(arcs) ? arcs : refuse("malformed", "arcs overlap or leave the circle")),
+);
+
 /** An arc move. */
 export const arcMoveField: Field<ArcMove> = field.struct<ArcMove>({
   id: uint,
   from: shardIdField,
   to: shardIdField,
-  arcs: checked(list(field.struct<Arc>({ first: uint, last: uint }), 2), (arcs) =>
-    areArcs(arcs) ? arcs : refuse("malformed", "arcs overlap or are not sorted"),
-  ),
+  arcs: arcsField,
 });
 
 const moveState = oneOf("state of a move", ["planned", "moving", "done", "dropped"] as const);
+/** A routing rule. */
+export const routingRuleField: Field<RoutingRule> = field.union<RoutingRule>(
+  "type of routing rule",
+  {
+    hash: { code: 0, fields: { prefix: text } },
+    segments: { code: 1, fields: { prefix: text, count: uint } },
+    shard: { code: 2, fields: { prefix: text, shard: shardIdField } },
+  },
+  "malformed",
+);
 
 const move = field.struct<JobMove>({
   shard: shardIdField,

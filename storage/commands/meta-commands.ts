@@ -6,7 +6,6 @@ import type {
 } from "../../cluster/sharding/cluster-map.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import { isReader } from "../../cluster/sharding/readers.ts";
-import type { RoutingRule } from "../../cluster/sharding/routing.ts";
 import type { TokenOwner } from "../../cluster/sharding/tokens.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import * as field from "../codec/fields.ts";
@@ -15,7 +14,13 @@ import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import type { AccessCommand } from "../access/access.ts";
 import { accessChangeField, readAuthor, writeAuthor } from "../access/access-codec.ts";
 import { type BackupCommand, backupChangeField } from "./backup-ledger.ts";
-import { arcMoveField, jobField, nodeIdField, shardIdField } from "./job-codec.ts";
+import {
+  arcMoveField,
+  jobField,
+  nodeIdField,
+  routingRuleField,
+  shardIdField,
+} from "./job-codec.ts";
 import { readFeatureLevel } from "./record-codec.ts";
 import { markCommandFields, type RestoreMarkCommand } from "./restore-commands.ts";
 import { type BanCommand, recoveryField } from "./recovery.ts";
@@ -73,16 +78,6 @@ const reader = field.checked(node, (record): NodeRecord => ({ ...record, role: "
 
 const replicas = { id: shardIdField, voters: list(nodeIdField), learners: list(nodeIdField) };
 
-const rule = field.union<RoutingRule>(
-  "type of routing rule",
-  {
-    hash: { code: 0, fields: { prefix: text } },
-    segments: { code: 1, fields: { prefix: text, count: uint } },
-    shard: { code: 2, fields: { prefix: text, shard: shardIdField } },
-  },
-  "malformed",
-);
-
 const change = field.union<MapChange>("change of the map", {
   putNode: {
     code: 1,
@@ -100,7 +95,7 @@ const change = field.union<MapChange>("change of the map", {
   removeShard: { code: 5, fields: { id: shardIdField } },
   addShards: { code: 61, fields: { nodes: list(nodeIdField) } },
   moveArcs: { code: 62, fields: { move: arcMoveField } },
-  setRouting: { code: 6, fields: { routing: list(rule, 2) } },
+  setRouting: { code: 6, fields: { routing: list(routingRuleField, 2) } },
   setReplicationFactor: { code: 7, fields: { replicationFactor: uint } },
   raiseFeatureLevel: { code: 8, fields: { featureLevel: new Field(uint.write, readFeatureLevel) } },
 });

@@ -1,4 +1,6 @@
 import * as field from "../codec/fields.ts";
+import { keyDeadlinesTable, userKeysTable } from "../disk/keys.ts";
+import { afterTables, type ArcCommand, arcForms } from "./arc-commands.ts";
 import { always, changed, type Descriptions, empty, none, ofNodes } from "./description.ts";
 import { loadFields, restoreReadBytesMax, stageField } from "./restore-commands.ts";
 import { deadlineFields } from "./time-commands.ts";
@@ -6,8 +8,17 @@ import { deadlineFields } from "./time-commands.ts";
 const { bytes, uint } = field;
 const checkpoints = field.list(field.struct({ ...deadlineFields, remainingMs: uint }), 5);
 
-/** The part of the command table for restores, recoveries and the passing of time. */
+/** Clients wait for these steps, so they must not pause, and no shortage may refuse them. */
+const ofMoves = {
+  ...ofNodes,
+  targets: none,
+  feature: () => "arc_moves" as const,
+  share: () => "light" as const,
+};
+
+/** The part of the command table for arc moves, restores, recoveries and the passing of time. */
 export const nodeDescriptions: Descriptions<
+  | ArcCommand["type"]
   | "restore_stage"
   | "restore_load"
   | "restore_discard"
@@ -17,6 +28,31 @@ export const nodeDescriptions: Descriptions<
   | "expiry_clock"
   | "time_passed"
 > = {
+  arcs_open: { ...ofMoves, ...arcForms.arcs_open },
+  arcs_store: {
+    ...ofMoves,
+    ...arcForms.arcs_store,
+    grows: ({ released }) => released === null,
+    deadline: ({ rows, released }) =>
+      released === null &&
+      rows.some(({ table, body }) => table === keyDeadlinesTable && body !== null)
+        ? "key"
+        : null,
+    share: ({ from }) => (from.table < afterTables ? "heavy" : "light"),
+  },
+  arcs_pace: { ...ofMoves, ...arcForms.arcs_pace },
+  arcs_release: { ...ofMoves, ...arcForms.arcs_release },
+  arcs_cancel: { ...ofMoves, ...arcForms.arcs_cancel },
+  arcs_purge: {
+    ...ofMoves,
+    ...arcForms.arcs_purge,
+    reads: ({ rows }, sizes) =>
+      rows.reduce(
+        (sum, { table, key }) => sum + (table === userKeysTable ? sizes.ofKey(key) : 0),
+        0,
+      ),
+    share: ({ rows }) => (rows.length === 0 ? "light" : "heavy"),
+  },
   restore_stage: {
     ...ofNodes,
     code: 20,
@@ -28,7 +64,12 @@ export const nodeDescriptions: Descriptions<
     ...ofNodes,
     code: 21,
     fields: loadFields,
-    targets: none,
+    targets: ({ groups, keys }) => [
+      ...groups.map(({ name }) => name),
+      ...keys.map(({ key }) => key),
+    ],
+    // A small load would otherwise slow down its own restore.
+    share: () => "heavy",
     feature: () => "restore",
     grows: always,
     deadline: ({ groups, keys }, shard) =>

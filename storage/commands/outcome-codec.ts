@@ -10,6 +10,7 @@ import {
   type ByteReader,
   type ByteWriter,
 } from "../codec/wire-codec.ts";
+import { arcResultForms } from "./arc-commands.ts";
 import type {
   CommandOutcome,
   CommandResult,
@@ -89,6 +90,7 @@ const results: Field<CommandResult> = field.union<CommandResult>("result", {
   batch: { code: 25, fields: { outcomes: field.list(new Field(writeOutcome, readOutcome), 4) } },
   ...refusalForms,
   ...stepResultForms,
+  ...arcResultForms,
   restoring: { code: 30, fields: {} },
   restore_superseded: { code: 31, fields: {} },
   restore_staged: { code: 32, fields: { keys: uint } },
@@ -177,6 +179,8 @@ function withoutRecords(result: CommandResult): CommandResult {
       return { ...result, previous: null };
     case "taken":
       return { ...result, record: null };
+    case "arcs":
+      return { ...result, rows: null };
     case "transaction":
     case "decided":
       return { ...result, results: result.results.map(withoutRecord) };

@@ -1,4 +1,5 @@
 import type { LogIndex, Revision } from "../../cluster/types.ts";
+import type { ArcsAnswer, ArcsQuery } from "./arc-commands.ts";
 import type { KeyRecord, TransactionCommand } from "./commands.ts";
 import type { LockView } from "./lock-commands.ts";
 import type { Verdict } from "./step-commands.ts";
@@ -12,6 +13,7 @@ export type Query =
   | { readonly type: "lock"; readonly lock: Uint8Array }
   | LocksQuery
   | LargeQuery
+  | ArcsQuery
   | JudgeQuery
   | RecheckQuery;
 
@@ -96,9 +98,14 @@ export interface ScanItem {
 export interface AsOf {
   readonly revision: Revision;
   readonly appliedIndex: LogIndex;
+  /** The id of the last move that has changed the shard's arcs. Absent before the first one. */
+  readonly lastMove?: number;
 }
 
-/** The result of a query. It has the same `type` as the query. */
+/**
+ * The result of a query. It has the same `type` as the query, or is `moved`: one of the query's
+ * names belongs to another shard. The router then asks again, and never returns that result.
+ */
 export type QueryResult = AsOf &
   (
     | { readonly type: "get"; readonly record: LiveRecord | null }
@@ -121,6 +128,8 @@ export type QueryResult = AsOf &
         /** Whether a prepared part may change one of them. */
         readonly isLocked: boolean;
       }
+    | { readonly type: "moved" }
+    | ({ readonly type: "arcs" } & ArcsAnswer)
     | { readonly type: "txn_recheck"; readonly isUnchanged: boolean }
     | LargeAnswer
     | { readonly type: "lock"; readonly lock: LockView }

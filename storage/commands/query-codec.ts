@@ -2,6 +2,7 @@ import { LogIndex } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
+import { arcsAnswerFields, arcsQueryFields } from "./arc-commands.ts";
 import { transactionFields } from "./key-command-codec.ts";
 import type { NamedLock, Query, QueryResult, ScanItem } from "./queries.ts";
 import { liveRecord, lockView, recordBytesMin } from "./record-codec.ts";
@@ -21,7 +22,9 @@ const implied = (value: true | undefined): Field<true | undefined> =>
 
 /*
  * query  := version u8, type u8, fields
- * result := version u8, type u8, revision, applied index, fields
+ * result := version u8, [last move], type u8, revision, applied index, fields
+ *
+ * Only version 2 of a result has the last move.
  *
  * Nodes send both to each other, but never store them.
  */
@@ -53,6 +56,7 @@ const queries = field.union<Query>("query", {
   },
   get_many: { code: 6, fields: { keys: list(bytes), bytesMax: uint } },
   ...largeQueryForms,
+  arcs: { code: 11, fields: arcsQueryFields },
   txn_judge: { code: 9, fields: { part: transactionFields } },
   txn_recheck: { code: 10, fields: { part: transactionFields, marks: list(uint), since: index } },
 });
@@ -79,7 +83,11 @@ const itemWithGroup = new Field<ScanItem>(
 );
 const namedLock = field.struct<NamedLock>({ name: bytes, lock: lockView });
 
-const results = field.union<QueryResult>("answer", {
+type Plain<T> = T extends unknown ? Omit<T, "lastMove"> : never;
+
+const results = field.union<Plain<QueryResult>>("answer", {
+  arcs: { code: 11, fields: { ...asOf, ...arcsAnswerFields } },
+  moved: { code: 12, fields: asOf },
   get: { code: 1, fields: { ...asOf, record: optional(liveRecord) } },
   scan: {
     code: 3,
@@ -103,7 +111,12 @@ const results = field.union<QueryResult>("answer", {
 });
 
 const queryMessage = field.versioned("a query", 1, queries);
-const resultMessage = field.versioned("an answer", 1, results);
+const plainResult = field.versioned("an answer", 1, results);
+const movedResult = field.versioned(
+  "an answer",
+  2,
+  field.struct({ lastMove: uint, result: results }),
+);
 
 /** Encodes a query, to be sent to another node. */
 export function encodeQuery(query: Query): Uint8Array {
@@ -119,7 +132,10 @@ export function decodeQuery(input: Uint8Array): Query {
 
 /** Encodes the result of a query. */
 export function encodeQueryResult(result: QueryResult): Uint8Array {
-  return encodeWith(resultMessage.write, result);
+  const { lastMove } = result;
+  return lastMove === undefined
+    ? encodeWith(plainResult.write, result)
+    : encodeWith(movedResult.write, { lastMove, result });
 }
 
 /**
@@ -127,5 +143,9 @@ export function encodeQueryResult(result: QueryResult): Uint8Array {
  * not a result.
  */
 export function decodeQueryResult(input: Uint8Array): QueryResult {
-  return decodeWith(resultMessage.read, input);
+  if (input[0] !== 2) {
+    return decodeWith(plainResult.read, input);
+  }
+  const { lastMove, result } = decodeWith(movedResult.read, input);
+  return { ...result, lastMove };
 }

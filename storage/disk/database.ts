@@ -63,6 +63,8 @@ export interface IterateOptions {
   readonly reverse?: boolean;
   /** True: return only keys, with empty values. */
   readonly keysOnly?: boolean;
+  /** Returns false for a key whose value the caller ignores. The value may then be incomplete. */
+  readonly needsValue?: ((key: Uint8Array) => boolean) | undefined;
 }
 
 /** A key and its value. The caller may keep and change both. */

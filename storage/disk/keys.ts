@@ -51,6 +51,8 @@ export type StateTable = number;
 
 /** The table of user keys. Its rows can be stored with payloads. */
 export const userKeysTable = 1;
+/** Number of the state table with the times to live of these keys. */
+export const keyDeadlinesTable = 8;
 
 /** The table of the chunks of large values, the only other one with payloads. */
 export const chunksTable = 41;

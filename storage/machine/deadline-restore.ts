@@ -1,6 +1,8 @@
-import type { Deadlines } from "./deadlines.ts";
+import type { Revision } from "../../cluster/types.ts";
+import type { StoredTime } from "../state/expiry-clock.ts";
+import type { DeadlineId, Deadlines } from "./deadlines.ts";
 import { decodeKeyDeadline } from "./key-table.ts";
-import { decodeStoredLock, type StoredParty } from "./lock-row.ts";
+import { decodeStoredLock } from "./lock-row.ts";
 import { decodeStoredGroup } from "./ttl-groups.ts";
 import type { StateRow, StateScan } from "../state/state-scan.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
@@ -19,23 +21,48 @@ export async function restoreDeadlines(
   deadlines: Deadlines,
   isCurrent: () => boolean,
 ): Promise<void> {
-  const keys = store.scan(stateTable.deadlines, soleRow, null);
-  const groups = store.scan(stateTable.groups, soleRow, null);
-  const locks = store.scan(stateTable.locks, soleRow, null);
-  await eachRow(keys, isCurrent, ({ key, body }) => {
-    const { ttlMs, revision, ...time } = decodeKeyDeadline(body);
-    deadlines.restore({ kind: "key", key, owner: "" }, ttlMs, time, revision);
-  });
-  await eachRow(groups, isCurrent, ({ key, body }) => {
-    const group = decodeStoredGroup(body);
+  const scans = [stateTable.deadlines, stateTable.groups, stateTable.locks].map((table) => ({
+    table,
+    scan: store.scan(table, soleRow, null),
+  }));
+  for (const { table, scan } of scans) {
+    await eachRow(scan, isCurrent, (row) => {
+      for (const { of, ttlMs, time, revision } of deadlinesOfRow(table, row)) {
+        deadlines.restore(of, ttlMs, time, revision);
+      }
+    });
+  }
+}
+
+/** A deadline as a row stores it. */
+export interface StoredDeadline {
+  readonly of: DeadlineId;
+  readonly ttlMs: number;
+  readonly time: StoredTime;
+  readonly revision: Revision;
+}
+
+/** Returns the deadlines in a row of the tables of deadlines, TTL groups or locks. */
+export function deadlinesOfRow(table: number, { key, body }: StateRow): readonly StoredDeadline[] {
+  if (table === stateTable.deadlines) {
+    const time = decodeKeyDeadline(body);
+    return [
+      { of: { kind: "key", key, owner: "" }, ttlMs: time.ttlMs, time, revision: time.revision },
+    ];
+  }
+  if (table === stateTable.groups) {
+    const time = decodeStoredGroup(body);
     const of = { kind: "group", key, owner: "" } as const;
-    deadlines.restore(of, group.ttlMs, group, group.deadlineRevision);
-  });
-  await eachRow(locks, isCurrent, ({ key, body }) => {
-    const { holder, waiters } = decodeStoredLock(body);
-    restoreParty(deadlines, "lock_holder", key, holder);
-    waiters.forEach((waiter) => restoreParty(deadlines, "lock_waiter", key, waiter));
-  });
+    return [{ of, ttlMs: time.ttlMs, time, revision: time.deadlineRevision }];
+  }
+  const { holder, waiters } = decodeStoredLock(body);
+  return [holder, ...waiters].map((time, at) => ({
+    of: { kind: at === 0 ? "lock_holder" : "lock_waiter", key, owner: time.owner },
+    // A request may wait for longer than it will hold the lock.
+    ttlMs: Math.max(time.ttlMs, time.remainingMs),
+    time,
+    revision: time.deadlineRevision,
+  }));
 }
 
 /** Number of rows per step. One step blocks the event loop for a few milliseconds. */
@@ -55,13 +82,4 @@ async function eachRow(
   } finally {
     await scan.close();
   }
-}
-
-function restoreParty(
-  deadlines: Deadlines,
-  kind: "lock_holder" | "lock_waiter",
-  key: Uint8Array,
-  party: StoredParty,
-): void {
-  deadlines.restore({ kind, key, owner: party.owner }, party.ttlMs, party, party.deadlineRevision);
 }

@@ -79,6 +79,9 @@ const skippedStepShare = 0.8;
 /** Time for which a checkpoint waits while another command of the expiry clock is under way. */
 const clockBusyMs = 200;
 
+/** Time after which the deadline of a moving record is looked at again. */
+const movingWaitMs = 1000;
+
 /** The checkpoints that one call of `due` collects. */
 interface Round {
   readonly nowMs: number;
@@ -92,6 +95,8 @@ interface Round {
 export interface DeadlineCosts {
   readonly expiration: (of: DeadlineId) => number;
   readonly checkpoint: (of: DeadlineId) => number;
+  /** Returns whether a record is moving between shards, so that no command can change it now. */
+  readonly isMoving?: ((name: Uint8Array) => boolean) | undefined;
 }
 
 /**
@@ -245,7 +250,9 @@ export class Deadlines {
         break;
       }
       const offsetMs = this.#offsetOf(first);
-      if (nowMs + offsetMs < first.atMs) {
+      if (costs.isMoving?.(Buffer.from(first.name, "latin1")) === true) {
+        this.#heapOf(first).move(first, Math.ceil(nowMs + movingWaitMs) + offsetMs);
+      } else if (nowMs + offsetMs < first.atMs) {
         this.#collect(first, round, room > 1);
       } else if (nowMs < this.#graceEndMs) {
         this.#heapOf(first).move(first, Math.ceil(this.#graceEndMs) + offsetMs);
@@ -265,10 +272,15 @@ export class Deadlines {
     return commands;
   }
 
+  /** Lets nothing expire for a moment, because clients could not renew some records. */
+  beginGrace(): void {
+    this.#graceEndMs = this.#options.clock() + this.#options.graceMs;
+  }
+
   /** Records a call of `due`: begins the grace of a new leader, and earns bytes for checkpoints. */
   #asked(nowMs: number): void {
     if (nowMs - this.#askedMs > leadGapMs) {
-      this.#graceEndMs = nowMs + this.#options.graceMs;
+      this.beginGrace();
     }
     const earnedBytes = (nowMs - this.#askedMs) * checkpointBytesPerMs;
     this.#checkpointBytes = Math.min(checkpointBytesMax, this.#checkpointBytes + earnedBytes);

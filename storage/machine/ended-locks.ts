@@ -1,14 +1,14 @@
 import type { Revision } from "../../cluster/types.ts";
 import { uint } from "../codec/fields.ts";
 import { decodeWith } from "../codec/wire-codec.ts";
-import type { LockParty } from "../commands/lock-commands.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
+import type { StoredParty } from "./lock-row.ts";
 
 /**
  * The locks and claims that a recovery has ended. A command cannot read a range of rows, so the
- * shard stores one revision instead: a lock with a lower token counts as free, and its queue as
- * empty. Its row is deleted when its time to live has passed.
+ * shard stores one revision instead: a lock that was last renewed before it counts as free, and its
+ * queue as empty. Its row is deleted when its time to live has passed.
  */
 export class EndedLocks {
   readonly #store: StateStore;
@@ -23,8 +23,8 @@ export class EndedLocks {
   }
 
   /** Returns whether the lock of this holder has ended. */
-  has({ token }: LockParty): boolean {
-    return token < this.#before;
+  has({ deadlineRevision }: StoredParty): boolean {
+    return deadlineRevision < this.#before;
   }
 
   /** Ends all present locks. `revision` must be new. */

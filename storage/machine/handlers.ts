@@ -1,3 +1,5 @@
+import type { ShardArcs } from "../arcs/shard-arcs.ts";
+import type { ArcSteps } from "../arcs/steps.ts";
 import type {
   BatchCommand,
   BatchedWrite,
@@ -29,6 +31,8 @@ interface Tables extends KeyCommandsOptions, Omit<TransactionStepsOptions, "expi
   readonly queues: Queues;
   readonly idempotency: Idempotency;
   readonly restore: ShardRestore;
+  readonly arcs: ShardArcs;
+  readonly arcSteps: ArcSteps;
   /** Applies a write, unless its Idempotency-Key has an answer. */
   readonly applyOnce: (write: BatchedWrite) => CommandOutcome;
   readonly onExpired: () => void;
@@ -37,6 +41,7 @@ interface Tables extends KeyCommandsOptions, Omit<TransactionStepsOptions, "expi
 /** Returns the functions that apply commands to these tables. */
 export function handlersOf(tables: Tables): Handlers {
   const { store, locks, groups, queues, idempotency, restore, transactions, ledger } = tables;
+  const { arcSteps } = tables;
   const keyCommands = new KeyCommands(tables);
   const end = (due: Overdue): void => store.ending(() => expire(due, tables, keyCommands));
   const steps = new TransactionSteps({ ...tables, expire: end });
@@ -53,6 +58,12 @@ export function handlersOf(tables: Tables): Handlers {
     txn_inquire: (command) => steps.inquire(command),
     txn_forget: done(({ ids }) => ids.forEach((id) => ledger.forget(id))),
     ...tables.large.handlers,
+    arcs_open: (command) => arcSteps.open(command),
+    arcs_store: (command) => arcSteps.store(command),
+    arcs_pace: (command) => arcSteps.pace(command),
+    arcs_release: (command) => arcSteps.release(command),
+    arcs_cancel: (command) => arcSteps.cancel(command),
+    arcs_purge: (command) => arcSteps.purge(command),
     batch: (command) => batch(command, tables),
     lock_acquire: (command) => locks.acquire(command),
     lock_keep_alive: (command) => locks.keepAlive(command),
@@ -133,6 +144,9 @@ function expire(command: Overdue, tables: Tables, keyCommands: KeyCommands): voi
 function checkpoint(record: Checkpoint, clockMs: number | null, tables: Tables): void {
   const { kind, key, owner, deadlineRevision: revision, remainingMs } = record;
   const time = { remainingMs, clockMs };
+  if (!tables.arcs.mayChange(key)) {
+    return;
+  }
   if (kind === "key") {
     tables.keys.checkpoint(key, revision, time);
   } else if (kind === "group") {

@@ -1,4 +1,6 @@
 import { unreachable } from "../../cluster/assert.ts";
+import type { ShardArcs } from "../arcs/shard-arcs.ts";
+import { chunkKeyOf } from "../commands/large/large-commands.ts";
 import { fencesOf, keysOf, targetsOfCommand } from "../commands/command-table.ts";
 import { groupTtlMs, type TransactionCommand } from "../commands/commands.ts";
 import { decodeStoredRecord, groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
@@ -40,6 +42,7 @@ export interface KeyQueriesOptions {
   readonly ledger: Ledger;
   readonly large: LargeTables;
   readonly history: ChangeHistory;
+  readonly arcs: ShardArcs;
 }
 
 /**
@@ -66,7 +69,17 @@ export class KeyQueries {
   }
 
   query(query: Query): QueryResult | Promise<QueryResult> {
+    const { ownership } = this.#options.arcs;
+    if (ownership.row.arcs !== null && !namesOfQuery(query).every((name) => ownership.owns(name))) {
+      return { type: "moved", ...this.#asOf() };
+    }
     switch (query.type) {
+      case "arcs": {
+        const asOf = this.#asOf();
+        return this.#options.arcs
+          .query(query)
+          .then((answer) => ({ type: "arcs", ...answer, ...asOf }));
+      }
       case "get":
         return { type: "get", record: this.get(query.key), ...this.#asOf() };
       case "get_many":
@@ -111,6 +124,7 @@ export class KeyQueries {
         return locks.writersIn(query.prefix, endOfPrefix(query.prefix));
       case "upload":
       case "chunk":
+      case "arcs":
         return [];
       case "txn_judge":
       case "txn_recheck":
@@ -129,7 +143,9 @@ export class KeyQueries {
   }
 
   #isUnchanged({ part, marks, since }: RecheckQuery): boolean {
-    if (this.#marksOf(part).some((mark, at) => mark !== marks[at])) {
+    // The keys may have been on another shard in between.
+    const hasMoved = (this.#options.arcs.status.last?.activated?.position ?? 0) > since;
+    if (hasMoved || this.#marksOf(part).some((mark, at) => mark !== marks[at])) {
       return false;
     }
     // An absent key has no revision. It may have come and gone.
@@ -212,15 +228,19 @@ export class KeyQueries {
     },
     take: (row: StateRow) => boolean,
   ): Promise<boolean> {
-    const scan = this.#store.scan(range.table, range.start, range.end);
+    const isVisible = this.#options.arcs.visible();
+    const scan = this.#store.scan(range.table, range.start, range.end, isVisible);
+    let count = Math.min(rowsPerStep, range.limit + 1);
     try {
       for (;;) {
-        const rows = await scan.next(Math.min(rowsPerStep, range.limit + 1));
+        const rows = await scan.next(count);
         if (rows.length === 0) {
           return false;
         }
         for (const row of rows) {
-          if (!take(row)) {
+          if (isVisible?.(row.key) === false) {
+            count = rowsPerStep;
+          } else if (!take(row)) {
             return true;
           }
         }
@@ -253,7 +273,31 @@ export class KeyQueries {
   }
 
   #asOf(): AsOf {
-    return { revision: this.#store.revision, appliedIndex: this.#store.position };
+    const { revision, position: appliedIndex } = this.#store;
+    const { lastMove } = this.#options.arcs.ownership;
+    return lastMove === 0 ? { revision, appliedIndex } : { revision, appliedIndex, lastMove };
+  }
+}
+
+/** Returns the names that a shard must own to answer a query. A range shows what it owns. */
+export function namesOfQuery(query: Query): readonly Uint8Array[] {
+  switch (query.type) {
+    case "get":
+    case "upload":
+      return [query.key];
+    case "chunk":
+      return [chunkKeyOf(query)];
+    case "get_many":
+      return query.keys;
+    case "lock":
+      return [query.lock];
+    case "txn_judge":
+    case "txn_recheck":
+      return keysOf(query.part);
+    case "scan":
+    case "locks":
+    case "arcs":
+      return [];
   }
 }
 

@@ -242,7 +242,7 @@ const version = 1;
  * mod revision, the key's version, ttl + 1 (0: none), deadline revision if there is a ttl, then the
  * value.
  */
-function writeStoredRecord(writer: ByteWriter, record: StoredRecord): void {
+export function writeStoredRecord(writer: ByteWriter, record: StoredRecord): void {
   writer.u8(version);
   writeManifest(writer, record);
   contentTypeField.write(writer, record.contentType);
@@ -290,7 +290,7 @@ export interface KeyDeadline extends StoredTime {
 }
 
 /** Writes version u8, deadline revision, ttl and remaining time. */
-function writeKeyDeadline(writer: ByteWriter, deadline: KeyDeadline): void {
+export function writeKeyDeadline(writer: ByteWriter, deadline: KeyDeadline): void {
   writer.u8(versionFor(deadline));
   writer.varuint(deadline.revision);
   writer.varuint(deadline.ttlMs);

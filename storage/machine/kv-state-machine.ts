@@ -2,48 +2,40 @@ import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { SnapshotReader, StateMachine } from "../../cluster/multiraft/state-machine.ts";
 import type { Configuration, Entry, ShardId } from "../../cluster/types.ts";
 import { LogIndex, Revision } from "../../cluster/types.ts";
+import type { Ownership } from "../arcs/ownership.ts";
+import { type ShardTables, tablesOf } from "./shard-tables.ts";
+import { DueCommands } from "./due-commands.ts";
 import { ChangeHistory } from "./change-history.ts";
-import { decodeCommandEnvelope, encodeCommandEnvelope } from "../commands/command-codec.ts";
+import { decodeCommandEnvelope } from "../commands/command-codec.ts";
 import { deadlineOf } from "../commands/command-table.ts";
 import type { ShardView } from "../commands/description.ts";
 import type { Command, CommandEnvelope, CommandResult, RequestId } from "../commands/commands.ts";
 import type { LockParty } from "../commands/lock-commands.ts";
-import { type DeadlineKind, Deadlines } from "./deadlines.ts";
+import type { DeadlineKind } from "./deadlines.ts";
 import { decodeEntryPayload } from "../commands/entry-payload.ts";
 import { applyCommand, type Handlers, handlersOf } from "./handlers.ts";
-import { Idempotency } from "../retries/idempotency.ts";
 import { KeyQueries } from "./key-queries.ts";
-import { groupOf, KeyTable } from "./key-table.ts";
+import { groupOf } from "./key-table.ts";
 import type { KvStateMachineOptions } from "./machine-options.ts";
 import { restoreDeadlines } from "./deadline-restore.ts";
-import { LockTable } from "./lock-table.ts";
 import { AppliedOutcome, asKept, asReplayed } from "../commands/outcome-codec.ts";
 import type { LiveRecord, Query, QueryResult } from "../commands/queries.ts";
 import { RowsAhead } from "../state/rows-ahead.ts";
-import { type FreeKey, Queues } from "./queues.ts";
-import { ShardRestore } from "./shard-restore.ts";
-import { RetryWindows } from "../retries/retry-windows.ts";
-import { applyReadable, ShardFeatures } from "../state/shard-features.ts";
+import type { FreeKey, Queues } from "./queues.ts";
+import { applyReadable } from "../state/shard-features.ts";
 import { createSnapshotReader } from "../snapshot/reader.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
-import {
-  answerBytesOf,
-  checkpointBytesOf,
-  expirationBytesOf,
-  StoredBytes,
-} from "./stored-bytes.ts";
+import { answerBytesOf, StoredBytes } from "./stored-bytes.ts";
 import { answerOf } from "../transactions/answers.ts";
-import { Ledger } from "../transactions/ledger.ts";
+import type { Ledger } from "../transactions/ledger.ts";
 import type { PreparedPart } from "../transactions/rows.ts";
 import { lockedOut } from "../transactions/steps.ts";
-import { Transactions } from "./transactions.ts";
-import { TtlGroups } from "./ttl-groups.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
-import { LargeTables } from "../large/large-tables.ts";
+import type { LargeTables } from "../large/large-tables.ts";
 
 const none: readonly never[] = [];
 
@@ -63,31 +55,26 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   readonly view: ShardView = {
     hasKey: (key) => this.#state.lengthOf(stateTable.keys, key) > 0,
     hasGroup: (name) => this.#state.lengthOf(stateTable.groups, name) > 0,
-    holderOf: (lock) => this.#locks.holder(lock),
+    holderOf: (lock) => this.#tables.locks.holder(lock),
     groupOf: (key) => {
-      const id = groupOf(this.#keys.find(key).record);
-      return id === null ? null : this.#groups.nameOf(id);
+      const id = groupOf(this.#tables.keys.find(key).record);
+      return id === null ? null : this.#tables.groups.nameOf(id);
     },
-    hasDeadline: (kind, key, owner = "") => this.#deadlines.has({ kind, key, owner }),
+    hasDeadline: (kind, key, owner = "") => this.#tables.deadlines.has({ kind, key, owner }),
   };
   /** The view for commands, which includes the TTL groups that their log entry has changed. */
-  readonly #entryView: ShardView = { ...this.view, hasGroup: (name) => this.#groups.has(name) };
+  readonly #entryView: ShardView = {
+    ...this.view,
+    hasGroup: (name) => this.#tables.groups.has(name),
+  };
   readonly #options: KvStateMachineOptions;
   readonly #state: StateStore;
-  readonly #features: ShardFeatures;
-  readonly #deadlines: Deadlines;
-  readonly #keys: KeyTable;
-  readonly #locks: LockTable;
+  readonly #tables: ShardTables;
   readonly #handlers: Handlers;
-  readonly #queues: Queues;
-  readonly #groups: TtlGroups;
   readonly #queries: KeyQueries;
-  readonly #retryWindows: RetryWindows;
-  readonly #idempotency: Idempotency;
-  readonly #restore: ShardRestore;
+  readonly #due: DueCommands;
   /** `EntryPayload.floor` of the log entry that is being applied. */
   #floor = Revision(0);
-  #levelOfferedMs = -Infinity;
   #restores = 0;
   #restoring: Promise<void> = Promise.resolve();
   #restoreFailure: Error | null = null;
@@ -97,72 +84,33 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
    * background.
    */
   constructor(options: KvStateMachineOptions) {
-    const { database, rowCache, shard, limits } = options;
+    const { database, rowCache, shard } = options;
     this.shard = shard;
     this.#options = options;
     const store = new StateStore(database, shard, rowCache, options.filters);
-    const features = new ShardFeatures(store);
-    const deadlines = new Deadlines(options.deadlines, store, features);
-    const nextRevision = (): Revision => store.nextRevision(this.#floor);
-    const revision = (): Revision => store.revision;
-    this.large = new LargeTables(store, (key) => this.#keys.find(key).record?.large);
-    const keys = new KeyTable(store, deadlines, this.large.uploads, (group, key) =>
-      this.#groups.left(group, key),
-    );
-    const locks = new LockTable({
-      store,
-      deadlines,
-      nextRevision,
-      features,
-      onWakeup: (lock, owner) => options.onLockWakeup?.(lock, owner),
-      onClaimLost: (key) => this.#queues.returned(key),
-    });
     this.#state = store;
-    this.#features = features;
-    this.#deadlines = deadlines;
-    this.#keys = keys;
-    this.#locks = locks;
-    const groups = new TtlGroups({ store, deadlines, keys, nextRevision });
-    this.#groups = groups;
-    this.storedBytes = new StoredBytes(store, groups);
+    const tables = tablesOf(store, options, () => this.#floor);
+    this.#tables = tables;
+    this.large = tables.large;
+    this.ledger = tables.ledger;
+    this.storedBytes = new StoredBytes(store, tables.groups);
     this.ahead = new RowsAhead(store, this.view);
-    this.#queues = new Queues({ store, keys, locks, nextRevision });
-    this.#retryWindows = new RetryWindows(store, limits);
-    const { clock, reofferMs } = options.deadlines;
-    const idempotency = new Idempotency({ store, features, limits, clock, reofferMs });
-    this.#idempotency = idempotency;
-    this.#restore = new ShardRestore({ store, keys, groups, idempotency, nextRevision });
-    const { transactionAnswerBytesMax } = limits;
-    const tables = {
-      store,
-      keys,
-      locks,
-      groups,
-      large: this.large,
-      nextRevision,
-      revision,
-      transactionAnswerBytesMax,
-    };
-    const home = (): ShardId | null => (features.has("transactions_over_shards") ? shard : null);
-    const transactions = new Transactions({ ...tables, home });
-    const ledger = new Ledger(store, limits, clock);
-    this.ledger = ledger;
     this.history = new ChangeHistory(options.historyBytes, store.position, options.isWatched);
-    this.#queries = new KeyQueries({ ...tables, transactions, ledger, history: this.history });
+    this.#queries = new KeyQueries({ ...tables, history: this.history });
+    this.#due = new DueCommands(tables, options);
     this.#handlers = handlersOf({
       ...tables,
-      deadlines,
-      transactions,
-      ledger,
       view: this.#entryView,
-      queues: this.#queues,
-      idempotency,
-      restore: this.#restore,
       applyOnce: (write) => this.#once(write, store.appliedIndex).outcome,
       onExpired: () => options.onExpired?.(),
       onUnlocked: (names) => options.onUnlocked?.(names),
     });
     this.#restoreDeadlines();
+  }
+
+  /** The names for which the shard answers. */
+  get ownership(): Ownership {
+    return this.#tables.arcs.ownership;
   }
 
   get appliedIndex(): LogIndex {
@@ -188,7 +136,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   }
 
   get featureLevel(): FeatureLevel {
-    return this.#features.level;
+    return this.#tables.features.level;
   }
 
   get unstagedBytes(): number {
@@ -197,29 +145,29 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   /** Whether a restore has stored only a part of the shard's records. Nobody may read them. */
   get isLoading(): boolean {
-    return this.#restore.isLoading;
+    return this.#tables.restore.isLoading;
   }
 
   /** Disk space of the answers that the shard keeps for idempotency keys, in bytes. */
   get keptAnswerBytes(): number {
-    return this.#idempotency.bytes;
+    return this.#tables.idempotency.bytes;
   }
 
   /** Number of deadlines that this replica tracks. */
   get deadlineCount(): number {
-    return this.#deadlines.size;
+    return this.#tables.deadlines.size;
   }
 
   /** Estimated memory of these deadlines. */
   get deadlineBytes(): number {
-    return this.#deadlines.bytes;
+    return this.#tables.deadlines.bytes;
   }
 
   /** Returns the kind of deadline that applying a command now could add, or null. */
   deadlineAddedBy({ command, idempotency }: Omit<CommandEnvelope, "request">): DeadlineKind | null {
     const kind = deadlineOf(command, this.view);
     const isRetry =
-      kind !== null && idempotency && this.#idempotency.isAnswered(idempotency, command);
+      kind !== null && idempotency && this.#tables.idempotency.isAnswered(idempotency, command);
     return isRetry === true ? null : kind;
   }
 
@@ -237,16 +185,17 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       entry.type === "command"
         ? applyReadable(this.shard, entry.index, () => this.#applyPayload(entry))
         : [];
-    this.#idempotency.endEntry(entry.index);
-    this.#groups.endEntry();
-    const events = this.#keys.takeEvents();
+    this.#tables.idempotency.endEntry(entry.index);
+    this.#tables.groups.endEntry();
+    this.#tables.arcs.endEntry();
+    const events = this.#tables.keys.takeEvents();
     if (wasLoading && !this.isLoading) {
       // Watchers read the restored state anew. Clients could renew nothing during the restore, so
       // the remaining times begin now.
       this.#beginAnew(LogIndex(position - 1));
     } else if (events.length > 0 && !this.isLoading) {
       this.history.add(position, events);
-      this.#queues.changed(events);
+      this.#tables.queues.changed(events);
       this.#options.onChanges(position, events);
     }
     return results;
@@ -260,12 +209,13 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   onDurable(): void {
     const lastApplied = this.position;
     if (this.#state.onDurable()) {
-      this.#features.reload();
-      this.#retryWindows.reload();
-      this.#idempotency.reload();
-      this.#restore.reload();
-      this.#locks.reload();
+      this.#tables.features.reload();
+      this.#tables.retryWindows.reload();
+      this.#tables.idempotency.reload();
+      this.#tables.restore.reload();
+      this.#tables.locks.reload();
       this.ledger.reload();
+      this.#tables.arcs.reload();
       this.#options.onUnlocked?.(null);
       this.#beginAnew(lastApplied);
     }
@@ -273,7 +223,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   /** Forgets what this replica has derived from the changes up to `lastApplied`. */
   #beginAnew(lastApplied: LogIndex): void {
-    this.#queues.reload();
+    this.#tables.queues.reload();
     this.history.reset(this.position);
     this.restartDeadlines();
     this.#options.onReplaced?.(lastApplied);
@@ -281,7 +231,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   /** Lets every deadline begin now, with the remaining time that the state has recorded. */
   restartDeadlines(): void {
-    this.#deadlines.clear();
+    this.#tables.deadlines.clear();
     this.#restoreDeadlines();
   }
 
@@ -292,36 +242,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     if (this.isLoading || this.#options.isTimeStopped?.() === true) {
       return [];
     }
-    const first = [...this.#dueRaise(), ...this.#dueTime()];
-    const due = this.#deadlines.due(limit - first.length, {
-      expiration: (of) => expirationBytesOf(of, this.#state),
-      checkpoint: (of) => checkpointBytesOf(of, this.#state),
-    });
-    return [...first, ...due];
-  }
-
-  /**
-   * Returns a command that raises the shard to the cluster's feature level, if the shard is behind.
-   * Commands of clients raise it too, but some shards get none for a long time.
-   */
-  #dueRaise(): readonly Uint8Array[] {
-    const { clusterLevel, deadlines } = this.#options;
-    const level = clusterLevel();
-    const nowMs = deadlines.clock();
-    if (level <= this.#features.level || nowMs - this.#levelOfferedMs < deadlines.reofferMs) {
-      return [];
-    }
-    this.#levelOfferedMs = nowMs;
-    const command: Command = { type: "ttl_checkpoint", remaining: [] };
-    return [encodeCommandEnvelope({ level, request: null, idempotency: null, command })];
-  }
-
-  #dueTime(): readonly Uint8Array[] {
-    const command = this.#idempotency.due();
-    const { level } = this.#features;
-    return command === null
-      ? []
-      : [encodeCommandEnvelope({ level, request: null, idempotency: null, command })];
+    return this.#due.take(limit);
   }
 
   snapshot(): SnapshotReader {
@@ -366,12 +287,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
    * the queue.
    */
   lockHolder(lock: Uint8Array): LockParty | null {
-    return this.#locks.holder(lock);
+    return this.#tables.locks.holder(lock);
   }
 
   /** Returns the first keys of a queue that can be taken; see `Queues`. */
   freeKeys(...search: Parameters<Queues["freeKeys"]>): Promise<readonly FreeKey[]> {
-    return this.#queues.freeKeys(...search);
+    return this.#tables.queues.freeKeys(...search);
   }
 
   /**
@@ -388,7 +309,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   /** Returns whether a request has been applied, so that a retry would get the first answer. */
   hasAnswered(request: RequestId): boolean {
-    return this.#retryWindows.has(request);
+    return this.#tables.retryWindows.has(request);
   }
 
   /** Computes the digest from all rows. The result must equal `digest` at the time of the call. */
@@ -414,9 +335,9 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
    */
   #run(envelope: CommandEnvelope, index: LogIndex): AppliedOutcome {
     const { level, request } = envelope;
-    this.#features.raiseTo(level);
+    this.#tables.features.raiseTo(level);
     if (request !== null) {
-      const known = this.#retryWindows.begin(request, index);
+      const known = this.#tables.retryWindows.begin(request, index);
       if (known.type === "answered") {
         return asReplayed(known.outcome);
       }
@@ -424,9 +345,11 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
         return this.#outcome({ type: "stale_request" });
       }
     }
-    const outcome = this.#once(envelope, index);
+    const outcome = this.#tables.arcs.refuses(envelope.command, this.ledger)
+      ? this.#outcome({ type: "moved" })
+      : this.#once(envelope, index);
     if (request !== null) {
-      this.#retryWindows.record(request, this.#keptAnswer(outcome));
+      this.#tables.retryWindows.record(request, this.#keptAnswer(outcome));
     }
     return outcome;
   }
@@ -435,7 +358,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     { idempotency, command }: Omit<CommandEnvelope, "level" | "request">,
     index: LogIndex,
   ): AppliedOutcome {
-    if (this.#restore.refuses(command)) {
+    if (this.#tables.restore.refuses(command)) {
       return this.#outcome({ type: "restoring" });
     }
     const locked = lockedOut(this.ledger, command, this.#entryView);
@@ -444,7 +367,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     }
     return idempotency === null
       ? this.#execute(command)
-      : this.#idempotency.once(idempotency, command, index, {
+      : this.#tables.idempotency.once(idempotency, command, index, {
           run: () => this.#execute(command),
           keep: (applied) =>
             this.#keptAnswer(
@@ -457,7 +380,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   }
 
   #keptAnswer(outcome: AppliedOutcome): Uint8Array {
-    const mayAbridge = this.#features.has("abridged_answers");
+    const mayAbridge = this.#tables.features.has("abridged_answers");
     return asKept(outcome, this.#options.limits.answerBytesMax, mayAbridge).encode();
   }
 
@@ -476,10 +399,11 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   /** Writes the changes that the tables still have in memory to the overlay. */
   #flush(): void {
-    this.#retryWindows.flush();
-    this.#idempotency.flush();
-    this.#locks.flush();
+    this.#tables.retryWindows.flush();
+    this.#tables.idempotency.flush();
+    this.#tables.locks.flush();
     this.ledger.flush();
+    this.#tables.arcs.flush();
   }
 
   #restoreDeadlines(): void {
@@ -487,7 +411,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     const own = this.#restores;
     this.#restoreFailure = null;
     const isCurrent = (): boolean => own === this.#restores;
-    const restoring = restoreDeadlines(this.#state, this.#deadlines, isCurrent);
+    const restoring = restoreDeadlines(this.#state, this.#tables.deadlines, isCurrent);
     this.#restoring = restoring.catch((error: unknown) => {
       this.#restoreFailure = new Error("reading the deadlines of the state failed", {
         cause: error,

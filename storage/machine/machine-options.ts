@@ -1,5 +1,6 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { LogIndex, ShardId } from "../../cluster/types.ts";
+import type { PastMove } from "../commands/arc-commands.ts";
 import type { ChangeEvent } from "../commands/commands.ts";
 import type { Database } from "../disk/database.ts";
 import type { DatabaseLogStore } from "../log/database-log-store.ts";
@@ -46,6 +47,8 @@ export interface KvStateMachineOptions {
    * Must not throw.
    */
   readonly onLockWakeup?: (lock: Uint8Array, owner: string) => void;
+  /** Called within the log entry at which the shard releases or activates arcs. Must not throw. */
+  readonly onMoved?: (past: PastMove) => void;
   /** Called when a transaction has unlocked names. Null: any may be unlocked. Must not throw. */
   readonly onUnlocked?: (locks: readonly KeyLock[] | null) => void;
 }

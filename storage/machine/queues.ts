@@ -12,6 +12,8 @@ export interface QueuesOptions {
   readonly store: StateStore;
   readonly keys: KeyTable;
   readonly locks: LockTable;
+  /** Returns whether the shard answers for a key. */
+  readonly owns: (key: Uint8Array) => boolean;
   /** Returns a new revision for a change by the current command. */
   readonly nextRevision: () => Revision;
 }
@@ -90,11 +92,11 @@ export class Queues {
     limit: number,
     isWanted: (key: FreeKey) => boolean,
   ): Promise<readonly FreeKey[]> {
-    const { store, locks } = this.#options;
+    const { store, locks, owns } = this.#options;
     const free: FreeKey[] = [];
     // Other clients may have deleted a key since the scan began.
     const isFree = ({ key }: { readonly key: Uint8Array }): boolean =>
-      locks.holder(key) === null && store.lengthOf(stateTable.keys, key) > 0;
+      owns(key) && locks.holder(key) === null && store.lengthOf(stateTable.keys, key) > 0;
     const start = this.#startOf(prefix);
     const end = endOfPrefix(prefix);
     const scan = store.scan(stateTable.keys, start.key, end);
@@ -142,7 +144,7 @@ export class Queues {
     }
   }
 
-  /** Forgets where the queues begin, because a snapshot has replaced the state. */
+  /** Forgets where the queues begin, because keys have appeared without events. */
   reload(): void {
     this.#starts = new PrefixTree();
     this.#names.clear();

@@ -254,6 +254,7 @@ export function answerBytesOf(query: Query, store: StateStore): number {
     case "chunk":
       return storedBytesOfChunk(store, chunkKeyOf(query));
     case "upload":
+    case "arcs":
     case "txn_recheck":
     case "scan":
     case "locks":

@@ -90,7 +90,7 @@ export class TtlGroups {
     this.#put(found, { id, ...time, isEnding: false, keys });
     this.#options.deadlines.set(deadlineOf(name), ttlMs, revision);
     if (group === null) {
-      this.#putName(id, name);
+      this.setName(id, name);
     }
     return { type: "group_kept", created: group === null, ttlMs };
   }
@@ -204,12 +204,12 @@ export class TtlGroups {
    * Its deadline has then passed, so the leader proposes the next command.
    */
   #sweep(found: FoundGroup, group: StoredGroup, kind: "delete" | "expire"): void {
-    const { keys, deadlines, nextRevision, store } = this.#options;
+    const { keys, deadlines, nextRevision } = this.#options;
     let left = group.keys;
     let bytes = 0;
     // Without these rows, `left` does nothing for the keys that are deleted here.
     this.#put(found, null);
-    store.delete(store.find(stateTable.groupNames, keyOfId(group.id)));
+    this.setName(group.id, null);
     for (const key of group.keys) {
       if (bytes >= sweepBytesMax) {
         break;
@@ -225,7 +225,7 @@ export class TtlGroups {
       return;
     }
     const deadlineRevision = nextRevision();
-    this.#putName(group.id, found.name);
+    this.setName(group.id, found.name);
     this.#put(found, {
       ...group,
       remainingMs: 0,
@@ -237,9 +237,15 @@ export class TtlGroups {
     deadlines.set(id, 0, deadlineRevision);
   }
 
-  #putName(id: Revision, name: Uint8Array): void {
+  /** Records the name of the group with this id. Null forgets it. */
+  setName(id: Revision, name: Uint8Array | null): void {
     const { store } = this.#options;
-    store.put(store.find(stateTable.groupNames, keyOfId(id)), writeName, name);
+    const row = store.find(stateTable.groupNames, keyOfId(id));
+    if (name === null) {
+      store.delete(row);
+    } else {
+      store.put(row, writeName, name);
+    }
   }
 
   /** Returns a group for a command of the current log entry. */
@@ -299,7 +305,7 @@ const version = 1;
  * Writes version u8, id, ttl, deadline revision, remaining time, whether the group is
  * ending, and the list of keys.
  */
-function writeStoredGroup(writer: ByteWriter, group: StoredGroup): void {
+export function writeStoredGroup(writer: ByteWriter, group: StoredGroup): void {
   writer.u8(versionFor(group));
   writer.varuint(group.id);
   writer.varuint(group.ttlMs);

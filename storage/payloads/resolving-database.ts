@@ -62,12 +62,12 @@ export abstract class ResolvingDatabase implements Database {
   }
 
   iterate(range: KeyRange, options: IterateOptions = {}): DatabaseIterator {
-    const { snapshot, keysOnly } = options;
+    const { snapshot, keysOnly, needsValue } = options;
     const inner = this.inner.iterate(
       range,
       snapshot === undefined ? options : { ...options, snapshot: innerOf(snapshot) },
     );
-    return keysOnly === true ? inner : new ResolvingIterator(inner, this.table);
+    return keysOnly === true ? inner : new ResolvingIterator(inner, this.table, needsValue);
   }
 
   snapshot(): DatabaseSnapshot {
@@ -112,12 +112,14 @@ const stepBytesMax = 1024 * 1024;
 class ResolvingIterator implements DatabaseIterator {
   readonly #inner: DatabaseIterator;
   readonly #table: FileTable;
+  readonly #needsValue: IterateOptions["needsValue"];
   readonly #endView: () => void;
   /** Pairs that were read from the database, but did not fit into the last step. */
   #left: readonly DatabasePair[] = [];
   #step: Promise<unknown> | null = null;
 
-  constructor(inner: DatabaseIterator, table: FileTable) {
+  constructor(inner: DatabaseIterator, table: FileTable, needsValue: IterateOptions["needsValue"]) {
+    this.#needsValue = needsValue;
     this.#inner = inner;
     this.#table = table;
     this.#endView = table.openView();
@@ -139,7 +141,7 @@ class ResolvingIterator implements DatabaseIterator {
         break;
       }
       const stub = decodeStub(pair[0], pair[1]);
-      if (stub === null) {
+      if (stub === null || this.#needsValue?.(pair[0]) === false) {
         pairs.push(pair);
       } else {
         const expanded = expandStub(stub);

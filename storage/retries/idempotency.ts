@@ -6,7 +6,7 @@ import { type AppliedOutcome, asReplayed } from "../commands/outcome-codec.ts";
 import { resourceOf } from "../commands/command-table.ts";
 import type { StateLimits } from "../state/state-limits.ts";
 import type { StateStore } from "../state/state-store.ts";
-import { KeptAnswers, timePassedMsMax } from "./kept-answers.ts";
+import { type Answer, KeptAnswers, timePassedMsMax } from "./kept-answers.ts";
 import { RememberedKeys } from "./remembered-keys.ts";
 import type { ShardFeatures } from "../state/shard-features.ts";
 
@@ -109,6 +109,16 @@ export class Idempotency {
   /** Keeps an answer from a backup. */
   restore(answer: RestoredAnswer): void {
     this.#answers.restore(answer);
+  }
+
+  /** Whether the shard has keys from the time before `kept_answers`. */
+  get hasOldKeys(): boolean {
+    return this.#remembered.count > 0;
+  }
+
+  /** Replaces the answer with this hash by one from another shard, or by none. */
+  replace(name: Uint8Array, answer: Answer | null): void {
+    this.#answers.replace(name, answer);
   }
 
   /** Removes some answers of an abandoned restore. Returns 0 if there are none. */

@@ -183,6 +183,15 @@ export class KeptAnswers {
     }
   }
 
+  /** Replaces the answer with this hash by one from another shard, or by none. */
+  replace(name: Uint8Array, answer: Answer | null): void {
+    this.#remove(name, null);
+    if (answer !== null) {
+      const row = this.#store.find(stateTable.answers, name);
+      this.record({ name, row }, answer.resource, answer, answer.outcome);
+    }
+  }
+
   /** Removes some answers although they have not expired. Returns 0 if there are none. */
   discard(): number {
     let count = 0;

@@ -1,5 +1,5 @@
 import { openRecord } from "../disk/checksum.ts";
-import type { DatabaseIterator, DatabasePair } from "../disk/database.ts";
+import type { DatabaseIterator, DatabasePair, IterateOptions } from "../disk/database.ts";
 import { statePrefixBytes } from "../disk/keys.ts";
 import type { StateDigest } from "./digest.ts";
 import type { OverlayRow } from "./overlay.ts";
@@ -19,18 +19,22 @@ export class StateScan {
   readonly #iterator: DatabaseIterator;
   readonly #overlay: readonly OverlayRow[];
   readonly #digest: StateDigest | null;
+  readonly #needsValue: IterateOptions["needsValue"];
   #at = 0;
   #isDone = false;
 
   /**
    * The iterator and the list of overlay rows must be created in one synchronous step, so that they
-   * show the same moment. Each row that the scan returns is added to `digest`.
+   * show the same moment. Each row that the scan returns is added to `digest`. Rows that
+   * `needsValue` refuses get an empty body.
    */
   constructor(
     iterator: DatabaseIterator,
     overlay: readonly OverlayRow[],
     digest: StateDigest | null = null,
+    needsValue?: IterateOptions["needsValue"],
   ) {
+    this.#needsValue = needsValue;
     this.#digest = digest;
     this.#iterator = iterator;
     this.#overlay = overlay;
@@ -87,16 +91,23 @@ export class StateScan {
   }
 
   #push(rows: StateRow[], key: Uint8Array, record: Uint8Array | null): void {
-    if (record !== null) {
+    if (record !== null && this.#needsValue?.(key) === false) {
+      rows.push({ key: keyInTable(key), body: record.subarray(0, 0) });
+    } else if (record !== null) {
       rows.push(openRow(key, record));
       this.#digest?.add(record);
     }
   }
 }
 
+/** Returns the part of a state key that follows its table. */
+export function keyInTable(key: Uint8Array): Uint8Array {
+  return key.subarray(statePrefixBytes + 1);
+}
+
 function openRow(key: Uint8Array, record: Uint8Array): StateRow {
   return {
-    key: key.subarray(statePrefixBytes + 1),
+    key: keyInTable(key),
     body: openRecord(key, record, statePrefixBytes),
   };
 }

@@ -24,7 +24,7 @@ import { type FilterPool, KnownRows } from "./known-rows.ts";
 import { Overlay } from "./overlay.ts";
 import type { RowCache } from "./row-cache.ts";
 import type { SnapshotReceiver } from "../snapshot/receiver.ts";
-import { StateScan, stateRowId } from "./state-scan.ts";
+import { keyInTable, type StateRow, StateScan, stateRowId } from "./state-scan.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import { ByteWriter } from "../codec/wire-codec.ts";
@@ -47,6 +47,11 @@ export interface FoundRow {
  */
 export class StateStore {
   readonly shard: ShardId;
+  /**
+   * Called with each row that is written, and with the old content of each row that is deleted. It
+   * must neither keep the row nor write one.
+   */
+  onChange: ((table: number, row: StateRow) => void) | null = null;
   readonly #database: Database;
   readonly #sharedCache: RowCache | null;
   #cache: RowCache | null;
@@ -270,6 +275,7 @@ export class StateStore {
       this.#digest.remove(row.record);
     }
     this.#digest.add(record);
+    this.#tell(row.key, record);
     const changed = { id: row.id, key: rowSlabs.keep(row.key), record: rowSlabs.copy(record) };
     if (tail === undefined || tail.length < (this.#database.partBytesMin ?? Infinity)) {
       this.#overlay.set(changed);
@@ -283,8 +289,14 @@ export class StateStore {
   delete(row: FoundRow): void {
     if (row.record !== null) {
       this.#digest.remove(row.record);
+      this.#tell(row.key, row.record);
       this.#overlay.set({ id: row.id, key: rowSlabs.keep(row.key), record: null });
     }
+  }
+
+  #tell(key: Uint8Array, record: Uint8Array): void {
+    const table = key[statePrefixBytes] ?? 0;
+    this.onChange?.(table, { key: keyInTable(key), body: record.subarray(0, -sealBytes) });
   }
 
   /** Adds all changes since the last `stage` to the batch. */
@@ -336,12 +348,22 @@ export class StateStore {
   /**
    * Returns a scan of the rows of a table with `start <= key < end`, as they are now. If `end` is
    * null, the scan extends to the end of the table. The caller must close it.
+   *
+   * @param needsBody returns false for keys whose rows the scan should return with an empty body
    */
-  scan(table: number, start: Uint8Array, end: Uint8Array | null): StateScan {
+  scan(
+    table: number,
+    start: Uint8Array,
+    end: Uint8Array | null,
+    needsBody?: (key: Uint8Array) => boolean,
+  ): StateScan {
+    const needsValue = needsBody && ((key: Uint8Array): boolean => needsBody(keyInTable(key)));
     const range = stateRange(this.#prefix, table, start, end);
     return new StateScan(
-      this.#database.iterate(range),
+      this.#database.iterate(range, { needsValue }),
       this.#overlay.range(stateRowId(range.gte), stateRowId(range.lt)),
+      null,
+      needsValue,
     );
   }
 

@@ -1,4 +1,4 @@
-import { chunksTable, userKeysTable } from "../disk/keys.ts";
+import { chunksTable, keyDeadlinesTable, userKeysTable } from "../disk/keys.ts";
 
 /**
  * Numbers of the tables of a shard's state. The number is the byte after the generation in a state
@@ -21,7 +21,7 @@ export const stateTable = {
   /** One row: first and next position of the queue. */
   idempotencyBounds: 7,
   /** User key -> its remaining time to live. */
-  deadlines: 8,
+  deadlines: keyDeadlinesTable,
   /** One row: the shard's feature level. Absent at level 1. */
   featureLevel: 9,
   /** Hash of an Idempotency-Key and its resource -> the first outcome. */
@@ -70,6 +70,14 @@ export const stateTable = {
   chunks: chunksTable,
   /** The key of a chunk -> its size, and the key of its value. */
   chunkLabels: 42,
+  /** One row: the arcs of the shard, and its last moves. Absent before its first move. */
+  ownership: 35,
+  /** One row: the shard's part in an arc move that has not ended. */
+  transfer: 36,
+  /** Number -> a row of the moving arcs that has changed. Only in a donor. */
+  movingChanges: 37,
+  /** The donor's id of a TTL group -> the taker's id. Only in a taker. */
+  movingGroups: 38,
 } as const;
 
 /** Key of the only row in a table with a single row. */

@@ -25,7 +25,7 @@ async function leader(): Promise<{
   });
   const choose = async (): Promise<string | null> => {
     const choice = await freeKeys.choose(shard, bytes("q/"), Infinity);
-    return choice === null ? "not the leader" : textOf(decodeChoice(choice));
+    return choice === null ? "not the leader" : textOf(decodeChoice(choice).key);
   };
   return { harness, state, choose };
 }

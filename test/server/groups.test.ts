@@ -262,7 +262,6 @@ function requestsOf(lone: LoneGroups): RequestServer {
     watches: { answer: () => Promise.resolve(null) },
     clock,
     load: () => idleLoad,
-    ringEpoch: () => 1,
     work: null,
     tracing: null,
     backups: { answer: () => assert.fail("no backup is taken") },

@@ -92,6 +92,7 @@ export function routerOf(
   });
   const map = change(found({ shardCount: 1, tokensPerShard: 1 }));
   router.setTable({
+    lastMoves: new Map(),
     epoch: 1,
     featureLevel: newestFeatureLevel,
     ring: new Ring(map),

@@ -83,6 +83,7 @@ export class MemoryService implements ClusterService {
   readonly takes = new TakeRequests({
     node: {
       router: {
+        lastMove: 0,
         shardsOf: (prefix) => this.shardsOf(prefix),
         chooseKey: (shard, prefix) => this.#chooseKey(shard, prefix),
         execute: (...command) => this.execute(...command),
@@ -230,6 +231,9 @@ export class MemoryService implements ClusterService {
   shards(): readonly ShardId[] {
     return this.map.shards.map(({ id }) => id).filter((id) => id !== 0);
   }
+
+  readonly lastMove = 0;
+  readonly pauseForMove = (): Promise<void> => Promise.resolve();
 
   shardsOf(prefix: Uint8Array): readonly ShardId[] {
     const shard = this.#ring.shardOfPrefix(prefix);

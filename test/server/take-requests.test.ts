@@ -11,6 +11,7 @@ test("a waiting take reports a claim with an unknown outcome, instead of an empt
   const takes = new TakeRequests({
     node: {
       router: {
+        lastMove: 0,
         shardsOf: () => [ShardId(1)],
         query: () => assert.fail("nothing is read"),
         chooseKey: () => Promise.resolve(choices.shift() ?? null),

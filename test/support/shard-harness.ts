@@ -43,6 +43,8 @@ export const configuration: Configuration = {
 };
 
 export interface HarnessOptions {
+  /** By default `shard`. */
+  readonly shard?: ShardId;
   readonly limits?: Partial<StateLimits>;
   readonly deadlines?: Partial<DeadlineOptions>;
 }
@@ -78,8 +80,8 @@ export class ShardHarness {
     const store = new DatabaseLogStore(database, null);
     await store.recover();
     const batch = store.batch();
-    batch.createShard(shard, configuration, false);
-    batch.setHardState(shard, { term, vote: null, commit: LogIndex(0) });
+    batch.createShard(options.shard ?? shard, configuration, false);
+    batch.setHardState(options.shard ?? shard, { term, vote: null, commit: LogIndex(0) });
     await batch.write();
     return new ShardHarness(database, store, options);
   }
@@ -103,7 +105,7 @@ export class ShardHarness {
       store: this.#store,
       rowCache: new RowCache(8192),
       filters: new FilterPool(1024 * 1024, () => true),
-      shard,
+      shard: this.#options.shard ?? shard,
       limits: { ...stateLimits, ...this.#options.limits },
       deadlines: {
         clock: () => this.nowMs,
@@ -178,7 +180,7 @@ export class ShardHarness {
   async persist(options: { readonly logOnly: boolean } = { logOnly: false }): Promise<void> {
     const batch = this.#store.batch();
     if (this.#unlogged.length > 0) {
-      batch.append(shard, this.#unlogged);
+      batch.append(this.#machine.shard, this.#unlogged);
       this.#unlogged = [];
     }
     const turn = batch.write();
@@ -198,7 +200,7 @@ export class ShardHarness {
    */
   async stageOnly(): Promise<void> {
     const batch = this.#store.batch();
-    batch.append(shard, this.#unlogged);
+    batch.append(this.#machine.shard, this.#unlogged);
     this.#unlogged = [];
     await Promise.all([batch.write(), this.#writeState()]);
   }
@@ -233,7 +235,7 @@ export class ShardHarness {
     const metadata = await writer.finish();
     const batch = to.store.batch();
     to.machine.install(batch, writer);
-    batch.resetLog(shard, metadata);
+    batch.resetLog(this.#machine.shard, metadata);
     await batch.write();
     to.machine.onDurable();
     to.#index = to.machine.appliedIndex;
@@ -246,11 +248,13 @@ export class ShardHarness {
    * checksum.
    */
   async rows(): Promise<readonly string[]> {
-    const record = this.database.getSync(appliedKey(shard));
+    const record = this.database.getSync(appliedKey(this.#machine.shard));
     assert.ok(record !== undefined);
-    const { generation } = decodeAppliedRecord(shard, record);
+    const { generation } = decodeAppliedRecord(this.#machine.shard, record);
     const rows: string[] = [];
-    const iterator = this.database.iterate(prefixRange(statePrefix(shard, generation)));
+    const iterator = this.database.iterate(
+      prefixRange(statePrefix(this.#machine.shard, generation)),
+    );
     for (
       let pairs = await iterator.next(1000);
       pairs.length > 0;

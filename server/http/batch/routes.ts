@@ -83,7 +83,7 @@ export const manyRoutes: Routes = (app, kit) => {
         void reply.headers(withOldHeader(request, "Flotilla-Replayed", "true"));
       }
       const session = (served.shards ?? [served.shard]).reduce(
-        (token, shard) => sessionToken(token, shard, result.revision),
+        (token, shard) => sessionToken(token, shard, result.revision, served.lastMove),
         request.headers["flotilla-session"]?.toString(),
       );
       void reply.type("application/json").header("Flotilla-Session", session);

@@ -5,6 +5,8 @@ import { ServiceError } from "../../api/errors.ts";
 export type SeenRevisions = ReadonlyMap<ShardId, Revision>;
 
 const tokenCharactersMax = 8192;
+/** Shard 0 has no keys. Its pair holds the id of the last arc move that the client has seen. */
+const moves = ShardId(0);
 
 /**
  * Parses a session token, the value of the header `Flotilla-Session`. It consists of pairs
@@ -39,17 +41,23 @@ export function sessionToken(
   before: string | undefined,
   shard: ShardId,
   revision: Revision,
+  lastMove = 0,
 ): string {
-  if (before === undefined) {
+  if (before === undefined && lastMove === 0) {
     return `${shard.toString(36)}-${revision.toString(36)}`;
   }
-  const seen = new Map(parseSession(before));
+  const seen = new Map(before === undefined ? [] : parseSession(before));
   seen.set(shard, Revision(Math.max(revision, seen.get(shard) ?? 0)));
+  if (lastMove > (seen.get(moves) ?? 0)) {
+    seen.set(moves, Revision(lastMove));
+  }
   const text = textOf([...seen]);
   if (text.length <= tokenCharactersMax) {
     return text;
   }
-  const newestFirst = [...seen].sort(([, a], [, b]) => b - a);
+  const newestFirst = [...seen].sort(
+    ([x, a], [y, b]) => Number(y === moves) - Number(x === moves) || b - a,
+  );
   return textOf(newestFirst.slice(0, Math.floor(tokenCharactersMax / pairCharactersMax)));
 }
 

@@ -30,6 +30,7 @@ export function servedHeaders(
       typeof before === "string" ? before : undefined,
       served.shard,
       served.value.revision,
+      served.lastMove,
     ),
   );
   if (served.stalenessMs > 0) {

@@ -9,6 +9,7 @@ import type {
 import { ServiceError } from "../../api/errors.ts";
 import type { RequestContext, Served } from "../../api/service.ts";
 import type { WorkObserver } from "../../api/work-observer.ts";
+import { isKeyMoving, lockWaitMs } from "../../routing/failures.ts";
 import type { Router } from "../../routing/router.ts";
 import type { Coordinated } from "../guard.ts";
 import { requireFeature, type ShardMap } from "../shard-rules.ts";
@@ -76,34 +77,49 @@ export class Coordinator {
     }
     requireFeature(router, featureOf(command), `this ${command.type}`);
     const plan = planOf(command, router);
-    return (context, idempotency) =>
-      this.#run({ type: command.type, isRead }, plan, context, idempotency);
+    return (context, idempotency) => this.#run({ command, isRead }, plan, context, idempotency);
   };
 
   /** Resolves to the outcome that the command would have on one shard with all its keys. */
   async #run(
-    { type, isRead }: { readonly type: string; readonly isRead: boolean },
-    plan: Plan,
+    { command, isRead }: { readonly command: Spread; readonly isRead: boolean },
+    first: Plan,
     context: RequestContext,
     idempotency: IdempotencyKey | null,
   ): Promise<Served<CommandOutcome>> {
-    const { clock, work } = this.#options;
+    const { router, clock, work } = this.#options;
     const startedMs = clock();
-    let result = "internal";
+    const patientUntilMs = startedMs + lockWaitMs(context.deadlineMs - startedMs);
+    let [plan, result] = [first, "internal"];
     work?.onKey(plan.home.shard, plan.resource);
     try {
-      const read = isRead ? await this.#read(plan, context) : null;
-      const served = read ?? (await this.#limited(plan, context, idempotency));
-      result = served.value.result.type;
-      work?.onTransaction(read === null ? outcomeOf(served.value) : "read", plan.others.length + 1);
-      return { ...served, shards: [plan.home, ...plan.others].map(({ shard }) => shard) };
+      for (let moves = 0; ; moves++) {
+        try {
+          const read = isRead ? await this.#read(plan, context) : null;
+          const served = read ?? (await this.#limited(plan, context, idempotency));
+          const shards = [plan.home, ...plan.others].map(({ shard }) => shard);
+          result = served.value.result.type;
+          work?.onTransaction(read === null ? outcomeOf(served.value) : "read", shards.length);
+          return { ...served, shards, ...(router.lastMove > 0 && { lastMove: router.lastMove }) };
+        } catch (error) {
+          if (
+            !isKeyMoving(error) ||
+            clock() >= patientUntilMs ||
+            context.signal?.aborted === true
+          ) {
+            throw error;
+          }
+        }
+        await router.pauseForMove(moves);
+        plan = planOf(command, router);
+      }
     } catch (error) {
       result = error instanceof ServiceError ? error.code : result;
       const isUnknown = !(error instanceof ServiceError) || error.code === "outcome_unknown";
       work?.onTransaction(isUnknown ? "unknown" : "aborted", plan.others.length + 1);
       throw error;
     } finally {
-      work?.onOperation(type, "linearizable", result, clock() - startedMs);
+      work?.onOperation(command.type, "linearizable", result, clock() - startedMs);
     }
   }
 

@@ -1,0 +1,82 @@
+import * as field from "../codec/fields.ts";
+import { decodeWith } from "../codec/wire-codec.ts";
+import type { Transfer } from "../commands/arc-commands.ts";
+import { textOf } from "../disk/key-ranges.ts";
+import { writeU64 } from "../disk/keys.ts";
+import type { StateStore } from "../state/state-store.ts";
+import { stateTable } from "../state/state-tables.ts";
+
+/** Says that a row of the moving arcs has changed. The taker gets its present content. */
+export interface RowChange {
+  readonly table: number;
+  readonly key: Uint8Array;
+  /** Size of all earlier changes. */
+  readonly bytesBefore: number;
+}
+
+const changeField = field.versioned(
+  "a change of a moving row",
+  1,
+  field.struct<RowChange>({ table: field.uint, key: field.bytes, bytesBefore: field.uint }),
+);
+
+/** Cost of a change in addition to its row. So a limit of bytes also limits their number. */
+const changeBytesMin = 256;
+
+/** The numbered changes that a donor has made to moving rows since it opened the move. */
+export class Changes {
+  readonly #store: StateStore;
+  /** The changes that have no row yet. A row that has changed twice counts once. */
+  readonly #noted = new Map<string, { table: number; key: Uint8Array; bytes: number }>();
+  #notedBytes = 0;
+
+  constructor(store: StateStore) {
+    this.#store = store;
+  }
+
+  /** Size of the changes since the last `write`. */
+  get notedBytes(): number {
+    return this.#notedBytes;
+  }
+
+  /** Remembers a change. Does not write, so it may be called while another row is written. */
+  note(table: number, key: Uint8Array, bodyBytes: number): void {
+    const id = `${table} ${textOf(key)}`;
+    const bytes = changeBytesMin + key.length + bodyBytes;
+    this.#notedBytes += bytes - (this.#noted.get(id)?.bytes ?? 0);
+    this.#noted.set(id, { table, key: Buffer.from(key), bytes });
+  }
+
+  /** Gives each noted change a row. Returns the new counters. */
+  write(before: Transfer): Pick<Transfer, "changes" | "changedBytes"> {
+    let { changes, changedBytes } = before;
+    // The tables write their rows in an order that depends only on the log.
+    for (const { table, key, bytes } of this.#noted.values()) {
+      const row = this.#store.find(stateTable.movingChanges, keyOfNumber(changes));
+      this.#store.put(row, changeField.write, { table, key, bytesBefore: changedBytes });
+      changes += 1;
+      changedBytes += bytes;
+    }
+    this.clear();
+    return { changes, changedBytes };
+  }
+
+  /** Forgets the noted changes. */
+  clear(): void {
+    this.#noted.clear();
+    this.#notedBytes = 0;
+  }
+
+  /** Returns the change with this number, or null if there is none yet. */
+  at(number: number): RowChange | null {
+    const body = this.#store.get(stateTable.movingChanges, keyOfNumber(number));
+    return body === null ? null : decodeWith(changeField.read, body);
+  }
+}
+
+/** Returns a key that sorts like the number. */
+export function keyOfNumber(number: number): Uint8Array {
+  const key = Buffer.allocUnsafe(8);
+  writeU64(key, 0, number);
+  return key;
+}

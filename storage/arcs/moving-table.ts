@@ -1,0 +1,70 @@
+import type { RowSum } from "../commands/arc-commands.ts";
+import { crc32c } from "../disk/checksum.ts";
+import type { StateRow } from "../state/state-scan.ts";
+import type { StateStore } from "../state/state-store.ts";
+
+/**
+ * A table whose rows follow their names to another shard. machine/moving-tables.ts lists them. With
+ * only `table`, the key of a row is its name, and the row moves byte for byte.
+ */
+export interface MovingTable {
+  readonly table: number;
+  /** Returns the name that decides the shard of a row. */
+  readonly nameInKey?: (key: Uint8Array) => Uint8Array;
+  readonly nameInBody?: (body: Uint8Array) => Uint8Array;
+  /** Returns the reason why a row cannot stay apart from other names, or null. */
+  readonly obstacle?: (row: StateRow, moves: (name: Uint8Array) => boolean) => string | null;
+  /**
+   * Returns a row as it travels, or null if it no longer counts. Unless `isLive`, the result may
+   * depend only on the state.
+   */
+  readonly pack?: (row: StateRow, isLive: boolean) => Uint8Array | null;
+  /**
+   * Returns the bytes of a row that are equal in donor and taker, or null if the row is left out of
+   * the comparison. Throws CodecError if the row is malformed.
+   */
+  readonly essence?: (row: StateRow) => Uint8Array | null;
+  /** Stores a packed row, or deletes a row if `body` is null. Makes no event. */
+  readonly store?: (key: Uint8Array, body: Uint8Array | null) => void;
+}
+
+/** The sum of no rows. */
+export const noRows: RowSum = { count: 0, sum: 0 };
+
+const sumModulus = 2 ** 48;
+
+/** Returns the name that decides the shard of a row. */
+export function nameOf(table: MovingTable, { key, body }: StateRow): Uint8Array {
+  return table.nameInBody?.(body) ?? table.nameInKey?.(key) ?? key;
+}
+
+/** Returns a row as it travels, or null. */
+export function packed(table: MovingTable, row: StateRow, isLive: boolean): Uint8Array | null {
+  return table.pack === undefined ? row.body : table.pack(row, isLive);
+}
+
+/** Returns the sum of one row. */
+export function sumOf({ table, essence }: MovingTable, row: StateRow): RowSum {
+  const bytes = essence === undefined ? row.body : essence(row);
+  return bytes === null ? noRows : { count: 1, sum: crc32c(bytes, crc32c(row.key, table)) };
+}
+
+/** Adds two sums, or subtracts the second one. */
+export function added(a: RowSum, b: RowSum, sign: 1 | -1 = 1): RowSum {
+  return { count: a.count + sign * b.count, sum: (a.sum + sign * b.sum + sumModulus) % sumModulus };
+}
+
+/** Writes a row as it is, or deletes it if `body` is null. `body` must never change. */
+export function storeRow(
+  store: StateStore,
+  table: number,
+  key: Uint8Array,
+  body: Uint8Array | null,
+): void {
+  const row = store.find(table, key);
+  if (body === null) {
+    store.delete(row);
+  } else {
+    store.put(row, (writer, bytes) => writer.raw(bytes), body, body);
+  }
+}

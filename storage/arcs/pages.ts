@@ -1,0 +1,155 @@
+import {
+  afterTables,
+  firstCursor,
+  type MovedRow,
+  type RowCursor,
+  type RowPage,
+  type Transfer,
+} from "../commands/arc-commands.ts";
+import { keyAfter, textOf } from "../disk/key-ranges.ts";
+import type { StateRow } from "../state/state-scan.ts";
+import type { StateStore } from "../state/state-store.ts";
+import { stateTable } from "../state/state-tables.ts";
+import type { Changes } from "./changes.ts";
+import { added, type MovingTable, nameOf, noRows, packed, sumOf } from "./moving-table.ts";
+
+/** The rows of a shard that one move concerns. */
+export interface MovingRows {
+  readonly store: StateStore;
+  /** By number, in ascending order. */
+  readonly tables: ReadonlyMap<number, MovingTable>;
+  readonly transfer: Transfer;
+  readonly moves: (name: Uint8Array) => boolean;
+}
+
+/** The tables whose rows exist only for the time of a move. */
+export const scratchTables: readonly number[] = [stateTable.movingChanges, stateTable.movingGroups];
+
+/** A page ends with the row that reaches one of these limits. */
+const pageBytesMax = 256 * 1024;
+const leftoverBytesMax = 1024 * 1024;
+const pageRowsMax = 1000;
+/** Number of rows after which a page ends, even if none of them moves. */
+const scannedRowsMax = 8000;
+/** One step blocks the event loop for about a millisecond. */
+const rowsPerStep = 500;
+
+/**
+ * Returns the next rows for the taker. Pages show different moments. That is enough, because each
+ * later change of a row is among the changes.
+ */
+export async function copyPage(source: MovingRows, from: RowCursor): Promise<RowPage> {
+  const rows: MovedRow[] = [];
+  let bytes = 0;
+  let obstacle: string | null = null;
+  const next = await walk(source, [...source.tables.keys()], from, (table, row, isMoving) => {
+    obstacle ??= table.obstacle?.(row, source.moves) ?? null;
+    const body = isMoving ? packed(table, row, true) : null;
+    if (body !== null) {
+      rows.push({ table: table.table, key: row.key, body });
+      bytes += row.key.length + body.length;
+    }
+    return bytes < pageBytesMax && rows.length < pageRowsMax;
+  });
+  const behindBytes = source.transfer.changedBytes;
+  return { rows, next, isLast: false, behindBytes, sum: noRows, obstacle };
+}
+
+/** Returns the present content of the rows that have changed, from a change on. */
+export function changesPage(
+  { store, tables, transfer }: MovingRows,
+  changes: Changes,
+  first: number,
+  isLive: boolean,
+): RowPage {
+  const rows = new Map<string, MovedRow>();
+  let [bytes, change] = [0, first];
+  let next = changes.at(change);
+  for (; next !== null && bytes < pageBytesMax && change - first < pageRowsMax;) {
+    const { table, key } = next;
+    const id = `${table} ${textOf(key)}`;
+    const moving = tables.get(table);
+    if (!rows.has(id) && moving !== undefined) {
+      const stored = store.get(table, key);
+      const body = stored && packed(moving, { key, body: stored }, isLive);
+      rows.set(id, { table, key, body });
+      bytes += key.length + (body?.length ?? 0);
+    }
+    change += 1;
+    next = changes.at(change);
+  }
+  return {
+    rows: [...rows.values()],
+    next: { ...firstCursor, table: afterTables, change },
+    isLast: next === null,
+    behindBytes: transfer.changedBytes - (next?.bytesBefore ?? transfer.changedBytes),
+    sum: noRows,
+    obstacle: null,
+  };
+}
+
+/** Returns the next rows that a shard must purge, without their bodies. */
+export async function leftoversPage(source: MovingRows, from: RowCursor): Promise<RowPage> {
+  const rows: MovedRow[] = [];
+  let [bytes, sum] = [0, noRows];
+  const tables = [
+    ...scratchTables,
+    ...(hasForeignRows(source.transfer, source) ? source.tables.keys() : []),
+  ];
+  const next = await walk(source, tables, from, (table, row, isMoving) => {
+    if (isMoving) {
+      rows.push({ table: table.table, key: row.key, body: null });
+      bytes += row.key.length + row.body.length;
+      const body = source.tables.has(table.table) ? packed(table, row, false) : null;
+      sum = body === null ? sum : added(sum, sumOf(table, { key: row.key, body }));
+    }
+    return bytes < leftoverBytesMax && rows.length < pageRowsMax;
+  });
+  return { rows, next, isLast: next.table === afterTables, behindBytes: 0, sum, obstacle: null };
+}
+
+/** Returns whether the rows of the arcs are of no further use to the shard. */
+export function hasForeignRows(
+  { stage, move }: Transfer,
+  { store }: Pick<MovingRows, "store">,
+): boolean {
+  return store.shard === move.from
+    ? stage === "released" || stage === "purging"
+    : stage === "cancelled";
+}
+
+/**
+ * Passes rows to `take` until it returns false, and returns the place after them. Rows that do not
+ * move are passed only if their table can have obstacles.
+ */
+async function walk(
+  { store, tables, moves }: MovingRows,
+  numbers: readonly number[],
+  from: RowCursor,
+  take: (table: MovingTable, row: StateRow, isMoving: boolean) => boolean,
+): Promise<RowCursor> {
+  let scanned = 0;
+  for (const number of numbers.filter((each) => each >= from.table).sort((a, b) => a - b)) {
+    const table = tables.get(number) ?? { table: number };
+    const needsAll = !tables.has(number) || (table.nameInBody ?? table.obstacle) !== undefined;
+    const needsBody = (key: Uint8Array): boolean =>
+      needsAll || moves(table.nameInKey?.(key) ?? key);
+    const start = number === from.table ? from.key : firstCursor.key;
+    const scan = store.scan(number, start, null, needsBody);
+    try {
+      for (let rows; (rows = await scan.next(rowsPerStep)).length > 0;) {
+        for (const row of rows) {
+          const isMoving = !tables.has(number) || moves(nameOf(table, row));
+          const goesOn = !(isMoving || needsAll) || take(table, row, isMoving);
+          scanned += 1;
+          if (!goesOn || scanned >= scannedRowsMax) {
+            return { ...firstCursor, table: number, key: keyAfter(row.key) };
+          }
+        }
+      }
+    } finally {
+      await scan.close();
+    }
+  }
+  return { ...firstCursor, table: afterTables };
+}

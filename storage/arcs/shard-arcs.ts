@@ -1,0 +1,245 @@
+import { difference, intersection } from "../../cluster/sharding/arcs.ts";
+import { versioned } from "../codec/fields.ts";
+import { decodeWith } from "../codec/wire-codec.ts";
+import {
+  afterTables,
+  type ArcsAnswer,
+  type ArcsQuery,
+  type ArcStatus,
+  firstCursor,
+  type PastMove,
+  type Transfer,
+  transferField,
+} from "../commands/arc-commands.ts";
+import { keysOf } from "../commands/command-table.ts";
+import type { Command, CommandOf } from "../commands/commands.ts";
+import type { StateRow } from "../state/state-scan.ts";
+import type { StateStore } from "../state/state-store.ts";
+import { soleRow, stateTable } from "../state/state-tables.ts";
+import type { Ledger } from "../transactions/ledger.ts";
+import { isPrepared } from "../transactions/steps.ts";
+import { Changes } from "./changes.ts";
+import { type MovingTable, nameOf, noRows } from "./moving-table.ts";
+import { type Ownership, type OwnershipRow, ownershipOf, pastMovesMax } from "./ownership.ts";
+import { changesPage, copyPage, leftoversPage, type MovingRows } from "./pages.ts";
+
+const rowField = versioned("the transfer of arcs", 1, transferField);
+
+/** Number of changes at which a donor gives up a move, because its taker does not follow. */
+const changesMax = 1_000_000;
+
+/** The arcs of a shard and its part in a move. `ArcSteps` changes them. */
+export class ShardArcs {
+  readonly changes: Changes;
+  readonly #store: StateStore;
+  readonly #tables: ReadonlyMap<number, MovingTable>;
+  readonly #flushTables: () => void;
+  #ownership: Ownership;
+  #transfer: Transfer | null = null;
+  #isChanged = false;
+  #obstacle: string | null = null;
+
+  /** @param flushTables writes the rows that the moving tables have changed in memory */
+  constructor(store: StateStore, tables: readonly MovingTable[], flushTables: () => void) {
+    this.changes = new Changes(store);
+    this.#store = store;
+    this.#tables = new Map(tables.map((table) => [table.table, table]));
+    this.#flushTables = flushTables;
+    this.#ownership = ownershipOf(store);
+    this.reload();
+  }
+
+  get ownership(): Ownership {
+    return this.#ownership;
+  }
+
+  get transfer(): Transfer | null {
+    return this.#transfer;
+  }
+
+  get status(): ArcStatus {
+    const { arcs, newest, past } = this.#ownership.row;
+    return {
+      knowsArcs: arcs !== null,
+      newest,
+      last: past.at(-1) ?? null,
+      transfer: this.#transfer,
+    };
+  }
+
+  /** Returns a test for the names that readers see now. Returns undefined if they see all. */
+  visible(): ((name: Uint8Array) => boolean) | undefined {
+    const ownership = this.#ownership;
+    return this.#transfer === null ? undefined : (name) => ownership.owns(name);
+  }
+
+  /** Returns whether the result of a command must be `moved`. */
+  refuses(command: Command, ledger: Pick<Ledger, "parts">): boolean {
+    const wouldLock = command.type === "txn_prepare";
+    return (
+      this.#ownership.row.arcs !== null &&
+      !keysOf(command).every((name) => this.mayChange(name, wouldLock)) &&
+      // The release waits for prepared parts, so their transactions must be able to end.
+      !isPrepared(ledger, command)
+    );
+  }
+
+  /** Returns whether a command may change a name now, or lock it for a transaction. */
+  mayChange(name: Uint8Array, wouldLock = false): boolean {
+    const transfer = this.#transfer;
+    if (transfer?.stage !== "exporting") {
+      return this.#ownership.owns(name);
+    }
+    const { changedBytes, changedBytesMax, isDraining, move } = transfer;
+    const isSpent = changedBytes + this.changes.notedBytes >= (changedBytesMax ?? Infinity);
+    const isHeld = (isSpent || (isDraining && wouldLock)) && this.#ownership.isIn(move.arcs, name);
+    return !isHeld && this.#ownership.owns(name);
+  }
+
+  /** Returns the rows of the move with this id, or null if the shard has no part in it now. */
+  rowsOf(id: number): MovingRows | null {
+    const [transfer, ownership] = [this.#transfer, this.#ownership];
+    if (transfer?.move.id !== id) {
+      return null;
+    }
+    const moves = (name: Uint8Array): boolean => ownership.isIn(transfer.move.arcs, name);
+    return { store: this.#store, tables: this.#tables, transfer, moves };
+  }
+
+  async query({ wanted, id, from }: ArcsQuery): Promise<ArcsAnswer> {
+    const { status } = this;
+    const source = wanted === "status" ? null : this.rowsOf(id);
+    const stage = source?.transfer.stage;
+    if (
+      source !== null &&
+      wanted === "leftovers" &&
+      stage !== "exporting" &&
+      stage !== "importing"
+    ) {
+      return { status, page: await leftoversPage(source, from) };
+    }
+    if (source === null || wanted !== "copy" || (stage !== "exporting" && stage !== "released")) {
+      return { status, page: null };
+    }
+    return from.table >= afterTables
+      ? { status, page: changesPage(source, this.changes, from.change, true) }
+      : { status, page: await copyPage(source, from) };
+  }
+
+  /** Begins the shard's part in a move. Returns the reason why it cannot, or null. */
+  open({ move, owned, routing }: CommandOf<"arcs_open">): string | null {
+    const { shard } = this.#store;
+    const arcs = this.#ownership.row.arcs ?? owned;
+    if (this.#transfer !== null) {
+      return `shard ${shard} has not ended the arc move ${this.#transfer.move.id}`;
+    }
+    const isDonor = move.from === shard;
+    const wrong = isDonor ? difference(move.arcs, arcs) : intersection(move.arcs, arcs);
+    if (wrong.length > 0 || isDonor === (move.to === shard)) {
+      return `the arcs of shard ${shard} differ from those in the cluster map`;
+    }
+    this.own({ arcs, routing, newest: move.id });
+    this.set({
+      move,
+      stage: isDonor ? "exporting" : "importing",
+      obstacle: null,
+      changes: 0,
+      changedBytes: 0,
+      changedBytesMax: null,
+      isDraining: false,
+      cursor: firstCursor,
+      rows: noRows,
+      keys: 0,
+      bytes: 0,
+    });
+    return null;
+  }
+
+  /** Changes the ownership. `past` is the move that has changed the arcs. */
+  own(change: Partial<OwnershipRow>, past: PastMove | null = null): void {
+    const all = [...this.#ownership.row.past, ...(past === null ? [] : [past])];
+    this.#ownership = this.#ownership.change(this.#store, {
+      past: all.slice(-pastMovesMax),
+      ...change,
+    });
+  }
+
+  /** Replaces the transfer. Null ends it. */
+  set(transfer: Transfer | null): void {
+    this.#transfer = transfer;
+    this.#isChanged = true;
+    this.#store.onChange =
+      transfer?.stage === "exporting" ? (table, row) => this.#noteChange(table, row) : null;
+  }
+
+  /** Ends a log entry. Call after its last command. */
+  endEntry(): void {
+    if (this.#transfer?.stage === "exporting") {
+      this.settle();
+    }
+  }
+
+  /**
+   * Writes all rows of the moving tables, and records their changes. Replicas otherwise write some
+   * rows at different entries, and would number the changes differently.
+   */
+  settle(): void {
+    this.#flushTables();
+    const transfer = this.#transfer;
+    if (
+      transfer?.stage !== "exporting" ||
+      (this.changes.notedBytes === 0 && this.#obstacle === null)
+    ) {
+      return;
+    }
+    const counters = this.changes.write(transfer);
+    const tooMany = `shard ${transfer.move.to} is more than ${changesMax} changes behind`;
+    const obstacle = this.#obstacle ?? (counters.changes > changesMax ? tooMany : null);
+    this.#obstacle = null;
+    this.set({
+      ...transfer,
+      ...counters,
+      obstacle,
+      stage: obstacle === null ? "exporting" : "cancelled",
+    });
+  }
+
+  /** Writes the row of the transfer, if it has changed. */
+  flush(): void {
+    if (!this.#isChanged) {
+      return;
+    }
+    this.#isChanged = false;
+    const row = this.#store.find(stateTable.transfer, soleRow);
+    if (this.#transfer === null) {
+      this.#store.delete(row);
+    } else {
+      this.#store.put(row, rowField.write, this.#transfer);
+    }
+  }
+
+  /** Reads everything from the current state. */
+  reload(): void {
+    this.#ownership = ownershipOf(this.#store);
+    this.set(transferOf(this.#store));
+    this.#isChanged = false;
+  }
+
+  #noteChange(number: number, row: StateRow): void {
+    const table = this.#tables.get(number);
+    const arcs = this.#transfer?.move.arcs ?? [];
+    const moves = (name: Uint8Array): boolean => this.#ownership.isIn(arcs, name);
+    if (table !== undefined) {
+      this.#obstacle ??= table.obstacle?.(row, moves) ?? null;
+      if (moves(nameOf(table, row))) {
+        this.changes.note(number, row.key, row.body.length);
+      }
+    }
+  }
+}
+
+/** Returns the transfer in a state, or null. */
+export function transferOf(state: Pick<StateStore, "get">): Transfer | null {
+  const body = state.get(stateTable.transfer, soleRow);
+  return body === null ? null : decodeWith(rowField.read, Buffer.from(body));
+}

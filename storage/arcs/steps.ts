@@ -1,0 +1,254 @@
+import { difference, union } from "../../cluster/sharding/arcs.ts";
+import type { Revision } from "../../cluster/types.ts";
+import { CodecError } from "../codec/wire-codec.ts";
+import {
+  isSameCursor,
+  type Mark,
+  type MovedRow,
+  type PastMove,
+  type Transfer,
+} from "../commands/arc-commands.ts";
+import type { CommandOf, Result } from "../commands/commands.ts";
+import type { StateStore } from "../state/state-store.ts";
+import { stateTable } from "../state/state-tables.ts";
+import type { Ledger } from "../transactions/ledger.ts";
+import { added, type MovingTable, nameOf, storeRow, sumOf } from "./moving-table.ts";
+import { changesPage, hasForeignRows, type MovingRows, scratchTables } from "./pages.ts";
+import type { ShardArcs } from "./shard-arcs.ts";
+
+/** The parts of a shard's state machine that the steps of a move use. */
+export interface ArcStepsOptions {
+  readonly store: StateStore;
+  readonly arcs: ShardArcs;
+  readonly ledger: Pick<Ledger, "parts">;
+  readonly nextRevision: () => Revision;
+  /** Returns whether the shard has idempotency keys of feature level 1, which name no key. */
+  readonly hasOldAnswers: () => boolean;
+  /** Called when a release or an activation has changed the arcs. Must not throw. */
+  readonly onMoved: (past: PastMove) => void;
+  /** Returns monotonic milliseconds. */
+  readonly clock: () => number;
+}
+
+/** Maximum size of the changes that a release returns. They always fit into one page. */
+const releaseBytesMax = 128 * 1024;
+/** Time after which a donor accepts all changes again, unless the mover renews its refusals. */
+const holdMs = 1000;
+
+type Answer = Result<"arcs">;
+
+/** Applies the commands of arc moves; see README.md. */
+export class ArcSteps {
+  readonly #options: ArcStepsOptions;
+  /** The time on this replica's clock at which the refusals were last renewed. */
+  #heldMs = -Infinity;
+
+  constructor(options: ArcStepsOptions) {
+    this.#options = options;
+  }
+
+  open(command: CommandOf<"arcs_open">): Answer {
+    const { arcs, store, hasOldAnswers } = this.#options;
+    arcs.settle();
+    if (command.move.id <= arcs.status.newest) {
+      return this.#answer();
+    }
+    return this.#answer(
+      command.move.from === store.shard && hasOldAnswers()
+        ? `shard ${store.shard} keeps idempotency keys from before an upgrade, until they expire`
+        : arcs.open(command),
+    );
+  }
+
+  store({ id, from, to, rows, released }: CommandOf<"arcs_store">): Answer {
+    const { arcs, store, nextRevision } = this.#options;
+    const target = this.#at(id, "importing");
+    if (target === null || !isSameCursor(target.transfer.cursor, from)) {
+      return this.#answer();
+    }
+    if (!rows.every((row) => isValid(target, row))) {
+      return this.#answer(`shard ${store.shard} has received a row that is not part of the move`);
+    }
+    const transfer = rows.reduce((before, row) => imported(target, before, row), {
+      ...target.transfer,
+      cursor: { ...to, key: Buffer.from(to.key) },
+    } as Transfer);
+    arcs.set(released === null ? transfer : { ...transfer, stage: "active" });
+    if (released !== null) {
+      // Revisions and tokens of the moved names must keep growing.
+      if (nextRevision() <= released.revision) {
+        store.nextRevision(released.revision);
+      }
+      const activated = { ...this.#mark(), rows: transfer.rows };
+      this.#move(union, { move: transfer.move, released, activated });
+    }
+    return this.#answer();
+  }
+
+  pace({ id, bytes }: CommandOf<"arcs_pace">): Answer {
+    const transfer = this.#at(id, "exporting")?.transfer;
+    if (transfer !== undefined) {
+      const changedBytesMax =
+        bytes === null ? null : Math.min(Number.MAX_SAFE_INTEGER, transfer.changedBytes + bytes);
+      this.#hold({
+        ...transfer,
+        changedBytesMax,
+        isDraining: bytes !== null && transfer.isDraining,
+      });
+    }
+    return this.#answer();
+  }
+
+  release({ id, change }: CommandOf<"arcs_release">): Answer {
+    const { arcs, ledger, nextRevision } = this.#options;
+    const source = this.#at(id, "exporting");
+    if (source === null) {
+      return this.#answer();
+    }
+    const { transfer, moves } = source;
+    const isLocked = [...ledger.parts.values()].some(({ locks }) =>
+      locks.some(({ name }) => moves(Buffer.from(name, "latin1"))),
+    );
+    if (isLocked) {
+      this.#hold({ ...transfer, isDraining: true });
+      return this.#answer("a transaction has locked keys of the arcs");
+    }
+    const bytesBefore = arcs.changes.at(change)?.bytesBefore ?? transfer.changedBytes;
+    if (transfer.changedBytes - bytesBefore > releaseBytesMax) {
+      return this.#answer();
+    }
+    const { rows } = changesPage(source, arcs.changes, change, false);
+    nextRevision();
+    arcs.set({ ...transfer, stage: "released", changedBytesMax: null, isDraining: false });
+    this.#move(difference, { move: transfer.move, released: this.#mark(), activated: null });
+    return { ...this.#answer(), rows };
+  }
+
+  /** The mover cancels the taker only after the donor has confirmed that it will never release. */
+  cancel({ id }: CommandOf<"arcs_cancel">): Answer {
+    const { arcs } = this.#options;
+    const transfer = (this.#at(id, "exporting") ?? this.#at(id, "importing"))?.transfer;
+    if (transfer !== undefined) {
+      arcs.set({ ...transfer, stage: "cancelled" });
+    } else if (id > arcs.status.newest) {
+      // The command that opens the move may still be on its way.
+      arcs.own({ newest: id });
+    }
+    return this.#answer();
+  }
+
+  purge({ id, rows, isLast }: CommandOf<"arcs_purge">): Answer {
+    const { arcs, store } = this.#options;
+    arcs.settle();
+    const source = arcs.rowsOf(id);
+    const stage = source?.transfer.stage;
+    if (source === null || stage === "exporting" || stage === "importing") {
+      return this.#answer();
+    }
+    store.ending(() => rows.forEach((row) => purge(source, row)));
+    const next = { ...source.transfer, ...(stage === "released" && { stage: "purging" as const }) };
+    arcs.set(isLast ? null : next);
+    return this.#answer();
+  }
+
+  /** Returns the command that ends the refusals for a mover that has gone, or null. */
+  due(): CommandOf<"arcs_pace"> | null {
+    const { arcs, clock } = this.#options;
+    const { transfer } = arcs;
+    const holds =
+      transfer?.stage === "exporting" && (transfer.isDraining || transfer.changedBytesMax !== null);
+    if (!holds || clock() - this.#heldMs < holdMs) {
+      return null;
+    }
+    this.#heldMs = clock();
+    return { type: "arcs_pace", id: transfer.move.id, bytes: null };
+  }
+
+  #hold(transfer: Transfer): void {
+    this.#options.arcs.set(transfer);
+    this.#heldMs = this.#options.clock();
+  }
+
+  /** Returns the rows of a move if the shard is at this stage of it, and null otherwise. */
+  #at(id: number, stage: Transfer["stage"]): MovingRows | null {
+    const { arcs } = this.#options;
+    arcs.settle();
+    return arcs.transfer?.stage === stage ? arcs.rowsOf(id) : null;
+  }
+
+  #move(change: typeof difference, past: PastMove): void {
+    const { arcs, onMoved } = this.#options;
+    arcs.own({ arcs: change(arcs.ownership.row.arcs ?? [], past.move.arcs) }, past);
+    onMoved(past);
+  }
+
+  #mark(): Mark {
+    const { position, revision } = this.#options.store;
+    return { position, revision };
+  }
+
+  #answer(refusal: string | null = null): Answer {
+    return { type: "arcs", status: this.#options.arcs.status, refusal, rows: null };
+  }
+}
+
+/** Returns whether a row can be read, and belongs to the moving arcs. */
+function isValid({ tables, moves }: MovingRows, { table, key, body }: MovedRow): boolean {
+  const moving = tables.get(table);
+  if (moving === undefined || body === null) {
+    return moving !== undefined;
+  }
+  try {
+    moving.essence?.({ key, body });
+    return moves(nameOf(moving, { key, body }));
+  } catch (error) {
+    if (error instanceof CodecError) {
+      return false;
+    }
+    throw error;
+  }
+}
+
+/** Stores one row in the taker, and returns the transfer with its new counters. */
+function imported(target: MovingRows, before: Transfer, { table, key, body }: MovedRow): Transfer {
+  const moving = target.tables.get(table);
+  const old = target.store.get(table, key);
+  if (moving === undefined || (old !== null && !target.moves(nameOf(moving, { key, body: old })))) {
+    return before;
+  }
+  const without =
+    old === null ? before.rows : added(before.rows, sumOf(moving, { key, body: old }), -1);
+  const keys = table === stateTable.keys ? Number(body !== null) - Number(old !== null) : 0;
+  write(target.store, moving, key, body);
+  return {
+    ...before,
+    rows: body === null ? without : added(without, sumOf(moving, { key, body })),
+    keys: before.keys + keys,
+    bytes: before.bytes + key.length + (body?.length ?? 0),
+  };
+}
+
+/** Deletes a row, unless the shard still needs it. */
+function purge(source: MovingRows, { table, key }: MovedRow): void {
+  const { store, tables, transfer, moves } = source;
+  const moving = hasForeignRows(transfer, source) ? tables.get(table) : undefined;
+  const body = moving === undefined ? null : store.get(table, key);
+  if (moving !== undefined && body !== null && moves(nameOf(moving, { key, body }))) {
+    write(store, moving, key, null);
+  } else if (scratchTables.includes(table)) {
+    storeRow(store, table, key, null);
+  }
+}
+
+function write(
+  store: StateStore,
+  moving: MovingTable,
+  key: Uint8Array,
+  body: Uint8Array | null,
+): void {
+  if (moving.store === undefined) {
+    storeRow(store, moving.table, key, body);
+  } else {
+    moving.store(key, body);
+  }
+}

@@ -1,0 +1,64 @@
+import type { ArcSteps } from "../arcs/steps.ts";
+import type { ShardArcs } from "../arcs/shard-arcs.ts";
+import { encodeCommandEnvelope } from "../commands/command-codec.ts";
+import type { Command } from "../commands/commands.ts";
+import type { Idempotency } from "../retries/idempotency.ts";
+import type { ShardFeatures } from "../state/shard-features.ts";
+import type { StateStore } from "../state/state-store.ts";
+import type { Deadlines } from "./deadlines.ts";
+import type { KvStateMachineOptions } from "./machine-options.ts";
+import { checkpointBytesOf, expirationBytesOf } from "./stored-bytes.ts";
+
+/** The parts of a shard's state machine that need commands when time passes. */
+export interface DueParts {
+  readonly store: StateStore;
+  readonly features: ShardFeatures;
+  readonly deadlines: Deadlines;
+  readonly idempotency: Idempotency;
+  readonly arcs: ShardArcs;
+  readonly arcSteps: ArcSteps;
+}
+
+/** Finds the commands that the leader of a data shard proposes by itself. */
+export class DueCommands {
+  readonly #parts: DueParts;
+  readonly #options: Pick<KvStateMachineOptions, "clusterLevel" | "deadlines">;
+  #levelOfferedMs = -Infinity;
+
+  constructor(parts: DueParts, options: KvStateMachineOptions) {
+    this.#parts = parts;
+    this.#options = options;
+  }
+
+  /** Returns the encoded commands that are due now. Expirations fill what is left of `limit`. */
+  take(limit: number): readonly Uint8Array[] {
+    const { store, features, deadlines, idempotency, arcs, arcSteps } = this.#parts;
+    const own = [idempotency.due(), arcSteps.due()].filter((command) => command !== null);
+    const first = [...this.#raise(), ...own.map((command) => encode(command, features.level))];
+    const due = deadlines.due(limit - first.length, {
+      expiration: (of) => expirationBytesOf(of, store),
+      checkpoint: (of) => checkpointBytesOf(of, store),
+      isMoving: arcs.transfer === null ? undefined : (name) => !arcs.mayChange(name),
+    });
+    return [...first, ...due];
+  }
+
+  /**
+   * Returns a command that raises the shard to the cluster's feature level, if the shard is behind.
+   * Commands of clients raise it too, but some shards get none for a long time.
+   */
+  #raise(): readonly Uint8Array[] {
+    const { clusterLevel, deadlines } = this.#options;
+    const level = clusterLevel();
+    const nowMs = deadlines.clock();
+    if (level <= this.#parts.features.level || nowMs - this.#levelOfferedMs < deadlines.reofferMs) {
+      return [];
+    }
+    this.#levelOfferedMs = nowMs;
+    return [encode({ type: "ttl_checkpoint", remaining: [] }, level)];
+  }
+}
+
+function encode(command: Command, level: number): Uint8Array {
+  return encodeCommandEnvelope({ level, request: null, idempotency: null, command });
+}

@@ -1,0 +1,204 @@
+import { Revision } from "../../cluster/types.ts";
+import { keyOfNumber } from "../arcs/changes.ts";
+import { type MovingTable, storeRow } from "../arcs/moving-table.ts";
+import * as field from "../codec/fields.ts";
+import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
+import { decodeOutcome } from "../commands/outcome-codec.ts";
+import type { Idempotency } from "../retries/idempotency.ts";
+import { decodeAnswer } from "../retries/kept-answers.ts";
+import { expiryClockOf, remainingAt, type StoredTime } from "../state/expiry-clock.ts";
+import type { StateRow } from "../state/state-scan.ts";
+import type { StateStore } from "../state/state-store.ts";
+import { stateTable } from "../state/state-tables.ts";
+import { deadlinesOfRow } from "./deadline-restore.ts";
+import type { DeadlineId, Deadlines } from "./deadlines.ts";
+import {
+  decodeKeyDeadline,
+  decodeStoredRecord,
+  groupOf,
+  writeKeyDeadline,
+  writeStoredRecord,
+} from "./key-table.ts";
+import { decodeHolder, decodeStoredLock, type StoredParty, writeStoredLock } from "./lock-row.ts";
+import type { LockTable } from "./lock-table.ts";
+import { decodeStoredGroup, type TtlGroups, writeStoredGroup } from "./ttl-groups.ts";
+
+/** The parts of a shard's state machine whose rows move. */
+export interface MovingTablesOptions {
+  readonly store: StateStore;
+  readonly deadlines: Deadlines;
+  readonly locks: LockTable;
+  readonly groups: TtlGroups;
+  readonly idempotency: Idempotency;
+  readonly nextRevision: () => Revision;
+}
+
+const noTime: StoredTime = { remainingMs: 0, clockMs: null };
+const noRevision = Revision(0);
+
+/** Returns all tables whose rows follow their names to another shard, in ascending order. */
+export function movingTablesOf(options: MovingTablesOptions): readonly MovingTable[] {
+  return [
+    keysTable(options),
+    locksTable(options),
+    deadlinesTable(options),
+    answersTable(options),
+    groupsTable(options),
+  ];
+}
+
+function keysTable(options: MovingTablesOptions): MovingTable {
+  const withGroup = (body: Uint8Array, idFor: (id: Revision) => Revision): Uint8Array => {
+    const record = decodeStoredRecord(body);
+    const id = groupOf(record);
+    return id === null
+      ? body
+      : encodeWith(writeStoredRecord, { ...record, deadlineRevision: idFor(id) });
+  };
+  return {
+    table: stateTable.keys,
+    essence: ({ body }) => withGroup(body, () => noRevision),
+    store: (key, body) =>
+      storeRow(
+        options.store,
+        stateTable.keys,
+        key,
+        body && withGroup(body, (id) => ownId(options, id)),
+      ),
+  };
+}
+
+function locksTable(options: MovingTablesOptions): MovingTable {
+  const { locks, nextRevision } = options;
+  const changed = (
+    { key, body }: StateRow,
+    change: (party: StoredParty, of: DeadlineId) => Partial<StoredParty>,
+  ): Uint8Array => {
+    const { holder, waiters, isClaim } = decodeStoredLock(body);
+    const partyOf = (kind: DeadlineId["kind"], party: StoredParty): StoredParty => ({
+      ...party,
+      ...change(party, { kind, key, owner: party.owner }),
+    });
+    const lock = {
+      holder: partyOf("lock_holder", holder),
+      waiters: waiters.map((waiter) => partyOf("lock_waiter", waiter)),
+      isClaim,
+    };
+    return encodeWith(writeStoredLock, { lock, version: 2 });
+  };
+  // A recovery of the taker has ended only the locks that it had then.
+  const kept = (row: StateRow): Uint8Array =>
+    locks.ended.has(decodeHolder(row.body))
+      ? changed(row, () => ({ deadlineRevision: nextRevision() }))
+      : row.body;
+  return {
+    table: stateTable.locks,
+    pack: (row, isLive) =>
+      locks.ended.has(decodeHolder(row.body))
+        ? null
+        : changed(row, (party, of) => timeLeft(options, of, party, isLive)),
+    essence: (row) => changed(row, () => ({ ...noTime, deadlineRevision: noRevision })),
+    store: (key, body) => storeTimed(options, stateTable.locks, key, body && kept({ key, body })),
+  };
+}
+
+function deadlinesTable(options: MovingTablesOptions): MovingTable {
+  return {
+    table: stateTable.deadlines,
+    pack: ({ key, body }, isLive) => {
+      const deadline = decodeKeyDeadline(body);
+      const time = timeLeft(options, { kind: "key", key, owner: "" }, deadline, isLive);
+      return encodeWith(writeKeyDeadline, { ...deadline, ...time });
+    },
+    essence: ({ body }) => encodeWith(writeKeyDeadline, { ...decodeKeyDeadline(body), ...noTime }),
+    store: (key, body) => storeTimed(options, stateTable.deadlines, key, body),
+  };
+}
+
+/** The taker keeps each answer for the full time again, even above a client's share. */
+function answersTable({ idempotency }: MovingTablesOptions): MovingTable {
+  return {
+    table: stateTable.answers,
+    nameInBody: (body) => decodeAnswer(body).resource,
+    // Each shard lets its answers expire by itself, so they cannot be compared.
+    essence: ({ body }) => {
+      decodeOutcome(decodeAnswer(body).outcome);
+      return null;
+    },
+    store: (name, body) => idempotency.replace(name, body && decodeAnswer(body)),
+  };
+}
+
+function groupsTable(options: MovingTablesOptions): MovingTable {
+  const { store, groups } = options;
+  return {
+    table: stateTable.groups,
+    obstacle: ({ key, body }, moves) =>
+      [...decodeStoredGroup(body).keys].some((member) => moves(member) !== moves(key))
+        ? `the TTL group ${JSON.stringify(Buffer.from(key).toString())} would be separated from its keys: end it, or give it and its keys the same {tag}`
+        : null,
+    pack: ({ key, body }, isLive) => {
+      const group = decodeStoredGroup(body);
+      const time = timeLeft(options, { kind: "group", key, owner: "" }, group, isLive);
+      return encodeWith(writeStoredGroup, { ...group, ...time });
+    },
+    essence: ({ body }) =>
+      encodeWith(writeStoredGroup, { ...decodeStoredGroup(body), ...noTime, id: noRevision }),
+    store: (key, body) => {
+      const old = store.get(stateTable.groups, key);
+      if (old !== null) {
+        groups.setName(decodeStoredGroup(old).id, null);
+      }
+      const sent = body && decodeStoredGroup(body);
+      const group = sent && { ...sent, id: ownId(options, sent.id) };
+      if (group !== null) {
+        groups.setName(group.id, key);
+      }
+      storeTimed(options, stateTable.groups, key, group && encodeWith(writeStoredGroup, group));
+    },
+  };
+}
+
+/** Returns the taker's id for a TTL group. Ids are revisions, which two shards can both have. */
+function ownId({ store, nextRevision }: MovingTablesOptions, id: Revision): Revision {
+  const row = store.find(stateTable.movingGroups, keyOfNumber(id));
+  const body = store.body(row);
+  if (body !== null) {
+    return decodeWith(field.revision.read, body);
+  }
+  const own = nextRevision();
+  store.put(row, field.revision.write, own);
+  return own;
+}
+
+/** Returns a time that does not depend on the donor's expiry clock, and is never too short. */
+function timeLeft(
+  { store, deadlines }: MovingTablesOptions,
+  of: DeadlineId,
+  stored: StoredTime,
+  isLive: boolean,
+): StoredTime {
+  const liveMs = isLive ? deadlines.remainingMs(of) : null;
+  const nowMs = liveMs === null && stored.clockMs !== null ? expiryClockOf(store) : 0;
+  return { remainingMs: liveMs ?? remainingAt(stored, nowMs), clockMs: null };
+}
+
+/** Replaces a row and its deadlines. They run from now, but end nothing before the activation. */
+function storeTimed(
+  { store, deadlines }: MovingTablesOptions,
+  table: number,
+  key: Uint8Array,
+  body: Uint8Array | null,
+): void {
+  const old = store.get(table, key);
+  for (const { of } of old === null ? [] : deadlinesOfRow(table, { key, body: old })) {
+    deadlines.remove(of);
+  }
+  storeRow(store, table, key, body);
+  for (const { of, ttlMs, time, revision } of body === null
+    ? []
+    : deadlinesOfRow(table, { key, body })) {
+    deadlines.remove(of);
+    deadlines.restore(of, ttlMs, time, revision);
+  }
+}

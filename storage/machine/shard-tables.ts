@@ -1,0 +1,124 @@
+import type { Revision, ShardId } from "../../cluster/types.ts";
+import { ShardArcs } from "../arcs/shard-arcs.ts";
+import { ArcSteps } from "../arcs/steps.ts";
+import { LargeTables } from "../large/large-tables.ts";
+import { Idempotency } from "../retries/idempotency.ts";
+import { RetryWindows } from "../retries/retry-windows.ts";
+import { ShardFeatures } from "../state/shard-features.ts";
+import type { StateStore } from "../state/state-store.ts";
+import { Ledger } from "../transactions/ledger.ts";
+import { Deadlines } from "./deadlines.ts";
+import { KeyTable } from "./key-table.ts";
+import { LockTable } from "./lock-table.ts";
+import type { KvStateMachineOptions } from "./machine-options.ts";
+import { movingTablesOf } from "./moving-tables.ts";
+import { Queues } from "./queues.ts";
+import { ShardRestore } from "./shard-restore.ts";
+import { Transactions } from "./transactions.ts";
+import { TtlGroups } from "./ttl-groups.ts";
+
+/** The tables that hold what clients have stored. */
+interface DataTables {
+  readonly store: StateStore;
+  readonly features: ShardFeatures;
+  readonly deadlines: Deadlines;
+  readonly keys: KeyTable;
+  readonly large: LargeTables;
+  readonly locks: LockTable;
+  readonly groups: TtlGroups;
+  readonly queues: Queues;
+  readonly idempotency: Idempotency;
+  /** Returns a new revision for a change by the current command. */
+  readonly nextRevision: () => Revision;
+  readonly revision: () => Revision;
+  readonly transactionAnswerBytesMax: number;
+}
+
+/** All tables of a data shard. */
+export interface ShardTables extends DataTables {
+  readonly retryWindows: RetryWindows;
+  readonly restore: ShardRestore;
+  readonly transactions: Transactions;
+  readonly ledger: Ledger;
+  readonly arcs: ShardArcs;
+  readonly arcSteps: ArcSteps;
+}
+
+/** Opens the tables of a state. `floor` returns that of the log entry that is being applied. */
+export function tablesOf(
+  store: StateStore,
+  options: KvStateMachineOptions,
+  floor: () => Revision,
+): ShardTables {
+  const { limits, shard } = options;
+  const { clock } = options.deadlines;
+  const data = dataTablesOf(store, options, floor, (key) => arcs.ownership.owns(key));
+  const { features, locks, groups, deadlines, queues, idempotency } = data;
+  const arcs: ShardArcs = new ShardArcs(store, movingTablesOf(data), () => {
+    groups.endEntry();
+    locks.flush();
+  });
+  const ledger = new Ledger(store, limits, clock);
+  const home = (): ShardId | null => (features.has("transactions_over_shards") ? shard : null);
+  return {
+    ...data,
+    retryWindows: new RetryWindows(store, limits),
+    restore: new ShardRestore(data),
+    transactions: new Transactions({ ...data, home }),
+    ledger,
+    arcs,
+    arcSteps: new ArcSteps({
+      ...data,
+      arcs,
+      ledger,
+      hasOldAnswers: () => idempotency.hasOldKeys,
+      onMoved: (past) => {
+        if (past.activated !== null) {
+          deadlines.beginGrace();
+          queues.reload();
+        }
+        options.onMoved?.(past);
+      },
+      clock,
+    }),
+  };
+}
+
+function dataTablesOf(
+  store: StateStore,
+  options: KvStateMachineOptions,
+  floor: () => Revision,
+  owns: (key: Uint8Array) => boolean,
+): DataTables {
+  const { limits } = options;
+  const { clock, reofferMs } = options.deadlines;
+  const features = new ShardFeatures(store);
+  const deadlines = new Deadlines(options.deadlines, store, features);
+  const nextRevision = (): Revision => store.nextRevision(floor());
+  const large: LargeTables = new LargeTables(store, (key) => keys.find(key).record?.large);
+  const keys = new KeyTable(store, deadlines, large.uploads, (id, key) => groups.left(id, key));
+  const groups: TtlGroups = new TtlGroups({ store, deadlines, keys, nextRevision });
+  const locks = new LockTable({
+    store,
+    deadlines,
+    nextRevision,
+    features,
+    onWakeup: (lock, owner) => options.onLockWakeup?.(lock, owner),
+    onClaimLost: (key) => queues.returned(key),
+  });
+  const queues: Queues = new Queues({ store, keys, locks, owns, nextRevision });
+  return {
+    store,
+    features,
+    deadlines,
+    keys,
+    large,
+    locks,
+    groups,
+    queues,
+    idempotency: new Idempotency({ store, features, limits, clock, reofferMs }),
+    nextRevision,
+    revision: () => store.revision,
+    transactionAnswerBytesMax: limits.transactionAnswerBytesMax,
+  };
+}

@@ -1,0 +1,304 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import fc from "fast-check";
+import { Revision, ShardId } from "../../cluster/types.ts";
+import type { Command } from "../../storage/commands/commands.ts";
+import { stateTable } from "../../storage/state/state-tables.ts";
+import { fuzzParameters } from "../support/seed.ts";
+import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
+import { listed, moves, MovingShards, nameThat, tablesOf } from "./moving-shards.ts";
+
+const key = nameThat(true, (at) => `k${at}`);
+const staying = nameThat(false, (at) => `k${at}`);
+const tag = nameThat(true, (at) => `{t${at}}`);
+const done = { type: "done" };
+const keep = (group: string, ttlMs = 5000) =>
+  ({ type: "group_keep", group: bytes(group), ttlMs }) as const;
+const member = (name: string, group: string) =>
+  make.put(name, "v", { ttlMs: { group: bytes(group) } });
+const leftovers: readonly number[] = [
+  stateTable.transfer,
+  stateTable.movingChanges,
+  stateTable.movingGroups,
+];
+
+test("a move gives the taker exactly the keys of its arcs, as they were, and leaves nothing", async () => {
+  const shards = await MovingShards.create();
+  const { donor, taker } = shards;
+  donor.apply(Array.from({ length: 3000 }, (_, at) => plain(make.put(`k${at % 2500}`, `v${at}`))));
+  const before = await listed(donor);
+  const progress: number[] = [];
+  assert.deepEqual(
+    await shards.run(undefined, { onProgress: ({ rows }) => progress.push(rows) }),
+    done,
+  );
+  const moved = before.filter((line) => moves(line.split(" ")[0] ?? ""));
+  assert.deepEqual(await listed(taker), moved);
+  assert.deepEqual(
+    await listed(donor),
+    before.filter((line) => !moved.includes(line)),
+  );
+  assert.equal(progress.at(-1), moved.length);
+  assert.equal(taker.changes.length, 0, "imports make no events");
+  assert.ok(taker.machine.revision > 3000);
+  for (const shard of [donor, taker]) {
+    assert.deepEqual(
+      (await tablesOf(shard)).filter((table) => leftovers.includes(table)),
+      [],
+    );
+    assert.equal(await shard.machine.recomputeDigest(), shard.machine.digest);
+  }
+  assert.equal(
+    (await donor.rows()).filter((row) => row.startsWith("01")).length,
+    2500 - moved.length,
+  );
+  assert.deepEqual(donor.run(make.put(key, "late")), { type: "moved" });
+  assert.deepEqual(taker.run(make.put(staying, "wrong")), { type: "moved" });
+  assert.equal((await donor.machine.query({ type: "get", key: bytes(key) })).type, "moved");
+});
+
+test("a retry gets its first answer: by request id in the donor, by Idempotency-Key in the taker", async () => {
+  const shards = await MovingShards.create();
+  const request = { origin: "n2/1/i", sequence: 1, ackedBelow: 0 };
+  const idempotency = { key: "once", fingerprint: "f", client: "c" };
+  const write = plain(make.increment(key, 1n));
+  const [first] = shards.donor.apply([{ ...write, request, idempotency }]);
+  await shards.run();
+  assert.deepEqual(shards.donor.apply([{ ...write, request, idempotency }]), [
+    { ...first, replayed: true },
+  ]);
+  assert.deepEqual(shards.donor.apply([{ ...write, idempotency }])[0]?.result, { type: "moved" });
+  assert.deepEqual(shards.taker.apply([{ ...write, idempotency }]), [{ ...first, replayed: true }]);
+  assert.equal(shards.donor.machine.keptAnswerBytes, 16, "only its entry in a page is left");
+});
+
+test("a lock keeps its token and its queue, even if a recovery has ended the taker's locks", async () => {
+  const shards = await MovingShards.create();
+  const held = shards.donor.run(make.acquire(key, "a"));
+  assert.ok(held.type === "lock_held");
+  shards.donor.run(make.acquire(key, "b"));
+  shards.taker.apply([plain({ type: "revive" })], 1e6);
+  await shards.run();
+  const fence = { lock: bytes(key), token: held.token };
+  assert.equal(shards.taker.run(make.put(key, "v", { fence })).type, "put");
+  shards.taker.run({ type: "lock_release", lock: bytes(key), owner: "a", token: held.token });
+  assert.equal(shards.taker.machine.lockHolder(bytes(key))?.owner, "b");
+  assert.equal(shards.donor.machine.deadlineCount, 0);
+});
+
+test("a lock that a recovery has ended does not return in the taker", async () => {
+  const shards = await MovingShards.create();
+  shards.donor.run(make.acquire(key, "a"), { type: "revive" });
+  assert.deepEqual(await shards.run(), done);
+  assert.equal(shards.taker.machine.lockHolder(bytes(key)), null);
+});
+
+for (const ttlMs of [30_000, 100_000]) {
+  test(`a time to live of ${ttlMs} ms goes on during the copy, and ends in the taker`, async () => {
+    const shards = await MovingShards.create();
+    const { donor, taker } = shards;
+    donor.run(make.put(key, "v", { ttlMs }));
+    donor.lead(15_000);
+    taker.lead(15_000);
+    shards.once("arcs_release", () => [donor, taker].forEach((shard) => shard.lead(22_000)));
+    await shards.run();
+    taker.lead(ttlMs - 100);
+    assert.notEqual(taker.machine.get(bytes(key)), null);
+    taker.lead(ttlMs + 200);
+    assert.equal(taker.machine.get(bytes(key)), null);
+  });
+}
+
+test("nothing expires between release and activation, nor right after it", async () => {
+  const shards = await MovingShards.create();
+  const { donor, taker } = shards;
+  donor.run(make.put(key, "v", { ttlMs: 1000 }));
+  shards.before = (command) =>
+    command.type === "arcs_store" && command.released && [donor, taker].map((it) => it.lead(5000));
+  await shards.run();
+  taker.lead(5400);
+  assert.notEqual(taker.machine.get(bytes(key)), null);
+  taker.lead(6600);
+  assert.deepEqual([donor.expiredCount, taker.expiredCount], [0, 1]);
+});
+
+test("a TTL group stays apart from a group of the taker that has the same id", async () => {
+  const shards = await MovingShards.create();
+  const { donor, taker } = shards;
+  const own = `${tag}own`;
+  donor.run(keep(`${tag}g`), member(`${tag}a`, `${tag}g`));
+  // Both groups begin at revision 1.
+  taker.run(keep(own), member(`${own}-key`, own));
+  shards.once("arcs_release", () => donor.run(member(`${tag}b`, `${tag}g`)));
+  await shards.run();
+  taker.run(make.put(`${tag}b`, "free"), make.put(`${own}-key`, "free"));
+  taker.run(
+    { type: "group_end", group: bytes(`${tag}g`) },
+    { type: "group_end", group: bytes(own) },
+  );
+  assert.deepEqual(
+    (await listed(taker)).map((line) => line.split(" ")[0]),
+    [`${tag}b`, `${own}-key`],
+  );
+});
+
+for (const when of ["before", "during"]) {
+  test(`a move is refused if a key that has joined ${when} it would leave its TTL group`, async () => {
+    const shards = await MovingShards.create();
+    const join = () => shards.donor.run(keep(staying), member(key, staying));
+    if (when === "before") {
+      join();
+    } else {
+      shards.once("arcs_release", join);
+    }
+    const end = await shards.run();
+    assert.ok(end.type === "refused");
+    assert.match(end.reason, new RegExp(`TTL group "${staying}"`));
+    assert.equal(shards.donor.run({ type: "group_end", group: bytes(staying) }).type, "delete");
+    assert.deepEqual(await shards.run(), done);
+  });
+}
+
+test("a release waits for key locks, refuses new ones, and lets the transaction end", async () => {
+  const shards = await MovingShards.create();
+  const { donor, taker } = shards;
+  const prepare = (id: string, name: string): Command => ({
+    type: "txn_prepare",
+    attempt: { id, stamp: Revision(0), home: ShardId(9) },
+    part: { type: "transaction", compares: [], success: [make.put(name, id)], failure: [] },
+    waits: true,
+    patienceMs: 1000,
+  });
+  donor.run(prepare("open", key));
+  let releases = 0;
+  shards.before = ({ type }) => {
+    if (type === "arcs_release" && ++releases === 3) {
+      assert.equal(donor.run(prepare("new", tag)).type, "moved");
+      assert.equal(donor.run(prepare("apart", staying)).type, "prepared");
+      donor.run({
+        type: "txn_finish",
+        id: "open",
+        commit: { succeeded: true, revision: Revision(99) },
+      });
+    }
+  };
+  await shards.run();
+  assert.equal(String(taker.machine.get(bytes(key))?.value), "open");
+});
+
+test("writers that are faster than the copy are slowed, and freed if the mover has gone", async () => {
+  const shards = await MovingShards.create();
+  const { donor } = shards;
+  const value = "x".repeat(100_000);
+  let [written, refused] = [0, 0];
+  const abort = new AbortController();
+  shards.before = () => {
+    for (let count = 0; count < 4; count++) {
+      const { type } = donor.run(make.put(`${tag}${written}`, value));
+      written += Number(type === "put");
+      refused += Number(type === "moved");
+    }
+    if (refused > 0) {
+      abort.abort();
+    }
+  };
+  const move = shards.plan();
+  await assert.rejects(shards.run(move, { signal: abort.signal }), { name: "AbortError" });
+  donor.run({ type: "arcs_pace", id: move.id, bytes: 0 });
+  assert.equal(donor.run(make.put(key, "v")).type, "moved");
+  donor.lead(1200);
+  assert.equal(donor.run(make.put(key, "v")).type, "put");
+  assert.deepEqual(await shards.run(move), done);
+  assert.equal((await listed(shards.taker)).length, written + 1);
+});
+
+test("the donor keeps its rows if they differ from those that the taker has received", async () => {
+  const shards = await MovingShards.create();
+  shards.donor.run(make.put(key, "v"), make.put(tag, "v"));
+  shards.before = (command) => command.type === "arcs_store" && (command.rows as unknown[]).pop();
+  const abort = new AbortController();
+  const onProgress = ({ waiting }: { waiting: string | null }) => waiting && abort.abort(waiting);
+  await assert.rejects(shards.run(undefined, { signal: abort.signal, onProgress }), /differ/);
+  await shards.donor.persist();
+  assert.equal((await shards.donor.rows()).filter((row) => row.startsWith("01")).length, 2);
+});
+
+const name = fc.integer({ min: 0, max: 7 }).map((at) => `{t${at}}`);
+const write = fc.oneof(
+  fc.tuple(name, fc.nat(9)).map(([it, value]) => make.put(it, String(value))),
+  name.map((it) => make.increment(it, 1n)),
+  name.map((it) => make.delete(it)),
+  name.map((it) => make.touch(it, 1e6)),
+  name.map((it) => keep(`${it}g`, 1e6)),
+  name.map((it) => member(`${it}m`, `${it}g`)),
+  name.map((it) => ({ type: "group_end", group: bytes(`${it}g`) }) as const),
+  fc.tuple(name, fc.constantFrom("a", "b")).map(([it, owner]) => make.acquire(it, owner)),
+  name.map((it) => ({ type: "lock_release", lock: bytes(it), owner: "a", token: null }) as const),
+);
+const step = fc.record({
+  writes: fc.array(write, { maxLength: 5 }),
+  event: fc.constantFrom("none", "none", "restart", "repeat", "cancel", "new mover"),
+});
+
+test("two shards that move arcs to and fro answer like one shard", async () => {
+  const property = fc.asyncProperty(
+    fc.array(step, { minLength: 10, maxLength: 40 }),
+    async (steps) => {
+      const shards = await MovingShards.create();
+      const { donor, taker } = shards;
+      const [model, follower] = [await ShardHarness.create(), (await MovingShards.create()).donor];
+      // The follower writes its rows at other entries, and must still reach the donor's digest.
+      const apply = donor.applyEntry.bind(donor);
+      donor.applyEntry = (payload) => (follower.applyEntry(payload), apply(payload));
+      const left = [...steps];
+      let [isBack, isCancelled, abort] = [false, false, new AbortController()];
+      shards.before = async () => {
+        const { writes = [], event = "none" } = left.shift() ?? {};
+        for (const command of writes) {
+          const owners = taker.machine.ownership.row.arcs === null ? [donor] : [donor, taker];
+          const results = owners
+            .map((it) => it.run(command).type)
+            .filter((type) => type !== "moved");
+          assert.deepEqual(results, results.length === 0 ? [] : [model.run(command).type]);
+        }
+        for (const shard of event === "restart" ? [donor, taker] : []) {
+          await shard.persist();
+          await shard.restart();
+        }
+        (event === "repeat" ? shards.sent : []).forEach(({ shard, command }) => shard.run(command));
+        isCancelled ||= event === "cancel";
+        if (event === "new mover") {
+          abort.abort();
+        }
+      };
+      for (let move = shards.plan(); left.length > 0 || abort.signal.aborted;) {
+        abort = new AbortController();
+        const control = { signal: abort.signal, isCancelled: () => isCancelled };
+        const end = await shards
+          .run(move, control)
+          .catch((error: unknown) => assert.equal(error, abort.signal.reason));
+        if (end !== undefined) {
+          assert.notEqual(end.type, "refused");
+          [isBack, isCancelled, abort] = [
+            isBack !== (end.type === "done"),
+            false,
+            new AbortController(),
+          ];
+          move = shards.plan(isBack);
+        }
+      }
+      const valuesOf = async (shard: ShardHarness) =>
+        (await listed(shard)).map((line) => line.replace(/ \d+ \d+ (\d+)$/, " $1"));
+      assert.deepEqual(
+        [...(await valuesOf(donor)), ...(await valuesOf(taker))].sort(),
+        (await valuesOf(model)).toSorted(),
+      );
+      assert.equal(
+        donor.machine.deadlineCount + taker.machine.deadlineCount,
+        model.machine.deadlineCount,
+      );
+      assert.equal(follower.machine.digest, donor.machine.digest);
+    },
+  );
+  await fc.assert(property, fuzzParameters(60));
+});
