@@ -1,5 +1,5 @@
 import { assert } from "../assert.ts";
-import type { ShardId } from "../types.ts";
+import { metaShard, type ShardId } from "../types.ts";
 import { hash32 } from "./hash.ts";
 import { compileRules, hasOneRoute, matchingRule, routingKey } from "./routing.ts";
 import type { CompiledRule, RoutingRule } from "./routing.ts";
@@ -46,17 +46,30 @@ export class Ring {
     readonly shards: readonly TokenOwner[];
     readonly routing: readonly RoutingRule[];
   }) {
-    const points = map.shards
-      .flatMap((shard) => shard.tokens.map((token) => ({ token, owner: shard.id })))
-      .sort((a, b) => a.token - b.token);
+    // A token and the index of its shard form one number, because typed arrays sort much faster.
+    const { shards } = map;
+    const points = new Float64Array(shards.reduce((sum, { tokens }) => sum + tokens.length, 0));
     assert(points.length > 0, "a ring needs a token");
-    this.#tokens = Uint32Array.from(points, (point) => point.token);
-    this.#owners = points.map((point) => point.owner);
+    let filled = 0;
+    shards.forEach(({ tokens }, index) => {
+      tokens.forEach((token) => (points[filled++] = token * shards.length + index));
+    });
+    points.sort();
+    const owners: ShardId[] = [];
+    this.#tokens = new Uint32Array(points.length);
+    for (let at = 0; at < points.length; at++) {
+      const point = points[at] ?? 0;
+      const token = Math.floor(point / shards.length);
+      this.#tokens[at] = token;
+      owners.push(shards[point - token * shards.length]?.id ?? metaShard);
+    }
+    this.#owners = owners;
     const bits = Math.max(1, Math.ceil(Math.log2(points.length)));
     this.#shift = 32 - bits;
     this.#starts = new Uint32Array(2 ** bits + 1);
+    const partSize = 2 ** this.#shift;
     for (let part = 0, index = 0; part < this.#starts.length; part++) {
-      while ((this.#tokens[index] ?? circle) < part * 2 ** this.#shift) {
+      while ((this.#tokens[index] ?? circle) < part * partSize) {
         index++;
       }
       this.#starts[part] = index;

@@ -1,3 +1,4 @@
+import { assert } from "../../cluster/assert.ts";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { AccessControl } from "../access/access-control.ts";
@@ -10,6 +11,7 @@ import type { ClusterService } from "../api/service.ts";
 import { Backups } from "../backup/backups.ts";
 import { BackupMonitor } from "../backup/schedule/monitor.ts";
 import type { BackupStore } from "../backup/schedule/store.ts";
+import { runArcMove } from "../elastic/arcs/arc-mover.ts";
 import { Elastic } from "../elastic/elastic.ts";
 import { Keyspace, type KeyspaceOptions } from "../keyspace/keyspace.ts";
 import { Coordinator as TransactionCoordinator } from "../keyspace/transactions/coordinator.ts";
@@ -131,6 +133,10 @@ export function elasticOf(
   { config, home, events, log, clock, timers }: ClusterNodeOptions,
 ): Elastic {
   const editor = new MapEditor(router, clock);
+  const map = (): ClusterMap => {
+    assert(groups.map !== null, "a job has begun without a map");
+    return groups.map;
+  };
   return new Elastic({
     nodeId: config.nodeId,
     instanceId: home.identity.instanceId,
@@ -143,7 +149,7 @@ export function elasticOf(
     jobs: () => groups.jobs,
     loads: () => loads.all(),
     propose: (command) => editor.propose(command),
-    runArcMove: () => Promise.resolve({ type: "refused", reason: "shards cannot move rows" }),
+    runArcMove: (move, control) => runArcMove({ router, map, clock, timers }, move, control),
     onEvent: (event) => events.onEvent?.(event),
     onRemoved: () => events.onRemoved(),
     sizeOf: async (shard) => groups.machine(shard)?.sizeOnDisk() ?? 0,

@@ -79,3 +79,13 @@ export function nodesArbitrary(nodesMax: number): fc.Arbitrary<readonly NodeReco
 export function bytes(text: string): Uint8Array {
   return new TextEncoder().encode(text);
 }
+
+/** Runs a computation that works in slices to its end. */
+export function finish<T>(steps: Generator<undefined, T, undefined>): T {
+  for (;;) {
+    const { done, value } = steps.next();
+    if (done === true) {
+      return value;
+    }
+  }
+}

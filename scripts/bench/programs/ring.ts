@@ -1,11 +1,15 @@
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
-import { foundingMap } from "../../../cluster/sharding/map-change.ts";
+import { changeMap, foundingMap } from "../../../cluster/sharding/map-change.ts";
+import { chooseArcs, ownersOf, type Sliced } from "../../../cluster/sharding/arc-plan.ts";
 import { planBalance } from "../../../cluster/sharding/balance.ts";
 import type { ClusterMap, ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { hash32 } from "../../../cluster/sharding/hash.ts";
 import { planLeaving } from "../../../cluster/sharding/replacement.ts";
 import { Ring } from "../../../cluster/sharding/ring.ts";
+import { chooseTokens } from "../../../cluster/sharding/tokens.ts";
 import { NodeId, ShardId } from "../../../cluster/types.ts";
+import type { ShardChange } from "../../../server/api/operations.ts";
+import { jobFor, withPlan } from "../../../server/elastic/shards/new-jobs.ts";
 
 /**
  * Measures the cost of sharding: hashing a key, finding its shard, and planning where replicas are
@@ -66,27 +70,60 @@ function benchFounding(nodeCount: number, shardCount: number): void {
  * because other programs may interrupt a step.
  */
 function benchPlanning(nodeCount: number, shardCount: number): void {
-  const { nodes, shards: one, ...rest } = found(nodeCount, 1);
+  const { nodes, ...rest } = found(nodeCount, 1);
+  const joining = Array.from({ length: shardCount }, () => ({ weight: 1, count: 64 }));
+  const tokens = [[], ...chooseTokens([], joining)];
   // Place the replicas by a simple rule, because `foundingMap` would take seconds for so many
   // shards. The last node gets no replicas, like a node that has just joined.
   const shards = Array.from({ length: shardCount + 1 }, (_, id): ShardRecord => {
     const voters = [0, 1, 2].map((at) => nodes[(id + at) % (nodeCount - 1)]?.id ?? NodeId("n1"));
-    return { id: ShardId(id), voters, learners: [], weight: 1, tokens: one[id]?.tokens ?? [] };
+    return { id: ShardId(id), voters, learners: [], weight: 1, tokens: tokens[id] ?? [] };
   });
   const map = { ...rest, nodes, shards };
   const weightOf = (id: ShardId): number => (id % nodeCount < nodeCount / 3 ? 10 : 1);
   for (const evensWeights of [false, true]) {
-    const steps = planBalance(map, { weightOf, busy: new Set(), evensWeights });
-    const stepsMs: number[] = [];
-    for (let isOver = false; !isOver;) {
-      stepsMs.push(processorMs(() => (isOver = steps.next().done === true)));
-    }
     const what = evensWeights ? "even data" : "even numbers of replicas";
-    const longest = Math.max(...stepsMs).toFixed(1);
-    console.log(`plan for ${what}: ${stepsMs.length} steps, the longest takes ${longest} ms`);
+    benchSteps(`plan for ${what}`, planBalance(map, { weightOf, busy: new Set(), evensWeights }));
   }
   const leavingMs = processorMs(() => planLeaving(map, NodeId("n1"), [], () => true));
   console.log(`plan to drain a node: ${leavingMs.toFixed(1)} ms`);
+  benchReshaping(map);
+}
+
+function benchReshaping(map: ClusterMap): void {
+  const changes: Readonly<Record<string, ShardChange>> = {
+    "add a shard": { type: "add", count: 1, request: "" },
+    "double the shards": { type: "add", count: map.shards.length - 1, request: "" },
+    "remove a shard": { type: "remove", shard: ShardId(1) },
+    "raise the factor": { type: "resize", factor: 5 },
+    "lower the factor": { type: "resize", factor: 1 },
+  };
+  for (const [what, change] of Object.entries(changes)) {
+    benchSteps(
+      `plan to ${what}`,
+      withPlan(map, [], jobFor(map, [], change), () => true),
+    );
+  }
+  const ends = { from: ShardId(1), to: ShardId(2) };
+  const owners = benchSteps("arcs of all shards", ownersOf(map.shards));
+  const arcs = chooseArcs(owners, { ...ends, hashes: 2 ** 20 }, { ...map, isRemoval: false });
+  const move = { ...ends, id: 1, arcs };
+  const changeMs = processorMs(() => changeMap(map, { type: "moveArcs", move }));
+  const ringMs = processorMs(() => new Ring(map));
+  console.log(`after an arc move: new map ${changeMs.toFixed(1)} ms, ring ${ringMs.toFixed(1)} ms`);
+}
+
+function benchSteps<T>(what: string, steps: Sliced<T>): T {
+  for (let [count, longestMs] = [1, 0]; ; count++) {
+    const before = process.threadCpuUsage();
+    const { done, value } = steps.next();
+    const { user, system } = process.threadCpuUsage(before);
+    longestMs = Math.max(longestMs, (user + system) / 1000);
+    if (done === true) {
+      console.log(`${what}: ${count} steps, the longest takes ${longestMs.toFixed(1)} ms`);
+      return value;
+    }
+  }
 }
 
 function processorMs(run: () => unknown): number {

@@ -2,6 +2,7 @@ import type { ArcMove } from "../../../cluster/sharding/arcs.ts";
 import { isActive, type Job } from "../../../cluster/sharding/jobs.ts";
 import type { MapCommand, MetaOutcome } from "../../../storage/commands/meta-commands.ts";
 import type { Log } from "../../runtime/log.ts";
+import type { ArcMoveControl, ArcMoveEnd, ArcMoveProgress } from "../arcs/arc-mover.ts";
 
 /** The dependencies of `ArcRunner`. */
 export interface ArcRunnerOptions {
@@ -10,7 +11,7 @@ export interface ArcRunnerOptions {
   readonly jobs: () => readonly Job[];
   readonly propose: (command: MapCommand) => Promise<MetaOutcome>;
   /** Moves the rows and the ownership of arcs. May be repeated at any stage, from any node. */
-  readonly runArcMove: (move: ArcMove, hooks: ArcMoveHooks) => Promise<ArcMoveOutcome>;
+  readonly runArcMove: (move: ArcMove, control: ArcMoveControl) => Promise<ArcMoveEnd>;
 }
 
 /** How far an attempt has come. */
@@ -152,18 +153,7 @@ export class ArcRunner {
   }
 }
 
-/** The calls that an arc move makes to its job. */
-export interface ArcMoveHooks {
-  readonly publish: () => Promise<void>;
-  readonly onProgress: (progress: AttemptProgress) => void;
-  readonly isCancelled: () => boolean;
-  readonly signal: AbortSignal;
-}
-
-/** The end of an arc move. */
-export type ArcMoveOutcome =
-  { readonly type: "done" | "cancelled" } | { readonly type: "refused"; readonly reason: string };
-
-function progressOf(progress: AttemptProgress): AttemptProgress {
-  return progress;
+function progressOf({ stage, rows, bytes, waiting }: ArcMoveProgress): AttemptProgress {
+  const isReleased = stage === "released" || stage === "purging";
+  return { stage, isReleased, keys: rows, bytes, waiting };
 }

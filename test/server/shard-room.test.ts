@@ -1,0 +1,54 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { NodeId, ShardId } from "../../cluster/types.ts";
+import type { ShardChange } from "../../server/api/operations.ts";
+import { jobFor, withPlan } from "../../server/elastic/shards/new-jobs.ts";
+import { lackOfRoom } from "../../server/elastic/shards/room.ts";
+import { spaceLimits } from "../../storage/directory/disk-space.ts";
+import { idleLoad } from "../support/loads.ts";
+import { change, finish, found } from "../support/maps.ts";
+import { memoryOperations } from "./memory-operations.ts";
+
+const GiB = 2 ** 30;
+
+/** Returns the objection to a change if every shard has 1 GiB, and n2 can use `usableGiB`. */
+function lackOf(map: ClusterMap, wanted: ShardChange, usableGiB: number): string | null {
+  const job = finish(withPlan(map, [], jobFor(map, [], wanted), () => true));
+  const sizeBytes = 100 * GiB;
+  const disk = { sizeBytes, freeBytes: spaceLimits(sizeBytes).lowBytes + usableGiB * GiB };
+  const loads = new Map([[NodeId("n2"), { ...idleLoad, disk }]]);
+  return finish(lackOfRoom(map, job, new Map([[ShardId(1), GiB]]), loads));
+}
+
+test("a higher factor needs room for the new replicas, and a lower one needs none", () => {
+  const [single, up] = [
+    found({ shardCount: 9, replicationFactor: 1 }),
+    { type: "resize", factor: 3 } as const,
+  ];
+  assert.match(lackOf(single, up, 5) ?? "", /node n2 needs about 6\d{3}.* can use 5120/);
+  assert.equal(lackOf(single, up, 7), null);
+  assert.equal(lackOf(found({}), { type: "resize", factor: 1 }, -1), null);
+});
+
+test("new shards need room for one move at a time", () => {
+  const add = { type: "add", count: 8, request: "" } as const;
+  assert.match(lackOf(found({}), add, 0.5) ?? "", /node n2 needs/);
+  assert.equal(lackOf(found({}), add, 1.5), null);
+});
+
+test("the only shard stays, and so does a shard that a routing rule names", () => {
+  const removal = { type: "remove", shard: ShardId(1) } as const;
+  assert.throws(() => jobFor(found({ shardCount: 1 }), [], removal), /is the last shard,/);
+  const routing = [{ type: "shard", prefix: "logs/", shard: ShardId(1) }] as const;
+  const ruled = change(found({}), { type: "setRouting", routing });
+  assert.throws(() => jobFor(ruled, [], removal), /routing rule .* "logs\/"/);
+});
+
+test("shards do not change while a node may run an older release", async () => {
+  const refused = memoryOperations(found({ featureLevel: 2 })).reshape(
+    { type: "resize", factor: 1 },
+    0,
+  );
+  await assert.rejects(refused, { code: "upgrade_pending" });
+});

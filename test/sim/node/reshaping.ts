@@ -1,0 +1,62 @@
+import assert from "node:assert/strict";
+import { hasFeature } from "../../../cluster/feature-level.ts";
+import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
+import type { Job } from "../../../cluster/sharding/jobs.ts";
+import type { ShardChange } from "../../../server/api/operations.ts";
+import type { Config } from "../../../server/config/config.ts";
+import { ask, moveMs, start } from "./moving.ts";
+import type { ScriptedCluster } from "./scripted-cluster.ts";
+
+/** Starts a cluster and waits until it can change its shards. */
+export async function startElastic(count: number, config: Partial<Config>, seed = 1) {
+  const cluster = await start(count, config, seed);
+  const levels = () => cluster.nodes.map(({ groups }) => groups.map?.featureLevel ?? 0);
+  await cluster.until(() => levels().every((level) => hasFeature(level, "shard_jobs")), moveMs);
+  return cluster;
+}
+
+/** Starts a job through a node, and waits until that node knows it. */
+export async function reshape(
+  cluster: ScriptedCluster,
+  change: ShardChange,
+  name = "n1",
+): Promise<Job> {
+  const job = await ask(cluster, name, (requests, deadlineMs) =>
+    requests.reshape(change, deadlineMs),
+  );
+  await cluster.until(() => cluster.node(name).groups.jobs.some(({ id }) => id === job.id), moveMs);
+  return job;
+}
+
+/** Returns the newest map that a running node has. */
+export function newestMap(cluster: ScriptedCluster): ClusterMap {
+  const maps = cluster.nodes.flatMap(({ groups }) => groups.map ?? []);
+  return maps.sort((a, b) => b.epoch - a.epoch)[0] ?? assert.fail("no node has a map");
+}
+
+/** Checks that a node reads the keys that `fill` has written. */
+export async function checkFilled(cluster: ScriptedCluster, count: number, name = "n1") {
+  const keys = Array.from({ length: count }, (_, at) => `k${at}`);
+  const values = await cluster.run(
+    name,
+    ({ router }) =>
+      Promise.all(
+        keys.map(async (text) => {
+          const key = Buffer.from(text);
+          const linearizable = { type: "linearizable" } as const;
+          const { value } = await router.query(
+            key,
+            { type: "get", key },
+            linearizable,
+            cluster.context(name),
+          );
+          const record = value.type === "get" ? value.record : null;
+          return Buffer.from(record?.value ?? [])
+            .toString()
+            .trim();
+        }),
+      ),
+    moveMs,
+  );
+  assert.deepEqual(values, keys);
+}
