@@ -84,13 +84,18 @@ function checkOperation(
 export function checkValue({ length }: Uint8Array, where: string, limits: Limits): void {
   if (length > limits.valueBytesMax) {
     const detail = `the value of ${where} has ${length} bytes; this node accepts up to`;
-    throw valueTooLarge(detail, limits.valueBytesMax);
+    throw valueTooLarge(detail, limits.valueBytesMax, adviceForLarge(limits));
   }
 }
 
-/** Returns the error for a value that was refused before its end arrived. */
-export function unreadValueTooLarge(bytesMax: number): ServiceError {
-  return valueTooLarge("this node accepts values of up to", bytesMax, " bytes");
+/** Returns the error for a value in one piece that was refused before its end arrived. */
+export function unreadValueTooLarge(limits: Limits): ServiceError {
+  const end = ` bytes${adviceForLarge(limits)}`;
+  return valueTooLarge("this node accepts values of up to", limits.valueBytesMax, end);
+}
+
+function adviceForLarge(limits: Limits): string {
+  return takesLargeValues(limits) ? " here; store a larger value with a PUT of its own" : "";
 }
 
 /** Returns whether a value may be larger than `valueBytesMax`. */
@@ -117,7 +122,7 @@ export function checkLockValue({ length }: Uint8Array): void {
   }
 }
 
-function valueTooLarge(detail: string, bytesMax: number, unit = ""): ServiceError {
+function valueTooLarge(detail: string, bytesMax: number, end = ""): ServiceError {
   const extra = { limit_bytes: bytesMax };
-  return new ServiceError("value_too_large", `${detail} ${bytesMax}${unit}`, { extra });
+  return new ServiceError("value_too_large", `${detail} ${bytesMax}${end}`, { extra });
 }

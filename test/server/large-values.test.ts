@@ -131,6 +131,16 @@ describe("an upload", async () => {
     }
   });
 
+  test("by an append or a batch is refused with the advice to use PUT", async () => {
+    const operations = [{ op: "put", key: "a", value: "x".repeat(1001) }];
+    for (const [path, body] of [
+      ["kv/a?op=append", value.subarray(0, 1001)],
+      ["batch", JSON.stringify({ operations })],
+    ] as const) {
+      assert.match((await send("POST", path, {}, body)).json().detail, /up to 1000 .* PUT/);
+    }
+  });
+
   test("whose client disconnects stores nothing", async () => {
     const { sent } = begin("PUT", "kv/gone", { ...chunked, expect: "100-continue" });
     await once(sent, "continue");

@@ -97,6 +97,19 @@ describe("the digest of a small value", () => {
     });
   }
 
+  test("is checked for the bodies of other routes, too", async () => {
+    const payload = '{"operations":[{"op":"get","key":"a"}]}';
+    for (const [digest, code] of [
+      [digestOf(payload), undefined],
+      [digestOf("x"), "digest_mismatch"],
+      ["nonsense", "bad_request"],
+    ] as const) {
+      const headers = { "content-digest": digest };
+      const answer = await server.request({ method: "POST", url: "/v1/batch", payload, headers });
+      assert.equal(answer.json().code, code);
+    }
+  });
+
   test("is sent to a client that asks for it", async () => {
     const want = { "want-repr-digest": "sha-256=1" };
     assert.equal((await put(url, "value", want)).headers["repr-digest"], digestOf("value"));

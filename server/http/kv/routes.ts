@@ -1,4 +1,5 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest, onRequestHookHandler } from "fastify";
+import { tooLarge } from "../../keyspace/large/upload.ts";
 import { takesLargeValues, unreadValueTooLarge } from "../../keyspace/limits.ts";
 import { deletePrefix, deletePrefixForm } from "./delete-prefix.ts";
 import { getForm } from "./reads.ts";
@@ -69,10 +70,10 @@ export const kvRoutes: Routes = (app, kit) => {
  */
 function readRawBodies(app: FastifyInstance, { config, keyspace }: RouteKit): void {
   const { valueBytesMax, largeValueBytesMax } = keyspace.limits;
-  const limit = { bytesMax: valueBytesMax, refusal: () => unreadValueTooLarge(valueBytesMax) };
+  const limit = { bytesMax: valueBytesMax, refusal: () => unreadValueTooLarge(keyspace.limits) };
   const streamLimit = {
     bytesMax: largeValueBytesMax,
-    refusal: () => unreadValueTooLarge(largeValueBytesMax),
+    refusal: () => tooLarge(largeValueBytesMax),
     silenceMs: config.bodyTimeoutMs,
   };
   const streams = takesLargeValues(keyspace.limits);
