@@ -1,6 +1,8 @@
 import { assert } from "../../cluster/assert.ts";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
+import type { ArcMove } from "../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { nextShardId } from "../../cluster/sharding/shard-changes.ts";
 import type { AccessControl } from "../access/access-control.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
@@ -13,6 +15,7 @@ import { BackupMonitor } from "../backup/schedule/monitor.ts";
 import type { BackupStore } from "../backup/schedule/store.ts";
 import { runArcMove } from "../elastic/arcs/arc-mover.ts";
 import { Elastic } from "../elastic/elastic.ts";
+import { alignArcs } from "../elastic/arcs/alignment.ts";
 import { Keyspace, type KeyspaceOptions } from "../keyspace/keyspace.ts";
 import { Coordinator as TransactionCoordinator } from "../keyspace/transactions/coordinator.ts";
 import { Finisher } from "../keyspace/transactions/finisher.ts";
@@ -42,7 +45,7 @@ import { Transfers } from "../keyspace/large/transfers.ts";
 /** The parts of a node on which its keyspace is built. */
 export interface KeyspaceParts extends Pick<KeyspaceOptions, "budget"> {
   readonly access: AccessControl;
-  readonly groups: Pick<Groups, "restore">;
+  readonly groups: Pick<Groups, "restore" | "jobs">;
   readonly router: Router;
   readonly watches: WatchService;
   readonly leaders: LeaderTable;
@@ -77,14 +80,19 @@ export function originOf(identity: ClusterNodeOptions["home"]["identity"]): stri
 
 /** Builds the part of a node that ends transactions. */
 export function finisherOf(
-  { router, multiRaft }: Pick<KeyspaceParts, "router"> & Pick<BackupParts, "multiRaft">,
+  node: Pick<KeyspaceParts, "router"> & BackupParts,
   { config, home, events, log, clock, work }: ClusterNodeOptions,
 ): Finisher {
+  const { router, multiRaft } = node;
   return new Finisher({
     router,
     origin: originOf(home.identity),
     ledgers: () => ofLedShards(multiRaft, ({ ledger }) => ledger),
     isReachable: (peer) => multiRaft.isReachable(peer),
+    isDeleted: (shard) => {
+      const { map } = node.reconciler;
+      return map !== null && !router.table.members.has(shard) && shard < nextShardId(map);
+    },
     resolutions: new Resolutions({
       nodeId: config.nodeId,
       onEvent: (event) => events.onEvent?.(event),
@@ -211,6 +219,7 @@ export function restorerOf(
   return new Restorer({
     router,
     mark: () => groups.restore,
+    jobs: () => groups.jobs,
     catchUp: () => access.catchUp(),
     propose: (command) => editor.propose(command),
     access: () => access.state,
@@ -294,6 +303,17 @@ export function recoveryOf(
   { config, home, transport, events, log, clock, timers, work }: ClusterNodeOptions,
 ): Coordinator {
   const { nodeId, instanceId } = home.identity;
+  const editor = new MapEditor(router, clock);
+  const map = (): ClusterMap => {
+    if (groups.map === null) {
+      throw notStarted();
+    }
+    return groups.map;
+  };
+  const publish = async (move: ArcMove): Promise<boolean> => {
+    const change = { type: "moveArcs", move } as const;
+    return (await editor.propose({ type: "change", change, ifEpoch: null })).type !== "refused";
+  };
   return new Coordinator({
     nodeId,
     instanceId,
@@ -303,7 +323,8 @@ export function recoveryOf(
       id === nodeId
         ? config.featureLevel
         : (transport.status().get(id)?.featureLevel ?? firstFeatureLevel),
-    propose: (command) => new MapEditor(router, clock).propose(command),
+    propose: (command) => editor.propose(command),
+    alignArcs: (signal) => alignArcs({ router, map, publish, clock, timers }, signal),
     onEvent: (event) => events.onEvent?.(event),
     work: work ?? null,
     log,

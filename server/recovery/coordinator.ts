@@ -1,6 +1,8 @@
 import { type FeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import { isBanned } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { isRingJob } from "../../cluster/sharding/jobs.ts";
+import { isUnfilled } from "../../cluster/sharding/shard-changes.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { MetaOutcome } from "../../storage/commands/meta-commands.ts";
 import type { BanCommand, Recovery, Revival } from "../../storage/commands/recovery.ts";
@@ -34,6 +36,8 @@ export interface CoordinatorOptions extends SurvivorOptions {
   /** Returns the highest feature level that this node or a connected peer supports. */
   readonly levelOf: (id: NodeId) => FeatureLevel;
   readonly propose: (command: BanCommand) => Promise<MetaOutcome>;
+  /** Makes one round of `alignArcs`. */
+  readonly alignArcs: (signal: AbortSignal) => Promise<boolean>;
   readonly clock: () => number;
   readonly timers: Timers;
 }
@@ -81,6 +85,7 @@ export class Coordinator implements RecoveryService {
         if (await this.#continue(await this.#census(map), recovery)) {
           const result = this.#finish(map, recovery, isNews);
           await this.#outwaitTransactions(map, recovery, deadlineMs);
+          await this.#align(map, recovery, deadlineMs);
           return result;
         }
       }
@@ -107,6 +112,32 @@ export class Coordinator implements RecoveryService {
         throw new ServiceError("outcome_unknown", detail);
       }
       await pause(timers, roundPauseMs);
+    }
+  }
+
+  /** Repeats the alignment of arcs until it has nothing to do. */
+  async #align(map: ClusterMap, { id }: Recovery, deadlineMs: number): Promise<void> {
+    const { alignArcs, clock, timers } = this.#options;
+    if (
+      !map.shards.some((shard) => shard.lastMove !== undefined || isUnfilled(shard)) &&
+      !this.#options.groups.jobs.some(isRingJob)
+    ) {
+      return;
+    }
+    const detail = `the shards work again, but do not agree on their keys yet: repeat flotilla recover apply ${id}`;
+    const late = new AbortController();
+    const timer = timers.after(Math.max(1, deadlineMs - clock()), () =>
+      late.abort(new ServiceError("outcome_unknown", detail)),
+    );
+    const failed = (error: unknown) =>
+      error instanceof ServiceError ? false : Promise.reject(error);
+    try {
+      while (!(await alignArcs(late.signal).catch(failed))) {
+        late.signal.throwIfAborted();
+        await pause(timers, roundPauseMs);
+      }
+    } finally {
+      timer.cancel();
     }
   }
 

@@ -3,6 +3,7 @@ import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
 import { eraOf } from "../../cluster/raft/force.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import type { Job } from "../../cluster/sharding/jobs.ts";
 import { metaShard, type NodeId, Revision, type ShardId, Term } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
@@ -20,6 +21,7 @@ export interface SurvivingGroups {
   readonly store: { readonly hasLostTurns: boolean };
   readonly map: ClusterMap | null;
   readonly recovery: Recovery | null;
+  readonly jobs: readonly Job[];
 }
 
 /** The dependencies of `Survivor`. */

@@ -1,4 +1,5 @@
 import { hash } from "node:crypto";
+import { isActive, isRingJob, type Job } from "../../cluster/sharding/jobs.ts";
 import type { BackupRecord } from "../../storage/backup/records.ts";
 import type { AccessState } from "../../storage/access/access.ts";
 import {
@@ -34,6 +35,7 @@ import { ShardWork, superseded } from "./shard-work.ts";
 export interface RestorerOptions extends MarksOptions {
   readonly router: Router;
   readonly access: () => AccessState;
+  readonly jobs: () => readonly Job[];
   readonly limits: Limits;
   readonly loads: () => Promise<NodeLoads>;
   /** Memory of a node for the deadlines of keys. */
@@ -80,6 +82,11 @@ export class Restorer implements Restores<RequestContext> {
       keptRoles: roles.map(({ name }) => name).filter((name) => present.roles.has(name)),
     };
     refuseOtherRecords(found, summary.backupId);
+    const job = this.#options.jobs().filter(isActive).find(isRingJob);
+    if (job !== undefined && !isRestoring(found)) {
+      const detail = `job ${job.id} is changing the shards; nothing was changed. Wait for it, or cancel it`;
+      throw new ServiceError("cluster_refuses", detail);
+    }
     // Look before closing, so that a restore into the wrong cluster does not disturb its clients.
     if (!isRestoring(found) && !(await new ShardWork(router, context).isEmpty())) {
       throw notEmpty(found?.phase === "done" && found.backupId === summary.backupId);

@@ -22,6 +22,7 @@ export interface OwnershipRow {
   readonly routing: readonly RoutingRule[];
   /** The highest id of a move that the shard has opened or cancelled. */
   readonly newest: number;
+  readonly lastMove: number;
   /** The latest moves that changed the arcs, the oldest first. */
   readonly past: readonly PastMove[];
 }
@@ -36,6 +37,7 @@ const rowField = field.versioned(
     arcs: field.optional(arcsField),
     routing: field.list(routingRuleField, 2),
     newest: field.uint,
+    lastMove: field.uint,
     past: field.list(pastMoveField),
   }),
 );
@@ -49,7 +51,7 @@ export class Ownership {
 
   constructor(row: OwnershipRow) {
     this.row = row;
-    this.lastMove = row.past.at(-1)?.move.id ?? 0;
+    this.lastMove = row.lastMove;
     this.#rules = compileRules(row.routing);
   }
 
@@ -79,7 +81,7 @@ export function ownershipOf(state: Pick<StateStore, "get">): Ownership {
   const body = state.get(stateTable.ownership, soleRow);
   return new Ownership(
     body === null
-      ? { arcs: null, routing: [], newest: 0, past: [] }
+      ? { arcs: null, routing: [], newest: 0, lastMove: 0, past: [] }
       : decodeWith(rowField.read, body),
   );
 }

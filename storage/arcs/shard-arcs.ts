@@ -1,4 +1,5 @@
-import { difference, intersection } from "../../cluster/sharding/arcs.ts";
+import { type ArcMove, difference, intersection } from "../../cluster/sharding/arcs.ts";
+import { circle } from "../../cluster/sharding/tokens.ts";
 import { versioned } from "../codec/fields.ts";
 import { decodeWith } from "../codec/wire-codec.ts";
 import {
@@ -8,6 +9,7 @@ import {
   type ArcStatus,
   firstCursor,
   type PastMove,
+  type RowPage,
   type Transfer,
   transferField,
 } from "../commands/arc-commands.ts";
@@ -58,10 +60,11 @@ export class ShardArcs {
   }
 
   get status(): ArcStatus {
-    const { arcs, newest, past } = this.#ownership.row;
+    const { arcs, newest, lastMove, past } = this.#ownership.row;
     return {
       knowsArcs: arcs !== null,
       newest,
+      lastMove,
       last: past.at(-1) ?? null,
       transfer: this.#transfer,
     };
@@ -106,9 +109,14 @@ export class ShardArcs {
     return { store: this.#store, tables: this.#tables, transfer, moves };
   }
 
-  async query({ wanted, id, from }: ArcsQuery): Promise<ArcsAnswer> {
+  async query(query: ArcsQuery): Promise<ArcsAnswer> {
     const { status } = this;
-    const source = wanted === "status" ? null : this.rowsOf(id);
+    const past = query.wanted === "past" ? this.#ownership.row.past : [];
+    return { status, past, page: await this.#page(query) };
+  }
+
+  #page({ wanted, id, from }: ArcsQuery): RowPage | Promise<RowPage> | null {
+    const source = this.rowsOf(id);
     const stage = source?.transfer.stage;
     if (
       source !== null &&
@@ -116,14 +124,14 @@ export class ShardArcs {
       stage !== "exporting" &&
       stage !== "importing"
     ) {
-      return { status, page: await leftoversPage(source, from) };
+      return leftoversPage(source, from);
     }
     if (source === null || wanted !== "copy" || (stage !== "exporting" && stage !== "released")) {
-      return { status, page: null };
+      return null;
     }
     return from.table >= afterTables
-      ? { status, page: changesPage(source, this.changes, from.change, true) }
-      : { status, page: await copyPage(source, from) };
+      ? changesPage(source, this.changes, from.change, true)
+      : copyPage(source, from);
   }
 
   /** Begins the shard's part in a move. Returns the reason why it cannot, or null. */
@@ -139,20 +147,20 @@ export class ShardArcs {
       return `the arcs of shard ${shard} differ from those in the cluster map`;
     }
     this.own({ arcs, routing, newest: move.id });
-    this.set({
-      move,
-      stage: isDonor ? "exporting" : "importing",
-      obstacle: null,
-      changes: 0,
-      changedBytes: 0,
-      changedBytesMax: null,
-      isDraining: false,
-      cursor: firstCursor,
-      rows: noRows,
-      keys: 0,
-      bytes: 0,
-    });
+    this.set(newTransfer(move, isDonor ? "exporting" : "importing"));
     return null;
+  }
+
+  /** Replaces the arcs. A transfer to the shard itself then purges the rows of all other arcs. */
+  align({ seen, lastMove, owned, routing }: CommandOf<"arcs_align">): void {
+    const { row } = this.#ownership;
+    if (row.lastMove === seen && (this.#transfer?.stage ?? "released") === "released") {
+      const newest = Math.max(row.newest, lastMove);
+      const { shard } = this.#store;
+      const arcs = difference([{ first: 0, last: circle - 1 }], owned);
+      this.own({ arcs: owned, routing, newest, lastMove, past: [] });
+      this.set(newTransfer({ id: newest, from: shard, to: shard, arcs }, "purging"));
+    }
   }
 
   /** Changes the ownership. `past` is the move that has changed the arcs. */
@@ -236,6 +244,12 @@ export class ShardArcs {
       }
     }
   }
+}
+
+function newTransfer(move: ArcMove, stage: Transfer["stage"]): Transfer {
+  const ofDonor = { changes: 0, changedBytes: 0, changedBytesMax: null, isDraining: false };
+  const ofTaker = { cursor: firstCursor, rows: noRows, keys: 0, bytes: 0 };
+  return { move, stage, obstacle: null, ...ofDonor, ...ofTaker };
 }
 
 /** Returns the transfer in a state, or null. */

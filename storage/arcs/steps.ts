@@ -26,6 +26,8 @@ export interface ArcStepsOptions {
   readonly hasOldAnswers: () => boolean;
   /** Called when a release or an activation has changed the arcs. Must not throw. */
   readonly onMoved: (past: PastMove) => void;
+  /** Called when keys may have become visible without a move. */
+  readonly onAligned: () => void;
   /** Returns monotonic milliseconds. */
   readonly clock: () => number;
 }
@@ -137,6 +139,13 @@ export class ArcSteps {
     return this.#answer();
   }
 
+  align(command: CommandOf<"arcs_align">): Answer {
+    this.#options.arcs.settle();
+    this.#options.arcs.align(command);
+    this.#options.onAligned();
+    return this.#answer();
+  }
+
   purge({ id, rows, isLast }: CommandOf<"arcs_purge">): Answer {
     const { arcs, store } = this.#options;
     arcs.settle();
@@ -178,7 +187,10 @@ export class ArcSteps {
 
   #move(change: typeof difference, past: PastMove): void {
     const { arcs, onMoved } = this.#options;
-    arcs.own({ arcs: change(arcs.ownership.row.arcs ?? [], past.move.arcs) }, past);
+    arcs.own(
+      { arcs: change(arcs.ownership.row.arcs ?? [], past.move.arcs), lastMove: past.move.id },
+      past,
+    );
     onMoved(past);
   }
 

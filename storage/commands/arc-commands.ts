@@ -97,6 +97,8 @@ export interface ArcStatus {
   readonly knowsArcs: boolean;
   /** The highest id of a move that the shard has opened or cancelled. */
   readonly newest: number;
+  /** See `Ownership.lastMove`. Only a recovery makes it differ from the id of `last`. */
+  readonly lastMove: number;
   readonly last: PastMove | null;
   readonly transfer: Transfer | null;
 }
@@ -126,6 +128,17 @@ export type ArcCommand =
   /** The point of no return. Returns the rows that have changed from the number `change` on. */
   | { readonly type: "arcs_release"; readonly id: number; readonly change: number }
   | { readonly type: "arcs_cancel"; readonly id: number }
+  /**
+   * After a recovery, gives a shard the arcs that the map says, if its last move is still `seen`.
+   * Its other rows must then be purged.
+   */
+  | {
+      readonly type: "arcs_align";
+      readonly seen: number;
+      readonly lastMove: number;
+      readonly owned: Arcs;
+      readonly routing: readonly RoutingRule[];
+    }
   /** Deletes rows that the move has left behind. The last command ends the shard's part. */
   | {
       readonly type: "arcs_purge";
@@ -154,7 +167,7 @@ export type ArcResult =
 export interface ArcsQuery {
   readonly type: "arcs";
   /** `copy`: rows for the taker. `leftovers`: rows to purge, without their bodies. */
-  readonly wanted: "status" | "copy" | "leftovers";
+  readonly wanted: "status" | "copy" | "leftovers" | "past";
   readonly id: number;
   readonly from: RowCursor;
 }
@@ -205,6 +218,7 @@ export const transferField: field.Field<Transfer> = struct<Transfer>({
 const status = struct<ArcStatus>({
   knowsArcs: bool,
   newest: uint,
+  lastMove: uint,
   last: optional(pastMoveField),
   transfer: optional(transferField),
 });
@@ -222,6 +236,10 @@ export const arcForms: field.Forms<ArcCommand> = {
   arcs_pace: { code: 42, fields: { id: uint, bytes: optional(uint) } },
   arcs_release: { code: 43, fields: { id: uint, change: uint } },
   arcs_cancel: { code: 44, fields: { id: uint } },
+  arcs_align: {
+    code: 46,
+    fields: { seen: uint, lastMove: uint, owned: arcsField, routing: list(routingRuleField, 2) },
+  },
   arcs_purge: { code: 45, fields: { id: uint, rows, isLast: bool } },
 };
 
@@ -233,7 +251,7 @@ export const arcResultForms: field.Forms<ArcResult> = {
 
 /** The fields of the query. */
 export const arcsQueryFields: field.Fields<Omit<ArcsQuery, "type">> = {
-  wanted: field.oneOf("kind of rows", ["status", "copy", "leftovers"]),
+  wanted: field.oneOf("kind of rows", ["status", "copy", "leftovers", "past"]),
   id: uint,
   from: cursor,
 };
@@ -242,11 +260,14 @@ export const arcsQueryFields: field.Fields<Omit<ArcsQuery, "type">> = {
 export interface ArcsAnswer {
   readonly status: ArcStatus;
   readonly page: RowPage | null;
+  /** The moves that the shard remembers, if the query has asked for them. */
+  readonly past: readonly PastMove[];
 }
 
 /** The fields of the answer. */
 export const arcsAnswerFields: field.Fields<ArcsAnswer> = {
   status,
+  past: list(pastMoveField),
   page: optional(
     struct<RowPage>({
       rows,

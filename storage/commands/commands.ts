@@ -94,6 +94,7 @@ interface ResultTypes extends LargeResultTypes {
   arcs_pace: "arcs";
   arcs_release: "arcs";
   arcs_cancel: "arcs";
+  arcs_align: "arcs";
   arcs_purge: "arcs";
   lock_acquire: "lock_held" | "lock_queued" | "lock_busy" | "value_too_large";
   lock_keep_alive: "lock_held" | "lock_queued" | "lock_lost";

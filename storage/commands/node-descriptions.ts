@@ -43,6 +43,7 @@ export const nodeDescriptions: Descriptions<
   arcs_pace: { ...ofMoves, ...arcForms.arcs_pace },
   arcs_release: { ...ofMoves, ...arcForms.arcs_release },
   arcs_cancel: { ...ofMoves, ...arcForms.arcs_cancel },
+  arcs_align: { ...ofMoves, ...arcForms.arcs_align },
   arcs_purge: {
     ...ofMoves,
     ...arcForms.arcs_purge,

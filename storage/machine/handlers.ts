@@ -63,6 +63,7 @@ export function handlersOf(tables: Tables): Handlers {
     arcs_pace: (command) => arcSteps.pace(command),
     arcs_release: (command) => arcSteps.release(command),
     arcs_cancel: (command) => arcSteps.cancel(command),
+    arcs_align: (command) => arcSteps.align(command),
     arcs_purge: (command) => arcSteps.purge(command),
     batch: (command) => batch(command, tables),
     lock_acquire: (command) => locks.acquire(command),

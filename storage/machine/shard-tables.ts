@@ -72,6 +72,7 @@ export function tablesOf(
       arcs,
       ledger,
       hasOldAnswers: () => idempotency.hasOldKeys,
+      onAligned: () => queues.reload(),
       onMoved: (past) => {
         if (past.activated !== null) {
           deadlines.beginGrace();

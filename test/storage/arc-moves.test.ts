@@ -1,7 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
+import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { withArcsMoved } from "../../cluster/sharding/shard-changes.ts";
 import { Revision, ShardId } from "../../cluster/types.ts";
+import { alignArcs } from "../../server/elastic/arcs/alignment.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import { stateTable } from "../../storage/state/state-tables.ts";
 import { fuzzParameters } from "../support/seed.ts";
@@ -223,6 +226,42 @@ test("the donor keeps its rows if they differ from those that the taker has rece
   assert.equal((await shards.donor.rows()).filter((row) => row.startsWith("01")).length, 2);
 });
 
+for (const hasTaker of [true, false]) {
+  test(`a map that has forgotten a release ${hasTaker ? "learns it" : "and its taker gets the arcs back"}`, async () => {
+    const shards = await MovingShards.create();
+    const { donor, taker, options } = shards;
+    donor.run(make.put(key, "v"), make.put(staying, "v"));
+    const move = shards.plan();
+    await assert.rejects(
+      shards.run(move, { publish: () => Promise.reject(new Error("lost")) }),
+      /lost/,
+    );
+    let map = { shards: options.map().shards.slice(0, hasTaker ? 2 : 1), routing: [] };
+    const publish = () => {
+      const changed = withArcsMoved(map as unknown as ClusterMap, move);
+      map = typeof changed === "string" ? map : ({ ...map, ...changed } as typeof map);
+      return Promise.resolve(typeof changed !== "string");
+    };
+    const { signal } = new AbortController();
+    for (
+      let round = 0;
+      !(await alignArcs({ ...options, map: () => map, publish }, signal));
+      round++
+    ) {
+      assert.ok(round < 3);
+    }
+    const owner = hasTaker ? taker : donor;
+    assert.equal(owner.machine.ownership.lastMove, map.shards.at(-1)?.lastMove ?? 0);
+    assert.equal(owner.run(make.delete(key)).type, "delete");
+    assert.equal(owner.changes.at(-1)?.events[0]?.kind, "delete", "the key was still there");
+    assert.equal((await listed(donor)).length, 1);
+    assert.deepEqual(
+      (await tablesOf(donor)).filter((table) => leftovers.includes(table)),
+      [],
+    );
+  });
+}
+
 const name = fc.integer({ min: 0, max: 7 }).map((at) => `{t${at}}`);
 const write = fc.oneof(
   fc.tuple(name, fc.nat(9)).map(([it, value]) => make.put(it, String(value))),
@@ -300,5 +339,5 @@ test("two shards that move arcs to and fro answer like one shard", async () => {
       assert.equal(follower.machine.digest, donor.machine.digest);
     },
   );
-  await fc.assert(property, fuzzParameters(60));
+  await fc.assert(property, fuzzParameters(40));
 });

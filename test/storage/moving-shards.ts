@@ -5,6 +5,7 @@ import { NodeId, ShardId } from "../../cluster/types.ts";
 import {
   type ArcMoveControl,
   type ArcMoveEnd,
+  type ArcMoverOptions,
   runArcMove,
 } from "../../server/elastic/arcs/arc-mover.ts";
 import type { ShardRouter } from "../../server/elastic/arcs/move-peer.ts";
@@ -61,7 +62,8 @@ export class MovingShards {
     return { id: this.#id, from: isBack ? second : first, to: isBack ? first : second, arcs };
   }
 
-  run(move = this.plan(), control: Partial<ArcMoveControl> = {}): Promise<ArcMoveEnd> {
+  /** The dependencies of a mover. Its map has no move. */
+  get options(): ArcMoverOptions {
     const of = (id: ShardId) => (id === first ? this.donor : this.taker);
     const served = { servedBy: NodeId("n1"), stalenessMs: 0 };
     const router: ShardRouter = {
@@ -83,17 +85,17 @@ export class MovingShards {
         return { cancel: () => clearImmediate(timer) };
       },
     };
-    return runArcMove(
-      { router, map: () => ({ shards, routing: [] }), clock: () => 0, timers },
-      move,
-      {
-        publish: () => Promise.resolve(),
-        onProgress: () => {},
-        isCancelled: () => false,
-        signal: new AbortController().signal,
-        ...control,
-      },
-    );
+    return { router, map: () => ({ shards, routing: [] }), clock: () => 0, timers };
+  }
+
+  run(move = this.plan(), control: Partial<ArcMoveControl> = {}): Promise<ArcMoveEnd> {
+    return runArcMove(this.options, move, {
+      publish: () => Promise.resolve(),
+      onProgress: () => {},
+      isCancelled: () => false,
+      signal: new AbortController().signal,
+      ...control,
+    });
   }
 
   /** Runs `act` once, before the first command of this type. */

@@ -1,5 +1,6 @@
 import { type ArcMove, arcsOf } from "../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
+import { isPublished } from "../../../cluster/sharding/shard-changes.ts";
 import {
   afterTables,
   type ArcStatus,
@@ -105,7 +106,8 @@ class ArcMover {
       try {
         const end = await this.#continue();
         if (end !== null) {
-          return end;
+          // After a recovery, the donor may have learned of its release only from the map.
+          return isPublished(this.#options.map(), this.#move) ? { type: "done" } : end;
         }
       } catch (error) {
         if (!(error instanceof ServiceError)) {
@@ -251,17 +253,20 @@ class ArcMover {
     const [activating, publishing] = [this.#activate(released, last), publish()];
     this.#progress = { ...this.#progress, stage: "released" };
     await Promise.allSettled([activating, publishing]);
-    const [rows] = await Promise.all([activating, publishing]);
+    const [taker] = await Promise.all([activating, publishing]);
     if (last !== null) {
       this.#options.onPause?.(this.#options.clock() - last.proposedMs);
     }
-    this.#report({ stage: rows === null ? "released" : "purging" });
-    if (rows === null) {
+    this.#report({ stage: taker.lastMove < id ? "released" : "purging" });
+    if (taker.lastMove < id) {
       return null;
     }
-    const isCompared = this.#stageOf(await this.#donor.status()) !== "released";
-    const leftovers = isCompared ? null : await surveyLeftovers(this.#donor, signal);
+    // A taker that a recovery has started empty has nothing to compare.
+    const rows = taker.last?.move.id === id ? (taker.last.activated?.rows ?? null) : null;
+    const mustCompare = rows !== null && this.#stageOf(await this.#donor.status()) === "released";
+    const leftovers = mustCompare ? await surveyLeftovers(this.#donor, signal) : null;
     if (
+      rows !== null &&
       leftovers !== null &&
       (leftovers.sum.count !== rows.count || leftovers.sum.sum !== rows.sum)
     ) {
@@ -273,19 +278,25 @@ class ArcMover {
     return { type: "done" };
   }
 
-  /** Resolves to the sum of the rows with which the taker has activated the arcs, or null. */
-  async #activate(released: Mark, last: LastRows | null): Promise<RowSum | null> {
+  /** Activates the arcs, and resolves to the taker's status. */
+  async #activate(released: Mark, last: LastRows | null): Promise<ArcStatus> {
     const { id } = this.#move;
     const store = async (from: RowCursor, rows: readonly MovedRow[]): Promise<ArcStatus> =>
       (await this.#taker.send({ type: "arcs_store", id, from, to: from, rows, released })).status;
     let status = await (last === null ? this.#taker.status() : store(last.from, last.rows));
-    if (status.transfer !== null && this.#stageOf(status) === "importing") {
-      const { cursor } = status.transfer;
-      const { page } = await this.#donor.read("copy", cursor);
-      status = page?.isLast === true ? await store(cursor, page.rows) : status;
+    // One page is enough, unless a recovery has made the taker forget some.
+    while (status.transfer !== null && this.#stageOf(status) === "importing") {
+      const from = status.transfer.cursor;
+      const page = await this.#gather(from);
+      if (page === null) {
+        break;
+      }
+      status = page.isLast
+        ? await store(from, page.rows)
+        : await this.#store(from, page).then(() => this.#taker.status());
     }
     this.#count(status);
-    return status.last?.move.id === id ? (status.last.activated?.rows ?? null) : null;
+    return status;
   }
 
   async #keepLeftovers(own: RowSum, taken: RowSum): Promise<void> {

@@ -17,6 +17,8 @@ export interface FinisherOptions {
   /** Returns the shards that this node leads, with their open transactions. */
   readonly ledgers: () => Iterable<readonly [ShardId, Ledger]>;
   readonly isReachable: (peer: NodeId) => boolean;
+  /** Returns whether a shard has been deleted. It had no open transactions then. */
+  readonly isDeleted: (shard: ShardId) => boolean;
   readonly resolutions: Pick<Resolutions, "add" | "tick">;
   readonly clock: () => number;
 }
@@ -151,6 +153,9 @@ export class Finisher {
     const { router, clock } = this.#options;
     if (this.#stop.signal.aborted) {
       return null;
+    }
+    if (this.#options.isDeleted(shard)) {
+      return command.type === "txn_inquire" ? { type: "inquired", commit: null } : { type: "done" };
     }
     const context = {
       requestId: "",
