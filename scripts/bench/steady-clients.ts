@@ -13,6 +13,8 @@ export interface SteadyClientsOptions {
   readonly valueBytes: number;
   /** Returns the nodes that clients know now. Called before each request. */
   readonly urls: () => readonly string[];
+  /** Called for each acknowledged write, with the number at the beginning of its value. */
+  readonly onWritten?: (key: string, value: number) => void;
 }
 
 /** The answers to the requests that ended within a period. */
@@ -135,6 +137,7 @@ export class SteadyClients {
         this.#answers.push({ endMs, tookMs: endMs - startMs, written: isWrite ? shard : null });
         if (isWrite) {
           this.#acknowledged.set(key, count);
+          this.#options.onWritten?.(key, count);
         }
       } else {
         const at = new Date().toISOString();

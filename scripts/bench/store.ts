@@ -20,6 +20,8 @@ export interface FlotillaOptions {
   /** Number of nodes. 3 by default. */
   readonly nodes?: number;
   readonly shards: number;
+  /** By default, every node has every shard. */
+  readonly replicationFactor?: number;
   /** Additional command-line flags for every node. */
   readonly flags?: readonly string[];
   /** Whether the first node opens the debugger port `inspectorPort`. */
@@ -42,13 +44,14 @@ export function pin(store: Store): void {
  * Starts a new cluster and calls `use`. Afterwards, stops the cluster, even if `use` has failed.
  */
 export async function withFlotilla<T>(
-  { directory, nodes = 3, shards, flags, isInspected, isSecure = false }: FlotillaOptions,
+  options: FlotillaOptions,
   use: (store: Store, cluster: LocalCluster) => Promise<T>,
 ): Promise<T> {
+  const { directory, nodes = 3, shards, flags, isInspected, isSecure = false } = options;
   const cluster = new LocalCluster({
     nodes,
     shards,
-    replicationFactor: nodes,
+    replicationFactor: options.replicationFactor ?? nodes,
     basePort: await freePorts(nodes),
     peerBasePort: await freePorts(nodes),
     ...(isSecure ? { certificates: await trustedCertificates(directory) } : {}),

@@ -44,6 +44,10 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "requests while nodes join, leave and die [--clients N --keys N --rate N --only LIST]",
     program: "elastic.ts",
   },
+  reshard: {
+    about: "requests while shards come and go, and the factor changes [--keys N --only LIST]",
+    program: "reshard.ts",
+  },
   backup: {
     about: "backup and export under load, restore and import [--keys N --shards N --rate N]",
     program: "backup.ts",
