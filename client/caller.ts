@@ -1,11 +1,16 @@
 import { failureOf, problemOf, reasonOf, unanswered, type Miss } from "./calls/miss.ts";
 import { Combiner } from "./combining/combiner.ts";
 import { AttemptTimeout } from "./combining/flight.ts";
-import type { WholeAnswer } from "./combining/frames.ts";
 import { Gates, type Applicant, type Place } from "./combining/gate.ts";
 import { randomName } from "./encoding.ts";
 import { Endpoints, type Endpoint } from "./endpoints.ts";
-import { moreInformative, NotDoneError, OutcomeUnknownError, type Failure } from "./errors.ts";
+import {
+  isFinal,
+  moreInformative,
+  NotDoneError,
+  OutcomeUnknownError,
+  type Failure,
+} from "./errors.ts";
 import { Session } from "./session.ts";
 import { limit, milliseconds, now, sleep, type Duration } from "./time.ts";
 import type { HttpAnswer, Transport } from "./transport.ts";
@@ -32,6 +37,8 @@ export interface FlotillaOptions {
   readonly timeout?: Duration | undefined;
   /** Whether concurrent calls for single keys share requests. The default is true. */
   readonly combine?: boolean | undefined;
+  /** The default for the option `largeBytesMax` of calls. It is 256 MiB unless set. */
+  readonly largeBytesMax?: number | undefined;
 }
 
 /** Options that every call has. */
@@ -95,24 +102,14 @@ export interface ApiAnswer {
   header(name: string): string | null;
 }
 
+type Head = Pick<HttpAnswer, "header">;
+
 /** The answer of one node, with any status. */
 export interface NodeAnswer {
   readonly url: string;
   readonly status: number;
   readonly body: Uint8Array;
 }
-
-/**
- * Errors that depend on the state of the key. The cluster gives the same answer to all attempts of
- * a write, so such an error is also the result of the earlier attempts. Any other error concerns
- * only the attempt that it answers.
- */
-const finalCodes = new Set<string>([
-  "not_found",
-  "precondition_failed",
-  "lock_lost",
-  "not_a_number",
-]);
 
 /**
  * Time limit of the first attempt. Then the client asks another node. Each further attempt has
@@ -147,7 +144,8 @@ const unsent: Failure = {
  */
 export class Caller {
   readonly endpoints: Endpoints;
-  readonly #transport: Transport;
+  readonly transport: Transport;
+  readonly largeBytesMax: number;
   readonly #timeout: Duration;
   readonly #token: FlotillaOptions["token"];
   readonly #closing = new AbortController();
@@ -163,7 +161,8 @@ export class Caller {
 
   constructor(transport: Transport, options: FlotillaOptions) {
     const { endpoints, token, timeout = "10s", combine = true } = options;
-    this.#transport = transport;
+    this.transport = transport;
+    this.largeBytesMax = options.largeBytesMax ?? 256 * 1024 * 1024;
     this.#timeout = timeout;
     this.#token = token;
     this.#combiner = new Combiner(transport, this.closing);
@@ -191,7 +190,7 @@ export class Caller {
   async close(): Promise<void> {
     this.#closing.abort(new NotDoneError(closed));
     await Promise.allSettled(this.#unfinished);
-    this.#transport.close();
+    this.transport.close();
   }
 
   /** Makes `close` wait for `work`, which must end soon after `closing` is aborted. */
@@ -221,7 +220,7 @@ export class Caller {
     let failure: Failure | null = null;
     // A final answer to a repeated write is also the answer to the earlier attempts.
     const errorOf = (last: Failure): Error =>
-      isUnknown && !finalCodes.has(last.code)
+      isUnknown && !isFinal(last)
         ? new OutcomeUnknownError(last, hasKey ? idempotencyKey : null)
         : new NotDoneError(last);
     const throwIfEnded = (): void => {
@@ -295,9 +294,9 @@ export class Caller {
     method: "GET" | "POST" = "GET",
   ): Promise<HttpAnswer> {
     const request = { method, url: `${endpoint.url}${path}`, body: null };
-    const identity = await this.#identity();
-    const answer = await this.#transport.send(
-      { ...request, headers: { ...identity, ...headers } },
+    const identity = await this.identity();
+    const answer = await this.transport.send(
+      { ...request, headers: { ...currentNamesOnly, ...identity, ...headers } },
       signal,
     );
     if (answer.status >= 300) {
@@ -346,7 +345,7 @@ export class Caller {
       headers[headerNames.idempotencyKey] = how.idempotencyKey;
     }
     try {
-      const identity = await this.#identity();
+      const identity = await this.identity();
       const attempt = { url, identity, gate, deadlineMs: how.deadlineMs, signal: how.signal };
       const { method, path, body = null } = request;
       const sent = { method, path, headers, body };
@@ -356,7 +355,7 @@ export class Caller {
       if (answer === null) {
         return null;
       }
-      this.#note(endpoint, request, answer);
+      this.note(endpoint, request, answer);
       return answer.status < 300
         ? { url, body: answer.body, header: (name) => answer.header(name) }
         : this.#refused(endpoint, failureOf(answer, answer.body));
@@ -390,7 +389,8 @@ export class Caller {
     return miss;
   }
 
-  #note(endpoint: Endpoint, { key, kind }: ApiRequest, answer: WholeAnswer): void {
+  /** Learns the session and the leader from an answer. */
+  note(endpoint: Endpoint, { key, kind }: Pick<ApiRequest, "key" | "kind">, answer: Head): void {
     const session = answer.header(answerNames.session);
     const shard = answer.header(answerNames.shard);
     if (session !== null) {
@@ -405,7 +405,7 @@ export class Caller {
   }
 
   /** Returns the headers that prove who the client is. */
-  async #identity(): Promise<Readonly<Record<string, string>>> {
+  async identity(): Promise<Readonly<Record<string, string>>> {
     if (this.#token === undefined) {
       return {};
     }
@@ -440,11 +440,11 @@ export class Caller {
   }
 
   async #ask(url: string, path: string, limitMs = askMs): Promise<Omit<NodeAnswer, "url">> {
-    await this.#transport.prepare?.(url, this.closing);
+    await this.transport.prepare?.(url, this.closing);
     const time = limit(limitMs, [this.closing]);
     try {
-      const headers = { ...currentNamesOnly, ...(await this.#identity()) };
-      const answer = await this.#transport.send(
+      const headers = { ...currentNamesOnly, ...(await this.identity()) };
+      const answer = await this.transport.send(
         { method: "GET", url: `${url}${path}`, headers, body: null },
         time.signal,
       );

@@ -1,10 +1,11 @@
 import type { Caller } from "./caller.ts";
+import { lockJson } from "./calls/lock-documents.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
 import { FlotillaError, hasCode, moreInformative } from "./errors.ts";
 import type { Fence } from "./operations.ts";
 import { milliseconds, now, sleep, type Duration } from "./time.ts";
 import { keyBytes } from "./values.ts";
-import { jsonBody, lockJson, lockPath } from "./wire.ts";
+import { jsonBody, lockPath } from "./wire.ts";
 
 /** A lock with its owner. A job that was taken from a queue is a lock with the name of its key. */
 export interface Claim extends Fence {

@@ -7,6 +7,8 @@ export type ClientCode =
   | "no_token"
   | "answer_lost"
   | "conflict"
+  | "value_gone"
+  | "value_not_loaded"
   | "aborted";
 
 /** Details of a failed call. */
@@ -73,6 +75,15 @@ export class OutcomeUnknownError extends FlotillaError {
 /** Returns whether an error is a `FlotillaError` with one of these codes. */
 export function hasCode(error: unknown, ...codes: readonly string[]): error is FlotillaError {
   return error instanceof FlotillaError && codes.includes(error.code);
+}
+
+/**
+ * Returns whether an error depends on the state of the key. The cluster gives the same answer to
+ * all attempts of a write, so such an error is also the result of the earlier attempts. Any other
+ * error concerns only the attempt that it answers.
+ */
+export function isFinal({ code }: Failure): boolean {
+  return ["not_found", "precondition_failed", "lock_lost", "not_a_number"].includes(code);
 }
 
 /** Errors that tell something about one node, but not why the cluster cannot serve the request. */

@@ -12,6 +12,7 @@ export type {
   DeletePrefixOptions,
   KeyOptions,
   ListOptions,
+  LoadOptions,
   PutOptions,
   ReadOptions,
   TransactionOptions,
@@ -21,7 +22,10 @@ export type { BackupEvent, BackupStatus } from "./calls/backups.ts";
 export type { LostShard, RecoveryOptions, RecoveryPlan, RecoveryResult } from "./calls/recovery.ts";
 export type { ClaimOptions } from "./claim.ts";
 export type { ConnectionOptions, ConnectionState } from "./connection.ts";
-export type { Job } from "./queue.ts";
+export type { Job, TakeOptions } from "./queue.ts";
+export type { Progress, TransferOptions } from "./large/attempts.ts";
+export type { Download, DownloadOptions } from "./large/download.ts";
+export type { ByteStream, StreamedValue } from "./large/source.ts";
 export type { Lock, LockHolder, LockOptions } from "./lock.ts";
 export type { Mirror, MirrorOptions } from "./mirror.ts";
 export type { Compaction, CompactOptions } from "./calls/compaction.ts";
@@ -29,5 +33,5 @@ export type * from "./operations.ts";
 export type { Duration } from "./time.ts";
 export type { OpenTransaction } from "./transactions/attempt.ts";
 export type { TlsOptions } from "./transport.ts";
-export type { Entry, Key, Value } from "./values.ts";
+export type { Entry, Key, LargeValue, Value } from "./values.ts";
 export type { WatchEvent, WatchOptions } from "./watch.ts";

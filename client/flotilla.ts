@@ -10,12 +10,14 @@ import type {
   DeletePrefixOptions,
   KeyOptions,
   ListOptions,
+  LoadOptions,
   PutOptions,
   ReadOptions,
   TransactionOptions,
 } from "./calls/options.ts";
 import { PageSize } from "./calls/page-size.ts";
-import { getEntry, orNull, sessionHeaders } from "./calls/read.ts";
+import { putValue } from "./calls/put.ts";
+import { orNull, sessionHeaders } from "./calls/read.ts";
 import {
   applyRecovery,
   planRecovery,
@@ -26,6 +28,9 @@ import {
 import { takeBackup } from "./calls/take-backup.ts";
 import { runTransaction } from "./calls/transaction.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
+import { download, type Download, type DownloadOptions } from "./large/download.ts";
+import { getEntry, loadNewest } from "./large/load.ts";
+import type { StreamedValue } from "./large/source.ts";
 import { acquire, elect, holder, type Lock, type LockHolder, type LockOptions } from "./lock.ts";
 import {
   announce,
@@ -34,8 +39,7 @@ import {
   type Announcement,
   type GroupTtl,
 } from "./announce.ts";
-import type { ClaimOptions } from "./claim.ts";
-import { jobKey, take, work, type Job } from "./queue.ts";
+import { jobKey, take, work, type Job, type TakeOptions } from "./queue.ts";
 import { Mirror, type MirrorOptions } from "./mirror.ts";
 import type {
   DeleteResult,
@@ -54,7 +58,7 @@ import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
 import * as wire from "./wire.ts";
 
 /** The parts of a write that its key and its options do not determine. */
-type Content = Pick<ApiRequest, "body" | "headers" | "name" | "isUrgent">;
+type Content = Pick<ApiRequest, "body" | "headers" | "isUrgent">;
 
 /**
  * A client for a Flotilla cluster. It finds the other nodes and the leader of each key by itself,
@@ -81,10 +85,19 @@ export class FlotillaClient implements AsyncDisposable {
     return getEntry(this.#caller, key, options);
   }
 
-  /** Stores a value, whether or not the key exists. */
-  async put(key: Key, value: Value, options: PutOptions = {}): Promise<PutResult> {
+  /**
+   * Reads a value of any size as a stream, or returns null if there is no such key. For an entry,
+   * reads exactly its value, or rejects with `value_gone`.
+   */
+  async download(what: Key | Entry, options: DownloadOptions = {}): Promise<Download | null> {
+    checkOptions("download", options);
+    return download(this.#caller, what, options);
+  }
+
+  /** Stores a value, whether or not the key exists. A stream or a Blob is read as it is sent. */
+  async put(key: Key, value: Value | StreamedValue, options: PutOptions = {}): Promise<PutResult> {
     checkOptions("put", options);
-    return this.#put(key, value, options);
+    return putValue(this.#caller, key, value, options);
   }
 
   /**
@@ -94,18 +107,16 @@ export class FlotillaClient implements AsyncDisposable {
   async cas(
     key: Key,
     revision: string | null,
-    value: Value,
+    value: Value | StreamedValue,
     options: PutOptions = {},
   ): Promise<CasResult> {
     checkOptions("cas", options);
-    const { body, headers } = wire.valueBody(value, options.contentType);
-    const conditional = { body, headers: { ...headers, ...wire.conditionHeaders(revision) } };
-    const query = { ...wire.ttlQuery(options.ttl), previous: options.previous };
-    const answer = await orNull(this.#write("PUT", key, query, conditional, options));
-    if (answer === null) {
+    const headers = wire.conditionHeaders(revision);
+    const stored = await orNull(putValue(this.#caller, key, value, options, { headers }));
+    if (stored === null) {
       return { swapped: false };
     }
-    const { created: _, ...result } = wire.putResultOf(key, wire.parseDocument(answer.body));
+    const { created: _, ...result } = stored;
     return { swapped: true, ...result };
   }
 
@@ -116,11 +127,12 @@ export class FlotillaClient implements AsyncDisposable {
   async update(
     key: Key,
     change: (entry: Entry | null) => Value | Promise<Value>,
-    options: PutOptions = {},
+    options: PutOptions & LoadOptions = {},
   ): Promise<Omit<PutResult, "created">> {
     checkOptions("update", options);
+    const { largeBytesMax } = options;
     for (;;) {
-      const entry = await this.get(key, callOptionsOf(options));
+      const entry = await this.get(key, { ...callOptionsOf(options), largeBytesMax });
       const result = await this.cas(key, entry?.revision ?? null, await change(entry), options);
       if (result.swapped) {
         const { swapped: _, ...stored } = result;
@@ -198,7 +210,14 @@ export class FlotillaClient implements AsyncDisposable {
         return this.#caller.call({ method: "GET", kind: "repeatable", path, headers }, options);
       });
       const page = wire.parseDocument(body);
-      yield* wire.listOf(page["items"]).map((item) => wire.entryOf(item));
+      for (const item of wire.listOf(page["items"])) {
+        const listed = wire.entryOf(item);
+        const isWhole = listed.large === undefined || keysOnly === true;
+        const entry = isWhole ? listed : await loadNewest(this.#caller, listed, options);
+        if (entry !== null) {
+          yield entry;
+        }
+      }
       cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
     } while (cursor !== undefined);
   }
@@ -243,7 +262,7 @@ export class FlotillaClient implements AsyncDisposable {
     const Failure extends readonly Operation[] = [],
   >(
     transaction: Transaction<Success, Failure>,
-    options: KeyOptions = {},
+    options: KeyOptions & LoadOptions = {},
   ): Promise<TransactionResult<Success, Failure>> {
     checkOptions("txn", options);
     checkTransaction(transaction);
@@ -258,7 +277,7 @@ export class FlotillaClient implements AsyncDisposable {
    */
   async batch<const Operations extends readonly Operation[]>(
     operations: Operations,
-    options: KeyOptions = {},
+    options: KeyOptions & LoadOptions = {},
   ): Promise<{ readonly [At in keyof Operations]: ResultsOf<Operations>[At] | FlotillaError }> {
     checkOptions("batch", options);
     checkOperations("operations", operations);
@@ -298,13 +317,17 @@ export class FlotillaClient implements AsyncDisposable {
    * of the new job. To repeat a call without adding a second job, pass the `idempotencyKey` of its
    * `OutcomeUnknownError`. A name of your own does not have this effect.
    */
-  async enqueue(prefix: string, value: Value, options: PutOptions = {}): Promise<string> {
+  async enqueue(
+    prefix: string,
+    value: Value | StreamedValue,
+    options: PutOptions = {},
+  ): Promise<string> {
     checkOptions("enqueue", options);
     checkName("the prefix of a queue", prefix);
     // The name of the job is the idempotency key, so that a repeated call stores the same key.
     const name = /^job:(\d{15}-.*)$/.exec(options.idempotencyKey ?? "")?.[1] ?? jobKey("");
     const key = `${prefix}${name}`;
-    await this.#put(key, value, options, { name: `job:${name}` });
+    await putValue(this.#caller, key, value, options, { name: `job:${name}` });
     return key;
   }
 
@@ -315,7 +338,7 @@ export class FlotillaClient implements AsyncDisposable {
    *
    *     await using job = await client.take("{mail}jobs/", { ttl: "1m" });
    */
-  async take(prefix: string, options: ClaimOptions = {}): Promise<Job> {
+  async take(prefix: string, options: TakeOptions = {}): Promise<Job> {
     checkOptions("take", options);
     checkName("the prefix of a queue", prefix);
     return take(this.#caller, prefix, options);
@@ -328,7 +351,7 @@ export class FlotillaClient implements AsyncDisposable {
    */
   async work(
     prefix: string,
-    options: ClaimOptions,
+    options: TakeOptions,
     run: (job: Job) => Promise<void>,
   ): Promise<void> {
     checkOptions("work", options);
@@ -343,7 +366,7 @@ export class FlotillaClient implements AsyncDisposable {
   announce(key: string, value: Value, ttl: Duration = "15s"): Promise<Announcement> {
     const isUrgent = true;
     const keys: AnnouncedKeys = {
-      put: (...all) => this.#put(...all, { isUrgent }),
+      put: (...all) => putValue(this.#caller, ...all, { isUrgent }),
       touch: (...all) => this.#touch(...all, { isUrgent }),
       delete: (name) => this.delete(name),
     };
@@ -423,13 +446,6 @@ export class FlotillaClient implements AsyncDisposable {
     return this.close();
   }
 
-  async #put(key: Key, value: Value, options: PutOptions, more: Content = {}): Promise<PutResult> {
-    const content = { ...wire.valueBody(value, options.contentType), ...more };
-    const query = { ...wire.ttlQuery(options.ttl), previous: options.previous };
-    const answer = await this.#write("PUT", key, query, content, options);
-    return wire.putResultOf(key, wire.parseDocument(answer.body));
-  }
-
   async #touch(
     key: Key,
     ttl: Duration | "none",
@@ -441,7 +457,7 @@ export class FlotillaClient implements AsyncDisposable {
   }
 
   #write(
-    method: "PUT" | "POST" | "DELETE",
+    method: "POST" | "DELETE",
     key: Key,
     query: wire.Query,
     content: Content,

@@ -1,13 +1,14 @@
 import type { Caller } from "./caller.ts";
 import { callSafely, logError, type ConnectionState } from "./connection.ts";
 import { NotDoneError } from "./errors.ts";
+import { MirrorLoader } from "./large/mirror-loader.ts";
 import type { Entry } from "./values.ts";
 import { watch, type WatchOptions } from "./watch.ts";
 
 /** Keys to mirror. */
 export interface MirrorOptions extends Pick<
   WatchOptions,
-  "prefix" | "key" | "signal" | "onConnection"
+  "prefix" | "key" | "signal" | "onConnection" | "largeBytesMax"
 > {
   /**
    * Called after each change since the mirror was opened. `entry` is null if the key no longer
@@ -125,11 +126,14 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
       this.#hasContact = state.isConnected;
       return listener?.(state);
     };
-    const how = { initial: true, signal: this.#closing.signal, onConnection };
+    const { signal } = this.#closing;
+    const how = { initial: true, signal, onConnection, largeBytesMax: 0 };
+    const loader = new MirrorLoader(caller, signal, this.#options.largeBytesMax);
     const events = watch(caller, { ...what, ...how }, listener !== undefined);
     for await (const event of events) {
       if (event.type === "reset") {
         arriving = new Map();
+        loader.reset();
         this.#isFollowing = false;
       } else if (event.type === "synced") {
         this.#isFollowing = true;
@@ -138,7 +142,10 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
         arriving = null;
         onSynced();
       } else {
-        const entry = event.type === "put" ? event.entry : null;
+        const entry = await loader.entryAfter(event);
+        if (entry === undefined) {
+          continue;
+        }
         if (arriving === null) {
           this.#set(event.key, entry);
         } else if (entry === null) {

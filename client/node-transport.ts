@@ -1,18 +1,22 @@
 import type { LookupAddress } from "node:dns";
-import type { Agent, IncomingMessage, RequestOptions } from "node:http";
+import type { Agent, ClientRequest, IncomingMessage, RequestOptions } from "node:http";
 import type { LookupFunction } from "node:net";
 import { after, sleep } from "./time.ts";
 import {
   ConnectError,
+  type Hash,
   type HttpAnswer,
   type HttpRequest,
   type TlsOptions,
   type Transport,
+  type UploadBody,
 } from "./transport.ts";
 
 /** Time after which the previous result stands in for a lookup that has not ended. */
 const patienceMs = 50;
 const prepareMsMax = 6000;
+/** Time after which an upload begins without `100 Continue`, which some proxies do not send. */
+const continueMs = 2000;
 
 /**
  * Sends requests with `node:http`, which costs a third of the processor time of `fetch`, and starts
@@ -28,11 +32,39 @@ export class NodeTransport implements Transport {
   }
 
   async send(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer> {
-    signal.throwIfAborted();
-    const url = new URL(request.url);
-    const { body, method } = request;
+    const { body } = request;
     const headers =
       body === null ? request.headers : { ...request.headers, "content-length": `${body.length}` };
+    return this.#exchange({ ...request, headers }, signal, (sending) =>
+      sending.end(body ?? undefined),
+    );
+  }
+
+  /** Sends the body only after the node has accepted the headers, so a refusal costs nothing. */
+  async upload(
+    { url, headers: own }: Pick<HttpRequest, "url" | "headers">,
+    body: UploadBody,
+    signal: AbortSignal,
+  ): Promise<HttpAnswer> {
+    const length = body.sizeBytes === null ? {} : { "content-length": `${body.sizeBytes}` };
+    const headers = { ...own, ...length, expect: "100-continue" };
+    return this.#exchange({ method: "PUT", url, headers }, signal, (sending) => {
+      pump(sending, body).catch((error: Error) => sending.destroy(error));
+    });
+  }
+
+  sha256(): Hash {
+    return process.getBuiltinModule("node:crypto").createHash("sha256");
+  }
+
+  #exchange(
+    request: Omit<HttpRequest, "body">,
+    signal: AbortSignal,
+    sendBody: (sending: ClientRequest) => void,
+  ): Promise<HttpAnswer> {
+    signal.throwIfAborted();
+    const url = new URL(request.url);
+    const { method, headers } = request;
     const options: RequestOptions = { method, agent: this.#agentOf(url), headers };
     return new Promise((resolve, reject) => {
       const { request: send } = moduleOf(url);
@@ -63,7 +95,7 @@ export class NodeTransport implements Transport {
         // Node.js sends nothing before the connection is complete.
         reject(isConnected ? error : new ConnectError(messageOf(error), { cause: error }));
       });
-      sending.end(body ?? undefined);
+      sendBody(sending);
     });
   }
 
@@ -91,6 +123,41 @@ export class NodeTransport implements Transport {
       this.#agents.set(url.protocol, agent);
     }
     return agent;
+  }
+}
+
+/** Writes a body to a request, until it ends or the node answers. */
+async function pump(sending: ClientRequest, body: UploadBody): Promise<void> {
+  let isOver = false;
+  let wake = (): void => {};
+  const stop = (): void => {
+    isOver = true;
+    wake();
+  };
+  /** Resolves to false if the request is over before `start` calls back. */
+  const step = async (start: (done: () => void) => void): Promise<boolean> => {
+    if (!isOver) {
+      await new Promise<void>((resolve) => start((wake = resolve)));
+    }
+    return !isOver;
+  };
+  sending.on("close", stop).on("response", (answer) => {
+    stop();
+    // A connection with half of a request cannot carry another one.
+    answer.on("end", () => void (sending.writableEnded || sending.destroy()));
+  });
+  const timer = after(continueMs, () => wake());
+  const mayBegin = await step((done) => sending.once("continue", done).flushHeaders());
+  timer.cancel();
+  let doneBytes = 0;
+  if (mayBegin) {
+    for await (const chunk of body.chunks()) {
+      if (!(await step((done) => sending.write(chunk, (error) => (error ? stop() : done()))))) {
+        return;
+      }
+      body.onSent((doneBytes += chunk.length));
+    }
+    sending.end();
   }
 }
 
@@ -142,6 +209,10 @@ class NodeAnswer implements HttpAnswer {
 
   chunks(): AsyncIterable<Uint8Array> {
     return this.#message;
+  }
+
+  cancel(): void {
+    this.#message.destroy();
   }
 }
 

@@ -1,9 +1,11 @@
 import { randomName } from "./encoding.ts";
 import type { Caller } from "./caller.ts";
 import { checkOperations } from "./calls/checks.ts";
+import type { LoadOptions } from "./calls/options.ts";
 import { runTransaction } from "./calls/transaction.ts";
 import { ttlOf, waitForClaim, type Claim, type ClaimOptions } from "./claim.ts";
 import { hasCode } from "./errors.ts";
+import { load } from "./large/load.ts";
 import { Lock } from "./lock.ts";
 import type { Operation } from "./operations.ts";
 import { keyBytes, textOf, type Entry } from "./values.ts";
@@ -16,6 +18,9 @@ import {
   text,
   transactionJson,
 } from "./wire.ts";
+
+/** Options of `take` and `work`. */
+export interface TakeOptions extends ClaimOptions, LoadOptions {}
 
 /**
  * A job that this program has taken from a queue. The claim is a lock with the name of the key: the
@@ -65,7 +70,7 @@ export class Job extends Lock {
  * Takes the first job that no other worker has taken. Rejects with the code `queue_empty` if no job
  * is available before `wait` is over.
  */
-export async function take(caller: Caller, prefix: string, options: ClaimOptions): Promise<Job> {
+export async function take(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
   const owner = `client-${randomName()}`;
   const ttlMs = ttlOf(options);
   const { entry, claim, validUntilMs } = await waitForClaim(
@@ -87,7 +92,18 @@ export async function take(caller: Caller, prefix: string, options: ClaimOptions
       };
     },
   );
-  return new Job(caller, entry, claim, ttlMs, validUntilMs);
+  // The job renews its claim while a large value is loaded.
+  const job = new Job(caller, entry, claim, ttlMs, validUntilMs);
+  try {
+    await load(caller, entry, options);
+    return job;
+  } catch (error) {
+    await job.release().catch(() => {});
+    if (hasCode(error, "value_gone")) {
+      return take(caller, prefix, options);
+    }
+    throw error;
+  }
 }
 
 /**
@@ -99,7 +115,7 @@ export async function take(caller: Caller, prefix: string, options: ClaimOptions
 export async function work(
   caller: Caller,
   prefix: string,
-  options: ClaimOptions,
+  options: TakeOptions,
   run: (job: Job) => Promise<void>,
 ): Promise<void> {
   const { signal = caller.closing } = options;

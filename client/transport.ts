@@ -11,7 +11,7 @@ export interface HttpRequest {
   readonly onConnecting?: (isConnecting: boolean) => void;
 }
 
-/** The beginning of an HTTP answer. The body is read with exactly one of the two methods. */
+/** The beginning of an HTTP answer. The body is read with exactly one of three methods. */
 export interface HttpAnswer {
   readonly status: number;
   /** Returns a header by its name in lower case. */
@@ -20,6 +20,26 @@ export interface HttpAnswer {
   bytes(): Promise<Uint8Array>;
   /** Reads the body as it arrives. Ending the loop closes the connection. */
   chunks(): AsyncIterable<Uint8Array>;
+  /** Discards the body, and closes the connection. */
+  cancel(): void;
+}
+
+/** The body of an upload. A transport sends either `blob` or `chunks`. */
+export interface UploadBody {
+  readonly sizeBytes: number | null;
+  /** Returns the body as a Blob, or null if it is none. */
+  blob(): Blob | null;
+  /** Yields the body. A chunk is valid until the next is read. An error must abort the request. */
+  chunks(): AsyncIterable<Uint8Array>;
+  /** Receives the number of bytes that the network has taken so far. */
+  onSent(doneBytes: number): void;
+}
+
+/** Computes a digest of bytes that arrive in pieces. */
+export interface Hash {
+  update(bytes: Uint8Array): unknown;
+  /** Returns the digest. Call it once. */
+  digest(encoding: "hex"): string;
 }
 
 /** Sends HTTP requests. There is one implementation for Node.js and one for browsers. */
@@ -30,6 +50,14 @@ export interface Transport {
    * reading of the body.
    */
   send(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer>;
+  /** Like `send`, for a PUT whose body is read as fast as the node takes it. */
+  upload(
+    request: Pick<HttpRequest, "url" | "headers">,
+    body: UploadBody,
+    signal: AbortSignal,
+  ): Promise<HttpAnswer>;
+  /** Begins a SHA-256, with the fastest code that the runtime has. */
+  sha256(): Hash;
   /**
    * Resolves when the host name of a URL has been looked up, or when `signal` is aborted. A slow
    * resolver then does not count against a short time limit.

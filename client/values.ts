@@ -1,3 +1,5 @@
+import { NotDoneError, type FlotillaError } from "./errors.ts";
+
 /**
  * A value to store. Text is stored as UTF-8, an ArrayBuffer or a view of one as its bytes, and
  * everything else as JSON. A value that JSON would change, such as a Map or NaN, is a TypeError. To
@@ -95,6 +97,13 @@ export function textOf(bytes: Uint8Array): string {
   return decoder.decode(bytes);
 }
 
+/** The description of a value that the cluster stores in chunks. */
+export interface LargeValue {
+  readonly sizeBytes: number;
+  /** In hexadecimal. */
+  readonly sha256: string;
+}
+
 /** The fields of an `Entry`. */
 export interface EntryFields {
   readonly keyBytes: Uint8Array;
@@ -105,6 +114,8 @@ export interface EntryFields {
   readonly version: string;
   readonly expiresInMs: number | null;
   readonly ttlGroup?: Key | undefined;
+  /** If this is set, the entry has no value before `settleValue`. */
+  readonly large?: LargeValue | undefined;
 }
 
 /** A key with its value, as it was when a node answered. */
@@ -113,7 +124,7 @@ export class Entry {
   readonly key: string;
   /** The key as bytes, for keys that are not UTF-8. */
   readonly keyBytes: Uint8Array;
-  /** The value as it was stored. See also `text` and `json`. */
+  /** The value as it was stored. See also `text` and `json`. Throws `valueError` if that is set. */
   readonly value: Uint8Array;
   readonly contentType: string;
   /** Number of the last change of this key. It only grows. */
@@ -126,6 +137,13 @@ export class Entry {
   readonly expiresInMs: number | null;
   /** The key's TTL group, as bytes if its name is not UTF-8. Only `list` gives it. */
   declare readonly ttlGroup?: Key;
+  /** Size and digest of the value, if it is large. */
+  declare readonly large?: LargeValue;
+  /**
+   * The reason why the entry lacks its large value: the code `value_not_loaded` if it is above
+   * `largeBytesMax`, `value_gone` if it was replaced or deleted, or the error of its download.
+   */
+  declare readonly valueError?: FlotillaError;
 
   constructor(fields: EntryFields) {
     this.key = textOf(fields.keyBytes);
@@ -138,6 +156,11 @@ export class Entry {
     this.expiresInMs = fields.expiresInMs;
     if (fields.ttlGroup !== undefined) {
       this.ttlGroup = fields.ttlGroup;
+    }
+    if (fields.large !== undefined) {
+      this.large = fields.large;
+      const message = `the value of ${this.key} has ${fields.large.sizeBytes} bytes, and was not loaded: use download, or raise largeBytesMax`;
+      settleValue(this, new NotDoneError({ code: "value_not_loaded", message }));
     }
   }
 
@@ -154,4 +177,24 @@ export class Entry {
     const value: unknown = JSON.parse(this.text().replace(/^\ufeff/, ""));
     return check === undefined ? (value as T) : check(value);
   }
+}
+
+/** Gives an entry its large value, or the error that its `value` throws from now on. */
+export function settleValue(entry: Entry, outcome: Uint8Array | FlotillaError): void {
+  const plain = { value: outcome, enumerable: true, configurable: true };
+  if (outcome instanceof Uint8Array) {
+    Reflect.deleteProperty(entry, "valueError");
+    Object.defineProperty(entry, "value", plain);
+    return;
+  }
+  const get = (): never => {
+    throw outcome;
+  };
+  Object.defineProperties(entry, { valueError: plain, value: { get, enumerable: false } });
+}
+
+/** Returns the error for a value that a key no longer has. */
+export function goneError(key: string, revision: string): NotDoneError {
+  const message = `the value that ${key} had at revision ${revision} is gone: it has been replaced or deleted`;
+  return new NotDoneError({ code: "value_gone", message });
 }

@@ -1,7 +1,9 @@
 import type { Caller } from "./caller.ts";
+import type { LoadOptions } from "./calls/options.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
 import type { Endpoint } from "./endpoints.ts";
 import { FlotillaError, moreInformative, NotDoneError, type Failure } from "./errors.ts";
+import { loadPatiently } from "./large/load.ts";
 import { parseEvents } from "./server-sent-events.ts";
 import { after, now, sleep } from "./time.ts";
 import { keyBytes, textOf, type Entry, type Key } from "./values.ts";
@@ -17,7 +19,7 @@ import {
 } from "./wire.ts";
 
 /** Keys to watch, and what to report about them. Without `prefix` and `key`: all keys. */
-export interface WatchOptions extends ConnectionOptions {
+export interface WatchOptions extends ConnectionOptions, LoadOptions {
   /** Watches all keys that begin with this text, or with one of these texts. */
   readonly prefix?: string | readonly string[];
   /** Watches one key, or several. */
@@ -116,6 +118,12 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
           failures = 0;
           best = null;
           tried.clear();
+        }
+        if (known?.type === "put" && known.entry.large !== undefined) {
+          await loadPatiently(caller, known.entry, options);
+          if (isEnded()) {
+            return;
+          }
         }
         if (known !== null) {
           isSynced ||= known.type === "synced";

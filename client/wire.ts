@@ -4,6 +4,7 @@ import type { ShardId } from "../cluster/types.ts";
 import { segmentOf, survivesInPath } from "./calls/path-names.ts";
 import { fromBase64, toBase64 } from "./encoding.ts";
 import { NotDoneError, OutcomeUnknownError, type FlotillaError } from "./errors.ts";
+import { largeOf, largeOfAnswer } from "./large/names.ts";
 import type {
   Comparison,
   DeleteResult,
@@ -13,11 +14,21 @@ import type {
   Transaction,
   Ttl,
 } from "./operations.ts";
-import { bytesOf, encodeValue, Entry, keyBytes, textOf, type Key, type Value } from "./values.ts";
+import {
+  bytesOf,
+  encodeValue,
+  Entry,
+  goneError,
+  keyBytes,
+  settleValue,
+  textOf,
+  type Key,
+  type Value,
+} from "./values.ts";
 
 /**
- * All names of the HTTP API: paths, parameters, headers and members of JSON documents. No other
- * file of the client contains them.
+ * All names of the HTTP API: paths, parameters, headers and members of JSON documents. Only
+ * `large/names.ts` and `calls/lock-documents.ts` have further ones.
  */
 
 /** A received JSON object. */
@@ -233,6 +244,7 @@ export function entryOfAnswer(
   return new Entry({
     keyBytes: keyBytes(key),
     value,
+    large: largeOfAnswer(header),
     contentType: header("content-type") ?? "",
     revision: header("flotilla-revision") ?? "",
     createRevision: header("flotilla-create-revision") ?? "",
@@ -246,9 +258,11 @@ export function entryOf(document: Document, key: Uint8Array = keyOf(document)): 
   const expiresIn = document["expires_in_ms"] ?? document["ttl_ms"];
   const { ttl_group: group, ttl_group64: group64 } = document;
   const groupBytes = typeof group64 === "string" ? fromBase64(group64) : undefined;
+  const large = largeOf(document);
   return new Entry({
     keyBytes: key,
-    value: valueOf(document),
+    value: large === undefined ? valueOf(document) : new Uint8Array(),
+    large,
     contentType: text(document["content_type"]),
     revision: text(document["revision"]),
     createRevision: text(document["create_revision"]),
@@ -284,9 +298,14 @@ export function deleteResultOf(key: Key, document: Document): DeleteResult {
 }
 
 function previousOf(key: Key, { previous }: Document): { readonly previous?: Entry | null } {
-  return previous === undefined
-    ? {}
-    : { previous: previous === null ? null : entryOf(documentOf(previous), keyBytes(key)) };
+  if (previous === undefined || previous === null) {
+    return previous === null ? { previous } : {};
+  }
+  const entry = entryOf(documentOf(previous), keyBytes(key));
+  if (entry.large !== undefined) {
+    settleValue(entry, goneError(entry.key, entry.revision));
+  }
+  return { previous: entry };
 }
 
 /** Converts an operation of a batch or a transaction to JSON. */
@@ -408,7 +427,8 @@ function keyJson(key: Key): object {
   return typeof key === "string" ? { key } : { key64: toBase64(bytes, "base64url") };
 }
 
-function valueJson(value: Value): object {
+/** Converts a value to the members of a JSON document. */
+export function valueJson(value: Value): object {
   const bytes = bytesOf(value);
   return bytes === null
     ? { value: textOf(encodeValue(value).bytes) }
@@ -420,35 +440,6 @@ function conditionJson(revision: string | null | undefined): object {
     return {};
   }
   return revision === null ? { if_none_match: "*" } : { if_match: revision };
-}
-
-/** Returns the document of a request that acquires or renews a lock. */
-export function lockJson(lock: {
-  readonly owner: string;
-  readonly ttlMs: number;
-  readonly token?: string;
-  readonly value?: Value | undefined;
-}): object {
-  const { owner, ttlMs, token, value } = lock;
-  return {
-    owner,
-    ttl: ttlText(ttlMs),
-    ...(token === undefined ? {} : { token }),
-    ...(value === undefined ? {} : valueJson(value)),
-  };
-}
-
-/** Reads the holder in the description of a lock. Returns null if the lock is free. */
-export function holderOf(document: Document) {
-  if (document["holder"] === null || document["holder"] === undefined) {
-    return null;
-  }
-  const holder = documentOf(document["holder"]);
-  return {
-    owner: text(holder["owner"]),
-    token: text(holder["token"]),
-    value: textOf(valueOf(holder)),
-  };
 }
 
 /** Reads the ring in a JSON document. The result can be passed to the constructor of `Ring`. */

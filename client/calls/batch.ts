@@ -1,10 +1,11 @@
 import type { ApiAnswer, ApiRequest, Caller } from "../caller.ts";
 import { randomName } from "../encoding.ts";
 import { FlotillaError } from "../errors.ts";
+import { loadAll } from "../large/load.ts";
 import type { Operation } from "../operations.ts";
 import { keyBytes, type Key } from "../values.ts";
 import * as wire from "../wire.ts";
-import type { KeyOptions } from "./options.ts";
+import type { KeyOptions, LoadOptions } from "./options.ts";
 
 /** Maximum number of attempts of a batch. Few are enough, because a node waits for a leader. */
 export const batchAttemptsMax = 5;
@@ -13,7 +14,7 @@ export const batchAttemptsMax = 5;
 export async function runBatch(
   caller: Caller,
   operations: readonly Operation[],
-  options: KeyOptions,
+  options: KeyOptions & LoadOptions,
 ): Promise<readonly unknown[]> {
   const body = { operations: operations.map(wire.operationJson) };
   const { idempotencyKey = randomName() } = options;
@@ -44,11 +45,13 @@ export async function runBatch(
       break;
     }
   }
-  return operations.map((operation, at) => {
+  const outcomes = operations.map((operation, at) => {
     const result = results[at] ?? {};
     const isOpen = uncertain.has(at) && result["retryable"] === true;
     return resultOrError(operation, isOpen ? { ...result, applied: "unknown" } : result);
   });
+  await loadAll(caller, outcomes, options);
+  return outcomes;
 }
 
 /** Sends a JSON document. `key` decides which node is asked first. */

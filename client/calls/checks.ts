@@ -13,7 +13,8 @@ import type { CompactOptions } from "./compaction.ts";
 import type * as options from "./options.ts";
 
 /** The required type of a member. The node checks the members that may be `any`. */
-type Kind = "any" | "boolean" | "string" | "function" | "integer" | "list" | "prefixes";
+type Kind =
+  "any" | "boolean" | "string" | "function" | "integer" | "list" | "prefixes" | "size" | "digest";
 type Members<Of = Record<string, unknown>> = { readonly [Name in keyof Of]-?: Kind };
 
 const kinds: Readonly<Record<Kind, readonly [text: string, test: (value: unknown) => boolean]>> = {
@@ -22,6 +23,8 @@ const kinds: Readonly<Record<Kind, readonly [text: string, test: (value: unknown
   string: ["a string", (value) => typeof value === "string"],
   function: ["a function", (value) => typeof value === "function"],
   integer: ["a safe integer, or a bigint", isInteger],
+  size: ["a number of bytes", (value) => value === Infinity || isCount(value)],
+  digest: ["64 hexadecimal digits", (value) => /^[\da-f]{64}$/i.test(String(value))],
   list: ["an array", (value) => value === null || Array.isArray(value)],
   prefixes: ["a string or strings", (value) => [value].flat().every((p) => typeof p === "string")],
 };
@@ -30,25 +33,35 @@ const kinds: Readonly<Record<Kind, readonly [text: string, test: (value: unknown
 const nullable = ["idempotencyKey", "by", "onChange", "is"];
 
 const call: Members<CallOptions> = { timeout: "any", signal: "any" };
+const loaded: Members<options.LoadOptions> = { largeBytesMax: "size" };
 /** Writes accept `consistency` too: they are always linearizable, which meets every level. */
-const read: Members<options.ReadOptions> = { ...call, consistency: "string" };
+const read: Members<options.ReadOptions> = { ...call, ...loaded, consistency: "string" };
 const write: Members<options.KeyOptions> = { ...read, idempotencyKey: "string", fence: "any" };
 const stored = { ttl: "any", contentType: "any" } as const;
-const put: Members<options.PutOptions> = { ...write, ...stored, previous: "boolean" };
+const put: Members<options.PutOptions> = {
+  ...write,
+  ...stored,
+  previous: "boolean",
+  onProgress: "function",
+  sizeBytes: "size",
+  sha256: "digest",
+};
 const waiting = { signal: "any", onConnection: "function" } as const;
 const claim: Members<ClaimOptions> = { ...waiting, ttl: "any", wait: "any" };
 const lock: Members<LockOptions> = { ...claim, owner: "string", value: "any" };
-const followed = { ...waiting, prefix: "prefixes", key: "any" } as const;
+const followed = { ...waiting, ...loaded, prefix: "prefixes", key: "any" } as const;
 const client: Members<FlotillaOptions> = {
   endpoints: "any",
   token: "any",
   timeout: "any",
   combine: "boolean",
+  ...loaded,
 };
 
 const optionsByMethod = {
   Flotilla: { ...client, tls: "any" },
   get: { ...read, wait: "any" },
+  download: { ...read, range: "any", onProgress: "function" },
   put,
   cas: put,
   update: put,
@@ -70,8 +83,8 @@ const optionsByMethod = {
   batch: write,
   lock,
   elect: lock,
-  take: claim,
-  work: claim,
+  take: { ...claim, ...loaded },
+  work: { ...claim, ...loaded },
   holder: call,
   backup: { signal: "any" },
   backupStatus: call,
@@ -112,11 +125,13 @@ const optionNames = new Set(
  * are the exceptions: without them, the call would change or return other keys than it was told to.
  */
 const misleadingByMethod: Readonly<Partial<Record<Method, readonly string[]>>> = {
-  put: ["ifRevision"],
+  get: ["range"],
+  download: ["ifRevision"],
+  put: ["ifRevision", "range"],
   update: ["ifRevision"],
   enqueue: ["ifRevision"],
   increment: ["ifRevision", "value"],
-  append: ["ifRevision"],
+  append: ["ifRevision", "sha256"],
   touch: ["ifRevision"],
   delete: ["prefix"],
   deletePrefix: ["ifRevision"],
@@ -222,6 +237,10 @@ function checkMembers(
       throw new TypeError(`${where}: "${name}" must be ${text}`);
     }
   }
+}
+
+function isCount(value: unknown): boolean {
+  return Number.isSafeInteger(value) && Number(value) >= 0;
 }
 
 /** A larger `number` has already lost digits. Decimal text is exact. */

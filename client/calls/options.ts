@@ -1,9 +1,19 @@
 import type { CallOptions, WriteOptions } from "../caller.ts";
+import type { TransferOptions } from "../large/attempts.ts";
 import type { Fence, Ttl } from "../operations.ts";
 import type { Entry } from "../values.ts";
 
+/** Options of calls that return entries. */
+export interface LoadOptions {
+  /**
+   * Maximum size of the large values that the client loads into memory: for each entry, or for all
+   * entries of a batch, a transaction or a mirror. Other entries have only `large`. 0 loads none.
+   */
+  readonly largeBytesMax?: number | undefined;
+}
+
 /** Options of reads. */
-export interface ReadOptions extends CallOptions {
+export interface ReadOptions extends CallOptions, LoadOptions {
   /**
    * How recent the answer must be. `linearizable` (the default): the answer reflects every
    * acknowledged write. `lease`: the same, if the clocks of the nodes run at nearly the same speed.
@@ -23,13 +33,17 @@ export interface KeyOptions extends WriteOptions {
 }
 
 /** Options of a put. */
-export interface PutOptions extends KeyOptions {
+export interface PutOptions extends KeyOptions, TransferOptions {
   /** Time to live. Without it, the key does not expire. */
   readonly ttl?: Ttl;
   /** Content type. The default depends on the type of the value. */
   readonly contentType?: string;
   /** Whether the result also contains the entry that the put has replaced. */
   readonly previous?: boolean;
+  /** Size of a stream, if it is known. A node can then refuse it before it is read. */
+  readonly sizeBytes?: number | undefined;
+  /** The value is stored only if it has this SHA-256, in hexadecimal. */
+  readonly sha256?: string | undefined;
 }
 
 /** Options of a delete. */
@@ -41,7 +55,7 @@ export interface DeleteOptions extends KeyOptions {
 }
 
 /** Options of `transaction`. The time limit is for all attempts together. */
-export interface TransactionOptions extends CallOptions, Pick<KeyOptions, "fence"> {}
+export interface TransactionOptions extends CallOptions, LoadOptions, Pick<KeyOptions, "fence"> {}
 
 /** The result of a compare-and-set. */
 export type CasResult =

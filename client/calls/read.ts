@@ -1,12 +1,12 @@
-import type { ApiAnswer, Caller } from "../caller.ts";
+import type { Caller } from "../caller.ts";
 import { hasCode } from "../errors.ts";
 import { milliseconds, type Duration } from "../time.ts";
 import { keyBytes, type Entry, type Key } from "../values.ts";
 import * as wire from "../wire.ts";
 import type { ReadOptions } from "./options.ts";
 
-/** Returns an entry, or null if there is no such key. */
-export async function getEntry(
+/** Returns an entry, or null if there is no such key. A large value is not loaded. */
+export async function peekEntry(
   caller: Caller,
   key: Key,
   options: ReadOptions & { readonly wait?: Duration },
@@ -15,12 +15,15 @@ export async function getEntry(
   const waitMs = wait === undefined ? 0 : milliseconds(wait);
   const path = wire.keyPath(key, { consistency, ...wire.waitQuery(waitMs) });
   const request = { path, key: keyBytes(key), headers: sessionHeaders(caller, options), waitMs };
-  const answer = await orNull(
-    caller.call(
-      { method: "GET", kind: "repeatable", mayCombine: waitMs === 0, ...request },
-      options,
-    ),
-  );
+  const send = (mayCombine: boolean) =>
+    orNull(caller.call({ method: "GET", kind: "repeatable", mayCombine, ...request }, options));
+  const answer = await send(waitMs === 0).catch((error: unknown) => {
+    // The answer to a combined request has no room for a large value.
+    if (hasCode(error, "value_too_large")) {
+      return send(false);
+    }
+    throw error;
+  });
   return answer && wire.entryOfAnswer(key, answer.body, (name) => answer.header(name));
 }
 
@@ -34,7 +37,7 @@ export function sessionHeaders(
 }
 
 /** Returns null if there is no such key, or if it does not meet the condition. */
-export async function orNull(answer: Promise<ApiAnswer>): Promise<ApiAnswer | null> {
+export async function orNull<Answer>(answer: Promise<Answer>): Promise<Answer | null> {
   try {
     return await answer;
   } catch (error) {

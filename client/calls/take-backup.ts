@@ -2,7 +2,7 @@ import type { Caller } from "../caller.ts";
 import type { Endpoint } from "../endpoints.ts";
 import { moreInformative, NotDoneError } from "../errors.ts";
 import { after } from "../time.ts";
-import { currentNamesOnly, paths } from "../wire.ts";
+import { paths } from "../wire.ts";
 
 /** Time without bytes after which a node counts as dead. A working node gives up earlier. */
 const silenceMs = 60_000;
@@ -54,7 +54,7 @@ async function* chunksOf(
   const end = (): void => connection.abort(new Error(`no answer for ${silenceMs / 1000} s`));
   let silence = after(silenceMs, end);
   try {
-    const answer = await caller.open(endpoint, paths.backups, currentNamesOnly, signal, "POST");
+    const answer = await caller.open(endpoint, paths.backups, {}, signal, "POST");
     for await (const chunk of answer.chunks()) {
       silence.cancel();
       yield chunk;

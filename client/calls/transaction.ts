@@ -1,9 +1,10 @@
 import type { Caller } from "../caller.ts";
 import { OutcomeUnknownError } from "../errors.ts";
+import { loadAll } from "../large/load.ts";
 import * as wire from "../wire.ts";
 import { postJson } from "./batch.ts";
-import type { KeyOptions } from "./options.ts";
-import { getEntry } from "./read.ts";
+import type { KeyOptions, LoadOptions } from "./options.ts";
+import { peekEntry } from "./read.ts";
 
 /**
  * Runs a transaction in the form of the HTTP API, and returns the results of its operations. One
@@ -12,7 +13,7 @@ import { getEntry } from "./read.ts";
 export async function runTransaction(
   caller: Caller,
   json: wire.TransactionJson,
-  options: KeyOptions,
+  options: KeyOptions & LoadOptions,
   isUrgent = false,
 ) {
   const first = json.compare[0] ?? json.success[0] ?? json.failure[0];
@@ -30,7 +31,7 @@ export async function runTransaction(
   const operations = (succeeded ? json.success : json.failure).map(wire.operationOf);
   const results = operations.map((each, at) => wire.operationResultOf(each, answers[at] ?? {}));
   const call = { timeout: options.timeout ?? caller.timeoutMs, signal: options.signal };
-  // The cluster does not keep large values for a repeated request. Null would claim that there was
+  // The cluster does not keep long values for a repeated request. Null would claim that there was
   // no such key, so read the key again. That is the same value if nothing has changed the key.
   for (const [at, { key: read }] of operations.entries()) {
     if (answers[at]?.["record_omitted"] !== true) {
@@ -39,7 +40,7 @@ export async function runTransaction(
     const isWrittenLater = operations
       .slice(at)
       .some((each) => each.op !== "get" && String(each.key) === String(read));
-    const entry = isWrittenLater ? null : await getEntry(caller, read, call).catch(() => null);
+    const entry = isWrittenLater ? null : await peekEntry(caller, read, call).catch(() => null);
     if (entry === null || BigInt(entry.revision) > BigInt(revision)) {
       const branch = succeeded ? "success" : "failure";
       const message = `the transaction has run its ${branch} operations, but the values that it read were lost with the first answer`;
@@ -47,5 +48,6 @@ export async function runTransaction(
     }
     results[at] = entry;
   }
+  await loadAll(caller, results, options);
   return { succeeded, revision, ...wire.transactionIdOf(document), results };
 }

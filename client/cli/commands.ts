@@ -35,6 +35,7 @@ export const programs: Readonly<
 
 const ttlOption = { "--ttl <duration>": "delete the key after this time, such as 30s or 1h" };
 const countOption = { "--count <n>": "stop after this number of lines" };
+const largeOption = { "--omit-large": "in JSON, show only size and digest of a large value" };
 const graceOption = {
   "--grace <duration>": "time that the command has to end after a signal, before SIGKILL (10s)",
 };
@@ -62,7 +63,10 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     usage: "get <key>",
     summary: "print a value",
     group: "Keys",
-    options: { "--stale": "accept an older value, which the nearest node can return at once" },
+    options: {
+      "--stale": "accept an older value, which the nearest node can return at once",
+      ...largeOption,
+    },
     examples: ["flotilla get greeting", "flotilla get greeting -o json"],
     loadLocal: async () => (await import("./get.ts")).get,
   },
@@ -70,7 +74,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     usage: "ls [prefix]",
     summary: "list keys",
     group: "Keys",
-    options: { "--limit <n>": "list at most this number of keys" },
+    options: { "--limit <n>": "list at most this number of keys", ...largeOption },
     examples: ["flotilla ls", "flotilla ls session/ -o table"],
     load: async () => (await import("./keys.ts")).ls,
   },
@@ -104,7 +108,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     usage: "watch [prefix]",
     summary: "print changes as they happen",
     group: "Keys",
-    options: { "--initial": "print the existing entries first", ...countOption },
+    options: { "--initial": "print the existing entries first", ...countOption, ...largeOption },
     examples: ["flotilla watch session/ --initial --count 1"],
     load: async () => (await import("./watch.ts")).watch,
   },

@@ -1,5 +1,6 @@
 import { isUtf8 } from "node:buffer";
 import { createReadStream, existsSync, fstatSync, readFileSync } from "node:fs";
+import type { Readable } from "node:stream";
 import { getSystemErrorMap } from "node:util";
 import { milliseconds, type Duration } from "../time.ts";
 
@@ -99,7 +100,7 @@ export function checkEncoding(words: readonly string[]): void {
   }
 }
 
-/** Most bytes that `readAll` keeps in memory. No node accepts a request of this size. */
+/** Most bytes that `readAll` keeps in memory. No node accepts a document of this size. */
 const inputBytesMax = 64 * 1024 * 1024;
 
 /** Returns whether a file argument means the standard input. */
@@ -113,9 +114,14 @@ export function inputName(file: string | undefined): string {
 }
 
 /** Reads a file or the standard input in chunks, and waits for a slow writer. */
-export async function* readChunks(file: string | undefined): AsyncGenerator<Buffer> {
+export async function* readChunks(
+  file: string | undefined,
+  signal?: AbortSignal,
+): AsyncGenerator<Buffer> {
   try {
-    yield* isStandardInput(file) ? standardInput() : createReadStream(file);
+    const stream = isStandardInput(file) ? standardInput() : createReadStream(file);
+    signal?.addEventListener("abort", () => stream.destroy());
+    yield* stream;
   } catch (cause) {
     throw new Error(`${inputName(file)} cannot be read: ${reasonOf(cause)}`, { cause });
   }
@@ -135,7 +141,7 @@ export async function readAll(file: string | undefined): Promise<Buffer> {
   return Buffer.concat(chunks);
 }
 
-function standardInput(): AsyncIterable<Buffer> {
+function standardInput(): Readable {
   const stats = fstatSync(0);
   // For these, `process.stdin` is an empty stream without an error.
   return stats.isDirectory() || stats.isBlockDevice()

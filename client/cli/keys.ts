@@ -3,9 +3,18 @@ import { OutcomeUnknownError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import type { Entry } from "../values.ts";
 import { Exit, exitCodes } from "./failure.ts";
-import { entryJson } from "./get.ts";
-import { durationOf, readAll, UsageError, type Input } from "./input.ts";
-import { formatOf, print, printTable, report, timeText, valueText, write } from "./output.ts";
+import { durationOf, UsageError, type Input } from "./input.ts";
+import { storeArgument, writeEntryJson } from "./transfer/large-values.ts";
+import {
+  entryJson,
+  formatOf,
+  print,
+  printTable,
+  report,
+  timeText,
+  valueText,
+  write,
+} from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /** Maximum number of requests at the same time that delete single keys. */
@@ -15,11 +24,13 @@ const deletionsMax = 64;
 export async function put(input: Input, { client }: Connection): Promise<void> {
   const ttl = ttlOf(input);
   const contentType = input.text("type");
-  const value = await valueOf(input.args[1]);
-  const { created, revision } = await client.put(input.argument(0), value, {
-    ...(ttl === undefined ? {} : { ttl }),
-    ...(contentType === undefined ? {} : { contentType }),
-  });
+  const { created, revision } = await storeArgument(input.args[1], (value, options) =>
+    client.put(input.argument(0), value, {
+      ...options,
+      ...(ttl === undefined ? {} : { ttl }),
+      ...(contentType === undefined ? {} : { contentType }),
+    }),
+  );
   reportQuietly(
     input,
     { created, revision },
@@ -34,7 +45,9 @@ export async function cas(input: Input, { client }: Connection): Promise<void> {
     throw new UsageError(`the revision must be a number, or none if the key must not exist`);
   }
   const expected = revision === "none" ? null : revision;
-  const result = await client.cas(key, expected, await valueOf(input.args[2]));
+  const result = await storeArgument(input.args[2], (value, options) =>
+    client.cas(key, expected, value, options),
+  );
   if (!result.swapped) {
     const state = await client.get(key).then(
       (entry) => (entry === null ? "does not exist" : `has the revision ${entry.revision}`),
@@ -159,7 +172,7 @@ export async function incr(input: Input, { client }: Connection): Promise<void> 
 }
 
 /** Lists keys. */
-export async function ls(input: Input, { client }: Connection): Promise<void> {
+export async function ls(input: Input, { client, caller }: Connection): Promise<void> {
   const format = formatOf(input);
   const max = input.count("limit", Number.MAX_SAFE_INTEGER);
   const listing = client.list({ prefix: input.args[0] ?? "", keysOnly: format === "raw" });
@@ -172,23 +185,17 @@ export async function ls(input: Input, { client }: Connection): Promise<void> {
     if (format === "raw") {
       await writeKey(entry);
     } else if (format === "json") {
-      await write(`${JSON.stringify(entryJson(entry))}\n`);
+      await (input.has("omitLarge")
+        ? write(`${JSON.stringify(entryJson(entry))}\n`)
+        : writeEntryJson(caller, entry));
     } else {
       const expires = entry.expiresInMs === null ? "" : timeText(entry.expiresInMs);
-      rows.push([entry.key, valueText(entry.value), entry.revision, expires]);
+      rows.push([entry.key, valueText(entry), entry.revision, expires]);
     }
   }
   if (format === "table") {
     await printTable(["key", "value", "revision", "expires in"], rows);
   }
-}
-
-/** Returns the value for an argument: its text, the content of `@file`, or the standard input. */
-export async function valueOf(argument: string | undefined): Promise<string | Uint8Array> {
-  if (argument === undefined || argument === "-") {
-    return readAll(undefined);
-  }
-  return argument.startsWith("@") ? readAll(argument.slice(1)) : argument;
 }
 
 function ttlOf(input: Input): number | undefined {

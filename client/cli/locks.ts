@@ -1,9 +1,10 @@
+import { holderOf } from "../calls/lock-documents.ts";
 import { once } from "node:events";
 import { hostname } from "node:os";
 import { hasCode } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import type { Lock } from "../lock.ts";
-import { holderOf, keyOf, listOf, parseDocument, pathWith, paths, text } from "../wire.ts";
+import { keyOf, listOf, parseDocument, pathWith, paths, text } from "../wire.ts";
 import { textOf } from "../values.ts";
 import { Exit, exitCodes } from "./failure.ts";
 import { Interrupts } from "./guard/interrupts.ts";

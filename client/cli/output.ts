@@ -1,6 +1,9 @@
+import { isUtf8 } from "node:buffer";
 import { fstatSync, writeSync } from "node:fs";
 import { styleText } from "node:util";
 import type { ConnectionState } from "../connection.ts";
+import { largeJson } from "../large/names.ts";
+import type { Entry } from "../values.ts";
 import { Exit, exitCodes } from "./failure.ts";
 import { reasonOf, UsageError, type Input } from "./input.ts";
 
@@ -181,8 +184,12 @@ export function timeText(ms: number): string {
     : `${Math.floor(seconds / 3600)} h ${Math.floor((seconds % 3600) / 60)} min`;
 }
 
-/** Returns the beginning of a value as one line, or only its size if it is not text. */
-export function valueText(value: Uint8Array, columns = 60): string {
+/** Returns the beginning of a value as one line, or only its size if it is large or not text. */
+export function valueText(entry: Entry, columns = 60): string {
+  if (entry.large !== undefined) {
+    return `(${sizeText(entry.large.sizeBytes)}, SHA-256 ${entry.large.sha256.slice(0, 16)}…)`;
+  }
+  const { value } = entry;
   const text = new TextDecoder().decode(value.subarray(0, 4 * columns));
   // Ignore U+FFFD at the end: `subarray` may have cut a character in two.
   if (/[\u0000-\u0008\u000e-\u001f]|\ufffd(?!$)/.test(text)) {
@@ -190,4 +197,33 @@ export function valueText(value: Uint8Array, columns = 60): string {
   }
   const line = text.replace(/\s+/g, " ");
   return line.length > columns ? `${line.slice(0, columns - 1)}…` : line;
+}
+
+/**
+ * Returns an entry as JSON. Values that are not text are encoded as base64. Keys that are not text
+ * are encoded as base64url. A large value that is not loaded is left out.
+ */
+export function entryJson(entry: Entry): object {
+  const { large, valueError } = entry;
+  const isTextKey = Buffer.from(entry.key).equals(entry.keyBytes);
+  return {
+    ...(isTextKey
+      ? { key: entry.key }
+      : { key64: Buffer.from(entry.keyBytes).toString("base64url") }),
+    ...(valueError === undefined ? valueJson(entry.value) : {}),
+    large: large && largeJson(large),
+    gone: valueError?.code === "value_gone" || undefined,
+    content_type: entry.contentType,
+    revision: entry.revision,
+    expires_in_ms: entry.expiresInMs,
+    ...(entry.ttlGroup instanceof Uint8Array
+      ? { ttl_group64: Buffer.from(entry.ttlGroup).toString("base64url") }
+      : { ttl_group: entry.ttlGroup }),
+  };
+}
+
+function valueJson(value: Uint8Array): object {
+  const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
+  const encoding = isUtf8(bytes) ? "utf8" : "base64";
+  return { value: bytes.toString(encoding), encoding };
 }

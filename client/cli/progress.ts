@@ -5,6 +5,8 @@ import { timeText } from "./output.ts";
 export interface Progress {
   /** Adds to the count. Pass `position` if the total has another unit, such as bytes. */
   advance(count: number, position?: number): void;
+  /** Sets the count. */
+  set(count: number): void;
   /** Removes the bar, so that other text can be printed. */
   end(): void;
 }
@@ -19,7 +21,11 @@ const clearLine = "\r\x1b[K";
  * Shows a progress bar with the time that is left, or only a number if `total` is null. Shows
  * nothing if stderr is not a terminal. It leaves the standard input and signals to the command.
  */
-export function startProgress(title: string, total: number | null): Progress {
+export function startProgress(
+  title: string,
+  total: number | null,
+  countText: (count: number) => string = String,
+): Progress {
   const startedMs = now();
   let nextMs = showAfterMs;
   let done = 0;
@@ -31,7 +37,7 @@ export function startProgress(title: string, total: number | null): Progress {
         return;
       }
       nextMs = passedMs + redrawMs;
-      const counted = `${done} (${Math.round(done / (passedMs / 1000))}/s)`;
+      const counted = `${countText(done)} (${countText(Math.round(done / (passedMs / 1000)))}/s)`;
       const share = total === null ? 0 : Math.min(1, (position ?? done) / total);
       const bar = "█".repeat(Math.round(share * barColumns)).padEnd(barColumns, "░");
       const line =
@@ -39,6 +45,9 @@ export function startProgress(title: string, total: number | null): Progress {
           ? `${title} ${bar} ${Math.floor(share * 100)}%, ${counted}, ${timeText(passedMs / share - passedMs)} left`
           : `${title}: ${counted}`;
       process.stderr.write(`${clearLine}${line.slice(0, (process.stderr.columns || 80) - 1)}`);
+    },
+    set(count) {
+      this.advance(count - done);
     },
     end() {
       if (nextMs > showAfterMs) {

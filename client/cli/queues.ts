@@ -5,13 +5,15 @@ import { describeFailure, Exit, exitCodes } from "./failure.ts";
 import { Interrupts } from "./guard/interrupts.ts";
 import { Runner } from "./guard/runner.ts";
 import type { Input } from "./input.ts";
-import { valueOf } from "./keys.ts";
+import { storeArgument } from "./transfer/large-values.ts";
 import { formatOf, note, noteConnection, print } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /** Adds a job to a queue and prints its key. */
 export async function enqueue(input: Input, { client }: Connection): Promise<void> {
-  const key = await client.enqueue(input.argument(0), await valueOf(input.args[1]));
+  const key = await storeArgument(input.args[1], (value, options) =>
+    client.enqueue(input.argument(0), value, options),
+  );
   print(formatOf(input) === "json" ? JSON.stringify({ key }) : key);
 }
 
@@ -29,7 +31,11 @@ export async function work(input: Input, { client }: Connection): Promise<void> 
   try {
     while (count < max && !interrupts.hasArrived()) {
       await using job = await client.take(input.argument(0), options).catch(interrupts.ignore);
-      if (job !== null && !interrupts.hasArrived() && (await run(job, runner, interrupts))) {
+      if (
+        job !== null &&
+        !interrupts.hasArrived() &&
+        (await run(job, client, runner, interrupts))
+      ) {
         count += (await finish(job, client)) ? 1 : 0;
       }
     }
@@ -47,7 +53,17 @@ function isGentle(signal: NodeJS.Signals): boolean {
 }
 
 /** Runs the command for a job, and returns whether it has done the job. */
-async function run(job: Job, runner: Runner, interrupts: Interrupts): Promise<boolean> {
+async function run(
+  job: Job,
+  client: FlotillaClient,
+  runner: Runner,
+  interrupts: Interrupts,
+): Promise<boolean> {
+  const large = job.entry.large && (await client.download(job.entry).catch(nullIfGone));
+  if (large === null) {
+    note(`${job.name} was replaced or deleted before its value could be read`);
+    return false;
+  }
   const state = { wasStopped: false };
   interrupts.onSignal = (signal, isFirst) => {
     if (isFirst && isGentle(signal)) {
@@ -57,8 +73,8 @@ async function run(job: Job, runner: Runner, interrupts: Interrupts): Promise<bo
       runner.stop(signal);
     }
   };
-  const how = { env: { FLOTILLA_JOB: job.name }, stdin: job.entry.value };
-  const { code, wasCut } = await runner.run(job, how);
+  const how = { env: { FLOTILLA_JOB: job.name }, stdin: large ?? job.entry.value };
+  const { code, wasCut } = await runner.run(job, how).finally(() => large?.cancel());
   interrupts.onSignal = null;
   // A command that was told to end may report success without having done its work.
   if (wasCut || state.wasStopped) {
@@ -74,6 +90,13 @@ async function run(job: Job, runner: Runner, interrupts: Interrupts): Promise<bo
     note(text);
   }
   return code === 0;
+}
+
+function nullIfGone(error: unknown): null {
+  if (hasCode(error, "value_gone")) {
+    return null;
+  }
+  throw error;
 }
 
 /** Deletes a job from the queue. Returns false if its claim was lost before that. */

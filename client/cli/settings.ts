@@ -49,7 +49,13 @@ export async function callerFor(input: Input): Promise<Caller> {
       cert: readPem(settings.cert, "certificate"),
       key: readPem(settings.key, "private key"),
     }),
-    { endpoints, token: tokenOf(settings.token), timeout: input.duration("timeout") },
+    // Commands that need a large value read it as a stream.
+    {
+      endpoints,
+      token: tokenOf(settings.token),
+      timeout: input.duration("timeout"),
+      largeBytesMax: 0,
+    },
   );
 }
 

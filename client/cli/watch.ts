@@ -1,7 +1,7 @@
 import type { WatchEvent } from "../watch.ts";
 import type { Input } from "./input.ts";
-import { entryJson } from "./get.ts";
-import { formatOf, note, noteConnection, valueText, write } from "./output.ts";
+import { writeEntryJson } from "./transfer/large-values.ts";
+import { entryJson, formatOf, note, noteConnection, valueText, write } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /** Total length of the keys that a watch remembers for a reset. */
@@ -14,7 +14,7 @@ type Line =
   | { readonly type: "reset" | "synced" };
 
 /** Prints changes until it is interrupted. */
-export async function watch(input: Input, { client }: Connection): Promise<void> {
+export async function watch(input: Input, { client, caller }: Connection): Promise<void> {
   const isJson = formatOf(input) === "json";
   const max = input.count("count", Number.MAX_SAFE_INTEGER, 1);
   const what = { prefix: input.args[0] ?? "", initial: input.has("initial") };
@@ -25,7 +25,12 @@ export async function watch(input: Input, { client }: Connection): Promise<void>
       note("changes were missed; all existing keys follow, and any other key is deleted");
     }
     for (const line of shown.linesOf(event)) {
-      await write(`${isJson ? jsonOf(line) : textOf(line)}\n`);
+      if (isJson && "entry" in line && !input.has("omitLarge")) {
+        const after = { transaction_id: line.transactionId };
+        await writeEntryJson(caller, line.entry, { before: { kind: line.type }, after });
+      } else {
+        await write(`${isJson ? jsonOf(line) : textOf(line)}\n`);
+      }
       if ("key" in line && ++count >= max) {
         return;
       }
@@ -43,7 +48,7 @@ function jsonOf(line: Line): string {
 }
 
 function textOf(line: Line): string {
-  const value = "entry" in line ? ` ${valueText(line.entry.value)}` : "";
+  const value = "entry" in line ? ` ${valueText(line.entry)}` : "";
   return "key" in line ? `${line.type} ${line.key}${value}` : line.type;
 }
 

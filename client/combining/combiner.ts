@@ -1,3 +1,4 @@
+import { largeOfAnswer } from "../large/names.ts";
 import { limit, now, soon } from "../time.ts";
 import { ConnectError, type Transport } from "../transport.ts";
 import { currentNamesOnly, headerNames } from "../wire.ts";
@@ -104,7 +105,13 @@ export class Combiner {
       const request = { method, url: `${url}${path}`, headers, body };
       const answer = await this.#transport.send(request, time.signal);
       const { status } = answer;
-      return { status, body: await answer.bytes(), header: (name) => answer.header(name) };
+      const header = (name: string): string | null => answer.header(name);
+      // A large value needs a download, which has other limits of time and memory.
+      if (method === "GET" && status === 200 && largeOfAnswer(header) !== undefined) {
+        answer.cancel();
+        return { status, body: new Uint8Array(), header };
+      }
+      return { status, body: await answer.bytes(), header };
     } catch (error) {
       throw time.hasPassed() ? new AttemptTimeout(error) : error;
     } finally {

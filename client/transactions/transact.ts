@@ -1,8 +1,8 @@
 import type { Caller, CallOptions } from "../caller.ts";
-import type { TransactionOptions } from "../calls/options.ts";
-import { getEntry } from "../calls/read.ts";
+import type { LoadOptions, TransactionOptions } from "../calls/options.ts";
 import { runTransaction } from "../calls/transaction.ts";
 import { hasCode, NotDoneError, OutcomeUnknownError } from "../errors.ts";
+import { getEntry } from "../large/load.ts";
 import { Job } from "../queue.ts";
 import { after, milliseconds, now, onAbort } from "../time.ts";
 import type { Entry, Key } from "../values.ts";
@@ -79,6 +79,10 @@ export class Transact<Result> {
     if ("value" in ended) {
       return (await this.#commit(footprint)) ? ended : null;
     }
+    // A key that was read has changed before its large value was loaded.
+    if (hasCode(ended.error, "value_gone") && this.#readErrors.has(ended.error)) {
+      return null;
+    }
     // Values of different moments can break an invariant that the stored keys never break.
     const reads = { ...footprint, writes: [], fence: undefined, job: null };
     if (this.#readErrors.has(ended.error) || (await this.#commit(reads))) {
@@ -95,7 +99,13 @@ export class Transact<Result> {
       }
       const json = transactionJson({ success: keys.map((key) => ({ op: "get", key })) });
       const { results } = await runTransaction(this.#caller, json, this.#callOptions(0));
-      return results as readonly (Entry | null)[];
+      const entries = results as readonly (Entry | null)[];
+      for (const error of entries.map((entry) => entry?.valueError)) {
+        if (error !== undefined && error.code !== "value_not_loaded") {
+          throw error;
+        }
+      }
+      return entries;
     } catch (error) {
       const failure = hasCode(error, "answer_lost") ? new NotDoneError(error) : error;
       this.#readErrors.add(failure);
@@ -152,9 +162,9 @@ export class Transact<Result> {
     return { over, end };
   }
 
-  #callOptions(timeoutMsMin: number): CallOptions {
+  #callOptions(timeoutMsMin: number): CallOptions & LoadOptions {
     const timeout = Math.max(timeoutMsMin, this.#deadlineMs - now());
-    return { timeout, signal: this.#options.signal };
+    return { timeout, signal: this.#options.signal, largeBytesMax: this.#options.largeBytesMax };
   }
 
   #throwIfAborted(): void {

@@ -52,6 +52,10 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "backup and export under load, restore and import [--keys N --shards N --rate N]",
     program: "backup.ts",
   },
+  large: {
+    about: "large values beside a bare server [--rate-mib N --rounds N --long-mib N --only LIST]",
+    program: "large.ts",
+  },
   tail: { about: "causes of slow writes [--connections N --slow-ms N]", program: "tail.ts" },
   watch: {
     about: "idle watchers, and one write that all of them receive [--watchers N]",

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { hash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { after, before, describe, test, type TestContext } from "node:test";
@@ -118,6 +119,25 @@ describe("the dashboard in a browser", { skip: reason ?? false }, () => {
         await Promise.all(tabs.map(({ page }) => page.context().close()));
       },
     );
+
+    await context.test("a large file goes in and comes out, and is not shown", async () => {
+      const { page, complaints } = await open(`${url}/#/keys`);
+      const buffer = Buffer.alloc(2 * 2 ** 20, "some text ");
+      await page.getByRole("button", { name: "New key" }).click();
+      await page.getByRole("textbox", { name: "Key", exact: true }).fill("files/notes.txt");
+      await page
+        .getByLabel("Or a file")
+        .setInputFiles({ name: "a", mimeType: "text/plain", buffer });
+      await page.getByRole("button", { name: "Save" }).click();
+      await page.getByText(hash("sha256", buffer)).waitFor();
+      assert.ok(await page.getByRole("button", { name: "Edit" }).isDisabled());
+      const saving = page.waitForEvent("download");
+      await page.getByRole("button", { name: "Download" }).click();
+      assert.equal((await saving).suggestedFilename(), "notes.txt");
+      assert.ok(readFileSync(await (await saving).path()).equals(buffer));
+      assert.deepEqual([complaints, await violationsOf(page)], [[], []]);
+      await page.context().close();
+    });
 
     await context.test("a killed node is shown as down, and its shards get leaders", (kill) =>
       watchKill(kill, cluster, url, "n3"),

@@ -7,12 +7,13 @@ import { Entry } from "../../values.ts";
 import type { Document, TransactionJson } from "../../wire.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import { inputName, readAll, type Input } from "../input.ts";
-import { entryJson } from "../get.ts";
-import { printJson } from "../output.ts";
+import { entryJson, printJson } from "../output.ts";
 import type { Connection } from "../settings.ts";
 import { decodeText, FileError } from "../text-file.ts";
 import { jsonText, parseJson, type JsonNode } from "./json-file.ts";
 
+/** The result shows only size and digest of large values beyond this total. */
+const largeBytesMax = 64 * 1024 * 1024;
 const conditionNames = ["if_match", "if_none_match", "ifRevision"];
 const valueNames = ["value", "encoding", "content_type", "contentType"];
 const namesByOperation: Readonly<Record<string, readonly string[]>> = {
@@ -31,7 +32,9 @@ export async function txn(input: Input, { caller }: Connection): Promise<void> {
   const [file] = input.args;
   const name = inputName(file);
   const json = parseTransaction(decodeText(await readAll(file), name), name);
-  const { succeeded, revision, transactionId, results } = await runTransaction(caller, json, {});
+  const { succeeded, revision, transactionId, results } = await runTransaction(caller, json, {
+    largeBytesMax,
+  });
   printJson({
     succeeded,
     revision,

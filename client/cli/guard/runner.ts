@@ -18,7 +18,7 @@ export interface RunOptions {
   /** Variables that the program gets in addition to `FLOTILLA_LOCK_TOKEN`. */
   readonly env: Readonly<Record<string, string>>;
   /** The standard input. By default, the program reads that of this process. */
-  readonly stdin?: Uint8Array;
+  readonly stdin?: Uint8Array | AsyncIterable<Uint8Array>;
 }
 
 /** How a program has ended. */
@@ -34,6 +34,7 @@ export class Runner {
   readonly #guard: Guard;
   readonly #words: readonly string[];
   readonly #graceMs: number;
+  #inputFailure: { readonly error: unknown } | null = null;
   /** With a terminal, the program stays in this process group, so that it can use the terminal. */
   readonly #hasTerminal = process.platform === "win32" || canOpen("/dev/tty");
 
@@ -75,6 +76,9 @@ export class Runner {
     claim.signal.removeEventListener("abort", lose);
     if (code === null) {
       throw new Exit(exitCodes.usage, `${this.#words[0]} cannot be started`);
+    }
+    if (this.#inputFailure !== null) {
+      throw this.#inputFailure.error;
     }
     if (wasCut) {
       guard.check();
@@ -125,10 +129,32 @@ export class Runner {
         detached: marks.hasSession,
       });
       // Ignore the error that occurs if the program ends without reading its input.
-      child.stdin?.on("error", () => {}).end(stdin);
+      child.stdin?.on("error", () => {});
+      if (stdin instanceof Uint8Array) {
+        child.stdin?.end(stdin);
+      } else if (stdin !== undefined) {
+        void this.#feed(child, stdin);
+      }
       return child;
     } finally {
       mark.forEach((descriptor) => closeSync(descriptor));
+    }
+  }
+
+  /** If the input fails, stops the program. It must not take half of the input for all of it. */
+  async #feed({ stdin }: ChildProcess, chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    try {
+      for await (const chunk of chunks) {
+        if (await new Promise((resolve) => stdin?.write(chunk, resolve))) {
+          return;
+        }
+      }
+      stdin?.end();
+    } catch (error) {
+      if (stdin?.destroyed === false) {
+        this.#inputFailure = { error };
+        this.stop("SIGTERM");
+      }
     }
   }
 }

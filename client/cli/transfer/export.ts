@@ -1,11 +1,14 @@
-import type { Entry } from "../../values.ts";
+import type { Caller } from "../../caller.ts";
+import { FlotillaError } from "../../errors.ts";
+import { download } from "../../large/download.ts";
+import { Entry } from "../../values.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
-import { entryJson } from "../get.ts";
-import { write } from "../output.ts";
+import { inBase64 } from "./large-values.ts";
+import { entryJson, note, write } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
-import { keysText, ttlMsMax } from "./items.ts";
+import { keysText, quoted, ttlMsMax } from "./items.ts";
 import { Salvage } from "./salvage.ts";
 
 /**
@@ -17,44 +20,106 @@ export async function dump(input: Input, { client, caller }: Connection): Promis
   const prefix = input.args[0] ?? "";
   const salvage = input.has("stale") ? new Salvage(caller, prefix) : null;
   const progress = process.stdout.isTTY ? null : startProgress("Exporting", null);
+  const file = new ExportFile();
   let count = 0;
-  const put = async (entry: Entry, isLast: boolean): Promise<void> => {
-    const start = count === 0 ? { export_start: true } : {};
-    await write(lineOf(entry, { ...start, ...(isLast ? { export_count: count + 1 } : {}) }));
-    count++;
-    progress?.advance(1);
-  };
-  /** Waits until it is known whether another entry follows. */
-  let held: Entry | null = null;
+  let lost = 0;
   try {
     for await (const entry of salvage?.entries() ??
       client.list({ prefix, consistency: "linearizable" })) {
-      if (held !== null) {
-        await put(held, false);
+      try {
+        let isWritten = false;
+        for await (const line of linesOf(caller, entry, salvage !== null)) {
+          await file.add(line);
+          progress?.set(count);
+          isWritten = true;
+        }
+        count += isWritten ? 1 : 0;
+      } catch (error) {
+        // The chunks of a value are on all shards, also on those that are lost.
+        if (salvage === null || !(error instanceof FlotillaError)) {
+          throw error;
+        }
+        note(`the value of ${quoted(entry.key)} cannot be read: ${error.message}`);
+        lost++;
       }
-      held = entry;
     }
     const missing = salvage?.missing ?? [];
-    if (held !== null) {
-      await put(held, missing.length === 0);
-    } else if (missing.length > 0) {
-      // An empty file would be a complete export without keys.
-      await write(`${JSON.stringify({ export_start: true })}\n`);
-    }
+    await file.end(missing.length + lost === 0 ? count : null);
     if (missing.length > 0) {
       throw new Exit(exitCodes.unavailable, missingText(missing, count));
+    }
+    if (lost > 0) {
+      const text = `The export is incomplete: it has ${keysText(count)}, and lacks ${lost}. \`flotilla import --partial\` accepts it.`;
+      throw new Exit(exitCodes.unavailable, text);
     }
   } catch (error) {
     if (error instanceof Exit) {
       throw error;
     }
-    if (held !== null) {
-      await put(held, false);
-    }
+    await file.flush();
     const { code, text } = describeFailure(error);
     throw new Exit(code, `${text}\nThe export is incomplete: it has ${keysText(count)}.`);
   } finally {
     progress?.end();
+  }
+}
+
+/** Writes lines, and marks the first and the last one. */
+class ExportFile {
+  /** Waits until it is known whether another line follows. */
+  #held: object | null = null;
+  #hasBegun = false;
+
+  async add(line: object): Promise<void> {
+    await this.flush();
+    this.#held = this.#hasBegun ? line : { ...line, export_start: true };
+    this.#hasBegun = true;
+  }
+
+  /** Writes the last line. `count` is null if keys are missing. */
+  async end(count: number | null): Promise<void> {
+    if (count !== null) {
+      this.#held &&= { ...this.#held, export_count: count };
+    } else if (!this.#hasBegun) {
+      // An empty file would be a complete export without keys.
+      await this.add({});
+    }
+    await this.flush();
+  }
+
+  async flush(): Promise<void> {
+    const line = this.#held;
+    this.#held = null;
+    if (line !== null) {
+      await write(textOf(line));
+    }
+  }
+}
+
+/**
+ * Yields the lines of a key. A large value follows in parts, as it is when its download begins.
+ * These lines have no `value`, so an `import` that does not know them refuses them.
+ */
+async function* linesOf(caller: Caller, entry: Entry, isStale: boolean): AsyncGenerator<object> {
+  if (entry.large === undefined) {
+    yield fieldsOf(entry);
+    return;
+  }
+  const consistency = isStale ? "stale" : "linearizable";
+  const value = await download(caller, entry.keyBytes, { consistency });
+  if (value === null) {
+    return;
+  }
+  try {
+    const large = { sizeBytes: value.sizeBytes, sha256: value.sha256 ?? "" };
+    const ttlGroup = value.expiresInMs === null ? undefined : entry.ttlGroup;
+    const head = fieldsOf(new Entry({ ...value, value: new Uint8Array(), large, ttlGroup }));
+    yield head;
+    for await (const part of value.sizeBytes === 0 ? [] : inBase64(value)) {
+      yield { key: head["key"], key64: head["key64"], part };
+    }
+  } finally {
+    value.cancel();
   }
 }
 
@@ -66,11 +131,15 @@ function missingText(shards: readonly string[], count: number): string {
   ].join("\n");
 }
 
-function lineOf(entry: Entry, marks: object): string {
+function fieldsOf(entry: Entry): Readonly<Record<string, unknown>> {
   // Nodes report times outside the range that they accept, such as 0 for a key that is due.
   const left =
     entry.expiresInMs === null ? null : Math.min(Math.max(1, entry.expiresInMs), ttlMsMax);
-  const json = JSON.stringify({ ...entryJson(entry), expires_in_ms: left, ...marks });
+  return { ...entryJson(entry), expires_in_ms: left };
+}
+
+function textOf(line: object): string {
+  const json = JSON.stringify(line);
   // Many programs take these characters for the end of a line.
   const escape = (each: string): string => `\\u${each.charCodeAt(0).toString(16).padStart(4, "0")}`;
   return `${json.replace(/[\u0085\u2028\u2029]/g, escape)}\n`;

@@ -4,7 +4,7 @@ import { formatOf, note, printJson } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
 import { fileFormatOf, readItems, type FileFormat } from "./formats.ts";
-import { keysText, Place, type Item, type Reading } from "./items.ts";
+import { keysText, Place, sizeOf, type Item, type Reading } from "./items.ts";
 import { Pass, refusal, type OnConflict, type PassOptions } from "./pass.ts";
 import { Source } from "./source.ts";
 import { Target, type Outcome } from "./target.ts";
@@ -75,7 +75,12 @@ class Import {
     const warn = (text: string): void =>
       void (this.warnings.size < warningsMax && this.warnings.add(`warning: ${name}: ${text}`));
     this.#reading = { name, mayBePartial: input.has("partial"), warn };
-    this.#target = new Target(connection, input.duration("timeout") ?? defaultTimeoutMs, warn);
+    this.#target = new Target(
+      connection,
+      input.duration("timeout") ?? defaultTimeoutMs,
+      warn,
+      signal,
+    );
   }
 
   /** Returns the last pass. */
@@ -124,10 +129,11 @@ class Import {
     const largest: { key?: Item; value?: Item } = {};
     const pass = await this.#pass(false, async (items) => {
       for (const item of items) {
-        for (const part of ["key", "value"] as const) {
-          if (item[part].length > (largest[part]?.[part].length ?? 0)) {
-            largest[part] = item;
-          }
+        if (item.key.length > (largest.key?.key.length ?? 0)) {
+          largest.key = item;
+        }
+        if (sizeOf(item) > (largest.value === undefined ? 0 : sizeOf(largest.value))) {
+          largest.value = item;
         }
       }
       return preview(items);
@@ -154,16 +160,16 @@ class Import {
       onBatch: (count) => progress.advance(count, source.readBytes),
     });
     this.#writing = isWriting ? pass : null;
-    await pass.run(this.#items()).finally(() => progress.end());
+    await pass.run(this.#items(isWriting)).finally(() => progress.end());
     if (pass.done < this.#skip) {
       throw new UsageError(`--skip is ${this.#skip}, but the file has ${keysText(pass.done)}`);
     }
     return pass;
   }
 
-  async *#items(): AsyncGenerator<Item> {
+  async *#items(keepsLarge: boolean): AsyncGenerator<Item> {
     const chunks = this.#source.chunks(this.#signal);
-    for await (const item of readItems(chunks, this.#format, this.#reading)) {
+    for await (const item of readItems(chunks, this.#format, { ...this.#reading, keepsLarge })) {
       this.#signal.throwIfAborted();
       if (item.key.length === 0) {
         throw new Place(this.#reading, item.line).error("the key is empty");

@@ -1,12 +1,16 @@
 /** The keys of a file, and the rules for their fields, which all formats share. */
 import { milliseconds, type Duration } from "../../time.ts";
+import type { LargeValue } from "../../values.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import { FileError } from "../text-file.ts";
 
 /** One key of a file. */
 export interface Item {
   readonly key: Buffer;
+  /** Empty if `large` is set. */
   readonly value: Buffer;
+  /** A value that came in parts. It can be read until the file's next key is. */
+  readonly large?: LargeValue & { readonly read: () => AsyncIterable<Uint8Array> };
   readonly contentType: string;
   /** Null if the key does not expire, 0 if it has expired. */
   readonly ttlMs: number | null;
@@ -21,6 +25,8 @@ export interface Reading {
   readonly name: string;
   /** Whether to accept an export whose end is missing. */
   readonly mayBePartial: boolean;
+  /** Whether large values will be read. Otherwise they are only checked. */
+  readonly keepsLarge?: boolean;
   /** Tells the user about something that the import does not keep. Repetitions are dropped. */
   warn(text: string): void;
 }
@@ -47,7 +53,7 @@ const knownNames = new Set([
   ...["ttl_group", "ttl_group64"],
   // The cluster assigns these.
   ...["revision", "create_revision", "version"],
-  ...["export_start", "export_count"],
+  ...["export_start", "export_count", "large"],
 ]);
 /** Unknown fields with such names are probably meant to change what is stored. */
 const meaningfulName = /^(op|keys?|values?)$|ttl|tll|expir|lease|enco?d|64|content|^type|match/i;
@@ -186,4 +192,9 @@ export function quoted(field: unknown): string {
 /** Returns a number of keys as text. */
 export function keysText(count: number): string {
   return `${count} ${count === 1 ? "key" : "keys"}`;
+}
+
+/** Returns the size of a key's value. */
+export function sizeOf({ large, value }: Item): number {
+  return large?.sizeBytes ?? value.length;
 }

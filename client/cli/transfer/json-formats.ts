@@ -9,6 +9,7 @@ import {
   type Reading,
 } from "./items.ts";
 import { JsonReader } from "./json-reader.ts";
+import { Parts } from "./parts.ts";
 
 /**
  * Reads the output of `export`. Its first line has `export_start`, and its last line has
@@ -22,18 +23,38 @@ export async function* readExport(
   let count = 0;
   let exported: number | null = null;
   let last = new Place(reading, 1);
-  for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
-    // An incomplete export without keys has only its first mark.
-    if (fields["export_start"] !== true || Object.keys(fields).length > 1) {
-      yield place.item(fields);
-      count++;
+  /** The large value whose parts are arriving. */
+  let parts: Parts | null = null;
+  try {
+    for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
+      if (parts !== null && fields["part"] !== undefined) {
+        await parts.add(fields, place);
+      } else {
+        await dropIncomplete(parts, reading);
+        const isLarge = fields["large"] !== undefined && fields["value"] === undefined;
+        parts = isLarge ? new Parts(fields, place, reading.keepsLarge === true) : null;
+        // An incomplete export without keys has only its first mark.
+        if (!isLarge && (fields["export_start"] !== true || Object.keys(fields).length > 1)) {
+          yield place.item(fields);
+          count++;
+        }
+      }
+      if (parts?.isComplete === true) {
+        yield parts.item;
+        count++;
+        await parts.close();
+        parts = null;
+      }
+      last = place;
+      unended += fields["export_start"] === true ? 1 : 0;
+      if (fields["export_count"] !== undefined) {
+        unended--;
+        exported = (exported ?? 0) + Number(fields["export_count"]);
+      }
     }
-    last = place;
-    unended += fields["export_start"] === true ? 1 : 0;
-    if (fields["export_count"] !== undefined) {
-      unended--;
-      exported = (exported ?? 0) + Number(fields["export_count"]);
-    }
+    await dropIncomplete(parts, reading);
+  } finally {
+    await parts?.close();
   }
   if (unended > 0) {
     const cause = `the export is incomplete: it was cut off, and its last line is missing, or it lacks shards`;
@@ -44,6 +65,19 @@ export async function* readExport(
   } else if (exported !== null && exported !== count) {
     reading.warn(`the export had ${keysText(exported)}, but this file has ${count}`);
   }
+}
+
+/** Refuses a large value whose last parts are missing, or leaves it out with `--partial`. */
+async function dropIncomplete(parts: Parts | null, reading: Reading): Promise<void> {
+  if (parts === null) {
+    return;
+  }
+  await parts.close();
+  const cause = `the large value of ${quoted(String(parts.item.key))} is incomplete`;
+  if (!reading.mayBePartial) {
+    throw new Place(reading, parts.item.line).error(`${cause}; --partial leaves it out`);
+  }
+  reading.warn(`${cause}, and is left out`);
 }
 
 /** Reads the output of `consul kv export`. */

@@ -1,6 +1,6 @@
 import { FlotillaError, NotDoneError } from "../../errors.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
-import { quoted, type Item } from "./items.ts";
+import { quoted, sizeOf, type Item } from "./items.ts";
 import { bytesPerBatch } from "./sender.ts";
 import type { Outcome } from "./target.ts";
 
@@ -104,7 +104,7 @@ export class Pass {
       return;
     }
     const id = item.key.toString("latin1");
-    const bytes = item.key.length + item.value.length;
+    const bytes = item.key.length + sizeOf(item);
     if (this.#pendingIds.has(id)) {
       // Operations in flight have no order, but the later line of a key must come later.
       this.#send();
@@ -122,6 +122,11 @@ export class Pass {
     if (this.#seenBytes < seenBytesMax) {
       this.#seen.add(id);
       this.#seenBytes += id.length + seenBytesPerKey;
+    }
+    if (item.large !== undefined) {
+      // The value is gone when the next key is read.
+      this.#send();
+      await Promise.all(this.#sending);
     }
   }
 

@@ -1,12 +1,16 @@
 import { FlotillaError } from "../../errors.ts";
+import { putValue } from "../../calls/put.ts";
 import type { GetOperation, PutOperation } from "../../operations.ts";
 import { now, sleep } from "../../time.ts";
 import { Entry } from "../../values.ts";
 import * as wire from "../../wire.ts";
 import type { Connection } from "../settings.ts";
+import type { Item } from "./items.ts";
 
 /** A get or a put of an import. */
 export type Operation = (GetOperation | (PutOperation & { readonly value: Uint8Array })) & {
+  /** Stands in for the value of a put. */
+  readonly large?: Item["large"];
   /** Called when an attempt may have been applied, whatever the last answer says. */
   readonly onDoubt?: () => void;
 };
@@ -25,9 +29,11 @@ const nothing = new Uint8Array();
 export class Sender {
   readonly #connection: Connection;
   readonly #timeoutMs: number;
+  readonly #signal: AbortSignal;
 
-  /** Failed operations are repeated until none has succeeded for `timeoutMs`. */
-  constructor(connection: Connection, timeoutMs: number) {
+  /** Repeats failed operations until none has succeeded for `timeoutMs`. `signal` ends uploads. */
+  constructor(connection: Connection, timeoutMs: number, signal: AbortSignal) {
+    this.#signal = signal;
     this.#connection = connection;
     this.#timeoutMs = timeoutMs;
   }
@@ -59,8 +65,11 @@ export class Sender {
   async #send(operations: readonly Operation[]): Promise<readonly Result[]> {
     const [first] = operations;
     const isAlone = first !== undefined && operations.length === 1;
-    if (isAlone && first.op === "put" && first.value.length > bytesPerBatch) {
+    if (isAlone && isUpload(first)) {
       return [await this.alone(first)];
+    }
+    if (operations.some(isUpload)) {
+      return this.#sendInHalves(operations);
     }
     const body = wire.jsonBody({ operations: operations.map(wire.operationJson) });
     const answer = await orError(
@@ -84,6 +93,10 @@ export class Sender {
     if (isAlone) {
       return [await this.alone(first)];
     }
+    return this.#sendInHalves(operations);
+  }
+
+  async #sendInHalves(operations: readonly Operation[]): Promise<readonly Result[]> {
     const half = Math.ceil(operations.length / 2);
     const front = await this.#send(operations.slice(0, half));
     return [...front, ...(await this.#send(operations.slice(half)))];
@@ -114,15 +127,26 @@ export class Sender {
     if (operation.op === "get") {
       return orError(client.get(operation.key));
     }
-    const { key, value, contentType, ttl, ifRevision } = operation;
-    const { body, headers } = wire.valueBody(value, contentType);
+    const { key, value, large, contentType, ttl, ifRevision } = operation;
     const condition = ifRevision === undefined ? {} : wire.conditionHeaders(ifRevision);
+    if (isUpload(operation)) {
+      const given = { ...(contentType && { contentType }), ...(ttl !== undefined && { ttl }) };
+      const options = { ...given, ...large, signal: this.#signal };
+      const put = putValue(caller, key, large?.read ?? value, options, { headers: condition });
+      return orError(put.then(() => null));
+    }
+    const { body, headers } = wire.valueBody(value, contentType);
     const path = wire.keyPath(key, wire.ttlQuery(ttl));
     const request = { path, body, headers: { ...headers, ...condition } };
     // Without an idempotency key, a repeated creation would fail at the key that it has created.
     const kind = ifRevision === null ? "write" : "repeatable";
     return orError(caller.call({ method: "PUT", kind, ...request }).then(() => null));
   }
+}
+
+function isUpload(operation: Operation): boolean {
+  const { op, large } = operation;
+  return op === "put" && (large !== undefined || operation.value.length > bytesPerBatch);
 }
 
 function isRetryable(result: Result): boolean {

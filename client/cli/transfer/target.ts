@@ -1,3 +1,4 @@
+import { createHash } from "node:crypto";
 import { FlotillaError, hasCode, NotDoneError, OutcomeUnknownError } from "../../errors.ts";
 import { Entry } from "../../values.ts";
 import type { Connection } from "../settings.ts";
@@ -19,8 +20,13 @@ export class Target {
   /** The keys that an attempt without an answer may have stored. */
   readonly #doubtful = new WeakSet<Item>();
 
-  constructor(connection: Connection, timeoutMs: number, warn: (text: string) => void) {
-    this.#sender = new Sender(connection, timeoutMs);
+  constructor(
+    connection: Connection,
+    timeoutMs: number,
+    warn: (text: string) => void,
+    signal: AbortSignal,
+  ) {
+    this.#sender = new Sender(connection, timeoutMs, signal);
     this.groups = new Groups(connection, warn);
   }
 
@@ -41,7 +47,12 @@ export class Target {
   async previewGroups(items: readonly Item[]): Promise<void> {
     const members = items.filter(({ group }) => group !== undefined);
     const results = await this.#sender.run(
-      members.map((item) => ({ ...this.#putOf(item), value: nothing, ifRevision: noRevision })),
+      members.map((item) => ({
+        ...this.#putOf(item),
+        value: nothing,
+        large: undefined,
+        ifRevision: noRevision,
+      })),
     );
     members.forEach((item, at) => {
       this.groups.release(item, results[at] ?? null);
@@ -63,8 +74,16 @@ export class Target {
   }
 
   /** Returns the error that a put would get, for example for its size. Changes nothing. */
-  async probe({ key, value }: Item): Promise<FlotillaError | null> {
-    const result = await this.#sender.alone({ op: "put", key, value, ifRevision: noRevision });
+  async probe({ key, value, large }: Item): Promise<FlotillaError | null> {
+    // A node judges a large value by its announced size, before it asks for the bytes.
+    const accepted = new Error("the node has asked for the value");
+    const read = (): never => {
+      throw accepted;
+    };
+    const put = { op: "put", key, value, ifRevision: noRevision } as const;
+    const result = await this.#sender
+      .alone({ ...put, large: large && { ...large, read } })
+      .catch((error: unknown) => (error === accepted ? null : Promise.reject(error)));
     return result instanceof FlotillaError && result.code !== "precondition_failed" ? result : null;
   }
 
@@ -94,10 +113,10 @@ export class Target {
   }
 
   #putOf(item: Item): Extract<Operation, { op: "put" }> {
-    const { key, value, contentType } = item;
+    const { key, value, large, contentType } = item;
     const ttl = this.groups.ttlOf(item);
     const onDoubt = (): void => void this.#doubtful.add(item);
-    return { op: "put", key, value, contentType, ...(ttl === null ? {} : { ttl }), onDoubt };
+    return { op: "put", key, value, large, contentType, ...(ttl === null ? {} : { ttl }), onDoubt };
   }
 
   async #outcomeOf(item: Item, result: Result): Promise<Outcome> {
@@ -115,10 +134,16 @@ export class Target {
     // Only its first value can tell.
     const entry = await this.#sender.alone({ op: "get", key: item.key });
     if (entry instanceof Entry && entry.version === "1") {
-      return item.value.equals(entry.value) ? "stored" : "exists";
+      return hasValueOf(entry, item) ? "stored" : "exists";
     }
     const message = "an answer was lost, and the key has changed since then";
     const failure = entry instanceof FlotillaError ? entry : { code: "timeout", message };
     return new OutcomeUnknownError(failure, null);
   }
+}
+
+function hasValueOf(entry: Entry, item: Item): boolean {
+  const digestOf = (of: Entry | Item): string =>
+    of.large?.sha256 ?? createHash("sha256").update(of.value).digest("hex");
+  return digestOf(entry) === digestOf(item);
 }

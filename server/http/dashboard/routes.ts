@@ -93,8 +93,13 @@ function readAssets(): ReadonlyMap<string, Asset> {
       assets.set(name, { type, plain: content, compressed: gzipSync(content), etag });
     }
   };
-  for (const name of readdirSync(new URL("./page/", import.meta.url))) {
-    add(name, pageFile(name));
+  for (const name of readdirSync(new URL("./page/", import.meta.url), {
+    recursive: true,
+    encoding: "utf8",
+  })) {
+    if (extname(name) !== "") {
+      add(name.replaceAll("\\", "/"), pageFile(name));
+    }
   }
   // `resolve` returns the file for Node.js. The files for browsers are next to it.
   const lit = new URL("../", import.meta.resolve("lit-html"));

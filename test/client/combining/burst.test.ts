@@ -3,6 +3,7 @@ import { describe, test, type TestContext } from "node:test";
 import { Caller, type FlotillaOptions } from "../../../client/caller.ts";
 import { combinedType } from "../../../client/combining/frames.ts";
 import { FlotillaError } from "../../../client/errors.ts";
+import { FetchTransport } from "../../../client/fetch-transport.ts";
 import { FlotillaClient } from "../../../client/flotilla.ts";
 import type { HttpAnswer, HttpRequest } from "../../../client/transport.ts";
 import { answerHead } from "../../../server/http/combined/frames.ts";
@@ -14,6 +15,7 @@ function answerOf(status: number, body: Uint8Array, type = "application/json"): 
     status,
     header: (name) => (name === "content-type" ? type : null),
     bytes: async () => body,
+    cancel() {},
     async *chunks() {
       yield body;
     },
@@ -81,7 +83,8 @@ function start({ mock }: TestContext, options: Partial<FlotillaOptions> = {}) {
   mock.timers.enable({ apis: ["setTimeout", "Date"] });
   mock.method(performance, "now", () => Date.now());
   const { send, open, all, peak } = silentNodes();
-  const caller = new Caller({ send, close() {} }, { endpoints: "http://n1", ...options });
+  const transport = Object.assign(new FetchTransport(), { send });
+  const caller = new Caller(transport, { endpoints: "http://n1", ...options });
   const client = new FlotillaClient(caller);
   /** Advances the clock, and lets the client do all that it can. */
   const pass = async (ms = 0) => {

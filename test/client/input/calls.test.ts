@@ -72,7 +72,9 @@ test("The client", async (context) => {
       ...[Promise.resolve(1), new Blob(["a"]), Readable.from(["a"]), [undefined]],
     ].flatMap((value) => [value, { nested: value }]);
     for (const value of [...values, undefined as never, "\ud800", { a: new Uint8Array(1) }]) {
-      await assert.rejects(client.put(key, value), TypeError);
+      if (!(value instanceof Blob || value instanceof Readable)) {
+        await assert.rejects(client.put(key, value), TypeError);
+      }
       await assert.rejects(client.txn({ success: [{ ...put, value }] }), TypeError);
     }
     await client.put("json", { at: new Date(0), none: undefined, list: [null, {}] });

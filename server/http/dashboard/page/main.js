@@ -5,7 +5,7 @@ import { follow, state } from "./state.js";
 import { plural } from "./format.js";
 import { verdictOf } from "./verdict.js";
 import { overview } from "./overview.js";
-import { keysView } from "./keys.js";
+import { keysView } from "./keys/keys.js";
 import { locksView } from "./locks.js";
 import { requestsView } from "./requests.js";
 

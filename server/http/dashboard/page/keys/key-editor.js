@@ -1,18 +1,20 @@
 import { html, nothing } from "lit-html";
-import { ApiError, keyPath, may, openStream, request } from "./api.js";
-import { confirm } from "./dialogs.js";
-import { formatBytes, formatMs, formatTime } from "./format.js";
-import { state as page } from "./state.js";
+import { ApiError, keyPath, may, openStream, request } from "../api.js";
+import { confirm } from "../dialogs.js";
+import { formatBytes, formatMs, formatTime } from "../format.js";
+import { state as page } from "../state.js";
+import { downloadFile, transfers, uploadFile } from "./transfers.js";
+import { hexDigits, textOf, valueView } from "./value-view.js";
 
 /**
- * @import { KeyName } from "./api.js"
+ * @import { KeyName } from "../api.js"
+ * @import { Stored } from "./value-view.js"
  *
- * @typedef {{ bytes: Uint8Array, type: string, revision: string, version: string,
- *   expiresInMs: number | null }} Stored
  * @typedef {{ at: string, kind: string, revision: string }} Change
  * @typedef {{ key: KeyName, name: string, isNew: boolean, stored: Stored | null,
  *   draft: string | null, message: string, isBad: boolean, changes: Change[],
- *   watch: { close: () => void } | null, isConflict: boolean }} Opened
+ *   watch: { close: () => void } | null, isConflict: boolean, isFileOnly: boolean,
+ *   isSaving: boolean }} Opened
  */
 
 /** Values up to this size can be edited as text. */
@@ -38,7 +40,15 @@ export function openKey(key, redraw, isNew = false) {
   current?.watch?.close();
   const name = key.key ?? `base64url:${key.key64}`;
   const state = { key, name, isNew, stored: null, draft: isNew ? "" : null, message: "" };
-  current = { ...state, isBad: false, changes: [], watch: null, isConflict: false };
+  current = {
+    ...state,
+    isBad: false,
+    changes: [],
+    watch: null,
+    isConflict: false,
+    isFileOnly: false,
+    isSaving: false,
+  };
   if (!isNew) {
     current.watch = watchKey(current, redraw);
     void load(current, redraw);
@@ -75,9 +85,19 @@ function watchKey(open, redraw) {
 async function load(open, redraw) {
   try {
     const answer = await request(keyPath(open.key));
+    const digest = /sha-256=:(.*?):/.exec(answer.headers.get("repr-digest") ?? "")?.[1];
+    const bytes = new Uint8Array(digest === undefined ? await answer.arrayBuffer() : []);
+    if (digest !== undefined) {
+      await answer.body?.cancel();
+    }
     const expires = answer.headers.get("flotilla-expires-in-ms");
     open.stored = {
-      bytes: new Uint8Array(await answer.arrayBuffer()),
+      bytes,
+      sizeBytes: digest === undefined ? bytes.length : Number(answer.headers.get("content-length")),
+      sha256:
+        digest === undefined
+          ? null
+          : [...atob(digest)].map((each) => hexDigits(each.charCodeAt(0))).join(""),
       type: answer.headers.get("content-type") ?? "application/octet-stream",
       revision: answer.headers.get("flotilla-revision") ?? "",
       version: answer.headers.get("flotilla-version") ?? "",
@@ -109,7 +129,8 @@ function say(open, message, isBad = false) {
 export function keyEditor(redraw, onListChange) {
   const open = current;
   if (open === null) {
-    return html`<p class="hint">Choose a key to see its value and its changes.</p>`;
+    return html`<p class="hint">Choose a key to see its value and its changes.</p>
+      ${transfers()}`;
   }
   return html`
     <h2>${open.isNew ? "New key" : open.name}</h2>
@@ -119,6 +140,7 @@ export function keyEditor(redraw, onListChange) {
         ? preview(open, redraw, onListChange)
         : form(open, open.draft, redraw, onListChange)
     }
+    ${transfers()}
     <p class=${open.isBad ? "bad" : "good"} role="status">${open.message}</p>
     ${
       open.changes.length === 0
@@ -135,9 +157,9 @@ export function keyEditor(redraw, onListChange) {
 }
 
 /** @param {Stored} stored */
-function facts({ bytes, type, revision, version, expiresInMs }) {
+function facts({ sizeBytes, type, revision, version, expiresInMs }) {
   return html`<p class="facts">
-    ${type}, ${formatBytes(bytes.length)}, revision ${revision}, version
+    ${type}, ${formatBytes(sizeBytes)}, revision ${revision}, version
     ${version}${expiresInMs === null ? "" : `, expires in ${formatMs(expiresInMs)}`}
   </p>`;
 }
@@ -152,33 +174,41 @@ function preview(open, redraw, onListChange) {
   if (stored === null) {
     return nothing;
   }
-  const text = textOf(stored.bytes);
+  const text = textOf(stored);
+  const edit = (/** @type {boolean} */ isFileOnly) => {
+    open.draft = isFileOnly ? "" : text;
+    open.isFileOnly = isFileOnly;
+    say(open, "");
+    redraw();
+  };
+  const download = () => {
+    const name = open.name.split("/").findLast((part) => part !== "") ?? "value";
+    downloadFile(keyPath(open.key), name, stored.sizeBytes, redraw).catch((error) => {
+      say(current ?? open, error.message, true);
+      redraw();
+    });
+  };
+  const mayWrite = may(page.access, "write", open.key.key);
   return html`
-    ${
-      stored.type.startsWith("image/")
-        ? html`<img class="value" alt="The value as a picture" src=${pictureOf(stored)} />`
-        : html`<pre class="value" tabindex="0">
-${text === null ? hexOf(stored.bytes) : pretty(text)}</pre>`
-    }
-    ${
-      may(page.access, "write", open.key.key)
-        ? html`<div class="row">
-            <button
-              ?disabled=${text === null || stored.bytes.length > textBytesMax}
-              @click=${() => {
-                open.draft = text;
-                say(open, "");
-                redraw();
-              }}
-            >
-              Edit
-            </button>
-            <button class="quiet" @click=${() => remove(open, stored, redraw, onListChange)}>
-              Delete
-            </button>
-          </div>`
-        : html`<p class="hint">You may not change this key.</p>`
-    }
+    ${valueView(stored, text)}
+    <div class="row">
+      ${
+        mayWrite
+          ? html`<button
+                ?disabled=${text === null || stored.sizeBytes > textBytesMax}
+                @click=${() => edit(false)}
+              >
+                Edit
+              </button>
+              <button class="quiet" @click=${() => edit(true)}>Upload</button>
+              <button class="quiet" @click=${() => remove(open, stored, redraw, onListChange)}>
+                Delete
+              </button>`
+          : nothing
+      }
+      <button class="quiet" @click=${download}>Download</button>
+    </div>
+    ${mayWrite ? nothing : html`<p class="hint">You may not change this key.</p>`}
   `;
 }
 
@@ -213,17 +243,24 @@ function form(open, draft, redraw, onListChange) {
         ? html`<label>Key <input name="key" required .value=${open.key.key ?? ""} /></label>`
         : nothing
     }
-    <label>
-      Value
-      <textarea name="value" rows="12" spellcheck="false" .value=${draft}></textarea>
-    </label>
+    ${
+      open.isFileOnly
+        ? nothing
+        : html`<label>
+            Value
+            <textarea name="value" rows="12" spellcheck="false" .value=${draft}></textarea>
+          </label>`
+    }
+    ${open.isFileOnly || open.isNew ? html`<label>${open.isNew ? "Or a file" : "File"} <input name="file" type="file" ?required=${open.isFileOnly} /></label>` : nothing}
     <label>
       Time to live
       <input name="ttl" placeholder=${open.isNew ? "never expires" : "as before"} size="12" />
       <small>such as 30s, 5m or 1d</small>
     </label>
     <div class="row">
-      <button>${open.isConflict ? "Replace the other change" : "Save"}</button>
+      <button ?disabled=${open.isSaving}>
+        ${open.isConflict ? "Replace the other change" : "Save"}
+      </button>
       <button type="button" class="quiet" @click=${stop}>
         ${open.isConflict ? "Keep the other change" : "Cancel"}
       </button>
@@ -240,33 +277,45 @@ function form(open, draft, redraw, onListChange) {
  * @param {() => void} onListChange
  */
 async function save(open, data, redraw, onListChange) {
-  const value = String(data.get("value")).replaceAll("\r\n", "\n");
+  const value = String(data.get("value") ?? "").replaceAll("\r\n", "\n");
+  const chosen = data.get("file");
+  const file = chosen instanceof File && chosen.name !== "" ? chosen : null;
+  const type = file === null ? open.stored?.type : file.type || "application/octet-stream";
   const ttl = String(data.get("ttl"));
   const key = open.isNew ? { key: String(data.get("key")) } : open.key;
   const query = ttl === "" ? (open.isNew ? "" : "ttl=keep") : `ttl=${encodeURIComponent(ttl)}`;
   /** @type {Record<string, string>} */
-  const headers = { "content-type": open.stored?.type ?? "text/plain; charset=utf-8" };
+  const headers = { "content-type": type ?? "text/plain; charset=utf-8" };
   headers[open.isNew ? "if-none-match" : "if-match"] = open.isNew
     ? "*"
     : `"${open.stored?.revision ?? ""}"`;
   open.draft = value;
+  open.isSaving = file !== null;
   try {
-    await request(keyPath(key, query), { method: "PUT", headers, body: value });
+    await (file === null
+      ? request(keyPath(key, query), { method: "PUT", headers, body: value })
+      : uploadFile(keyPath(key, query), headers, file, redraw));
     const wasNew = open.isNew;
+    // The user may have opened another key during an upload.
+    const isShown = current === open;
     open.draft = null;
     open.isConflict = false;
     if (wasNew) {
-      openKey(key, redraw);
+      if (isShown) {
+        openKey(key, redraw);
+      }
       onListChange();
     } else {
       await load(open, redraw);
     }
-    if (current !== null) {
-      say(current, "Saved.");
-    }
+    say(current ?? open, isShown ? "Saved." : `Saved ${key.key ?? open.name}.`);
   } catch (error) {
     await explain(open, error, redraw);
+    if (current !== null && current !== open) {
+      say(current, `${key.key ?? open.name}: ${open.message}`, true);
+    }
   }
+  open.isSaving = false;
   redraw();
 }
 
@@ -285,7 +334,7 @@ async function explain(open, error, redraw) {
     return;
   }
   await load(open, redraw);
-  const theirs = open.stored === null ? null : textOf(open.stored.bytes);
+  const theirs = open.stored === null ? null : textOf(open.stored);
   open.isConflict = open.stored !== null;
   say(
     open,
@@ -315,55 +364,4 @@ async function remove(open, { revision }, redraw, onListChange) {
     say(open, isChanged ? "Not deleted: somebody has changed this key." : String(error), true);
   }
   redraw();
-}
-
-/**
- * Returns the text of a value, or null if it is not text.
- *
- * @param {Uint8Array} bytes
- */
-function textOf(bytes) {
-  try {
-    const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
-    return /[\u0000-\u0008\u000e-\u001f]/.test(text) ? null : text;
-  } catch {
-    return null;
-  }
-}
-
-/** @param {string} text */
-function pretty(text) {
-  if (!/^\s*[[{]/.test(text)) {
-    return text;
-  }
-  try {
-    return JSON.stringify(JSON.parse(text), null, 2);
-  } catch {
-    return text;
-  }
-}
-
-/** @param {Uint8Array} bytes */
-function hexOf(bytes) {
-  const rows = [];
-  for (let at = 0; at < Math.min(bytes.length, 4096); at += 16) {
-    const part = [...bytes.subarray(at, at + 16)];
-    const hex = part.map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
-    const text = part.map((byte) => (byte > 31 && byte < 127 ? String.fromCharCode(byte) : "."));
-    rows.push(`${at.toString(16).padStart(4, "0")}  ${hex.padEnd(48)} ${text.join("")}`);
-  }
-  return rows.join("\n") + (bytes.length > 4096 ? "\n…" : "");
-}
-
-/** @type {WeakMap<Stored, string>} */
-const pictures = new WeakMap();
-
-/** @param {Stored} stored */
-function pictureOf(stored) {
-  let url = pictures.get(stored);
-  if (url === undefined) {
-    url = URL.createObjectURL(new Blob([new Uint8Array(stored.bytes)], { type: stored.type }));
-    pictures.set(stored, url);
-  }
-  return url;
 }

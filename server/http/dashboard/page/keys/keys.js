@@ -1,12 +1,12 @@
 import { html, nothing } from "lit-html";
 import { repeat } from "lit-html/directives/repeat.js";
-import { firstPrefix, getJson } from "./api.js";
-import { formatMs } from "./format.js";
+import { firstPrefix, getJson } from "../api.js";
+import { formatMs } from "../format.js";
 import { keyEditor, openKey, opened } from "./key-editor.js";
-import { state } from "./state.js";
+import { state } from "../state.js";
 
 /**
- * @import { KeyName } from "./api.js"
+ * @import { KeyName } from "../api.js"
  *
  * @typedef {KeyName & { revision: string, content_type: string,
  *   expires_in_ms: number | null }} ListedKey

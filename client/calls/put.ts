@@ -1,0 +1,58 @@
+import type { ApiAnswer, ApiRequest, Caller } from "../caller.ts";
+import { inTurn, signalsOf } from "../large/attempts.ts";
+import { digestHeaders } from "../large/names.ts";
+import { inMemory, isStreamed, smallBytesMax, sourceOf } from "../large/source.ts";
+import type { StreamedValue } from "../large/source.ts";
+import { checkSize, upload } from "../large/upload.ts";
+import type { PutResult } from "../operations.ts";
+import { encodeValue, keyBytes, type Key, type Value } from "../values.ts";
+import * as wire from "../wire.ts";
+import type { PutOptions } from "./options.ts";
+
+/** The parts of a write that its key, its value and its options do not determine. */
+export type Extras = Pick<ApiRequest, "headers" | "name" | "isUrgent">;
+
+/** Stores a value: a small one with an ordinary request, and a large one with an upload. */
+export async function putValue(
+  caller: Caller,
+  key: Key,
+  value: Value | StreamedValue,
+  options: PutOptions,
+  extras: Extras = {},
+): Promise<PutResult> {
+  const { sizeBytes = null, sha256 } = options;
+  const encoded = isStreamed(value) ? null : encodeValue(value);
+  const path = wire.keyPath(key, { ...wire.ttlQuery(options.ttl), previous: options.previous });
+  const source =
+    encoded === null
+      ? await sourceOf(value as StreamedValue, sizeBytes, signalsOf(caller, options))
+      : inMemory(encoded.bytes, encoded.contentType);
+  const { bytes } = source;
+  const headers = {
+    [wire.headerNames.contentType]: options.contentType ?? source.contentType,
+    ...extras.headers,
+    ...wire.fenceHeaders(options.fence),
+    ...digestHeaders(sha256),
+  };
+  const request = { ...extras, path, key: keyBytes(key), headers };
+  checkSize(source.sizeBytes ?? 0, sizeBytes);
+  let answer: ApiAnswer;
+  if (bytes === undefined) {
+    answer = await upload(caller, request, source, options).finally(() => source.close());
+  } else if (bytes.length > smallBytesMax) {
+    answer = await inTurn(caller, options, async () => {
+      const hash = caller.transport.sha256();
+      for await (const piece of source.read()) {
+        hash.update(piece);
+      }
+      const checked = { ...digestHeaders(hash.digest("hex")), ...headers };
+      return upload(caller, { ...request, headers: checked }, source, options);
+    });
+  } else {
+    const mayCombine = sha256 === undefined;
+    const whole = { method: "PUT", kind: "write", mayCombine, body: bytes, ...request } as const;
+    answer = await caller.call(whole, options);
+    options.onProgress?.({ doneBytes: bytes.length, totalBytes: bytes.length });
+  }
+  return wire.putResultOf(key, wire.parseDocument(answer.body));
+}

@@ -1,0 +1,58 @@
+import { once } from "node:events";
+import { createServer, request, type IncomingMessage } from "node:http";
+import type { AddressInfo } from "node:net";
+import type { TestContext } from "node:test";
+
+/** A fault that strikes after 1.5 MiB of a body. `lose` drops the answer to a request instead. */
+export type Fault = "cut" | "stall" | "flip" | "lose";
+
+const faultAtBytes = 1.5 * 2 ** 20;
+
+/**
+ * Starts a proxy before a node. Each upload or download takes the next of `faults`. The proxy hides
+ * the addresses of the nodes, so that the client cannot bypass it.
+ */
+export async function startFront(context: TestContext, target: string) {
+  const faults: Fault[] = [];
+  /** The requests of uploads and downloads. */
+  const seen: IncomingMessage[] = [];
+  const server = createServer((incoming, response) => {
+    if (incoming.url?.startsWith("/v1/cluster") === true) {
+      response.writeHead(404).end();
+      return;
+    }
+    const { method, headers } = incoming;
+    const isTransfer = "expect" in headers || "want-repr-digest" in headers;
+    const fault = isTransfer ? faults.shift() : undefined;
+    seen.push(...(isTransfer ? [incoming] : []));
+    const pass = async (from: IncomingMessage, to: NodeJS.WritableStream, how?: Fault) => {
+      let bytes = 0;
+      for await (const chunk of from as AsyncIterable<Buffer>) {
+        const strikes = bytes <= faultAtBytes && (bytes += chunk.length) > faultAtBytes;
+        if (strikes && how === "stall") {
+          await once(response, "close");
+        }
+        if (strikes && (how === "cut" || how === "stall")) {
+          throw new Error(how);
+        }
+        if (strikes && how === "flip") {
+          chunk.writeUInt8(chunk.readUInt8(0) ^ 1, 0);
+        }
+        await new Promise((resolve) => to.write(chunk, resolve));
+      }
+      to.end();
+    };
+    const onward = request(`${target}${incoming.url}`, { method, headers }, (answer) => {
+      response.writeHead(answer.statusCode ?? 500, answer.headers);
+      (fault === "lose" ? Promise.reject(new Error(fault)) : pass(answer, response, fault)).catch(
+        end,
+      );
+    });
+    const end = () => response.destroy();
+    response.on("close", () => onward.destroy());
+    pass(incoming, onward.on("error", end), fault).catch(end);
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  context.after(() => server.close().closeAllConnections());
+  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, faults, seen };
+}
