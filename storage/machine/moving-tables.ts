@@ -22,6 +22,7 @@ import {
 import { decodeHolder, decodeStoredLock, type StoredParty, writeStoredLock } from "./lock-row.ts";
 import type { LockTable } from "./lock-table.ts";
 import { decodeStoredGroup, type TtlGroups, writeStoredGroup } from "./ttl-groups.ts";
+import { uploadOfRow } from "../large/rows.ts";
 
 /** The parts of a shard's state machine whose rows move. */
 export interface MovingTablesOptions {
@@ -44,6 +45,9 @@ export function movingTablesOf(options: MovingTablesOptions): readonly MovingTab
     deadlinesTable(options),
     answersTable(options),
     groupsTable(options),
+    { table: stateTable.uploads, nameInKey: (key) => uploadOfRow(key).key },
+    { table: stateTable.chunks },
+    { table: stateTable.chunkLabels },
   ];
 }
 

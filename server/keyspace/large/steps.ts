@@ -23,6 +23,7 @@ export interface TransferOptions {
 const passing: ReadonlySet<ErrorCode> = new Set([
   "no_leader",
   "outcome_unknown",
+  "key_moving",
   "overloaded",
   "client_limit",
   "shutting_down",
