@@ -4,9 +4,9 @@ import { isUnfilled } from "../../cluster/sharding/shard-changes.ts";
 import { metaShard, type NodeId, Revision } from "../../cluster/types.ts";
 import {
   type BackupRecord,
+  blockOf,
   noRecords,
   type RecordCounts,
-  RecordWriter,
 } from "../../storage/backup/records.ts";
 import { decodeWith, encodeWith } from "../../storage/codec/wire-codec.ts";
 import { backupUnreadMs } from "../api/backups.ts";
@@ -20,6 +20,7 @@ import { type Cut, type CutOptions, makeCut } from "./cut.ts";
 import { backupFailed } from "./failures.ts";
 import { Holder, type HolderOptions } from "./holder.ts";
 import { answerField, requestField } from "./protocol.ts";
+import { Ring } from "../../cluster/sharding/ring.ts";
 
 /** The dependencies of `Backups`. */
 export interface BackupsOptions extends Omit<CutOptions, "ask">, Omit<HolderOptions, "onPause"> {
@@ -129,7 +130,8 @@ export class Backups implements BackupSource {
     }
     yield blockOf(beginOf(run, cut));
     let counts = noRecords;
-    for await (const block of run.reader.blocks()) {
+    const ring = new Ring(map);
+    for await (const block of run.reader.blocks((chunkKey) => ring.shardOf(chunkKey))) {
       counts = sumOf(counts, block.counts);
       yield block.bytes;
     }
@@ -174,12 +176,6 @@ function beginOf({ id, map }: Run, { takenAtMs, shards }: Cut): BackupRecord {
   const { clusterId, featureLevel } = map;
   const revision = Revision(Math.max(...shards.map((shard) => shard.revision)));
   return { type: "begin", backupId: id, clusterId, takenAtMs, featureLevel, revision, shards };
-}
-
-function blockOf(record: BackupRecord): Uint8Array {
-  const writer = new RecordWriter();
-  writer.add(record);
-  return writer.take();
 }
 
 function sumOf(a: RecordCounts, b: RecordCounts): RecordCounts {

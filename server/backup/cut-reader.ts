@@ -2,8 +2,11 @@ import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { RecordBlock } from "../../storage/backup/shard-records.ts";
 import { pause, type Timer } from "../runtime/timers.ts";
 import { closeCut, type Cut, type CutOptions, setbackOf } from "./cut.ts";
-import { errorOf } from "./failures.ts";
-import { leaseMs, travelMs } from "./protocol.ts";
+import { chunkLost, errorOf } from "./failures.ts";
+import { type BackupAnswer, type BackupRequest, leaseMs, travelMs } from "./protocol.ts";
+import { blockOf, noRecords } from "../../storage/backup/records.ts";
+import { chunkKeyOf, type ChunkName } from "../../storage/commands/large/large-commands.ts";
+import { chunksOf } from "../../storage/commands/large/manifest.ts";
 
 /** Interval at which the holders are told to keep their states. */
 const keepMs = leaseMs / 6;
@@ -11,13 +14,15 @@ const keepMs = leaseMs / 6;
 const pullMs = 5000;
 const patienceMs = 15_000;
 const restMs = 200;
+/** Number of chunks of a large value that are read ahead. */
+const chunksAhead = 4;
 
 /** Reads the states of a cut from their holders, and keeps them alive until `close`. */
 export class CutReader {
   readonly #options: CutOptions;
   readonly #cut: Cut;
   readonly #ending: AbortController;
-  /** The holders of the shards that are not read completely. */
+  /** The holders of the shards that are not read completely, or that have chunks. */
   readonly #needed: Map<ShardId, NodeId>;
   #timer: Timer;
 
@@ -34,17 +39,32 @@ export class CutReader {
     this.#timer = options.timers.after(keepMs, () => this.#keep());
   }
 
-  /** Yields the blocks of one shard after another. Asks for a block only when it is wanted. */
-  async *blocks(): AsyncGenerator<RecordBlock> {
+  /**
+   * Yields the blocks of one shard after another, with the chunks of its large values. Asks for a
+   * block only when it is wanted.
+   *
+   * @param shardOf returns the shard in which a chunk is expected
+   */
+  async *blocks(shardOf: (chunkKey: Uint8Array) => ShardId): AsyncGenerator<RecordBlock> {
+    const { id, decisions: all } = this.#cut;
     for (const [shard, node] of this.#cut.holders) {
       for (let number = 0; ; number++) {
-        const block = await this.#pull(node, shard, number);
+        const decisions = number === 0 ? all.filter(({ shards }) => shards.includes(shard)) : [];
+        const request = { type: "pull", id, shard, block: number, decisions } as const;
+        const { block, hasChunks } = await this.#ask(node, request, "pulled");
         if (block === null) {
+          if (!hasChunks) {
+            this.#needed.delete(shard);
+          }
           break;
         }
-        yield block;
+        if (block.bytes.length > 0) {
+          yield block;
+        }
+        if (block.upload !== null) {
+          yield* this.#chunks(block.upload, shardOf);
+        }
       }
-      this.#needed.delete(shard);
     }
   }
 
@@ -53,17 +73,48 @@ export class CutReader {
     closeCut(this.#options, this.#cut);
   }
 
-  async #pull(node: NodeId, shard: ShardId, block: number): Promise<RecordBlock | null> {
+  async *#chunks(
+    { key, large }: NonNullable<RecordBlock["upload"]>,
+    shardOf: (chunkKey: Uint8Array) => ShardId,
+  ): AsyncGenerator<RecordBlock> {
+    const ahead: Promise<RecordBlock>[] = [];
+    for (let index = 0; index < chunksOf(large) || ahead.length > 0;) {
+      for (; index < chunksOf(large) && ahead.length < chunksAhead; index++) {
+        const name = { key, id: large.id, index };
+        const reading = this.#chunk(name, shardOf(chunkKeyOf(name)));
+        // A failure is thrown when the chunk's turn comes.
+        reading.catch(() => {});
+        ahead.push(reading);
+      }
+      yield* ahead.splice(0, 1);
+    }
+  }
+
+  /** Asks the other shards, too, because the chunk may have moved before the moment of the cut. */
+  async #chunk(name: ChunkName, expected: ShardId): Promise<RecordBlock> {
+    const [{ id }, chunkKey] = [this.#cut, chunkKeyOf(name)];
+    for (const shard of new Set([expected, ...this.#needed.keys()])) {
+      const node = this.#needed.get(shard);
+      const answer =
+        node && (await this.#ask(node, { type: "chunk", id, shard, chunkKey }, "chunk"));
+      if (answer && answer.bytes !== null) {
+        const bytes = blockOf({ type: "chunk", ...name, bytes: answer.bytes });
+        return { bytes, counts: noRecords, upload: null };
+      }
+    }
+    throw chunkLost(name.key);
+  }
+
+  /** Repeats a request while its holder is silent. Throws unless the answer has this type. */
+  async #ask<Type extends BackupAnswer["type"]>(node: NodeId, request: BackupRequest, type: Type) {
     const { ask, clock, timers } = this.#options;
     const { signal } = this.#ending;
-    const { id, decisions: all } = this.#cut;
-    const decisions = block === 0 ? all.filter(({ shards }) => shards.includes(shard)) : [];
     for (const deadlineMs = clock() + patienceMs; ; await pause(timers, restMs)) {
       signal.throwIfAborted();
-      const answer = await ask(node, { type: "pull", id, shard, block, decisions }, pullMs);
+      const answer = await ask(node, request, pullMs);
       signal.throwIfAborted();
-      if (answer?.type === "pulled") {
-        return answer.block;
+      if (answer?.type === type) {
+        return answer as Extract<BackupAnswer, { type: Type }>;
       }
       if (answer !== null || clock() >= deadlineMs) {
         throw errorOf(setbackOf(node, answer));

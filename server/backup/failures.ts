@@ -18,6 +18,14 @@ export function backupFailed(detail: string): ServiceError {
   return new ServiceError("backup_failed", detail, { retryAfterMs });
 }
 
+/** Returns the error of a backup that has found a large value without one of its chunks. */
+export function chunkLost(key: Uint8Array): ServiceError {
+  return new ServiceError(
+    "value_incomplete",
+    `the large value of the key ${JSON.stringify(Buffer.from(key).toString())} has lost a part, so the backup would not be complete: store the value again, or delete the key`,
+  );
+}
+
 /** Returns the error of a backup that has given up after this setback. */
 export function errorOf({ reason, node, shard }: Setback): ServiceError {
   const options = { retryAfterMs, ...(shard === null ? {} : { shard }) };

@@ -114,6 +114,16 @@ export class HeldShard {
     return number === this.#number ? this.#block : null;
   }
 
+  /** Whether the frozen state has chunks of large values. Valid after the last block. */
+  get hasChunks(): boolean {
+    return this.#frozen?.records.hasChunks() ?? false;
+  }
+
+  /** Returns a chunk of the frozen state, or null. Throws if it is damaged. */
+  chunk(chunkKey: Uint8Array): Uint8Array | null {
+    return this.#frozen?.records.chunk(chunkKey) ?? null;
+  }
+
   /** Releases the shard and frees its frozen state. Never rejects. */
   async close(): Promise<void> {
     this.release();

@@ -81,8 +81,8 @@ export class Holder {
     }
     holding.lease.cancel();
     holding.lease = this.#lease(from, leaseMs);
-    if (request.type === "pull") {
-      return this.#pull(holding, request);
+    if (request.type === "pull" || request.type === "chunk") {
+      return this.#read(holding, request);
     }
     if (request.type === "decisions") {
       const decisions = holding.shards.get(request.shard)?.decisions;
@@ -164,25 +164,40 @@ export class Holder {
     return misses.find((each) => each !== null) ?? ok;
   }
 
-  async #pull(
+  async #read(
     holding: Holding,
-    { shard, block: number, decisions }: Extract<BackupRequest, { type: "pull" }>,
+    request: Extract<BackupRequest, { type: "pull" | "chunk" }>,
   ): Promise<BackupAnswer> {
+    const { shard } = request;
     const held = holding.shards.get(shard);
-    const pulled = held?.pull(number, decisions) ?? null;
-    if (held === undefined || pulled === null) {
+    if (held === undefined) {
       return miss("forgotten");
     }
     try {
-      const block = await pulled;
-      if (block === null) {
-        this.#free(held);
-      }
-      return { type: "pulled", block };
+      return request.type === "pull"
+        ? await this.#pull(held, request)
+        : { type: "chunk", bytes: held.chunk(request.chunkKey) };
     } catch (error) {
       this.#options.log.error({ shard, error }, "a backup could not read a shard");
       return miss("unreadable", shard);
     }
+  }
+
+  async #pull(
+    held: HeldShard,
+    request: Extract<BackupRequest, { type: "pull" }>,
+  ): Promise<BackupAnswer> {
+    const pulled = held.pull(request.block, request.decisions);
+    if (pulled === null) {
+      return miss("forgotten");
+    }
+    const block = await pulled;
+    const { hasChunks } = held;
+    // The keys of later shards may need the chunks.
+    if (block === null && !hasChunks) {
+      this.#free(held);
+    }
+    return { type: "pulled", block, hasChunks };
   }
 
   #lease(coordinator: NodeId, durationMs: number): Timer {

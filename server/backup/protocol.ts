@@ -1,5 +1,10 @@
 import { ShardId } from "../../cluster/types.ts";
-import { countFields, type ShardCut, shardCutField } from "../../storage/backup/records.ts";
+import {
+  countFields,
+  type ShardCut,
+  shardCutField,
+  uploadFields,
+} from "../../storage/backup/records.ts";
 import type { RecordBlock } from "../../storage/backup/shard-records.ts";
 import * as field from "../../storage/codec/fields.ts";
 import { type Decision, decisionField } from "../../storage/transactions/rows.ts";
@@ -22,6 +27,8 @@ export type BackupRequest = { readonly id: string } & (
       readonly block: number;
       readonly decisions: readonly Decision[];
     }
+  /** Send a chunk of a large value from the frozen state of this shard. */
+  | { readonly type: "chunk"; readonly shard: ShardId; readonly chunkKey: Uint8Array }
   /** Keep the frozen states for some more time. */
   | { readonly type: "keep" }
   | { readonly type: "close" }
@@ -61,8 +68,10 @@ export type BackupAnswer =
       readonly homes: readonly ShardId[];
     }
   | { readonly type: "decided"; readonly decisions: readonly Decision[] }
-  /** Null: the shard has no more records. */
-  | { readonly type: "pulled"; readonly block: RecordBlock | null }
+  /** Null: the shard has no more records. If it has chunks, its state stays until `close`. */
+  | { readonly type: "pulled"; readonly block: RecordBlock | null; readonly hasChunks: boolean }
+  /** Null: the shard does not have the chunk. */
+  | { readonly type: "chunk"; readonly bytes: Uint8Array | null }
   | Miss;
 
 /** Returns the answer for a reason. */
@@ -84,10 +93,15 @@ export const requestField: field.Field<BackupRequest> = field.union<BackupReques
     keep: { code: 4, fields: { id } },
     close: { code: 5, fields: { id } },
     decisions: { code: 6, fields: { id, shard } },
+    chunk: { code: 7, fields: { id, shard, chunkKey: bytes } },
   },
 );
 
-const block = struct<RecordBlock>({ bytes, counts: struct(countFields) });
+const block = struct<RecordBlock>({
+  bytes,
+  counts: struct(countFields),
+  upload: optional(struct(uploadFields)),
+});
 
 /** The binary form of an answer. */
 export const answerField: field.Field<BackupAnswer> = field.union<BackupAnswer>(
@@ -95,12 +109,13 @@ export const answerField: field.Field<BackupAnswer> = field.union<BackupAnswer>(
   {
     ok: { code: 1, fields: {} },
     held: { code: 2, fields: { cuts: list(shardCutField), homes: list(shard) } },
-    pulled: { code: 3, fields: { block: optional(block) } },
+    pulled: { code: 3, fields: { block: optional(block), hasChunks: field.bool } },
     miss: {
       code: 4,
       fields: { reason: field.oneOf("reason", missReasons), shard: optional(shard) },
     },
     decided: { code: 5, fields: { decisions } },
+    chunk: { code: 6, fields: { bytes: optional(bytes) } },
   },
 );
 

@@ -129,7 +129,7 @@ export function collectorOf(
     errands: new Errands(router, clock),
     limits: options.largeLimits ?? largeLimits,
     work,
-    onError: (shard, err) => log.warn({ shard, err }, "collecting large values has failed"),
+    onError: (shard, error) => log.warn({ shard, error }, "collecting large values has failed"),
     clock,
   });
 }

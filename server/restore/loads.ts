@@ -13,6 +13,9 @@ import { nameBytes } from "../../storage/retries/kept-answers.ts";
 import { ServiceError } from "../api/errors.ts";
 import { checkedKey, checkValue, isHeaderValue, type Limits } from "../keyspace/limits.ts";
 import type { RoutingTable } from "../routing/router.ts";
+import { withManifest } from "../../storage/commands/large/manifest.ts";
+import { restoredManifest, restoredPart } from "./large-loads.ts";
+import type { ChunkRecord, UploadRecord } from "../../storage/backup/large-records.ts";
 
 /** The records for one command of a shard. */
 export interface Load {
@@ -32,6 +35,8 @@ const loadBytesMax = 256 * 1024;
  */
 export class Loads {
   readonly byShard = new Map<ShardId, Load[]>();
+  /** The beginnings and chunks of large values. Each is a command of its own. */
+  readonly parts: (UploadRecord | ChunkRecord)[] = [];
   /** Number of keys whose TTL group is on another shard. They get the group's time as their own. */
   ungrouped = 0;
   readonly #table: RoutingTable;
@@ -59,6 +64,9 @@ export class Loads {
         if (isWanted(name)) {
           this.#loadFor(table.ring.shardOf(name), name.length).groups.push(record);
         }
+      } else if (record.type === "upload" || record.type === "chunk") {
+        checkedKey(record.key, limits);
+        this.parts.push(restoredPart(record));
       } else if (record.type === "answer") {
         this.#addAnswer(record);
       } else {
@@ -92,7 +100,12 @@ export class Loads {
       }
     }
     const bytes = key.length + value.length + contentType.length + (group?.length ?? 0);
-    this.#loadFor(shard, bytes).keys.push({ key, value, contentType, version, time, group });
+    if (record.large !== undefined && value.length > 0) {
+      throw malformed("a key has both a value and a manifest");
+    }
+    const large = record.large && restoredManifest(key, record.large);
+    const restored = withManifest(large, { key, value, contentType, version, time, group });
+    this.#loadFor(shard, bytes).keys.push(restored);
   }
 
   #addAnswer(answer: RestoredAnswer): void {

@@ -235,7 +235,7 @@ export class Restorer implements Restores<RequestContext> {
       throw restoreIncomplete(this.mark);
     }
     const fits = (each: BackupRecord) =>
-      each.type === "key" ? startsWith(each.key, prefix) : each.type === "group";
+      "key" in each ? startsWith(each.key, prefix) : each.type === "group";
     if (!records.every(fits)) {
       const detail = "the body may only have TTL groups, and keys with the prefix";
       throw new ServiceError("bad_request", detail);

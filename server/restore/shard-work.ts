@@ -15,9 +15,12 @@ import { holdFreely, type RequestContext } from "../api/service.ts";
 import type { Router } from "../routing/router.ts";
 import { Slots } from "../runtime/slots.ts";
 import type { Load, Loads } from "./loads.ts";
+import { chunkKeyOf } from "../../storage/commands/large/large-commands.ts";
 
 /** The part of the router that a restore uses. */
-export type RestoreRouter = Pick<Router, "table" | "executeShard" | "queryShard">;
+export type RestoreRouter = Pick<Router, "table" | "execute" | "executeShard" | "queryShard">;
+
+type Terms = Pick<RestoreLoadCommand, "attempt" | "overwrites">;
 
 /** Maximum number of shards on which one request works at the same time. */
 const shardsAtOnce = 16;
@@ -25,6 +28,8 @@ const shardsAtOnce = 16;
 const comparedBytesMax = 8 * 1024 * 1024 + restoreReadBytesMax;
 /** Limits of the keys that one command deletes. */
 const discardedMax = { limit: 1000, bytesMax: 256 * 1024 };
+/** Number of chunks after which a restore restarts the time of their upload. */
+const chunksPerKeep = 8;
 const noName = new Uint8Array(0);
 
 /** The work of one request on the data shards. */
@@ -62,11 +67,33 @@ export class ShardWork {
     return found === 0;
   }
 
-  /** Stores records. */
-  load(
-    loads: Loads,
-    terms: Pick<RestoreLoadCommand, "attempt" | "overwrites">,
-  ): Promise<RestoreCounts> {
+  /** Stores records. An `upload` record counts as a written key if its chunks are needed. */
+  async load(loads: Loads, terms: Terms): Promise<RestoreCounts> {
+    let needed = 0;
+    for (const part of loads.parts) {
+      needed += await this.#loadPart(part, terms);
+    }
+    const counts = await this.#loadKeys(loads, terms);
+    return { ...counts, written: counts.written + needed };
+  }
+
+  /** Resolves to the number of uploads that are open for their chunks. */
+  async #loadPart(part: Loads["parts"][number], terms: Terms): Promise<number> {
+    const send = async (routingKey: Uint8Array, command: Command) =>
+      (await this.#router.execute(routingKey, command, this.#context, null)).value.result;
+    if (part.type === "upload") {
+      const result = await send(part.key, { ...part, ...terms, type: "restore_upload" });
+      return expected(result, "restored").written;
+    }
+    if (part.index % chunksPerKeep === 0) {
+      const { key, id } = part;
+      expected(await send(key, { type: "upload_keep", key, id, chunks: 0 }), "done");
+    }
+    expected(await send(chunkKeyOf(part), { ...part, type: "chunk_put" }), "done");
+    return 0;
+  }
+
+  #loadKeys(loads: Loads, terms: Terms): Promise<RestoreCounts> {
     return count(loads, async (shard, { groups, answers, keys }, counts) => {
       let command: RestoreLoadCommand = { type: "restore_load", ...terms, groups, answers, keys };
       do {
@@ -135,10 +162,7 @@ export class ShardWork {
 
   async #execute<Type extends CommandResult["type"]>(shard: ShardId, command: Command, type: Type) {
     const { result } = (await this.#router.executeShard(shard, command, this.#context)).value;
-    if (result.type !== type) {
-      throw superseded();
-    }
-    return result as Extract<CommandResult, { type: Type }>;
+    return expected(result, type);
   }
 
   async #query<Type extends Query["type"]>(shard: ShardId, query: Query & { type: Type }) {
@@ -147,6 +171,19 @@ export class ShardWork {
     // A shard answers each query with a result of the same type.
     return value as QueryResultOf<Type>;
   }
+}
+
+/** Returns a result. Throws unless it has this type. */
+function expected<Type extends CommandResult["type"]>(result: CommandResult, type: Type) {
+  if (result.type === "upload_lost") {
+    const detail =
+      "the upload of a large value is not open, for example because the restore was paused or its key has changed; run `flotilla restore` again";
+    throw new ServiceError("cluster_refuses", detail);
+  }
+  if (result.type !== type) {
+    throw superseded();
+  }
+  return result as Extract<CommandResult, { type: Type }>;
 }
 
 /** Returns the error for a request of an attempt that is not the current one. */

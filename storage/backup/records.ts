@@ -5,12 +5,22 @@ import { ByteWriter, CodecError, decodeWith } from "../codec/wire-codec.ts";
 import { roleField, userField } from "../access/access-codec.ts";
 import type { Role, User } from "../access/access.ts";
 import { contentTypeField } from "../codec/content-types.ts";
+import {
+  manifestField,
+  type MaybeLarge,
+  readManifest,
+  uploadIdField,
+  withManifest,
+  writeManifest,
+} from "../commands/large/manifest.ts";
+import { type ChunkRecord, LargeCheck, type UploadRecord } from "./large-records.ts";
 
 /**
  * One item of a backup. Records name no shard, so they fit a cluster with any number of shards.
  *
  * A stream has this order: `begin`, `access`, all roles, all users, then for each shard its TTL
- * groups, its keys in byte order and its kept answers, and `end`.
+ * groups, its keys in byte order and its kept answers, and `end`. The key of a large value follows
+ * its `upload` and all its chunks.
  */
 export type BackupRecord =
   | BeginRecord
@@ -19,6 +29,8 @@ export type BackupRecord =
   | { readonly type: "user"; readonly user: User }
   | GroupRecord
   | KeyBackupRecord
+  | UploadRecord
+  | ChunkRecord
   | AnswerRecord
   | EndRecord;
 
@@ -62,7 +74,7 @@ export interface GroupRecord {
 }
 
 /** A key. The jobs of a queue are keys, too. */
-export interface KeyBackupRecord {
+export interface KeyBackupRecord extends MaybeLarge {
   readonly type: "key";
   readonly key: Uint8Array;
   readonly value: Uint8Array;
@@ -124,6 +136,13 @@ export const countFields: field.Fields<RecordCounts> = {
   answers: uint,
 };
 
+/** The binary form of an `UploadRecord`. */
+export const uploadFields: field.Fields<Omit<UploadRecord, "type">> = {
+  key: bytes,
+  large: manifestField,
+  contentType: contentTypeField,
+};
+
 const optionalBytes = field.optional(bytes);
 
 /** Written out, because that is faster, and nearly all records are keys. */
@@ -131,6 +150,7 @@ const keyField = new field.Field<KeyBackupRecord>(
   (writer, record) => {
     writer.bytes(record.key);
     writer.bytes(record.value);
+    writeManifest(writer, record);
     contentTypeField.write(writer, record.contentType);
     writer.varuint(record.version);
     revision.write(writer, record.createRevision);
@@ -139,18 +159,22 @@ const keyField = new field.Field<KeyBackupRecord>(
     nullable.write(writer, record.remainingMs);
     optionalBytes.write(writer, record.group);
   },
-  (reader) => ({
-    type: "key",
-    key: reader.bytes(),
-    value: reader.bytes(),
-    contentType: contentTypeField.read(reader),
-    version: reader.varuint(),
-    createRevision: revision.read(reader),
-    modRevision: revision.read(reader),
-    ttlMs: nullable.read(reader),
-    remainingMs: nullable.read(reader),
-    group: optionalBytes.read(reader),
-  }),
+  (reader) => {
+    const key = reader.bytes();
+    const value = reader.bytes();
+    return withManifest<KeyBackupRecord>(readManifest(reader), {
+      type: "key",
+      key,
+      value,
+      contentType: contentTypeField.read(reader),
+      version: reader.varuint(),
+      createRevision: revision.read(reader),
+      modRevision: revision.read(reader),
+      ttlMs: nullable.read(reader),
+      remainingMs: nullable.read(reader),
+      group: optionalBytes.read(reader),
+    });
+  },
 );
 
 /** The binary form of a record. */
@@ -176,6 +200,8 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
     fields: { name: bytes, resource: bytes, client: text, fingerprint: text, outcome: bytes },
   },
   end: { code: 8, fields: countFields },
+  upload: { code: 9, fields: uploadFields },
+  chunk: { code: 10, fields: { key: bytes, id: uploadIdField, index: uint, bytes } },
 });
 
 /** Maximum size of an encoded record. It is far above the largest value. */
@@ -222,6 +248,13 @@ export class RecordWriter {
   }
 }
 
+/** Returns a block with one record. */
+export function blockOf(record: BackupRecord): Buffer {
+  const writer = new RecordWriter();
+  writer.add(record);
+  return writer.take();
+}
+
 /** Returns the block that ends a stream early. Its reader throws `BackupAborted` with `reason`. */
 export function encodeFailure(reason: string): Buffer {
   const block = Buffer.concat([
@@ -266,17 +299,25 @@ export function countRecord(
   counts: Record<keyof RecordCounts, number>,
   { type }: BackupRecord,
 ): void {
-  if (type !== "begin" && type !== "access" && type !== "end") {
+  if (
+    type === "key" ||
+    type === "answer" ||
+    type === "group" ||
+    type === "user" ||
+    type === "role"
+  ) {
     counts[countNames[type]] += 1;
   }
 }
 
 /**
  * Decodes a stream that arrives in chunks of any size. Throws CodecError unless the stream has
- * `begin` first and `end` last, with true counts. Bytes in records are views of the chunks.
+ * `begin` first and `end` last, with true counts and whole large values. Bytes in records are views
+ * of the chunks.
  */
 export class RecordReader {
   readonly #counts = { ...noRecords };
+  readonly #large = new LargeCheck();
   #place: "before" | "inside" | "after" = "before";
   /** Chunks with the start of the next record, their size, and the size that it needs. */
   #rest: Uint8Array[] = [];
@@ -333,6 +374,7 @@ export class RecordReader {
         throw new CodecError("malformed", `the backup has ${found}, not ${record[wrong]}`);
       }
     }
+    this.#large.add(record);
     countRecord(this.#counts, record);
     return record;
   }

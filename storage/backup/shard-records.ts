@@ -23,17 +23,25 @@ import {
   type RecordCounts,
   RecordWriter,
 } from "./records.ts";
+import { withManifest } from "../commands/large/manifest.ts";
+import type { UploadRecord } from "./large-records.ts";
 
 /** Some encoded records, and their numbers. */
 export interface RecordBlock {
   readonly bytes: Uint8Array;
   readonly counts: RecordCounts;
+  /** The last record, if it begins a large value. Its chunks must follow the block. */
+  readonly upload: Omit<UploadRecord, "type"> | null;
 }
 
 /** The records of one shard at one moment. */
 export interface ShardRecords {
   /** Returns the next block, or null after the last. Calls must not overlap. */
   next(): Promise<RecordBlock | null>;
+  /** Returns a chunk of any large value, or null. Throws a StoreFailure if it is damaged. */
+  chunk(chunkKey: Uint8Array): Uint8Array | null;
+  /** Returns whether the shard has a chunk. Valid after the last block. */
+  hasChunks(): boolean;
   /** Frees the state. Must be called, also after the last block. */
   close(): Promise<void>;
 }
@@ -45,7 +53,11 @@ export function accessRecords({ isOn, epoch, roles, users }: AccessState): Shard
     ...[...roles.values()].map((role) => ({ type: "role", role }) as const),
     ...[...users.values()].map((user) => ({ type: "user", user }) as const),
   ];
-  return inBlocks([records], () => Promise.resolve());
+  return {
+    ...inBlocks([records], () => Promise.resolve()),
+    chunk: () => null,
+    hasChunks: () => false,
+  };
 }
 
 /**
@@ -59,7 +71,13 @@ export function dataRecords(
   digest: string,
   commitOf: CommitOf = () => null,
 ): ShardRecords {
-  return inBlocks(recordsOf(state, digest, commitOf), () => state.close());
+  let hasChunks = false;
+  const records = recordsOf(state, digest, commitOf, () => (hasChunks = true));
+  return {
+    ...inBlocks(records, () => state.close()),
+    chunk: (chunkKey) => state.get(stateTable.chunks, chunkKey),
+    hasChunks: () => hasChunks,
+  };
 }
 
 /** Number of rows per read. Requests wait while the event loop handles them. */
@@ -76,6 +94,7 @@ async function* recordsOf(
   state: FrozenState,
   expected: string,
   commitOf: CommitOf,
+  onChunks: () => void,
 ): AsyncGenerator<BackupRecord[]> {
   const digest = new StateDigest();
   const clockMs = expiryClockOf(state);
@@ -95,6 +114,9 @@ async function* recordsOf(
   // The digest also covers the rows that a backup leaves out.
   for (const table of Object.values(stateTable).filter((each) => !copiedTables.includes(each))) {
     for await (const _rows of rowsOf(state, table, digest)) {
+      if (table === stateTable.chunks) {
+        onChunks();
+      }
       yield [];
     }
   }
@@ -183,7 +205,7 @@ function keyRecord(
     throw new StoreFailure("corrupt", "a key of the shard is in a TTL group that does not exist");
   }
   const ttlMs = id === null ? stored.ttlMs : null;
-  return {
+  return withManifest<BackupRecord>(stored.large, {
     type: "key",
     key,
     value,
@@ -194,7 +216,7 @@ function keyRecord(
     ttlMs,
     remainingMs,
     group,
-  };
+  });
 }
 
 async function* rowsOf(
@@ -215,7 +237,7 @@ async function* rowsOf(
 
 type Steps = AsyncIterable<readonly BackupRecord[]> | Iterable<readonly BackupRecord[]>;
 
-function inBlocks(steps: Steps, free: () => Promise<void>): ShardRecords {
+function inBlocks(steps: Steps, free: () => Promise<void>): Pick<ShardRecords, "next" | "close"> {
   const blocks = blocksOf(steps);
   return {
     next: async () => (await blocks.next()).value,
@@ -223,21 +245,38 @@ function inBlocks(steps: Steps, free: () => Promise<void>): ShardRecords {
   };
 }
 
+/** Number of reads without a record after which an empty block shows that the shard progresses. */
+const silentStepsMax = 64;
+
 async function* blocksOf(steps: Steps): AsyncGenerator<RecordBlock, null> {
   const writer = new RecordWriter();
   let counts = { ...noRecords };
+  const take = (upload: UploadRecord | null): RecordBlock => {
+    const block = { bytes: writer.take(), counts, upload };
+    counts = { ...noRecords };
+    return block;
+  };
+  let silentSteps = 0;
   for await (const records of steps) {
     for (const record of records) {
+      if (record.type === "key" && record.large !== undefined) {
+        const { key, large, contentType } = record;
+        const upload = { type: "upload", key, large, contentType } as const;
+        writer.add(upload);
+        yield take(upload);
+      }
       writer.add(record);
       countRecord(counts, record);
       if (writer.length >= blockBytes) {
-        yield { bytes: writer.take(), counts };
-        counts = { ...noRecords };
+        yield take(null);
       }
+    }
+    if (records.length === 0 && ++silentSteps % silentStepsMax === 0) {
+      yield take(null);
     }
   }
   if (writer.length > 0) {
-    yield { bytes: writer.take(), counts };
+    yield take(null);
   }
   return null;
 }

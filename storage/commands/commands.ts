@@ -28,6 +28,7 @@ import type {
   RestoreLoadCommand,
   RestoreResult,
   RestoreStageCommand,
+  RestoreUploadCommand,
 } from "./restore-commands.ts";
 import type { ReviveCommand } from "./recovery.ts";
 import type {
@@ -65,6 +66,7 @@ export type Command =
   | AcknowledgeCommand
   | RestoreStageCommand
   | RestoreLoadCommand
+  | RestoreUploadCommand
   | RestoreDiscardCommand
   | ReviveCommand
   | ExpireCommand
@@ -104,7 +106,8 @@ interface ResultTypes extends LargeResultTypes {
   group_end: "delete";
   acknowledge: "done";
   restore_stage: "restore_staged" | "restore_superseded";
-  restore_load: "restored" | "restore_superseded" | "restoring";
+  restore_load: "restored" | "restore_superseded" | "restoring" | "upload_lost";
+  restore_upload: "restored" | "restore_superseded" | "restoring";
   restore_discard: "restore_staged" | "restore_superseded";
   revive: "done";
   expire: "done";

@@ -2,7 +2,7 @@ import * as field from "../codec/fields.ts";
 import { keyDeadlinesTable, userKeysTable } from "../disk/keys.ts";
 import { afterTables, type ArcCommand, arcForms } from "./arc-commands.ts";
 import { always, changed, type Descriptions, empty, none, ofNodes } from "./description.ts";
-import { loadFields, restoreReadBytesMax, stageField } from "./restore-commands.ts";
+import { loadFields, restoreReadBytesMax, stageField, uploadFields } from "./restore-commands.ts";
 import { deadlineFields } from "./time-commands.ts";
 
 const { bytes, uint } = field;
@@ -21,6 +21,7 @@ export const nodeDescriptions: Descriptions<
   | ArcCommand["type"]
   | "restore_stage"
   | "restore_load"
+  | "restore_upload"
   | "restore_discard"
   | "revive"
   | "expire"
@@ -90,6 +91,15 @@ export const nodeDescriptions: Descriptions<
         (sum, { key }) => (sum < restoreReadBytesMax ? sum + sizes.ofKey(key) : sum),
         0,
       ),
+  },
+  restore_upload: {
+    ...ofNodes,
+    code: 57,
+    fields: uploadFields,
+    targets: ({ key }) => [key],
+    feature: () => "large_values",
+    grows: always,
+    reads: ({ key }, sizes) => sizes.ofKey(key),
   },
   restore_discard: {
     ...ofNodes,

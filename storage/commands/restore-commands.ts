@@ -3,6 +3,14 @@ import * as field from "../codec/fields.ts";
 import { roleField, userField } from "../access/access-codec.ts";
 import type { Role, User } from "../access/access.ts";
 import { contentTypeField } from "../codec/content-types.ts";
+import {
+  type LargeValue,
+  manifestField,
+  type MaybeLarge,
+  readManifest,
+  withManifest,
+  writeManifest,
+} from "./large/manifest.ts";
 
 /**
  * The stages of a data shard during one attempt of a restore, in their order.
@@ -35,7 +43,7 @@ export interface RestoredTime {
 }
 
 /** A key from a backup. */
-export interface RestoredKey {
+export interface RestoredKey extends MaybeLarge {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly contentType: string;
@@ -55,7 +63,10 @@ export interface RestoredAnswer {
   readonly outcome: Uint8Array;
 }
 
-/** Stores records from a backup. Repeating it changes nothing. Returns `restored`. */
+/**
+ * Stores records from a backup. Repeating it changes nothing. Returns `restored`, or `upload_lost`
+ * if it would write a large value whose upload is not open.
+ */
 export interface RestoreLoadCommand {
   readonly type: "restore_load";
   /** The attempt for which the shard must be `loading`. Null: the shard must serve clients. */
@@ -65,6 +76,17 @@ export interface RestoreLoadCommand {
   readonly groups: readonly (RestoredTime & { readonly name: Uint8Array })[];
   readonly answers: readonly RestoredAnswer[];
   readonly keys: readonly RestoredKey[];
+}
+
+/**
+ * Opens the upload of a large value from a backup, if a load would need its chunks. Returns
+ * `restored`, which counts the key as written exactly then.
+ */
+export interface RestoreUploadCommand extends Pick<RestoreLoadCommand, "attempt" | "overwrites"> {
+  readonly type: "restore_upload";
+  readonly key: Uint8Array;
+  readonly large: LargeValue;
+  readonly contentType: string;
 }
 
 /**
@@ -175,19 +197,24 @@ const keyField = new field.Field<RestoredKey>(
   (writer, each) => {
     writer.bytes(each.key);
     writer.bytes(each.value);
+    writeManifest(writer, each);
     contentTypeField.write(writer, each.contentType);
     writer.varuint(each.version);
     optionalTime.write(writer, each.time);
     optionalBytes.write(writer, each.group);
   },
-  (reader) => ({
-    key: reader.bytes(),
-    value: reader.bytes(),
-    contentType: contentTypeField.read(reader),
-    version: reader.varuint(),
-    time: optionalTime.read(reader),
-    group: optionalBytes.read(reader),
-  }),
+  (reader) => {
+    const key = reader.bytes();
+    const value = reader.bytes();
+    return withManifest(readManifest(reader), {
+      key,
+      value,
+      contentType: contentTypeField.read(reader),
+      version: reader.varuint(),
+      time: optionalTime.read(reader),
+      group: optionalBytes.read(reader),
+    });
+  },
 );
 
 /** The binary form of a stage. */
@@ -203,6 +230,15 @@ export const loadFields: field.Fields<Omit<RestoreLoadCommand, "type">> = {
     5,
   ),
   keys: list(keyField, 6),
+};
+
+/** The binary form of `RestoreUploadCommand`. */
+export const uploadFields: field.Fields<Omit<RestoreUploadCommand, "type">> = {
+  attempt: field.nullable,
+  overwrites: bool,
+  key: bytes,
+  large: manifestField,
+  contentType: contentTypeField,
 };
 
 /** The binary form of a mark. */

@@ -59,7 +59,7 @@ export class Uploads {
     }
   }
 
-  begin(command: UploadBeginCommand): void {
+  begin(command: Omit<UploadBeginCommand, "type">): void {
     if (this.stageOf(command) === "unknown") {
       this.#set(command, { stage: "open", chunks: command.chunks, renewals: 0 });
     }

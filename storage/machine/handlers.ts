@@ -74,6 +74,7 @@ export function handlersOf(tables: Tables): Handlers {
     group_end: (command) => groups.end(command),
     restore_stage: (command) => restore.stage(command),
     restore_load: (command) => restore.load(command),
+    restore_upload: (command) => restore.upload(command),
     restore_discard: (command) => restore.discard(command),
     expire: done((command) => {
       if (!ledger.postpones(command)) {

@@ -11,6 +11,7 @@ import {
   type RestoreStage,
   type RestoreStageCommand,
   restoreStages,
+  type RestoreUploadCommand,
   stageField,
 } from "../commands/restore-commands.ts";
 import type { StateStore } from "../state/state-store.ts";
@@ -18,16 +19,21 @@ import { soleRow, stateTable } from "../state/state-tables.ts";
 import type { Idempotency } from "../retries/idempotency.ts";
 import { type FoundKey, groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
+import { chunksOf } from "../commands/large/manifest.ts";
+import type { LargeTables } from "../large/large-tables.ts";
 
 /** The parts of a shard's state machine that a restore uses. */
 export interface ShardRestoreOptions {
   readonly store: StateStore;
   readonly keys: KeyTable;
   readonly groups: TtlGroups;
+  readonly large: LargeTables;
   readonly idempotency: Idempotency;
   /** Returns a new revision for a change by the current command. */
   readonly nextRevision: () => Revision;
 }
+
+type Content = Pick<RestoredKey, "value" | "contentType" | "large">;
 
 interface Progress {
   readonly attempt: number;
@@ -48,7 +54,11 @@ const neverRestored: Progress = { attempt: 0, stage: "open", keys: 0 };
 const ownCommands: ReadonlySet<Command["type"]> = new Set([
   "restore_stage",
   "restore_load",
+  "restore_upload",
   "restore_discard",
+  // Chunks change no key. The put that would make them visible is refused.
+  "chunk_put",
+  "upload_keep",
   "txn_finish",
   "txn_inquire",
   "txn_forget",
@@ -102,22 +112,39 @@ export class ShardRestore {
     return { type: "restore_staged", keys: this.#progress.keys };
   }
 
+  upload(command: RestoreUploadCommand): ResultOf<"restore_upload"> {
+    const refusal = this.#refusalOf(command);
+    if (refusal !== null) {
+      return refusal;
+    }
+    const { key, large, overwrites } = command;
+    const isNeeded = this.#needsChunks({ ...command, value: new Uint8Array(0) }, overwrites);
+    if (isNeeded) {
+      this.#options.large.uploads.begin({ key, id: large.id, chunks: chunksOf(large) });
+    }
+    return {
+      type: "restored",
+      written: Number(isNeeded),
+      unchanged: 0,
+      conflicts: 0,
+      ungrouped: 0,
+    };
+  }
+
   load(command: RestoreLoadCommand): ResultOf<"restore_load"> {
     const { attempt, stage } = this.#progress;
-    if (command.attempt === null && stage !== "open") {
-      return { type: "restoring" };
-    }
-    if (command.attempt !== null && (command.attempt !== attempt || stage !== "loading")) {
-      return { type: "restore_superseded" };
+    const refusal = this.#refusalOf(command);
+    if (refusal !== null) {
+      return refusal;
     }
     // A whole restore replaces the time of a group that an abandoned restore has left.
     command.groups.forEach((group) => this.#keepGroup(group.name, group, command.attempt !== null));
     command.answers.forEach((answer) => this.#options.idempotency.restore(answer));
-    const counts = this.#loadKeys(command);
+    const { isLost, ...counts } = this.#loadKeys(command);
     if (command.attempt !== null && counts.written > 0) {
       this.#put({ attempt, stage, keys: this.#progress.keys + counts.written });
     }
-    return { type: "restored", ...counts };
+    return isLost ? { type: "upload_lost" } : { type: "restored", ...counts };
   }
 
   discard(command: RestoreDiscardCommand): ResultOf<"restore_discard"> {
@@ -141,12 +168,40 @@ export class ShardRestore {
     return { type: "restore_staged", keys: count };
   }
 
+  #refusalOf(command: Pick<RestoreLoadCommand, "attempt">) {
+    const { attempt, stage } = this.#progress;
+    if (command.attempt === null) {
+      return stage === "open" ? null : ({ type: "restoring" } as const);
+    }
+    const isCurrent = command.attempt === attempt && stage === "loading";
+    return isCurrent ? null : ({ type: "restore_superseded" } as const);
+  }
+
+  /** Returns whether a load would store a value that the key does not have. */
+  #needsChunks(restored: Content & Pick<RestoredKey, "key">, overwrites: boolean): boolean {
+    const { record } = this.#options.keys.find(restored.key);
+    return record === null || (overwrites && !hasContent(record, restored));
+  }
+
+  /** Returns whether a key cannot be loaded, because the upload of its large value is not open. */
+  #isLost(restored: RestoredKey, overwrites: boolean): boolean {
+    const { key, large } = restored;
+    return (
+      large !== undefined &&
+      this.#needsChunks(restored, overwrites) &&
+      !this.#options.large.uploads.admits(key, large)
+    );
+  }
+
   #loadKeys({ keys, overwrites }: RestoreLoadCommand) {
     const counts = { written: 0, unchanged: 0, conflicts: 0, ungrouped: 0 };
     let readBytes = 0;
     for (const each of keys) {
       if (readBytes >= restoreReadBytesMax) {
         break;
+      }
+      if (this.#isLost(each, overwrites)) {
+        return { ...counts, isLost: true };
       }
       const found = this.#options.keys.find(each.key);
       const { record } = found;
@@ -160,7 +215,7 @@ export class ShardRestore {
         counts.conflicts += 1;
       }
     }
-    return counts;
+    return { ...counts, isLost: false };
   }
 
   /** Returns whether a key has the content and the kind of expiry that the backup has. */
@@ -184,7 +239,10 @@ export class ShardRestore {
     const joins = group !== null && groups.refusal(group, found.record) === null;
     const ttlMs = joins ? { groupId: groups.join(group, key) } : (time?.ttlMs ?? null);
     const revision = nextRevision();
-    keys.put(found, { value, contentType, ttlMs, revision, firstVersion });
+    // If only the time to live differs, the chunks of the backup were not sent.
+    const { record } = found;
+    const { large } = record !== null && hasContent(record, restored) ? record : restored;
+    keys.put(found, { value, contentType, large, ttlMs, revision, firstVersion });
     if (!joins && time !== null) {
       keys.checkpoint(key, revision, { remainingMs: time.remainingMs, clockMs: null });
     }
@@ -208,9 +266,10 @@ export class ShardRestore {
 }
 
 /** Returns whether two versions of a key have the same value and the same content type. */
-export function hasContent(
-  a: Pick<RestoredKey, "value" | "contentType">,
-  b: Pick<RestoredKey, "value" | "contentType">,
-): boolean {
-  return a.contentType === b.contentType && Buffer.compare(a.value, b.value) === 0;
+export function hasContent(a: Content, b: Content): boolean {
+  return (
+    a.contentType === b.contentType &&
+    (a.large === undefined) === (b.large === undefined) &&
+    Buffer.compare(a.large?.sha256 ?? a.value, b.large?.sha256 ?? b.value) === 0
+  );
 }

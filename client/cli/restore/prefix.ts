@@ -28,7 +28,9 @@ export async function restorePrefix(
   { prefix, onConflict }: Selection,
 ): Promise<void> {
   const { backup_id: id, taken_at: takenAt } = backup.manifest;
-  const isWanted = wanted(Buffer.from(prefix));
+  const isWritten = wanted(Buffer.from(prefix));
+  const isWanted = (record: BackupRecord) =>
+    record.type !== "upload" && record.type !== "chunk" && isWritten(record);
   const route = (query: { dry_run: true } | { on_conflict: string }) =>
     pathWith(`${paths.restores}/prefix`, { backup_id: id, prefix, ...query });
   const isDryRun = input.has("dryRun");
@@ -47,7 +49,9 @@ export async function restorePrefix(
   }
   if (counts === null || !isDryRun) {
     const path = route({ on_conflict: onConflict === "overwrite" ? onConflict : "skip" });
-    counts = await send(caller, backup, { title: "Restored", path, isWanted }).catch(withAdvice);
+    counts = await send(caller, backup, { title: "Restored", path, isWanted: isWritten }).catch(
+      withAdvice,
+    );
     refuseConflicts(counts, onConflict, "Clients wrote them meanwhile; the others are restored.");
   }
   noteUngrouped(counts.ungrouped_keys);
@@ -62,7 +66,7 @@ export async function restorePrefix(
 function wanted(prefix: Buffer): (record: BackupRecord) => boolean {
   const matches = (name: Uint8Array) => prefix.equals(name.subarray(0, prefix.length));
   return (record) =>
-    record.type === "key" ? matches(record.key) : record.type === "group" && matches(record.name);
+    "key" in record ? matches(record.key) : record.type === "group" && matches(record.name);
 }
 
 /** Checks every byte of a backup, and counts the wanted records. */

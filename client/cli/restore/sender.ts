@@ -8,6 +8,7 @@ import {
 import type { Caller } from "../../caller.ts";
 import { type Document, parseDocument } from "../../wire.ts";
 import { startProgress } from "../progress.ts";
+import { LargeSender, type Requests } from "./large-sender.ts";
 
 /** The fate of the keys that were sent, with the names that the nodes use. */
 export interface Counts {
@@ -68,8 +69,13 @@ export async function send(caller: Caller, backup: Backup, pass: Pass): Promise<
       counts[name] += Number(answer[name]);
     }
   };
-  try {
-    for await (const body of bodiesOf(recordsOf(backup, pass.title), pass.isWanted)) {
+  const check = (): void => {
+    if (failures.length > 0) {
+      throw failures[0];
+    }
+  };
+  const requests: Requests = {
+    start: async (body) => {
       const request: Promise<unknown> = post(caller, pass.path, body)
         .then(add, (error: unknown) => failures.push(error))
         .finally(() => inFlight.delete(request));
@@ -77,16 +83,20 @@ export async function send(caller: Caller, backup: Backup, pass: Pass): Promise<
       if (inFlight.size >= requestsMax) {
         await Promise.race(inFlight);
       }
-      if (failures.length > 0) {
-        break;
-      }
+      check();
+    },
+    drain: () => Promise.all(inFlight).then(check),
+    ask: (body) => post(caller, pass.path, body),
+  };
+  try {
+    const records = recordsOf(backup, pass.title);
+    for await (const body of bodiesOf(records, pass.isWanted, new LargeSender(requests))) {
+      await requests.start(body);
     }
   } finally {
     await Promise.all(inFlight);
   }
-  if (failures.length > 0) {
-    throw failures[0];
-  }
+  check();
   return counts;
 }
 
@@ -94,6 +104,7 @@ export async function send(caller: Caller, backup: Backup, pass: Pass): Promise<
 async function* bodiesOf(
   batches: AsyncIterable<readonly BackupRecord[]>,
   isWanted: Pass["isWanted"],
+  large: LargeSender,
 ): AsyncGenerator<Uint8Array> {
   const writer = new RecordWriter();
   /** The groups of the present shard of the backup. They precede its keys. */
@@ -114,14 +125,20 @@ async function* bodiesOf(
       if (!isWanted(record)) {
         continue;
       }
+      if (record.type === "upload" || record.type === "chunk") {
+        await large.send(record);
+        continue;
+      }
       const group = record.type === "key" && record.group && groups.get(textOf(record.group));
       if (group && !included.has(group)) {
         included.add(group);
         writer.add(group);
       }
-      writer.add(record);
+      const isLarge = record.type === "key" && record.large !== undefined;
+      writer.add(isLarge ? await large.complete(record) : record);
       count += 1;
-      if (writer.length >= requestBytesMax || count >= requestRecordsMax) {
+      // The upload of a large value would expire while its key waits for others.
+      if (isLarge || writer.length >= requestBytesMax || count >= requestRecordsMax) {
         yield writer.take();
         included.clear();
         count = 0;

@@ -13,7 +13,7 @@ import { finishOutput, formatOf, note, print, report } from "../output.ts";
 import { post, recordsOf, send } from "./sender.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 
-const dataTypes: ReadonlySet<string> = new Set(["group", "key", "answer"]);
+const dataTypes: ReadonlySet<string> = new Set(["group", "key", "upload", "chunk", "answer"]);
 const repeat =
   "Clients are refused until you run the same command again, or give up with `flotilla restore --abandon`.";
 
@@ -85,7 +85,7 @@ async function survey(backup: Backup) {
       } else if (record.type === "group") {
         largest.largest_key_bytes = Math.max(largest.largest_key_bytes, record.name.length);
         addTime(record.name);
-      } else if (record.type !== "answer") {
+      } else if (!dataTypes.has(record.type)) {
         hasTokens ||= record.type === "user" && record.user.tokens.length > 0;
         outline.add(record);
       }

@@ -93,7 +93,7 @@ const counts = json(
 const outline =
   "The body has the records `begin`, `access`, `role`, `user` and `end` of the backup; see docs/backup-format.md.";
 const records =
-  "The TTL group of each key must precede the key in the same body. The request can be repeated.";
+  "The TTL group of each key must precede the key in the same body. A large value takes one request for its `upload`, which counts as a written key if the chunks are needed, then any number for its chunks, then one for its key. The request can be repeated.";
 
 /** Describes the routes that restore. */
 export function restoreDocs(forms: ReturnType<typeof restoreForms>) {

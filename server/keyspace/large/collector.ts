@@ -142,10 +142,10 @@ export class Collector {
 
   async #deleteAll(garbage: readonly ListedUpload[]): Promise<void> {
     const { errands, work } = this.#options;
-    for (const { key, id, chunks } of garbage) {
-      const names = Array.from({ length: chunks }, (_, index) => ({ key, id, index }));
+    for (const upload of garbage) {
+      const { key, id } = upload;
       if (
-        (await this.#delete(names)) &&
+        (await this.#delete(chunksOf(upload))) &&
         (await errands.send({ type: "upload_forget", key, id })) === "done"
       ) {
         work?.onLarge("collected", 1);
@@ -154,9 +154,8 @@ export class Collector {
   }
 
   /** Resolves to whether all these chunks are gone. Stops after the first that may not be. */
-  async #delete(chunks: readonly ChunkName[]): Promise<boolean> {
+  async #delete(queue: Iterator<ChunkName>): Promise<boolean> {
     let isGone = true;
-    const queue = chunks.values();
     const lane = async (): Promise<void> => {
       for (let next = queue.next(); isGone && next.done !== true; next = queue.next()) {
         const command = { type: "chunk_delete", ...next.value } as const;
@@ -180,10 +179,16 @@ export class Collector {
       const [first] = own;
       // An upload begins before its first chunk is sent, so `unknown` is final.
       const isStray = first !== undefined && (await errands.stageOf(first)) === "unknown";
-      if (isStray && (await this.#delete(own))) {
+      if (isStray && (await this.#delete(own.values()))) {
         work?.onLarge("swept", own.length);
       }
     }
+  }
+}
+
+function* chunksOf({ key, id, chunks }: ListedUpload): Generator<ChunkName> {
+  for (let index = 0; index < chunks; index++) {
+    yield { key, id, index };
   }
 }
 

@@ -4,6 +4,8 @@ export interface LargeLimits {
   readonly chunkBytes: number;
   /** Number of chunks that one upload or download has in flight. */
   readonly chunksInFlight: number;
+  /** Number of chunks that an upload reserves at first. Later steps are up to 16 times as large. */
+  readonly reservedChunks: number;
   /** Time after which an open upload expires, unless its node keeps it. */
   readonly openMs: number;
   /** Time for which the chunks of a replaced value stay, unless a reader keeps them. */
@@ -18,6 +20,7 @@ export interface LargeLimits {
 export const largeLimits: LargeLimits = {
   chunkBytes: 256 * 1024,
   chunksInFlight: 4,
+  reservedChunks: 64,
   openMs: 60_000,
   retiredMs: 30_000,
   collectMs: 1000,

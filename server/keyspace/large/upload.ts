@@ -11,9 +11,6 @@ import { inChunks } from "./chunker.ts";
 import { clientGone, keepsPerLife, persist, repeat, type TransferOptions } from "./steps.ts";
 import type { Uploaded, UploadRequest } from "../large-values.ts";
 
-/** Number of chunks that an upload reserves at first, and at most in one step. */
-const reserved = { first: 64, stepMax: 1024 } as const;
-
 /** Stores one large value: opens an upload, sends the chunks, and commits the manifest. */
 export class Upload {
   readonly #options: TransferOptions;
@@ -23,7 +20,7 @@ export class Upload {
   /** Counts the memory of the steps that are no chunks. */
   readonly #part: HeldPart;
   #id = "";
-  #reserved: number = reserved.first;
+  #reserved: number;
   #sent = 0;
   /** The first error of a step that has run beside the reading of the body. */
   #failure: { readonly error: unknown } | null = null;
@@ -34,6 +31,7 @@ export class Upload {
     this.#call = call;
     this.#key = request.put.key;
     this.#part = call.part();
+    this.#reserved = options.limits.reservedChunks;
   }
 
   /** The fingerprint of `idempotency` covers the request without its body. */
@@ -126,7 +124,8 @@ export class Upload {
     if (this.#sent < this.#reserved) {
       return;
     }
-    const chunks = this.#reserved + Math.min(this.#reserved, reserved.stepMax);
+    const chunks =
+      this.#reserved + Math.min(this.#reserved, 16 * this.#options.limits.reservedChunks);
     await persist(this.#options, this.#call, this.#part, async () => {
       if (!(await this.#sendKeep(chunks))) {
         throw new ServiceError("no_leader", "the shard of the key does not answer");

@@ -1,0 +1,36 @@
+import { hash } from "node:crypto";
+import type { ChunkRecord, UploadRecord } from "../../storage/backup/large-records.ts";
+import {
+  chunksOf,
+  type LargeValue,
+  uploadIdLength,
+} from "../../storage/commands/large/manifest.ts";
+import { ServiceError } from "../api/errors.ts";
+
+/** Limits of a large value in a backup. They are far above those of any setting. */
+const chunksMax = 2 ** 24;
+const chunkBytesMax = 1024 * 1024;
+
+/** Returns the manifest that the cluster stores for one of a request. Throws if it is malformed. */
+export function restoredManifest(key: Uint8Array, large: LargeValue): LargeValue {
+  if (large.chunkBytes > chunkBytesMax || chunksOf(large) > chunksMax) {
+    throw new ServiceError("bad_request", "a large value has too many or too large chunks");
+  }
+  return { ...large, id: restoredId(key, large.id) };
+}
+
+/** Returns a record of a large value as the cluster stores it. Throws if it is malformed. */
+export function restoredPart(record: UploadRecord | ChunkRecord): UploadRecord | ChunkRecord {
+  if (record.type === "upload") {
+    return { ...record, large: restoredManifest(record.key, record.large) };
+  }
+  if (record.bytes.length > chunkBytesMax || record.index >= chunksMax) {
+    throw new ServiceError("bad_request", "a chunk is too large, or has too high an index");
+  }
+  return { ...record, id: restoredId(record.key, record.id) };
+}
+
+/** Derives an id that no request can give to another key, and that no client's upload has. */
+function restoredId(key: Uint8Array, id: string): string {
+  return hash("sha256", Buffer.concat([Buffer.from(id), key]), "hex").slice(0, uploadIdLength);
+}
