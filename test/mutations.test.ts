@@ -10,6 +10,7 @@ const folders = [
   "test/sim/node/mutations/missed",
   "test/sim/recovery/mutations",
   "test/sim/transactions/mutations",
+  "test/sim/large/mutations",
 ];
 
 // Checks only that the bugs can still be planted. `npm run mutate` checks that the simulations find

@@ -6,15 +6,15 @@ import { parseArgs, promisify } from "node:util";
 import { applyPatch, readPlantedBugs, type PlantedBug } from "./planted-bugs.ts";
 import { isWorldName, type WorldName } from "./worlds.ts";
 
-const usage = `npm run mutate -- core|node|recovery|transactions [--seeds N] [--only NAME]
+const usage = `npm run mutate -- core|node|recovery|transactions|large [--seeds N] [--only NAME]
 
 Proves that a simulator finds bugs: plants each bug of its folder mutations/ in a copy of the sources and runs
 seeds from 1 on until one fails that passes without the bug. The exit code is 1 when a bug was not found.
 
-  --seeds N      gives up after so many     (core: 2000, node: 400, recovery: 40, transactions: 400)
+  --seeds N      gives up after so many     (core: 2000, node: 400, recovery: 40, others: 400)
   --only NAME    only bugs whose names begin so`;
 
-const seedsMax = { core: 2000, node: 400, recovery: 40, transactions: 400 };
+const seedsMax = { core: 2000, node: 400, recovery: 40, transactions: 400, large: 400 };
 const root = join(import.meta.dirname, "..", "..");
 const copied = ["package.json", "cluster", "server", "storage", "proto", "test"];
 const run = promisify(execFile);

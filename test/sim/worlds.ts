@@ -2,6 +2,7 @@ const worlds = {
   core: () => import("./core/run.ts"),
   node: () => import("./node/run.ts"),
   recovery: () => import("./recovery/run.ts"),
+  large: () => import("./large/run.ts"),
   transactions: () => import("./transactions/run.ts"),
 };
 

@@ -18,6 +18,7 @@ import type { Network } from "./network.ts";
 import type { Loads } from "./loads.ts";
 import { type Input, ProcessLoop } from "./process-loop.ts";
 import type { VirtualTime } from "./virtual-time.ts";
+import { type LargeLimits, largeLimits } from "../../../server/keyspace/large/large-limits.ts";
 
 export interface MachineOptions {
   readonly config: Config;
@@ -35,6 +36,7 @@ export interface MachineOptions {
   readonly loads: Pick<Loads, "measure">;
   /** SHA-256 of the token of the first administrator. Null if clients need no token. */
   readonly bootstrapHash: string | null;
+  readonly largeLimits?: LargeLimits | undefined;
   readonly events: MachineEvents;
 }
 
@@ -188,6 +190,7 @@ export class Machine {
       space: () => this.space,
       addresses: () => ({ peer: this.#options.address, http: this.#options.address }),
       stalenessMs: () => 0,
+      largeLimits: this.#options.largeLimits ?? largeLimits,
       load: () => this.#options.loads.measure(this.id),
       events: {
         onFatal: (error) => events.onFatal(this.id, error),

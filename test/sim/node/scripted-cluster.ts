@@ -10,6 +10,7 @@ import { Loads } from "./loads.ts";
 import { Machine } from "./machine.ts";
 import { Network } from "./network.ts";
 import { VirtualTime } from "./virtual-time.ts";
+import type { LargeLimits } from "../../../server/keyspace/large/large-limits.ts";
 
 const calm = {
   delayMs: 0.3,
@@ -39,10 +40,11 @@ export class ScriptedCluster {
   onNote: (what: string) => void = () => {};
   readonly #random: Prng;
   readonly #config: Partial<Config>;
+  readonly #large: LargeLimits | undefined;
   readonly loads = new Loads(this.time, () => this.machines);
   #failure: unknown = null;
 
-  private constructor(count: number, config: Partial<Config>, seed: number) {
+  private constructor(count: number, config: Partial<Config>, seed: number, large?: LargeLimits) {
     const { time } = this;
     const random = new Prng(seed);
     this.network = new Network({
@@ -53,6 +55,7 @@ export class ScriptedCluster {
     });
     this.#random = random;
     this.#config = config;
+    this.#large = large;
     const ids = Array.from({ length: count }, (_, at) => NodeId(`n${at + 1}`));
     const initialCluster = new Map(ids.map((id) => [id, `${id}:7080`]));
     this.machines = ids.map((id) => this.#machine(id, id, { initialCluster }));
@@ -101,6 +104,7 @@ export class ScriptedCluster {
       drift: 0,
       bootstrapHash: null,
       loads: this.loads,
+      largeLimits: this.#large,
       events: {
         note: (what) => this.onNote(what),
         onUncaught: fail,
@@ -119,8 +123,13 @@ export class ScriptedCluster {
   }
 
   /** Starts a cluster. Resolves when every replica knows its leader. */
-  static async start(count: number, config: Partial<Config>, seed = 1): Promise<ScriptedCluster> {
-    const cluster = new ScriptedCluster(count, config, seed);
+  static async start(
+    count: number,
+    config: Partial<Config>,
+    seed = 1,
+    large?: LargeLimits,
+  ): Promise<ScriptedCluster> {
+    const cluster = new ScriptedCluster(count, config, seed, large);
     cluster.#beat();
     await Promise.all(cluster.machines.map((machine) => machine.start()));
     await cluster.until(() => cluster.machines.every(isSettled), foundingMs);

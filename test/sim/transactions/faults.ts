@@ -1,23 +1,11 @@
 import type { ShardId } from "../../../cluster/types.ts";
 import type { StepCommand } from "../../../storage/commands/step-commands.ts";
-import type { Prng } from "../../support/prng.ts";
 import type { Machine } from "../node/machine.ts";
-import type { ScriptedCluster } from "../node/scripted-cluster.ts";
-import { type Step, type StepListener, Steps } from "./steps.ts";
-
-/** The dependencies of `Faults`. */
-export interface FaultsOptions {
-  readonly cluster: ScriptedCluster;
-  readonly random: Prng;
-  /** Counts a fault for the summary, which has one line for each group. */
-  readonly count: (group: string, kind: string) => void;
-  readonly note: (what: string) => void;
-  readonly onStarted: (machine: Machine) => void;
-}
+import { Harms, harms, type HarmsOptions } from "./harms.ts";
+import { type Step, type StepListener, Steps, transactionSteps } from "./steps.ts";
 
 const stepNames = ["prepare", "decide", "finish", "forget", "inquire"] as const;
 const roles = ["coordinator", "home", "participant"] as const;
-const harms = ["killed", "killed", "paused", "paused", "cut off"] as const;
 
 /** A fault that waits for a step. */
 interface Trap {
@@ -28,21 +16,25 @@ interface Trap {
 
 /** Harms nodes at the steps of transactions and at random times, and delays and repeats steps. */
 export class Faults implements StepListener {
-  readonly #options: FaultsOptions;
+  readonly #options: HarmsOptions;
   readonly #steps: Steps;
   readonly #traps = new Set<Trap>();
   /** The shards of each attempt, by its id. */
   readonly #attempts = new Map<string, { home: ShardId; others: Set<ShardId> }>();
-  /** Functions that end the present faults. */
-  readonly #cures = new Set<() => void>();
+  readonly #harms: Harms;
   #lateRate = 0;
   #twiceRate = 0;
   #refusedRate = 0;
   #isOn = false;
 
-  constructor(options: FaultsOptions) {
+  constructor(options: HarmsOptions) {
     this.#options = options;
-    this.#steps = new Steps(options.cluster, this);
+    this.#steps = new Steps(options.cluster, this, transactionSteps);
+    const onStarted = (machine: Machine): void => {
+      this.#steps.follow(machine);
+      options.onStarted(machine);
+    };
+    this.#harms = new Harms({ ...options, onStarted });
   }
 
   /** Plans faults for the next `forMs`. */
@@ -59,18 +51,17 @@ export class Faults implements StepListener {
       sometime(() => this.#traps.add({ step, moment, role: random.pick(roles) }));
     }
     if (random.chance(0.3)) {
-      sometime(() => this.#part());
+      sometime(() => this.#harms.part());
     }
     if (random.chance(0.25)) {
-      sometime(() => this.#fillDisks());
+      sometime(() => this.#harms.fillDisks());
     }
   }
 
   heal(): void {
     this.#isOn = false;
     this.#traps.clear();
-    this.#cures.forEach((cure) => cure());
-    this.#options.cluster.network.heal();
+    this.#harms.heal();
   }
 
   delayMs(step: Step): number | null {
@@ -134,7 +125,7 @@ export class Faults implements StepListener {
         count(`${moment} ${trap.step}`, `${trap.role} ${harm}`);
         // A little later, the step may have reached some of the logs.
         const delayMs = moment === "before" && random.chance(0.5) ? random.next() * 0.5 : 0;
-        cluster.time.after(delayMs, () => this.#isOn && this.#harm(victim, harm));
+        cluster.time.after(delayMs, () => this.#isOn && this.#harms.harm(victim, harm));
         return true;
       }
     }
@@ -153,62 +144,6 @@ export class Faults implements StepListener {
       return leader;
     }
     return wanted.length === 0 ? null : this.#steps.leaderOf(random.pick(wanted));
-  }
-
-  #harm(machine: Machine, harm: (typeof harms)[number]): void {
-    const { cluster, random, onStarted } = this.#options;
-    if (harm === "cut off") {
-      this.#cut([machine], cluster.machines);
-    } else if (harm === "paused") {
-      machine.pause();
-      this.#cureLater(() => machine.resume(random.pick(["timer", "io"])));
-    } else if (machine.isUp) {
-      machine.end(random.pick(["killed", "power"]));
-      this.#cureLater(() => {
-        void machine.start();
-        this.#steps.follow(machine);
-        onStarted(machine);
-      });
-    }
-  }
-
-  /** Cuts one link, or divides the cluster. */
-  #part(): void {
-    const { cluster, random, count } = this.#options;
-    const machines = random.sample(cluster.machines, random.pick([2, cluster.machines.length]));
-    const side = machines.splice(0, Math.floor(machines.length / 2));
-    count("other faults", "partition");
-    this.#cut(side, machines);
-  }
-
-  #cut(side: readonly Machine[], rest: readonly Machine[]): void {
-    const { cluster, note } = this.#options;
-    const links = side.flatMap((one) =>
-      rest.filter((other) => other !== one).map((other) => [one.id, other.id] as const),
-    );
-    note(`cut: ${links.join(" ")}`);
-    for (const [one, other] of links) {
-      cluster.network.cut(one, other);
-      cluster.network.cut(other, one);
-    }
-    this.#cureLater(() => links.forEach((link) => cluster.network.mend(...link)));
-  }
-
-  #fillDisks(): void {
-    const { cluster, random, count, note } = this.#options;
-    count("other faults", "full disks");
-    for (const machine of random.sample(cluster.machines, random.between(1, 3))) {
-      machine.space = random.pick(["low", "full"]);
-      note(`${machine.id} has a ${machine.space} disk`);
-      this.#cureLater(() => (machine.space = "ok"));
-    }
-  }
-
-  #cureLater(run: () => void): void {
-    const { cluster, random } = this.#options;
-    const cure = (): void => void (this.#cures.delete(cure) && run());
-    this.#cures.add(cure);
-    cluster.time.after(20 + random.next() * random.pick([200, 1000, 2000]), cure);
   }
 }
 

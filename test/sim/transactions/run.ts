@@ -1,6 +1,6 @@
 import { Violation } from "../violation.ts";
 import type { SeedResult } from "../worlds.ts";
-import { Trial } from "./trial.ts";
+import { type Observer, Trial } from "./trial.ts";
 
 /** The result of a run, in a form that can be sent to another process. */
 export interface TransactionsRun extends SeedResult {
@@ -11,10 +11,19 @@ export interface TransactionsRun extends SeedResult {
 const tailEvents = 40;
 
 /** Runs one seed in this process. */
-export async function runSeed(
+export function runSeed(
   seed: number,
   _isOdd = false,
   onLine: (line: string) => void = () => {},
+): Promise<TransactionsRun> {
+  return runTrial(seed, (observer) => Trial.start(seed, observer), onLine);
+}
+
+/** Runs the trial of a seed, and collects its events and counts. */
+export async function runTrial(
+  seed: number,
+  start: (observer: Observer) => Promise<Pick<Trial, "run" | "fail">>,
+  onLine: (line: string) => void,
 ): Promise<TransactionsRun> {
   const counts: Record<string, number> = {};
   const lines: string[] = [];
@@ -25,7 +34,7 @@ export async function runSeed(
   const count = (group: string, kind: string): void => {
     counts[`${group}: ${kind}`] = (counts[`${group}: ${kind}`] ?? 0) + 1;
   };
-  const trial = await Trial.start(seed, { count, note });
+  const trial = await start({ count, note });
   process.on("unhandledRejection", trial.fail);
   const failure = await trial.run().then(() => null, describe);
   process.off("unhandledRejection", trial.fail);

@@ -12,7 +12,7 @@ import { withCall } from "../node/calls.ts";
 import { ScriptedCluster } from "../node/scripted-cluster.ts";
 import { bytes } from "../node/simulated-door.ts";
 import { get, listOf } from "./requests.ts";
-import { type Step, type StepListener, Steps } from "./steps.ts";
+import { type Step, type StepListener, Steps, transactionSteps } from "./steps.ts";
 
 const waitMs = 30_000;
 
@@ -28,7 +28,7 @@ export class Scene implements StepListener {
 
   private constructor(cluster: ScriptedCluster) {
     this.cluster = cluster;
-    this.steps = new Steps(cluster, this);
+    this.steps = new Steps(cluster, this, transactionSteps);
   }
 
   static async start(nodes = 3, shards = 3): Promise<Scene> {

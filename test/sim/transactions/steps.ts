@@ -9,31 +9,46 @@ import type { StepCommand } from "../../../storage/commands/step-commands.ts";
 import type { Machine } from "../node/machine.ts";
 import type { ScriptedCluster } from "../node/scripted-cluster.ts";
 
-/** A step of a transaction that has reached the leader of a shard. */
-export interface Step {
+/** A step of a transaction, or of another protocol, that has reached the leader of a shard. */
+export interface Step<C = StepCommand> {
   readonly leader: Machine;
   readonly shard: ShardId;
   readonly envelope: CommandEnvelope;
-  readonly command: StepCommand;
+  readonly command: C;
 }
 
 /** Receives the steps of all transactions of a cluster. */
-export interface StepListener {
+export interface StepListener<C = StepCommand> {
   /** Returns the time by which the step is late, or 0. Null: the leader is too busy for it. */
-  delayMs(step: Step): number | null;
+  delayMs(step: Step<C>): number | null;
   /** Called when the leader proposes a step. */
-  before(step: Step): void;
+  before(step: Step<C>): void;
   /** Called when the leader has applied a step, before it answers. */
-  after(step: Step): void;
+  after(step: Step<C>): void;
 }
 
+/** The commands that are the steps of a protocol. */
+export interface Protocol<C extends Command> {
+  readonly isStep: (command: Command) => command is C;
+  /** Returns whether a step relies on its request id to be applied only once. */
+  readonly needsId: (command: C) => boolean;
+}
+
+/** The steps of transactions over shards. */
+export const transactionSteps: Protocol<StepCommand> = {
+  isStep: (command): command is StepCommand => command.type.startsWith("txn_"),
+  needsId: ({ type }) => type === "txn_decide",
+};
+
 /** Shows the steps that nodes propose to a listener, and repeats steps. */
-export class Steps {
+export class Steps<C extends Command = StepCommand> {
   readonly #cluster: ScriptedCluster;
-  readonly #listener: StepListener;
+  readonly #listener: StepListener<C>;
+  readonly #protocol: Protocol<C>;
   readonly #copies = new WeakSet<Uint8Array>();
 
-  constructor(cluster: ScriptedCluster, listener: StepListener) {
+  constructor(cluster: ScriptedCluster, listener: StepListener<C>, protocol: Protocol<C>) {
+    this.#protocol = protocol;
     this.#cluster = cluster;
     this.#listener = listener;
     cluster.machines.forEach((machine) => this.follow(machine));
@@ -46,7 +61,7 @@ export class Steps {
     node.multiRaft.propose = (shard, bytes, done, ...rest) => {
       const isNew = shard !== metaShard && !this.#copies.has(bytes);
       const envelope = isNew ? decodeCommandEnvelope(bytes) : null;
-      if (envelope === null || !isStep(envelope.command)) {
+      if (envelope === null || !this.#protocol.isStep(envelope.command)) {
         return propose(shard, bytes, done, ...rest);
       }
       const step = { leader, shard, envelope, command: envelope.command };
@@ -83,23 +98,19 @@ export class Steps {
   }
 
   /**
-   * Gives a copy of a step to the present leader. Only a decision keeps its request id, because the
-   * other steps must be harmless even if the shard does not recognise the copy. Returns false if
-   * the shard has no leader, or if the step is a decision that no node has forwarded.
+   * Gives a copy of a step to the present leader. It keeps its request id only if it needs one,
+   * because the other steps must be harmless even if the shard does not recognise the copy. Returns
+   * false if the shard has no leader, or if the step needs an id and no node has forwarded it.
    */
-  repeat({ shard, envelope }: Step): boolean {
+  repeat({ shard, envelope, command }: Step<C>): boolean {
     const process = this.leaderOf(shard)?.process ?? null;
-    const isDecision = envelope.command.type === "txn_decide";
-    if (process === null || (isDecision && envelope.request === null)) {
+    const needsId = this.#protocol.needsId(command);
+    if (process === null || (needsId && envelope.request === null)) {
       return false;
     }
-    const copy = encodeCommandEnvelope(isDecision ? envelope : { ...envelope, request: null });
+    const copy = encodeCommandEnvelope(needsId ? envelope : { ...envelope, request: null });
     this.#copies.add(copy);
     process.loop.enter("io", () => process.node.multiRaft.propose(shard, copy, () => {}));
     return true;
   }
-}
-
-function isStep(command: Command): command is StepCommand {
-  return command.type.startsWith("txn_");
 }
