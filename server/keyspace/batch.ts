@@ -126,9 +126,10 @@ export class Batch {
     }
   }
 
-  async #readAll(gets: readonly Asked[]): Promise<readonly Found[]> {
+  #readAll(gets: readonly Asked[]): Promise<readonly Found[]> {
     const shards = [...Map.groupBy(gets, ({ key }) => this.#guard.map.shardOf(key))];
-    return (await Promise.all(shards.map(([shard, asked]) => this.#read(shard, asked)))).flat();
+    const reads = shards.map(([shard, asked]) => this.#read(shard, asked));
+    return Promise.all(reads).then((found) => found.flat());
   }
 
   /** Begins all writes. Their results are in `results` when the promise resolves. */

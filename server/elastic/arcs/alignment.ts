@@ -25,7 +25,8 @@ export async function alignArcs(options: AlignmentOptions, signal: AbortSignal):
   const map = options.map();
   const shards = [];
   for (const { id, lastMove = 0 } of map.shards.filter(({ id }) => id !== metaShard)) {
-    shards.push({ id, lastMove, ...(await peerOf(id).read("past")) });
+    const { status, past } = await peerOf(id).read("past");
+    shards.push({ id, lastMove, status, past });
   }
   const lost = shards
     .flatMap(({ lastMove, past }) => past.filter(({ move }) => move.id > lastMove))
