@@ -1,6 +1,5 @@
 import { hasFeature } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import { isUnfilled } from "../../cluster/sharding/shard-changes.ts";
 import { metaShard, type NodeId, Revision } from "../../cluster/types.ts";
 import {
   type BackupRecord,
@@ -120,9 +119,7 @@ export class Backups implements BackupSource {
 
   async *#blocks(run: Run): AsyncGenerator<Uint8Array> {
     const { id, map, ending } = run;
-    // A retired shard has no keys, but it may have decided transactions.
-    const shards = map.shards.filter((shard) => !isUnfilled(shard)).map(({ id }) => id);
-    const cut = await makeCut(this.#options, id, shards, ending.signal);
+    const cut = await makeCut(this.#options, id, () => this.#options.map() ?? map, ending.signal);
     run.reader = new CutReader(this.#options, cut, ending);
     if (ending.signal.aborted) {
       run.reader.close();
@@ -130,7 +127,7 @@ export class Backups implements BackupSource {
     }
     yield blockOf(beginOf(run, cut));
     let counts = noRecords;
-    const ring = new Ring(map);
+    const ring = new Ring(cut.map);
     for await (const block of run.reader.blocks((chunkKey) => ring.shardOf(chunkKey))) {
       counts = sumOf(counts, block.counts);
       yield block.bytes;

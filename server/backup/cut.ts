@@ -1,3 +1,5 @@
+import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { isUnfilled } from "../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { ShardCut } from "../../storage/backup/records.ts";
 import type { Decision } from "../../storage/transactions/rows.ts";
@@ -28,6 +30,8 @@ export interface Cut {
   /** Names the states in requests to their holders. */
   readonly id: string;
   readonly takenAtMs: number;
+  /** A map whose ring says which state has each key. */
+  readonly map: ClusterMap;
   readonly shards: readonly ShardCut[];
   /** The node that has the state of each shard. */
   readonly holders: ReadonlyMap<ShardId, NodeId>;
@@ -48,25 +52,28 @@ const patienceMs = 20_000;
 const restMs = 200;
 
 /**
- * Makes a cut of these shards. The caller must pass it to `closeCut`. Throws a ServiceError if no
+ * Makes a cut of all shards. The caller must pass it to `closeCut`. Throws a ServiceError if no
  * attempt succeeds, or the reason of `signal`.
  */
 export async function makeCut(
   options: CutOptions,
   backupId: string,
-  shards: readonly ShardId[],
+  newestMap: () => ClusterMap,
   signal: AbortSignal,
 ): Promise<Cut> {
   const { clock, lossOf, random, timers } = options;
   const deadlineMs = clock() + patienceMs;
   for (let attempt = 0, lates = 0; ; attempt++) {
     signal.throwIfAborted();
-    const loss = shards.map(lossOf).find((each) => each !== null);
+    const map = newestMap();
+    const loss = shardsOf(map)
+      .map(lossOf)
+      .find((each) => each !== null);
     if (loss !== undefined) {
       throw loss;
     }
     const holdMs = holdsMs[lates] ?? holdMsMax;
-    const result = await tryCut(options, `${backupId}/${attempt}`, shards, holdMs);
+    const result = await tryCut(options, `${backupId}/${attempt}`, map, holdMs);
     if (!("reason" in result)) {
       return result;
     }
@@ -90,13 +97,20 @@ export function setbackOf(node: NodeId, answer: BackupAnswer | null): Setback {
   return answer?.type === "miss" ? { ...answer, node } : { reason: "silent", node, shard: null };
 }
 
+/** A retired shard has no keys, but it may have decided transactions. */
+function shardsOf({ shards }: ClusterMap): readonly ShardId[] {
+  return shards.filter((shard) => !isUnfilled(shard)).map(({ id }) => id);
+}
+
 async function tryCut(
   options: CutOptions,
   id: string,
-  shards: readonly ShardId[],
+  map: ClusterMap,
   holdMs: number,
 ): Promise<Cut | Setback> {
   const { ask, leaderOf, wallClock } = options;
+  const shards = shardsOf(map);
+  const lastMoves = new Map(map.shards.map(({ id, lastMove = 0 }) => [id, lastMove]));
   const holders = new Map<ShardId, NodeId>();
   for (const shard of shards) {
     const leader = leaderOf(shard);
@@ -117,7 +131,8 @@ async function tryCut(
     }
     cuts.push(...answer.cuts);
     answer.homes.forEach((home) => homes.add(home));
-    return null;
+    const shard = led.find((each, at) => answer.lastMoves[at] !== lastMoves.get(each));
+    return shard === undefined ? null : { reason: "moving", node, shard };
   };
   const confirm = async (node: NodeId): Promise<Setback | null> => {
     const answer = await ask(node, { type: "confirm", id }, confirmMs + travelMs);
@@ -139,7 +154,7 @@ async function tryCut(
     closeCut(options, { id, holders });
     return setback;
   }
-  return { id, takenAtMs, shards: cuts.sort((a, b) => a.shard - b.shard), holders, decisions };
+  return { id, takenAtMs, map, shards: cuts.sort((a, b) => a.shard - b.shard), holders, decisions };
 }
 
 /** Resolves to the first setback at once, or to null when all steps have succeeded. */

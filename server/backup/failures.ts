@@ -3,9 +3,12 @@ import { ServiceError } from "../api/errors.ts";
 import { restoreIncomplete } from "../api/restores.ts";
 import type { Miss } from "./protocol.ts";
 
-/** Why a step of a backup has failed: a holder's answer, or `silent` if there was none. */
+/**
+ * Why a step of a backup has failed: a holder's answer, `silent` if there was none, or `moving` if
+ * the arcs of a shard differ from those in the map.
+ */
 export interface Setback {
-  readonly reason: Miss["reason"] | "silent";
+  readonly reason: Miss["reason"] | "silent" | "moving";
   /** Null if the shard has no known leader. */
   readonly node: NodeId | null;
   readonly shard: ShardId | null;
@@ -48,6 +51,10 @@ export function errorOf({ reason, node, shard }: Setback): ServiceError {
     case "late":
       return failed(
         `the cluster is too slow to pause the writes of all shards at one moment, last seen at shard ${shard} on ${node}: try again under less load`,
+      );
+    case "moving":
+      return failed(
+        `keys of shard ${shard} are between two shards: see flotilla jobs, and try again`,
       );
     case "busy":
       return failed(`${node} serves too many other backups: try again when they have ended`);

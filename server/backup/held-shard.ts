@@ -22,6 +22,7 @@ export class HeldShard {
   /** The decisions in the frozen state, and the home shards of its prepared parts. */
   decisions: readonly Decision[] = [];
   homes: readonly ShardId[] = [];
+  lastMove = 0;
   /** The commits that the frozen states of these home shards have, by the id of the attempt. */
   readonly #commits = new Map<string, Commit>();
   readonly #multiRaft: MultiRaft;
@@ -65,6 +66,7 @@ export class HeldShard {
     if (machine instanceof KvStateMachine) {
       const { decisions, parts } = machine.ledger;
       this.decisions = [...decisions.values()];
+      this.lastMove = machine.ownership.lastMove;
       this.homes = [...parts.values()].map(({ attempt }) => attempt.home);
     }
     return cut;

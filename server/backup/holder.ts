@@ -127,7 +127,8 @@ export class Holder {
     );
     const cuts = results.filter((result): result is ShardCut => !("reason" in result));
     const homes = [...new Set([...holding.shards.values()].flatMap((held) => held.homes))];
-    return results.find((result) => "reason" in result) ?? { type: "held", cuts, homes };
+    const lastMoves = [...holding.shards.values()].map((held) => held.lastMove);
+    return results.find((result) => "reason" in result) ?? { type: "held", cuts, homes, lastMoves };
   }
 
   #beginPause(holding: Holding, holdMs: number): Pause {

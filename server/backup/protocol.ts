@@ -66,6 +66,8 @@ export type BackupAnswer =
       readonly type: "held";
       readonly cuts: readonly ShardCut[];
       readonly homes: readonly ShardId[];
+      /** The last arc move of each shard, in the order of the request. */
+      readonly lastMoves: readonly number[];
     }
   | { readonly type: "decided"; readonly decisions: readonly Decision[] }
   /** Null: the shard has no more records. If it has chunks, its state stays until `close`. */
@@ -108,7 +110,10 @@ export const answerField: field.Field<BackupAnswer> = field.union<BackupAnswer>(
   "answer for a backup",
   {
     ok: { code: 1, fields: {} },
-    held: { code: 2, fields: { cuts: list(shardCutField), homes: list(shard) } },
+    held: {
+      code: 2,
+      fields: { cuts: list(shardCutField), homes: list(shard), lastMoves: list(uint) },
+    },
     pulled: { code: 3, fields: { block: optional(block), hasChunks: field.bool } },
     miss: {
       code: 4,

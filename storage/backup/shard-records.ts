@@ -1,4 +1,5 @@
 import type { AccessState } from "../access/access.ts";
+import { ownershipOf } from "../arcs/ownership.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { decodeAnswer } from "../retries/kept-answers.ts";
 import {
@@ -98,14 +99,17 @@ async function* recordsOf(
 ): AsyncGenerator<BackupRecord[]> {
   const digest = new StateDigest();
   const clockMs = expiryClockOf(state);
-  for await (const rows of rowsOf(state, stateTable.groups, digest)) {
+  const ownership = ownershipOf(state);
+  const isOwn = ({ key }: StateRow): boolean => ownership.owns(key);
+  for await (const rows of rowsOf(state, stateTable.groups, digest, isOwn)) {
     yield rows.map(({ key, body }) => {
       const { ttlMs, ...time } = decodeStoredGroup(body);
       return { type: "group", name: key, ttlMs, remainingMs: remainingAt(time, clockMs) };
     });
   }
-  yield* keysOf(state, digest, clockMs, new DecidedWrites(state, commitOf));
-  for await (const rows of rowsOf(state, stateTable.answers, digest)) {
+  yield* keysOf(state, digest, isOwn, new DecidedWrites(state, commitOf));
+  const isOwnAnswer = ({ body }: StateRow): boolean => ownership.owns(decodeAnswer(body).resource);
+  for await (const rows of rowsOf(state, stateTable.answers, digest, isOwnAnswer)) {
     yield rows.map(({ key, body }) => {
       const { resource, client, fingerprint, outcome } = decodeAnswer(body);
       return { type: "answer", name: key, resource, client, fingerprint, outcome };
@@ -129,23 +133,23 @@ async function* recordsOf(
 async function* keysOf(
   state: FrozenState,
   digest: StateDigest,
-  clockMs: number,
+  isOwn: (row: StateRow) => boolean,
   writes: DecidedWrites,
 ): AsyncGenerator<BackupRecord[]> {
-  const scan = state.scan(stateTable.deadlines, digest);
+  const clockMs = expiryClockOf(state);
+  const steps = rowsOf(state, stateTable.deadlines, digest, isOwn);
   try {
     let deadlines: readonly StateRow[] = [];
     let at = 0;
-    for await (const rows of rowsOf(state, stateTable.keys, digest)) {
+    for await (const rows of rowsOf(state, stateTable.keys, digest, isOwn)) {
       const records: BackupRecord[] = [];
       for (const { key, body } of rows) {
         addNewKeys(records, state, writes, key);
         const stored = decodeStoredRecord(body);
         let remainingMs: number | null = null;
         if (hasOwnDeadline(stored)) {
-          if (at === deadlines.length) {
-            deadlines = await scan.next(rowsPerStep);
-            at = 0;
+          for (let step; at === deadlines.length && !(step = await steps.next()).done; at = 0) {
+            deadlines = step.value;
           }
           remainingMs = remainingOf(key, deadlines[at++], clockMs);
         }
@@ -161,8 +165,12 @@ async function* keysOf(
     const last: BackupRecord[] = [];
     addNewKeys(last, state, writes, null);
     yield last;
+    // The digest also covers the deadlines of keys that are moving.
+    for await (const _rows of steps) {
+      yield [];
+    }
   } finally {
-    await scan.close();
+    await steps.return();
   }
 }
 
@@ -223,12 +231,13 @@ async function* rowsOf(
   state: FrozenState,
   table: number,
   digest: StateDigest,
-): AsyncGenerator<readonly StateRow[]> {
+  isWanted: (row: StateRow) => boolean = () => true,
+): AsyncGenerator<readonly StateRow[], void> {
   const scan = state.scan(table, digest);
   try {
     let rows = await scan.next(rowsPerStep);
     for (; rows.length > 0; rows = await scan.next(rowsPerStep)) {
-      yield rows;
+      yield rows.filter(isWanted);
     }
   } finally {
     await scan.close();
