@@ -17,7 +17,7 @@ import type {
 } from "./calls/options.ts";
 import { PageSize } from "./calls/page-size.ts";
 import { putValue } from "./calls/put.ts";
-import { orNull, sessionHeaders } from "./calls/read.ts";
+import { consistencyQuery, orNull, sessionHeaders } from "./calls/read.ts";
 import {
   applyRecovery,
   planRecovery,
@@ -199,12 +199,12 @@ export class FlotillaClient implements AsyncDisposable {
   /** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
   async *list(options: ListOptions = {}): AsyncGenerator<Entry> {
     checkOptions("list", options);
-    const { prefix, keysOnly, consistency } = options;
+    const { prefix, keysOnly } = options;
     const headers = sessionHeaders(this.#caller, options);
     const size = new PageSize();
     let cursor: string | undefined;
     do {
-      const query = { prefix, keys_only: keysOnly, consistency, cursor };
+      const query = { prefix, keys_only: keysOnly, ...consistencyQuery(options), cursor };
       const { body } = await size.read(cursor, (limit) => {
         const path = wire.pathWith(wire.paths.range, { ...query, limit });
         return this.#caller.call({ method: "GET", kind: "repeatable", path, headers }, options);

@@ -18,7 +18,7 @@ const defaultData = ".data";
  */
 const startMaxMs = 180_000;
 const { dev } = commandLines;
-const commands = "status | add | kill n2 | restart n2 | pause n2 | resume n2 | quit";
+const commands = "status | add | add reader | kill n2 | restart n2 | pause n2 | resume n2 | quit";
 
 const usage = `${dev} [options]: a Flotilla cluster on this machine
 
@@ -187,7 +187,9 @@ async function execute(cluster: LocalCluster, line: string): Promise<string> {
     case "status":
       return statusOf(cluster);
     case "add":
-      return `${(await cluster.add()).id} joins the cluster`;
+      return id === "" || id === "voter" || id === "reader"
+        ? `${(await cluster.add(id || "voter")).id} joins the cluster`
+        : `commands: ${commands}`;
     case "kill":
     case "restart":
       await cluster[verb](id);

@@ -35,7 +35,12 @@ const nullable = ["idempotencyKey", "by", "onChange", "is"];
 const call: Members<CallOptions> = { timeout: "any", signal: "any" };
 const loaded: Members<options.LoadOptions> = { largeBytesMax: "size" };
 /** Writes accept `consistency` too: they are always linearizable, which meets every level. */
-const read: Members<options.ReadOptions> = { ...call, ...loaded, consistency: "string" };
+const read: Members<options.ReadOptions> = {
+  ...call,
+  ...loaded,
+  consistency: "string",
+  maxStaleness: "any",
+};
 const write: Members<options.KeyOptions> = { ...read, idempotencyKey: "string", fence: "any" };
 const stored = { ttl: "any", contentType: "any" } as const;
 const put: Members<options.PutOptions> = {

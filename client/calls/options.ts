@@ -1,6 +1,7 @@
 import type { CallOptions, WriteOptions } from "../caller.ts";
 import type { TransferOptions } from "../large/attempts.ts";
 import type { Fence, Ttl } from "../operations.ts";
+import type { Duration } from "../time.ts";
 import type { Entry } from "../values.ts";
 
 /** Options of calls that return entries. */
@@ -21,6 +22,11 @@ export interface ReadOptions extends CallOptions, LoadOptions {
    * old, because the node returns its own copy without a check.
    */
   readonly consistency?: "linearizable" | "lease" | "session" | "stale";
+  /**
+   * Highest age of the answer of `get` and `list`. If the node's own copy is older, the node asks
+   * the leader, and the call fails if that is not possible. Without `consistency`, selects `stale`.
+   */
+  readonly maxStaleness?: Duration;
 }
 
 /** Options of writes to one key. */

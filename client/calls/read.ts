@@ -11,9 +11,9 @@ export async function peekEntry(
   key: Key,
   options: ReadOptions & { readonly wait?: Duration },
 ): Promise<Entry | null> {
-  const { consistency, wait } = options;
+  const { wait } = options;
   const waitMs = wait === undefined ? 0 : milliseconds(wait);
-  const path = wire.keyPath(key, { consistency, ...wire.waitQuery(waitMs) });
+  const path = wire.keyPath(key, { ...consistencyQuery(options), ...wire.waitQuery(waitMs) });
   const request = { path, key: keyBytes(key), headers: sessionHeaders(caller, options), waitMs };
   const send = (mayCombine: boolean) =>
     orNull(caller.call({ method: "GET", kind: "repeatable", mayCombine, ...request }, options));
@@ -25,6 +25,17 @@ export async function peekEntry(
     throw error;
   });
   return answer && wire.entryOfAnswer(key, answer.body, (name) => answer.header(name));
+}
+
+/** Returns the consistency that these options select. */
+export function consistencyOf(options: ReadOptions): NonNullable<ReadOptions["consistency"]> {
+  return options.consistency ?? (options.maxStaleness === undefined ? "linearizable" : "stale");
+}
+
+/** Returns the query parameters that say how recent an answer must be. */
+export function consistencyQuery({ consistency, maxStaleness }: ReadOptions): wire.Query {
+  const limit = maxStaleness === undefined ? undefined : Math.floor(milliseconds(maxStaleness));
+  return { consistency, max_staleness: limit === undefined ? undefined : `${limit}ms` };
 }
 
 /** Returns the headers that a read with this consistency needs. */

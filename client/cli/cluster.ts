@@ -10,6 +10,8 @@ export interface NodeState {
   /** Counters since the start of the process. Null if the node does not answer. */
   readonly load: NodeLoad | null;
   readonly zone?: string;
+  /** `voter`, or `reader` for a node that receives every shard and never votes. */
+  readonly role?: string;
   /** Whether the node answers, but has no connection to the other nodes. It is not up then. */
   readonly isCutOff?: boolean;
   /** The reason why the node has not answered the command, or null. */
@@ -116,6 +118,9 @@ function judgeReplicas(state: ClusterState): Verdict {
         ]
       : []),
     ...nodes
+      .filter(({ role, isUp }) => role === "reader" && !isUp)
+      .map(({ id }) => `${id} is a reader, so writes do not depend on it.`),
+    ...nodes
       .filter((node) => isDrained(node, state))
       .map(
         ({ id, isUp }) =>
@@ -202,8 +207,9 @@ export function disagreements(state: ClusterState): readonly string[] {
     }
   }
   const empty = new Set(state.shards.flatMap(({ emptyVoters }) => emptyVoters));
-  const running = nodes.filter(({ id, isUp, isCutOff }) => isUp || isCutOff || empty.has(id));
-  if (views.length > 0 && 2 * running.length <= nodes.length) {
+  const voting = nodes.filter(({ role }) => role !== "reader");
+  const running = voting.filter(({ id, isUp, isCutOff }) => isUp || isCutOff || empty.has(id));
+  if (views.length > 0 && 2 * running.length <= voting.length) {
     const names = views.map(({ nodeId }) => nodeId).join(", ");
     sentences.push(
       `This is only the view of ${names}. If the other nodes run behind a broken network, ask them with --endpoints.`,

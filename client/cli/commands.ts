@@ -65,6 +65,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     group: "Keys",
     options: {
       "--stale": "accept an older value, which the nearest node can return at once",
+      "--max-staleness <time>": "like --stale, but accept no value that is older than this",
       ...largeOption,
     },
     examples: ["flotilla get greeting", "flotilla get greeting -o json"],
@@ -74,7 +75,12 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     usage: "ls [prefix]",
     summary: "list keys",
     group: "Keys",
-    options: { "--limit <n>": "list at most this number of keys", ...largeOption },
+    options: {
+      "--limit <n>": "list at most this number of keys",
+      "--stale": "accept an older list, which the nearest node can return at once",
+      "--max-staleness <time>": "like --stale, but accept no list that is older than this",
+      ...largeOption,
+    },
     examples: ["flotilla ls", "flotilla ls session/ -o table"],
     load: async () => (await import("./keys.ts")).ls,
   },

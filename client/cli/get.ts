@@ -1,10 +1,19 @@
 /** The command `get`. Scripts call it in loops, so it does not load the whole client. */
 import type { Caller } from "../caller.ts";
+import type { ReadOptions } from "../calls/options.ts";
 import { peekEntry } from "../calls/read.ts";
 import { Exit, exitCodes } from "./failure.ts";
-import { UsageError, type Input } from "./input.ts";
+import { durationOf, UsageError, type Input } from "./input.ts";
 import { entryJson, formatOf, print, printJson, write } from "./output.ts";
 import { callerFor } from "./settings.ts";
+
+/** Returns the options of a read for `--stale` and `--max-staleness`. */
+export function readOptionsOf(input: Input): ReadOptions {
+  const limit = input.text("maxStaleness");
+  return limit === undefined
+    ? { consistency: input.has("stale") ? "stale" : "linearizable" }
+    : { consistency: "stale", maxStaleness: durationOf(limit, "--max-staleness") };
+}
 
 /** Prints the value of a key, byte by byte. */
 export async function get(input: Input): Promise<void> {
@@ -15,8 +24,8 @@ export async function get(input: Input): Promise<void> {
 async function printValue(input: Input, caller: Caller): Promise<void> {
   const key = input.argument(0);
   const isJson = formatOf(input) === "json";
-  const isStale = input.has("stale");
-  const options = { consistency: isStale ? "stale" : "linearizable" } as const;
+  const options = readOptionsOf(input);
+  const isStale = options.consistency === "stale";
   const missing = (): never => {
     throw new Exit(exitCodes.notFound, `there is no key ${key}`);
   };

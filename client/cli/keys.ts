@@ -3,6 +3,7 @@ import { OutcomeUnknownError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import type { Entry } from "../values.ts";
 import { Exit, exitCodes } from "./failure.ts";
+import { readOptionsOf } from "./get.ts";
 import { durationOf, UsageError, type Input } from "./input.ts";
 import { storeArgument, writeEntryJson } from "./transfer/large-values.ts";
 import {
@@ -175,7 +176,11 @@ export async function incr(input: Input, { client }: Connection): Promise<void> 
 export async function ls(input: Input, { client, caller }: Connection): Promise<void> {
   const format = formatOf(input);
   const max = input.count("limit", Number.MAX_SAFE_INTEGER);
-  const listing = client.list({ prefix: input.args[0] ?? "", keysOnly: format === "raw" });
+  const listing = client.list({
+    prefix: input.args[0] ?? "",
+    keysOnly: format === "raw",
+    ...readOptionsOf(input),
+  });
   const rows: string[][] = [];
   let count = 0;
   for await (const entry of listing) {

@@ -53,7 +53,7 @@ function nodeRow(node: NodeState, cluster: ClusterState): string[] {
     : mark([isCutOff ? "cut off" : "down", ...drain].join(", "), drained ? "warning" : "bad");
   return [
     id,
-    lacksData ? mark("no data", "bad") : presence,
+    `${lacksData ? mark("no data", "bad") : presence}${node.role === "reader" ? " (reader)" : ""}`,
     address,
     String(shards.filter(({ leader }) => leader === id).length),
     String(drained ? 0 : held.length),

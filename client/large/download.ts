@@ -1,7 +1,7 @@
 import type { Caller } from "../caller.ts";
 import { failureOf, type Miss } from "../calls/miss.ts";
 import type { ReadOptions } from "../calls/options.ts";
-import { sessionHeaders } from "../calls/read.ts";
+import { consistencyOf, consistencyQuery, sessionHeaders } from "../calls/read.ts";
 import { NotDoneError } from "../errors.ts";
 import { Entry, goneError, keyBytes, textOf, type Key } from "../values.ts";
 import { currentNamesOnly, entryOfAnswer, keyPath } from "../wire.ts";
@@ -138,7 +138,8 @@ class Reader {
     this.#caller = caller;
     this.#key = key;
     this.#options = options;
-    this.#consistency = options.consistency;
+    this.#consistency =
+      options.maxStaleness === undefined ? options.consistency : consistencyOf(options);
     this.#attempts = new Attempts(caller, keyBytes(key), options);
   }
 
@@ -260,7 +261,10 @@ class Reader {
 
   async #send(attempt: Attempt, range: Readonly<Record<string, string>>): Promise<Opened | Miss> {
     const caller = this.#caller;
-    const path = keyPath(this.#key, { consistency: this.#consistency });
+    const path = keyPath(this.#key, {
+      ...consistencyQuery(this.#options),
+      consistency: this.#consistency,
+    });
     const session = sessionHeaders(caller, this.#options);
     const identity = await caller.identity();
     const headers = { ...currentNamesOnly, ...wantsDigest, ...session, ...range, ...identity };

@@ -1,6 +1,7 @@
 /** Loads large values into the entries that calls return. Answers have only their descriptions. */
 import type { Caller } from "../caller.ts";
 import type { ReadOptions } from "../calls/options.ts";
+import { consistencyOf } from "../calls/read.ts";
 import { peekEntry } from "../calls/read.ts";
 import { FlotillaError, hasCode, NotDoneError } from "../errors.ts";
 import { sleep, type Duration } from "../time.ts";
@@ -103,7 +104,8 @@ function isTemporary({ code, problem, status = 0 }: FlotillaError): boolean {
 /** Loads exactly the value of an entry, unless it is there already or is above the limit. */
 export async function load(caller: Caller, entry: Entry, options: ReadOptions): Promise<void> {
   const { large, valueError } = entry;
-  const { timeout = caller.timeoutMs, signal, consistency = "linearizable" } = options;
+  const { timeout = caller.timeoutMs, signal } = options;
+  const consistency = consistencyOf(options);
   const bytesMax = options.largeBytesMax ?? caller.largeBytesMax;
   if (large === undefined || valueError === undefined || large.sizeBytes > bytesMax) {
     return;

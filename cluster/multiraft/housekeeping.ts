@@ -68,6 +68,7 @@ export class Housekeeping {
       options: host.options,
       replicas: () => host.replicas(),
       isInContact: (id) => host.peers.isConnected(id) && !this.#silent.has(id),
+      isGivenUp: host.peers.isGivenUp,
     });
     this.#superviseIn = host.options.limits.superviseTicks;
   }
@@ -237,8 +238,9 @@ export class Housekeeping {
     replica.idleTicks += elapsedTicks;
     replica.leaderlessTicks = raft.leader === null ? replica.leaderlessTicks + elapsedTicks : 0;
     this.#giveUpWhenStopping(replica);
+    this.#remindLeader(replica);
     if (raft.isLeader && replica.idleTicks > limits.quiesceTicks && this.#maySleep(replica)) {
-      raft.quiesce();
+      raft.quiesce((id) => this.#isAbsentReader(id));
     }
     if (raft.isQuiesced) {
       this.#awake.delete(replica);
@@ -265,17 +267,51 @@ export class Housekeeping {
   /**
    * Returns whether a group can become idle. That requires that no work and no change of members is
    * pending, and that the nodes of all members are sending frames. Heartbeats between nodes then
-   * replace those of the group.
+   * replace those of the group. An absent reader does not keep a group awake.
    */
   #maySleep(replica: Replica): boolean {
     if (replica.proposals.queuedCount > 0 || replica.reads.pendingCount > 0) {
       return false;
     }
-    if (replica.otherMembers().some((id) => this.#silent.has(id))) {
+    if (replica.otherMembers().some((id) => this.#silent.has(id) && !this.#isAbsentReader(id))) {
       return false;
     }
     const desired = this.#host.desired(replica);
     return desired === null || isSettled(replica.raft.status(), desired);
+  }
+
+  #isAbsentReader(id: NodeId): boolean {
+    return this.#silent.has(id) && this.#host.peers.isReader(id);
+  }
+
+  /** Wakes the groups that this node leads, because they may have become idle without a reader. */
+  #welcomeReader(): void {
+    for (const replica of this.#host.replicas()) {
+      if (replica.raft.isLeader) {
+        replica.raft.wake();
+        this.#awake.add(replica);
+      }
+    }
+  }
+
+  /**
+   * Makes an idle leader send heartbeats to a reader that is awake, by asking it for a read. A
+   * voter would wake the leader with a campaign, but a reader would wait and grow stale.
+   */
+  #remindLeader(replica: Replica): void {
+    const { raft, reads } = replica;
+    const { peers, options } = this.#host;
+    if (
+      peers.isReader(raft.id) &&
+      raft.leader !== null &&
+      !raft.isLeader &&
+      !raft.isQuiesced &&
+      raft.ticksWithoutLeader > options.limits.silentPeerTicks &&
+      !this.#silent.has(raft.leader) &&
+      reads.pendingCount === 0
+    ) {
+      replica.read(() => {});
+    }
   }
 
   /**
@@ -291,7 +327,11 @@ export class Housekeeping {
       }
     }
     const fresh = [...silent].filter((id) => !this.#silent.has(id));
+    const isReaderBack = [...this.#silent].some((id) => !silent.has(id) && peers.isReader(id));
     this.#silent = silent;
+    if (isReaderBack) {
+      this.#welcomeReader();
+    }
     if (fresh.length === 0) {
       return;
     }
@@ -300,7 +340,9 @@ export class Housekeeping {
     }
     for (const replica of this.#host.replicas()) {
       const { raft } = replica;
-      const isAffected = replica.otherMembers().some((id) => fresh.includes(id));
+      const isAffected = replica
+        .otherMembers()
+        .some((id) => fresh.includes(id) && (!peers.isReader(id) || id === raft.leader));
       if (raft.isQuiesced && isAffected) {
         const isLeaderSilent = raft.leader !== null && fresh.includes(raft.leader);
         raft.wake(isLeaderSilent ? options.limits.silentPeerTicks : 0);

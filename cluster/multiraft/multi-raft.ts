@@ -98,6 +98,7 @@ export class MultiRaft {
       get epoch() {
         return self.#epoch;
       },
+      isReader: this.#peers.isReader,
       wake: (shard) => this.wake(shard),
       replica: (shard) => this.replica(shard),
     });
@@ -187,6 +188,7 @@ export class MultiRaft {
   setDesired(desired: ReadonlyMap<ShardId, DesiredReplicas>, epoch: number): void {
     this.#epoch = epoch;
     this.#housekeeping.handOvers.follow(this.#desired, desired);
+    this.#peers.follow(desired.get(metaShard));
     this.#desired.clear();
     for (const [shard, wanted] of desired) {
       this.#desired.set(shard, wanted);

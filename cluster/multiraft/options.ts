@@ -218,6 +218,8 @@ export interface DesiredReplicas {
   readonly learners: readonly NodeId[];
   /** Voters that should not lead, because their nodes are being drained or are lost. */
   readonly leaving?: readonly NodeId[];
+  /** All readers of the cluster. No group waits for them. */
+  readonly readers?: readonly NodeId[];
 }
 
 /** A replica to create on this node. */

@@ -1,4 +1,5 @@
 import type { NodeId } from "../types.ts";
+import type { DesiredReplicas } from "./options.ts";
 
 /**
  * Number of measurements in a series. The shortest measurement of a series is used as the round
@@ -29,6 +30,20 @@ export class Peers {
   readonly #roundTrips = new Map<NodeId, RoundTrips>();
   /** Peers whose disks are nearly full. */
   readonly #low = new Set<NodeId>();
+  #readers: ReadonlySet<NodeId> = new Set();
+  #leaving: ReadonlySet<NodeId> = new Set();
+
+  /** Notes which nodes are readers, from the replicas that the map wants for any shard. */
+  follow(desired: DesiredReplicas | undefined): void {
+    this.#readers = new Set(desired?.readers);
+    this.#leaving = new Set(desired?.leaving);
+  }
+
+  /** Returns whether a node, which may be this one, is a reader. */
+  readonly isReader = (id: NodeId): boolean => this.#readers.has(id);
+
+  /** Returns whether a node is a reader that is dead or draining. No log is kept for it. */
+  readonly isGivenUp = (id: NodeId): boolean => this.#readers.has(id) && this.#leaving.has(id);
 
   /** Sets the list of peers and forgets all others. */
   set(peers: readonly NodeId[]): void {
@@ -76,11 +91,14 @@ export class Peers {
   }
 
   /**
-   * Returns the round trip to the farthest connected peer. Busy nodes answer late, so each round
-   * trip is the shortest measurement of a series. Returns 0 until a series is complete.
+   * Returns the round trip to the farthest connected peer that is not a reader. Busy nodes answer
+   * late, so each round trip is the shortest measurement of a series. Returns 0 until a series is
+   * complete.
    */
   get farthestMs(): number {
-    const connected = [...this.#roundTrips].filter(([peer]) => this.#connected.has(peer));
+    const connected = [...this.#roundTrips].filter(
+      ([peer]) => this.#connected.has(peer) && !this.isReader(peer),
+    );
     return Math.max(0, ...connected.map(([, { lastMs }]) => lastMs ?? 0));
   }
 

@@ -127,6 +127,8 @@ export interface Hello {
    * older release did not send it.
    */
   readonly loyaltyMs: number;
+  /** Role that the node was started with. The cluster map decides which role a member has. */
+  readonly role?: "voter" | "reader";
 }
 
 /** Message with which a node introduces itself before it is connected. */

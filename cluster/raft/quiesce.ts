@@ -1,10 +1,15 @@
+import type { NodeId } from "../types.ts";
 import { armElectionTimer } from "./core.ts";
 import type { Core } from "./core.ts";
+import { isVoter } from "./membership.ts";
 import type { Leader } from "./role.ts";
 import type { Message } from "./message.ts";
 
-/** Returns whether the group is idle: no member has anything left to receive, write or wait for. */
-export function mayQuiesce(core: Core, leader: Leader): boolean {
+/**
+ * Returns whether the group is idle: no member has anything left to receive, write or wait for.
+ * Learners for which `isAbsent` returns true do not count.
+ */
+export function mayQuiesce(core: Core, leader: Leader, isAbsent: (id: NodeId) => boolean): boolean {
   const { log } = core;
   const isIdle =
     leader.reads.isEmpty &&
@@ -22,9 +27,10 @@ export function mayQuiesce(core: Core, leader: Leader): boolean {
   }
   // In any other state than `replicate`, the member may have restarted and lost its log. It must
   // confirm that it still has the log.
-  return [...leader.progress.values()].every(
-    ({ state, matchIndex, isQuarantined }) =>
-      state === "replicate" && matchIndex === log.lastIndex && !isQuarantined,
+  return [...leader.progress].every(
+    ([id, { state, matchIndex, isQuarantined }]) =>
+      (state === "replicate" && matchIndex === log.lastIndex && !isQuarantined) ||
+      (isAbsent(id) && !isVoter(core.configuration, id)),
   );
 }
 

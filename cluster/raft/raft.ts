@@ -121,6 +121,11 @@ export class Raft {
     return this.#core.configuration;
   }
 
+  /** Number of ticks since this replica last heard from a leader. Idle time does not count. */
+  get ticksWithoutLeader(): number {
+    return this.#core.contact.ticks;
+  }
+
   get isQuiesced(): boolean {
     return this.#core.isQuiesced;
   }
@@ -325,6 +330,9 @@ export class Raft {
     } else if (evidence === "gone" && core.contact.leader === peer) {
       wakeUp(core);
       noteLeaderGone(core);
+    } else if (core.contact.leader === peer && core.configuration.learners.includes(core.id)) {
+      // The group may continue without this learner, and be idle again when the connection is back.
+      wakeUp(core);
     }
   }
 
@@ -392,12 +400,12 @@ export class Raft {
 
   /**
    * Stops the ticks of the group if it is idle. Returns false if the group is not idle, or if this
-   * replica is not the leader.
+   * replica is not the leader. The host must wake the group when an absent learner returns.
    */
-  quiesce(): boolean {
+  quiesce(isAbsent: (id: NodeId) => boolean = () => false): boolean {
     const core = this.#core;
     const { role } = core;
-    if (role.type !== "leader" || core.isQuiesced || !mayQuiesce(core, role)) {
+    if (role.type !== "leader" || core.isQuiesced || !mayQuiesce(core, role, isAbsent)) {
       return false;
     }
     sendHeartbeats(core, role, true);

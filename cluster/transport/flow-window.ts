@@ -12,12 +12,13 @@ import { peerMethods } from "./peer-proto.ts";
  * field, the window stays small, and a test fails.
  *
  * Snapshots keep the small window, because their sender paces itself by the receiver's speed.
+ * But a reader is often far away, where that window would allow less than 1 MB/s.
  */
-export function setFrameWindow(server: Server, windowBytes: number): void {
+export function setFrameWindow(server: Server, windowBytes: number, isReader: () => boolean): void {
   const widened = new WeakSet<Http2Session>();
   const onStream = ({ session }: ServerHttp2Stream, headers: IncomingHttpHeaders): void => {
     const hasFrames = headers[":path"] === peerMethods.stream.path;
-    if (hasFrames && session?.destroyed === false && !widened.has(session)) {
+    if ((hasFrames || isReader()) && session?.destroyed === false && !widened.has(session)) {
       widened.add(session);
       session.settings({ initialWindowSize: windowBytes });
       session.setLocalWindowSize(windowBytes);

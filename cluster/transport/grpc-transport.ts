@@ -133,7 +133,7 @@ export class GrpcTransport implements Transport {
     });
     const { listenAddress, own } = this.#options;
     const injector = server.createConnectionInjector(this.#credentials.server);
-    setFrameWindow(server, this.#limits.windowBytes);
+    setFrameWindow(server, this.#limits.windowBytes, () => own().role === "reader");
     this.#listener = new PeerListener({
       secretPolicy: this.#credentials.secretPolicy,
       tlsPolicy: this.#credentials.tlsPolicy,

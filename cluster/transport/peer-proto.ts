@@ -36,7 +36,8 @@ export interface SnapshotResult {
 
 type TextsByNode = Readonly<Record<string, string>>;
 
-interface WireIdentity extends Decoded<Omit<Hello, "founders" | "featureLevel">> {
+interface WireIdentity extends Decoded<Omit<Hello, "founders" | "featureLevel" | "role">> {
+  readonly role: string;
   readonly founders: TextsByNode;
   readonly featureLevel: number;
 }
@@ -160,14 +161,17 @@ function toHello(identity: WireIdentity | null): Hello {
     zone: toText(wire.zone),
     recordedEpoch: toNumber(wire.recordedEpoch),
     loyaltyMs: toNumber(wire.loyaltyMs),
+    ...(wire.role === "voter" || wire.role === "reader" ? { role: wire.role } : {}),
   };
 }
 
-/** Values of `HelloRequest.joins`, by their number in the protocol. */
-const joins = [null, "named", "unnamed"] as const satisfies readonly HelloRequest["joins"][];
+/** Values of `HelloRequest.joins`, by their number in the protocol. Readers use the last two. */
+const joins: readonly HelloRequest["joins"][] = [null, "named", "unnamed", "named", "unnamed"];
 
 function fromHelloRequest(request: HelloRequest): object {
-  return { ...request, identity: fromHello(request.hello), join: joins.indexOf(request.joins) };
+  const { hello, joins: how } = request;
+  const join = hello.role === "reader" ? joins.lastIndexOf(how) : joins.indexOf(how);
+  return { ...request, identity: fromHello(hello), join };
 }
 
 function toHelloRequest(wire: WireHelloRequest): HelloRequest {

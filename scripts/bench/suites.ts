@@ -48,6 +48,10 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "requests while shards come and go, and the factor changes [--keys N --only LIST]",
     program: "reshard.ts",
   },
+  readers: {
+    about: "requests without a reader, with one, and while it is frozen [--seconds N --clients N]",
+    program: "readers.ts",
+  },
   backup: {
     about: "backup and export under load, restore and import [--keys N --shards N --rate N]",
     program: "backup.ts",

@@ -89,6 +89,8 @@ interface Running {
   isStopping: boolean;
   /** Whether the node joins the cluster, instead of founding it. */
   readonly isJoining: boolean;
+  /** Whether the node was added as a reader. In later runs, the cluster remembers its role. */
+  readonly isReader: boolean;
 }
 
 /**
@@ -122,7 +124,7 @@ export class LocalCluster {
     }
   }
 
-  #append(isJoining: boolean): Running {
+  #append(isJoining: boolean, isReader = false): Running {
     const at = this.#running.length;
     const { basePort, peerBasePort, certificates, host = "127.0.0.1" } = this.#options;
     const scheme = certificates === undefined ? "http" : "https";
@@ -133,7 +135,7 @@ export class LocalCluster {
       peer: formatAddress(host, peerBasePort + at),
       pid: null,
     };
-    const running = { node, child: null, isStopping: false, isJoining };
+    const running = { node, child: null, isStopping: false, isJoining, isReader };
     this.#running.push(running);
     return running;
   }
@@ -159,8 +161,8 @@ export class LocalCluster {
   }
 
   /** Starts another node, which joins the cluster. Resolves when its process runs. */
-  async add(): Promise<LocalNode> {
-    const running = this.#append(true);
+  async add(role: "voter" | "reader" = "voter"): Promise<LocalNode> {
+    const running = this.#append(true, role === "reader");
     this.#spawn(running);
     await this.#describe();
     return running.node;
@@ -274,7 +276,7 @@ export class LocalCluster {
     });
   }
 
-  #flags({ node, isJoining }: Running): string[] {
+  #flags({ node, isJoining, isReader }: Running): string[] {
     const { shards, replicationFactor, dataDirectory, certificates } = this.#options;
     const { flags, host, peerAddressOf, sharedPort } = this.#options;
     const founders = this.#running
@@ -292,6 +294,7 @@ export class LocalCluster {
       `--peer-port=${peerPort}`,
       ...(host === undefined ? [] : [`--http-host=${host}`, `--peer-host=${host}`]),
       ...(zone === "default" ? [] : [`--zone=${zone}`]),
+      ...(isReader ? ["--role=reader"] : []),
       ...(sharedPort === undefined ? [] : [`--http-shared-port=${sharedPort}`]),
       ...(certificates === undefined ? [] : [`--tls-dir=${join(certificates, node.id)}`]),
       ...(isJoining

@@ -246,6 +246,7 @@ export interface NodeView {
   readonly zone: string;
   /** State in the cluster map. Only active nodes receive replicas. */
   readonly state: NodeState;
+  readonly role: "voter" | "reader";
   readonly isConnected: boolean;
   /**
    * Phi-accrual suspicion: the higher it is, the more likely the member has failed. 0 for this node

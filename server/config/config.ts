@@ -3,6 +3,7 @@ import { isNodeId, NodeId } from "../../cluster/types.ts";
 import { accessRules, accessSettings } from "./access.ts";
 import { isAddress, isHost, isLoopback, parseAddresses, parseInitialCluster } from "./addresses.ts";
 import { backupRules, backupSettings } from "./backups.ts";
+import { placementRules, placementSettings } from "./placement.ts";
 import { scrubSettings } from "./scrubbing.ts";
 import { largeValueLimit, valueSettings } from "./values.ts";
 import { type LogFormat, logFormats, type LogLevel, logLevels } from "../runtime/log.ts";
@@ -108,13 +109,7 @@ const table = {
     allowed: "host:port",
     check: isAddress,
   }),
-  zone: text({
-    section: node,
-    help: "Location of this node. The replicas of a shard are spread over zones",
-    default: "default",
-    allowed: "1 to 64 letters, digits, dots, dashes or underscores",
-    check: (written) => /^[A-Za-z0-9._-]{1,64}$/.test(written),
-  }),
+  ...placementSettings,
   idleWhenRemoved: toggle({
     section: node,
     help: "Let the process of a removed node idle instead of exiting, so that nothing restarts it in a loop",
@@ -437,6 +432,7 @@ function contradictions(config: Config): readonly string[] {
   const rules: readonly (readonly [holds: boolean, otherwise: string])[] = [
     ...accessRules(config),
     ...backupRules(config),
+    ...placementRules(config),
     [
       config.initialCluster.size === 0 || config.join.length === 0,
       "--initial-cluster founds a cluster and --join joins one: give only one of them",

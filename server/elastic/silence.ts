@@ -92,7 +92,7 @@ export class Silence {
    *
    * A node is dead only if no leader of any group receives messages from it. `replaceAfterMs` must
    * pass before another node is declared dead: if several nodes disconnect at once, the usual cause
-   * is the network. A reader needs no such pause, because no replica moves when it is dead.
+   * is the network. A reader needs neither condition, because no replica moves when it is dead.
    */
   nextChange(map: ClusterMap, jobs: readonly Job[], survey: Survey): MapCommand | null {
     const back = map.nodes.find((node) => this.#isBack(node));
@@ -109,14 +109,12 @@ export class Silence {
       return { type: "job", job, change: null, ifEpoch: map.epoch };
     }
     const { clock, replaceAfterMs } = this.#options;
-    const silent = map.nodes.filter(
-      (node) => this.#isSilent(node, jobs) && !survey.isHeard(node.id),
-    );
+    const silent = map.nodes.filter((node) => this.#isSilent(node, jobs));
     const reader = silent.find(isReader);
     if (reader !== undefined) {
       return { type: "change", change: withState(reader, "dead"), ifEpoch: map.epoch };
     }
-    const [dead] = silent;
+    const dead = silent.find(({ id }) => !survey.isHeard(id));
     const isFull = jobs.filter(isActive).length >= jobLimits.active;
     if (dead === undefined || isFull || clock() - this.#declaredMs < replaceAfterMs) {
       return null;

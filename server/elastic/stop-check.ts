@@ -1,4 +1,5 @@
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { isReader } from "../../cluster/sharding/readers.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { StopObjection } from "../api/operations.ts";
 import type { Survey } from "./replicas/survey.ts";
@@ -6,13 +7,16 @@ import type { Survey } from "./replicas/survey.ts";
 /**
  * Returns the shards that would stop serving if these nodes were stopped together. A shard needs a
  * majority of its voters. Only voters that receive entries from its leader count: a voter that
- * answers, but still needs a snapshot, cannot acknowledge a write.
+ * answers, but still needs a snapshot, cannot acknowledge a write. Readers can always stop.
  */
 export function objectionsToStop(
   map: ClusterMap,
   survey: Survey,
   nodes: ReadonlySet<NodeId>,
 ): readonly StopObjection[] {
+  if (nodes.size > 0 && map.nodes.every((node) => isReader(node) || !nodes.has(node.id))) {
+    return [];
+  }
   return map.shards.flatMap(({ id: shard }) => {
     const group = survey.group(shard);
     if (group === null) {

@@ -59,5 +59,6 @@ export async function waitForKey(
       }
     }
   }
-  return latest;
+  // The last read may be as old as the wait. A bound on the age holds for the time of the answer.
+  return "maxStalenessMs" in consistency ? read(call.step()) : latest;
 }

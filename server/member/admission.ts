@@ -7,7 +7,7 @@ import type { CensusTaker } from "../recovery/copies/census.ts";
 import { lastCopyObjection } from "../recovery/copies/last-copy.ts";
 import { LastingFailures } from "../runtime/lasting-failures.ts";
 import type { Log } from "../runtime/log.ts";
-import { levelObjection } from "./level-check.ts";
+import { levelObjection, readerObjection, roleObjection } from "./level-check.ts";
 import type { MapEditor } from "./map-editor.ts";
 
 /** The dependencies of the admission. */
@@ -94,8 +94,9 @@ export class Admission {
     if (map === null || isRecorded || this.#busy.has(instanceId)) {
       return;
     }
-    const isReplacement = this.#replacement(request, map) !== null;
-    const node = isReplacement ? null : newcomer(request, map);
+    const replacement = this.#replacement(request, map);
+    const isReplacement = replacement !== null;
+    const node = isReplacement ? roleObjection(request.hello, replacement) : newcomer(request, map);
     if (typeof node === "string") {
       this.#refuse(instanceId, node);
     } else if (isReplacement || node !== null) {
@@ -208,13 +209,15 @@ function newcomer({ hello, joins }: HelloRequest, map: ClusterMap): NodeRecord |
     );
   }
   return (
-    levelObjection(hello, map.featureLevel) ?? {
+    levelObjection(hello, map.featureLevel) ??
+    readerObjection(hello, map.featureLevel) ?? {
       id,
       instanceId,
       peerAddress,
       httpAddress,
       zone,
       state: "active",
+      ...(hello.role === "reader" ? { role: hello.role } : {}),
     }
   );
 }

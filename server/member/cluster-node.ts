@@ -273,6 +273,8 @@ export class ClusterNode {
         localReads,
         forwarder: this.#forwarder,
         leaders: this.leaders,
+        majorities: this.majorities,
+        map: () => this.groups.map,
         machine: (shard) => this.groups.machine(shard),
         isReachable: (peer) => this.multiRaft.isReachable(peer),
         clock,

@@ -4,6 +4,7 @@ import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { Log } from "../runtime/log.ts";
 import { type Founding, mapOf } from "./founding.ts";
+import { readerObjection } from "./level-check.ts";
 import { Refusal } from "./refusal.ts";
 
 /** The way in which a node with a new data directory became part of a cluster. */
@@ -216,6 +217,10 @@ export class Entrance {
       const { founders } = hello;
       const { epoch } = record;
       return { type: "admitted", clusterId, founders, epoch, members: newest.members };
+    }
+    const tooOld = readerObjection(this.#options.own(), record.featureLevel);
+    if (tooOld !== null) {
+      return this.#hold(`cluster ${clusterId} does not add this node: ${tooOld}`);
     }
     if (record.instanceId === null) {
       return this.#asNewcomer(informed, clusterId, hello.nodeId);

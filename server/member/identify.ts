@@ -68,6 +68,7 @@ export function helloBeforeStart(config: Config, instanceId: string): Hello {
     zone: config.zone,
     recordedEpoch: 0,
     loyaltyMs: 0,
+    ...(config.role === null ? {} : { role: config.role }),
   };
 }
 

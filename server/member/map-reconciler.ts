@@ -1,6 +1,7 @@
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { DesiredReplicas } from "../../cluster/multiraft/options.ts";
 import type { ClusterMap, ShardRecord } from "../../cluster/sharding/cluster-map.ts";
+import { isReader } from "../../cluster/sharding/readers.ts";
 import { Ring } from "../../cluster/sharding/ring.ts";
 import { hasKeys } from "../../cluster/sharding/shard-changes.ts";
 import type { Configuration, NodeId, ShardId } from "../../cluster/types.ts";
@@ -103,7 +104,10 @@ export function configurationOf(shard: Pick<ShardRecord, "voters" | "learners">)
  */
 export function desiredReplicas(map: ClusterMap): ReadonlyMap<ShardId, DesiredReplicas> {
   const leaving = map.nodes.filter(({ state }) => state !== "active").map(({ id }) => id);
-  return new Map(map.shards.map(({ id, voters, learners }) => [id, { voters, learners, leaving }]));
+  const readers = map.nodes.filter(isReader).map(({ id }) => id);
+  return new Map(
+    map.shards.map(({ id, voters, learners }) => [id, { voters, learners, leaving, readers }]),
+  );
 }
 
 function sameRoutes(a: ClusterMap, b: ClusterMap): boolean {

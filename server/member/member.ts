@@ -13,6 +13,7 @@ import type { ClusterNodeOptions } from "./node-options.ts";
 import { FirstStart } from "./first-start.ts";
 import { mapOf } from "./founding.ts";
 import type { Groups } from "./groups.ts";
+import { roleObjection } from "./level-check.ts";
 import { Lookout } from "./lookout.ts";
 import { MapEditor } from "./map-editor.ts";
 import { objectionTo } from "./peer-check.ts";
@@ -49,6 +50,7 @@ export class Member {
   #hasReplicas = false;
   #isStopping = false;
   #isForgetting = false;
+  #isRoleChecked = false;
 
   constructor({ node, groups, router, addresses, leaderOf }: MemberOptions) {
     this.#node = node;
@@ -173,6 +175,7 @@ export class Member {
       zone: config.zone,
       recordedEpoch: this.#recordedEpoch(),
       loyaltyMs: loyaltyMs(config),
+      ...(config.role === null ? {} : { role: config.role }),
     };
   }
 
@@ -221,7 +224,8 @@ export class Member {
   follow(map: ClusterMap): void {
     const { home, log, events } = this.#node;
     this.#admission.follow(map);
-    const reason = whatMapForbids(this.hello(), home.identity.admittedEpoch, map);
+    const reason =
+      whatMapForbids(this.hello(), home.identity.admittedEpoch, map) ?? this.#wrongRole(map);
     if (reason !== null) {
       events.onFatal(new Refusal(reason));
     } else if (map.featureLevel > home.identity.featureLevel) {
@@ -231,6 +235,20 @@ export class Member {
         .remember({ featureLevel: map.featureLevel })
         .catch((error: unknown) => log.warn({ error }, "the identity file could not be written"));
     }
+  }
+
+  /**
+   * Compares `--role` with the first map that records this node. Later maps do not count, because a
+   * recovery may make a running reader a voter.
+   */
+  #wrongRole(map: ClusterMap): string | null {
+    const own = this.hello();
+    const record = map.nodes.find(({ instanceId }) => instanceId === own.instanceId);
+    if (record === undefined || this.#isRoleChecked) {
+      return null;
+    }
+    this.#isRoleChecked = true;
+    return roleObjection(own, record);
   }
 
   /** Runs the periodic checks. Must be called with each tick. */

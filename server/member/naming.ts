@@ -1,6 +1,7 @@
 import type { Hello, HelloRequest, HelloResponse } from "../../cluster/multiraft/transport.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { Log } from "../runtime/log.ts";
+import { readerObjection } from "./level-check.ts";
 import { Refusal } from "./refusal.ts";
 
 /** The dependencies of a node that has no node id yet. */
@@ -59,7 +60,9 @@ async function askOne({ own, ask }: NamingOptions, address: string): Promise<Ans
   const notYet = { nodeId: null, isRefused: false };
   try {
     const request = { hello: own, proposal: null, replaces: null, joins: "unnamed" } as const;
-    const { recordedAs, objection, hello, members } = await ask(address, request);
+    const response = await ask(address, request);
+    const { recordedAs, record, hello, members } = response;
+    const objection = response.objection ?? (record && readerObjection(own, record.featureLevel));
     if (recordedAs !== null || objection !== null) {
       return { nodeId: recordedAs, problem: objection, isRefused: recordedAs === null };
     }

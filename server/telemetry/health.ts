@@ -22,6 +22,7 @@ export interface HealthSnapshot {
    * replica falls behind later.
    */
   readonly hasCaughtUp: boolean;
+  readonly isReader?: boolean;
   /** All shards with keys, on whichever nodes they are. */
   readonly shards: readonly ShardHealth[];
   readonly replicas: readonly ReplicaHealth[];
@@ -107,7 +108,7 @@ export function liveness(node: HealthSnapshot, limits: HealthLimits): HealthRepo
  * have caught up, so that a rolling restart does not stop the next node too early.
  *
  * The node is ready even if single shards have no leader, because no other node could serve them
- * either.
+ * either. A reader is also ready while it is cut off, because it serves reads by itself.
  */
 export function readiness(node: HealthSnapshot, limits: HealthLimits): HealthReport {
   const hasMap = node.epoch !== null;
@@ -115,7 +116,7 @@ export function readiness(node: HealthSnapshot, limits: HealthLimits): HealthRep
     ...liveness(node, limits).checks,
     check("serving", !node.isStopping, node.isStopping ? "shutting down" : "takes requests"),
     check("map", hasMap, hasMap ? `epoch ${node.epoch}` : "no cluster map yet"),
-    shardsCheck(node.shards),
+    shardsCheck(node),
     check("start", node.hasCaughtUp, startDetail(node)),
     ...node.shards.map((shard) => shardCheck(shard, node.replicas)),
   ]);
@@ -161,10 +162,13 @@ function startDetail(node: HealthSnapshot): string {
     : `replicas on this node are still catching up: shard ${waiting.join(", ")}`;
 }
 
-function shardsCheck(shards: readonly ShardHealth[]): HealthCheck {
+function shardsCheck({ shards, replicas, isReader = false }: HealthSnapshot): HealthCheck {
   const led = shards.filter(({ leader }) => leader !== null).length;
   const detail = `this node reaches the leaders of ${led} of ${shards.length} shards`;
-  return check("shards", led > 0, detail);
+  const held = new Set(replicas.filter((each) => !each.isQuarantined).map(({ shard }) => shard));
+  return led === 0 && isReader && shards.every(({ shard }) => held.has(shard))
+    ? check("shards", true, `${detail}, and serves reads from its own replicas`)
+    : check("shards", led > 0, detail);
 }
 
 function shardCheck(shard: ShardHealth, replicas: readonly ReplicaHealth[]): HealthCheck {

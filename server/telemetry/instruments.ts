@@ -479,6 +479,11 @@ function declareRing(declare: Declarations) {
       "Feature level of the cluster. It rises when every node runs the new release.",
     ),
     ringEpoch: declare.plainGauge("ring_epoch", "Epoch of the cluster map that this node uses."),
+    nodeRole: declare.gauge("node_role", "1 for the role of this node, voter or reader.", ["role"]),
+    stalenessSeconds: declare.plainGauge(
+      "staleness_seconds",
+      "Age of the oldest replica on this node. +Inf if one has not caught up since the start.",
+    ),
     ringOwnership: declare.gauge(
       "ring_ownership_ratio",
       "Fraction of the key space that the node leads.",

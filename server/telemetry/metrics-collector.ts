@@ -40,6 +40,10 @@ export class MetricsCollector {
     const snapshot = this.#source.snapshot();
     into.ringEpoch.set(snapshot.epoch);
     into.featureLevel.set(snapshot.featureLevel);
+    for (const role of ["voter", "reader"]) {
+      into.nodeRole.set({ role }, Number(role === snapshot.role));
+    }
+    into.stalenessSeconds.set(snapshot.stalenessMs / 1000);
     into.watchers.set(snapshot.watchers);
     collectWatches(into, snapshot.watchCounts);
     into.heldBytes.set({ of: "all" }, snapshot.held.bytes);

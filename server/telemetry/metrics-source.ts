@@ -11,6 +11,10 @@ export interface NodeSnapshot {
   /** Epoch of the cluster map, or 0 if the node has no map yet. */
   readonly epoch: number;
   readonly featureLevel: number;
+  /** Role of this node, or null if no cluster map records it yet. */
+  readonly role: "voter" | "reader" | null;
+  /** Age of the oldest state of a replica on this node. Infinity if an age is unknown. */
+  readonly stalenessMs: number;
   /**
    * Fraction of the shards that each node leads, as far as this node knows. The sum is below 1
    * while shards have no leader.

@@ -9,6 +9,7 @@ import type { Job } from "../../cluster/sharding/jobs.ts";
 import type { Status } from "../../cluster/raft/status.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { isInUse } from "../../cluster/sharding/shard-changes.ts";
+import { type NodeRole, roleOf } from "../../cluster/sharding/readers.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { FailureDetector } from "./failure-detector.ts";
@@ -139,6 +140,8 @@ export class Observation implements MetricsSource, HealthSource {
     return {
       epoch: map()?.epoch ?? 0,
       featureLevel: map()?.featureLevel ?? firstFeatureLevel,
+      role: this.#role(),
+      stalenessMs: Math.max(0, ...[...multiRaft.replicas()].map((each) => this.stalenessMs(each))),
       ownership: this.#ownership(),
       watchers: watcherCount(),
       watchCounts: watchCounts(),
@@ -170,6 +173,7 @@ export class Observation implements MetricsSource, HealthSource {
       isStopping: this.isStopping,
       epoch: map()?.epoch ?? null,
       hasCaughtUp: this.#hasCaughtUp,
+      isReader: this.#role() === "reader",
       shards: (map()?.shards ?? [])
         .filter(({ tokens }) => tokens.length > 0)
         .map(({ id }) => ({
@@ -205,6 +209,12 @@ export class Observation implements MetricsSource, HealthSource {
     };
   }
 
+  #role(): NodeRole | null {
+    const { nodeId, map } = this.#options;
+    const record = map()?.nodes.find(({ id }) => id === nodeId);
+    return record === undefined ? null : roleOf(record);
+  }
+
   #node(node: ClusterMap["nodes"][number]): NodeView {
     const { nodeId, featureLevel, transport, detector, multiRaft, clock } = this.#options;
     const isSelf = node.id === nodeId;
@@ -215,6 +225,7 @@ export class Observation implements MetricsSource, HealthSource {
       peerAddress: node.peerAddress,
       zone: node.zone,
       state: node.state,
+      role: roleOf(node),
       isConnected: isSelf || (multiRaft.isConnected(node.id) && !isSilent),
       suspicion: isSelf ? 0 : detector.suspicion(node.id, clock()),
       roundTripMs: isSelf ? 0 : (this.#roundTripMs.get(node.id) ?? null),

@@ -1,3 +1,5 @@
+import type { ClusterMap, NodeRecord } from "../../cluster/sharding/cluster-map.ts";
+import { isReader } from "../../cluster/sharding/readers.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { QueryResult, ScanQuery } from "../../storage/commands/queries.ts";
@@ -7,6 +9,7 @@ import type { RequestContext } from "../api/service.ts";
 import type { Forwarder } from "../routing/forwarder.ts";
 import type { LeaderTable } from "../routing/leader-table.ts";
 import type { LocalReads } from "../routing/local-reads.ts";
+import type { Majorities } from "../routing/majorities.ts";
 import type { Router } from "../routing/router.ts";
 import type { ChangeSource } from "./changes.ts";
 
@@ -37,10 +40,11 @@ export interface WatchAccess {
    */
   confirm(shard: ShardId): Promise<boolean>;
   /**
-   * Reads a page of keys linearizably. Resolves to null if no replica could serve the read in time.
+   * Reads a page of keys, linearizably unless this node `standsAlone`. Resolves to null if no
+   * replica could serve the read in time.
    */
   scan(shard: ShardId, query: ScanQuery, reader: PageReader): Promise<ScanPage | null>;
-  /** Returns the other nodes with a replica of the shard. */
+  /** Returns the other voters of the shard. Readers are left out, because they may be far away. */
   members(shard: ShardId): readonly NodeId[];
   isReachable(node: NodeId): boolean;
   /**
@@ -48,6 +52,8 @@ export interface WatchAccess {
    * the poll.
    */
   ask(to: NodeId, shard: ShardId, poll: Uint8Array, timeoutMs: number): Promise<Uint8Array | null>;
+  /** Returns whether watches begin at the state of this node, because it is a cut-off reader. */
+  standsAlone?(shard: ShardId): boolean;
   /** Resolves after 100 ms, or earlier if the shard gets a new leader. */
   pause(shard: ShardId): Promise<void>;
 }
@@ -59,6 +65,8 @@ export interface NodeWatchAccessOptions {
   readonly localReads: LocalReads;
   readonly forwarder: Forwarder;
   readonly leaders: LeaderTable;
+  readonly majorities: Pick<Majorities, "isLost">;
+  readonly map: () => ClusterMap | null;
   readonly machine: (shard: ShardId) => KvStateMachine | null;
   readonly isReachable: (peer: NodeId) => boolean;
   readonly clock: () => number;
@@ -98,6 +106,14 @@ export class NodeWatchAccess implements WatchAccess {
     return (await unlessRefused(localReads.confirm(shard, clock() + patienceMs))) ?? false;
   }
 
+  standsAlone(shard: ShardId): boolean {
+    const { nodeId, map, majorities } = this.#options;
+    const isOwn = (node: NodeRecord): boolean => node.id === nodeId && isReader(node);
+    return (
+      majorities.isLost(shard) && this.source(shard) !== null && (map()?.nodes ?? []).some(isOwn)
+    );
+  }
+
   async scan(shard: ShardId, query: ScanQuery, reader: PageReader): Promise<ScanPage | null> {
     const { signal, hold } = reader;
     const { router, clock } = this.#options;
@@ -105,7 +121,7 @@ export class NodeWatchAccess implements WatchAccess {
       router.queryShard(
         shard,
         query,
-        { type: "linearizable" },
+        { type: this.standsAlone(shard) ? "stale" : "linearizable" },
         {
           requestId: "",
           // Read in the name of this node. The rights of the client were checked when the watch
@@ -124,7 +140,7 @@ export class NodeWatchAccess implements WatchAccess {
 
   members(shard: ShardId): readonly NodeId[] {
     const { router, nodeId } = this.#options;
-    return (router.table.members.get(shard) ?? []).filter((member) => member !== nodeId);
+    return (router.table.voters.get(shard) ?? []).filter((member) => member !== nodeId);
   }
 
   isReachable(node: NodeId): boolean {

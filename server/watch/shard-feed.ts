@@ -105,7 +105,7 @@ export class ShardFeed {
 
   /**
    * Continues reading at the current position of the shard. This position includes every write that
-   * was acknowledged before the call.
+   * was acknowledged before the call, unless this node is a reader that is cut off.
    */
   async seekNow(): Promise<void> {
     const { access } = this.#options;
@@ -117,7 +117,7 @@ export class ShardFeed {
           this.seek(answer.chunk.position);
           return;
         }
-      } else if (await access.confirm(this.shard)) {
+      } else if ((await access.confirm(this.shard)) || access.standsAlone?.(this.shard) === true) {
         this.seek(positionAt(source.position));
         return;
       }

@@ -12,7 +12,8 @@ import type { ProgressStatus } from "../../cluster/raft/status.ts";
 import { LogIndex, metaShard, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import { n1, n2, n3, votersOf } from "../server/lone-groups.ts";
 
-test("the snapshot of the cluster map does not wait for other transfers", () => {
+/** Begins a transfer of each shard to its node. None ends. Nodes called `r1`, `r2` are readers. */
+function beginTransfers(transfers: readonly (readonly [shard: number, to: string])[]) {
   const sent: ShardId[] = [];
   const failed: ShardId[] = [];
   const transport: Partial<Transport> = {
@@ -29,20 +30,45 @@ test("the snapshot of the cluster map does not wait for other transfers", () => 
     clock: () => 0,
     after: () => assert.fail("a snapshot must not wait if no other transfer is in progress"),
     loadOf: () => null,
+    isReader: (id) => id.startsWith("r"),
     epoch: 1,
     wake: () => {},
     replica: () => null,
     space: () => "ok",
   });
-  for (const shard of [1, 2, 3, metaShard].map(ShardId)) {
+  for (const [id, to] of transfers) {
+    const shard = ShardId(id);
     const replica = {
       shard,
       raft: { term: Term(1), configuration: votersOf(), reportSnapshot: () => failed.push(shard) },
       retention: { hold: () => {} },
       machine: { snapshot: () => ({ metadata: {}, chunks: () => [] }) },
     };
-    snapshots.send(replica as unknown as Replica, NodeId("b"));
+    snapshots.send(replica as unknown as Replica, NodeId(to));
   }
+  return { sent, failed };
+}
+
+test("a reader has one place for transfers, and takes none from voters", () => {
+  const first = beginTransfers([
+    [1, "r1"],
+    [2, "r1"],
+    [3, "r2"],
+    [4, "b"],
+    [5, "b"],
+  ]);
+  assert.deepEqual(first.sent, [1, 4, 5]);
+  assert.deepEqual(
+    beginTransfers([
+      [1, "b"],
+      [2, "r1"],
+    ]).failed,
+    [2],
+  );
+});
+
+test("the snapshot of the cluster map does not wait for other transfers", () => {
+  const { sent, failed } = beginTransfers([1, 2, 3, metaShard].map((shard) => [shard, "b"]));
   assert.deepEqual(sent, [1, 2, metaShard]);
   assert.deepEqual(failed, [3]);
 });

@@ -266,6 +266,7 @@ export class MemoryService implements ClusterService {
           httpAddress: "127.0.0.1:8080",
           peerAddress: "127.0.0.1:7080",
           zone: "default",
+          role: "voter",
           state: "active",
           isConnected: true,
           suspicion: 0,

@@ -81,6 +81,10 @@ function nodeFindings(node: NodeState, cluster: ClusterState): readonly Finding[
     const detail = `${id} is drained and not reachable. No shard needs it.`;
     return [risk(detail, `Start it and run ${release}`)];
   }
+  if (node.role === "reader" && !isUp && !isCutOff) {
+    const detail = `The reader ${id} is not reachable. Writes do not depend on it.`;
+    return [risk(detail, `Start or resume it, or run \`flotilla remove ${id}\`.`)];
+  }
   if (!isUp && !isCutOff) {
     // A removal needs a majority of every shard of the node.
     const remedy = lossSentences(cluster).length > 0 ? "recover plan" : `remove ${id}`;
@@ -136,11 +140,16 @@ const alarms: Readonly<Record<string, (id: string, state: ClusterState) => Findi
       `The disk of ${id} is nearly full. Writes fail when this is true for a majority.`,
       "Enlarge the disk, or delete keys with `flotilla del --prefix`.",
     ),
-  raft_is_quarantined: (id) =>
-    problem(
-      `Replicas on ${id} have lost their data and wait for a copy.`,
-      "Stop no other node. `flotilla jobs` and `flotilla shards` show the repair.",
-    ),
+  raft_is_quarantined: (id, { nodes }) =>
+    nodes.some((node) => node.id === id && node.role === "reader")
+      ? risk(
+          `The reader ${id} waits for copies of some shards.`,
+          "It forwards their reads until then.",
+        )
+      : problem(
+          `Replicas on ${id} have lost their data and wait for a copy.`,
+          "Stop no other node. `flotilla jobs` and `flotilla shards` show the repair.",
+        ),
   digest_mismatches_total: (id, state) =>
     risk(
       `${id} has found replicas with different contents since its start.`,
@@ -200,7 +209,7 @@ function layoutRisks(state: ClusterState): readonly Finding[] {
       ),
     );
   }
-  const zones = new Set(nodes.map(({ zone }) => zone));
+  const zones = new Set(nodes.filter(({ role }) => role !== "reader").map(({ zone }) => zone));
   for (const zone of zones.size > 1 ? zones : []) {
     const isInZone = (id: string): boolean => nodes.some((n) => n.id === id && n.zone === zone);
     const held = shards.filter(({ voters }) => 2 * voters.filter(isInZone).length >= voters.length);

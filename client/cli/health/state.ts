@@ -128,6 +128,7 @@ function nodesOf(
       state: text(node["state"]),
       load: null,
       zone: text(node["zone"]),
+      role: text(node["role"]) || "voter",
       isCutOff,
       silence: unreached.has(id) ? null : (silence ?? null),
       featureLevel: levelOf(id, views),

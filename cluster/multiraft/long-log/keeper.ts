@@ -11,6 +11,8 @@ export interface KeeperHost {
   replicas(): Iterable<Replica>;
   /** Returns whether a peer is connected and sends frames. */
   isInContact(peer: NodeId): boolean;
+  /** Returns whether a member gets no long log, even if it is away or behind. */
+  readonly isGivenUp?: (peer: NodeId) => boolean;
 }
 
 /**
@@ -51,11 +53,14 @@ export class LongLogKeeper {
       return;
     }
     const replicas = [...this.#host.replicas()];
-    this.#leadsLaggard = replicas.some(hasLaggard);
+    const counts = (id: NodeId): boolean => this.#host.isGivenUp?.(id) !== true;
+    this.#leadsLaggard = replicas.some((replica) => hasLaggard(replica, counts));
     const isNeeded =
       this.#leadsLaggard ||
       this.#isNeededByPeer ||
-      replicas.some((replica) => !replica.otherMembers().every(this.#host.isInContact));
+      replicas.some(
+        (replica) => !replica.otherMembers().filter(counts).every(this.#host.isInContact),
+      );
     this.#isNeededByPeer = false;
     const now = { sinceMs: clock(), position: longLog.position };
     if (space() !== "ok") {
@@ -72,10 +77,10 @@ export class LongLogKeeper {
 }
 
 /** Returns whether a replica leads a member that lacks compacted entries or needs a snapshot. */
-function hasLaggard({ raft }: Replica): boolean {
+function hasLaggard({ raft }: Replica, counts: (id: NodeId) => boolean): boolean {
   if (!raft.isLeader || raft.isQuiesced) {
     return false;
   }
   const { progress, compactedIndex } = raft.status();
-  return [...progress.values()].some(({ matchIndex }) => matchIndex < compactedIndex);
+  return [...progress].some(([id, { matchIndex }]) => counts(id) && matchIndex < compactedIndex);
 }

@@ -15,6 +15,7 @@ export interface SnapshotHost {
   readonly after: (delayMs: number, run: () => void) => unknown;
   /** Returns the load of this node or of a connected node, or null if the load is not known. */
   readonly loadOf: (node: NodeId) => NodeLoad | null;
+  readonly isReader: (node: NodeId) => boolean;
   /** Epoch of the cluster map. */
   readonly epoch: number;
   /** Returns whether this node is short of disk space. */

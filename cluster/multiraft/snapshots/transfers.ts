@@ -28,7 +28,7 @@ export class Snapshots {
   readonly holds: LogHolds;
   readonly progress: CopyProgress;
   readonly #host: SnapshotHost;
-  readonly #sending = new Map<string, Transfer>();
+  readonly #sending = new Map<string, Transfer & { readonly to: NodeId }>();
   readonly #interrupted = new Interrupted<string, Outgoing>();
   readonly #receptions: Receptions;
 
@@ -86,8 +86,7 @@ export class Snapshots {
     }
     const ahead = this.#interrupted.all.filter((it) => it.to === to && it.bytes >= reservingBytes);
     const reserved = kept !== null && ahead.includes(kept) ? 0 : ahead.length;
-    const isFull = this.#sending.size + reserved >= this.#host.limits.snapshotSendsMax;
-    if (isFull && replica.shard !== metaShard) {
+    if (this.#isFull(to, reserved) && replica.shard !== metaShard) {
       this.progress.queued(replica, to);
       replica.raft.reportSnapshot(to, "failed");
       return;
@@ -102,7 +101,7 @@ export class Snapshots {
     // Only a leader has the progress of members.
     const isObsolete = (): boolean =>
       replica.isStopped || raft.term !== term || !raft.status().progress.has(to);
-    this.#sending.set(key, { abort, isObsolete });
+    this.#sending.set(key, { abort, isObsolete, to });
     const meter = new Meter(this.#host.clock);
     void this.#transfer(replica, to, abort.signal, meter).then((error) => {
       this.#sending.delete(key);
@@ -112,6 +111,19 @@ export class Snapshots {
       this.#host.events.onSnapshot(replica.shard, "send", error, meter.read());
       this.#host.wake(replica.shard);
     });
+  }
+
+  /**
+   * Returns whether a transfer must wait. A transfer to a reader begins only while no other one
+   * runs, and does not count against the limit. So a slow reader never delays the copy of a voter.
+   */
+  #isFull(to: NodeId, reserved: number): boolean {
+    const { isReader, limits } = this.#host;
+    if (isReader(to)) {
+      return this.#sending.size > 0 || reserved >= limits.snapshotSendsMax;
+    }
+    const counted = [...this.#sending.values()].filter((each) => !isReader(each.to));
+    return counted.length + reserved >= limits.snapshotSendsMax;
   }
 
   /**

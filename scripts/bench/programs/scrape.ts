@@ -37,6 +37,8 @@ function snapshotOf(shard: ShardId): ShardSnapshot {
 const snapshot: NodeSnapshot = {
   epoch: 4,
   featureLevel: 2,
+  role: "voter",
+  stalenessMs: 0,
   ownership: new Map([[NodeId("n1"), 1]]),
   watchers: 2,
   watchCounts: { events: 0, resets: 0 },

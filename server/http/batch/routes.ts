@@ -44,7 +44,7 @@ export const manyRoutes: Routes = (app, kit) => {
       refuseConditions(request);
       const batch = {
         operations: operationsOf(request.body.operations, "operation"),
-        consistency: consistencyOf(query.consistency, request.headers),
+        consistency: consistencyOf(query, request.headers),
         fence: fenceOf(request.headers),
         idempotency: idempotencyFor(request),
         deletion: deletionOf(request),

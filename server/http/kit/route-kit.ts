@@ -140,14 +140,23 @@ export function streamSignal(request: CallRequest, timeoutMs: number | null): Ab
   return AbortSignal.any([gone, closing, timeout.signal]);
 }
 
+const stalenessLimitMaxMs = 365 * 86_400_000;
+
 /** Returns the query parameters of routes that read. */
 export function readParameters(config: Config) {
   return {
     ...commonParameters(config),
-    consistency: wordParameter(
-      "How fresh the answer must be: linearizable (after every write acknowledged before), lease (the same, trusting clocks to run evenly), session (after everything in Flotilla-Session), stale (whatever this node has; see Flotilla-Staleness-Ms). See docs/consistency.md.",
-      ["linearizable", "lease", "session", "stale"],
-      "linearizable",
+    consistency: {
+      ...wordParameter(
+        "How fresh the answer must be: linearizable (after every write acknowledged before), lease (the same, trusting clocks to run evenly), session (after everything in Flotilla-Session), stale (whatever this node has; see Flotilla-Staleness-Ms). See docs/consistency.md.",
+        ["linearizable", "lease", "session", "stale"],
+        "linearizable",
+      ),
+      otherwise: null,
+    } as Parameter<Consistency["type"] | null>,
+    max_staleness: durationParameter(
+      "Highest age of the answer. If the copy on this node is older, the node asks the leader, and fails if it cannot. Without consistency, it selects stale.",
+      stalenessLimitMaxMs,
     ),
   };
 }
@@ -164,16 +173,23 @@ export function key64Parameter(): Parameter<string | null> {
 
 /** Returns the consistency that a request asks for. */
 export function consistencyOf(
-  word: Consistency["type"],
+  query: {
+    readonly consistency: Consistency["type"] | null;
+    readonly max_staleness: number | null;
+  },
   headers: FastifyRequest["headers"],
 ): Consistency {
+  const { max_staleness: maxStalenessMs } = query;
+  const word = query.consistency ?? (maxStalenessMs === null ? "linearizable" : "stale");
   if (word !== "session") {
-    return plainConsistency[word];
+    const isBounded = word === "stale" && maxStalenessMs !== null;
+    return isBounded ? { type: word, maxStalenessMs } : plainConsistency[word];
   }
   const token = headers["flotilla-session"];
   return {
     type: "session",
     revisions: typeof token === "string" ? parseSession(token) : new Map(),
+    ...(maxStalenessMs === null ? {} : { maxStalenessMs }),
   };
 }
 

@@ -62,7 +62,7 @@ export async function get(kit: RouteKit, read: ReadRequest): Promise<void> {
   if (form.wait !== null && isMatch) {
     throw new ServiceError("bad_request", "wait works with If-None-Match, but not with If-Match");
   }
-  const consistency = consistencyOf(form.consistency, request.headers);
+  const consistency = consistencyOf(form, request.headers);
   const call = callOf(request, form.timeout);
   // Without a condition, the client waits until the key exists.
   const isAwaited = (record: LiveRecord | null): boolean =>

@@ -86,7 +86,7 @@ export async function scan(
       withGroups: true,
       limit,
       bytesMax: form.max_bytes,
-      consistency: consistencyOf(form.consistency, request.headers),
+      consistency: consistencyOf(form, request.headers),
       partial: partialOf(form, wantsLines),
     },
     callOf(request, form.timeout),

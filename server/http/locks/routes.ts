@@ -140,7 +140,7 @@ async function onLook(
   reply: FastifyReply,
 ): Promise<void> {
   const { key: lock, query } = parseTarget(request.raw.url, bareRoute, forms.look);
-  const consistency = consistencyOf(query.consistency, request.headers);
+  const consistency = consistencyOf(query, request.headers);
   const call = callOf(request, query.timeout);
   const view = (await kit.keyspace.query({ type: "lock", lock }, consistency, call)).value.lock;
   const bytes = jsonGrowthMax * locksBytes([{ name: lock, lock: view }]);
@@ -157,7 +157,7 @@ async function onList(
   const prefix = query.prefix ?? new Uint8Array(0);
   const start =
     query.cursor === null ? null : readCursor(query.cursor, prefix, endOfPrefix(prefix));
-  const consistency = consistencyOf(query.consistency, request.headers);
+  const consistency = consistencyOf(query, request.headers);
   const { locks, more, next } = await kit.keyspace.listLocks(
     { prefix, start, limit: query.limit, consistency },
     callOf(request, query.timeout),

@@ -85,6 +85,7 @@ function jsonNode(node: NodeView) {
     peer_address: node.peerAddress,
     zone: node.zone,
     state: node.state,
+    role: node.role,
     is_connected: node.isConnected,
     suspicion: node.suspicion,
     round_trip_ms: node.roundTripMs,
@@ -162,6 +163,9 @@ const clusterDocs: RouteDocs = {
             state: Type.String({
               description:
                 "active, draining or dead. Replicas leave nodes that are draining or dead.",
+            }),
+            role: Type.String({
+              description: "voter, or reader: a node that receives every shard and never votes.",
             }),
             is_connected: Type.Boolean(),
             suspicion: Type.Number({

@@ -1,6 +1,7 @@
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { HelloResponse } from "../../../cluster/multiraft/transport.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
+import { isReader } from "../../../cluster/sharding/readers.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 
 /**
@@ -67,7 +68,7 @@ export class CensusTaker {
     this.#options = options;
   }
 
-  /** Resolves when all nodes of the map have answered or timed out. Never rejects. */
+  /** Resolves when all nodes but the readers have answered or timed out. Never rejects. */
   take(map: ClusterMap): Promise<Census> {
     if (this.#last === null || this.#options.clock() - this.#endedMs >= sharedForMs) {
       this.#endedMs = Infinity;
@@ -76,7 +77,8 @@ export class CensusTaker {
     return this.#last;
   }
 
-  async #ask({ nodes }: ClusterMap): Promise<Census> {
+  async #ask(map: ClusterMap): Promise<Census> {
+    const nodes = map.nodes.filter((node) => !isReader(node));
     const { ask, clock } = this.#options;
     const answers = await Promise.all(nodes.map((node) => ask(node).catch(() => null)));
     this.#endedMs = clock();

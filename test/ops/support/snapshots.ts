@@ -55,6 +55,8 @@ export function nodeSnapshot(shards: number): NodeSnapshot {
   return {
     epoch: 4,
     featureLevel: 2,
+    role: "voter",
+    stalenessMs: 0,
     ownership: new Map([
       [NodeId("n1"), 0.34],
       [n2, 0.33],

@@ -189,7 +189,7 @@ export class Machine {
       random: () => random.next(),
       space: () => this.space,
       addresses: () => ({ peer: this.#options.address, http: this.#options.address }),
-      stalenessMs: () => 0,
+      stalenessMs: (replica): number => node.multiRaft.freshness.ageMs(replica),
       largeLimits: this.#options.largeLimits ?? largeLimits,
       load: () => this.#options.loads.measure(this.id),
       events: {

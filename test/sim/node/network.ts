@@ -24,6 +24,10 @@ export class Network {
   readonly #options: NetworkOptions;
   readonly #latest = new Map<string, number>();
   readonly #cuts = new Set<string>();
+  /** Additional delay of the messages from and to these nodes, in milliseconds. */
+  readonly distances = new Map<NodeId, number>();
+  /** Returns whether a frame is lost. */
+  drops: (to: NodeId, frame: Frame) => boolean = () => false;
   #isHealed = false;
   #stormUntilMs = 0;
   /** Whether the next scheduled frame may be delivered twice. */
@@ -34,13 +38,13 @@ export class Network {
     this.#options = options;
     this.memory = new MemoryNetwork({
       schedule: (from, to, event) => this.#schedule(from, to, event),
-      passes: (from, _to, frame) => {
+      passes: (from, to, frame) => {
         this.#options.onFrame?.(from, frame);
         // A real connection delivers every frame once. Frames without requests may be repeated,
         // because the Raft messages in them must tolerate repetition.
         this.#mayRepeat = frame.requests.length === 0;
         this.#digests += frame.digests.length;
-        return this.#passes();
+        return this.#passes() && !this.drops(to, frame);
       },
     });
   }
@@ -106,7 +110,8 @@ export class Network {
   #delay(from: NodeId, to: NodeId): number {
     const { random, scenario, time } = this.#options;
     const isSlow = !this.#isHealed && scenario.slowRate > 0 && random.chance(scenario.slowRate);
-    const delay = 0.05 + random.next() * (isSlow ? scenario.slowMs : scenario.delayMs);
+    const distance = (this.distances.get(from) ?? 0) + (this.distances.get(to) ?? 0);
+    const delay = distance + 0.05 + random.next() * (isSlow ? scenario.slowMs : scenario.delayMs);
     if (!scenario.isOrdered && !this.#isHealed) {
       return delay;
     }
