@@ -1,8 +1,7 @@
 /** Loads large values into the entries that calls return. Answers have only their descriptions. */
 import type { Caller } from "../caller.ts";
 import type { ReadOptions } from "../calls/options.ts";
-import { consistencyOf } from "../calls/read.ts";
-import { peekEntry } from "../calls/read.ts";
+import { consistencyOf, peekEntry } from "../calls/read.ts";
 import { FlotillaError, hasCode, NotDoneError } from "../errors.ts";
 import { sleep, type Duration } from "../time.ts";
 import { Entry, settleValue, type Key } from "../values.ts";
