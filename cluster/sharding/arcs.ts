@@ -29,22 +29,25 @@ export function hashOf(key: Uint8Array, rules: readonly CompiledRule[]): number 
 
 /** Returns the hashes that one of these shards owns. */
 export function arcsOf(shards: readonly TokenOwner[], shard: ShardId): Arcs {
-  const all = new Uint32Array(shards.reduce((sum, { tokens }) => sum + tokens.length, 0));
-  let filled = 0;
-  for (const { tokens } of shards) {
-    all.set(tokens, filled);
-    filled += tokens.length;
-  }
-  all.sort();
-  const own = new Set(shards.find(({ id }) => id === shard)?.tokens);
-  const arcs: Arc[] = [];
-  all.forEach((token, at) => {
-    if (own.has(token)) {
-      arcs.push({ first: (all[at - 1] ?? -1) + 1, last: token });
+  const own = shards.find(({ id }) => id === shard)?.tokens ?? [];
+  // Merging each list with the shard's own is much faster than sorting all tokens.
+  const firsts = own.map((_, at) => (own[at - 1] ?? -1) + 1);
+  let highest = -1;
+  for (const { id, tokens } of shards) {
+    highest = Math.max(highest, tokens.at(-1) ?? -1);
+    for (let [from, at] = [0, 0]; id !== shard && from < tokens.length && at < own.length;) {
+      const token = tokens[from] ?? 0;
+      if ((own[at] ?? 0) < token) {
+        at += 1;
+      } else {
+        firsts[at] = Math.max(firsts[at] ?? 0, token + 1);
+        from += 1;
+      }
     }
-  });
-  if (own.has(all[0] ?? -1)) {
-    arcs.push({ first: (all.at(-1) ?? 0) + 1, last: circle - 1 });
+  }
+  const arcs = own.map((last, at) => ({ first: firsts[at] ?? 0, last }));
+  if (firsts[0] === 0) {
+    arcs.push({ first: highest + 1, last: circle - 1 });
   }
   return union(arcs, []);
 }

@@ -61,7 +61,9 @@ export function* planGrowth(
   size: number,
   { mayTake }: Pick<Health, "mayTake">,
 ): Sliced<SizePlan> {
+  yield;
   const places = new Places(map, [], mayTake);
+  yield;
   const moves: ReplicaMove[] = [];
   const stuck: ShardReplicas[] = [];
   for (const shard of shards.filter(({ voters }) => voters.length < size)) {

@@ -30,7 +30,7 @@ export interface KeyLocation {
 export class Ring {
   readonly #tokens: Uint32Array;
   /** `#owners[i]` is the shard that owns the token `#tokens[i]` and the arc that ends there. */
-  readonly #owners: readonly ShardId[];
+  readonly #owners: ShardId[];
   /**
    * Makes lookups fast. The circle is divided into equal parts, at least as many as there are
    * tokens. `#starts[i]` is the index of the first token at or after the start of part i. So a
@@ -46,33 +46,21 @@ export class Ring {
     readonly shards: readonly TokenOwner[];
     readonly routing: readonly RoutingRule[];
   }) {
-    // A token and the index of its shard form one number, because typed arrays sort much faster.
-    const { shards } = map;
-    const points = new Float64Array(shards.reduce((sum, { tokens }) => sum + tokens.length, 0));
-    assert(points.length > 0, "a ring needs a token");
-    let filled = 0;
-    shards.forEach(({ tokens }, index) => {
-      tokens.forEach((token) => (points[filled++] = token * shards.length + index));
-    });
-    points.sort();
-    const owners: ShardId[] = [];
-    this.#tokens = new Uint32Array(points.length);
-    for (let at = 0; at < points.length; at++) {
-      const point = points[at] ?? 0;
-      const token = Math.floor(point / shards.length);
-      this.#tokens[at] = token;
-      owners.push(shards[point - token * shards.length]?.id ?? metaShard);
-    }
-    this.#owners = owners;
-    const bits = Math.max(1, Math.ceil(Math.log2(points.length)));
+    const count = map.shards.reduce((sum, { tokens }) => sum + tokens.length, 0);
+    assert(count > 0, "a ring needs a token");
+    const bits = Math.max(1, Math.ceil(Math.log2(count)));
     this.#shift = 32 - bits;
-    this.#starts = new Uint32Array(2 ** bits + 1);
-    const partSize = 2 ** this.#shift;
-    for (let part = 0, index = 0; part < this.#starts.length; part++) {
-      while ((this.#tokens[index] ?? circle) < part * partSize) {
-        index++;
+    this.#starts = startsOf(map.shards, bits);
+    this.#tokens = new Uint32Array(count);
+    this.#owners = new Array<ShardId>(count).fill(metaShard);
+    // Writes wait for a new ring after each arc move. Sorting each part alone is much faster.
+    const ends = this.#starts.slice();
+    for (const { id, tokens } of map.shards) {
+      for (const token of tokens) {
+        const part = token >>> this.#shift;
+        this.#insert(token, id, this.#starts[part] ?? 0, ends[part] ?? 0);
+        ends[part] = (ends[part] ?? 0) + 1;
       }
-      this.#starts[part] = index;
     }
     this.#rules = compileRules(map.routing);
   }
@@ -140,9 +128,35 @@ export class Ring {
     return low === tokens.length ? 0 : low;
   }
 
+  /** Adds a token to the sorted tokens from `start` to before `end`. */
+  #insert(token: number, owner: ShardId, start: number, end: number): void {
+    let at = end;
+    for (; at > start && (this.#tokens[at - 1] ?? 0) > token; at--) {
+      this.#tokens[at] = this.#tokens[at - 1] ?? 0;
+      this.#owners[at] = this.#ownerAt(at - 1);
+    }
+    this.#tokens[at] = token;
+    this.#owners[at] = owner;
+  }
+
   #ownerAt(index: number): ShardId {
     const owner = this.#owners[index];
     assert(owner !== undefined, "every token has an owner");
     return owner;
   }
+}
+
+/** Returns the number of tokens before each of the 2^bits parts of the circle, and their total. */
+function startsOf(shards: readonly TokenOwner[], bits: number): Uint32Array {
+  const starts = new Uint32Array(2 ** bits + 1);
+  for (const { tokens } of shards) {
+    for (const token of tokens) {
+      const next = (token >>> (32 - bits)) + 1;
+      starts[next] = (starts[next] ?? 0) + 1;
+    }
+  }
+  for (let part = 1; part < starts.length; part++) {
+    starts[part] = (starts[part] ?? 0) + (starts[part - 1] ?? 0);
+  }
+  return starts;
 }

@@ -27,7 +27,7 @@ function founded(shardCount: number, tokensPerShard = 64): ClusterMap {
   return found({ shardCount, tokensPerShard, featureLevel: newestFeatureLevel });
 }
 
-/** Carries out transfers, and checks that each changes the owner of its arcs and of nothing else. */
+/** Carries out transfers, and checks that each changes the owner of its arcs only. */
 function carryOut(first: ClusterMap, transfers: readonly Transfer[], isRemoval: boolean) {
   return transfers.reduce((map, transfer) => {
     const { from, to } = transfer;

@@ -7,6 +7,7 @@ import { LogIndex, metaShard, NodeId, Revision, Term } from "../../cluster/types
 import type { AccessChange, AccessCommand, AccessOutcome } from "../../storage/access/access.ts";
 import { decodeAccessOutcome } from "../../storage/access/access-codec.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
+import type { RestoreMarkCommand } from "../../storage/commands/restore-commands.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
 import {
@@ -86,7 +87,7 @@ export class MetaHarness {
   }
 
   /** Applies map commands in one entry. */
-  run(...commands: readonly MapCommand[]): readonly MetaOutcome[] {
+  run(...commands: readonly (MapCommand | RestoreMarkCommand)[]): readonly MetaOutcome[] {
     return this.apply(commands).map(decodeMetaOutcome);
   }
 

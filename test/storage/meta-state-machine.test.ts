@@ -5,7 +5,7 @@ import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-lev
 import type { MapChange } from "../../cluster/sharding/cluster-map.ts";
 import { type Job, jobLimits, newJob } from "../../cluster/sharding/jobs.ts";
 import { encodeMap } from "../../cluster/sharding/map-json.ts";
-import { NodeId, ShardId } from "../../cluster/types.ts";
+import { NodeId, Revision, ShardId } from "../../cluster/types.ts";
 import {
   decodeMetaCommand,
   decodeMetaOutcome,
@@ -120,6 +120,50 @@ describe("the table of jobs", () => {
     assert.equal(harness.machine.jobs[0]?.state, "done");
     const revived = store({ ...stored, step: 2 }, 2);
     assert.equal(harness.run(revived)[0]?.type, "stale", "an ended job never changes again");
+  });
+
+  it("keeps a job that changes shards and a restore apart, whichever comes first", async () => {
+    const arcs = [{ first: 1, last: 2 ** 32 - 1 }];
+    const ends = { from: ShardId(1), to: ShardId(2) };
+    const job: Job = {
+      ...newJob(1, "remove_shard", null, []),
+      ring: {
+        request: null,
+        count: 0,
+        shards: [ends.from],
+        keys: 3,
+        bytes: 2 ** 40,
+        transfers: [{ ...ends, hashes: 9, state: "moving" }],
+        attempt: {
+          move: { ...ends, id: 1, arcs },
+          stage: "copying",
+          isReleased: false,
+          keys: 1,
+          bytes: 2,
+        },
+      },
+    };
+    const names = { backupId: "b", run: "r", lineage: "" };
+    const mark = {
+      ...names,
+      step: 1,
+      phase: "checking",
+      attempt: 1,
+      keys: 0,
+      revision: Revision(0),
+    } as const;
+    const restore = { type: "restore", mark, access: null } as const;
+    const moving = await withMap();
+    assert.match(
+      JSON.stringify(moving.run(store(job, 1), restore)),
+      /"changed".*job 1 changes the shards/,
+    );
+    assert.deepEqual(moving.machine.jobs, [{ ...job, step: 1 }]);
+    const restoring = await withMap();
+    assert.match(
+      JSON.stringify(restoring.run(restore, store(job, 1))),
+      /"changed".*a restore has begun/,
+    );
   });
 
   it("changes nothing when the map refuses its part", async () => {

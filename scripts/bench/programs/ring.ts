@@ -108,9 +108,14 @@ function benchReshaping(map: ClusterMap): void {
   const owners = benchSteps("arcs of all shards", ownersOf(map.shards));
   const arcs = chooseArcs(owners, { ...ends, hashes: 2 ** 20 }, { ...map, isRemoval: false });
   const move = { ...ends, id: 1, arcs };
-  const changeMs = processorMs(() => changeMap(map, { type: "moveArcs", move }));
-  const ringMs = processorMs(() => new Ring(map));
+  const changeMs = meanMs(() => changeMap(map, { type: "moveArcs", move }));
+  const ringMs = meanMs(() => new Ring(map));
   console.log(`after an arc move: new map ${changeMs.toFixed(1)} ms, ring ${ringMs.toFixed(1)} ms`);
+}
+
+function meanMs(run: () => unknown): number {
+  const rounds = 10;
+  return processorMs(() => Array.from({ length: rounds }, run)) / rounds;
 }
 
 function benchSteps<T>(what: string, steps: Sliced<T>): T {

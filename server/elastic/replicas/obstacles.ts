@@ -131,8 +131,9 @@ export function reasonOf(moves: Job["moves"]): string | null {
 /** Returns whether a move uses one of the places that a node has for incoming replicas. */
 function isIncoming(survey: Survey, { shard, to, waiting }: JobMove, id: NodeId): boolean {
   // A move that waits for something other than its copy must not hold up the moves of other shards.
-  const needsCopy = survey.group(shard)?.following.includes(id) === false;
-  return to.includes(id) && (waiting === null || needsCopy);
+  return (
+    to.includes(id) && (waiting === null || survey.group(shard)?.following.includes(id) === false)
+  );
 }
 
 function withoutGroup(survey: Survey, { id }: ShardRecord): Obstacle {

@@ -41,6 +41,9 @@ export interface World extends Surroundings {
   readonly isSlow: (job: Job) => boolean;
 }
 
+/** A step begins no further move when it changes this many shards, so that it stays short. */
+const changedShardsMax = 128;
+
 /** Jobs that restore lost replicas come first. Jobs that only spread load come last. */
 const priority: Readonly<Record<JobKind, number>> = {
   replace: 0,
@@ -69,7 +72,7 @@ export function nextStep(world: World): JobCommand | null {
   return null;
 }
 
-/** Returns whether the code in shards/ plans the moves of a job, and ends it. */
+/** Returns whether the code in ../shards plans the moves of a job, and ends it. */
 function hasPlanner({ ring, resize }: Job): boolean {
   return ring !== undefined || resize !== undefined;
 }
@@ -105,7 +108,7 @@ class Step {
       moves.filter(({ state }) => state === "moving").map((move) => ({ job: id, move })),
     );
     for (const [index, move] of this.#moves.entries()) {
-      if (move.state === "planned") {
+      if (move.state === "planned" && this.#places.size < changedShardsMax) {
         this.#moves[index] = this.#begin(move);
       }
     }

@@ -14,7 +14,7 @@ import { tooFewNodes } from "./reasons.ts";
 
 /**
  * Returns the next step of a job that changes the replication factor, or null. It plans moves until
- * all groups have the size that the map wants. steps.ts carries them out.
+ * all groups have the size that the map wants. replicas/ carries them out.
  *
  * Cancelling has restored the old factor in the map. The job then shrinks the groups that have
  * grown. The balancer enlarges those that have shrunk.

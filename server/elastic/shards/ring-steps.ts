@@ -43,7 +43,7 @@ const orphanMs = 3000;
 const stillbornMs = 60_000;
 
 /**
- * Returns the next step of a job that adds or removes shards, or null. steps.ts carries out the
+ * Returns the next step of a job that adds or removes shards, or null. replicas/ carries out the
  * replica moves that it plans.
  */
 export function* ringStep(world: RingWorld, job: RingJob): Sliced<JobCommand | null> {
@@ -89,7 +89,8 @@ class RingStep {
   /** Stores the progress of the attempt that runs. */
   #follow(attempt: Attempt): JobCommand | null {
     const { progress } = this.#world.statusOf(attempt.move.id);
-    const { stage = attempt.stage, isReleased = attempt.isReleased } = progress ?? {};
+    const stage = progress?.stage ?? attempt.stage;
+    const isReleased = attempt.isReleased || progress?.isReleased === true;
     const next = { ...attempt, ...this.#countsOf(attempt), stage, isReleased };
     const isSame = JSON.stringify(next) === JSON.stringify(attempt);
     this.#ring = isSame ? this.#ring : { ...this.#ring, attempt: next };
@@ -133,7 +134,7 @@ class RingStep {
       return this.#command({}, { type: "removeShard", id: empty.id });
     }
     if (this.#job.moves.some(isOpen)) {
-      return this.#command({ waiting: this.#job.waiting });
+      return this.#command({});
     }
     const transfers = this.#ring.transfers.map((each): JobTransfer => {
       return isOpen(each) ? { ...each, state: "dropped" } : each;
@@ -163,7 +164,7 @@ class RingStep {
         : this.#waitFor(late);
     }
     if (this.#job.moves.some(isOpen)) {
-      return this.#command({ waiting: this.#job.waiting });
+      return this.#command({});
     }
     const size = newGroupSize(map);
     const { moves, stuck } = yield* planGrowth(map, own, size, healthOf(this.#world));
@@ -263,8 +264,10 @@ class RingStep {
 
   /** Returns the command that stores the job with these changes. Null if nothing has changed. */
   #command(changes: Partial<Job>, change: MapChange | null = null): JobCommand | null {
-    const job = { ...this.#job, waiting: null, ...changes, ring: this.#ring };
     const { state, waiting, moves, ring } = this.#job;
+    // Open replica moves give the reason. Two writers would replace each other's text for ever.
+    const kept = moves.some(isOpen) ? { waiting } : {};
+    const job = { ...this.#job, waiting: null, ...changes, ...kept, ring: this.#ring };
     const isSame =
       job.state === state && job.waiting === waiting && job.moves === moves && job.ring === ring;
     return isSame && change === null
