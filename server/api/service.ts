@@ -166,7 +166,7 @@ export interface WatchRequest {
   /**
    * Positions after which the watch resumes. Null: start with the next change.
    *
-   * If a shard has no position here, the watch sends `reset` and then that shard's current state.
+   * If they lack a shard that had watched keys, the watch sends `reset` and the current state.
    * `after` takes precedence over `initial`, so a client can reconnect with its original request.
    */
   readonly after: WatchPositions | null;
@@ -216,7 +216,10 @@ export type WatchItem =
    */
   | { readonly type: "reset"; readonly positions: WatchPositions };
 
-/** A position in each shard's changes. server/watch/positions.ts encodes them for clients. */
+/**
+ * A position in each shard's changes. The index of the meta shard is the id of the last arc move
+ * that the watch has passed. server/watch/positions.ts encodes them for clients.
+ */
 export type WatchPositions = ReadonlyMap<ShardId, WatchPosition>;
 
 /**

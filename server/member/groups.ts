@@ -260,6 +260,7 @@ export class Groups {
       clusterLevel: () => this.map?.featureLevel ?? firstFeatureLevel,
       onChanges: (index, events) => hub.publish({ shard, index, events }),
       onReplaced: (index) => hub.replaced(shard, index),
+      onMoved: ({ released, activated }) => hub.moved(shard, (activated ?? released).position),
       onExpired: () => this.#options.onExpired?.(),
       onUnlocked: (locks) => this.#options.onUnlocked?.(shard, locks),
       onLockWakeup: (lock, owner) => hub.wakeLockWaiter(shard, lock, owner),

@@ -10,7 +10,7 @@ import type { Forwarder } from "../routing/forwarder.ts";
 import type { LeaderTable } from "../routing/leader-table.ts";
 import type { LocalReads } from "../routing/local-reads.ts";
 import type { Majorities } from "../routing/majorities.ts";
-import type { Router } from "../routing/router.ts";
+import type { Router, RoutingTable } from "../routing/router.ts";
 import type { ChangeSource } from "./changes.ts";
 
 /** A page of keys, with the log index at which it was read. */
@@ -19,15 +19,22 @@ export type ScanPage = Extract<QueryResult, { type: "scan" }>;
 /** The signal of the watch that needs a page, and the function that reserves memory for it. */
 export type PageReader = Pick<RequestContext, "signal" | "hold">;
 
+/** The places of the keys in one cluster map. It is immutable. */
+export interface Layout extends Pick<RoutingTable, "shards" | "lastMoves"> {
+  /** The id of the last arc move in the map, or 0. */
+  readonly lastMove: number;
+  shardOf(key: Uint8Array): ShardId;
+}
+
 /** The parts of a node that watches use. Tests replace them. */
 export interface WatchAccess {
   /** Whether this node knows the cluster map, which lists the shards. */
   readonly isReady: boolean;
   /**
-   * Returns the ids of all data shards in ascending order. This function and `shardOf` throw
-   * `starting` while `isReady` is false.
+   * Returns the same object until the map changes. This function and `shardOf` throw `starting`
+   * while `isReady` is false.
    */
-  shards(): readonly ShardId[];
+  layout(): Layout;
   shardOf(key: Uint8Array): ShardId;
   /**
    * Returns the replica of the shard on this node, or null if there is none that can serve reads.
@@ -79,6 +86,7 @@ const pauseMs = 100;
 /** Connects watches with the router, the replicas and the other nodes. */
 export class NodeWatchAccess implements WatchAccess {
   readonly #options: NodeWatchAccessOptions;
+  readonly #layouts = new WeakMap<RoutingTable, Layout>();
 
   constructor(options: NodeWatchAccessOptions) {
     this.#options = options;
@@ -88,8 +96,15 @@ export class NodeWatchAccess implements WatchAccess {
     return this.#options.router.hasTable;
   }
 
-  shards(): readonly ShardId[] {
-    return this.#options.router.table.shards;
+  layout(): Layout {
+    const { table, lastMove } = this.#options.router;
+    let layout = this.#layouts.get(table);
+    if (layout === undefined) {
+      const { shards, lastMoves, ring } = table;
+      layout = { shards, lastMoves, lastMove, shardOf: (key) => ring.shardOf(key) };
+      this.#layouts.set(table, layout);
+    }
+    return layout;
   }
 
   shardOf(key: Uint8Array): ShardId {

@@ -1,16 +1,18 @@
 import { LogIndex } from "../../cluster/types.ts";
+import type { Ownership } from "../../storage/arcs/ownership.ts";
 import type { ChangeHistory } from "../../storage/machine/change-history.ts";
 import type { ChangeEvent } from "../../storage/commands/commands.ts";
 import type { LockParty } from "../../storage/commands/lock-commands.ts";
 import type { WatchFilter, WatchPosition } from "../api/service.ts";
 import { matches } from "./filter.ts";
-import { positionAt } from "./positions.ts";
+import { indexNeeded, positionAt } from "./positions.ts";
 
 /** A replica of a data shard from which changes can be read. */
 export interface ChangeSource {
   readonly history: ChangeHistory;
   /** Index of the last applied entry, as positions of watches count it. */
   readonly position: LogIndex;
+  readonly ownership: Ownership;
   lockHolder(lock: Uint8Array): LockParty | null;
 }
 
@@ -44,6 +46,13 @@ export interface ChangeChunk {
  */
 export function positionAfter({ index, ordinal, isLast }: ShardChange): WatchPosition {
   return isLast ? positionAt(index) : { index: index - 1, events: ordinal + 1 };
+}
+
+/** Returns the part of a chunk up to the end of the entry at `index`. */
+export function chunkUpTo(chunk: ChangeChunk, index: number): ChangeChunk {
+  return indexNeeded(chunk.position) <= index
+    ? chunk
+    : { changes: chunk.changes.filter((each) => each.index <= index), position: positionAt(index) };
 }
 
 /** Number of changes after which a read stops at the end of a log entry, even if none matches. */

@@ -1,3 +1,4 @@
+import { ShardId } from "../../cluster/types.ts";
 import { readEvent, writeEvent } from "../../storage/commands/record-codec.ts";
 import { Field, optional } from "../../storage/codec/fields.ts";
 import {
@@ -13,12 +14,15 @@ import {
 import type { KeySelector, WatchFilter, WatchPosition } from "../api/service.ts";
 import type { ChangeChunk, ShardChange, Wanted } from "./changes.ts";
 import { nameOf } from "./filter.ts";
+import type { ShardMoves, WatchedMove } from "./moves.ts";
 
 /*
  * The binary format of polls, by which a node reads the changes of a shard from another node:
  *
- *    poll   := version u8, after? position, filter, wantPrevious bool, bytesMax, waitMs
- *    answer := version u8, type u8, [position, changes]
+ *    poll   := version u8, after? position, filter, wantPrevious bool, bytesMax, waitMs, [lastMove]
+ *    answer := version u8, type u8, [position, changes, [moves]]
+ *
+ * `lastMove` and `moves` exist only after an arc move, so nodes of earlier releases never get them.
  *
  * The transport carries them in a `ForwardRequest` of kind "watch" and in its response.
  */
@@ -38,13 +42,21 @@ export interface WatchPoll extends Wanted {
   readonly bytesMax: number;
   /** Maximum time in milliseconds for which the other node waits for a change before it answers. */
   readonly waitMs: number;
+  /** The last of the shard's arc moves that the watch knows. Absent if it knows none. */
+  readonly lastMove?: number;
 }
 
 /**
  * The answer to a poll. `gone` means that the node no longer has all changes after the position.
  */
 export type WatchAnswer =
-  { readonly type: "changes"; readonly chunk: ChangeChunk } | { readonly type: "gone" };
+  | {
+      readonly type: "changes";
+      readonly chunk: ChangeChunk;
+      /** The shard's arc moves. Absent if the watch knows them all. */
+      readonly moves?: ShardMoves;
+    }
+  | { readonly type: "gone" };
 
 /** Encodes a poll for `decodePoll`. */
 export function encodePoll(poll: WatchPoll): Uint8Array {
@@ -55,6 +67,9 @@ export function encodePoll(poll: WatchPoll): Uint8Array {
     writer.bool(poll.wantPrevious);
     writer.varuint(poll.bytesMax);
     writer.varuint(poll.waitMs);
+    if (poll.lastMove !== undefined) {
+      writer.varuint(poll.lastMove);
+    }
   }, undefined);
 }
 
@@ -68,6 +83,7 @@ export function decodePoll(bytes: Uint8Array): WatchPoll {
       wantPrevious: reader.bool(),
       bytesMax: reader.varuint(),
       waitMs: reader.varuint(),
+      ...(reader.remaining > 0 && { lastMove: reader.varuint() }),
     };
   }, bytes);
 }
@@ -80,6 +96,9 @@ export function encodeAnswer(answer: WatchAnswer): Uint8Array {
     if (answer.type === "changes") {
       writePosition(writer, answer.chunk.position);
       writeList(writer, answer.chunk.changes, writeChange);
+      if (answer.moves !== undefined) {
+        writeList(writer, answer.moves, writeMove);
+      }
     }
   }, undefined);
 }
@@ -92,7 +111,9 @@ export function decodeAnswer(bytes: Uint8Array): WatchAnswer {
     switch (type) {
       case code.answer.changes: {
         const position = readPosition(reader);
-        return { type: "changes", chunk: { position, changes: readList(reader, 8, readChange) } };
+        const chunk = { position, changes: readList(reader, 8, readChange) };
+        const rest = reader.remaining > 0 && { moves: readList(reader, 8, readMove) };
+        return { type: "changes", chunk, ...rest };
       }
       case code.answer.gone:
         return { type: "gone" };
@@ -142,6 +163,32 @@ function selectorOf(type: number, reader: ByteReader): KeySelector {
     default:
       throw new CodecError("malformed", `unknown filter ${type}`);
   }
+}
+
+function writeMove(writer: ByteWriter, move: WatchedMove): void {
+  [move.id, move.from, move.to, move.released, move.index].forEach((n) => writer.varuint(n));
+  [move.isWatched, move.ownedBefore, move.ownedAfter].forEach((flag) => writer.bool(flag));
+}
+
+function readMove(reader: ByteReader): WatchedMove {
+  return {
+    id: reader.varuint(),
+    from: readShard(reader),
+    to: readShard(reader),
+    released: reader.varuint(),
+    index: reader.varuint(),
+    isWatched: reader.bool(),
+    ownedBefore: reader.bool(),
+    ownedAfter: reader.bool(),
+  };
+}
+
+function readShard(reader: ByteReader): ShardId {
+  const id = reader.varuint();
+  if (id >= 2 ** 31) {
+    throw new CodecError("malformed", `${id} is not the id of a shard`);
+  }
+  return ShardId(id);
 }
 
 function writeChange(writer: ByteWriter, { index, ordinal, isLast, event }: ShardChange): void {

@@ -32,6 +32,12 @@ export function selectorsOf(filter: WatchFilter): readonly KeySelector[] {
   return filter.type === "any_of" ? filter.selectors : [filter];
 }
 
+/** Returns the keys of a filter. Returns null if it has a prefix. */
+export function exactKeysOf(filter: WatchFilter): readonly Uint8Array[] | null {
+  const selectors = selectorsOf(filter);
+  return selectors.every(isKey) ? selectors.map(nameOf) : null;
+}
+
 /** Returns whether a key belongs to the filter. */
 export function matches(filter: WatchFilter, key: Uint8Array): boolean {
   switch (filter.type) {

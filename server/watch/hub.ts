@@ -17,7 +17,10 @@ export interface ShardChanges {
  * the methods must be fast and must not throw.
  */
 export interface ChangeSink {
-  /** Called at least once for each log entry that changes keys of the subscriber's filter. */
+  /**
+   * Called at least once for each log entry that changes keys of the subscriber's filter, or
+   * the arcs of its shard.
+   */
   onChange(shard: ShardId, index: number): void;
   /**
    * Called when a snapshot has replaced the state of a replica. The hub did not report the changes
@@ -33,8 +36,8 @@ export interface ChangeSink {
 export interface LockWaiter {
   onWakeup(): void;
   /**
-   * Called when a snapshot has replaced the state of a replica. The lock may have passed to the
-   * request without a call of `onWakeup`.
+   * Called when a snapshot has replaced the state of a replica, or when its arcs have changed. The
+   * lock may have passed to the request without a call of `onWakeup`.
    */
   onReplaced(shard: ShardId): void;
 }
@@ -107,6 +110,18 @@ export class WatchHub {
     for (const sink of this.#sinks) {
       sink.onReplaced(shard, index);
     }
+    this.#alertWaiters(shard);
+  }
+
+  /** Reports that the entry at `index` releases or activates arcs. */
+  moved(shard: ShardId, index: number): void {
+    for (const sink of this.#sinks) {
+      sink.onChange(shard, index);
+    }
+    this.#alertWaiters(shard);
+  }
+
+  #alertWaiters(shard: ShardId): void {
     for (const waiter of [...this.#waiters.values()].flatMap((waiters) => [...waiters])) {
       waiter.onReplaced(shard);
     }

@@ -39,11 +39,13 @@ const pollGraceMs = 5000;
  * Wakes requests that wait for a lock. A request wakes when a replica on this node applies the
  * entry that passes the lock to it. If this node has no replica of the shard, it polls a node that
  * has one. The cost does not depend on the length of the queue, because only the request that gets
- * the lock wakes.
+ * the lock wakes. When a lock moves to another shard, all its requests wake once.
  */
 export class LockWakeups {
   readonly #options: LockWakeupsOptions;
   readonly #polls = new Set<() => void>();
+  /** For each request that waits on this node, a function that wakes it if its lock has moved. */
+  readonly #followers = new Set<() => void>();
   #next = 0;
 
   constructor(options: LockWakeupsOptions) {
@@ -56,9 +58,9 @@ export class LockWakeups {
   }
 
   /**
-   * Resolves when the request may have got the lock or lost its place in the queue, after `waitMs`,
-   * or when the signal is aborted. The caller must then ask the leader, because the result may be
-   * outdated.
+   * Resolves when the request may have got the lock or lost its place in the queue, when the lock
+   * has moved to another shard, after `waitMs`, or when the signal is aborted. The caller must then
+   * ask the leader, because the result may be outdated.
    */
   async wait(place: LockPlace, waitMs: number, signal: AbortSignal): Promise<void> {
     const { access, timers } = this.#options;
@@ -71,10 +73,17 @@ export class LockWakeups {
     const timer = timers.after(Math.max(1, waitMs), end);
     signal.addEventListener("abort", end, { once: true });
     const shard = access.shardOf(place.lock);
+    const follow = (): void => {
+      if (access.shardOf(place.lock) !== shard) {
+        end();
+      }
+    };
+    this.#followers.add(follow);
     while (!isOver && !(await this.#hasCome(shard, place, over.promise))) {
-      // Repeat the check. The replica may have moved to another node, or a snapshot may have
-      // replaced its state.
+      // Repeat the check. The replica may have moved to another node, a snapshot may have
+      // replaced its state, or it may have activated the lock.
     }
+    this.#followers.delete(follow);
     timer.cancel();
     signal.removeEventListener("abort", end);
   }
@@ -94,6 +103,11 @@ export class LockWakeups {
     const hasCome = await this.#hasComeHere(shard, place, stop.promise);
     this.#polls.delete(stop.resolve);
     return Uint8Array.of(hasCome ? 1 : 0);
+  }
+
+  /** Handles a new cluster map. */
+  refresh(): void {
+    this.#followers.forEach((follow) => follow());
   }
 
   /** Answers all waiting polls. */

@@ -1,8 +1,6 @@
 import { assert } from "../../cluster/assert.ts";
 import { metaShard, type ShardId } from "../../cluster/types.ts";
 import type { ChangeEvent } from "../../storage/commands/commands.ts";
-import type { ScanItem } from "../../storage/commands/queries.ts";
-import { keyAfter } from "../../storage/disk/key-ranges.ts";
 import {
   type HeldPart,
   holdFreely,
@@ -12,13 +10,14 @@ import {
   type WatchRequest,
   type WatchStream,
 } from "../api/service.ts";
-import type { PageReader, ScanPage, WatchAccess } from "./access.ts";
-import { chunkBytesMax, ShardFeed } from "./shard-feed.ts";
-import { eventBytes, positionAfter, uncountedBytesMax, type Wanted } from "./changes.ts";
-import { type KeyRange, rangesOf, selectorsOf } from "./filter.ts";
+import type { Layout, WatchAccess } from "./access.ts";
+import { eventBytes, positionAfter, uncountedBytesMax } from "./changes.ts";
+import { FeedSet } from "./feed-set.ts";
 import type { ChangeSink } from "./hub.ts";
-import { comparePositions, positionAt } from "./positions.ts";
+import { comparePositions } from "./positions.ts";
 import type { WatchReserve } from "./reserve.ts";
+import { type Reading, type ShardFeed, tail } from "./shard-feed.ts";
+import { StateSender } from "./state-sender.ts";
 
 /** The dependencies and limits of one watch. */
 export interface MergedStreamOptions {
@@ -45,30 +44,17 @@ export interface WatchCounts {
  */
 type Interruption = "reset" | "ended";
 
-const pageItemsMax = 1000;
 const uncounted: HeldPart = { hold: holdFreely, release: () => {} };
 const nowhere: WatchPositions = new Map();
 
 /**
  * The stream of one watch. It merges the changes of all shards of the watch, and gives each change
  * the positions from which a client can resume. The stream reads changes only when its reader asks
- * for the next item.
- *
- * A watch may first send the current state. The stream sends it shard by shard in pages, and each
- * page is read at a later log index than the previous one. Before the stream sends a page, it sends
- * the changes up to the index of this page for the keys of earlier pages. So after each page, all
- * records that were sent are consistent at one index. This needs memory for one page only, and no
- * snapshot stays open for a slow reader. (The method is that of DBLog, Netflix 2019, with log
- * indexes as watermarks.)
+ * for the next item. A watch may first send the current state; see `StateSender`.
  */
 export class MergedStream implements ChangeSink, WatchStream {
   readonly #options: MergedStreamOptions;
-  readonly #wanted: Wanted;
-  /**
-   * The source of changes for each shard, in ascending order of the shards. Empty until this node
-   * knows the shards.
-   */
-  #feeds: ReadonlyMap<ShardId, ShardFeed> = new Map();
+  #feeds: FeedSet;
   #interruption: Interruption | null = null;
   #mustTellState = false;
   #isProgressDue = false;
@@ -85,9 +71,8 @@ export class MergedStream implements ChangeSink, WatchStream {
 
   constructor(options: MergedStreamOptions) {
     this.#options = options;
-    const { request } = options;
-    this.#wanted = { filter: request.filter, wantPrevious: request.wantPrevious };
-    request.signal.addEventListener("abort", this.#onAbort, { once: true });
+    this.#feeds = this.#newFeeds();
+    options.request.signal.addEventListener("abort", this.#onAbort, { once: true });
   }
 
   [Symbol.asyncIterator](): AsyncIterator<WatchItem> {
@@ -98,25 +83,21 @@ export class MergedStream implements ChangeSink, WatchStream {
 
   onChange(shard: ShardId, index: number): void {
     this.#feeds.get(shard)?.noticed(index);
+    // A shard without a feed may be the taker of a move that the watch waits for.
+    this.#wake();
   }
 
   onReplaced(shard: ShardId, index: number): void {
     this.#feeds.get(shard)?.replaced(index);
+    this.#wake();
   }
 
-  /**
-   * Handles a new cluster map. If keys have moved between shards, the stream sends the whole state
-   * again. Otherwise the feeds check whether their replicas have moved.
-   */
+  /** Handles a new cluster map, in which replicas and keys may have moved. */
   refresh(): void {
-    if (this.#feeds.size === 0) {
-      return;
+    for (const feed of this.#feeds.all) {
+      feed.refresh();
     }
-    const shards = this.#shards();
-    if (shards.length !== this.#feeds.size || !shards.every((shard) => this.#feeds.has(shard))) {
-      this.#interrupt("reset");
-    }
-    this.#feeds.forEach((feed) => feed.refresh());
+    this.#wake();
   }
 
   /** Sends the current position to the reader, if the position has changed since the last item. */
@@ -148,7 +129,10 @@ export class MergedStream implements ChangeSink, WatchStream {
         }
         if (this.#mustTellState) {
           yield* this.#tellState();
-        } else if (!(yield* this.#tellChanges(this.#feeds.values()))) {
+          continue;
+        }
+        this.#follow(this.#options.access.layout());
+        if (!(yield* this.#tellChanges(this.#feeds.all)) && this.#interruption === null) {
           yield* this.#tellProgress();
           await this.#woken();
         }
@@ -169,23 +153,17 @@ export class MergedStream implements ChangeSink, WatchStream {
     if (this.#interruption !== null) {
       return;
     }
-    this.#feeds = this.#newFeeds();
     const { after, initial } = request;
     if (after === null && !initial) {
-      await Promise.all([...this.#feeds.values()].map((feed) => feed.seekNow()));
+      await this.#feeds.beginNow();
       if (this.#interruption === null) {
         yield this.#told({ type: "progress", positions: this.#positions() });
       }
       return;
     }
     this.#mustTellState = after === null;
-    for (const [shard, feed] of this.#feeds) {
-      const position = after?.get(shard);
-      if (position !== undefined) {
-        feed.seek(position);
-      } else if (after !== null) {
-        this.#interrupt("reset");
-      }
+    if (after !== null && !(await this.#feeds.beginAfter(after))) {
+      this.#interrupt("reset");
     }
     this.#lastTold = after ?? nowhere;
   }
@@ -195,7 +173,7 @@ export class MergedStream implements ChangeSink, WatchStream {
    * state.
    */
   #reset(): WatchItem {
-    this.#feeds.forEach((feed) => feed.close());
+    this.#feeds.close();
     this.#feeds = this.#newFeeds();
     this.#within = null;
     this.#interruption = null;
@@ -205,139 +183,49 @@ export class MergedStream implements ChangeSink, WatchStream {
   }
 
   async *#tellState(): AsyncGenerator<WatchItem> {
-    const finished: ShardFeed[] = [];
-    for (const feed of this.#feeds.values()) {
-      yield* this.#tellShard(feed, finished);
+    const { request, access } = this.#options;
+    yield* new StateSender({
+      request,
+      access,
+      feeds: this.#feeds,
+      held: () => this.#held("page"),
+      isInterrupted: () => this.#interruption !== null,
+      follow: (layout) => this.#follow(layout),
+      tellChanges: (...what) => this.#tellChanges(...what),
+      tellRecords: (events) => this.#tellRecords(events),
+      woken: () => this.#woken(),
+    }).tell();
+    if (this.#interruption === null) {
+      this.#mustTellState = false;
+      yield this.#told({ type: "synced", positions: this.#positions() });
+    }
+  }
+
+  *#tellRecords(events: readonly ChangeEvent[]): Generator<WatchItem> {
+    for (const event of events) {
       if (this.#interruption !== null) {
         return;
       }
-      finished.push(feed);
-    }
-    this.#mustTellState = false;
-    yield this.#told({ type: "synced", positions: this.#positions() });
-  }
-
-  /**
-   * Sends the current state of one shard.
-   *
-   * @param finished the shards whose state is complete. Their new changes are sent between the
-   *   pages
-   */
-  async *#tellShard(feed: ShardFeed, finished: readonly ShardFeed[]): AsyncGenerator<WatchItem> {
-    const ranges = [...rangesOf(this.#wanted.filter)];
-    for (let isFirst = true; ranges.length > 0 && this.#interruption === null; isFirst = false) {
-      yield* this.#tellNextPage(feed, ranges, isFirst);
-      if (ranges.length > 0) {
-        yield* this.#tellChanges(finished);
-      }
-    }
-  }
-
-  /**
-   * Sends the first page of `ranges`, and removes its keys from them. Each page has a generator of
-   * its own, because a waiting generator keeps its variables alive.
-   */
-  async *#tellNextPage(
-    feed: ShardFeed,
-    ranges: KeyRange[],
-    isFirst: boolean,
-  ): AsyncGenerator<WatchItem> {
-    const [range] = ranges;
-    const page = range && (await this.#page(feed.shard, range));
-    if (range === undefined || page === undefined || page === null) {
-      return;
-    }
-    if (!isFirst) {
-      yield* this.#tellChangesUpTo(feed, page.appliedIndex, range.start);
-    }
-    yield* this.#tellPage(page.items);
-    yield* this.#tellFiller();
-    // The reader has received the page.
-    this.#held("page").release();
-    if (this.#interruption !== null) {
-      return;
-    }
-    feed.seek(positionAt(page.appliedIndex));
-    const last = page.items.at(-1);
-    if (page.more && last !== undefined) {
-      ranges[0] = { ...range, start: keyAfter(last.key) };
-    } else {
-      ranges.shift();
-    }
-  }
-
-  /** Reads the next page of the state. Resolves to null if the stream is interrupted. */
-  async #page(shard: ShardId, { start, end }: KeyRange): Promise<ScanPage | null> {
-    const { access, request } = this.#options;
-    const limits = { limit: pageItemsMax, bytesMax: chunkBytesMax, keysOnly: false };
-    // Reserve the expected size of the page first. Otherwise thousands of watches of a client that
-    // has reached its limit would read pages again and again, only to discard them.
-    let expectedBytes = chunkBytesMax;
-    const held = this.#held("page");
-    const hold: PageReader["hold"] = (bytes) => {
-      const missingBytes = Math.max(0, bytes - expectedBytes);
-      expectedBytes += missingBytes;
-      return missingBytes === 0 ? null : held.hold(missingBytes);
-    };
-    const reader = { signal: request.signal, hold };
-    while (this.#interruption === null) {
-      const query = { type: "scan", start, end, ...limits } as const;
-      const page =
-        held.hold(expectedBytes) === null ? await access.scan(shard, query, reader) : null;
-      if (page !== null) {
-        return page;
-      }
-      // Hold nothing while waiting, so that the watches of a client cannot block each other.
-      held.release();
-      this.#feeds.forEach((feed) => feed.dropChunk());
-      await access.pause(shard);
-    }
-    return null;
-  }
-
-  async *#tellPage(items: readonly ScanItem[]): AsyncGenerator<WatchItem> {
-    for (const { key, record } of items) {
-      if (this.#interruption !== null) {
-        return;
-      }
-      const revision = record.modRevision;
-      const event: ChangeEvent = { kind: "put", key, record, previous: null, revision };
       yield this.#change(event, nowhere);
     }
+    yield* this.#tellFiller();
   }
 
-  /**
-   * Sends the changes up to `index` of all keys below `end`. These keys belong to earlier pages,
-   * which were read at the position of the feed.
-   */
-  async *#tellChangesUpTo(
-    feed: ShardFeed,
-    index: number,
-    end: Uint8Array,
-  ): AsyncGenerator<WatchItem> {
-    while (this.#interruption === null && feed.position.index < index) {
-      const slice = this.#sliceFor(feed);
-      if (slice !== null) {
-        await slice;
-      }
-      const chunk = feed.take({ hurries: true });
-      if (chunk === "gone") {
-        this.#interrupt("reset");
-        return;
-      }
-      for (const { index: at, event } of chunk?.changes ?? []) {
-        if (at <= index && Buffer.compare(event.key, end) < 0 && this.#interruption === null) {
-          yield this.#change(event, nowhere);
-        }
-      }
-      if (chunk === null && feed.position.index < index) {
-        await this.#woken();
-      }
+  /** Passes the arc moves that the feeds have reached. Returns whether the map has no others. */
+  #follow(layout: Layout): boolean {
+    const following = this.#feeds.follow(layout);
+    if (following === "gone") {
+      this.#interrupt("reset");
     }
+    return following === "done";
   }
 
   /** Sends all available changes, one feed after the other. Returns false if there were none. */
-  async *#tellChanges(feeds: Iterable<ShardFeed>): AsyncGenerator<WatchItem, boolean> {
+  async *#tellChanges(
+    feeds: Iterable<ShardFeed>,
+    reading: (feed: ShardFeed) => Reading = () => tail,
+    selects: (key: Uint8Array) => boolean = () => true,
+  ): AsyncGenerator<WatchItem, boolean> {
     let hasTold = false;
     for (const feed of feeds) {
       const slice = this.#sliceFor(feed);
@@ -347,7 +235,7 @@ export class MergedStream implements ChangeSink, WatchStream {
       if (this.#interruption !== null) {
         return true;
       }
-      const chunk = feed.take();
+      const chunk = this.#feeds.take(feed, reading(feed));
       if (chunk === "gone") {
         this.#interrupt("reset");
         return true;
@@ -358,7 +246,9 @@ export class MergedStream implements ChangeSink, WatchStream {
         }
         hasTold = true;
         this.#within = { feed, position: positionAfter(change) };
-        yield this.#told(this.#change(change.event, this.#positions()));
+        if (selects(change.event.key)) {
+          yield this.#told(this.#change(change.event, this.#positions()));
+        }
       }
       if (this.#interruption === null) {
         this.#within = null;
@@ -421,33 +311,21 @@ export class MergedStream implements ChangeSink, WatchStream {
     if (this.#mustTellState) {
       return nowhere;
     }
-    const positions = new Map<ShardId, WatchPosition>();
-    for (const [shard, feed] of this.#feeds) {
-      const position = this.#within?.feed === feed ? this.#within.position : feed.position;
-      positions.set(shard, position);
-    }
-    return positions;
+    const positions = this.#feeds.positions();
+    const within = this.#within;
+    return within === null ? positions : positions.set(within.feed.shard, within.position);
   }
 
-  #shards(): readonly ShardId[] {
+  #newFeeds(): FeedSet {
     const { access, request } = this.#options;
-    const shards = selectorsOf(request.filter).map((selector) =>
-      selector.type === "key" ? access.shardOf(selector.key) : null,
-    );
-    return shards.every((shard) => shard !== null)
-      ? [...new Set(shards)].sort((a, b) => a - b)
-      : access.shards();
-  }
-
-  #newFeeds(): ReadonlyMap<ShardId, ShardFeed> {
-    const { access } = this.#options;
-    const wake = (): void => this.#wake();
-    return new Map(
-      this.#shards().map((shard) => [
-        shard,
-        new ShardFeed({ shard, wanted: this.#wanted, access, wake, held: () => this.#held(shard) }),
-      ]),
-    );
+    return new FeedSet({
+      access,
+      wanted: { filter: request.filter, wantPrevious: request.wantPrevious },
+      wake: () => this.#wake(),
+      held: (shard) => this.#held(shard),
+      // The reader's id must not keep naming a shard that will be deleted.
+      onRegrouped: () => this.progressDue(),
+    });
   }
 
   #interrupt(reason: Interruption): void {
@@ -459,7 +337,7 @@ export class MergedStream implements ChangeSink, WatchStream {
 
   #close(): void {
     this.#options.request.signal.removeEventListener("abort", this.#onAbort);
-    this.#feeds.forEach((feed) => feed.close());
+    this.#feeds.close();
   }
 
   #wake(): void {

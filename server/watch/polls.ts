@@ -5,6 +5,7 @@ import { type ChangeSource, chunkBytes, readChanges, uncountedBytesMax } from ".
 import { decodePoll, encodeAnswer, type WatchAnswer, type WatchPoll } from "./codec.ts";
 import type { WatchFilter } from "../api/service.ts";
 import type { WatchHub } from "./hub.ts";
+import { movesOf } from "./moves.ts";
 import { indexNeeded, positionAt } from "./positions.ts";
 
 /** The dependencies and limits of the polls. */
@@ -21,8 +22,8 @@ export interface WatchPollsOptions {
 
 /**
  * Answers polls from other nodes, which watch a shard through a replica on this node. A poll is
- * answered at once if there are changes. Otherwise it waits for the first change, for a limited
- * time.
+ * answered at once if there are changes or arc moves. Otherwise it waits for the first of them, for
+ * a limited time.
  */
 export class WatchPolls {
   readonly #options: WatchPollsOptions;
@@ -73,11 +74,15 @@ export class WatchPolls {
     }
     const { after, filter, waitMs } = poll;
     if (after === null || indexNeeded(after) > source.position) {
-      return (await access.confirm(shard)) ? answerFrom(source, poll) : null;
+      return (await access.confirm(shard)) ? answerFrom(shard, source, poll) : null;
     }
-    const answer = answerFrom(source, poll);
+    const answer = answerFrom(shard, source, poll);
+    const move = source.ownership.row.past.at(-1);
+    const movedAt = (move?.activated ?? move?.released)?.position ?? 0;
     const isAtEnd =
       answer.type === "changes" &&
+      answer.moves === undefined &&
+      movedAt <= after.index &&
       answer.chunk.changes.length === 0 &&
       answer.chunk.position.index === source.position;
     if (!isAtEnd || waitMs === 0) {
@@ -87,10 +92,10 @@ export class WatchPolls {
       return null;
     }
     await this.#changed(shard, filter, waitMs);
-    return answerFrom(source, poll);
+    return answerFrom(shard, source, poll);
   }
 
-  /** Resolves after the next change of a matching key, or after `waitMs`. */
+  /** Resolves after the next change of a matching key, the next arc move, or after `waitMs`. */
   #changed(shard: ShardId, filter: WatchFilter, waitMs: number): Promise<void> {
     const { hub, timers } = this.#options;
     return new Promise((resolve) => {
@@ -112,14 +117,20 @@ export class WatchPolls {
   }
 }
 
-function answerFrom(source: ChangeSource, poll: WatchPoll): WatchAnswer {
-  const { after, bytesMax } = poll;
+function answerFrom(shard: ShardId, source: ChangeSource, poll: WatchPoll): WatchAnswer {
+  const { after, bytesMax, filter, lastMove = 0 } = poll;
+  const { ownership } = source;
+  const news = ownership.lastMove > lastMove && { moves: movesOf(shard, ownership, filter) };
   if (after === null) {
-    return { type: "changes", chunk: { changes: [], position: positionAt(source.position) } };
+    return {
+      type: "changes",
+      chunk: { changes: [], position: positionAt(source.position) },
+      ...news,
+    };
   }
   // The replica has all committed entries, so a position after its last entry does not belong to
   // this cluster.
   const isAlien = indexNeeded(after) > source.position;
   const chunk = isAlien ? null : readChanges(source, after, poll, bytesMax);
-  return chunk === null ? { type: "gone" } : { type: "changes", chunk };
+  return chunk === null ? { type: "gone" } : { type: "changes", chunk, ...news };
 }

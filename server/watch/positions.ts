@@ -39,6 +39,8 @@ function markOf(lineage: string): string {
  * shard in ascending order. All characters are safe in a header, in an event id and in a query
  * parameter. Text without any shard (`v1`) makes the watch send the current state again.
  *
+ * After an arc move, the text has `~0.move`: the id of the last move that the watch has passed.
+ *
  * In a restored cluster, the text begins with `v1-` and `RestoreMark.lineage`.
  */
 export function encodePositions(positions: WatchPositions, lineage = ""): string {

@@ -100,8 +100,9 @@ export class WatchService {
       : this.#polls.answer(shard, poll, hasRoom);
   }
 
-  /** Handles a new cluster map, after which this node may have other replicas. */
+  /** Handles a new cluster map, in which replicas and keys may have moved. */
   refresh(): void {
+    this.wakeups.refresh();
     for (const stream of this.#streams) {
       stream.refresh();
     }

@@ -6,11 +6,13 @@ import {
   type ChangeChunk,
   type ChangeSource,
   chunkBytes,
+  chunkUpTo,
   readChanges,
   uncountedBytesMax,
   type Wanted,
 } from "./changes.ts";
 import { decodeAnswer, encodePoll, type WatchAnswer } from "./codec.ts";
+import { lastMoveOf, movesOf, type ShardMoves } from "./moves.ts";
 import { firstPosition, indexNeeded, positionAt } from "./positions.ts";
 
 /** The dependencies of a feed, its shard and its keys. */
@@ -22,6 +24,19 @@ export interface ShardFeedOptions {
   readonly wake: () => void;
   /** Returns the counter of the memory for changes from other nodes. */
   readonly held: () => HeldPart;
+  /** Returns the last index that the feed may read now, given its `moves`. */
+  readonly barrier: (feed: ShardFeed) => number;
+}
+
+/** The way in which a feed is read. */
+export interface Reading {
+  /**
+   * Whether the caller knows that the position of the shard has advanced. Other nodes then answer
+   * at once instead of waiting for a change.
+   */
+  readonly hurries: boolean;
+  /** The last index to read. */
+  readonly until: number;
 }
 
 /**
@@ -37,8 +52,8 @@ const ownChunkBytesMax = 32 * 1024;
 const pollWaitMs = 10_000;
 /** Additional time for the answer of another node to arrive. */
 const pollGraceMs = 5000;
-/** The options of `take` for a reader that waits for future changes. */
-const tail = { hurries: false };
+/** The reading of a watch that waits for future changes. */
+export const tail: Reading = { hurries: false, until: Infinity };
 /**
  * If the reachable replicas no longer have the changes, the feed waits for the unreachable nodes
  * for this number of pauses of 100 ms.
@@ -68,7 +83,9 @@ export class ShardFeed {
   #held: HeldPart | null = null;
   /** Size of the chunk for which the client had no room. The next poll reserves it first. */
   #refusedBytes = 0;
-  #isBusy = false;
+  #moves: ShardMoves = [];
+  /** The task that runs in the background, or null. `waits` if it is a long poll. */
+  #task: { readonly waits: boolean } | null = null;
   #isGone = false;
   #isClosed = false;
   /** Counter that selects the node for the next poll. */
@@ -82,6 +99,32 @@ export class ShardFeed {
   /** The position up to which all matching changes were read. */
   get position(): WatchPosition {
     return this.#current === null ? this.#position : positionAt(this.#current.position);
+  }
+
+  /** The shard's arc moves. They include those of every chunk that `take` has returned. */
+  get moves(): ShardMoves {
+    return this.#moves;
+  }
+
+  /** Updates `moves` from the replica on this node, if there is one. */
+  learnMovesHere(source = this.#options.access.source(this.shard)): void {
+    if (source !== null && source.ownership.lastMove > lastMoveOf(this.#moves)) {
+      this.#moves = movesOf(this.shard, source.ownership, this.#options.wanted.filter);
+    }
+  }
+
+  /** Updates `moves` in the background from another node, if this node has no replica. */
+  askForMoves(): void {
+    const { access } = this.#options;
+    if (access.source(this.shard) === null) {
+      this.#inBackground(async () => {
+        const known = this.#moves;
+        await this.#askAnyone(null, 0);
+        if (this.#moves === known) {
+          await access.pause(this.shard);
+        }
+      });
+    }
   }
 
   /** Whether `take` may search the changes of the replica on this node, which takes time. */
@@ -105,36 +148,39 @@ export class ShardFeed {
 
   /**
    * Continues reading at the current position of the shard. This position includes every write that
-   * was acknowledged before the call, unless this node is a reader that is cut off.
+   * was acknowledged before the call, unless this node is a reader that is cut off. Resolves to
+   * false if no replica has confirmed a position.
    */
-  async seekNow(): Promise<void> {
+  async seekNow(): Promise<boolean> {
     const { access } = this.#options;
-    while (!this.#isClosed) {
-      const source = access.source(this.shard);
-      if (source === null) {
-        const answer = await this.#askAnyone(null, 0);
-        if (answer?.type === "changes") {
-          this.seek(answer.chunk.position);
-          return;
-        }
-      } else if ((await access.confirm(this.shard)) || access.standsAlone?.(this.shard) === true) {
-        this.seek(positionAt(source.position));
-        return;
+    const source = access.source(this.shard);
+    if (source === null) {
+      const answer = await this.#askAnyone(null, 0);
+      if (answer?.type === "changes") {
+        this.seek(answer.chunk.position);
       }
-      await access.pause(this.shard);
+      return answer?.type === "changes";
     }
+    const isConfirmed =
+      (await access.confirm(this.shard)) || access.standsAlone?.(this.shard) === true;
+    if (isConfirmed) {
+      this.learnMovesHere(source);
+      this.seek(positionAt(source.position));
+    }
+    return isConfirmed;
   }
 
   /**
    * Returns the next changes. Returns null if there are none yet, and `gone` if no replica has them
-   * any more.
-   *
-   * @param hurries whether the caller knows that the position of the shard has advanced. Other
-   *   nodes then answer at once instead of waiting for a change, and the result may have a new
-   *   position without any changes
+   * any more. The position may advance in any case.
    */
-  take({ hurries }: { readonly hurries: boolean } = tail): ChangeChunk | "gone" | null {
-    if (this.#fetched === null && !this.#isBusy) {
+  take({ hurries, until }: Reading): ChangeChunk | "gone" | null {
+    if (hurries && this.#task?.waits === true) {
+      // Abandon the long poll. Its answer is ignored, because the position is another object.
+      this.#position = { ...this.#position };
+      this.#task = null;
+    }
+    if (this.#fetched === null && this.#task === null) {
       this.dropChunk();
     }
     if (this.#current !== null) {
@@ -144,26 +190,34 @@ export class ShardFeed {
       return "gone";
     }
     const source = this.#options.access.source(this.shard);
-    if (source !== null && knows(source, this.#position)) {
-      return this.#takeHere(source);
+    this.learnMovesHere(source);
+    const last = Math.min(until, this.#options.barrier(this));
+    if (this.#position.index >= last) {
+      this.dropChunk();
+      return null;
     }
-    const fetched = this.#fetched;
+    if (source !== null && knows(source, this.#position)) {
+      return this.#takeHere(source, last);
+    }
+    const fetched = this.#fetched && chunkUpTo(this.#fetched, last);
     if (fetched !== null) {
       this.#fetched = null;
       this.#position = fetched.position;
-      if (fetched.changes.length > 0 || hurries) {
+      if (fetched.changes.length > 0 || hurries || fetched.position.index >= last) {
         return fetched;
       }
     }
-    this.#inBackground(() =>
-      hurries || this.#hold(this.#refusedBytes)
-        ? this.#fetch(hurries ? 0 : pollWaitMs)
-        : this.#options.access.pause(this.shard),
+    this.#inBackground(
+      () =>
+        hurries || this.#hold(this.#refusedBytes)
+          ? this.#fetch(hurries ? 0 : pollWaitMs)
+          : this.#options.access.pause(this.shard),
+      !hurries,
     );
     return null;
   }
 
-  /** Handles a matching change that the hub has reported. */
+  /** Handles a matching change or an arc move that the hub has reported. */
   noticed(index: number): void {
     if (this.#current !== null) {
       this.#current = null;
@@ -202,16 +256,17 @@ export class ShardFeed {
     this.#current = null;
   }
 
-  #takeHere(source: ChangeSource): ChangeChunk | null {
+  #takeHere(source: ChangeSource, last: number): ChangeChunk | null {
     if (indexNeeded(this.#position) > source.position) {
       this.#inBackground(() => this.#catchUp());
       return null;
     }
     const { wanted } = this.#options;
-    const chunk = readChanges(source, this.#position, wanted, ownChunkBytesMax);
-    if (chunk === null) {
+    const read = readChanges(source, this.#position, wanted, ownChunkBytesMax);
+    if (read === null) {
       return null;
     }
+    const chunk = chunkUpTo(read, last);
     this.dropChunk();
     this.#position = chunk.position;
     if (chunk.position.index === source.position) {
@@ -226,13 +281,14 @@ export class ShardFeed {
    * Runs a task, unless another task is running. Wakes the reader when the task has ended. The task
    * must not throw: an exception ends the process.
    */
-  #inBackground(work: () => Promise<void>): void {
-    if (this.#isBusy || this.#isClosed) {
+  #inBackground(work: () => Promise<void>, waits = false): void {
+    if (this.#task !== null || this.#isClosed) {
       return;
     }
-    this.#isBusy = true;
+    const task = { waits };
+    this.#task = task;
     void work().then(() => {
-      this.#isBusy = false;
+      this.#task = this.#task === task ? null : this.#task;
       this.#options.wake();
     });
   }
@@ -279,7 +335,8 @@ export class ShardFeed {
       if (answer?.type === "changes") {
         const { changes, position } = answer.chunk;
         // Without progress, the polled node may be behind or busy, so the next poll asks another.
-        const hasProgress = changes.length > 0 || position.index > after.index;
+        const hasProgress =
+          changes.length > 0 || position.index > after.index || answer.moves !== undefined;
         this.#next += hasProgress ? 0 : 1;
         if (waitMs === 0 && !hasProgress) {
           await access.pause(this.shard);
@@ -342,13 +399,16 @@ export class ShardFeed {
     if (to === undefined) {
       return null;
     }
-    const poll = encodePoll({ ...wanted, after, bytesMax: chunkBytesMax, waitMs });
+    const known = this.#moves.length > 0 && { lastMove: lastMoveOf(this.#moves) };
+    const poll = encodePoll({ ...wanted, after, bytesMax: chunkBytesMax, waitMs, ...known });
     const answer = await access.ask(to, shard, poll, waitMs + pollGraceMs);
     const decoded = answer === null ? null : decodedOrNull(answer);
     if (decoded === null) {
       this.#next += 1;
       return null;
     }
+    const moves = (decoded.type === "changes" && decoded.moves) || [];
+    this.#moves = lastMoveOf(moves) > lastMoveOf(this.#moves) ? moves : this.#moves;
     return { ...decoded, from: to };
   }
 }

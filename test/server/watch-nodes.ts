@@ -5,7 +5,7 @@ import type { Configuration, Entry } from "../../cluster/types.ts";
 import { LogIndex, NodeId, Revision, ShardId, Term } from "../../cluster/types.ts";
 import type { WatchRequest } from "../../server/api/service.ts";
 import { systemTimers, type Timers } from "../../server/runtime/timers.ts";
-import type { PageReader, ScanPage, WatchAccess } from "../../server/watch/access.ts";
+import type { Layout, PageReader, ScanPage, WatchAccess } from "../../server/watch/access.ts";
 import type { ChangeSource } from "../../server/watch/changes.ts";
 import { WatchHub } from "../../server/watch/hub.ts";
 import { WatchService } from "../../server/watch/service.ts";
@@ -225,8 +225,10 @@ export class WatchNode implements WatchAccess {
     own.machine.onDurable();
   }
 
-  shards(): readonly ShardId[] {
-    return this.#all.shardIds;
+  layout(): Layout {
+    const shards = this.#all.shardIds;
+    const lastMoves = new Map(shards.map((shard) => [shard, 0]));
+    return { shards, lastMoves, lastMove: 0, shardOf: (key) => this.shardOf(key) };
   }
 
   shardOf(key: Uint8Array): ShardId {

@@ -294,7 +294,7 @@ describe("A watch", () => {
     assert.deepEqual(await reader.take(1), ["put a=2"]);
   });
 
-  test("is reset when keys have moved between shards", async (t) => {
+  test("is reset when the map has a shard that no arc move explains", async (t) => {
     const all = await nodes(t, { shards: 2 });
     const [first] = all.shardIds;
     assert.ok(first !== undefined);
