@@ -31,17 +31,20 @@ export function lastMoveOf(moves: ShardMoves): number {
 
 /** Returns whether the shard still remembers all of its moves after the move with this id. */
 export function remembersSince(moves: ShardMoves, id: number): boolean {
-  return moves.length < pastMovesMax || (moves[0]?.id ?? 0) <= id;
+  return moves.length < pastMovesMax || (moves[0]?.id ?? 0) <= id + 1;
 }
 
 /** The result of `movesOf` for prefixes, which all such watches share. */
 const ofPrefixes = new WeakMap<Ownership, ShardMoves>();
 
-/** Returns the moves of a shard as they concern a filter. Every move concerns a prefix. */
+/**
+ * Returns the moves of a shard as they concern a filter. Every move concerns a prefix. The shard's
+ * `lastMove` must not be 0.
+ */
 export function movesOf(shard: ShardId, ownership: Ownership, filter: WatchFilter): ShardMoves {
   const keys = exactKeysOf(filter);
   if (keys === null) {
-    const moves = ofPrefixes.get(ownership) ?? traced(ownership, 0, hashCount);
+    const moves = ofPrefixes.get(ownership) ?? traced(shard, ownership, 0, hashCount);
     ofPrefixes.set(ownership, moves);
     return moves;
   }
@@ -51,6 +54,7 @@ export function movesOf(shard: ShardId, ownership: Ownership, filter: WatchFilte
     return route.type === "shard" && route.shard === shard;
   });
   return traced(
+    shard,
     ownership,
     pinned.length,
     (arcs) => keys.filter((key) => ownership.isIn(arcs, key)).length,
@@ -63,8 +67,18 @@ export function movesOf(shard: ShardId, ownership: Ownership, filter: WatchFilte
  * @param pinned number of watched keys that a rule assigns to the shard
  * @param count returns the number of watched keys or hashes in some arcs
  */
-function traced({ row }: Ownership, pinned: number, count: (arcs: Arcs) => number): ShardMoves {
+function traced(
+  shard: ShardId,
+  { row }: Ownership,
+  pinned: number,
+  count: (arcs: Arcs) => number,
+): ShardMoves {
   let owned = pinned + count(row.arcs ?? []);
+  if (row.past.length === 0) {
+    // A recovery has replaced the arcs, and has emptied the history. Only the id matters.
+    const marks = { id: row.lastMove, from: shard, to: shard, released: 0, index: 0 };
+    return [{ ...marks, isWatched: false, ownedBefore: owned > 0, ownedAfter: owned > 0 }];
+  }
   const newestFirst = row.past.toReversed().map(({ move, released, activated }) => {
     const [moved, ownedAfter] = [count(move.arcs), owned > 0];
     owned += activated === null ? moved : -moved;

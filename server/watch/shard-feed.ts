@@ -153,6 +153,7 @@ export class ShardFeed {
    */
   async seekNow(): Promise<boolean> {
     const { access } = this.#options;
+    this.#moves = [];
     const source = access.source(this.shard);
     if (source === null) {
       const answer = await this.#askAnyone(null, 0);

@@ -175,6 +175,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     const before = this.position;
     this.#state.advance(entry, configuration);
     const wasLoading = this.isLoading;
+    const { lastMove } = this.ownership;
     const { position } = this;
     if (position > before + 1) {
       // A recovery has begun a new era, so watches must start again.
@@ -192,6 +193,9 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     if (wasLoading && !this.isLoading) {
       // Watchers read the restored state anew. Clients could renew nothing during the restore, so
       // the remaining times begin now.
+      this.#beginAnew(LogIndex(position - 1));
+    } else if (this.ownership.lastMove !== lastMove && this.ownership.row.past.length === 0) {
+      // An alignment has taken keys away without events.
       this.#beginAnew(LogIndex(position - 1));
     } else if (events.length > 0 && !this.isLoading) {
       this.history.add(position, events);
