@@ -38,7 +38,7 @@ const mapLooksMax = 10;
  * The feeds of one watch, which follow its keys from shard to shard; see README.md.
  *
  * The cluster moves arcs one move at a time, and the watch passes the moves in the same order. It
- * has a feed for each shard that owned watched keys directly after the last move that it has passed.
+ * has a feed for each shard that owned watched keys after the last move that it has passed.
  */
 export class FeedSet {
   /** Set while the state is being sent. Shards without sent keys then need no feed. */

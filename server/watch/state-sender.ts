@@ -50,7 +50,7 @@ const pageItemsMax = 1000;
  * index. This needs memory for one page only, and no snapshot stays open for a slow reader. (The
  * method is that of DBLog, Netflix 2019, with log indexes as watermarks.)
  *
- * A shard that receives arcs from an unfinished shard is read again, without the keys that were sent.
+ * A shard that receives arcs from an unfinished shard is read again, without the sent keys.
  */
 export class StateSender implements StateObserver {
   readonly #options: StateSenderOptions;
