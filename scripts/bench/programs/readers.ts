@@ -5,6 +5,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { freePorts } from "../../lib/free-ports.ts";
 import { LocalCluster } from "../../lib/local-cluster.ts";
+import { preload } from "../preload.ts";
 import { prefixOfEachShard, SteadyClients } from "../steady-clients.ts";
 import { ms } from "../table.ts";
 
@@ -22,6 +23,8 @@ const { values } = parseArgs({
 });
 
 const shards = 8;
+const keysOfEach = 1000;
+const valueBytes = 100;
 const readyMaxMs = 120_000;
 const seconds = Number(values.seconds);
 const dataDirectory = await mkdtemp(join(tmpdir(), "flotilla-readers-"));
@@ -49,17 +52,22 @@ try {
   await cluster.start();
   await cluster.ready(readyMaxMs);
   const urls = cluster.nodes.map(({ url }) => url);
+  const prefixes = await prefixOfEachShard(urls[0] ?? "", shards);
+  const store = { dialect: "flotilla", urls, pids: () => [] } as const;
+  for (const prefix of prefixes) {
+    await preload(store, { prefix, from: 1, to: keysOfEach, valueBytes });
+  }
   const clients = new SteadyClients({
     clients: Number(values.clients),
     rate: Number(values.rate),
-    prefixes: await prefixOfEachShard(urls[0] ?? "", shards),
-    keysOfEach: 1000,
-    valueBytes: 100,
+    prefixes,
+    keysOfEach,
+    valueBytes,
     urls: () => urls,
   });
   // The first period only warms the nodes up.
   await delay(1000 * seconds);
-  console.log("| reader | requests/s | p50 ms | p99 ms | longest write pause ms | failed |");
+  console.log("| reader | requests/s | p50 | p99 | longest write pause | failed |");
   console.log("| --- | ---: | ---: | ---: | ---: | ---: |");
   await measure(clients, "none");
   const { id } = await cluster.add("reader");
