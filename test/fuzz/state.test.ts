@@ -19,6 +19,8 @@ import { prefixRange, recordKind, statePrefixBytes } from "../../storage/disk/ke
 import type { Query } from "../../storage/commands/queries.ts";
 import { CodecError } from "../../storage/codec/wire-codec.ts";
 import { Prng } from "../support/prng.ts";
+import { MovingShards, nameThat } from "../storage/moving-shards.ts";
+import { anyArcEnvelope } from "./arc-arbitraries.ts";
 import { anyEnvelope } from "../support/arbitraries.ts";
 import { envelope as usualEnvelope } from "../support/random-commands.ts";
 import { seed } from "../support/seed.ts";
@@ -71,6 +73,46 @@ test(`Every command that can be read can be applied and written (SEED=${seed})`,
   assert.equal(harness.machine.digest, digest);
   assert.equal(await harness.machine.recomputeDigest(), digest);
   assert.ok(applied > samples.length, `${applied} were applied`);
+});
+
+test(`Every step of an arc move that can be read can be applied at any stage (SEED=${seed})`, async () => {
+  const random = new Prng(seed);
+  const odd = fc.sample(anyArcEnvelope, { numRuns: 50, seed }).map(encodeCommandEnvelope);
+  const usual = fc.sample(usualEnvelope, { numRuns: 200, seed });
+  const name = nameThat(true, (at) => `{t${at}}`);
+  const rows: readonly CommandEnvelope[] = [
+    plain({ type: "group_keep", group: bytes(name), ttlMs: 5000 }),
+    plain(make.put(`${name}a`, "v", { ttlMs: { group: bytes(name) } })),
+    plain(make.acquire(name, "a")),
+    {
+      ...plain(make.put(name, "v", { ttlMs: 5000 })),
+      idempotency: { key: "i", fingerprint: "f", client: "c" },
+    },
+  ];
+  const real = await MovingShards.create();
+  real.donor.apply(rows);
+  await real.run();
+  for (let round = 0; round < runs / 100; round++) {
+    const { donor, taker } = await MovingShards.create();
+    donor.apply(rows);
+    for (const { command, shard } of real.sent) {
+      const harness = shard === real.donor ? donor : taker;
+      const step = encodeCommandEnvelope(plain(command));
+      const changed = random.pick([mutate(step, random.pick(odd), random), random.pick(odd)]);
+      for (const encoded of [changed, step, encodeCommandEnvelope(random.pick(usual))]) {
+        const envelope = readable(encoded);
+        if (envelope !== null) {
+          applyOrTell(harness, envelope, encoded);
+        }
+      }
+    }
+    for (const harness of [donor, taker]) {
+      await harness.persist();
+      const { digest } = harness.machine;
+      await harness.restart();
+      assert.equal(await harness.machine.recomputeDigest(), digest);
+    }
+  }
 });
 
 test("A command that would use up the revisions of its shard cannot be read", () => {

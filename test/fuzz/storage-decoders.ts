@@ -60,7 +60,7 @@ import {
   type GroupReport,
 } from "../../server/elastic/replicas/node-report.ts";
 import { change, found, node, nodesArbitrary } from "../support/maps.ts";
-import { anyEnvelope, anyOutcome, anyQuery, anyQueryResult } from "../support/arbitraries.ts";
+import { anyEnvelope, anyOutcome, anyQuery, anyQueryResult } from "./arc-arbitraries.ts";
 import {
   anyBytes,
   anyConfiguration,

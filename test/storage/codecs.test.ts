@@ -21,7 +21,7 @@ import {
   encodeQuery,
   encodeQueryResult,
 } from "../../storage/commands/query-codec.ts";
-import { anyEnvelope, anyOutcome, anyQuery, anyQueryResult } from "../support/arbitraries.ts";
+import { anyEnvelope, anyOutcome, anyQuery, anyQueryResult } from "../fuzz/arc-arbitraries.ts";
 import { comparable } from "../support/comparable.ts";
 import { fuzzParameters } from "../support/seed.ts";
 
