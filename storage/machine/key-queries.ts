@@ -144,7 +144,8 @@ export class KeyQueries {
 
   #isUnchanged({ part, marks, since }: RecheckQuery): boolean {
     // The keys may have been on another shard in between.
-    const hasMoved = (this.#options.arcs.status.last?.activated?.position ?? 0) > since;
+    const { past } = this.#options.arcs.ownership.row;
+    const hasMoved = past.some(({ activated }) => (activated?.position ?? 0) > since);
     if (hasMoved || this.#marksOf(part).some((mark, at) => mark !== marks[at])) {
       return false;
     }

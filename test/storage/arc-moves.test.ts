@@ -279,6 +279,46 @@ const step = fc.record({
   event: fc.constantFrom("none", "none", "restart", "repeat", "cancel", "new mover"),
 });
 
+test("a mover that was refused activates the arcs if another mover has released them", async () => {
+  const shards = await MovingShards.create();
+  const { donor, taker } = shards;
+  donor.run(make.put(key, "v"));
+  const [earlier, move] = [shards.plan(), shards.plan()];
+  const cancel = { type: "arcs_cancel", id: earlier.id } as const;
+  taker.run({ type: "arcs_open", move: earlier, owned: [], routing: [] });
+  shards.once("arcs_cancel", async () => {
+    taker.run(cancel);
+    taker.run({ ...cancel, type: "arcs_purge", rows: [], isLast: true });
+    shards.before = (command) => {
+      assert.ok(command.type !== "arcs_store" || command.released === null, "the mover dies");
+    };
+    await assert.rejects(shards.run(move), /the mover dies/);
+    shards.before = () => {};
+  });
+  const stuck = new AbortController();
+  let reports = 0;
+  const onProgress = () => ++reports > 50 && stuck.abort();
+  assert.deepEqual(await shards.run(move, { onProgress, signal: stuck.signal }), done);
+  assert.equal((await listed(taker)).length, 1);
+});
+
+test("a read over shards is repeated if its keys have been away, whatever has moved since", async () => {
+  const shards = await MovingShards.create();
+  const { donor, taker } = shards;
+  const success = [{ type: "get", key: bytes(key) } as const];
+  const part = { type: "transaction", compares: [], success, failure: [] } as const;
+  const first = await donor.machine.query({ type: "txn_judge", part });
+  assert.ok(first.type === "txn_judge");
+  await shards.run();
+  taker.run(make.put(key, "comes and goes"));
+  taker.run(make.delete(key));
+  await shards.run(shards.plan(true));
+  await shards.run({ ...shards.plan(), arcs: [{ first: 2 ** 32 - 2, last: 2 ** 32 - 1 }] });
+  const { marks, appliedIndex: since } = first;
+  const second = await donor.machine.query({ type: "txn_recheck", part, marks, since });
+  assert.ok(second.type === "txn_recheck" && !second.isUnchanged);
+});
+
 test("two shards that move arcs to and fro answer like one shard", async () => {
   const property = fc.asyncProperty(
     fc.array(step, { minLength: 10, maxLength: 40 }),

@@ -250,6 +250,8 @@ class ArcMover {
   async #finish(released: Mark, last: LastRows | null): Promise<ArcMoveEnd | null> {
     const { id } = this.#move;
     const { publish, signal } = this.#control;
+    // Another mover may have released the arcs after this one had decided to give up.
+    this.#obstacle = null;
     const [activating, publishing] = [this.#activate(released, last), publish()];
     this.#progress = { ...this.#progress, stage: "released" };
     await Promise.allSettled([activating, publishing]);
