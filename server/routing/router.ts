@@ -372,10 +372,17 @@ const linearizable: Consistency = { type: "linearizable" };
 /**
  * Returns whether an answer counts, although the replica's arcs may differ from those in the map.
  */
-function fits({ type }: QueryResult, lead: number, consistency: Consistency): boolean {
+function fits(
+  { type, lastMove = 0 }: QueryResult,
+  lead: number,
+  consistency: Consistency,
+): boolean {
   // The ranges of all shards must add up to the circle. A session may have seen a later owner.
   const isRange = type === "scan" || type === "locks";
-  return type !== "moved" && (isRange ? lead === 0 : lead >= 0 || consistency.type !== "session");
+  // A replica that has not applied its first move answers for every key, even for the new ones.
+  const needsMove =
+    consistency.type === "session" || (consistency.type === "stale" && lastMove === 0);
+  return type !== "moved" && (isRange ? lead === 0 : lead >= 0 || !needsMove);
 }
 
 function journeyTo(
