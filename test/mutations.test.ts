@@ -11,6 +11,7 @@ const folders = [
   "test/sim/recovery/mutations",
   "test/sim/transactions/mutations",
   "test/sim/large/mutations",
+  "test/sim/resharding/mutations",
 ];
 
 // Checks only that the bugs can still be planted. `npm run mutate` checks that the simulations find

@@ -6,15 +6,23 @@ import { parseArgs, promisify } from "node:util";
 import { applyPatch, readPlantedBugs, type PlantedBug } from "./planted-bugs.ts";
 import { isWorldName, type WorldName } from "./worlds.ts";
 
-const usage = `npm run mutate -- core|node|recovery|transactions|large [--seeds N] [--only NAME]
+const usage = `npm run mutate -- core|node|recovery|transactions|large|resharding [--seeds N] [--only NAME]
 
 Proves that a simulator finds bugs: plants each bug of its folder mutations/ in a copy of the sources and runs
-seeds from 1 on until one fails that passes without the bug. The exit code is 1 when a bug was not found.
+seeds from 1 on until one fails that passes without the bug. If the file of a bug names a seed, that one runs
+first. The exit code is 1 when a bug was not found.
 
   --seeds N      gives up after so many     (core: 2000, node: 400, recovery: 40, others: 400)
   --only NAME    only bugs whose names begin so`;
 
-const seedsMax = { core: 2000, node: 400, recovery: 40, transactions: 400, large: 400 };
+const seedsMax = {
+  core: 2000,
+  node: 400,
+  recovery: 40,
+  transactions: 400,
+  large: 400,
+  resharding: 400,
+};
 const root = join(import.meta.dirname, "..", "..");
 const copied = ["package.json", "cluster", "server", "storage", "proto", "test"];
 const run = promisify(execFile);
@@ -55,7 +63,7 @@ async function mutate(world: WorldName, seeds: number): Promise<number> {
  */
 async function simulateWith(
   world: WorldName,
-  { name, patches }: PlantedBug,
+  { name, seed, patches }: PlantedBug,
   seeds: number,
 ): Promise<string | null> {
   const copy = await mkdtemp(join(tmpdir(), "flotilla-mutation-"));
@@ -69,8 +77,9 @@ async function simulateWith(
       const path = join(copy, patch.file);
       await writeFile(path, applyPatch(await readFile(path, "utf8"), patch));
     }
+    let known = seed === null ? null : await firstFailure(copy, [world, ...variant], seed, seed);
     for (let first = 1; first <= seeds;) {
-      const found = await firstFailure(copy, [world, ...variant], first, seeds);
+      const found = known ?? (await firstFailure(copy, [world, ...variant], first, seeds));
       if (found === null) {
         return null;
       }
@@ -80,7 +89,8 @@ async function simulateWith(
         return `${found.promise.replaceAll("|", "/")} | ${found.seed}`;
       }
       console.error(`seed ${found.seed} also fails without ${name}, so it does not count`);
-      first = found.seed + 1;
+      first = known === null ? found.seed + 1 : 1;
+      known = null;
     }
     return null;
   } finally {

@@ -8,6 +8,8 @@ import { basename, join } from "node:path";
 export interface PlantedBug {
   readonly name: string;
   readonly sentence: string;
+  /** A seed that has found the bug, or null. Any change of the code can outdate it. */
+  readonly seed: number | null;
   readonly patches: readonly Patch[];
 }
 
@@ -38,11 +40,12 @@ export function applyPatch(text: string, { file, find, replace }: Patch): string
 }
 
 /**
- * Parses the description of a bug: a sentence, then one or more blocks. Each block consists of
- * `file:`, `find:` and `replace:`, each followed by its text.
+ * Parses the description of a bug: a sentence, an optional line `seed:`, then one or more blocks.
+ * Each block consists of `file:`, `find:` and `replace:`, each followed by its text.
  */
 function parse(name: string, text: string): PlantedBug {
-  const [sentence = "", ...blocks] = text.split(/^file: /m);
+  const [head = "", ...blocks] = text.split(/^file: /m);
+  const [sentence = "", seed] = head.split(/^seed: /m);
   const patches = blocks.map((block) => {
     const [, file, find, replace] = /^(\S+)\nfind:\n([^]*?)\nreplace:\n?([^]*)$/.exec(block) ?? [];
     if (file === undefined || find === undefined || replace === undefined) {
@@ -53,5 +56,10 @@ function parse(name: string, text: string): PlantedBug {
   if (patches.length === 0) {
     throw new Error(`${name} plants nothing`);
   }
-  return { name, sentence: sentence.trim(), patches };
+  return {
+    name,
+    sentence: sentence.trim(),
+    seed: seed === undefined ? null : Number(seed),
+    patches,
+  };
 }

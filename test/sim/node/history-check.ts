@@ -14,7 +14,7 @@ import type { Watcher } from "./watcher.ts";
 
 /** Everything that clients have seen during a run. */
 export interface Seen {
-  readonly scenario: Scenario;
+  readonly scenario: Pick<Scenario, "drift" | "oldNodes" | "oldLevel">;
   readonly history: History;
   readonly oracle: Oracle;
   readonly watchers: readonly Watcher[];

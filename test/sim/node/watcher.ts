@@ -23,6 +23,7 @@ export interface WatcherOptions {
   readonly random: Prng;
   readonly machines: readonly Machine[];
   readonly note: (what: string) => void;
+  readonly onItem?: (item: WatchItem) => void;
 }
 
 interface OpenSpan {
@@ -137,7 +138,8 @@ export class Watcher {
   }
 
   #take(process: Process, item: WatchItem): void {
-    const { note, name } = this.#options;
+    const { note, name, onItem } = this.#options;
+    onItem?.(item);
     switch (item.type) {
       case "filler":
         return;

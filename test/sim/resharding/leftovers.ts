@@ -1,0 +1,57 @@
+import { isDeepStrictEqual } from "node:util";
+import { arcsOf } from "../../../cluster/sharding/arcs.ts";
+import type { ClusterNode } from "../../../server/member/cluster-node.ts";
+import { decodeAnswer } from "../../../storage/retries/kept-answers.ts";
+import { StateDigest } from "../../../storage/state/digest.ts";
+import type { FrozenState } from "../../../storage/state/frozen-state.ts";
+import type { StateRow } from "../../../storage/state/state-scan.ts";
+import { stateTable } from "../../../storage/state/state-tables.ts";
+import { text } from "../node/simulated-door.ts";
+import { check } from "../violation.ts";
+
+type Table = keyof typeof stateTable;
+
+/** Checks that the replicas of a node own the arcs of the map, and have no rows of other arcs. */
+export async function checkLeftovers({ groups }: ClusterNode): Promise<true> {
+  const shards = groups.map?.shards ?? [];
+  for (const { id, lastMove = 0 } of shards) {
+    const machine = groups.machine(id);
+    if (machine === null) {
+      continue;
+    }
+    const { ownership } = machine;
+    const { arcs } = ownership.row;
+    const agrees = arcs === null || isDeepStrictEqual(arcs, arcsOf(shards, id));
+    check(
+      agrees && ownership.lastMove === lastMove,
+      "one owner",
+      () => `${id} differs from the map`,
+    );
+    const state = machine.freeze();
+    const none = async (table: Table, isLeft: (row: StateRow) => boolean): Promise<void> => {
+      const left = (await rowsOf(state, table)).find(isLeft);
+      check(!left, "no leftovers", () => `shard ${id} has ${left && text(left.key)} in ${table}`);
+    };
+    for (const table of ["transfer", "movingChanges", "movingGroups"] as const) {
+      await none(table, () => true);
+    }
+    for (const table of ["keys", "locks", "deadlines", "groups"] as const) {
+      await none(table, ({ key }) => !ownership.owns(key));
+    }
+    await none("answers", ({ body }) => !ownership.owns(decodeAnswer(body).resource));
+    const [names, all] = [await rowsOf(state, "groupNames"), await rowsOf(state, "groups")];
+    check(names.length === all.length, "no leftovers", () => `shard ${id} has other group names`);
+    await state.close();
+  }
+  return true;
+}
+
+async function rowsOf(state: FrozenState, table: Table): Promise<readonly StateRow[]> {
+  const scan = state.scan(stateTable[table], new StateDigest());
+  const all: StateRow[] = [];
+  for (let rows; (rows = await scan.next(1000)).length > 0;) {
+    all.push(...rows);
+  }
+  await scan.close();
+  return all;
+}

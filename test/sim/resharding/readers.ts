@@ -1,0 +1,137 @@
+import type { Revision, ShardId } from "../../../cluster/types.ts";
+import type { Consistency, Served } from "../../../server/api/service.ts";
+import { parseSession, sessionToken } from "../../../server/http/forms/session-token.ts";
+import type { Call } from "../../../server/keyspace/call.ts";
+import type { Keyspace } from "../../../server/keyspace/keyspace.ts";
+import type { Prng } from "../../support/prng.ts";
+import { make } from "../../support/shard-harness.ts";
+import type { Asking } from "../node/asking.ts";
+import { withCall } from "../node/calls.ts";
+import { bytes } from "../node/simulated-door.ts";
+import type { VirtualTime } from "../node/virtual-time.ts";
+import { get } from "../transactions/requests.ts";
+import { check } from "../violation.ts";
+import type { Chronicle, SeenKey } from "./chronicle.ts";
+
+/** The dependencies of `Readers`. */
+export interface ReadersOptions {
+  readonly time: VirtualTime;
+  readonly random: Prng;
+  readonly asking: Asking;
+  readonly chronicle: Chronicle;
+  /** Keys that every replica has had from the start, and that never change. */
+  readonly stones: readonly string[];
+  readonly count: (group: string, kind: string) => void;
+}
+
+/** One page of a list, and the start of the next one. */
+export interface Page {
+  readonly keys: readonly SeenKey[];
+  readonly next: Uint8Array | null;
+}
+
+/** Reads a page of a list. */
+export async function readPage(
+  keyspace: Keyspace,
+  call: Call,
+  range: { prefix: string; start: Uint8Array; limit: number; consistency: Consistency },
+): Promise<Page> {
+  // Larger chunks would wait for the real event loop; see `runWork`.
+  const rest = { end: null, keysOnly: false, bytesMax: 128_000, delimiter: null };
+  const listing = await keyspace.scan({ ...range, ...rest, prefix: bytes(range.prefix) }, call);
+  const keys: SeenKey[] = [];
+  while (keys.length < range.limit) {
+    const item = await listing.next();
+    if (item?.type !== "item") {
+      break;
+    }
+    keys.push({ key: item.key, ...item.record });
+  }
+  return { keys, next: (await listing.hasMore()) ? listing.position : null };
+}
+
+/** Clients that list keys, and that read from any replica. */
+export class Readers {
+  readonly #options: ReadersOptions;
+  #token: string | undefined;
+  /** The newest revision of each key that the session has seen. */
+  readonly #seen = new Map<string, number>();
+
+  constructor(options: ReadersOptions) {
+    this.#options = options;
+  }
+
+  /** Lists keys in pages, each through another node. Resolves to null if a page fails. */
+  async list(prefix: string, limit: number, consistency: Consistency): Promise<true | null> {
+    const { time, chronicle, count } = this.#options;
+    const sinceMs = time.now;
+    const keys: SeenKey[] = [];
+    for (let next: Uint8Array | null = bytes(prefix); next !== null;) {
+      const start: Uint8Array = next;
+      const range = { prefix, start, limit, consistency };
+      const page: Page | null = await this.#ask((all, call) => readPage(all, call, range));
+      if (page === null) {
+        return null;
+      }
+      keys.push(...page.keys);
+      ({ next } = page);
+    }
+    chronicle.checkRange("lists", prefix, keys, sinceMs);
+    count("checked", "lists");
+    return true;
+  }
+
+  listSome(): Promise<unknown> {
+    const { random } = this.#options;
+    const type = random.pick(["linearizable", "lease", "stale"] as const);
+    const prefix = type === "stale" ? "stone" : random.pick(["stone", "stone", "", "{"]);
+    return this.list(prefix, random.pick([7, 1000]), { type });
+  }
+
+  /** Reads a key that is older than any replica's state. */
+  async readStone(): Promise<void> {
+    const key = this.#options.random.pick(this.#options.stones);
+    const served = await this.#ask((all, call) => all.query(get(key), { type: "stale" }, call));
+    const isThere = served === null || served.value.record !== null;
+    check(isThere, "stale reads", () => `shard ${served?.shard} does not know ${key}`);
+  }
+
+  /** Writes a key, and reads it with the session's token. Calls must not overlap. */
+  async useSession(): Promise<void> {
+    const { random, count } = this.#options;
+    const key = `session${random.between(1, 6)}`;
+    const put = await this.#ask((keyspace, call) => keyspace.execute(make.put(key, "v"), call));
+    if (put !== null) {
+      this.#learn(put, key, put.value.result.revision);
+    }
+    for (let left = 3; left > 0; left--) {
+      const revisions: ReadonlyMap<ShardId, Revision> =
+        this.#token === undefined ? new Map() : parseSession(this.#token);
+      const consistency = { type: "session", revisions } as const;
+      const read = await this.#ask((all, call) => all.query(get(key), consistency, call));
+      if (read !== null) {
+        this.#learn(read, key, read.value.record?.modRevision ?? 0);
+        count("checked", "session reads");
+      }
+    }
+  }
+
+  #learn(served: Served<{ readonly revision: Revision }>, key: string, revision: number): void {
+    const { shard, servedBy, lastMove, value } = served;
+    const before = this.#seen.get(key) ?? 0;
+    check(revision >= before, "sessions", () => {
+      return `${servedBy} has ${key} at ${revision} in shard ${shard}, after ${before}`;
+    });
+    this.#seen.set(key, revision);
+    this.#token = sessionToken(this.#token, shard, value.revision, lastMove);
+  }
+
+  async #ask<T>(run: (keyspace: Keyspace, call: Call) => Promise<T>): Promise<T | null> {
+    const { asking, count } = this.#options;
+    const ending = await asking.ask(asking.pickMachine(), false, (node, context, gone) =>
+      withCall(node, context, gone, (call) => run(node.keyspace, call)),
+    );
+    count("answers", ending.type === "done" ? "ok" : ending.reason);
+    return ending.type === "done" ? ending.value : null;
+  }
+}
