@@ -12,8 +12,9 @@
  *   empty_voters: string[],
  *   local: LocalReplica | null }} Shard
  * @typedef {{ cluster_id: string, node_id: string, epoch: string, nodes: ClusterNode[],
- *   restoring_backup_id?: string,
+ *   restoring_backup_id?: string, recommendation?: { detail: string, command: string } | null,
  *   shards: Shard[] }} Cluster
+ * @typedef {{ epoch: string, shards: { shard: number, tokens: number[] }[] }} Tokens
  * @typedef {{ latency_buckets: number[] }} Work
  * @typedef {{ uptime_ms: number, event_loop_busy_ms: number, processor_ms: number,
  *   memory_bytes: number, disk: { size_bytes: number, free_bytes: number } | null,
@@ -23,8 +24,13 @@
  *   duration_ms?: number }} ClusterEvent
  * @typedef {{ shard: number, from: string[], to: string[], state: string,
  *   waiting: string | null }} Move
+ * @typedef {{ from_shard: number, to_shard: number, stage: string,
+ *   arcs: { first: number, last: number }[] }} ArcMove
  * @typedef {{ job_id: number, kind: string, node_id: string | null, state: string,
- *   waiting: string | null, moves: Move[] }} Job
+ *   waiting: string | null, moves: Move[], add?: number, shards?: number[],
+ *   moving?: ArcMove | null, progress?: number, arc_moves_done?: number, arc_moves_total?: number,
+ *   moved_key_count?: number, moved_bytes?: number, replication_factor?: number,
+ *   previous_replication_factor?: number }} Job
  * @typedef {{ schedule: { interval_ms: number } | null, failures_in_row: number,
  *   last_backup: { age_ms: number, target: string, size_bytes: number } | null,
  *   last_verified: { age_ms: number } | null,

@@ -1,9 +1,14 @@
 import { html, nothing, svg } from "lit-html";
 import { ApiError, getJson, keyPath } from "./api.js";
 import { colorOf } from "./format.js";
+import { sectorsOf } from "./shares.js";
+import { state } from "./state.js";
 import { isUp, keyShards } from "./verdict.js";
 
-/** @import { Cluster, Shard } from "./api.js" */
+/**
+ * @import { ArcMove, Cluster, Shard } from "./api.js"
+ * @import { Sector } from "./shares.js"
+ */
 
 /** The band of leaders. The bands of followers share the space between it and the center. */
 const leaders = { radius: 86, width: 18 };
@@ -26,8 +31,9 @@ let complaint = "";
 let pointed = null;
 
 /**
- * The shards as arcs of a ring. The outer band has the color of the node that leads a shard, the
- * inner bands have the colors of its followers. Replicas on nodes that are down are pale.
+ * The shards as sectors of a ring, each as wide as its share of the keys. The outer band has the
+ * color of the node that leads a shard, the inner bands have the colors of its followers. Replicas
+ * on nodes that are down are pale.
  *
  * @param {Cluster} cluster
  * @param {() => void} redraw
@@ -36,6 +42,11 @@ export function ringView(cluster, redraw) {
   const chosen = pointed ?? found?.shard ?? null;
   const shards = keyShards(cluster);
   const shown = shards.find(({ shard }) => shard === chosen);
+  const job = state.jobs.find(
+    ({ shards: own, state: now }) => own !== undefined && ["running", "cancelling"].includes(now),
+  );
+  const sectors = sectorsOf(cluster, state.ring.shares, job);
+  const moving = job?.moving ?? null;
   return html`
     <h2 id="ring-title">Ring</h2>
     <svg
@@ -47,18 +58,20 @@ export function ringView(cluster, redraw) {
         redraw();
       }}
     >
-      ${shards.map((shard, at) => {
+      ${sectors.map((sector) => {
+        const shard = shards.find((each) => each.shard === sector.id);
         const point = () => {
-          pointed = shard.shard;
+          pointed = sector.id;
           redraw();
         };
-        return svg`<g class=${shard.shard === chosen ? "chosen" : ""} @pointerenter=${point}>
-          ${arcsOf(shard, at / shards.length, 1 / shards.length, cluster)}
+        return svg`<g class=${sector.id === chosen ? "chosen" : ""} @pointerenter=${point}>
+          ${shard === undefined ? emptySector(sector) : arcsOf(shard, sector.start, sector.size, cluster)}
+          ${sectors.length > numbersMax ? nothing : numberOf(sector)}
         </g>`;
       })}
-      ${center(shown, shards.length)}
+      ${moving === null ? nothing : moveView(moving, sectors)} ${center(shown, shards.length)}
     </svg>
-    <p class="hint">Outside: the leader of each shard. Inside: its followers.</p>
+    ${captions(cluster, moving)}
     <form
       class="find"
       @submit=${(/** @type {SubmitEvent} */ event) => {
@@ -77,6 +90,27 @@ export function ringView(cluster, redraw) {
       ${complaint !== "" ? complaint : found === null ? "" : `“${found.key}” is in shard ${found.shard}.`}
     </p>
   `;
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {ArcMove | null} moving
+ */
+function captions({ recommendation }, moving) {
+  return html`<p class="hint">
+      ${
+        moving === null
+          ? "Outside: the leader of each shard. Inside: its followers."
+          : `Arcs move from shard ${moving.from_shard} to shard ${moving.to_shard}.`
+      }
+    </p>
+    ${
+      recommendation
+        ? html`<p class="advice">
+            ${recommendation.detail} Recommended: <code>${recommendation.command}</code>
+          </p>`
+        : nothing
+    }`;
 }
 
 /**
@@ -137,18 +171,67 @@ function arcsOf(shard, start, size, cluster) {
    */
   const arc = (id, radius, thickness) => {
     const node = nodes.find(({ node_id }) => node_id === id);
-    const state = id === null ? "leaderless" : node && isUp(node, answering) ? "" : "away";
+    const look = id === null ? "leaderless" : node && isUp(node, answering) ? "" : "away";
     return svg`<path
-      class="arc ${state}"
-      d="M${place(from, radius)}A${radius} ${radius} 0 ${to - from > 0.5 ? 1 : 0} 1 ${place(to, radius)}"
+      class="arc ${look}"
+      d=${band(from, to, radius)}
       stroke=${colorOf(nodes, id)}
       stroke-width=${thickness}
     />`;
   };
-  const [x, y] = place((from + to) / 2, 101).split(" ");
   return svg`${arc(shard.leader, leaders.radius, leaders.width)}
-    ${others.map((id, at) => arc(id, followers.outer - width * (at + 0.5), width - 1.5))}
-    ${size < 1 / numbersMax ? nothing : svg`<text class="center number" x=${x} y=${y} dy="3">${shard.shard}</text>`}`;
+    ${others.map((id, at) => arc(id, followers.outer - width * (at + 0.5), width - 1.5))}`;
+}
+
+/**
+ * Draws a new shard that has no keys yet.
+ *
+ * @param {Sector} sector
+ */
+function emptySector({ start, size }) {
+  const path = band(start + (size * gap) / 2, start + size - (size * gap) / 2, leaders.radius);
+  return svg`<path class="arc empty" d=${path} stroke-width=${leaders.width} />`;
+}
+
+/** @param {Sector} sector */
+function numberOf({ id, start, size }) {
+  const [x, y] = place(start + size / 2, 101).split(" ");
+  return svg`<text class="center number" x=${x} y=${y} dy="3">${id}</text>`;
+}
+
+/**
+ * Marks the moving part of the donor's sector, and draws its way to the taker inside the ring.
+ *
+ * @param {ArcMove} move
+ * @param {readonly Sector[]} sectors
+ */
+function moveView({ from_shard: from, to_shard: to, arcs }, sectors) {
+  const [donor, taker] = [from, to].map((id) => sectors.find((sector) => sector.id === id));
+  if (donor === undefined || taker === undefined) {
+    return nothing;
+  }
+  const share = arcs.reduce((sum, { first, last }) => sum + (last - first + 1) / 2 ** 32, 0);
+  const end = donor.start + donor.size * (1 - gap / 2);
+  const start = end - Math.min(share, donor.size * (1 - gap));
+  const [origin, target] = [(start + end) / 2, taker.start + taker.size / 2];
+  const radius = followers.inner - 6;
+  const isClockwise = (target - origin + 1) % 1 < 0.5;
+  const way = `M${place(origin, leaders.radius - leaders.width / 2)}L${place(origin, radius)}A${radius} ${radius} 0 0 ${Number(isClockwise)} ${place(target, radius)}L${place(target, leaders.radius)}`;
+  const [x, y] = place(target, leaders.radius).split(" ");
+  return svg`<path class="arc moving" d=${band(start, end, leaders.radius)} stroke-width=${leaders.width} />
+    <path class="way" d=${way} />
+    <circle class="target" cx=${x} cy=${y} r="3" />`;
+}
+
+/**
+ * Returns the path along a circle between two places.
+ *
+ * @param {number} from
+ * @param {number} to
+ * @param {number} radius
+ */
+function band(from, to, radius) {
+  return `M${place(from, radius)}A${radius} ${radius} 0 ${to - from > 0.5 ? 1 : 0} 1 ${place(to, radius)}`;
 }
 
 /**

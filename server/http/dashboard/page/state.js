@@ -1,8 +1,9 @@
 import { ApiError, getJson, identity, may, openStream, useToken } from "./api.js";
 import { ratesBetween, totalBetween } from "./rates.js";
+import { sharesOf } from "./shares.js";
 
 /**
- * @import { Access, Backups } from "./api.js"
+ * @import { Access, Backups, Tokens } from "./api.js"
  * @import { Cluster, ClusterEvent, Job, Loads } from "./api.js"
  * @import { Rates } from "./rates.js"
  *
@@ -40,6 +41,12 @@ export const state = {
   refusal: null,
   /** @type {Cluster | null} */
   cluster: null,
+  /**
+   * The part of the ring that each shard owns, and the version of the cluster map that says so.
+   *
+   * @type {{ epoch: string, shares: Map<number, number> }}
+   */
+  ring: { epoch: "", shares: new Map() },
   /** @type {Loads | null} */
   loads: null,
   /** @type {Sample[]} */
@@ -123,6 +130,11 @@ async function readCluster() {
     isOperator ? getJson("/v1/backups").catch(() => state.backups) : null,
   ]);
   state.backups = backups;
+  if (cluster.epoch !== state.ring.epoch) {
+    /** @type {Tokens} */
+    const tokens = await getJson("/v1/cluster/tokens");
+    state.ring = { epoch: tokens.epoch, shares: sharesOf(tokens) };
+  }
   const now = Date.now();
   if (loads === null || (state.loads !== null && now - measuredAt < sampleMsMin)) {
     state.cluster = cluster;
