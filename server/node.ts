@@ -229,6 +229,7 @@ export class Node {
       nodeId: this.#config.nodeId,
       featureLevel: this.#config.featureLevel,
       dataDirectory: this.#config.data,
+      shardBytesWarning: this.#config.shardBytesWarning,
       payloads: () => this.#directory.payloads.usage,
       isDiskLow: () => this.#directory.space.state !== "ok",
       multiRaft,

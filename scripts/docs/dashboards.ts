@@ -115,7 +115,7 @@ export const overview: Dashboard = {
     ),
     row(
       "Moves",
-      series("Jobs", "Jobs that move replicas, and those of them that wait.", "short", [
+      series("Jobs", "Jobs that change the cluster, and those of them that wait.", "short", [
         { expr: "max by (state) (flotilla_jobs)", legend: "{{state}}" },
       ]),
       series("Replicas", "Replicas on each node.", "short", [
@@ -240,6 +240,23 @@ export const shards: Dashboard = {
         {
           expr: 'sum by (shard) (flotilla_raft_proposals_pending{shard=~"$shard"})',
           legend: "shard {{shard}}",
+        },
+      ]),
+    ),
+    row(
+      "Arc moves",
+      series("Shards and moves", "Of the cluster, and of the job that changes them.", "short", [
+        { expr: "max by (state) (flotilla_cluster_shards)", legend: "{{state}} shards" },
+        { expr: "max(flotilla_recommended_new_shards)", legend: "recommended to add" },
+        { expr: "max by (state) (flotilla_job_arc_moves)", legend: "{{state}} moves" },
+      ]),
+      series("Data moved", "By the job that adds or removes shards now.", "bytes", [
+        { expr: "max(flotilla_job_moved_bytes)", legend: "copied" },
+      ]),
+      series("Pause of moving keys", "From their release until the new shard serves them.", "s", [
+        {
+          expr: "histogram_quantile(0.99, sum by (le) (rate(flotilla_arc_move_pause_seconds_bucket[5m])))",
+          legend: "p99",
         },
       ]),
     ),

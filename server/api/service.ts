@@ -1,5 +1,6 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { ClusterMap, NodeState } from "../../cluster/sharding/cluster-map.ts";
+import type { Recommendation } from "../../cluster/sharding/recommendation.ts";
 import type { Ring } from "../../cluster/sharding/ring.ts";
 import { type NodeId, Revision, ShardId } from "../../cluster/types.ts";
 import type { ChangeEvent, KeyRecord } from "../../storage/commands/commands.ts";
@@ -239,6 +240,8 @@ export interface ClusterView {
   readonly featureLevel: FeatureLevel;
   readonly nodes: readonly NodeView[];
   readonly shards: readonly ShardView[];
+  readonly replicationFactor: number;
+  readonly recommendation: Recommendation | null;
 }
 
 /** State of one member of the cluster as this node sees it. */

@@ -45,6 +45,10 @@ export interface WorkObserver {
   onResolved(outcome: "committed" | "aborted"): void;
   /** This node has done some work for large values. */
   onLarge(work: LargeWork, amount: number): void;
+  /** An arc move that this node drives has ended, after it has copied these keys and bytes. */
+  onArcMove(outcome: "done" | "cancelled" | "refused", keys: number, bytes: number): void;
+  /** The arcs of such a move could not be used for this time. */
+  onArcPause(durationMs: number): void;
   /** A recovery has restarted a shard on this node. */
   onRevived(): void;
   /** A backup that this node coordinates has ended. */

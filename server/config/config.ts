@@ -22,6 +22,7 @@ import {
   type SettingsTable,
   type ValuesOf,
 } from "./setting-kinds.ts";
+import { shardSettings } from "./shards.ts";
 
 const node = "This node";
 const cluster = "The cluster (read when it is founded)";
@@ -136,20 +137,7 @@ const table = {
     allowed: "host:port, or several separated by commas",
     parse: parseAddresses,
   }),
-  shards: integer({
-    section: cluster,
-    help: "Number of shards",
-    default: 8,
-    min: 1,
-    max: 4096,
-  }),
-  replicationFactor: integer({
-    section: cluster,
-    help: "Replicas of each shard, at most one per node",
-    default: 3,
-    min: 1,
-    max: 7,
-  }),
+  ...shardSettings,
   ...accessSettings,
   ...backupSettings,
   ...scrubSettings,

@@ -14,7 +14,7 @@ export function warnOfIgnoredSettings(
 
 /**
  * Returns a sentence for each setting of this node that has no effect, because it counts only when
- * a cluster is founded and this cluster was founded with another value.
+ * a cluster is founded and this cluster has another value.
  */
 export function ignoredSettings(
   { given, shards, replicationFactor }: Config,
@@ -23,14 +23,14 @@ export function ignoredSettings(
   const shardCount = map.shards.filter(({ tokens }) => tokens.length > 0).length;
   const sentences = [];
   if (given.has("shards") && shards !== shardCount) {
-    sentences.push(`--shards=${shards} has no effect: this cluster has ${shardCount} shards`);
+    sentences.push(
+      `--shards=${shards} has no effect: this cluster has ${shardCount} shards. \`flotilla shards add\` and \`shards remove\` change that`,
+    );
   }
   if (given.has("replicationFactor") && replicationFactor !== map.replicationFactor) {
     sentences.push(
-      `--replication-factor=${replicationFactor} has no effect: this cluster keeps ${map.replicationFactor} replicas`,
+      `--replication-factor=${replicationFactor} has no effect: this cluster keeps ${map.replicationFactor} replicas. \`flotilla replicas set\` changes that`,
     );
   }
-  return sentences.map(
-    (sentence) => `${sentence}. Only the founding decides; see docs/operations.md#settings`,
-  );
+  return sentences.map((sentence) => `${sentence}; see docs/sharding.md`);
 }

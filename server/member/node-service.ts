@@ -13,7 +13,7 @@ import type { ClusterService } from "../api/service.ts";
 import { Backups } from "../backup/backups.ts";
 import { BackupMonitor } from "../backup/schedule/monitor.ts";
 import type { BackupStore } from "../backup/schedule/store.ts";
-import { runArcMove } from "../elastic/arcs/arc-mover.ts";
+import { runMeasuredArcMove } from "../elastic/arcs/measured-move.ts";
 import { Elastic } from "../elastic/elastic.ts";
 import { alignArcs } from "../elastic/arcs/alignment.ts";
 import { Keyspace, type KeyspaceOptions } from "../keyspace/keyspace.ts";
@@ -138,7 +138,7 @@ export function collectorOf(
 export function elasticOf(
   { router, groups, loads }: { router: Router; groups: Groups; loads: NodeLoads },
   forwarder: Forwarder,
-  { config, home, events, log, clock, timers }: ClusterNodeOptions,
+  { config, home, events, log, clock, timers, work }: ClusterNodeOptions,
 ): Elastic {
   const editor = new MapEditor(router, clock);
   const map = (): ClusterMap => {
@@ -157,7 +157,8 @@ export function elasticOf(
     jobs: () => groups.jobs,
     loads: () => loads.all(),
     propose: (command) => editor.propose(command),
-    runArcMove: (move, control) => runArcMove({ router, map, clock, timers }, move, control),
+    runArcMove: (move, control) =>
+      runMeasuredArcMove({ router, map, clock, timers }, work ?? null, move, control),
     onEvent: (event) => events.onEvent?.(event),
     onRemoved: () => events.onRemoved(),
     sizeOf: async (shard) => groups.machine(shard)?.sizeOnDisk() ?? 0,

@@ -1,6 +1,7 @@
 import { counts, diskSeconds, outageSeconds, requestSeconds, sizeBytes } from "./buckets.ts";
 import type { Declarations } from "./declarations.ts";
 import { declareTransactions } from "./transaction-instruments.ts";
+import { declareJobs } from "./job-counts.ts";
 import { declareLargeValues } from "./large-instruments.ts";
 
 /** All metrics by the name that the code uses. */
@@ -14,6 +15,7 @@ export function declareAll(declare: Declarations) {
     ...declareKeyValue(declare),
     ...declareTransactions(declare),
     ...declareLargeValues(declare),
+    ...declareJobs(declare),
     ...declareShards(declare),
     ...declareReplicas(declare),
     ...declareConsensus(declare),
@@ -127,29 +129,6 @@ function declareKeyValue(declare: Declarations) {
 
 function declareShards(declare: Declarations) {
   return {
-    jobs: declare.gauge(
-      "jobs",
-      "Jobs that change the cluster: active, and those of them that are waiting for something.",
-      ["state"],
-    ),
-    clusterShards: declare.gauge(
-      "cluster_shards",
-      "Data shards of the cluster: new (no keys yet), serving, or retired (no keys any more).",
-      ["state"],
-    ),
-    replicationFactor: declare.plainGauge(
-      "replication_factor",
-      "Voters that each data shard should have.",
-    ),
-    jobArcMoves: declare.gauge(
-      "job_arc_moves",
-      "Arc moves of the job that adds or removes shards now: done, or open. 0 without such a job.",
-      ["state"],
-    ),
-    jobMovedBytes: declare.plainGauge(
-      "job_moved_bytes",
-      "Data copied by the job that adds or removes shards now. 0 without such a job.",
-    ),
     shards: declare.gauge("shards", "Replicas on this node, by role.", ["role"]),
     shardLeaderlessSeconds: declare.plainHistogram(
       "shard_leaderless_seconds",

@@ -54,6 +54,7 @@ export class MetricsCollector {
     into.jobs.set({ state: "active" }, snapshot.jobs.active);
     into.jobs.set({ state: "waiting" }, snapshot.jobs.waiting);
     collectShape(into, snapshot.shape);
+    into.recommendedShards.set(snapshot.recommendedShards ?? 0);
     into.restoreIncomplete.set(Number(snapshot.isRestoring));
     into.ringOwnership.reset();
     for (const [node, ratio] of snapshot.ownership) {
@@ -166,6 +167,7 @@ function collectShape(into: Instruments, shape: NodeSnapshot["shape"]): void {
     );
     into.replicationFactor.set(shape.replicationFactor);
     into.jobMovedBytes.set(shape.movedBytes);
+    into.arcMoveReleased.set(Number(shape.isHandingOver));
   }
 }
 

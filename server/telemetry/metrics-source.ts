@@ -37,6 +37,8 @@ export interface NodeSnapshot {
   readonly jobs: { readonly active: number; readonly waiting: number };
   /** Absent before the node knows the cluster map. */
   readonly shape?: ShapeSnapshot | undefined;
+  /** Number of shards that the cluster should add. */
+  readonly recommendedShards?: number;
   /** Whether a restore of the whole cluster has begun and not ended. */
   readonly isRestoring: boolean;
   /**
@@ -133,4 +135,6 @@ export interface ShapeSnapshot {
   readonly shards: Readonly<Record<"new" | "serving" | "retired", number>>;
   readonly arcMoves: Readonly<Record<"done" | "open", number>>;
   readonly movedBytes: number;
+  /** Whether the donor of the running arc move has released arcs that no shard serves yet. */
+  readonly isHandingOver: boolean;
 }

@@ -8,8 +8,9 @@ import type { Transport } from "../../cluster/multiraft/transport.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import type { Status } from "../../cluster/raft/status.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import { isInUse } from "../../cluster/sharding/shard-changes.ts";
 import { type NodeRole, roleOf } from "../../cluster/sharding/readers.ts";
+import { type Recommendation, recommendShards } from "../../cluster/sharding/recommendation.ts";
+import { hasKeys, isInUse } from "../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { FailureDetector } from "./failure-detector.ts";
@@ -32,6 +33,8 @@ import type { WatchCounts } from "../watch/merged-stream.ts";
  * for much longer.
  */
 const silenceMsMax = 1500;
+/** Number of replicas whose sizes are measured. Their median stands for all shards. */
+const measuredReplicasMax = 64;
 
 /** The dependencies of the observation, from which it reads the state of the node. */
 export interface ObservationOptions {
@@ -39,6 +42,7 @@ export interface ObservationOptions {
   /** Highest feature level that this node supports. */
   readonly featureLevel: FeatureLevel;
   readonly dataDirectory: string;
+  readonly shardBytesWarning: number;
   readonly isDiskLow: () => boolean;
   readonly payloads?: () => DiskSnapshot["payloads"];
   readonly multiRaft: MultiRaft;
@@ -72,6 +76,8 @@ export class Observation implements MetricsSource, HealthSource {
   readonly #roundTripMs = new Map<NodeId, number>();
   readonly #lastHeardMs = new Map<NodeId, number>();
   #disk: DiskSnapshot | null = null;
+  /** The sizes of some shards, and the last arc move before their measurement. */
+  #shardSizes: { readonly bytes: readonly number[]; readonly lastMove: number } | null = null;
   #lastTickMs: number | null = null;
   #hasCaughtUp = false;
   #storeFailure: string | null = null;
@@ -98,8 +104,8 @@ export class Observation implements MetricsSource, HealthSource {
   }
 
   /**
-   * Measures the size of the disk and of the data directory. Call this regularly, so that a scrape
-   * can use the last result instead of waiting.
+   * Measures the size of the disk, the data directory and the shards. Call this regularly, so that
+   * a scrape can use the last result instead of waiting.
    */
   async measureDisk(): Promise<void> {
     const { dataDirectory, isDiskLow } = this.#options;
@@ -113,6 +119,32 @@ export class Observation implements MetricsSource, HealthSource {
       payloads: this.#options.payloads?.(),
       isLow: isDiskLow(),
     };
+    await this.#measureShards();
+  }
+
+  async #measureShards(): Promise<void> {
+    const { map, multiRaft } = this.#options;
+    const lastMove = lastMoveOf(map());
+    const bytes: number[] = [];
+    const held = (map()?.shards ?? []).filter(
+      (shard) => hasKeys(shard) && multiRaft.replica(shard.id)?.takesPart === true,
+    );
+    const step = Math.ceil(held.length / measuredReplicasMax);
+    for (const { id } of held.filter((_, at) => at % step === 0)) {
+      const machine = multiRaft.replica(id)?.machine;
+      if (machine instanceof KvStateMachine) {
+        bytes.push(await machine.sizeOnDisk());
+      }
+    }
+    this.#shardSizes = { bytes, lastMove };
+  }
+
+  #recommendation(): Recommendation | null {
+    const { map, jobs, shardBytesWarning: bytesMax } = this.#options;
+    const current = map();
+    // Sizes from before an arc move would repeat the advice that the user has just followed.
+    const bytes = this.#shardSizes?.lastMove === lastMoveOf(current) ? this.#shardSizes.bytes : [];
+    return current && recommendShards(current, jobs(), { bytes, bytesMax });
   }
 
   /**
@@ -152,6 +184,7 @@ export class Observation implements MetricsSource, HealthSource {
       shards: [...multiRaft.replicas()].map((replica) => this.#shard(replica)),
       jobs: countJobs(this.#options.jobs()),
       shape: shapeOf(map(), this.#options.jobs()),
+      recommendedShards: this.#recommendation()?.add ?? 0,
       isRestoring: this.#options.isRestoring(),
       leaderless: (map()?.shards ?? [])
         .filter(isInUse)
@@ -202,6 +235,8 @@ export class Observation implements MetricsSource, HealthSource {
       nodeId,
       epoch: current?.epoch ?? 0,
       featureLevel: current?.featureLevel ?? firstFeatureLevel,
+      replicationFactor: current?.replicationFactor ?? 0,
+      recommendation: this.#recommendation(),
       nodes: (current?.nodes ?? []).map((node) => this.#node(node)),
       shards: (current?.shards ?? [])
         .filter(isInUse)
@@ -337,6 +372,10 @@ export class Observation implements MetricsSource, HealthSource {
       suspicion: detector.suspicion(id, clock()),
     }));
   }
+}
+
+function lastMoveOf(map: ClusterMap | null): number {
+  return Math.max(0, ...(map?.shards ?? []).map(({ lastMove = 0 }) => lastMove));
 }
 
 /**

@@ -86,6 +86,18 @@ export class WorkMetrics implements WorkObserver {
     }
   }
 
+  onArcMove(outcome: "done" | "cancelled" | "refused", keys: number, bytes: number): void {
+    this.#into.arcMoves.inc({ outcome }, 1);
+    if (outcome === "done") {
+      this.#into.arcMovedKeys.inc(keys);
+      this.#into.arcMovedBytes.inc(bytes);
+    }
+  }
+
+  onArcPause(durationMs: number): void {
+    this.#into.arcMovePauseSeconds.observe(durationMs / 1000);
+  }
+
   onRevived(): void {
     this.#into.revivedShards.inc(1);
   }

@@ -12,6 +12,7 @@ test("a silent node is shown as not connected after 1.5 s, although its connecti
     multiRaft,
     clock: () => lone.nowMs,
     map: () => ({ nodes: [{ id: n2 }], shards: [] }),
+    jobs: () => [],
     detector: { suspicion: () => 0 },
     transport: { status: () => new Map() },
   } as unknown as ObservationOptions);

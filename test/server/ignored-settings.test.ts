@@ -12,8 +12,8 @@ function warningsFor(...argv: readonly string[]): readonly string[] {
 
 test("a node warns when a setting has no effect, because its cluster was founded with another value", () => {
   assert.deepEqual(warningsFor("--shards=16", "--replication-factor=5"), [
-    "--shards=16 has no effect: this cluster has 8 shards. Only the founding decides; see docs/operations.md#settings",
-    "--replication-factor=5 has no effect: this cluster keeps 3 replicas. Only the founding decides; see docs/operations.md#settings",
+    "--shards=16 has no effect: this cluster has 8 shards. `flotilla shards add` and `shards remove` change that; see docs/sharding.md",
+    "--replication-factor=5 has no effect: this cluster keeps 3 replicas. `flotilla replicas set` changes that; see docs/sharding.md",
   ]);
   assert.deepEqual(warningsFor("--shards=8", "--replication-factor=3"), []);
   assert.deepEqual(warningsFor(), []);

@@ -260,6 +260,8 @@ export class MemoryService implements ClusterService {
       nodeId,
       epoch: this.map.epoch,
       featureLevel: this.map.featureLevel,
+      replicationFactor: this.map.replicationFactor,
+      recommendation: null,
       nodes: [
         {
           id: nodeId,

@@ -260,6 +260,37 @@ groups:
           summary: "A change of the cluster does not progress"
           description: "{{ $value }} jobs wait for something, for example for a node that can take replicas. GET /v1/jobs says what is missing."
           runbook: deploy/README.md#flotillajobwaiting
+      # A refused move is tried again and again, so FlotillaJobWaiting can miss it.
+      - alert: FlotillaArcMoveStalled
+        expr: >-
+          max by (job) (flotilla_job_arc_moves{state="open"}) > 0 unless on (job) changes(flotilla_job_arc_moves{state="done"}[5m]) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "No arc move has ended for an hour"
+          description: "A job that adds or removes shards has {{ $value }} arc moves left. `flotilla jobs` shows what it waits for."
+          runbook: deploy/README.md#flotillaarcmovestalled
+      # Scrapes can meet the short pauses of several moves in a row.
+      - alert: FlotillaKeysBetweenShards
+        expr: >-
+          max by (job) (flotilla_arc_move_released) > 0 unless on (job) changes(flotilla_job_arc_moves{state="done"}[1m]) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Keys have left their shard, and the new one does not serve them"
+          description: "Requests for these keys fail with key_moving. `flotilla jobs` shows what the move waits for."
+          runbook: deploy/README.md#flotillakeysbetweenshards
+      - alert: FlotillaShardsRecommended
+        expr: max by (job) (flotilla_recommended_new_shards) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The shards are too large, or too few for the nodes"
+          description: "Run `flotilla shards add {{ $value }}`. `flotilla status` shows the reason."
+          runbook: deploy/README.md#flotillashardsrecommended
       # While all shards work, a transaction keeps its key locks for about ten seconds at most.
       - alert: FlotillaKeysLocked
         expr: max by (job, shard) (flotilla_key_lock_age_seconds) > 30

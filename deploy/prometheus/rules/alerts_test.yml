@@ -344,6 +344,60 @@ tests:
               runbook: deploy/README.md#flotillajobwaiting
       - { alertname: FlotillaJobWaiting, eval_time: 40m, exp_alerts: [] }
 
+  - name: A job whose arc moves stand still is reported, and one that progresses is not
+    interval: 1m
+    input_series:
+      - { series: 'flotilla_job_arc_moves{job="stuck",state="open"}', values: "3x90" }
+      - { series: 'flotilla_job_arc_moves{job="stuck",state="done"}', values: "1x90" }
+      - { series: 'flotilla_job_arc_moves{job="slow",state="open"}', values: "3x40 2x49" }
+      - { series: 'flotilla_job_arc_moves{job="slow",state="done"}', values: "1x40 2x49" }
+    alert_rule_test:
+      - { alertname: FlotillaArcMoveStalled, eval_time: 50m, exp_alerts: [] }
+      - alertname: FlotillaArcMoveStalled
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: stuck }
+            exp_annotations:
+              summary: No arc move has ended for an hour
+              description: A job that adds or removes shards has 3 arc moves left. `flotilla jobs` shows what it waits for.
+              runbook: deploy/README.md#flotillaarcmovestalled
+
+  - name: Keys that stay between two shards are reported, and many short pauses are not
+    interval: 15s
+    input_series:
+      - { series: 'flotilla_arc_move_released{job="stuck"}', values: "1x12 0x8" }
+      - { series: 'flotilla_job_arc_moves{job="stuck",state="done"}', values: "2x20" }
+      - { series: 'flotilla_arc_move_released{job="quick"}', values: "1x20" }
+      - { series: 'flotilla_job_arc_moves{job="quick",state="done"}', values: "0+1x20" }
+    alert_rule_test:
+      - { alertname: FlotillaKeysBetweenShards, eval_time: 30s, exp_alerts: [] }
+      - alertname: FlotillaKeysBetweenShards
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: stuck }
+            exp_annotations:
+              summary: Keys have left their shard, and the new one does not serve them
+              description: Requests for these keys fail with key_moving. `flotilla jobs` shows what the move waits for.
+              runbook: deploy/README.md#flotillakeysbetweenshards
+      - { alertname: FlotillaKeysBetweenShards, eval_time: 5m, exp_alerts: [] }
+
+  - name: A lasting recommendation is reported once, with its command
+    interval: 1m
+    input_series:
+      - { series: 'flotilla_recommended_new_shards{job="kv",instance="n1"}', values: "8x70 0x9" }
+      - { series: 'flotilla_recommended_new_shards{job="kv",instance="n2"}', values: "0x80" }
+    alert_rule_test:
+      - { alertname: FlotillaShardsRecommended, eval_time: 50m, exp_alerts: [] }
+      - alertname: FlotillaShardsRecommended
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: kv }
+            exp_annotations:
+              summary: The shards are too large, or too few for the nodes
+              description: Run `flotilla shards add 8`. `flotilla status` shows the reason.
+              runbook: deploy/README.md#flotillashardsrecommended
+      - { alertname: FlotillaShardsRecommended, eval_time: 75m, exp_alerts: [] }
+
   - name: Keys that stay locked are reported across a change of leaders, and brief locks are not
     interval: 15s
     input_series:

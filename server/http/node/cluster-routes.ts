@@ -75,6 +75,11 @@ function jsonCluster(view: ClusterView) {
     feature_level: view.featureLevel,
     nodes: view.nodes.map(jsonNode),
     shards: view.shards.map(jsonShard),
+    replication_factor: view.replicationFactor,
+    recommendation: view.recommendation && {
+      ...view.recommendation,
+      command: `flotilla shards add ${view.recommendation.add}`,
+    },
   };
 }
 
@@ -151,6 +156,14 @@ const clusterDocs: RouteDocs = {
         feature_level: Type.Integer({
           description: "Feature level that every node supports; see docs/upgrade.md.",
         }),
+        replication_factor: Type.Integer({ description: "Voters that each shard should have." }),
+        recommendation: Type.Union(
+          [
+            Type.Object({ add: Type.Integer(), detail: Type.String(), command: Type.String() }),
+            Type.Null(),
+          ],
+          { description: "The advice to add shards, with its reason and its command." },
+        ),
         restoring_backup_id: Type.Optional(
           Type.String({ description: "Present while the restore of this backup is incomplete." }),
         ),
