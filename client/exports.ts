@@ -20,6 +20,8 @@ export type {
 export type { Announcement, GroupTtl } from "./announce.ts";
 export type { BackupEvent, BackupStatus } from "./calls/backups.ts";
 export type { LostShard, RecoveryOptions, RecoveryPlan, RecoveryResult } from "./calls/recovery.ts";
+export type { ClusterJob } from "./calls/cluster-jobs.ts";
+export type { ChangeOptions, ClusterAdmin, WaitForJobOptions } from "./calls/cluster-admin.ts";
 export type { ClaimOptions } from "./claim.ts";
 export type { ConnectionOptions, ConnectionState } from "./connection.ts";
 export type { Job, TakeOptions } from "./queue.ts";

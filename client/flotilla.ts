@@ -27,6 +27,7 @@ import {
 } from "./calls/recovery.ts";
 import { takeBackup } from "./calls/take-backup.ts";
 import { runTransaction } from "./calls/transaction.ts";
+import { ClusterAdmin } from "./calls/cluster-admin.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
 import { download, type Download, type DownloadOptions } from "./large/download.ts";
 import { getEntry, loadNewest } from "./large/load.ts";
@@ -67,10 +68,13 @@ type Content = Pick<ApiRequest, "body" | "headers" | "isUrgent">;
  * All methods may be called at the same time. Close the client at the end, or use `await using`.
  */
 export class FlotillaClient implements AsyncDisposable {
+  /** Changes the shards and the replication factor, and follows jobs. */
+  readonly cluster: ClusterAdmin;
   readonly #caller: Caller;
 
   constructor(caller: Caller) {
     this.#caller = caller;
+    this.cluster = new ClusterAdmin(caller);
   }
 
   /** Returns an entry, or null if there is no such key. */

@@ -76,6 +76,8 @@ export const paths = {
   nodes: "/v1/nodes",
   events: "/v1/events",
   jobs: "/v1/jobs",
+  shards: "/v1/shards",
+  factor: "/v1/replication-factor",
   restores: "/v1/restores",
   backups: "/v1/backups",
   compaction: "/v1/compaction",
@@ -131,9 +133,9 @@ export function jobPath(id: string): string {
   return `${paths.jobs}/${segmentOf(id)}`;
 }
 
-/** Returns the path of an action on a shard. */
-export function shardPath(shard: string, action: "/transfer"): string {
-  return `/v1/shards/${segmentOf(shard)}${action}`;
+/** Returns the path of a shard, or of an action on the shard. */
+export function shardPath(shard: string, action: "" | "/transfer"): string {
+  return `${paths.shards}/${segmentOf(shard)}${action}`;
 }
 
 /** Returns the path of a lock. */

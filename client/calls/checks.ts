@@ -94,6 +94,13 @@ const optionsByMethod = {
   backup: { signal: "any" },
   backupStatus: call,
   compact: { ...call, nodes: "list", onProgress: "function" } satisfies Members<CompactOptions>,
+  addShards: { ...call, dryRun: "boolean", idempotencyKey: "string" },
+  removeShard: { ...call, dryRun: "boolean" },
+  setReplicationFactor: { ...call, dryRun: "boolean" },
+  replicationFactor: call,
+  jobs: call,
+  waitForJob: { ...call, onProgress: "function" },
+  cancelJob: call,
   planRecovery: call,
   applyRecovery: { ...call, empty: "any" },
 } satisfies Record<string, Members>;
@@ -118,11 +125,14 @@ const targets: Members = {
 
 type Method = keyof typeof optionsByMethod;
 
-/** The options of all methods, except `token`: in a call, it stands for a fence or another user. */
+/**
+ * The options of all methods, except two that no call may ignore: `token` stands for a fence or
+ * another user, and `dryRun` promises that nothing changes.
+ */
 const optionNames = new Set(
   Object.values(optionsByMethod)
     .flatMap((each) => Object.keys(each))
-    .filter((name) => name !== "token"),
+    .filter((name) => name !== "token" && name !== "dryRun"),
 );
 
 /**

@@ -69,6 +69,8 @@ export interface ClusterState {
   readonly views?: readonly NodeViewState[];
   /** Given addresses at which a node answers that is no member of this cluster. */
   readonly strangers?: readonly string[];
+  /** The advice of the cluster to add shards. It does not change the health. */
+  readonly recommendation?: { readonly detail: string; readonly command: string };
 }
 
 /** The state of a cluster, as the command shows it. */

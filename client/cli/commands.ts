@@ -1,4 +1,5 @@
 import { backupCommands } from "./backup/commands.ts";
+import { shardCommands } from "./changes/commands.ts";
 import type { Input } from "./input.ts";
 import type { Connection } from "./settings.ts";
 
@@ -231,7 +232,7 @@ const clusterCommands: readonly CommandDescription[] = [
   },
   {
     usage: "shards",
-    summary: "list all shards with their replicas",
+    summary: "list all shards with their replicas; `shards add` and `remove` change them",
     group: "Cluster",
     examples: ["flotilla shards"],
     load: async () => (await import("./status.ts")).shards,
@@ -344,7 +345,7 @@ const changeCommands: readonly CommandDescription[] = [
   },
   {
     usage: "cancel <job>",
-    summary: "cancel a change; moves that have begun are completed",
+    summary: "cancel a change; finished moves stay",
     group: "Changes of the cluster",
     examples: ["flotilla cancel 1"],
     load: async () => (await import("./jobs.ts")).cancel,
@@ -474,6 +475,7 @@ export const commands: readonly (CommandDescription | LocalCommandDescription)[]
   ...clusterCommands,
   ...backupCommands,
   ...changeCommands,
+  ...shardCommands,
   ...accessCommands,
   ...localCommands,
 ];

@@ -50,6 +50,8 @@ const adviceByError: Readonly<Record<string, string>> = {
   disk_full: "Delete keys with `flotilla del`, or give the nodes more space.",
   key_locked:
     "The key is free when that transaction ends. Try again; if it stays locked, `flotilla status` shows which nodes are away.",
+  key_moving:
+    "The key is back when its move ends. Try again; if that lasts, `flotilla jobs` shows what the move waits for.",
   cross_shard:
     "Keys with the same {tag} share a shard, such as {user1}name and {user1}mail. Transactions over several shards need all nodes upgraded.",
   unauthenticated:

@@ -1,5 +1,4 @@
 import type { Caller } from "../caller.ts";
-import { sleep } from "../time.ts";
 import {
   jobPath,
   listOf,
@@ -9,27 +8,12 @@ import {
   paths,
   shardPath,
   text,
-  type Document,
 } from "../wire.ts";
-import { Exit, exitCodes } from "./failure.ts";
+import { follow, runJobs } from "./changes/follow.ts";
+import { changeText, jobOf, movesText } from "./changes/job-text.ts";
 import type { Input } from "./input.ts";
 import { formatOf, note, print, printJson, printTable, report } from "./output.ts";
-import { startProgress } from "./progress.ts";
 import type { Connection } from "./settings.ts";
-
-const pollMs = 500;
-
-/** A change of the cluster that runs in the background, such as draining a node. */
-interface Job {
-  readonly id: string;
-  readonly kind: string;
-  readonly node: string;
-  readonly state: string;
-  readonly waiting: string;
-  readonly moves: number;
-  readonly ended: number;
-  readonly document: Document;
-}
 
 /** Moves all replicas away from a node. */
 export async function drain(input: Input, { caller }: Connection): Promise<void> {
@@ -87,22 +71,24 @@ export async function jobs(input: Input, { caller }: Connection): Promise<void> 
     printJson(all);
     return;
   }
+  const listed = all.map(jobOf);
+  // Scripts count columns, so this one comes last.
+  const hasChanges = listed.some((job) => changeText(job) !== "");
   await printTable(
-    ["job", "kind", "node", "state", "moves", "waits for"],
-    all
-      .map(jobOf)
-      .map((job) => [
-        job.id,
-        job.kind,
-        job.node,
-        job.state,
-        `${job.ended} of ${job.moves}`,
-        job.waiting,
-      ]),
+    ["job", "kind", "node", "state", "moves", "waits for", ...(hasChanges ? ["change"] : [])],
+    listed.map((job) => [
+      String(job.id),
+      job.kind,
+      job.nodeId ?? "",
+      job.state,
+      movesText(job),
+      job.waiting ?? "",
+      ...(hasChanges ? [changeText(job)] : []),
+    ]),
   );
 }
 
-/** Cancels a job. Moves that have begun are completed. */
+/** Cancels a job. Finished moves stay. */
 export async function cancel(input: Input, { caller }: Connection): Promise<void> {
   const id = input.argument(0);
   await follow(input, caller, jobOf(await send(caller, "DELETE", jobPath(id))));
@@ -114,63 +100,11 @@ async function change(
   method: "POST" | "DELETE",
   path: string,
 ): Promise<void> {
-  const isDryRun = input.has("dryRun");
-  const job = jobOf(await send(caller, method, pathWith(path, { dry_run: isDryRun })));
-  if (!isDryRun) {
-    if ((await follow(input, caller, job)).state !== "done") {
-      throw new Exit(exitCodes.error);
-    }
-  } else if (formatOf(input) === "json") {
-    printJson(job.document);
-  } else {
-    const moves = listOf(job.document["moves"]);
-    print(`${moves.length} ${moves.length === 1 ? "replica" : "replicas"} would move:`);
-    moves.forEach(({ shard, from, to }) =>
-      print(`shard ${text(shard)}: ${text(from)} -> ${text(to)}`),
-    );
-    if (job.waiting !== "") {
-      print(`The job would wait: ${job.waiting}`);
-    }
-  }
-}
-
-/** Shows the progress of a job until it ends. The job goes on if this command is interrupted. */
-async function follow(input: Input, caller: Caller, first: Job): Promise<Job> {
-  let job = first;
-  let shown = "";
-  const progress = startProgress(`Job ${job.id}`, job.moves);
-  while (job.state === "running" || job.state === "cancelling") {
-    if (job.waiting !== shown && job.waiting !== "") {
-      progress.end();
-      note(`job ${job.id} waits: ${job.waiting}`);
-    }
-    shown = job.waiting;
-    await sleep(pollMs, caller.closing);
-    const next = jobOf(await send(caller, "GET", jobPath(job.id)));
-    progress.advance(next.ended - job.ended);
-    job = next;
-  }
-  progress.end();
-  report(input, job.document, `job ${job.id} is ${job.state}`);
-  return job;
+  const target = pathWith(path, { dry_run: input.has("dryRun") });
+  await runJobs(input, caller, [async () => jobOf(await send(caller, method, target))]);
 }
 
 async function send(caller: Caller, method: "GET" | "POST" | "DELETE", path: string) {
   const { body } = await caller.call({ method, path, kind: "repeatable" });
   return parseDocument(body);
-}
-
-function jobOf(document: Document): Job {
-  const moves = listOf(document["moves"]);
-  const waiting = [document["waiting"], ...moves.map((move) => move["waiting"])].map(text);
-  return {
-    id: text(document["job_id"]),
-    kind: text(document["kind"]),
-    node: text(document["node_id"]),
-    state: text(document["state"]),
-    waiting: waiting.find((reason) => reason !== "") ?? "",
-    moves: moves.length,
-    ended: moves.filter(({ state }) => state === "done" || state === "dropped").length,
-    document,
-  };
 }

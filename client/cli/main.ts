@@ -84,7 +84,8 @@ function familyOf(program: Command, name: string, group: string): Command {
 /** Returns a command with its arguments, for the list of all commands. */
 function termOf(command: Command): string {
   if (command.commands.length > 0) {
-    return `${command.name()} ${command.commands.map((each) => each.name()).join("|")}`;
+    const words = command.commands.map((each) => each.name()).join("|");
+    return `${command.name()} ${command.name() in families ? words : `[${words}]`}`;
   }
   return `${command.name()} ${command.usage().replace(/\[options\] ?/, "")}`.trim();
 }

@@ -30,6 +30,9 @@ export async function status(input: Input, { caller }: Connection): Promise<void
   }
   print(`${bold("Cluster")} ${state.clusterId}`);
   verdict.sentences.forEach((sentence) => print(mark(sentence, verdict.health)));
+  if (state.recommendation !== undefined) {
+    print(`${state.recommendation.detail} Recommended: \`${state.recommendation.command}\`.`);
+  }
   printBackups(supports(state, "backups") ? backups : null);
   print("");
   await printTable(

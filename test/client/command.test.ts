@@ -9,7 +9,7 @@ import { delimiter, dirname, join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { commands } from "../../client/cli/commands.ts";
-import { startCluster } from "../support/cluster.ts";
+import { freePorts, startCluster } from "../support/cluster.ts";
 
 const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 
@@ -65,7 +65,7 @@ test("The command", async (context) => {
       "flotilla put a b --ttl soon": 2,
       "flotilla get none": 3,
       "flotilla put a b && flotilla cas a none c": 4,
-      "flotilla get a --endpoints localhost:1 --timeout 200ms": 5,
+      [`flotilla get a --endpoints 127.0.0.1:${await freePorts(1)} --timeout 200ms`]: 5,
       "flotilla lock job -- sh -c 'exit 7'": 7,
     };
     for (const [line, code] of Object.entries(codes)) {
@@ -111,6 +111,7 @@ test("The command", async (context) => {
       assert.match(stdout, /complete --/, shell);
     }
     assert.match((await run("flotilla complete -- sta")).stdout, /status/);
+    assert.match((await run("flotilla complete -- shards ''")).stdout, /^add\t.*^remove\t/ms);
   });
 });
 

@@ -200,11 +200,12 @@ function layoutRisks(state: ClusterState): readonly Finding[] {
     (shard) => copiesOf(shard, nodes) === Math.floor(shard.voters.length / 2) + 1,
   );
   if (fragile.length > 0) {
+    const resize = supports(state, "shard_jobs") ? " (`flotilla replicas set 3`)" : "";
     found.push(
       risk(
         `One more failure of a node can stop ${shardNames(fragile)}.`,
         fragile.some(({ voters }) => voters.length < 3)
-          ? "Use three nodes with three replicas (`flotilla start --join`), and take backups."
+          ? `Use three nodes (\`flotilla start --join\`) with three replicas${resize}, and take backups.`
           : "Bring the missing replicas back. Run `flotilla can-stop NODE` before you stop a node.",
       ),
     );
@@ -217,6 +218,10 @@ function layoutRisks(state: ClusterState): readonly Finding[] {
       const next = "Spread the nodes over three zones: `flotilla start --zone ZONE --join`.";
       found.push(risk(`The loss of the zone ${zone} would stop ${shardNames(held)}.`, next));
     }
+  }
+  if (state.recommendation !== undefined) {
+    const { detail, command } = state.recommendation;
+    found.push(risk(detail, `Run \`${command}\`. Clients keep working meanwhile.`));
   }
   const behind = lagging(state);
   if (behind.length > 0) {

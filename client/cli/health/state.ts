@@ -76,9 +76,25 @@ export function combine({ views: all, foreignUrls, silences }: Survey): ClusterS
     nodes,
     shards,
     ...(typeof restoring === "string" ? { restoringBackupId: restoring } : {}),
+    ...recommendationOf(views, document["epoch"]),
     views: views.map((view) => viewStateOf(view, shards)),
     strangers: [...foreignUrls, ...all.filter((v) => !views.includes(v)).map(({ url }) => url)],
   };
+}
+
+/** Returns the largest recommendation, because each node knows only the sizes of its replicas. */
+function recommendationOf(
+  views: readonly View[],
+  epoch: unknown,
+): Pick<ClusterState, "recommendation"> {
+  const [largest] = views
+    .filter(({ document }) => document["epoch"] === epoch)
+    .map(({ document }) => document["recommendation"])
+    .filter(isObject)
+    .sort((a, b) => Number(b["add"]) - Number(a["add"]));
+  return largest === undefined
+    ? {}
+    : { recommendation: { detail: text(largest["detail"]), command: text(largest["command"]) } };
 }
 
 /** Returns the view with the newest cluster map, and among those the one with most connections. */

@@ -1,0 +1,133 @@
+import type { ApiRequest, Caller, CallOptions, WriteOptions } from "../caller.ts";
+import { checkOptions } from "./checks.ts";
+import { clusterJobOf, type ClusterJob, hasEnded } from "./cluster-jobs.ts";
+import { FlotillaError, NotDoneError } from "../errors.ts";
+import { sleep } from "../time.ts";
+import * as wire from "../wire.ts";
+
+/** Options of the calls that start a job. */
+export interface ChangeOptions extends CallOptions {
+  /** Returns the plan as a job with the id 0, and changes nothing. */
+  readonly dryRun?: boolean;
+}
+
+/** Options of `waitForJob`. `timeout` limits the wait for each answer, not for the whole job. */
+export interface WaitForJobOptions extends CallOptions {
+  /** Called twice a second with the state of the job, until it has ended. */
+  readonly onProgress?: (job: ClusterJob) => void;
+}
+
+const pollMs = 500;
+
+/**
+ * Changes the shards and the replication factor of a cluster. Each change starts a job, which
+ * continues without this client. Changes need the permission `admin`, and reading jobs `metrics`.
+ */
+export class ClusterAdmin {
+  readonly #caller: Caller;
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
+  /** Starts a job that adds shards. A repetition with the same idempotency key returns that job. */
+  async addShards(count: number, options: ChangeOptions & WriteOptions = {}): Promise<ClusterJob> {
+    checkOptions("addShards", options);
+    return clusterJobOf(await startChange(this.#caller, { add: count }, options));
+  }
+
+  /** Starts a job that gives the keys of a shard to the others, and removes the shard. */
+  async removeShard(shard: number, options: ChangeOptions = {}): Promise<ClusterJob> {
+    checkOptions("removeShard", options);
+    return clusterJobOf(await startChange(this.#caller, { remove: shard }, options));
+  }
+
+  /** Starts a job that gives every shard this number of replicas. */
+  async setReplicationFactor(factor: number, options: ChangeOptions = {}): Promise<ClusterJob> {
+    checkOptions("setReplicationFactor", options);
+    return clusterJobOf(await startChange(this.#caller, { factor }, options));
+  }
+
+  /** Returns the number of replicas that each shard should have. A job may still work on it. */
+  async replicationFactor(options: CallOptions = {}): Promise<number> {
+    checkOptions("replicationFactor", options);
+    const view = await this.#send("GET", wire.paths.cluster, options);
+    if (typeof view["replication_factor"] !== "number") {
+      throw tooOld("show the replication factor");
+    }
+    return view["replication_factor"];
+  }
+
+  /** Returns the running jobs and the latest ended ones, oldest first. */
+  async jobs(options: CallOptions = {}): Promise<ClusterJob[]> {
+    checkOptions("jobs", options);
+    const { jobs } = await this.#send("GET", wire.paths.jobs, options);
+    return wire.listOf(jobs).map(clusterJobOf);
+  }
+
+  /** Resolves when a job is `done` or `cancelled`. Aborting the call does not cancel the job. */
+  async waitForJob(id: number, options: WaitForJobOptions = {}): Promise<ClusterJob> {
+    checkOptions("waitForJob", options);
+    for (;;) {
+      const job = clusterJobOf(await this.#send("GET", wire.jobPath(String(id)), options));
+      if (hasEnded(job)) {
+        return job;
+      }
+      options.onProgress?.(job);
+      await sleep(pollMs, options.signal ?? this.#caller.closing);
+    }
+  }
+
+  /** Begins to cancel a job. Finished moves stay. */
+  async cancelJob(id: number, options: CallOptions = {}): Promise<ClusterJob> {
+    checkOptions("cancelJob", options);
+    return clusterJobOf(await this.#send("DELETE", wire.jobPath(String(id)), options));
+  }
+
+  async #send(method: "GET" | "DELETE", path: string, { timeout, signal }: CallOptions) {
+    const options = { signal, ...(timeout === undefined ? {} : { timeout }) };
+    const { body } = await this.#caller.call({ method, path, kind: "repeatable" }, options);
+    return wire.parseDocument(body);
+  }
+}
+
+/** A change of the shards, or of the replication factor. */
+export type Change = { add: number } | { remove: number } | { factor: number };
+
+/** Requests a change, and returns the JSON of its job. */
+export async function startChange(
+  caller: Caller,
+  change: Change,
+  options: ChangeOptions & WriteOptions,
+): Promise<wire.Document> {
+  const request = requestOf(change, options.dryRun === true);
+  try {
+    return wire.parseDocument((await caller.call(request, options)).body);
+  } catch (cause) {
+    // A 404 without an error document comes from a proxy.
+    const lacksRoute =
+      cause instanceof FlotillaError &&
+      cause.status === 404 &&
+      !["no_such_shard", "bad_answer"].includes(cause.code);
+    throw lacksRoute ? tooOld("change shards or replicas") : cause;
+  }
+}
+
+function requestOf(change: Change, isDryRun: boolean): ApiRequest {
+  const pathOf = (path: string): string => wire.pathWith(path, { dry_run: isDryRun });
+  if ("remove" in change) {
+    const path = pathOf(wire.shardPath(String(change.remove), ""));
+    return { method: "DELETE", path, kind: "repeatable" };
+  }
+  if ("factor" in change) {
+    const body = wire.jsonBody({ replication_factor: change.factor });
+    return { method: "PUT", path: pathOf(wire.paths.factor), kind: "repeatable", ...body };
+  }
+  const kind = isDryRun ? "read" : "write";
+  return { method: "POST", path: pathOf(wire.paths.shards), kind, ...wire.jsonBody(change) };
+}
+
+function tooOld(what: string): NotDoneError {
+  const message = `the release of this node cannot ${what}: upgrade all nodes`;
+  return new NotDoneError({ code: "upgrade_pending", message });
+}

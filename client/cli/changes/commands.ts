@@ -1,0 +1,37 @@
+const group = "Changes of the cluster";
+const options = { "--dry-run": "only show what would move" };
+
+/** The commands that change the shards and the replication factor. */
+export const shardCommands = [
+  {
+    usage: "shards add <count>",
+    summary: "add shards, which take their keys from the others while clients work",
+    group,
+    options,
+    examples: ["flotilla shards add 4 --dry-run", "flotilla shards add 1"],
+    load: async () => (await import("./shards.ts")).add,
+  },
+  {
+    usage: "shards remove <shard...>",
+    summary: "give the keys of shards to the others, and remove these shards",
+    group,
+    options,
+    examples: ["flotilla shards remove 7 8 --dry-run", "flotilla shards remove 9"],
+    load: async () => (await import("./shards.ts")).remove,
+  },
+  {
+    usage: "replicas",
+    summary: "print the replication factor; `replicas set` changes it",
+    group,
+    examples: ["flotilla replicas"],
+    load: async () => (await import("./shards.ts")).showFactor,
+  },
+  {
+    usage: "replicas set <count>",
+    summary: "give every shard this number of replicas, while clients work",
+    group,
+    options,
+    examples: ["flotilla replicas set 3 --dry-run", "flotilla replicas set 3"],
+    load: async () => (await import("./shards.ts")).setFactor,
+  },
+] as const;

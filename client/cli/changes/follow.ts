@@ -1,0 +1,110 @@
+import type { Caller } from "../../caller.ts";
+import { hasEnded } from "../../calls/cluster-jobs.ts";
+import { sleep } from "../../time.ts";
+import { jobPath, parseDocument } from "../../wire.ts";
+import { describeFailure, Exit, exitCodes } from "../failure.ts";
+import type { Input } from "../input.ts";
+import { formatOf, note, print, printJson, report } from "../output.ts";
+import { startProgress } from "../progress.ts";
+import { endText, jobOf, movesArcs, planLines, type Job } from "./job-text.ts";
+
+const pollMs = 500;
+const endSignals = ["SIGINT", "SIGTERM"] as const;
+
+/** Starts one job after the other, and follows them. With `--dry-run`, prints their plans. */
+export async function runJobs(
+  input: Input,
+  caller: Caller,
+  starts: readonly (() => Promise<Job>)[],
+): Promise<void> {
+  if (input.has("dryRun")) {
+    for (const start of starts) {
+      printPlan(input, await start());
+    }
+    return;
+  }
+  const open = new Set<Job>();
+  await withAdvice(open, async () => {
+    for (const start of starts) {
+      open.add(await start());
+    }
+    let isDone = true;
+    for (const job of open) {
+      isDone = (await showProgress(input, caller, job)).state === "done" && isDone;
+      open.delete(job);
+    }
+    if (!isDone) {
+      throw new Exit(exitCodes.error);
+    }
+  });
+}
+
+/** Shows the progress of a job until it ends. The job goes on if this command is interrupted. */
+export async function follow(input: Input, caller: Caller, job: Job): Promise<void> {
+  await withAdvice(new Set(hasEnded(job) ? [] : [job]), () => showProgress(input, caller, job));
+}
+
+function printPlan(input: Input, job: Job): void {
+  if (formatOf(input) === "json") {
+    printJson(job.document);
+  } else {
+    planLines(job).forEach((line) => print(line));
+  }
+}
+
+/** Runs `work`. If it fails or is interrupted, says that the `open` jobs continue. */
+async function withAdvice(open: ReadonlySet<Job>, work: () => Promise<unknown>): Promise<void> {
+  const advice = (): string => {
+    const ids = [...open].map(({ id }) => id);
+    const [id] = ids;
+    if (ids.length > 1) {
+      return `Jobs ${ids.join(", ")} continue without this command: see \`flotilla jobs\` and \`flotilla cancel\`.`;
+    }
+    return id === undefined
+      ? "A job may have started, and continues without this command: see `flotilla jobs`."
+      : `Job ${id} continues without this command. \`flotilla jobs ${id}\` follows it, and \`flotilla cancel ${id}\` cancels it.`;
+  };
+  const stopListening = (): void => endSignals.forEach((each) => process.off(each, interrupted));
+  const interrupted = (signal: NodeJS.Signals): void => {
+    note(`\n${advice()}`);
+    stopListening();
+    process.kill(process.pid, signal);
+  };
+  endSignals.forEach((each) => process.on(each, interrupted));
+  try {
+    await work();
+  } catch (error) {
+    const { code, text } = describeFailure(error);
+    throw open.size === 0 ? error : new Exit(code, `${text}\n${advice()}`);
+  } finally {
+    stopListening();
+  }
+}
+
+async function showProgress(input: Input, caller: Caller, first: Job): Promise<Job> {
+  const countOf = (job: Job): number =>
+    movesArcs(job) ? job.movedKeyCount : Math.round(job.progress * job.moves.length);
+  const progress = startProgress(`Job ${first.id}${movesArcs(first) ? ", keys" : ""}`, 1);
+  let job = first;
+  let shown: string | null = null;
+  try {
+    while (!hasEnded(job)) {
+      // The first state is old if this command has followed another job meanwhile.
+      await sleep(job === first ? 0 : pollMs, caller.closing);
+      const path = jobPath(String(job.id));
+      const { body } = await caller.call({ method: "GET", path, kind: "repeatable" });
+      const next = jobOf(parseDocument(body));
+      progress.advance(countOf(next) - (job === first ? 0 : countOf(job)), next.progress);
+      job = next;
+      if (job.waiting !== shown && job.waiting !== null && !hasEnded(job)) {
+        progress.end();
+        note(`job ${job.id} waits: ${job.waiting}`);
+      }
+      shown = job.waiting;
+    }
+  } finally {
+    progress.end();
+  }
+  report(input, job.document, endText(job));
+  return job;
+}

@@ -1,0 +1,83 @@
+import { clusterJobOf, type ClusterJob } from "../../calls/cluster-jobs.ts";
+import { text, type Document } from "../../wire.ts";
+import { sizeText } from "../output.ts";
+
+/** A job with the JSON that `-o json` prints. */
+export interface Job extends ClusterJob {
+  readonly document: Document;
+}
+
+/** Reads the JSON of a job, and keeps it. */
+export function jobOf(document: Document): Job {
+  return { ...clusterJobOf(document), document };
+}
+
+/** Says how a job changes the shards or the replication factor. Empty for other jobs. */
+export function changeText({ kind, shards, document }: Job): string {
+  switch (kind) {
+    case "add_shards":
+      return `add ${counted(Number(document["add"]), "shard")}`;
+    case "remove_shard":
+      return `remove shard ${shards.join()}`;
+    case "resize":
+      return `replication factor ${text(document["previous_replication_factor"])} to ${text(document["replication_factor"])}`;
+    default:
+      return "";
+  }
+}
+
+/** Returns how many moves have ended. Dropped arc moves do not count. */
+export function movesText(job: Job): string {
+  const moves = movesArcs(job) ? job.arcMoves : job.moves;
+  const ends = movesArcs(job) ? ["done"] : ["done", "dropped"];
+  return `${moves.filter(({ state }) => ends.includes(state)).length} of ${moves.length}`;
+}
+
+/** Returns whether a job adds or removes shards. */
+export function movesArcs({ kind }: Job): boolean {
+  return kind === "add_shards" || kind === "remove_shard";
+}
+
+/** Says how a job has ended, and what it has moved between shards. */
+export function endText(job: Job): string {
+  const end = `job ${job.id} is ${job.state}`;
+  return movesArcs(job)
+    ? `${end}: ${movesText(job)} arc moves, ${counted(job.movedKeyCount, "key")}, ${sizeText(job.movedBytes)}`
+    : end;
+}
+
+/** Returns the plan of a dry run as lines. */
+export function planLines(job: Job): readonly string[] {
+  const { id, moves, arcMoves, waiting } = job;
+  const share = arcMoves.reduce((sum, move) => sum + move.share, 0);
+  const replicas = moves.map(({ shard, from, to }) => {
+    if (from.length === 0 || to.length === 0) {
+      const [verb, nodes] = to.length > 0 ? ["add", to] : ["remove", from];
+      return `shard ${shard}: ${verb} ${nodes.length === 1 ? "a replica" : "replicas"} on ${nodes.join(", ")}`;
+    }
+    return `shard ${shard}: ${from.join()} -> ${to.join()}`;
+  });
+  const change = changeText(job);
+  const summary = movesArcs(job)
+    ? `${change}: ${percent(share)} of the ring would move, in ${counted(arcMoves.length, "arc move")}:`
+    : change === ""
+      ? `${counted(moves.length, "replica")} would move:`
+      : `${change}: ${counted(moves.length, "shard")} would change${moves.length > 0 ? ":" : ""}`;
+  return [
+    ...(id > 0 ? [`Job ${id} makes this change already.`] : []),
+    summary,
+    ...replicas,
+    ...arcMoves.map(
+      (move) => `shard ${move.fromShard} -> shard ${move.toShard}: ${percent(move.share)}`,
+    ),
+    ...(waiting === null ? [] : [`The job would wait: ${waiting}`]),
+  ];
+}
+
+function percent(share: number): string {
+  return `${Number((100 * share).toPrecision(3))} %`;
+}
+
+function counted(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? "" : "s"}`;
+}

@@ -1,0 +1,78 @@
+import { jobLimits } from "../../../cluster/sharding/jobs.ts";
+import type { Caller } from "../../caller.ts";
+import { startChange, type Change } from "../../calls/cluster-admin.ts";
+import { listOf, parseDocument, paths } from "../../wire.ts";
+import { Exit, exitCodes } from "../failure.ts";
+import { UsageError, type Input } from "../input.ts";
+import { formatOf, note, print, printJson } from "../output.ts";
+import type { Connection } from "../settings.ts";
+import { runJobs } from "./follow.ts";
+import { changeText, jobOf } from "./job-text.ts";
+
+/** Adds shards, which take their keys from the others. */
+export async function add(input: Input, { caller }: Connection): Promise<void> {
+  await run(input, caller, [{ add: numberOf(input.argument(0), "the number of shards", 1) }]);
+}
+
+/** Removes shards, with one job for each. Starts none if one of them cannot be removed. */
+export async function remove(input: Input, { caller }: Connection): Promise<void> {
+  const ids = [...new Set(input.rest.map((id) => numberOf(id, "the id of a shard", 0)))];
+  if (ids.length > jobLimits.ring) {
+    throw new UsageError(`remove at most ${jobLimits.ring} shards at a time`);
+  }
+  const changes = ids.map((id) => ({ remove: id }));
+  if (ids.length > 1) {
+    for (const change of changes) {
+      await startChange(caller, change, { dryRun: true });
+    }
+    const { body } = await caller.call({ method: "GET", path: paths.cluster, kind: "repeatable" });
+    const shards = listOf(parseDocument(body)["shards"]).map(({ shard }) => Number(shard));
+    if (shards.every((id) => id === 0 || ids.includes(id))) {
+      throw new Exit(exitCodes.error, "these are all shards, and a cluster needs one");
+    }
+    if (input.has("dryRun")) {
+      note(
+        "Each plan shows one removal alone. The jobs will plan again, without the shards that leave.",
+      );
+    }
+  }
+  await run(input, caller, changes);
+}
+
+/** Prints the replication factor. */
+export async function showFactor(input: Input, { client }: Connection): Promise<void> {
+  const factor = await client.cluster.replicationFactor();
+  if (formatOf(input) === "json") {
+    printJson({ replication_factor: factor });
+  } else {
+    print(String(factor));
+  }
+}
+
+/** Changes the number of replicas of every shard. */
+export async function setFactor(input: Input, { caller }: Connection): Promise<void> {
+  const factor = numberOf(input.argument(0), "the replication factor", 1);
+  if (factor < 3) {
+    note("With fewer than 3 replicas, the failure of one node stops its shards.");
+  }
+  await run(input, caller, [{ factor }]);
+}
+
+function run(input: Input, caller: Caller, changes: readonly Change[]): Promise<void> {
+  const dryRun = input.has("dryRun");
+  const starts = changes.map((change) => async () => {
+    const job = jobOf(await startChange(caller, change, { dryRun }));
+    if (!dryRun && formatOf(input) !== "json") {
+      note(`job ${job.id}: ${changeText(job)}`);
+    }
+    return job;
+  });
+  return runJobs(input, caller, starts);
+}
+
+function numberOf(word: string, what: string, min: number): number {
+  if (!/^\d{1,9}$/.test(word) || Number(word) < min) {
+    throw new UsageError(`${what} must be a whole number of at least ${min}, not ${word}`);
+  }
+  return Number(word);
+}
