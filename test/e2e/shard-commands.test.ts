@@ -83,11 +83,7 @@ test("the commands for shards and replicas", async (context) => {
     await client.cluster.waitForJob((await client.cluster.addShards(1)).id);
     await expect("shards remove 1 99", 1, /no shard 99/);
     await expect("shards remove 1 3 4", 1, /all shards/);
-    await expect(
-      "shards remove 1 4 -o json",
-      0,
-      /"done".*"shards":\[1\].*"done".*"shards":\[4\]/s,
-    );
+    await expect("shards remove 1 4 -o json", 0, /"done".*"shards":\[1\].*"done".*"shards":\[4\]/s);
     await expect("shards", 0, /^0\s.*\n3\s.*\n$/m);
     await expect("ls random/", 0, /^(random\/\d+\n){24}$/);
   });
