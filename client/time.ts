@@ -131,3 +131,12 @@ export function limit(ms: number, signals: readonly AbortSignal[]): Limit {
     },
   };
 }
+
+/** Waits for a promise, but rejects as soon as one of the signals is aborted. */
+export function unlessAborted<T>(work: Promise<T>, signals: readonly AbortSignal[]): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const listeners = signals.map((signal) => onAbort(signal, () => reject(signal.reason)));
+    void work.then(resolve, reject).finally(() => listeners.forEach((remove) => remove()));
+    signals.forEach((signal) => signal.throwIfAborted());
+  });
+}

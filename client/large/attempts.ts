@@ -3,7 +3,7 @@ import { unanswered, type Miss } from "../calls/miss.ts";
 import { AttemptTimeout } from "../combining/flight.ts";
 import type { Endpoint } from "../endpoints.ts";
 import { moreInformative, NotDoneError, type Failure } from "../errors.ts";
-import { after, milliseconds, now, onAbort, sleep, timeoutError, type Timer } from "../time.ts";
+import { after, milliseconds, now, onAbort, sleep, timeoutError, unlessAborted, type Timer } from "../time.ts";
 
 /** The state of an upload or a download. */
 export interface Progress {
@@ -143,15 +143,6 @@ export class Attempts {
 /** Returns the signals that end a call. */
 export function signalsOf(caller: Caller, { signal }: CallOptions): readonly AbortSignal[] {
   return signal ? [signal, caller.closing] : [caller.closing];
-}
-
-/** Waits for a promise, but rejects as soon as one of the signals is aborted. */
-export function unlessAborted<T>(work: Promise<T>, signals: readonly AbortSignal[]): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const listeners = signals.map((signal) => onAbort(signal, () => reject(signal.reason)));
-    void work.then(resolve, reject).finally(() => listeners.forEach((remove) => remove()));
-    signals.forEach((signal) => signal.throwIfAborted());
-  });
 }
 
 /** Number of transfers from and to memory that one client runs at a time. */

@@ -1,6 +1,6 @@
 /** The kinds of values that an upload reads in pieces. */
+import { unlessAborted } from "../time.ts";
 import { bytesOf, encodeValue } from "../values.ts";
-import { unlessAborted } from "./attempts.ts";
 
 /** Values up to this size are sent as ordinary requests. Nodes have the same default. */
 export const smallBytesMax = 1024 * 1024;

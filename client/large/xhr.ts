@@ -2,8 +2,8 @@
  * Uploads in browsers. Their `fetch` reports no progress, and sends no stream over HTTP/1.1. So the
  * body becomes a Blob, which the browser can keep on its disk, and `XMLHttpRequest` sends it.
  */
+import { unlessAborted } from "../time.ts";
 import type { HttpAnswer, HttpRequest, UploadBody } from "../transport.ts";
-import { unlessAborted } from "./attempts.ts";
 
 /** The members of `XMLHttpRequest` in use. The client compiles without the types of browsers. */
 interface Xhr extends EventTarget {

@@ -1,4 +1,5 @@
 import { createReadStream, fstatSync, openSync } from "node:fs";
+import { unlessAborted } from "../../time.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import { inputName, isStandardInput, reasonOf } from "../input.ts";
 
@@ -38,7 +39,7 @@ export class Source {
     this.#readBytes = 0;
     try {
       for (;;) {
-        const next = await unlessAborted(() => iterator.next(), signal);
+        const next = await unlessAborted(iterator.next(), [signal]);
         if (next.done === true) {
           this.#hasEnded = true;
           return;
@@ -63,15 +64,4 @@ export class Source {
     const options = { fd: this.#descriptor, autoClose: false };
     return createReadStream("", this.#hasEnded ? { ...options, start } : options);
   }
-}
-
-function unlessAborted<T>(start: () => Promise<T>, signal: AbortSignal): Promise<T> {
-  signal.throwIfAborted();
-  return new Promise((resolve, reject) => {
-    const abort = (): void => reject(signal.reason);
-    signal.addEventListener("abort", abort);
-    start()
-      .finally(() => signal.removeEventListener("abort", abort))
-      .then(resolve, reject);
-  });
 }
