@@ -134,9 +134,9 @@ test("the client and large values", async (context) => {
     const before = front.seen.length;
     inner.mock.timers.enable({ apis: ["setTimeout"] });
     let length = 0;
-    // Time passes only while the first node has the download, after it has sent most that it will.
+    // The clock jumps while the first request has the download, and has got most that it will.
     const clock = setInterval(() => {
-      inner.mock.timers.tick(length > MiB && front.seen.length === before + 1 ? 31_000 : 0);
+      inner.mock.timers.tick(length > MiB && front.seen.length === before + 1 ? 31_000 : 20);
     }, 20);
     inner.after(() => clearInterval(clock));
     const onProgress = ({ doneBytes }: { doneBytes: number }) => (length = doneBytes);
