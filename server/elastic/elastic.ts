@@ -95,6 +95,7 @@ export class Elastic {
       isConnected,
       ask: () => this.#ask(),
       sizes: () => this.#sizes(),
+      catchUp: () => this.#catchUp(),
     });
     this.#local = new LocalShards(options);
   }
@@ -163,6 +164,16 @@ export class Elastic {
   #ownReport(): NodeReport {
     const { multiRaft, map } = this.#options;
     return reportOf(multiRaft, map(), (replica) => this.#costs.of(replica));
+  }
+
+  async #catchUp(): Promise<void> {
+    const { multiRaft, timers } = this.#options;
+    const { promise, resolve } = Promise.withResolvers<void>();
+    if (multiRaft.read(metaShard, () => resolve()) === null) {
+      const timer = timers.after(reportTimeoutMs, resolve);
+      await promise;
+      timer.cancel();
+    }
   }
 
   async #sizes(): Promise<ReadonlyMap<ShardId, number>> {

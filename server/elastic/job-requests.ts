@@ -31,6 +31,8 @@ export interface JobRequestsOptions {
   readonly propose: (command: MapCommand) => Promise<MetaOutcome>;
   /** Asks all nodes for their groups. */
   readonly ask: () => Promise<ReadonlyMap<NodeId, NodeReport>>;
+  /** Resolves when this node has the present map and jobs, or has waited long enough for them. */
+  readonly catchUp: () => Promise<void>;
   readonly loads: () => Promise<Loads>;
   /** Resolves to the sizes in bytes of the shards that have a replica on this node. */
   readonly sizes: () => Promise<ReadonlyMap<ShardId, number>>;
@@ -117,6 +119,15 @@ export class JobRequests implements ClusterOperations {
 
   async reshape(change: ShardChange, deadlineMs: number): Promise<Job> {
     await this.previewReshape(change);
+    const job = await this.#storeReshape(change, deadlineMs);
+    // The client asks for the job next, and this node may apply it later than the leader.
+    while (nextId(this.jobs()) <= job.id && this.#options.clock() < deadlineMs) {
+      await this.#soon();
+    }
+    return job;
+  }
+
+  #storeReshape(change: ShardChange, deadlineMs: number): Promise<Job> {
     return this.#decide(deadlineMs, (map, jobs) => {
       const same = sameJob(jobs, change);
       if (same !== undefined) {
@@ -132,7 +143,7 @@ export class JobRequests implements ClusterOperations {
 
   async previewReshape(change: ShardChange): Promise<Job> {
     const options = this.#options;
-    const [loads, sizes] = await Promise.all([options.loads(), options.sizes()]);
+    const [loads, sizes] = await Promise.all([options.loads(), options.sizes(), options.catchUp()]);
     const [map, jobs] = [options.map() ?? this.#map(), this.jobs()];
     requireFeature(map, "shard_jobs", "a change of the shards or of the replication factor");
     const same = sameJob(jobs, change);

@@ -53,6 +53,7 @@ export function memoryOperations(first: ClusterMap): JobRequests {
     jobs: () => [...jobs.values()],
     isConnected: () => true,
     propose,
+    catchUp: () => Promise.resolve(),
     loads: () => Promise.resolve(new Map()),
     sizes: () => Promise.resolve(new Map()),
     ask: () => Promise.resolve(new Map([[NodeId("n1"), reportOf(map)]])),

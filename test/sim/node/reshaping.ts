@@ -15,7 +15,7 @@ export async function startElastic(count: number, config: Partial<Config>, seed 
   return cluster;
 }
 
-/** Starts a job through a node, and waits until that node knows it. */
+/** Starts a job through a node, and checks that the node knows it when it answers. */
 export async function reshape(
   cluster: ScriptedCluster,
   change: ShardChange,
@@ -24,7 +24,7 @@ export async function reshape(
   const job = await ask(cluster, name, (requests, deadlineMs) =>
     requests.reshape(change, deadlineMs),
   );
-  await cluster.until(() => cluster.node(name).groups.jobs.some(({ id }) => id === job.id), moveMs);
+  assert.ok(cluster.node(name).groups.jobs.some(({ id }) => id === job.id));
   return job;
 }
 

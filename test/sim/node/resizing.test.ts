@@ -8,7 +8,7 @@ import type { ScriptedCluster } from "./scripted-cluster.ts";
 const patient = { shards: 3, replaceAfterMs: 600_000 };
 
 async function resize(cluster: ScriptedCluster, factor: number): Promise<void> {
-  const { id } = await reshape(cluster, { type: "resize", factor });
+  const { id } = await reshape(cluster, { type: "resize", factor }, "n3");
   assert.equal((await ended(cluster, id)).state, "done");
   checkGroups(cluster, factor);
 }
