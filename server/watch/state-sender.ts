@@ -124,9 +124,12 @@ export class StateSender implements StateObserver {
     const { access, feeds, held, isInterrupted, tellRecords } = this.#options;
     const { shard, ranges } = pass;
     const [range] = ranges;
+    // A reader that is cut off reads its own replica, which may be behind the previous page.
+    const since = feeds.get(shard)?.position.index ?? 0;
     const page = range === undefined ? null : await this.#page(shard, range);
     const layout = access.layout();
-    if (range === undefined || page === null || !isOf(layout, shard, page)) {
+    const fits = page !== null && page.appliedIndex >= since && isOf(layout, shard, page);
+    if (range === undefined || !fits) {
       // Hold nothing while waiting, so that the watches of a client cannot block each other.
       held().release();
       [...feeds.all].forEach((feed) => feed.dropChunk());

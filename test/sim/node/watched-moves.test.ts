@@ -15,6 +15,7 @@ import { bytes, make } from "../../support/shard-harness.ts";
 import { withCall } from "./calls.ts";
 import { CountingWatcher, NumberedWrites } from "./move-watchers.ts";
 import { ask, change, jobOf, moveMs, start, votersOf } from "./moving.ts";
+import { caughtUp, r1 } from "./readers.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 
 const everything: WatchFilter = { type: "prefix", prefix: bytes("") };
@@ -193,7 +194,10 @@ for (const seed of seeds) {
     const random = new Prng(seed);
     const replicationFactor = seed % 2 === 0 ? 3 : 1;
     const { cluster, writes } = await begin(4, { shards: 2, replicationFactor }, seed);
-    const anyNode = (): string => `n${random.range(1, 5)}`;
+    cluster.network.distances.set(r1, 20);
+    await cluster.add(r1, "n1", r1, { role: "reader" }).start();
+    await caughtUp(cluster);
+    const anyNode = (): string => random.pick(cluster.machines).id;
     const anyFilter = (): WatchFilter =>
       random.pick([
         everything,
