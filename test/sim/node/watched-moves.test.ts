@@ -84,6 +84,30 @@ for (const replicationFactor of [3, 1]) {
   });
 }
 
+test("a watch that stalls at any record of its state gets the other keys after they have moved", async () => {
+  const { cluster, writes } = await begin(2, { shards: 3, replicationFactor: 1 });
+  await writes.write(keys, 60_000);
+  const endMs = cluster.time.now + moveMs;
+  const watchers = keys.map((_, stallAt) => {
+    const watcher = new CountingWatcher(cluster, everything);
+    let items = 0;
+    watcher.lagMs = () => (items++ === stallAt ? endMs - cluster.time.now : 0);
+    watcher.connect(`n${1 + (stallAt % 2)}`, true);
+    return watcher;
+  });
+  await cluster.pass(500);
+  for (const step of [remove(3), add(1)]) {
+    await reshape(cluster, step);
+    await writes.write(keys.slice(0, 12));
+  }
+  assert.ok(watchers.every(({ isSynced }) => !isSynced));
+  await cluster.pass(endMs - cluster.time.now);
+  for (const watcher of watchers) {
+    await watcher.catchUp(writes);
+    assert.equal(watcher.resets, 0);
+  }
+});
+
 test("a watch is reset if its id does not lead to all changes, and only then", async () => {
   const { cluster, writes } = await begin(1, { shards: 2, replicationFactor: 1 });
   const [early, narrow] = [await watch(cluster, everything), await watch(cluster, only("k1"))];
