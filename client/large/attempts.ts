@@ -3,7 +3,16 @@ import { unanswered, type Miss } from "../calls/miss.ts";
 import { AttemptTimeout } from "../combining/flight.ts";
 import type { Endpoint } from "../endpoints.ts";
 import { moreInformative, NotDoneError, type Failure } from "../errors.ts";
-import { after, milliseconds, now, onAbort, sleep, timeoutError, unlessAborted, type Timer } from "../time.ts";
+import {
+  after,
+  milliseconds,
+  now,
+  onAbort,
+  sleep,
+  timeoutError,
+  unlessAborted,
+  type Timer,
+} from "../time.ts";
 
 /** The state of an upload or a download. */
 export interface Progress {
