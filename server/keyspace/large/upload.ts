@@ -68,10 +68,8 @@ export class Upload {
   async #sendChunks(): Promise<LargeValue> {
     const { chunkBytes, chunksInFlight } = this.#options.limits;
     const { bytesMax } = this.#options;
-    const lanes = Array.from({ length: chunksInFlight }, () => ({
-      part: this.#call.part(),
-      sending: Promise.resolve(),
-    }));
+    const idle = Array.from({ length: chunksInFlight }, () => this.#call.part());
+    const sending = new Set<Promise<void>>();
     const digest = createHash("sha256");
     let sizeBytes = 0;
     try {
@@ -81,17 +79,22 @@ export class Upload {
           throw tooLarge(bytesMax);
         }
         digest.update(bytes);
-        const lane = lanes[this.#sent % lanes.length];
-        await lane?.sending;
+        if (idle.length === 0) {
+          // Any chunk makes room, so that one slow shard does not hold up the others.
+          await Promise.race(sending);
+        }
         await this.#reserve();
         this.#check();
-        if (lane !== undefined) {
-          lane.sending = this.#sendChunk(lane.part, this.#sent++, bytes);
-        }
+        const part = idle.pop() ?? this.#call.part();
+        const sent: Promise<void> = this.#sendChunk(part, this.#sent++, bytes).then(() => {
+          sending.delete(sent);
+          idle.push(part);
+        });
+        sending.add(sent);
       }
     } finally {
       // A chunk that is still in flight could arrive after the collection of an aborted upload.
-      await Promise.all(lanes.map(({ sending }) => sending));
+      await Promise.all(sending);
     }
     this.#check();
     const large = { id: this.#id, sizeBytes, chunkBytes, sha256: digest.digest() };
