@@ -4,7 +4,7 @@ export interface LargeLimits {
   readonly chunkBytes: number;
   /** Number of chunks that one upload or download has in flight. */
   readonly chunksInFlight: number;
-  /** Number of chunks that an upload reserves at first. Later steps are up to 16 times as large. */
+  /** Number of chunks that an upload of unknown size reserves at first. */
   readonly reservedChunks: number;
   /** Time after which an open upload expires, unless its node keeps it. */
   readonly openMs: number;

@@ -11,6 +11,9 @@ import { inChunks } from "./chunker.ts";
 import { clientGone, keepsPerLife, persist, repeat, type TransferOptions } from "./steps.ts";
 import type { Uploaded, UploadRequest } from "../large-values.ts";
 
+/** Size of the largest reservation, relative to `reservedChunks`. */
+const reserveFactorMax = 16;
+
 /** Stores one large value: opens an upload, sends the chunks, and commits the manifest. */
 export class Upload {
   readonly #options: TransferOptions;
@@ -31,7 +34,10 @@ export class Upload {
     this.#call = call;
     this.#key = request.put.key;
     this.#part = call.part();
-    this.#reserved = options.limits.reservedChunks;
+    // Each reservation is a small command, for which the leader may pause the chunks.
+    const { chunkBytes, reservedChunks } = options.limits;
+    const announced = Math.ceil((request.announcedBytes ?? 0) / chunkBytes);
+    this.#reserved = announced > 0 ? Math.min(announced, reserveFactorMax * reservedChunks) : reservedChunks;
   }
 
   /** The fingerprint of `idempotency` covers the request without its body. */
@@ -128,7 +134,7 @@ export class Upload {
       return;
     }
     const chunks =
-      this.#reserved + Math.min(this.#reserved, 16 * this.#options.limits.reservedChunks);
+      this.#reserved + Math.min(this.#reserved, reserveFactorMax * this.#options.limits.reservedChunks);
     await persist(this.#options, this.#call, this.#part, async () => {
       if (!(await this.#sendKeep(chunks))) {
         throw new ServiceError("no_leader", "the shard of the key does not answer");
