@@ -37,7 +37,8 @@ export class Upload {
     // Each reservation is a small command, for which the leader may pause the chunks.
     const { chunkBytes, reservedChunks } = options.limits;
     const announced = Math.ceil((request.announcedBytes ?? 0) / chunkBytes);
-    this.#reserved = announced > 0 ? Math.min(announced, reserveFactorMax * reservedChunks) : reservedChunks;
+    this.#reserved =
+      announced > 0 ? Math.min(announced, reserveFactorMax * reservedChunks) : reservedChunks;
   }
 
   /** The fingerprint of `idempotency` covers the request without its body. */
@@ -134,7 +135,8 @@ export class Upload {
       return;
     }
     const chunks =
-      this.#reserved + Math.min(this.#reserved, reserveFactorMax * this.#options.limits.reservedChunks);
+      this.#reserved +
+      Math.min(this.#reserved, reserveFactorMax * this.#options.limits.reservedChunks);
     await persist(this.#options, this.#call, this.#part, async () => {
       if (!(await this.#sendKeep(chunks))) {
         throw new ServiceError("no_leader", "the shard of the key does not answer");
