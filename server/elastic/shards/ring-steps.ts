@@ -33,6 +33,8 @@ export interface RingWorld extends World {
   readonly statusOf: (attempt: number) => AttemptStatus;
   /** Whether the pause after a refused attempt is over. */
   readonly mayAttempt: boolean;
+  /** Whether a removal was requested a moment ago, so that further ones may follow. */
+  readonly expectsRemovals: boolean;
   /** Returns for how long this mover has found no leader of a new shard. */
   readonly leaderlessMs: (shard: ShardId) => number;
 }
@@ -224,7 +226,8 @@ class RingStep {
       const made = this.#ring.transfers.filter((each) => !isOpen(each));
       this.#ring = { ...this.#ring, transfers: [...made, ...rest.map(plannedTransfer)] };
     }
-    return yield* this.#begin();
+    // Keys would move twice if they went to a shard that the next request removes.
+    return this.#world.expectsRemovals ? this.#command({}) : yield* this.#begin();
   }
 
   /** Begins an attempt for the first planned transfer whose shards both have a leader. */

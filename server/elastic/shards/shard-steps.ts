@@ -15,6 +15,9 @@ import { ringStep } from "./ring-steps.ts";
  */
 export const retirementMs = 10 * 60_000;
 
+/** Time for which removals wait after the last request for one. */
+const gatheringMs = 1500;
+
 /**
  * Computes the steps of the jobs that change shards and the replication factor, and deletes retired
  * shards. Its times count from the moment at which this node became the leader of the meta shard.
@@ -24,6 +27,7 @@ export class ShardSteps {
   readonly #runner: ArcRunner;
   #leaderlessSince: ReadonlyMap<ShardId, number> = new Map();
   #retiredSince: ReadonlyMap<ShardId, number> = new Map();
+  #lastRemoval = { id: 0, sinceMs: -Infinity };
 
   constructor(options: Slicing, runner: ArcRunner) {
     this.#options = options;
@@ -53,6 +57,8 @@ export class ShardSteps {
     const retired = map.shards.filter((each) => each.retired === true);
     this.#leaderlessSince = times(this.#leaderlessSince, leaderless);
     this.#retiredSince = times(this.#retiredSince, retired);
+    const id = jobs.findLast(({ kind }) => kind === "remove_shard")?.id ?? 0;
+    this.#lastRemoval = id > this.#lastRemoval.id ? { id, sinceMs: nowMs } : this.#lastRemoval;
     for (const job of jobs.filter(isActive)) {
       const steps = isRingJob(job)
         ? ringStep(
@@ -60,6 +66,7 @@ export class ShardSteps {
               ...world,
               statusOf: (id) => this.#runner.statusOf(id),
               mayAttempt: this.#runner.mayAttempt(job),
+              expectsRemovals: nowMs - this.#lastRemoval.sinceMs < gatheringMs,
               leaderlessMs: (id) => nowMs - (this.#leaderlessSince.get(id) ?? nowMs),
             },
             job,

@@ -59,8 +59,9 @@ test("shards come and go without pauses between the moves, and no key moves twic
   }
   await checkDone(cluster, removals.at(-1)?.id ?? 0, 3);
   const moves = removals.flatMap(({ id }) => jobOf(cluster, id).ring?.transfers ?? []);
-  assert.ok(moves.filter(({ to }) => [4, 6].includes(to)).length <= 1);
-  assert.ok(cluster.time.now - startedMs < 100 * moves.length, `${cluster.time.now - startedMs}`);
+  assert.equal(moves.filter(({ to }) => [4, 6].includes(to)).length, 0);
+  const tookMs = cluster.time.now - startedMs;
+  assert.ok(tookMs < 2000 + 100 * moves.length, `${tookMs}`);
 });
 
 test("a retired shard is deleted after ten minutes, and its id is not used again", async () => {
