@@ -42,7 +42,8 @@ export const largeDescriptions: {
   upload_abort: { ...upkeep, ...largeForms.upload_abort },
   upload_expire: { ...upkeep, ...largeForms.upload_expire },
   upload_forget: { ...upkeep, ...largeForms.upload_forget },
-  chunk_put: { ...ofClients, ...largeForms.chunk_put },
+  // Each node limits its chunks in flight. As heavy commands, they would rest most of the time.
+  chunk_put: { ...ofClients, ...largeForms.chunk_put, share: () => "light" },
   chunk_delete: {
     ...upkeep,
     ...largeForms.chunk_delete,

@@ -4,6 +4,8 @@ export interface LargeLimits {
   readonly chunkBytes: number;
   /** Number of chunks that one upload or download has in flight. */
   readonly chunksInFlight: number;
+  /** Number of chunks that all uploads of a node have in flight. Small writes wait behind them. */
+  readonly nodeChunksInFlight: number;
   /** Number of chunks that an upload of unknown size reserves at first. */
   readonly reservedChunks: number;
   /** Time after which an open upload expires, unless its node keeps it. */
@@ -20,6 +22,7 @@ export interface LargeLimits {
 export const largeLimits: LargeLimits = {
   chunkBytes: 256 * 1024,
   chunksInFlight: 4,
+  nodeChunksInFlight: 8,
   reservedChunks: 64,
   openMs: 60_000,
   retiredMs: 30_000,

@@ -1,6 +1,7 @@
 import { type ErrorCode, ServiceError } from "../../api/errors.ts";
 import type { HeldPart, RequestContext } from "../../api/service.ts";
 import type { WorkObserver } from "../../api/work-observer.ts";
+import type { Slots } from "../../runtime/slots.ts";
 import { pause, type Timer, type Timers } from "../../runtime/timers.ts";
 import type { Call } from "../call.ts";
 import type { Guard } from "../guard.ts";
@@ -12,6 +13,8 @@ export interface TransferOptions {
   readonly guard: Pick<Guard, "execute" | "executeStep" | "queryStep">;
   readonly errands: Errands;
   readonly limits: LargeLimits;
+  /** Has `nodeChunksInFlight` slots. */
+  readonly chunkSlots: Slots;
   /** Maximum size of a value. */
   readonly bytesMax: number;
   readonly work: Pick<WorkObserver, "onLarge"> | null;

@@ -2,6 +2,7 @@ import { hash } from "node:crypto";
 import { assert } from "../../../cluster/assert.ts";
 import { type IdempotencyKey, isMet } from "../../../storage/commands/commands.ts";
 import { uploadIdLength } from "../../../storage/commands/large/manifest.ts";
+import { Slots } from "../../runtime/slots.ts";
 import type { Call } from "../call.ts";
 import type { Guard } from "../guard.ts";
 import type { DownloadRequest, LargeValues, Uploaded, UploadRequest } from "../large-values.ts";
@@ -13,7 +14,10 @@ import type { TransferOptions } from "./steps.ts";
 import { tooLarge, Upload } from "./upload.ts";
 
 /** The parts of a node that uploads and downloads use. */
-export interface TransfersOptions extends Omit<TransferOptions, "guard" | "bytesMax"> {
+export interface TransfersOptions extends Omit<
+  TransferOptions,
+  "guard" | "bytesMax" | "chunkSlots"
+> {
   readonly sizes: Limits;
   /** A name that no other process has or will have. The ids of uploads derive from it. */
   readonly origin: string;
@@ -28,7 +32,13 @@ export class Transfers implements LargeValues {
   constructor(guard: Guard, options: TransfersOptions) {
     const { valueBytesMax, largeValueBytesMax } = options.sizes;
     this.#guard = guard;
-    this.#options = { ...options, guard, bytesMax: Math.max(valueBytesMax, largeValueBytesMax) };
+    const chunkSlots = new Slots(options.limits.nodeChunksInFlight);
+    this.#options = {
+      ...options,
+      guard,
+      chunkSlots,
+      bytesMax: Math.max(valueBytesMax, largeValueBytesMax),
+    };
   }
 
   async upload(

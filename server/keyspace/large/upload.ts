@@ -167,7 +167,15 @@ export class Upload {
         if (refusal !== null) {
           throw refusal;
         }
-        successOf(command.type, await this.#options.guard.executeStep(command, context));
+        const { guard, chunkSlots } = this.#options;
+        // The time of a chunk's step begins with its slot.
+        const sending =
+          command.type === "chunk_put"
+            ? chunkSlots.run(() =>
+                guard.executeStep(command, { ...this.#call.step(), hold: part.hold }),
+              )
+            : guard.executeStep(command, context);
+        successOf(command.type, await sending);
       });
     } catch (error) {
       throw notApplied(error);

@@ -64,6 +64,7 @@ export class Trial {
     const limits = {
       chunkBytes: random.pick([16, 50]),
       chunksInFlight: random.pick([1, 2, 4]),
+      nodeChunksInFlight: 6,
       reservedChunks: random.pick([1, 4]),
       openMs: 600,
       retiredMs: 400,
