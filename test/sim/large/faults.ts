@@ -27,7 +27,7 @@ export class Faults implements StepListener<Command> {
   readonly #harms: Harms;
   /** The moments at which a fault waits, such as `before commit`. */
   readonly #traps = new Set<string>();
-  #rates = { late: 0, twice: 0, refused: 0 };
+  #rates = { late: 0, twice: 0, refused: 0, starved: 0 };
   #isOn = false;
 
   constructor(options: FaultsOptions) {
@@ -50,6 +50,8 @@ export class Faults implements StepListener<Command> {
       late: random.pick([0, 0.02, 0.1]),
       twice: random.pick([0, 0.05, 0.3]),
       refused: random.pick([0, 0, 0.05, 0.3]),
+      // Without renewals, slow uploads expire while their node still sends.
+      starved: random.pick([0, 0, 1]),
     };
     for (const step of random.sample(trappedSteps, random.between(1, 4))) {
       sometime(() => this.#traps.add(`${random.pick(["before", "after"])} ${step}`));
@@ -71,7 +73,8 @@ export class Faults implements StepListener<Command> {
   delayMs({ command }: Step<Command>): number | null {
     const { random, count } = this.#options;
     const name = stepOf(command) ?? "";
-    if (this.#isOn && random.chance(this.#rates.refused)) {
+    const { refused, starved } = this.#rates;
+    if (this.#isOn && random.chance(refused + (name === "upload_keep" ? starved : 0))) {
       count("refused", name);
       return null;
     }

@@ -12,7 +12,7 @@ import { Clients, keys } from "./clients.ts";
 import { Faults } from "./faults.ts";
 import { leftoverOf } from "./values.ts";
 
-const faultMs = 2000;
+const faultMs = 1500;
 const healMs = 15_000;
 
 /** One seeded run: a slow read in a calm cluster, work under faults, and the search for leaks. */
@@ -65,7 +65,7 @@ export class Trial {
       chunkBytes: random.pick([16, 50]),
       chunksInFlight: random.pick([1, 2, 4]),
       nodeChunksInFlight: 6,
-      reservedChunks: random.pick([1, 4]),
+      reservedChunks: random.pick([1, 4, 8]),
       openMs: 600,
       retiredMs: 400,
       collectMs: 50,
@@ -122,7 +122,7 @@ export class Trial {
       ...(await this.#settle(Promise.all([clients.upload(key, 1), reading]))),
     ];
     const isCalm = endings.every(({ type }) => type === "done");
-    check(isCalm, "a reader outlasts an overwrite", () => JSON.stringify(endings.slice(0, 2)));
+    check(isCalm, "a reader outlasts an overwrite", () => endings.map(({ type }) => type).join());
   }
 
   /** Waits until the replicas agree, and have exactly the chunks of the visible values. */
