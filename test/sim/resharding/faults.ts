@@ -11,6 +11,8 @@ import { arcSteps, moveOf, nameOf, type StepName, usualSteps } from "./steps.ts"
 export interface FaultsOptions extends HarmsOptions {
   /** Called at each step, and before a node is harmed. */
   readonly look: () => void;
+  /** Called when a donor has opened a move. */
+  readonly onOpened: () => void;
 }
 
 const roles = ["donor", "taker", "mover"] as const;
@@ -41,7 +43,7 @@ export class Faults implements StepListener<ArcCommand> {
     this.#options = options;
     this.#steps = new Steps(cluster, this, arcSteps);
     // Late steps keep transactions open while their keys should move.
-    const slow = { delayMs: () => this.#lateMs(0.15), before: () => {}, after: () => {} };
+    const slow = { delayMs: () => this.#lateMs(0.3), before: () => {}, after: () => {} };
     this.#transactions = new Steps(cluster, slow, transactionSteps);
     this.#harms = new Harms({ ...options, onStarted: (machine) => this.#follow(machine) });
     cluster.machines.forEach((machine) => this.#followMap(machine));
@@ -119,11 +121,14 @@ export class Faults implements StepListener<ArcCommand> {
   }
 
   after(step: Step<ArcCommand>): void {
-    const { note, look } = this.#options;
+    const { note, look, onOpened } = this.#options;
     const { command, leader, shard } = step;
     const name = nameOf(command);
     note(`${leader.id} applies ${name} of move ${moveOf(command)} in shard ${shard}`);
     look();
+    if (command.type === "arcs_open" && command.move.from === shard) {
+      onOpened();
+    }
     this.#spring(name, "after", moveOf(command));
     this.#repeatLater(name, () => this.#steps.repeat(step));
   }

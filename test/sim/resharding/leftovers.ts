@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { arcsOf } from "../../../cluster/sharding/arcs.ts";
 import type { ClusterNode } from "../../../server/member/cluster-node.ts";
+import { decodeStoredRecord, groupOf } from "../../../storage/machine/key-table.ts";
 import { decodeAnswer } from "../../../storage/retries/kept-answers.ts";
 import { StateDigest } from "../../../storage/state/digest.ts";
 import type { FrozenState } from "../../../storage/state/frozen-state.ts";
@@ -30,13 +31,23 @@ export async function checkLeftovers({ groups }: ClusterNode): Promise<true> {
     const state = machine.freeze();
     const none = async (table: Table, isLeft: (row: StateRow) => boolean): Promise<void> => {
       const left = (await rowsOf(state, table)).find(isLeft);
-      check(!left, "no leftovers", () => `shard ${id} has ${left && text(left.key)} in ${table}`);
+      check(
+        !left,
+        "no leftovers",
+        () => `shard ${id} has ${JSON.stringify(left && text(left.key))} in ${table}`,
+      );
     };
     for (const table of ["transfer", "movingChanges", "movingGroups"] as const) {
       await none(table, () => true);
     }
     for (const table of ["keys", "locks", "deadlines", "groups"] as const) {
       await none(table, ({ key }) => !ownership.owns(key));
+    }
+    for (const { key, body } of await rowsOf(state, "keys")) {
+      const record = decodeStoredRecord(body);
+      const isOwn = record.ttlMs !== null && groupOf(record) === null;
+      const runs = !isOwn || machine.view.hasDeadline("key", key);
+      check(runs, "deadlines run", () => `${text(key)} will never expire in shard ${id}`);
     }
     await none("answers", ({ body }) => !ownership.owns(decodeAnswer(body).resource));
     const [names, all] = [await rowsOf(state, "groupNames"), await rowsOf(state, "groups")];

@@ -21,7 +21,7 @@ export interface OperatorOptions {
 
 const shardsMax = 4;
 /** Each job that changes the ring takes several moves, and each new shard makes a seed slower. */
-const ringJobsMax = 5;
+const ringJobsMax = 4;
 
 /** Keeps the cluster busy with jobs, and sometimes cancels them. */
 export class Operator {
@@ -59,14 +59,14 @@ export class Operator {
     if (shards === undefined) {
       return;
     }
-    if (active.length > 0 && random.chance(0.12)) {
+    if (active.length > 0 && random.chance(0.08)) {
       const { id } = random.pick(active);
       await this.#ask("cancel", (requests, atMs) => requests.cancel(id, atMs));
     } else if (movesReplicas && random.chance(0.1)) {
       const factor = random.between(1, cluster.machines.length);
       await this.#ask("resize", (all, atMs) => all.reshape({ type: "resize", factor }, atMs));
-    } else if (movesReplicas && random.chance(0.15)) {
-      const kind = random.pick(["leave", "undrain", "undrain", "lateStep"] as const);
+    } else if (movesReplicas && random.chance(0.3)) {
+      const kind = random.pick(["leave", "leave", "undrain", "lateStep"] as const);
       this.#options.count("operator", kind);
       this.#drains.inject(kind, random.pick(cluster.machines));
     } else if (active.filter(isRingJob).length < 2 && jobs.filter(isRingJob).length < ringJobsMax) {

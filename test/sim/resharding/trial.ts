@@ -61,7 +61,12 @@ export class Trial {
     this.#operator = new Operator({ ...own(), movesReplicas: /replicas|dead/.test(kind) });
     this.#owners = new Owners(cluster, cluster.node("n1").groups.map ?? assert.fail());
     const look = (): void => this.#guard(() => this.#owners.look());
-    this.#faults = new Faults({ ...own(), onStarted, look });
+    this.#faults = new Faults({
+      ...own(),
+      onStarted,
+      look,
+      onOpened: () => this.#work.burst(this.fail),
+    });
     cluster.onNote = note;
     machines.forEach(onStarted);
   }
@@ -170,7 +175,7 @@ export class Trial {
     const endMs = this.#cluster.time.now + healMs;
     while (obstacle() !== null) {
       check(this.#cluster.time.now < endMs, promise, () => String(obstacle()));
-      await this.#pass(50);
+      await this.#pass(100);
     }
   }
 

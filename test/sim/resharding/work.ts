@@ -2,6 +2,7 @@ import type { ShardChanges } from "../../../server/watch/hub.ts";
 import type { Prng } from "../../support/prng.ts";
 import { make } from "../../support/shard-harness.ts";
 import { Client } from "../../workload/client.ts";
+import type { Doors } from "../../workload/door.ts";
 import { History } from "../../workload/history.ts";
 import type { Asking } from "../node/asking.ts";
 import { checkHistory } from "../node/history-check.ts";
@@ -45,6 +46,7 @@ export class Work {
   readonly #transactions: Clients;
   readonly #readers: Readers;
   readonly #backups: Backups;
+  readonly #bursts: Promise<unknown>[] = [];
   #isStopped = false;
 
   constructor(options: WorkOptions) {
@@ -62,7 +64,7 @@ export class Work {
       queue: 3,
     };
     const scenario = { count: 4, thinkMs: 25, keys: 2, timeoutMs: 0, weights, usesLeases: true };
-    const shared = { scenario, doors: new SimulatedDoors(asking), history: this.#history };
+    const shared = { scenario, doors: countingDoors(options), history: this.#history };
     this.#options = options;
     this.#clients = Array.from({ length: scenario.count }, (_, at) => {
       return new Client({ ...own(), ...shared, name: `c${at + 1}` });
@@ -108,13 +110,21 @@ export class Work {
     const backup = async () => count("backups", (await this.#backups.take()) ? "taken" : "failed");
     await Promise.all([
       this.#repeat(90, () => this.#transactions.work()),
-      this.#repeat(90, () => this.#transactions.work()),
       this.#repeat(120, () => this.#readers.listSome()),
       this.#repeat(15, () => this.#readers.readStone()),
       this.#repeat(50, () => this.#readers.useSession()),
       random.chance(0.5) && this.#repeat(250, backup),
     ]);
-    await Promise.all(this.#clients.map((client) => client.stop()));
+    await Promise.all([...this.#bursts, ...this.#clients.map((client) => client.stop())]);
+  }
+
+  /** Starts transactions now, because random ones rarely meet the milliseconds of a move. */
+  burst(onError: (error: unknown) => void): void {
+    const { cluster, random } = this.#options;
+    for (let left = this.#isStopped ? 0 : 3; left > 0; left--) {
+      const working = cluster.time.pause(random.next() * 3).then(() => this.#transactions.work());
+      this.#bursts.push(working.catch(onError));
+    }
   }
 
   stop(): void {
@@ -162,4 +172,15 @@ export class Work {
       await cluster.time.pause(random.next() * 2 * pauseMs);
     }
   }
+}
+
+function countingDoors({ asking, count }: WorkOptions): Doors {
+  const doors = new SimulatedDoors(asking);
+  return {
+    ask: async (writes, run) => {
+      const ending = await doors.ask(writes, run);
+      count("answers", ending.type === "done" ? "ok" : ending.reason);
+      return ending;
+    },
+  };
 }
