@@ -22,7 +22,7 @@ export interface LargeLimits {
 export const largeLimits: LargeLimits = {
   chunkBytes: 256 * 1024,
   chunksInFlight: 4,
-  nodeChunksInFlight: 8,
+  nodeChunksInFlight: 3,
   reservedChunks: 64,
   openMs: 60_000,
   retiredMs: 30_000,
