@@ -4,13 +4,12 @@ import { type Arcs, contains, hashOf } from "../../cluster/sharding/arcs.ts";
 /** Pause between two writes of the probe. */
 const restMs = 4;
 
-/**
- * Measures the write pause of moving arcs. In each window, it writes one key again and again, and
- * records the longest time for which a write has waited.
- */
+/** Measures the write pause of moving arcs. In each window, it writes one key again and again. */
 export class ArcProbe {
-  /** The longest write of each window. */
-  readonly longestMs: number[] = [];
+  /** The durations of all writes. */
+  readonly allMs: number[] = [];
+  /** The duration of each write that was the first in a new shard, and so has met the pause. */
+  readonly pausedMs: number[] = [];
   readonly failures: string[] = [];
   readonly #urls: readonly string[];
   #window: { isOpen: boolean; ended: Promise<void> } | null = null;
@@ -42,18 +41,25 @@ export class ArcProbe {
   }
 
   async #write(key: string, window: { readonly isOpen: boolean }): Promise<void> {
-    let longestMs = 0;
+    let shard: string | null = null;
     for (let count = 0; window.isOpen; count++) {
       const startMs = performance.now();
       const url = `${this.#urls[count % this.#urls.length]}/v1/kv/${key}`;
       const response = await fetch(url, { method: "PUT", body: String(count) });
       const text = await response.text();
-      longestMs = Math.max(longestMs, performance.now() - startMs);
+      const [tookMs, answered] = [
+        performance.now() - startMs,
+        response.headers.get("flotilla-shard"),
+      ];
+      this.allMs.push(tookMs);
+      if (shard !== null && answered !== shard) {
+        this.pausedMs.push(tookMs);
+      }
+      shard = answered;
       if (!response.ok) {
         this.failures.push(`write of ${key}: ${response.status} ${text}`);
       }
       await delay(restMs);
     }
-    this.longestMs.push(longestMs);
   }
 }

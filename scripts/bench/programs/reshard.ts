@@ -21,8 +21,8 @@ import { ms, quantile } from "../table.ts";
  *   most. A watcher follows all keys. Then one shard is added under full load.
  * - `factor`: five nodes go from 1 to 3 to 5 to 3 replicas, with a fifth of the keys.
  *
- * The pause of an arc move is the longest write of a probe that writes one key of the moving arcs
- * all the time. The same probe then runs without a move, in as many windows of the same length.
+ * A probe writes one key of the moving arcs all the time. The pause of an arc move is the duration
+ * of its first write that the new shard answers. The same probe then runs without a move.
  */
 
 const { values } = parseArgs({
@@ -39,8 +39,6 @@ const [keys, shards, calmMs] = [
   1000 * Number(values.calm),
 ];
 const [prefix, valueBytes] = ["k/", 256];
-/** Longest time for which the probe runs without a move. */
-const controlMsMax = 60_000;
 
 interface Job {
   readonly job_id: number;
@@ -71,11 +69,9 @@ async function changeShards(store: Store): Promise<void> {
   await step("load alone", clients, () => delay(calmMs));
   const [probe, control] = [new ArcProbe(store.urls), new ArcProbe(store.urls)];
   const first = await ringOf(store);
-  const startMs = performance.now();
   const added = await step(`${shards} to ${2 * shards} shards`, clients, async () =>
     follow(store, await ask(store, "POST", "/v1/shards", { add: shards }), probe),
   );
-  const windowMs = (performance.now() - startMs) / probe.longestMs.length;
   const second = await ringOf(store);
   reportKeys(first, second, [added]);
   const removed = await step(`back to ${shards} shards`, clients, async () => {
@@ -90,20 +86,16 @@ async function changeShards(store: Store): Promise<void> {
   });
   reportKeys(second, await ringOf(store), removed);
   await step("probe without a move", clients, async () => {
-    for (
-      let count = Math.min(probe.longestMs.length, controlMsMax / windowMs);
-      count > 0;
-      count--
-    ) {
-      await control.begin([{ first: 0, last: circle - 1 }]);
-      await delay(windowMs);
-    }
+    await control.begin([{ first: 0, last: circle - 1 }]);
+    await delay(3 * calmMs);
     await control.end();
   });
   await finish(clients);
   console.log(await check.report());
-  reportPauses("with a move", probe);
-  reportPauses("without a move", control);
+  reportTimes("that met a pause", probe.pausedMs);
+  reportTimes("during moves", probe.allMs);
+  reportTimes("without a move", control.allMs);
+  console.log(`failed writes of the probe: ${probe.failures.length + control.failures.length}`);
   const full = clientsOf(store, keys, 0);
   await step("one more shard under full load", full, async () =>
     follow(store, await ask(store, "POST", "/v1/shards", { add: 1 }), null),
@@ -237,10 +229,8 @@ function reportKeys(before: Ring, after: Ring, jobs: readonly Job[]): void {
   );
 }
 
-function reportPauses(name: string, { longestMs, failures }: ArcProbe): void {
-  const sorted = longestMs.toSorted((a, b) => a - b);
+function reportTimes(name: string, timesMs: readonly number[]): void {
+  const sorted = timesMs.toSorted((a, b) => a - b);
   const [p50, p99] = [0.5, 0.99].map((share) => ms(quantile(sorted, share)));
-  console.log(
-    `longest write of ${sorted.length} windows ${name}: p50 ${p50}, p99 ${p99}, ${failures.length} failed`,
-  );
+  console.log(`${sorted.length} writes of the probe ${name}: p50 ${p50}, p99 ${p99}`);
 }
