@@ -28,7 +28,10 @@ export const scratchTables: readonly number[] = [stateTable.movingChanges, state
 /** A page ends with the row that reaches one of these limits. */
 const pageBytesMax = 256 * 1024;
 const leftoverBytesMax = 1024 * 1024;
-const pageRowsMax = 1000;
+/** Applying a page blocks the event loop of every replica, and clients of all shards wait. */
+const pageRowsMax = 200;
+/** Enough for all changes that a release can return. */
+const changesMax = 1000;
 /** Number of rows after which a page ends, even if none of them moves. */
 const scannedRowsMax = 8000;
 /** One step blocks the event loop for about a millisecond. */
@@ -65,7 +68,7 @@ export function changesPage(
   const rows = new Map<string, MovedRow>();
   let [bytes, change] = [0, first];
   let next = changes.at(change);
-  for (; next !== null && bytes < pageBytesMax && change - first < pageRowsMax;) {
+  for (; next !== null && bytes < pageBytesMax && change - first < changesMax;) {
     const { table, key } = next;
     const id = `${table} ${textOf(key)}`;
     const moving = tables.get(table);

@@ -60,7 +60,7 @@ interface LastRows {
 }
 
 /** A copy gathers pages until they have this size, because each command costs a commit. */
-const gatheredBytesMin = 64 * 1024;
+const gatheredBytesMin = 8 * 1024;
 const retryMsMax = 1000;
 /** Pause between two releases that key locks have refused, and their number before a long pause. */
 const drainLookMs = 5;
