@@ -6,6 +6,8 @@ export interface LargeLimits {
   readonly chunksInFlight: number;
   /** Number of chunks that all uploads of a node have in flight. Small writes wait behind them. */
   readonly nodeChunksInFlight: number;
+  /** Time after which a chunk without an answer no longer counts among those. */
+  readonly slotMs: number;
   /** Number of chunks that an upload of unknown size reserves at first. */
   readonly reservedChunks: number;
   /** Time after which an open upload expires, unless its node keeps it. */
@@ -23,6 +25,7 @@ export const largeLimits: LargeLimits = {
   chunkBytes: 256 * 1024,
   chunksInFlight: 4,
   nodeChunksInFlight: 3,
+  slotMs: 1000,
   reservedChunks: 64,
   openMs: 60_000,
   retiredMs: 30_000,

@@ -61,6 +61,29 @@ export async function persist<T>(
   }
 }
 
+/**
+ * Sends a chunk when a slot is free. A chunk without an answer gives its slot up after `slotMs`, so
+ * that a shard without a leader does not stop the uploads that need only other shards.
+ */
+export async function inSlot<T>(
+  { chunkSlots, limits, timers }: Pick<TransferOptions, "chunkSlots" | "limits" | "timers">,
+  send: () => Promise<T>,
+): Promise<T> {
+  const { answer } = await chunkSlots.run(async () => {
+    const sending = send();
+    await new Promise<void>((free) => {
+      const timer = timers.after(limits.slotMs, free);
+      const answered = (): void => {
+        timer.cancel();
+        free();
+      };
+      sending.then(answered, answered);
+    });
+    return { answer: sending };
+  });
+  return answer;
+}
+
 /** Runs `task` repeatedly, each time `intervalMs` after it has ended, until it is cancelled. */
 export function repeat(timers: Timers, intervalMs: number, task: () => Promise<void>): Timer {
   let isCancelled = false;

@@ -8,7 +8,14 @@ import type { HeldPart, Served } from "../../api/service.ts";
 import type { Call } from "../call.ts";
 import { successOf, uploadExpired } from "../results.ts";
 import { inChunks } from "./chunker.ts";
-import { clientGone, keepsPerLife, persist, repeat, type TransferOptions } from "./steps.ts";
+import {
+  clientGone,
+  inSlot,
+  keepsPerLife,
+  persist,
+  repeat,
+  type TransferOptions,
+} from "./steps.ts";
 import type { Uploaded, UploadRequest } from "../large-values.ts";
 
 /** Size of the largest reservation, relative to `reservedChunks`. */
@@ -167,11 +174,11 @@ export class Upload {
         if (refusal !== null) {
           throw refusal;
         }
-        const { guard, chunkSlots } = this.#options;
+        const { guard } = this.#options;
         // The time of a chunk's step begins with its slot.
         const sending =
           command.type === "chunk_put"
-            ? chunkSlots.run(() =>
+            ? inSlot(this.#options, () =>
                 guard.executeStep(command, { ...this.#call.step(), hold: part.hold }),
               )
             : guard.executeStep(command, context);

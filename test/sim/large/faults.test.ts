@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ServiceError } from "../../../server/api/errors.ts";
-import { bytes } from "../node/simulated-door.ts";
+import { bytes, text } from "../node/simulated-door.ts";
 import { codeOf, done } from "../transactions/scene.ts";
 import { limits, Scene } from "./scene.ts";
 import { stepOf, uploadOf, valueOf } from "./values.ts";
@@ -58,6 +58,23 @@ test("the death of another node during an upload or a download causes no error",
     await scene.restart(victim);
     await scene.cluster.pass(2000);
   }
+});
+
+test("chunks that a shard does not confirm hold up no other upload", async () => {
+  const scene = await Scene.start(1, 2);
+  const isStuck = (key: Uint8Array) => text(key) === "stuck";
+  scene.delayMs = ({ command }) =>
+    command.type === "chunk_put" && isStuck(command.key) ? 60_000 : 0;
+  let hasEnded = false;
+  void scene
+    .call("n1", (keyspace, call) => {
+      call.timeoutMs = 50_000;
+      return keyspace.large.upload(uploadOf("stuck", next), call);
+    })
+    .then(() => (hasEnded = true));
+  await scene.cluster.pass(100);
+  done(await scene.end(scene.upload("n1", uploadOf("k", old)), 5000));
+  assert.deepEqual([await scene.valueOf("k"), hasEnded], [old, false]);
 });
 
 test("a commit whose answer is lost has one revision, and keeps its chunks", async () => {

@@ -65,6 +65,7 @@ export class Trial {
       chunkBytes: random.pick([16, 50]),
       chunksInFlight: random.pick([1, 2, 4]),
       nodeChunksInFlight: 6,
+      slotMs: 200,
       reservedChunks: random.pick([1, 4, 8]),
       openMs: 600,
       retiredMs: 400,
