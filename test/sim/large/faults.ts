@@ -1,4 +1,5 @@
 import type { Command } from "../../../storage/commands/commands.ts";
+import { chunksOf, type LargeValue } from "../../../storage/commands/large/manifest.ts";
 import type { Machine } from "../node/machine.ts";
 import { Harms, harms, type HarmsOptions } from "../transactions/harms.ts";
 import { type Step, type StepListener, Steps } from "../transactions/steps.ts";
@@ -101,7 +102,20 @@ export class Faults implements StepListener<Command> {
     if (this.#isOn && random.chance(this.#rates.twice)) {
       const repeat = () => this.#isOn && this.#steps.repeat(step) && count("twice", name);
       cluster.time.after(this.#someMs(), repeat);
+      if (command.type === "put" && command.large !== undefined) {
+        this.#abortLater(step, command.key, command.large);
+      }
     }
+  }
+
+  /** Sends the abort of an uploader that has not learned the outcome of its commit. */
+  #abortLater(commit: Step<Command>, key: Uint8Array, large: LargeValue): void {
+    const { cluster, count } = this.#options;
+    const command = { type: "upload_abort", key, id: large.id, chunks: chunksOf(large) } as const;
+    const envelope = { ...commit.envelope, idempotency: null, command };
+    const abort = () =>
+      this.#isOn && this.#steps.repeat({ ...commit, envelope, command }) && count("late", "abort");
+    cluster.time.after(1, abort);
   }
 
   #someMs(): number {
