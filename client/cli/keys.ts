@@ -176,10 +176,11 @@ export async function incr(input: Input, { client }: Connection): Promise<void> 
 export async function ls(input: Input, { client, caller }: Connection): Promise<void> {
   const format = formatOf(input);
   const max = input.count("limit", Number.MAX_SAFE_INTEGER);
+  const options = readOptionsOf(input);
   const listing = client.list({
     prefix: input.args[0] ?? "",
     keysOnly: format === "raw",
-    ...readOptionsOf(input),
+    ...options,
   });
   const rows: string[][] = [];
   let count = 0;
@@ -192,7 +193,7 @@ export async function ls(input: Input, { client, caller }: Connection): Promise<
     } else if (format === "json") {
       await (input.has("omitLarge")
         ? write(`${JSON.stringify(entryJson(entry))}\n`)
-        : writeEntryJson(caller, entry));
+        : writeEntryJson(caller, entry, { isStale: options.consistency === "stale" }));
     } else {
       const expires = entry.expiresInMs === null ? "" : timeText(entry.expiresInMs);
       rows.push([entry.key, valueText(entry), entry.revision, expires]);

@@ -29,6 +29,10 @@ export async function* readExport(
     for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
       if (parts !== null && fields["part"] !== undefined) {
         await parts.add(fields, place);
+      } else if (fields["part"] !== undefined && fields["value"] === undefined) {
+        throw place.error(
+          `this part of a value does not follow a line with "large", or is surplus`,
+        );
       } else {
         await dropIncomplete(parts, reading);
         const isLarge = fields["large"] !== undefined && fields["value"] === undefined;
