@@ -91,3 +91,17 @@ export function restoreIncomplete(mark: RestoreMark | null = null): ServiceError
       : "wait for it, or if it was interrupted, run `flotilla restore` again with the same backup, or give up with `flotilla restore --abandon`";
   return new ServiceError("restoring", `the restore of ${backup} is not complete; ${next}`);
 }
+
+/** Throws if a key or a value of a backup is above the limit of this node. */
+export function checkLargest(
+  bytes: number,
+  bytesMax: number,
+  what: "key" | "value" | "large value",
+): void {
+  if (bytes > bytesMax) {
+    throw new ServiceError(
+      "cluster_refuses",
+      `the backup has a ${what} of ${bytes} bytes, and this node accepts ${bytesMax}: start the nodes with a higher --${what.replace(" ", "-")}-bytes-max`,
+    );
+  }
+}

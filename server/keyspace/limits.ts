@@ -98,6 +98,11 @@ function adviceForLarge(limits: Limits): string {
   return takesLargeValues(limits) ? " here; store a larger value with a PUT of its own" : "";
 }
 
+/** Returns the maximum size of any value, large or not. */
+export function anyValueBytesMax({ valueBytesMax, largeValueBytesMax }: Limits): number {
+  return Math.max(valueBytesMax, largeValueBytesMax);
+}
+
 /** Returns whether a value may be larger than `valueBytesMax`. */
 export function takesLargeValues({ valueBytesMax, largeValueBytesMax }: Limits): boolean {
   return largeValueBytesMax > valueBytesMax;

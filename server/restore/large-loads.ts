@@ -6,23 +6,29 @@ import {
   uploadIdLength,
 } from "../../storage/commands/large/manifest.ts";
 import { ServiceError } from "../api/errors.ts";
+import { checkLargest } from "../api/restores.ts";
+import { anyValueBytesMax, type Limits } from "../keyspace/limits.ts";
 
 /** Limits of a large value in a backup. They are far above those of any setting. */
 const chunksMax = 2 ** 24;
 const chunkBytesMax = 1024 * 1024;
 
-/** Returns the manifest that the cluster stores for one of a request. Throws if it is malformed. */
-export function restoredManifest(key: Uint8Array, large: LargeValue): LargeValue {
+/** Returns the manifest that the cluster stores for one of a request. Throws if it is refused. */
+export function restoredManifest(key: Uint8Array, large: LargeValue, limits: Limits): LargeValue {
   if (large.chunkBytes > chunkBytesMax || chunksOf(large) > chunksMax) {
     throw new ServiceError("bad_request", "a large value has too many or too large chunks");
   }
+  checkLargest(large.sizeBytes, anyValueBytesMax(limits), "large value");
   return { ...large, id: restoredId(key, large.id) };
 }
 
-/** Returns a record of a large value as the cluster stores it. Throws if it is malformed. */
-export function restoredPart(record: UploadRecord | ChunkRecord): UploadRecord | ChunkRecord {
+/** Returns a record of a large value as the cluster stores it. Throws if it is refused. */
+export function restoredPart(
+  record: UploadRecord | ChunkRecord,
+  limits: Limits,
+): UploadRecord | ChunkRecord {
   if (record.type === "upload") {
-    return { ...record, large: restoredManifest(record.key, record.large) };
+    return { ...record, large: restoredManifest(record.key, record.large, limits) };
   }
   if (record.bytes.length > chunkBytesMax || record.index >= chunksMax) {
     throw new ServiceError("bad_request", "a chunk is too large, or has too high an index");

@@ -66,7 +66,7 @@ export class Loads {
         }
       } else if (record.type === "upload" || record.type === "chunk") {
         checkedKey(record.key, limits);
-        this.parts.push(restoredPart(record));
+        this.parts.push(restoredPart(record, limits));
       } else if (record.type === "answer") {
         this.#addAnswer(record);
       } else {
@@ -103,7 +103,7 @@ export class Loads {
     if (record.large !== undefined && value.length > 0) {
       throw malformed("a key has both a value and a manifest");
     }
-    const large = record.large && restoredManifest(key, record.large);
+    const large = record.large && restoredManifest(key, record.large, this.#limits);
     const restored = withManifest(large, { key, value, contentType, version, time, group });
     this.#loadFor(shard, bytes).keys.push(restored);
   }

@@ -67,7 +67,7 @@ export async function restoreWhole(input: Input, caller: Caller, backup: Backup)
 /** Checks every byte of a backup. Returns what the cluster must know before it takes records. */
 async function survey(backup: Backup) {
   const outline = new RecordWriter();
-  const largest = { largest_key_bytes: 0, largest_value_bytes: 0 };
+  const largest = { largest_key_bytes: 0, largest_value_bytes: 0, large_value_bytes: 0 };
   const times = { ttl_count: 0, ttl_key_bytes: 0 };
   const addTime = (name: Uint8Array): void => {
     times.ttl_count += 1;
@@ -79,6 +79,8 @@ async function survey(backup: Backup) {
       if (record.type === "key") {
         largest.largest_key_bytes = Math.max(largest.largest_key_bytes, record.key.length);
         largest.largest_value_bytes = Math.max(largest.largest_value_bytes, record.value.length);
+        const largeBytes = record.large?.sizeBytes ?? 0;
+        largest.large_value_bytes = Math.max(largest.large_value_bytes, largeBytes);
         if (record.ttlMs !== null) {
           addTime(record.key);
         }

@@ -26,9 +26,9 @@ function nameParameter(description: string) {
   });
 }
 
-function sizeParameter(what: string) {
+function sizeParameter(what: string, max = 2 ** 32) {
   const description = `Size of the backup's largest ${what}. The node checks it against its limit.`;
-  return numberParameter({ description, otherwise: 0, min: 0, max: 2 ** 32 });
+  return numberParameter({ description, otherwise: 0, min: 0, max });
 }
 
 function roomParameter(what: string) {
@@ -57,6 +57,7 @@ export function restoreForms(config: Config) {
       ...finish,
       largest_key_bytes: sizeParameter("key"),
       largest_value_bytes: sizeParameter("value"),
+      large_value_bytes: sizeParameter("large value", 2 ** 40),
       disk_bytes: roomParameter("Disk space that one copy of the backup's data needs"),
       ttl_count: roomParameter("Number of TTL groups and of keys with their own time to live"),
       ttl_key_bytes: roomParameter("Size of the names of these groups and keys"),

@@ -2,7 +2,8 @@ import type { FastifyRequest } from "fastify";
 import { type BackupRecord, decodeBlock } from "../../../storage/backup/records.ts";
 import { CodecError } from "../../../storage/codec/wire-codec.ts";
 import { ServiceError } from "../../api/errors.ts";
-import type { RestoreCounts, RestoreRequest } from "../../api/restores.ts";
+import { checkLargest, type RestoreCounts, type RestoreRequest } from "../../api/restores.ts";
+import { anyValueBytesMax } from "../../keyspace/limits.ts";
 import { readBody } from "../forms/body-reader.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { callOf, type RouteDocs, type Routes } from "../kit/route-kit.ts";
@@ -33,6 +34,7 @@ export const restoreRoutes: Routes = (app, kit) => {
     const query = forms.begin.parse(queryOf(request));
     checkLargest(query.largest_key_bytes, kit.config.keyBytesMax, "key");
     checkLargest(query.largest_value_bytes, kit.config.valueBytesMax, "value");
+    checkLargest(query.large_value_bytes, anyValueBytesMax(kit.keyspace.limits), "large value");
     const size = {
       diskBytes: query.disk_bytes,
       deadlines: query.ttl_count,
@@ -81,15 +83,6 @@ function restoreOf(
     administratorHash: query.administrator_hash,
     isDryRun: false,
   };
-}
-
-function checkLargest(bytes: number, bytesMax: number, what: "key" | "value"): void {
-  if (bytes > bytesMax) {
-    throw new ServiceError(
-      "cluster_refuses",
-      `the backup has a ${what} of ${bytes} bytes, and this node accepts ${bytesMax}: start the nodes with a higher --${what}-bytes-max`,
-    );
-  }
 }
 
 function recordsOf({ body }: FastifyRequest): readonly BackupRecord[] {

@@ -6,7 +6,7 @@ import { Slots } from "../../runtime/slots.ts";
 import type { Call } from "../call.ts";
 import type { Guard } from "../guard.ts";
 import type { DownloadRequest, LargeValues, Uploaded, UploadRequest } from "../large-values.ts";
-import { checkSizes, type Limits } from "../limits.ts";
+import { anyValueBytesMax, checkSizes, type Limits } from "../limits.ts";
 import { conditionFailed } from "../results.ts";
 import { requireFeature } from "../shard-rules.ts";
 import { Download } from "./download.ts";
@@ -30,15 +30,9 @@ export class Transfers implements LargeValues {
   #ids = 0;
 
   constructor(guard: Guard, options: TransfersOptions) {
-    const { valueBytesMax, largeValueBytesMax } = options.sizes;
     this.#guard = guard;
     const chunkSlots = new Slots(options.limits.nodeChunksInFlight);
-    this.#options = {
-      ...options,
-      guard,
-      chunkSlots,
-      bytesMax: Math.max(valueBytesMax, largeValueBytesMax),
-    };
+    this.#options = { ...options, guard, chunkSlots, bytesMax: anyValueBytesMax(options.sizes) };
   }
 
   async upload(
