@@ -86,11 +86,12 @@ class Import {
   /** Returns the last pass. */
   async run(isDry: boolean): Promise<Pass> {
     if (isDry) {
-      return this.#check((items) => this.#rehearse(items));
+      return this.#check(true, (items) => this.#rehearse(items));
     }
     if (this.#source.bytes !== null) {
-      await this.#check(async (items) =>
-        this.#onConflict === "fail" ? this.#target.preview(items) : items.map(() => "stored"),
+      const reads = this.#onConflict === "fail";
+      await this.#check(reads, async (items) =>
+        reads ? this.#target.preview(items) : items.map(() => "stored"),
       );
     }
     const target = this.#target;
@@ -124,8 +125,11 @@ class Import {
     return outcomes;
   }
 
-  /** Reads the whole file without a write. `preview` predicts the outcomes. */
-  async #check(preview: PassOptions["handle"]): Promise<Pass> {
+  /**
+   * Reads the whole file without a write. `preview` predicts the outcomes. `reads` says whether it
+   * reads the keys for that.
+   */
+  async #check(reads: boolean, preview: PassOptions["handle"]): Promise<Pass> {
     const largest: { key?: Item; value?: Item } = {};
     const pass = await this.#pass(false, async (items) => {
       for (const item of items) {
@@ -141,7 +145,8 @@ class Import {
     // Only the cluster knows its limits.
     for (const item of new Set(Object.values(largest))) {
       const error = await this.#target.probe(item);
-      if (error !== null) {
+      // The condition of a probe needs the permission to read, which the import may not need.
+      if (error !== null && (reads || error.code !== "forbidden")) {
         throw refusal(this.#source.name, item, error);
       }
     }

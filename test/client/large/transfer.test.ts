@@ -42,4 +42,22 @@ test("large values on their way out of a cluster and into another", async (conte
     assert.match(byPrefix.stderr, /1048577 bytes, .* higher --large-value-bytes-max/);
     assert.equal(await run(`flotilla ls ${there}`), "");
   });
+
+  await context.test("import needs only the permission to write", async () => {
+    const direct = `export FLOTILLA_ENDPOINTS=${urls[0]}`;
+    for (const command of [
+      "put note text",
+      "export > all",
+      "role put writer w/=write",
+      "user put bot writer",
+      "token create bot > bot.token",
+      "user put ann admin",
+      "token create ann",
+    ]) {
+      await run(`${direct}; flotilla ${command}`);
+    }
+    const asBot = `${direct}; flotilla import all --token @bot.token`;
+    assert.match(await run(`${asBot} --prefix w/`), /2 keys stored/);
+    assert.match(await run(`${asBot} --prefix x/`, 1), /permission write[^]*Nothing was stored/);
+  });
 });
