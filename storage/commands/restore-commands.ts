@@ -54,6 +54,9 @@ export interface RestoredKey extends MaybeLarge {
   readonly group: Uint8Array | null;
 }
 
+/** Length of the name of a kept answer. */
+export const answerNameBytes = 16;
+
 /** A kept answer from a backup. `name` is the key of its row. */
 export interface RestoredAnswer {
   readonly name: Uint8Array;
@@ -220,13 +223,17 @@ const keyField = new field.Field<RestoredKey>(
 /** The binary form of a stage. */
 export const stageField: field.Field<RestoreStage> = field.oneOf("stage", restoreStages);
 
+const answerName = field.checked(bytes, (name) =>
+  name.length === answerNameBytes ? name : field.refuse("malformed", "not the name of an answer"),
+);
+
 /** The binary form of `RestoreLoadCommand`. */
 export const loadFields: field.Fields<Omit<RestoreLoadCommand, "type">> = {
   attempt: field.nullable,
   overwrites: bool,
   groups: list(struct({ name: bytes, ...timeFields }), 3),
   answers: list(
-    struct({ name: bytes, resource: bytes, client: text, fingerprint: text, outcome: bytes }),
+    struct({ name: answerName, resource: bytes, client: text, fingerprint: text, outcome: bytes }),
     5,
   ),
   keys: list(keyField, 6),

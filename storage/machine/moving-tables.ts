@@ -5,7 +5,7 @@ import * as field from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import { decodeOutcome } from "../commands/outcome-codec.ts";
 import type { Idempotency } from "../retries/idempotency.ts";
-import { decodeAnswer } from "../retries/kept-answers.ts";
+import { decodeAnswer, nameBytes } from "../retries/kept-answers.ts";
 import { expiryClockOf, remainingAt, type StoredTime } from "../state/expiry-clock.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import type { StateStore } from "../state/state-store.ts";
@@ -125,9 +125,9 @@ function answersTable({ idempotency }: MovingTablesOptions): MovingTable {
     table: stateTable.answers,
     nameInBody: (body) => decodeAnswer(body).resource,
     // Each shard lets its answers expire by itself, so they cannot be compared.
-    essence: ({ body }) => {
+    essence: ({ key, body }) => {
       decodeOutcome(decodeAnswer(body).outcome);
-      return null;
+      return key.length === nameBytes ? null : field.refuse("malformed", "not the name of an answer");
     },
     store: (name, body) => idempotency.replace(name, body && decodeAnswer(body)),
   };

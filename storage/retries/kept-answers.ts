@@ -1,6 +1,6 @@
 import { hash } from "node:crypto";
 import type { IdempotencyKey } from "../commands/commands.ts";
-import type { RestoredAnswer } from "../commands/restore-commands.ts";
+import { answerNameBytes, type RestoredAnswer } from "../commands/restore-commands.ts";
 import type { TimePassedCommand } from "../commands/time-commands.ts";
 import { writeU64 } from "../disk/keys.ts";
 import type { StateLimits } from "../state/state-limits.ts";
@@ -81,7 +81,7 @@ const shareOfFree = 3;
  * Length of the hash that identifies an answer. Its disk space is not part of `answerBytesMin`,
  * because a page still contains the hash after an answer was removed early.
  */
-export const nameBytes = 16;
+export const nameBytes = answerNameBytes;
 
 /**
  * Keeps the first outcome of each Idempotency-Key for a guaranteed time. An answer is never removed

@@ -28,6 +28,7 @@ import type { LiveRecord, Query, QueryResult, ScanItem } from "../../storage/com
  */
 
 const bytes = fc.uint8Array({ maxLength: 40 });
+const hashed = fc.uint8Array({ minLength: 16, maxLength: 16 });
 const counted = fc.oneof(
   fc.integer({ min: 0, max: 300 }),
   fc.maxSafeNat().map((n) => Math.min(n, Number.MAX_SAFE_INTEGER - 2)),
@@ -280,7 +281,7 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
     overwrites: fc.boolean(),
     groups: fc.array(fc.record({ name: bytes, ttlMs: duration, remainingMs: duration })),
     answers: fc.array(
-      fc.record({ name: bytes, resource: bytes, client: text, fingerprint: text, outcome: bytes }),
+      fc.record({ name: hashed, resource: bytes, client: text, fingerprint: text, outcome: bytes }),
     ),
     keys: fc.array(
       fc.record({
