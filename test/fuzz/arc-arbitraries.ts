@@ -7,8 +7,9 @@ import { afterTables, type RowPage, transferStages } from "../../storage/command
 import type { CommandEnvelope, CommandOutcome } from "../../storage/commands/commands.ts";
 import type { Query, QueryResult } from "../../storage/commands/queries.ts";
 import * as others from "../support/arbitraries.ts";
+import * as large from "./large-arbitraries.ts";
 
-/* Adds the commands, results and queries of arc moves to the values of support/arbitraries.ts. */
+/* Adds arc moves and large values to the commands, results and queries of support/arbitraries.ts. */
 
 const few = <T>(item: fc.Arbitrary<T>) => fc.array(item, { maxLength: 3 });
 const is = <T extends string>(type: T) => fc.constant(type);
@@ -94,10 +95,11 @@ function besides<T>(usual: fc.Arbitrary<T>, ...added: fc.Arbitrary<T>[]): fc.Arb
   return fc.oneof({ arbitrary: usual, weight: 4 }, { arbitrary: fc.oneof(...added), weight: 1 });
 }
 
-export const anyEnvelope = besides(others.anyEnvelope, anyArcEnvelope);
+export const anyEnvelope = besides(others.anyEnvelope, anyArcEnvelope, large.anyLargeEnvelope);
 
 export const anyOutcome = besides<CommandOutcome>(
   others.anyOutcome,
+  large.anyLargeOutcome,
   fc.record({
     result: fc.oneof(
       fc.record({ type: is("moved") }),
@@ -111,6 +113,7 @@ export const anyOutcome = besides<CommandOutcome>(
 
 export const anyQuery = besides<Query>(
   others.anyQuery,
+  large.anyLargeQuery,
   fc.record({
     type: is("arcs"),
     wanted: fc.constantFrom(
@@ -126,6 +129,7 @@ export const anyQuery = besides<Query>(
 
 export const anyQueryResult = besides<QueryResult>(
   others.anyQueryResult,
+  large.anyLargeQueryResult,
   fc.record({ type: is("moved"), ...asOf }),
   fc.record({
     type: is("arcs"),

@@ -11,7 +11,7 @@ import {
   decodeCommandEnvelope,
   encodeCommandEnvelope,
 } from "../../storage/commands/command-codec.ts";
-import type { CommandEnvelope } from "../../storage/commands/commands.ts";
+import type { Command, CommandEnvelope } from "../../storage/commands/commands.ts";
 import type { DatabasePair } from "../../storage/disk/database.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import { readIdentity, writeIdentity } from "../../storage/directory/identity-file.ts";
@@ -21,6 +21,7 @@ import { CodecError } from "../../storage/codec/wire-codec.ts";
 import { Prng } from "../support/prng.ts";
 import { MovingShards, nameThat } from "../storage/moving-shards.ts";
 import { anyArcEnvelope } from "./arc-arbitraries.ts";
+import { anyLargeEnvelope } from "./large-arbitraries.ts";
 import { anyEnvelope } from "../support/arbitraries.ts";
 import { envelope as usualEnvelope } from "../support/random-commands.ts";
 import { seed } from "../support/seed.ts";
@@ -49,7 +50,7 @@ function readable(encoded: Uint8Array): CommandEnvelope | null {
 // after each restart.
 test(`Every command that can be read can be applied and written (SEED=${seed})`, async () => {
   const random = new Prng(seed);
-  const any = fc.oneof(anyEnvelope, usualEnvelope);
+  const any = fc.oneof(anyEnvelope, usualEnvelope, anyLargeEnvelope);
   const samples = fc.sample(any, { numRuns: runs / 3, seed }).map(encodeCommandEnvelope);
   const harness = await ShardHarness.create();
   let applied = 0;
@@ -122,9 +123,50 @@ test("A command that would use up the revisions of its shard cannot be read", ()
   assert.equal(readable(encoded), null);
 });
 
+test("A restore cannot be read if the name of a kept answer is not a whole hash", () => {
+  const loadOf = (length: number) => {
+    const texts = { client: "c", fingerprint: "f" };
+    const answer = { name: new Uint8Array(length), resource: bytes("a"), outcome: bytes(""), ...texts };
+    const records = { groups: [], answers: [answer], keys: [] };
+    const command = { type: "restore_load", attempt: null, overwrites: false, ...records } as const;
+    return readable(encodeCommandEnvelope(plain(command)));
+  };
+  assert.notEqual(loadOf(16), null);
+  assert.equal(loadOf(15), null);
+});
+
+/** The ids of prepared parts whose verdict does not allow both branches. */
+const doubtful = new Set<string>();
+
+/**
+ * Makes a step of a transaction obey the verdicts. Only a faulty coordinator would commit a refused
+ * branch, and a replica then stops on purpose.
+ */
+function obedient(command: Command): Command {
+  if (command.type === "txn_finish" && doubtful.has(command.id)) {
+    return { ...command, commit: null };
+  }
+  if (command.type !== "txn_decide") {
+    return command;
+  }
+  const { part, layout } = command;
+  const own = { part: 0, answers: true };
+  const compares = [...part.compares.map(() => 0), ...layout.compares];
+  const success = [...part.success.map(() => own), ...layout.success];
+  const failure = [...part.failure.map(() => own), ...layout.failure];
+  return { ...command, layout: { ...layout, compares, success, failure } };
+}
+
 function applyOrTell(harness: ShardHarness, envelope: CommandEnvelope, encoded: Uint8Array): void {
   try {
-    harness.apply([envelope]);
+    const command = obedient(envelope.command);
+    const result = harness.apply([{ ...envelope, command }])[0]?.result;
+    if (command.type === "txn_prepare" && result?.type === "prepared") {
+      const { holds, success, failure } = result.verdict;
+      if (holds.some((each) => each !== true) || (success.refusal ?? failure.refusal) !== null) {
+        doubtful.add(command.attempt.id);
+      }
+    }
   } catch (error) {
     const text = error instanceof Error ? error.stack : String(error);
     assert.fail(`${Buffer.from(encoded).toString("hex")} cannot be applied: ${text}`);
