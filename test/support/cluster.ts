@@ -2,6 +2,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import { freePorts } from "../../scripts/lib/free-ports.ts";
 import { LocalCluster, type LocalClusterOptions } from "../../scripts/lib/local-cluster.ts";
 
@@ -28,6 +29,11 @@ const linesMax = 400;
  * machine runs other tests at the same time.
  */
 const startMaxMs = 120_000;
+/**
+ * Time after which the nodes of a finished test are killed. Nodes that stop together can wait ten
+ * seconds for a successor. Most stop sooner, and only then do they save their compiled code.
+ */
+const stopMaxMs = 1000;
 
 /** Starts a cluster as `startProcesses` does, and waits until it is ready. */
 export async function startCluster(
@@ -73,10 +79,16 @@ export async function startProcesses(
     ...options,
   });
   context.after(async () => {
-    await cluster.stopAll();
+    await end(cluster);
     await cleanUp?.(directory);
     await rm(directory, { recursive: true, force: true });
   });
   await cluster.start();
   return { cluster, urls: cluster.nodes.map((node) => node.url), directory, lines };
+}
+
+async function end(cluster: LocalCluster): Promise<void> {
+  const stopped = cluster.stopAll();
+  await Promise.race([stopped, delay(stopMaxMs, null, { ref: false })]);
+  await Promise.all([stopped, ...cluster.nodes.map(({ id }) => cluster.kill(id))]);
 }
