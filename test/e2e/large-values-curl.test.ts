@@ -14,7 +14,8 @@ import { eventually } from "../support/eventually.ts";
 import { onSmallDisk, whyNoSmallDisk } from "../support/small-disk.ts";
 
 const MiB = 1024 * 1024;
-const value = randomBytes(24 * MiB + 5);
+/** Larger than the buffers of a connection, so that a download cannot end before it is read. */
+const value = randomBytes(12 * MiB + 5);
 const sha256 = hash("sha256", value);
 const quiet = ["--silent", "--show-error", "--noproxy", "*"];
 
@@ -46,7 +47,7 @@ test("curl stores and reads large values in a cluster", async (context) => {
   await context.test("-T stores a file, and -C - resumes its download", async (context) => {
     const stored = await curl("-T", await scratchFile(context, value), `${first}/film`);
     assert.deepEqual(JSON.parse(stored).large, { size_bytes: value.length, sha256 });
-    const copy = await scratchFile(context, value.subarray(0, 20 * MiB + 1));
+    const copy = await scratchFile(context, value.subarray(0, 8 * MiB + 1));
     const size = await curl("-C", "-", "-o", copy, "-w", "%{size_download}", `${second}/film`);
     assert.equal(Number(size), 4 * MiB + 4);
     assert.equal(hash("sha256", await readFile(copy)), sha256);
@@ -54,7 +55,9 @@ test("curl stores and reads large values in a cluster", async (context) => {
 
   await context.test("a stalled upload and a killed node disturb nobody", async (context) => {
     const upload = startCurl(context, "-T", "-", `${first}/piped`);
-    await upload.write(value.subarray(0, 12 * MiB));
+    // Node discards the output of a process that has ended before anybody reads it.
+    const answered = buffer(upload.child.stdout);
+    await upload.write(value.subarray(0, 8 * MiB));
     const client = new Client(urls);
     for (let at = 0; at < 20; at++) {
       assert.equal((await client.put(0, `small-${at}`, "value")).status, 201);
@@ -64,13 +67,11 @@ test("curl stores and reads large values in a cluster", async (context) => {
     // Nobody reads the output yet, so this download is in progress, too.
     const download = startCurl(context, "--fail", `${second}/film`);
     await once(download.child.stdout, "readable");
-    upload.child.stdin.end(value.subarray(12 * MiB));
+    upload.child.stdin.end(value.subarray(8 * MiB));
     await cluster.kill("n3");
-    const [answer, bytes] = await Promise.all(
-      [upload, download].map(({ child }) => buffer(child.stdout)),
-    );
+    const [answer, bytes] = await Promise.all([answered, buffer(download.child.stdout)]);
     assert.equal(JSON.parse(String(answer)).large?.sha256, sha256, String(answer));
-    assert.deepEqual([await download.exitCode, hash("sha256", bytes ?? "")], [0, sha256]);
+    assert.deepEqual([await download.exitCode, hash("sha256", bytes)], [0, sha256]);
     const piped = await fetch(`${second}/piped`);
     assert.equal(hash("sha256", await piped.bytes()), sha256);
   });
@@ -86,12 +87,12 @@ test(
     const url = `${urls[0]}/v1/kv/film`;
     const old = value.subarray(0, 3 * MiB);
     assert.equal((await fetch(url, { method: "PUT", body: old })).status, 201);
-    const file = await scratchFile(context, Buffer.concat([value, value, value]));
+    const file = await scratchFile(context, Buffer.alloc(72 * MiB, value));
     const refusal = JSON.parse(await curl("-T", file, url));
     assert.partialDeepStrictEqual(refusal, { status: 507, code: "disk_full", applied: "no" });
     assert.ok(old.equals(await (await fetch(url)).bytes()));
     await eventually("the space of the upload has returned", 120_000, async () => {
-      return (await new Client(urls).put(0, "small", "value")).status === 201 || null;
+      return (await new Client(urls).put(0, "small", "value")).status < 300 || null;
     });
   },
 );

@@ -3,8 +3,8 @@ import { execFile } from "node:child_process";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { Flotilla } from "../../client/index.ts";
-import { getJson } from "../support/cluster-view.ts";
+import { Flotilla, FlotillaError } from "../../client/index.ts";
+import { clusterSeenBy, getJson, keyOfEachShard } from "../support/cluster-view.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 
@@ -15,8 +15,8 @@ test("a reader serves reads by itself, and writers do not wait while it is froze
   const basePort = await freePorts(4);
   const ports = { basePort, peerBasePort: basePort + 2 };
   const { cluster, urls } = await startCluster(context, { nodes: 1, shards: 2, ...ports });
-  const put = async (value: string) =>
-    assert.ok((await fetch(`${urls[0]}/v1/kv/a`, { method: "PUT", body: value })).ok);
+  const put = async (value: string, key = "a") =>
+    assert.ok((await fetch(`${urls[0]}/v1/kv/${key}`, { method: "PUT", body: value })).ok);
   await put("first");
   const { id, url } = await cluster.add("reader");
   await cluster.ready(waitMs, [id]);
@@ -25,9 +25,9 @@ test("a reader serves reads by itself, and writers do not wait while it is froze
     const by = answer.headers.get("flotilla-served-by");
     return { status: answer.status, text: await answer.text(), by };
   };
-  const servesItself = (text: string) =>
+  const servesItself = (text: string, key = "a") =>
     eventually(`a read of ${text}`, waitMs, async () => {
-      const answer = await read("/v1/kv/a?max_staleness=1h");
+      const answer = await read(`/v1/kv/${key}?max_staleness=1h`);
       return answer.by === id && answer.text === text ? answer : null;
     });
   await servesItself("first");
@@ -50,23 +50,28 @@ test("a reader serves reads by itself, and writers do not wait while it is froze
     waitMs,
     async () => (await read("/v1/kv/a?max_staleness=0ms")).by === "n1" || null,
   );
-  await eventually(
-    "a list",
-    waitMs,
-    async () => (await read("/v1/kv?max_staleness=1h")).status === 200 || null,
-  );
+  // Without the voter, lists and readiness need the reader's own replica of every shard.
+  for (const key of (await keyOfEachShard(url)).values()) {
+    await put("copied", key);
+    await servesItself("copied", key);
+  }
+  await eventually("a replica of the cluster map", waitMs, async () => {
+    return Number((await clusterSeenBy(url)).shards[0]?.local?.applied_index) > 0 || null;
+  });
 
   await cluster.kill("n1");
   await servesItself("19");
-  for (const path of ["/v1/kv/a", "/v1/kv", "/v1/locks/a", "/v1/locks"]) {
-    assert.equal((await read(`${path}?max_staleness=0ms`)).status, 503, path);
-  }
+  await Promise.all(
+    ["/v1/kv/a", "/v1/kv", "/v1/locks/a", "/v1/locks"].map(async (path) => {
+      assert.equal((await read(`${path}?max_staleness=0ms`)).status, 503, path);
+    }),
+  );
   assert.equal((await read("/v1/kv/a?consistency=session")).text, "19");
   assert.equal((await read("/readyz")).status, 200);
   const client = new Flotilla({ endpoints: [url] });
   context.after(() => client.close());
   assert.equal((await client.get("a", { maxStaleness: "1h" }))?.text(), "19");
-  await assert.rejects(client.get("a", { maxStaleness: 0, timeout: "500ms" }));
+  await assert.rejects(client.get("a", { maxStaleness: 0, timeout: "500ms" }), FlotillaError);
   assert.equal((await client.list({ maxStaleness: "1h" }).next()).value?.key, "a");
   const command = (...words: string[]) =>
     promisify(execFile)(process.execPath, [commandFile, ...words, `--endpoints=${url}`]);

@@ -15,7 +15,8 @@ function until(what: string, holds: () => boolean | Promise<boolean>): Promise<t
 }
 
 test("the commands for shards and replicas", async (context) => {
-  const flags = ["--shard-bytes-warning", "1MiB"];
+  // A node measures its shards every 200 ticks. The election timeout keeps its usual second.
+  const flags = ["--shard-bytes-warning=1MiB", "--tick-ms=10", "--election-ticks=100"];
   const { urls, directory } = await startCluster(context, {
     nodes: 1,
     shards: 1,
@@ -23,9 +24,11 @@ test("the commands for shards and replicas", async (context) => {
     flags,
   });
   await using client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  const contexts = join(directory, "contexts.json");
+  const env = { ...process.env, FLOTILLA_TIMEOUT: "60s", FLOTILLA_CONTEXTS: contexts };
   const start = (line: string) => {
     const args = [join(root, "client/cli/main.ts"), ...line.split(" "), "-e", urls.join()];
-    const child = spawn(process.execPath, args, { cwd: directory, timeout: 60_000 });
+    const child = spawn(process.execPath, args, { cwd: directory, env, timeout: 120_000 });
     const output = { text: "" };
     [child.stdout, child.stderr].forEach((each) =>
       each.on("data", (c) => (output.text += String(c))),

@@ -1,42 +1,81 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { Flotilla } from "../../client/index.ts";
+import { startPreviousClient } from "../releases/moving-ring.ts";
+import { clusterSeenBy, getJson } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
 import { readEvents } from "../support/sse.ts";
 import { Writers } from "../support/writers.ts";
 
-test("shards and the replication factor change under load, without a failed request", async (context) => {
-  const { cluster } = await startCluster(context, { nodes: 3, shards: 2 });
-  const urls = cluster.nodes.map(({ url }) => url);
-  const url = urls[0] ?? assert.fail();
-  const keyOf = (writer: number, count: number) => `writer-${writer}-${count % 100}`;
-  const writers = new Writers({ writers: 4, keyOf, urls: () => urls, pauseMs: 2 });
-  context.after(() => writers.stop());
-  const run = async (method: string, path: string, body?: object): Promise<void> => {
-    const json = body && {
-      body: JSON.stringify(body),
-      headers: { "content-type": "application/json" },
-    };
-    const answer = await fetch(url + path, { method, ...json });
-    const text = await answer.text();
-    assert.equal(answer.status, 202, text);
-    const job = `${url}/v1/jobs/${(JSON.parse(text) as { job_id: number }).job_id}`;
-    const accept = { accept: "text/event-stream" };
-    let last = "";
-    for await (const { data } of readEvents(job, accept, AbortSignal.timeout(120_000))) {
-      last = data;
-    }
-    assert.equal((JSON.parse(last) as { state: string }).state, "done", last);
+const waitMs = 120_000;
+
+/** Starts a job with a plain request, and follows its events until it is done. */
+async function runJob(url: string, method: string, path: string, body?: object): Promise<void> {
+  const json = body && {
+    body: JSON.stringify(body),
+    headers: { "content-type": "application/json" },
   };
-  await run("POST", "/v1/shards", { add: 2 });
-  await run("PUT", "/v1/replication-factor", { replication_factor: 1 });
-  await run("DELETE", "/v1/shards/1");
-  await run("PUT", "/v1/replication-factor", { replication_factor: 3 });
+  const answer = await fetch(url + path, { method, ...json });
+  const text = await answer.text();
+  assert.equal(answer.status, 202, text);
+  const job = `${url}/v1/jobs/${(JSON.parse(text) as { job_id: number }).job_id}`;
+  const accept = { accept: "text/event-stream" };
+  let last = "";
+  for await (const { data } of readEvents(job, accept, AbortSignal.timeout(waitMs))) {
+    last = data;
+  }
+  assert.equal((JSON.parse(last) as { state: string }).state, "done", last);
+}
+
+/** Waits until every node knows that the jobs have ended, and shows these data shards. */
+async function settled(urls: readonly string[], ids: readonly number[], factor: number) {
+  for (const url of urls) {
+    await eventually(`the new map on ${url}`, waitMs, async () => {
+      const { jobs } = await getJson<{ jobs: { kind: string; state: string }[] }>(`${url}/v1/jobs`);
+      assert.ok(jobs.every(({ kind, state }) => kind === "balance" || state === "done"));
+      const { shards } = await clusterSeenBy(url);
+      assert.deepEqual(
+        shards.map(({ shard, voters }) => [shard, voters.length]),
+        [[0, 3], ...ids.map((id) => [id, factor])],
+      );
+      return true;
+    });
+  }
+}
+
+test("shards and the replication factor change under load, without a failed request", async (context) => {
+  const { cluster, urls } = await startCluster(context, { nodes: 3, shards: 2 });
+  const url = urls[0] ?? assert.fail();
+  await using client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  const previous = await startPreviousClient(context, urls);
+  // No key is written twice, so a later write cannot hide a lost one.
+  const keyOf = (writer: number, count: number) => `writer-${writer}-${count}`;
+  const writers = new Writers({ writers: 3, keyOf, urls: () => urls, pauseMs: 10 });
+  context.after(() => writers.stop());
+  await eventually("keys for every move", waitMs, async () => writers.count >= 50 || null);
+
+  for (const start of [() => client.cluster.addShards(2), () => client.cluster.removeShard(1)]) {
+    const job = await client.cluster.waitForJob((await start()).id);
+    assert.deepEqual([job.state, job.progress], ["done", 1]);
+    assert.ok(job.movedKeyCount > 0);
+  }
+  await settled(urls, [2, 3, 4], 3);
+
+  const skip = previous === null && "this copy lacks the commit of the previous release";
+  await context.test("the client and the command of the previous release work", { skip }, async () => {
+    assert.ok(previous !== null);
+    await previous.finish();
+    assert.match(await previous.command("jobs"), /add_shards\s+done.*remove_shard\s+done/s);
+    assert.deepEqual((await previous.command("shards")).match(/^\d+/gm), ["0", "2", "3", "4"]);
+  });
+
+  await runJob(url, "PUT", "/v1/replication-factor", { replication_factor: 1 });
+  await settled(urls, [2, 3, 4], 1);
+  await runJob(url, "DELETE", "/v1/shards/2");
+  await runJob(url, "PUT", "/v1/replication-factor", { replication_factor: 3 });
+  await settled(urls, [3, 4], 3);
   await writers.stop();
   assert.deepEqual([writers.failures, await writers.lostAt(url)], [[], []]);
-  const view = (await (await fetch(`${url}/v1/cluster`)).json()) as { shards: { shard: number }[] };
-  assert.deepEqual(
-    view.shards.map(({ shard }) => shard),
-    [0, 2, 3, 4],
-  );
-  assert.equal((await fetch(`${url}/readyz`)).status, 200);
+  await cluster.ready(waitMs);
 });

@@ -324,8 +324,9 @@ describe("a slow upload", () => {
   });
 
   test("uses up only the transfers of its client, and does not keep a node from stopping", async (context) => {
-    const { server, begin, send } = await start(context, { transfersMax: 2 });
+    const { server, begin, send, idle } = await start(context, { transfersMax: 2 });
     await send("PUT", "kv/stored", {}, value);
+    await idle();
     const stalled = begin("PUT", "kv/stalled", { ...sized, expect: "100-continue" });
     await once(stalled.sent, "continue");
     assert.equal((await send("PUT", "kv/second", {}, value)).json().code, "client_limit");

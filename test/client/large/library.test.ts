@@ -141,6 +141,7 @@ test("the client and large values", async (context) => {
     inner.after(() => clearInterval(clock));
     const onProgress = ({ doneBytes }: { doneBytes: number }) => (length = doneBytes);
     assert.equal(sha(await read(await proxied.download("film", { onProgress }))), large.sha256);
+    assert.ok(front.seen.length > before + 1, "a second request has delivered the rest");
   });
 
   await context.test("loads values for the calls that return entries", async () => {
