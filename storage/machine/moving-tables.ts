@@ -127,7 +127,9 @@ function answersTable({ idempotency }: MovingTablesOptions): MovingTable {
     // Each shard lets its answers expire by itself, so they cannot be compared.
     essence: ({ key, body }) => {
       decodeOutcome(decodeAnswer(body).outcome);
-      return key.length === nameBytes ? null : field.refuse("malformed", "not the name of an answer");
+      return key.length === nameBytes
+        ? null
+        : field.refuse("malformed", "not the name of an answer");
     },
     store: (name, body) => idempotency.replace(name, body && decodeAnswer(body)),
   };

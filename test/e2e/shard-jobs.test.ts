@@ -63,12 +63,16 @@ test("shards and the replication factor change under load, without a failed requ
   await settled(urls, [2, 3, 4], 3);
 
   const skip = previous === null && "this copy lacks the commit of the previous release";
-  await context.test("the client and the command of the previous release work", { skip }, async () => {
-    assert.ok(previous !== null);
-    await previous.finish();
-    assert.match(await previous.command("jobs"), /add_shards\s+done.*remove_shard\s+done/s);
-    assert.deepEqual((await previous.command("shards")).match(/^\d+/gm), ["0", "2", "3", "4"]);
-  });
+  await context.test(
+    "the client and the command of the previous release work",
+    { skip },
+    async () => {
+      assert.ok(previous !== null);
+      await previous.finish();
+      assert.match(await previous.command("jobs"), /add_shards\s+done.*remove_shard\s+done/s);
+      assert.deepEqual((await previous.command("shards")).match(/^\d+/gm), ["0", "2", "3", "4"]);
+    },
+  );
 
   await runJob(url, "PUT", "/v1/replication-factor", { replication_factor: 1 });
   await settled(urls, [2, 3, 4], 1);

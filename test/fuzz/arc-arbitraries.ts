@@ -9,7 +9,7 @@ import type { Query, QueryResult } from "../../storage/commands/queries.ts";
 import * as others from "../support/arbitraries.ts";
 import * as large from "./large-arbitraries.ts";
 
-/* Adds arc moves and large values to the commands, results and queries of support/arbitraries.ts. */
+/* Adds arc moves and large values to the values of support/arbitraries.ts. */
 
 const few = <T>(item: fc.Arbitrary<T>) => fc.array(item, { maxLength: 3 });
 const is = <T extends string>(type: T) => fc.constant(type);

@@ -25,10 +25,19 @@ const content = {
   value: fc.constant(new Uint8Array(0)),
   contentType: fc.constantFrom("", "text/plain", "video/mp4"),
 };
-const [upload, chunk] = [{ key, id }, { key, id, index: count }];
+const [upload, chunk] = [
+  { key, id },
+  { key, id, index: count },
+];
 const restoring = { attempt: fc.option(fc.nat(1), { freq: 2 }), overwrites: fc.boolean() };
 const ttlMs = fc.option(fc.nat());
-const stored = { ...content, createRevision: revision, modRevision: revision, version: count, ttlMs };
+const stored = {
+  ...content,
+  createRevision: revision,
+  modRevision: revision,
+  version: count,
+  ttlMs,
+};
 const live = fc.record({ ...stored, expiresInMs: ttlMs });
 const asOf = { revision, appliedIndex: fc.nat().map(LogIndex) };
 

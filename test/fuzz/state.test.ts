@@ -126,7 +126,12 @@ test("A command that would use up the revisions of its shard cannot be read", ()
 test("A restore cannot be read if the name of a kept answer is not a whole hash", () => {
   const loadOf = (length: number) => {
     const texts = { client: "c", fingerprint: "f" };
-    const answer = { name: new Uint8Array(length), resource: bytes("a"), outcome: bytes(""), ...texts };
+    const answer = {
+      name: new Uint8Array(length),
+      resource: bytes("a"),
+      outcome: bytes(""),
+      ...texts,
+    };
     const records = { groups: [], answers: [answer], keys: [] };
     const command = { type: "restore_load", attempt: null, overwrites: false, ...records } as const;
     return readable(encodeCommandEnvelope(plain(command)));

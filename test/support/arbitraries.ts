@@ -22,10 +22,7 @@ import type {
 import type { LockParty, LockView } from "../../storage/commands/lock-commands.ts";
 import type { LiveRecord, Query, QueryResult, ScanItem } from "../../storage/commands/queries.ts";
 
-/*
- * Random values of the types in storage/commands/commands.ts and storage/commands/queries.ts, for
- * property tests.
- */
+/* Random values of the types in commands.ts and queries.ts of storage/commands/. */
 
 const bytes = fc.uint8Array({ maxLength: 40 });
 const hashed = fc.uint8Array({ minLength: 16, maxLength: 16 });
