@@ -199,7 +199,7 @@ test("a holder sends the same block again if its answer was lost", async () => {
   assert.deepEqual(await pull(0), first);
   assert.equal((await pull(2)).type, "miss");
   assert.deepEqual(await pull(1), { type: "pulled", block: null, hasChunks: false });
-  assert.deepEqual(await pull(1), { type: "pulled", block: null });
+  assert.deepEqual(await pull(1), { type: "pulled", block: null, hasChunks: false });
 });
 
 test("a backup that nobody reads is given up", async () => {
