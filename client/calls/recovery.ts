@@ -25,6 +25,8 @@ export interface RecoveryPlan {
   readonly planId: string | null;
   /** Nodes that do not answer. Their data directories would be banned. */
   readonly bans: readonly string[];
+  /** Readers that would become voters, because no other node answers. */
+  readonly promotes: readonly string[];
   readonly shards: readonly LostShard[];
   /** Number of open transactions of these shards. They can end half applied. */
   readonly openTransactions: number;
@@ -56,6 +58,7 @@ export async function planRecovery(caller: Caller, options: CallOptions): Promis
   return {
     planId: answer["plan_id"] === null ? null : wire.text(answer["plan_id"]),
     bans: namesOf(answer["bans"]),
+    promotes: namesOf(answer["promotes"]),
     shards: wire.listOf(answer["shards"]).map((lost) => ({
       shard: Number(lost["shard"]),
       survivor: lost["survivor"] === null ? null : survivorOf(wire.documentOf(lost["survivor"])),

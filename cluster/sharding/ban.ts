@@ -42,10 +42,10 @@ export interface Ban {
  * survived, they all become voters.
  */
 export function banLost(map: ClusterMap, { alive, shards }: Ban): MapResult {
-  const promotes = map.nodes.every((node) => isReader(node) || !alive.includes(node.instanceId));
+  const promoted = promotedReaders(map.nodes.filter((node) => alive.includes(node.instanceId)));
   const nodes = map.nodes.map((node): NodeRecord => {
     if (alive.includes(node.instanceId) || isBanned(node)) {
-      return promotes && !isBanned(node) ? asVoter(node) : node;
+      return promoted.includes(node.id) ? asVoter(node) : node;
     }
     return { ...node, instanceId: bannedId(node.instanceId), state: "dead" };
   });
@@ -61,6 +61,11 @@ export function banLost(map: ClusterMap, { alive, shards }: Ban): MapResult {
   };
   const reason = whatIsWrongBesideTokens(next);
   return reason === null ? { type: "ok", map: next } : { type: "refused", reason };
+}
+
+/** Returns the readers that a recovery with these survivors makes voters. */
+export function promotedReaders(survivors: readonly NodeRecord[]): readonly NodeId[] {
+  return survivors.every(isReader) ? survivors.map(({ id }) => id) : [];
 }
 
 function asVoter({

@@ -23,6 +23,8 @@ export interface RecoveryPlan {
   readonly id: string | null;
   /** Nodes that do not answer. Their data directories would be banned. */
   readonly bans: readonly NodeId[];
+  /** Readers that would become voters, because no other node answers. */
+  readonly promotes: readonly NodeId[];
   readonly shards: readonly LostShard[];
   /** Number of open transactions of these shards that the survivors know. Not part of `id`. */
   readonly openTransactions: number;

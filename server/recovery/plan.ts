@@ -1,6 +1,6 @@
 import { hash } from "node:crypto";
 import { nextEra } from "../../cluster/raft/force.ts";
-import { isBanned, recoveryJump } from "../../cluster/sharding/ban.ts";
+import { isBanned, promotedReaders, recoveryJump } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap, ShardRecord } from "../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { Recovery, Revival } from "../../storage/commands/recovery.ts";
@@ -41,7 +41,7 @@ export function absentNodes({ map, nodes }: Census): readonly NodeId[] {
 export function planOf(census: Census): Omit<RecoveryPlan, "openTransactions"> {
   const shards = census.map.shards.flatMap((shard) => lostShard(census, shard) ?? []);
   if (shards.length === 0) {
-    return { id: null, bans: [], shards };
+    return { id: null, bans: [], promotes: [], shards };
   }
   const instances = census.map.nodes.map(({ id, instanceId }) => [
     instanceId,
@@ -54,7 +54,8 @@ export function planOf(census: Census): Omit<RecoveryPlan, "openTransactions"> {
   // The id of the previous recovery makes a second loss of the same kind another plan.
   const previous = [...census.nodes.values()].map(({ recoveryId }) => recoveryId);
   const id = hash("sha256", JSON.stringify([instances, logs, previous])).slice(0, 12);
-  return { id, bans: absentNodes(census), shards };
+  const promotes = promotedReaders(census.map.nodes.filter((node) => census.nodes.has(node.id)));
+  return { id, bans: absentNodes(census), promotes, shards };
 }
 
 function lostShard(census: Census, { id: shard, voters: planned }: ShardRecord): LostShard | null {

@@ -108,7 +108,8 @@ export class MemoryService implements ClusterService {
   /** Tests replace it. By default, a backup has no bytes but one empty block. */
   backups: BackupSource = { take: () => Readable.from([new Uint8Array(0)]) };
   readonly recovery: ClusterService["recovery"] = {
-    plan: () => Promise.resolve({ id: null, bans: [], shards: [], openTransactions: 0 }),
+    plan: () =>
+      Promise.resolve({ id: null, bans: [], promotes: [], shards: [], openTransactions: 0 }),
     apply: (id) => Promise.resolve({ id, banned: [], shards: [] }),
   };
   readonly #ring: Ring;

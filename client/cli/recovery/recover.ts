@@ -21,7 +21,8 @@ function rowOf({ shard, survivor, mayLose }: LostShard): string[] {
   return [String(shard), survivor?.nodeId ?? "none", survivor?.lastIndex ?? "", mayLose];
 }
 
-function adviceOf({ planId, bans, shards, openTransactions }: RecoveryPlan): readonly string[] {
+function adviceOf(plan: RecoveryPlan): readonly string[] {
+  const { planId, bans, promotes, shards, openTransactions } = plan;
   const bare = shards.filter(({ survivor }) => survivor === null).map(({ shard }) => shard);
   const lines = ["", "Nothing has been changed."];
   if (bans.length > 0) {
@@ -29,6 +30,11 @@ function adviceOf({ planId, bans, shards, openTransactions }: RecoveryPlan): rea
       `No answer from ${bans.join(", ")}. If these nodes can return with their data, start them instead: that loses nothing.`,
       "If they still run behind a broken network, repair it instead: a recovery would split the cluster.",
       "The recovery bans their data directories for good.",
+    );
+  }
+  if (promotes.length > 0) {
+    lines.push(
+      `It makes voters of the readers, because no other node answers. From then on, start ${promotes.join(", ")} without --role reader.`,
     );
   }
   lines.push("It ends the locks and claims of these shards, and their watches start again.");

@@ -35,6 +35,7 @@ const planDocs: RouteDocs = {
           description: "Null if every shard has a majority.",
         }),
         bans: nodeIds("Nodes that do not answer. Their data directories would be banned."),
+        promotes: nodeIds("Readers that would become voters, because no other node answers."),
         shards: Type.Array(
           Type.Object({
             shard: Type.Integer(),
@@ -102,10 +103,11 @@ export const recoveryRoutes: Routes = (app, kit) => {
   const planning = { config: { access: "admin", docs: planDocs } } as const;
   app.get("/v1/recovery/plan", planning, async (request, reply) => {
     planForm.parse(splitTarget(request.raw.url ?? "").query);
-    const { id, bans, shards, openTransactions } = await kit.service.recovery.plan();
+    const { id, bans, promotes, shards, openTransactions } = await kit.service.recovery.plan();
     sendJson(reply, request.exchange, 200, {
       plan_id: id,
       bans,
+      promotes,
       shards: shards.map(jsonShard),
       open_transactions: openTransactions,
     });

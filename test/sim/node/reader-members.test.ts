@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { NodeId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/api/errors.ts";
+import type { RecoveryPlan } from "../../../server/api/recovery.ts";
 import { ask, change, ended, moveMs, replicaCounts, start } from "./moving.ts";
 import { reshape } from "./reshaping.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
@@ -136,6 +137,7 @@ test("a recovery takes the newest copy from a reader, and gives the vote to a vo
   cluster.machine("n2").end("power");
   cluster.machine("n3").end("power");
   await cluster.pass(3000);
+  assert.deepEqual(((await operator.plan("n1")) as RecoveryPlan).promotes, []);
   const result = await operator.recover("n1");
   assert.ok(!(result instanceof ServiceError), String(result));
   assert.ok(result.shards.some(({ node }) => node === r1));
@@ -154,6 +156,7 @@ test("a recovery makes a reader a voter if no other node survives", async () => 
   const { cluster, operator } = await withReader(3);
   ["n1", "n2", "n3"].forEach((id) => cluster.machine(id).end("power"));
   await cluster.pass(3000);
+  assert.deepEqual(((await operator.plan(r1)) as RecoveryPlan).promotes, [r1]);
   const result = await operator.recover(r1);
   assert.ok(!(result instanceof ServiceError), String(result));
   assert.equal(await operator.get(r1, "a"), "first");

@@ -50,6 +50,7 @@ test("nothing is recovered while a majority is alive, or after a node has return
   assert.deepEqual(await operator.plan("n1"), {
     id: null,
     bans: [],
+    promotes: [],
     shards: [],
     openTransactions: 0,
   });
