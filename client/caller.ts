@@ -67,6 +67,8 @@ export interface ApiRequest {
   readonly body?: Uint8Array;
   /** The key that the request is about. It decides which node is asked first. */
   readonly key?: Uint8Array;
+  /** Whether a reader can answer by itself. */
+  readonly isLocal?: boolean;
   /**
    * Whether the request needs an idempotency key so that it can be repeated safely. A `write` does,
    * a `repeatable` request does not. A `read` is repeatable and changes nothing, like every GET.
@@ -231,7 +233,7 @@ export class Caller {
     };
     for (let attempt = 0; ;) {
       const place = await this.#gates.enter(
-        () => this.endpoints.choose(request.key ?? null, tried),
+        () => this.endpoints.choose(request.key ?? null, tried, request.isLocal),
         {
           kind: kindOf(request, attempt),
           bytes: request.body?.length ?? 0,

@@ -13,6 +13,8 @@ const learnMsMin = 500;
 const answersBeforeLearning = 2;
 /** Interval at which a client with a watch or a claim looks for nodes that it does not know. */
 const discoverMs = 30_000;
+/** Time for which a reader is avoided after a timeout. Unlike a leader, it gets no successor. */
+const avoidReaderMs = 30_000;
 
 /** An address of a node that the client can reach. */
 export interface Endpoint {
@@ -37,6 +39,9 @@ export class Endpoints {
   readonly #ask: Ask;
   readonly #endpoints: Endpoint[];
   readonly #leaders = new Map<number, string>();
+  readonly #first: Endpoint;
+  /** Ids of the nodes with the role `reader`. */
+  #readers: ReadonlySet<string | null> = new Set();
   #current: Endpoint;
   #ring: Ring | null = null;
   #answers = 0;
@@ -54,6 +59,7 @@ export class Endpoints {
     if (first === undefined) {
       throw new TypeError("a client needs the address of at least one node");
     }
+    this.#first = first;
     this.#current = first;
   }
 
@@ -70,11 +76,15 @@ export class Endpoints {
   /**
    * Returns the best address for a request: the leader of the key, otherwise the address that has
    * answered last. Prefers addresses that are not in `tried`.
+   *
+   * @param isLocal whether a reader can answer by itself. If the first given address is a reader,
+   *   it counts as nearer than the leader.
    */
-  choose(key: Uint8Array | null, tried: ReadonlySet<Endpoint>): Endpoint {
+  choose(key: Uint8Array | null, tried: ReadonlySet<Endpoint>, isLocal = false): Endpoint {
     const leader = key === null ? null : this.#leaderOf(key);
     const timeMs = now();
-    const best = leader ?? this.#current;
+    const best =
+      (isLocal && this.#readers.has(this.#first.nodeId) ? this.#first : leader) ?? this.#current;
     if (!tried.has(best) && best.avoidUntilMs <= timeMs) {
       return best;
     }
@@ -134,7 +144,8 @@ export class Endpoints {
    * a node that answers, because a call has no time to wait for many silent nodes in turn.
    */
   failed(endpoint: Endpoint, isTimeout = false): void {
-    endpoint.avoidUntilMs = now() + avoidMs;
+    const isSilentReader = isTimeout && this.#readers.has(endpoint.nodeId);
+    endpoint.avoidUntilMs = now() + (isSilentReader ? avoidReaderMs : avoidMs);
     if (isTimeout || this.#answers >= answersBeforeLearning || this.#seen !== null) {
       this.#learn();
     }
@@ -196,6 +207,8 @@ export class Endpoints {
       throw error;
     });
     this.#seen = { view, url: endpoint.url, atMs: now() };
+    const readers = listOf(view["nodes"]).filter((node) => node["role"] === "reader");
+    this.#readers = new Set(readers.map((node) => text(node["node_id"])));
     if (this.#current.avoidUntilMs > 0 && endpoint.avoidUntilMs === 0) {
       this.#current = endpoint;
     }

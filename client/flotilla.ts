@@ -17,7 +17,7 @@ import type {
 } from "./calls/options.ts";
 import { PageSize } from "./calls/page-size.ts";
 import { putValue } from "./calls/put.ts";
-import { consistencyQuery, orNull, sessionHeaders } from "./calls/read.ts";
+import { consistencyQuery, isLocalRead, orNull, sessionHeaders } from "./calls/read.ts";
 import {
   applyRecovery,
   planRecovery,
@@ -204,14 +204,14 @@ export class FlotillaClient implements AsyncDisposable {
   async *list(options: ListOptions = {}): AsyncGenerator<Entry> {
     checkOptions("list", options);
     const { prefix, keysOnly } = options;
-    const headers = sessionHeaders(this.#caller, options);
+    const how = { headers: sessionHeaders(this.#caller, options), isLocal: isLocalRead(options) };
     const size = new PageSize();
     let cursor: string | undefined;
     do {
       const query = { prefix, keys_only: keysOnly, ...consistencyQuery(options), cursor };
       const { body } = await size.read(cursor, (limit) => {
         const path = wire.pathWith(wire.paths.range, { ...query, limit });
-        return this.#caller.call({ method: "GET", kind: "repeatable", path, headers }, options);
+        return this.#caller.call({ method: "GET", kind: "repeatable", path, ...how }, options);
       });
       const page = wire.parseDocument(body);
       for (const item of wire.listOf(page["items"])) {

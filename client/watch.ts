@@ -109,7 +109,7 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
   let best: Failure | null = null;
   for (let failures = 0; !isEnded(); failures++) {
     await caller.endpoints.discover();
-    const endpoint = caller.endpoints.choose(key, tried);
+    const endpoint = caller.endpoints.choose(key, tried, true);
     try {
       for await (const event of receive(watching, endpoint, position)) {
         position = event.id === "" ? position : event.id;

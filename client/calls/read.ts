@@ -14,7 +14,8 @@ export async function peekEntry(
   const { wait } = options;
   const waitMs = wait === undefined ? 0 : milliseconds(wait);
   const path = wire.keyPath(key, { ...consistencyQuery(options), ...wire.waitQuery(waitMs) });
-  const request = { path, key: keyBytes(key), headers: sessionHeaders(caller, options), waitMs };
+  const headers = sessionHeaders(caller, options);
+  const request = { path, key: keyBytes(key), headers, waitMs, isLocal: isLocalRead(options) };
   const send = (mayCombine: boolean) =>
     orNull(caller.call({ method: "GET", kind: "repeatable", mayCombine, ...request }, options));
   const answer = await send(waitMs === 0).catch((error: unknown) => {
@@ -25,6 +26,11 @@ export async function peekEntry(
     throw error;
   });
   return answer && wire.entryOfAnswer(key, answer.body, (name) => answer.header(name));
+}
+
+/** Returns whether any replica can answer a read with these options, without the leader. */
+export function isLocalRead(options: ReadOptions): boolean {
+  return ["stale", "session"].includes(consistencyOf(options));
 }
 
 /** Returns the consistency that these options select. */

@@ -109,12 +109,12 @@ export class Attempts {
   }
 
   /** Begins an attempt whose node may be silent for `silenceMs`. The caller must end it. */
-  begin(silenceMs: number): Attempt {
+  begin(silenceMs: number, isLocal = false): Attempt {
     this.throwIfEnded();
     const { endpoints } = this.#caller;
     // The transfer must be able to continue without the only node that the program has named.
     void endpoints.discover();
-    return new Attempt(endpoints.choose(this.#key, this.#tried), silenceMs, this.signals);
+    return new Attempt(endpoints.choose(this.#key, this.#tried, isLocal), silenceMs, this.signals);
   }
 
   /** Restarts the time limit. */

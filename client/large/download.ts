@@ -1,7 +1,7 @@
 import type { Caller } from "../caller.ts";
 import { failureOf, type Miss } from "../calls/miss.ts";
 import type { ReadOptions } from "../calls/options.ts";
-import { consistencyOf, consistencyQuery, sessionHeaders } from "../calls/read.ts";
+import { consistencyOf, consistencyQuery, isLocalRead, sessionHeaders } from "../calls/read.ts";
 import { NotDoneError } from "../errors.ts";
 import { Entry, goneError, keyBytes, textOf, type Key } from "../values.ts";
 import { currentNamesOnly, entryOfAnswer, keyPath } from "../wire.ts";
@@ -153,7 +153,8 @@ class Reader {
     for (let headers = range; ;) {
       this.#throwIfEnded();
       // A silent node must leave time for another one.
-      const attempt = (this.#attempt = this.#attempts.begin(this.#attempts.timeoutMs / 2));
+      const isLocal = isLocalRead({ consistency: this.#consistency ?? "linearizable" });
+      const attempt = (this.#attempt = this.#attempts.begin(this.#attempts.timeoutMs / 2, isLocal));
       const outcome = await this.#send(attempt, headers).catch((error) => attempt.missOf(error));
       if ("chunks" in outcome) {
         attempt.pause();
