@@ -1,6 +1,6 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Ring } from "../../cluster/sharding/ring.ts";
-import type { NodeId, ShardId } from "../../cluster/types.ts";
+import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { ServiceError } from "../api/errors.ts";
 import { type Attempt, type AttemptsOptions, type Journey, spend } from "./attempts.ts";
 import {
@@ -154,7 +154,7 @@ export class Travel {
    * Returns the node to which the next attempt goes: the leader if it is known and reachable.
    * Otherwise returns null if a replica on this node will report the new leader. If there is no
    * such replica, returns the members of the shard in turn, because each of them may know the
-   * leader.
+   * leader. Readers come last, because they may be far away.
    */
   #target(shard: ShardId): NodeId | null {
     const { leaders, isReachable, multiRaft, majorities } = this.#options;
@@ -172,8 +172,11 @@ export class Travel {
     const members = (this.#table().members.get(shard) ?? []).filter(
       (id) => isReachable(id) && !empty.includes(id),
     );
+    const voters = members.filter((id) => this.#table().voters.get(shard)?.includes(id));
+    // The other learners of the meta shard are ordinary nodes.
+    const asked = voters.length > 0 && shard !== metaShard ? voters : members;
     this.#next += 1;
-    return members[this.#next % Math.max(1, members.length)] ?? null;
+    return asked[this.#next % Math.max(1, asked.length)] ?? null;
   }
 
   #isReachable(node: NodeId): boolean {

@@ -1,0 +1,36 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { NodeId, ShardId } from "../../cluster/types.ts";
+import type { Journey } from "../../server/routing/attempts.ts";
+import { type RoutingTable, Travel, type TravelOptions } from "../../server/routing/travel.ts";
+import { n1, n2, n3 } from "./lone-groups.ts";
+import { clock, contextOf, majorities } from "./lone-router.ts";
+
+const shard = ShardId(1);
+const reader = NodeId("r1");
+
+/** Returns the first targets of six requests, while n1 has no replica and knows no leader. */
+async function firstTargets(reachable: readonly NodeId[]): Promise<ReadonlySet<NodeId>> {
+  const options = {
+    nodeId: n1,
+    multiRaft: { replica: () => null },
+    leaders: { leader: () => null },
+    majorities,
+    clock,
+    isReachable: (id: NodeId) => reachable.includes(id),
+  } as unknown as TravelOptions;
+  const table = {
+    members: new Map([[shard, [n2, n3, reader]]]),
+    voters: new Map([[shard, [n2, n3]]]),
+  } as unknown as RoutingTable;
+  const travel = new Travel(options, () => table);
+  const journey = { shard, routingKey: null, context: contextOf(60_000) } as Journey;
+  const ask = () => travel.run(journey, (servedBy) => ({ type: "done", value: null, servedBy }));
+  const answers = await Promise.all(Array.from({ length: 6 }, ask));
+  return new Set(answers.map(({ servedBy }) => servedBy));
+}
+
+test("without a known leader, a request goes to a reader only if no voter is reachable", async () => {
+  assert.deepEqual(await firstTargets([n2, n3, reader]), new Set([n2, n3]));
+  assert.deepEqual(await firstTargets([reader]), new Set([reader]));
+});
