@@ -1,0 +1,64 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { test, type TestContext } from "node:test";
+import { Flotilla } from "../../client/index.ts";
+import { eventually } from "../support/eventually.ts";
+
+/** Starts the leader n1 and the reader r1, which have no keys, and a client that knows both. */
+async function start(context: TestContext, given: string) {
+  const addresses = new Map<string, string>();
+  const asked: string[] = [];
+  const closed = new Set<string>();
+  for (const id of ["n1", "r1"]) {
+    const server = createServer(({ url = "", socket }, response) => {
+      const nodes = [...addresses].map(([node, address]) => {
+        return { node_id: node, http_address: address, role: node === "r1" ? "reader" : "voter" };
+      });
+      const documents: Readonly<Record<string, object>> = {
+        "/v1/cluster": { node_id: id, nodes, shards: [{ shard: 1, leader: "n1" }] },
+        "/v1/cluster/tokens": { routing: [], shards: [{ shard: 1, tokens: [0] }] },
+      };
+      const document = documents[url];
+      if (closed.has(id)) {
+        socket.destroy();
+        return;
+      }
+      asked.push(...(document === undefined ? [id] : []));
+      response.writeHead(document === undefined ? 404 : 200);
+      response.end(JSON.stringify(document ?? { code: "not_found", status: 404, detail: "none" }));
+    }).listen(0, "127.0.0.1");
+    await once(server, "listening");
+    context.after(() => server.close().closeAllConnections());
+    addresses.set(id, `127.0.0.1:${(server.address() as AddressInfo).port}`);
+  }
+  const client = new Flotilla({ endpoints: addresses.get(given) ?? "", timeout: "2m" });
+  context.after(() => client.close());
+  const nodeFor = async (options: Parameters<Flotilla["get"]>[1] = {}) => {
+    assert.equal(await client.get("a", options), null);
+    return asked.at(-1);
+  };
+  await eventually("the leader", 60_000, async () => (await nodeFor()) === "n1" || null);
+  return { nodeFor, closed };
+}
+
+test("reads that need no leader stay at the reader that the program has named", async (context) => {
+  const { nodeFor, closed } = await start(context, "r1");
+  assert.equal(await nodeFor({ consistency: "stale" }), "r1");
+  assert.equal(await nodeFor({ consistency: "session" }), "r1");
+  assert.equal(await nodeFor({ maxStaleness: "5s" }), "r1");
+  assert.equal(await nodeFor({ consistency: "lease" }), "n1");
+  closed.add("r1");
+  assert.equal(await nodeFor({ consistency: "stale" }), "n1");
+  closed.clear();
+  const isBack = async () => (await nodeFor({ consistency: "stale" })) === "r1" || null;
+  await eventually("the return to the reader", 60_000, isBack);
+});
+
+test("a reader that the client has only discovered gets no reads", async (context) => {
+  const { nodeFor } = await start(context, "n1");
+  for (let reads = 0; reads < 10; reads++) {
+    assert.equal(await nodeFor({ consistency: "stale" }), "n1");
+  }
+});
