@@ -1,7 +1,7 @@
 import type { HistogramSeries, HistogramTally, NumberSeries, NumberTally } from "./tally.ts";
 
 /** A count that only grows. `reset` is for a counter that copies a count from elsewhere. */
-export type Counter<Name extends string> = Pick<NumberTally<Name>, "inc" | "reset">;
+export type Counter<Name extends string> = Pick<NumberTally<Name>, "inc" | "reset" | "keep">;
 /**
  * A current value for each series. `reset` removes all series, so that removed shards and peers
  * disappear.

@@ -453,6 +453,11 @@ function declareRing(declare: Declarations) {
       "Nodes in the cluster map, by connection state.",
       ["state"],
     ),
+    clusterVoters: declare.gauge(
+      "cluster_voters",
+      "Nodes in the cluster map that are not readers, by connection state.",
+      ["state"],
+    ),
     featureLevel: declare.plainGauge(
       "feature_level",
       "Feature level of the cluster. It rises when every node runs the new release.",

@@ -61,6 +61,7 @@ export class MetricsCollector {
       into.ringOwnership.set({ node }, ratio);
     }
     collectPeers(into, snapshot.peers);
+    collectVoters(into, snapshot);
     collectDisk(into, snapshot.disk);
     this.#collectShards(snapshot.shards, nowMs);
     into.shardLeaderless.reset();
@@ -74,6 +75,10 @@ export class MetricsCollector {
     for (const gauge of shardInstruments(into)) {
       gauge.reset();
     }
+    const held = new Set(shards.map(({ shard }) => String(shard)));
+    into.unplannedElections.keep(({ shard }) => held.has(shard));
+    // A mismatch stays on record, because `flotilla doctor` reports it.
+    into.digestMismatches.keep(({ shard }, value) => held.has(shard) || value > 0);
     const roles = new Map<string, number>([
       ["leader", 0],
       ["follower", 0],
@@ -192,6 +197,13 @@ function collectPeers(into: Instruments, peers: readonly PeerSnapshot[]): void {
   }
   into.clusterMembers.set({ state: "connected" }, connected + 1);
   into.clusterMembers.set({ state: "disconnected" }, peers.length - connected);
+}
+
+function collectVoters(into: Instruments, { role, peers }: NodeSnapshot): void {
+  const voters = peers.filter(({ isReader }) => isReader !== true);
+  const connected = voters.filter(({ isConnected }) => isConnected).length;
+  into.clusterVoters.set({ state: "connected" }, connected + Number(role !== "reader"));
+  into.clusterVoters.set({ state: "disconnected" }, voters.length - connected);
 }
 
 /**

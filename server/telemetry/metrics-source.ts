@@ -106,6 +106,7 @@ export type ReplicaRole = "leader" | "follower" | "candidate" | "preCandidate" |
 export interface PeerSnapshot {
   readonly id: NodeId;
   readonly isConnected: boolean;
+  readonly isReader?: boolean;
   /** Suspicion that the node has failed, see `FailureDetector`. */
   readonly suspicion: number;
   readonly queuedBytes: number;

@@ -365,10 +365,11 @@ export class Observation implements MetricsSource, HealthSource {
   }
 
   #peers(): PeerSnapshot[] {
-    const { detector, transport, clock } = this.#options;
+    const { detector, transport, clock, map } = this.#options;
     return [...transport.status()].map(([id, status]) => ({
       ...status,
       id,
+      isReader: map()?.nodes.some((node) => node.id === id && roleOf(node) === "reader") ?? false,
       suspicion: detector.suspicion(id, clock()),
     }));
   }

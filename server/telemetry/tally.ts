@@ -156,6 +156,13 @@ export class NumberTally<Name extends string> extends Tally<Name, NumberSeries> 
   set(labels: Labels<Name>, value: number): void {
     this.of(labels).set(value);
   }
+
+  /** Removes all series that `isKept` rejects. */
+  keep(isKept: (labels: Labels<Name>, value: number) => boolean): void {
+    const kept = this.samples().filter(({ shared, value }) => isKept(shared, value));
+    this.reset();
+    kept.forEach(({ shared, value }) => this.set(shared, value));
+  }
 }
 
 /** A histogram with labels. All its series have the same buckets. */

@@ -745,3 +745,19 @@ tests:
       - expr: count_over_time(ALERTS{alertstate="firing"}[40m])
         eval_time: 40m
         exp_samples: []
+
+  - name: Readers neither cause nor hide the loss of the majority
+    interval: 15s
+    input_series:
+      - { series: 'flotilla_cluster_members{job="far",state="connected"}', values: "3x8" }
+      - { series: 'flotilla_cluster_members{job="far",state="disconnected"}', values: "3x8" }
+      - { series: 'flotilla_cluster_voters{job="far",state="connected"}', values: "3x8" }
+      - { series: 'flotilla_cluster_voters{job="far",state="disconnected"}', values: "0x8" }
+      - { series: 'flotilla_cluster_members{job="lost",state="connected"}', values: "3x8" }
+      - { series: 'flotilla_cluster_members{job="lost",state="disconnected"}', values: "2x8" }
+      - { series: 'flotilla_cluster_voters{job="lost",state="connected"}', values: "1x8" }
+      - { series: 'flotilla_cluster_voters{job="lost",state="disconnected"}', values: "2x8" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="FlotillaQuorumLost"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{job="lost"}', value: 1 }]

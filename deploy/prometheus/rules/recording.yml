@@ -14,13 +14,15 @@ groups:
           max by (job) (timestamp(flotilla_build_info)) or max by (job) (last_over_time(flotilla:last_scrape:timestamp_seconds[1h])) > time() - 7 * 86400
 
       # The nodes' own view, which does not depend on the targets of Prometheus: whether any node
-      # reaches each node, and the largest share of the nodes that one node reaches.
+      # reaches each node, and the largest share of the voting nodes that one node reaches. Earlier
+      # releases have no readers, and report only their members.
       - record: flotilla:peer_up:max
         expr: >-
           max by (job, instance) (label_replace(max by (job, peer) (flotilla_peer_up), "instance", "$1", "peer", "(.*)"))
       - record: flotilla:connected_nodes:ratio
         expr: >-
-          max by (job) (flotilla_cluster_members{state="connected"}) / max by (job) (sum by (job, instance) (flotilla_cluster_members))
+          max by (job) (flotilla_cluster_voters{state="connected"}) / max by (job) (sum by (job, instance) (flotilla_cluster_voters))
+          or max by (job) (flotilla_cluster_members{state="connected"}) / max by (job) (sum by (job, instance) (flotilla_cluster_members))
 
       # A shard is available while at least one replica knows its leader. Replicas that are cut off
       # report longer outages, so the shortest reported outage counts.
