@@ -25,7 +25,7 @@ const usage = `${dev} [options]: a Flotilla cluster on this machine
   --nodes N             number of nodes; added nodes join     (3, or the same as before)
   --zone A,B,C          zones of the nodes, in turn           (default)
   --shards N            shards of a new cluster               (8)
-  --replication-factor  replicas of each shard                (3)
+  --replication-factor  replicas of a new cluster's shards    (3)
   --base-port P         HTTP port of the first node           (8081)
   --peer-base-port P    peer port of the first node           (7081)
   --shared-port P       HTTP port that all nodes share        (none)
@@ -43,8 +43,8 @@ interface Choices {
   /** Number of nodes. Null means the same number as in the last run. */
   readonly nodes: number | null;
   readonly zones: readonly string[];
-  readonly shards: number;
-  readonly replicationFactor: number;
+  readonly shards: number | null;
+  readonly replicationFactor: number | null;
   readonly basePort: number;
   readonly peerBasePort: number;
   readonly sharedPort?: number;
@@ -61,8 +61,8 @@ function readChoices(): Choices {
     options: {
       nodes: { type: "string" },
       zone: { type: "string", default: "default" },
-      shards: { type: "string", default: "8" },
-      "replication-factor": { type: "string", default: "3" },
+      shards: { type: "string" },
+      "replication-factor": { type: "string" },
       "base-port": { type: "string", default: "8081" },
       "peer-base-port": { type: "string", default: "7081" },
       "shared-port": { type: "string" },
@@ -76,11 +76,13 @@ function readChoices(): Choices {
     console.log(usage);
     process.exit(0);
   }
+  const given = (name: "nodes" | "shards" | "replication-factor", max: number): number | null =>
+    values[name] === undefined ? null : count(`--${name}`, values[name], max);
   return {
-    nodes: values.nodes === undefined ? null : count("--nodes", values.nodes, 99),
+    nodes: given("nodes", 99),
     zones: values.zone.split(","),
-    shards: count("--shards", values.shards, 4096),
-    replicationFactor: count("--replication-factor", values["replication-factor"], 7),
+    shards: given("shards", 4096),
+    replicationFactor: given("replication-factor", 7),
     basePort: count("--base-port", values["base-port"], 65_535),
     peerBasePort: count("--peer-base-port", values["peer-base-port"], 65_535),
     ...(values["shared-port"] === undefined

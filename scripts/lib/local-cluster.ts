@@ -38,8 +38,9 @@ export interface LocalClusterOptions {
    * Number of nodes that create the cluster. The others join it. By default, all nodes create it.
    */
   readonly founders?: number;
-  readonly shards: number;
-  readonly replicationFactor: number;
+  /** Null passes no flag. Nodes warn of a flag whose value the cluster has changed. */
+  readonly shards: number | null;
+  readonly replicationFactor: number | null;
   /** IP address on which the nodes listen. By default, 127.0.0.1. */
   readonly host?: string;
   /** First HTTP port. Node i listens on port `basePort` + i - 1. */
@@ -301,8 +302,8 @@ export class LocalCluster {
         ? [`--join=${founders.map(({ address }) => address).join(",")}`]
         : [
             `--initial-cluster=${initial}`,
-            `--shards=${shards}`,
-            `--replication-factor=${replicationFactor}`,
+            ...(shards === null ? [] : [`--shards=${shards}`]),
+            ...(replicationFactor === null ? [] : [`--replication-factor=${replicationFactor}`]),
           ]),
       ...(flags ?? []),
     ];
