@@ -6,7 +6,7 @@ import type { ReplicaMove } from "./jobs.ts";
 import { metaVotersMax } from "./placement.ts";
 import { votingNodes } from "./readers.ts";
 import { Places } from "./replacement.ts";
-import { hasKeys, isInUse } from "./shard-changes.ts";
+import { hasKeys, isUnfilled } from "./shard-changes.ts";
 
 /* Plans the moves that make groups larger or smaller. Each group changes in one move. */
 
@@ -91,7 +91,9 @@ export function* planGrowth(
 export function* planResize(map: PlacedMap, isLowering: boolean, health: Health): Sliced<SizePlan> {
   const factor = map.replicationFactor;
   const data = map.shards.filter(({ id }) => id !== metaShard);
-  const growth = yield* planGrowth(map, data.filter(isInUse), factor, health);
+  // Backups and transactions still need a retired shard. The job of a new shard enlarges that one.
+  const used = data.filter((shard) => !isUnfilled(shard));
+  const growth = yield* planGrowth(map, used, factor, health);
   const moves = [...growth.moves];
   const leaving = new Leaving(map, health);
   for (const shard of data.filter(({ voters }) => voters.length > factor)) {

@@ -33,6 +33,8 @@ export type ShardChange =
 export interface ClusterOperations {
   /** Returns all jobs that this node knows, oldest first. */
   jobs(): readonly Job[];
+  /** Resolves to a job, even if another node has only just started it. */
+  job(id: number): Promise<Job>;
   /**
    * Moves all replicas away from a node. With `isRemoval`, also removes the node from the cluster.
    * Resolves when the job is stored; the moves follow.

@@ -1,5 +1,6 @@
 import { hasFeature } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { isInUse } from "../../cluster/sharding/shard-changes.ts";
 import { metaShard, type NodeId, Revision } from "../../cluster/types.ts";
 import {
   type BackupRecord,
@@ -169,9 +170,12 @@ export class Backups implements BackupSource {
   };
 }
 
-function beginOf({ id, map }: Run, { takenAtMs, shards }: Cut): BackupRecord {
+function beginOf({ id, map }: Run, cut: Cut): BackupRecord {
   const { clusterId, featureLevel } = map;
-  const revision = Revision(Math.max(...shards.map((shard) => shard.revision)));
+  const { takenAtMs } = cut;
+  const revision = Revision(Math.max(...cut.shards.map((shard) => shard.revision)));
+  const used = new Set<number>(cut.map.shards.filter(isInUse).map((shard) => shard.id));
+  const shards = cut.shards.filter(({ shard }) => used.has(shard));
   return { type: "begin", backupId: id, clusterId, takenAtMs, featureLevel, revision, shards };
 }
 

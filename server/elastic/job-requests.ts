@@ -3,7 +3,7 @@ import type { ClusterMap, MapChange, NodeRecord } from "../../cluster/sharding/c
 import { isActive, isOpen, type Job, type JobKind, newJob } from "../../cluster/sharding/jobs.ts";
 import { isReader } from "../../cluster/sharding/readers.ts";
 import { planLeaving } from "../../cluster/sharding/replacement.ts";
-import { isPublished } from "../../cluster/sharding/shard-changes.ts";
+import { isInUse, isPublished } from "../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../storage/commands/meta-commands.ts";
 import { ServiceError } from "../api/errors.ts";
@@ -65,6 +65,14 @@ export class JobRequests implements ClusterOperations {
 
   jobs(): readonly Job[] {
     return this.#options.jobs();
+  }
+
+  async job(id: number): Promise<Job> {
+    // Another node may have started the job a moment ago.
+    if (id >= nextId(this.jobs())) {
+      await this.#options.catchUp();
+    }
+    return jobIn(this.jobs(), id);
   }
 
   /** Resolves all promises of `jobsChanged`. Must be called when the jobs have changed. */
@@ -183,12 +191,12 @@ export class JobRequests implements ClusterOperations {
     });
   }
 
-  cancel(id: number, deadlineMs: number): Promise<Job> {
+  async cancel(id: number, deadlineMs: number): Promise<Job> {
+    if (id >= nextId(this.jobs())) {
+      await this.#options.catchUp();
+    }
     return this.#decide(deadlineMs, (map, jobs) => {
-      const job = jobs.find((each) => each.id === id);
-      if (job === undefined) {
-        throw new ServiceError("no_such_job", `there is no job ${id}, or it ended long ago`);
-      }
+      const job = jobIn(jobs, id);
       if (job.state !== "running") {
         return { result: job, command: null };
       }
@@ -211,7 +219,8 @@ export class JobRequests implements ClusterOperations {
     await this.#decide(deadlineMs, (map) => {
       nodeOf(map, leader);
       const shard = map.shards.find((each) => each.id === id);
-      if (shard === undefined) {
+      // A change of its replicas would keep a new shard from being born.
+      if (shard === undefined || !isInUse(shard)) {
         throw new ServiceError("no_such_shard", `there is no shard ${id}`);
       }
       const { voters, learners } = shard;
@@ -290,6 +299,14 @@ function refuseLateCancel(map: ClusterMap, { id, ring }: Job): void {
     const detail = `${tooLateText(attempt.move)}, and job ${id} ends with it`;
     throw new ServiceError("cluster_refuses", detail);
   }
+}
+
+function jobIn(jobs: readonly Job[], id: number): Job {
+  const job = jobs.find((each) => each.id === id);
+  if (job === undefined) {
+    throw new ServiceError("no_such_job", `there is no job ${id}, or it ended long ago`);
+  }
+  return job;
 }
 
 function nextId(jobs: readonly Job[]): number {

@@ -44,7 +44,7 @@ export interface BeginRecord {
   readonly featureLevel: FeatureLevel;
   /** The highest revision of all shards. No fencing token given out until then is higher. */
   readonly revision: Revision;
-  /** All shards, the meta shard first. */
+  /** The meta shard, then all shards that own keys. */
   readonly shards: readonly ShardCut[];
 }
 

@@ -72,7 +72,7 @@ export const jobRoutes: Routes = (app, kit) => {
   });
   app.get<Named>("/v1/jobs/:id", metrics(docs.show), async (request, reply) => {
     forms.none.parse(queryOf(request));
-    const job = jobOf(kit, numberOf(request.params.id, "job"));
+    const job = await kit.service.operations.job(numberOf(request.params.id, "job"));
     if (request.headers.accept?.includes("text/event-stream") === true) {
       const send = (stream: EventStream, signal: AbortSignal) => follow(kit, job, stream, signal);
       await sendLiveEvents({ kit, request, reply, timeoutMs: null, send });
@@ -158,14 +158,6 @@ async function follow(
     await changed;
     job = kit.service.operations.jobs().find(({ id }) => id === first.id);
   }
-}
-
-function jobOf({ service }: RouteKit, id: number): Job {
-  const job = service.operations.jobs().find((each) => each.id === id);
-  if (job === undefined) {
-    throw new ServiceError("no_such_job", `there is no job ${id}, or it ended long ago`);
-  }
-  return job;
 }
 
 function queryOf(request: FastifyRequest): string {

@@ -63,7 +63,10 @@ export class Diagnosis {
     }
     this.#checkedMs = nowMs;
     const before = this.#sinceMs;
-    const leaderless = map.shards.filter(({ id }) => !hasLeader(id));
+    // A shard that is being born has no data to lose, and its job replaces it if it gets no leader.
+    const leaderless = map.shards.filter(
+      ({ id, bornOn }) => bornOn === undefined && !hasLeader(id),
+    );
     this.#sinceMs = new Map(leaderless.map(({ id }) => [id, before.get(id) ?? nowMs]));
     const stuck = leaderless.filter((shard) => before.has(shard.id) || lacks(shard));
     if (stuck.length === 0) {
