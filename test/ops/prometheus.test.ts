@@ -22,8 +22,11 @@ const alert = 'ALERTS{alertname="FlotillaShardWithoutLeader",alertstate="firing"
  * cluster uses no TLS.
  */
 const rare = [
+  "flotilla_arc_moves_total",
   "flotilla_certificate_remaining_seconds",
   "flotilla_http_connections_cut_total",
+  "flotilla_large_value_bytes_total",
+  "flotilla_large_value_steps_total",
   "flotilla_raft_leadership_transfers_total",
   "flotilla_raft_read_index_failures_total",
   "flotilla_shard_leaderless",
