@@ -242,7 +242,8 @@ export class Housekeeping {
     if (raft.isLeader && replica.idleTicks > limits.quiesceTicks && this.#maySleep(replica)) {
       raft.quiesce((id) => this.#isAbsentReader(id));
     }
-    if (raft.isQuiesced) {
+    // The leader does not know of a read whose question was lost. Only ticks repeat that question.
+    if (raft.isQuiesced && reads.pendingCount === 0) {
       this.#awake.delete(replica);
     }
     this.#host.mark(replica);
