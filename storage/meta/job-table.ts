@@ -1,4 +1,4 @@
-import { type Job, isActive, jobLimits } from "../../cluster/sharding/jobs.ts";
+import { type Job, isActive, isRingJob, jobLimits } from "../../cluster/sharding/jobs.ts";
 import { ByteReader } from "../codec/wire-codec.ts";
 import { list, uint } from "../codec/fields.ts";
 import { jobField } from "../commands/job-codec.ts";
@@ -55,7 +55,11 @@ export class JobTable {
     const others = this.#jobs.filter(({ id }) => id !== job.id);
     const jobs = [...others, next].sort((a, b) => a.id - b.id);
     const ended = jobs.filter((other) => !isActive(other));
-    const dropped = ended.slice(0, Math.max(0, ended.length - jobLimits.ended));
+    // A long job may be the oldest when it ends, and its client must still see the result. Earlier
+    // releases drop it, so only jobs that they do not know can stay.
+    const stays = isRingJob(job) || job.resize !== undefined;
+    const droppable = stays ? ended.filter((other) => other !== next) : ended;
+    const dropped = droppable.slice(0, Math.max(0, ended.length - jobLimits.ended));
     for (const { id } of dropped) {
       this.#state.delete(this.#state.find(stateTable.jobs, keyOf(id)));
     }

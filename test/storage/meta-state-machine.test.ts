@@ -180,6 +180,19 @@ describe("the table of jobs", () => {
     assert.ok(outcome?.type === "refused" && outcome.reason.includes("older release"));
   });
 
+  it("keeps a long job that ends after many newer ones", async () => {
+    const harness = await withMap();
+    const long = { ...newJob(1, "resize", null, []), resize: { from: 1, to: 3 } };
+    harness.run(store(long, 1));
+    for (let id = 2; id <= jobLimits.ended + 5; id++) {
+      harness.run(store({ ...newJob(id, "balance", null, [replaceN3]), state: "done" }, 1));
+    }
+    harness.run(store({ ...long, step: 1, state: "done" }, 1));
+    const [oldest] = harness.machine.jobs;
+    assert.deepEqual([oldest?.id, oldest?.state], [1, "done"]);
+    assert.equal(harness.machine.jobs.length, jobLimits.ended);
+  });
+
   it("keeps the latest ended jobs, even after a restart and in a snapshot", async () => {
     const harness = await withMap();
     for (let id = 1; id <= jobLimits.ended + 5; id++) {
