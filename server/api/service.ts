@@ -7,7 +7,7 @@ import type { ChangeEvent, KeyRecord } from "../../storage/commands/commands.ts"
 import type { NodeLoad } from "./node-load.ts";
 import type { ServiceError } from "./errors.ts";
 import type { BackupSource, ClusterOperations } from "./operations.ts";
-import type { Principal } from "./principal.ts";
+import { nodeItself, type Principal } from "./principal.ts";
 import type { Restores } from "./restores.ts";
 import type { RecoveryService } from "./recovery.ts";
 
@@ -119,6 +119,14 @@ export interface HeldPart extends Pick<RequestContext, "hold"> {
 
 /** Replaces `RequestContext.hold` for the node's own requests, which have no memory limit. */
 export const holdFreely = (): null => null;
+
+/** Returns the context of a request that the node makes by itself. */
+export function ownContext(
+  deadlineMs: number,
+  { requestId = "", signal = null, trace = "", hold = holdFreely }: Partial<RequestContext> = {},
+): RequestContext {
+  return { requestId, principal: nodeItself, deadlineMs, signal, trace, timings: new Map(), hold };
+}
 
 /** The consistency of a read; see docs/consistency.md. */
 export type Consistency =

@@ -11,8 +11,7 @@ import {
 } from "../../storage/commands/meta-commands.ts";
 import type { RestoreMarkCommand } from "../../storage/commands/restore-commands.ts";
 import type { BanCommand } from "../../storage/commands/recovery.ts";
-import { nodeItself } from "../api/principal.ts";
-import { holdFreely } from "../api/service.ts";
+import { ownContext } from "../api/service.ts";
 import type { Router } from "../routing/router.ts";
 
 const proposeTimeoutMs = 5000;
@@ -43,14 +42,7 @@ export class MapEditor {
   }
 
   #execute(command: MetaCommand): Promise<Uint8Array> {
-    return this.#router.executeEncoded(metaShard, encodeMetaCommand(command), {
-      requestId: "cluster-map",
-      principal: nodeItself,
-      deadlineMs: this.#clock() + proposeTimeoutMs,
-      signal: null,
-      trace: "",
-      timings: new Map(),
-      hold: holdFreely,
-    });
+    const context = ownContext(this.#clock() + proposeTimeoutMs, { requestId: "cluster-map" });
+    return this.#router.executeEncoded(metaShard, encodeMetaCommand(command), context);
   }
 }

@@ -4,8 +4,7 @@ import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { QueryResult, ScanQuery } from "../../storage/commands/queries.ts";
 import { ServiceError } from "../api/errors.ts";
-import { nodeItself } from "../api/principal.ts";
-import type { RequestContext } from "../api/service.ts";
+import { ownContext, type RequestContext } from "../api/service.ts";
 import type { Forwarder } from "../routing/forwarder.ts";
 import type { LeaderTable } from "../routing/leader-table.ts";
 import type { LocalReads } from "../routing/local-reads.ts";
@@ -137,17 +136,8 @@ export class NodeWatchAccess implements WatchAccess {
         shard,
         query,
         { type: this.standsAlone(shard) ? "stale" : "linearizable" },
-        {
-          requestId: "",
-          // Read in the name of this node. The rights of the client were checked when the watch
-          // began.
-          principal: nodeItself,
-          deadlineMs: clock() + patienceMs,
-          signal,
-          trace: "",
-          timings: new Map(),
-          hold,
-        },
+        // The rights of the client were checked when the watch began.
+        ownContext(clock() + patienceMs, { signal, hold }),
       ),
     );
     return served?.value.type === "scan" ? served.value : null;

@@ -2,7 +2,7 @@ import * as field from "../codec/fields.ts";
 import { decodeWith } from "../codec/wire-codec.ts";
 import type { Transfer } from "../commands/arc-commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
-import { writeU64 } from "../disk/keys.ts";
+import { keyOfNumber } from "../disk/keys.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 
@@ -72,11 +72,4 @@ export class Changes {
     const body = this.#store.get(stateTable.movingChanges, keyOfNumber(number));
     return body === null ? null : decodeWith(changeField.read, body);
   }
-}
-
-/** Returns a key that sorts like the number. */
-export function keyOfNumber(number: number): Uint8Array {
-  const key = Buffer.allocUnsafe(8);
-  writeU64(key, 0, number);
-  return key;
 }

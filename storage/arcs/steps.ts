@@ -2,6 +2,7 @@ import { difference, union } from "../../cluster/sharding/arcs.ts";
 import type { Revision } from "../../cluster/types.ts";
 import { CodecError } from "../codec/wire-codec.ts";
 import {
+  bytesOfRows,
   isSameCursor,
   type Mark,
   type MovedRow,
@@ -236,7 +237,7 @@ function imported(target: MovingRows, before: Transfer, { table, key, body }: Mo
     ...before,
     rows: body === null ? without : added(without, sumOf(moving, { key, body })),
     keys: before.keys + keys,
-    bytes: before.bytes + key.length + (body?.length ?? 0),
+    bytes: before.bytes + bytesOfRows([{ key, body }]),
   };
 }
 

@@ -16,6 +16,11 @@ export interface MovedRow {
   readonly body: Uint8Array | null;
 }
 
+/** Returns the size of the keys and bodies of rows. */
+export function bytesOfRows(rows: readonly Pick<MovedRow, "key" | "body">[]): number {
+  return rows.reduce((sum, { key, body }) => sum + key.length + (body?.length ?? 0), 0);
+}
+
 /** A place in the rows of a move: first the tables in ascending order, then the changes. */
 export interface RowCursor {
   /** `afterTables` when all tables are read. */

@@ -197,6 +197,13 @@ export function writeU64(target: Buffer, offset: number, value: number): void {
   target.writeUInt32BE(value % 0x1_0000_0000, offset + 4);
 }
 
+/** Returns a key that sorts like the number. */
+export function keyOfNumber(number: number): Uint8Array {
+  const key = Buffer.allocUnsafe(8);
+  writeU64(key, 0, number);
+  return key;
+}
+
 /**
  * Reads an unsigned number from 8 big-endian bytes. Numbers above 2^53 are rounded, so check data
  * from a disk with `Number.isSafeInteger`.

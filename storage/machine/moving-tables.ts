@@ -1,5 +1,5 @@
 import { Revision } from "../../cluster/types.ts";
-import { keyOfNumber } from "../arcs/changes.ts";
+import { keyOfNumber } from "../disk/keys.ts";
 import { type MovingTable, storeRow } from "../arcs/moving-table.ts";
 import * as field from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";

@@ -16,6 +16,7 @@ import {
   writeStoredTime,
 } from "../state/expiry-clock.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
+import { keyOfNumber } from "../disk/keys.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { DeadlineId, Deadlines } from "./deadlines.ts";
 import { groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
@@ -240,7 +241,7 @@ export class TtlGroups {
   /** Records the name of the group with this id. Null forgets it. */
   setName(id: Revision, name: Uint8Array | null): void {
     const { store } = this.#options;
-    const row = store.find(stateTable.groupNames, keyOfId(id));
+    const row = store.find(stateTable.groupNames, keyOfNumber(id));
     if (name === null) {
       store.delete(row);
     } else {
@@ -271,7 +272,7 @@ export class TtlGroups {
 
 /** Returns the name of the group with this id in a state, or null if it has no such group. */
 export function groupNameIn(state: Pick<StateStore, "get">, id: Revision): Uint8Array | null {
-  const body = state.get(stateTable.groupNames, keyOfId(id));
+  const body = state.get(stateTable.groupNames, keyOfNumber(id));
   return body === null ? null : decodeWith(readName, body);
 }
 
@@ -291,12 +292,6 @@ function hasRoom({ keys }: StoredGroup): boolean {
 
 function deadlineOf(name: Uint8Array): DeadlineId {
   return { kind: "group", key: name, owner: "" };
-}
-
-function keyOfId(id: Revision): Uint8Array {
-  const key = Buffer.alloc(8);
-  key.writeBigUInt64BE(BigInt(id));
-  return key;
 }
 
 const version = 1;

@@ -2,7 +2,7 @@ import { hash } from "node:crypto";
 import type { IdempotencyKey } from "../commands/commands.ts";
 import { answerNameBytes, type RestoredAnswer } from "../commands/restore-commands.ts";
 import type { TimePassedCommand } from "../commands/time-commands.ts";
-import { writeU64 } from "../disk/keys.ts";
+import { keyOfNumber } from "../disk/keys.ts";
 import type { StateLimits } from "../state/state-limits.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
@@ -333,9 +333,7 @@ export class KeptAnswers {
    * pages by number.
    */
   #pageRow(place: number): FoundRow {
-    const key = Buffer.allocUnsafe(8);
-    writeU64(key, 0, place);
-    return this.#store.find(stateTable.answerPages, key);
+    return this.#store.find(stateTable.answerPages, keyOfNumber(place));
   }
 }
 

@@ -1,6 +1,6 @@
 import { LogIndex } from "../../cluster/types.ts";
 import type { IdempotencyKey } from "../commands/commands.ts";
-import { writeU64 } from "../disk/keys.ts";
+import { keyOfNumber } from "../disk/keys.ts";
 import type { StateLimits } from "../state/state-limits.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import type { StateStore } from "../state/state-store.ts";
@@ -85,7 +85,7 @@ export class RememberedKeys {
     const { key, fingerprint } = idempotency;
     const row = this.#store.find(stateTable.idempotency, Buffer.from(key));
     this.#store.put(row, writeRemembered, { fingerprint, outcome });
-    const place = this.#store.find(stateTable.idempotencyQueue, position(this.#tail));
+    const place = this.#store.find(stateTable.idempotencyQueue, keyOfNumber(this.#tail));
     this.#store.put(place, writeQueued, { key, index });
     this.#tail += 1;
     this.#areBoundsDirty = true;
@@ -109,7 +109,7 @@ export class RememberedKeys {
     for (let left = Math.min(max, this.count); left > 0; left--) {
       const { key } = this.#oldest ?? this.#readOldest();
       this.#store.delete(this.#store.find(stateTable.idempotency, Buffer.from(key)));
-      this.#store.delete(this.#store.find(stateTable.idempotencyQueue, position(this.#head)));
+      this.#store.delete(this.#store.find(stateTable.idempotencyQueue, keyOfNumber(this.#head)));
       this.#oldest = null;
       this.#head += 1;
       this.#areBoundsDirty = true;
@@ -126,21 +126,11 @@ export class RememberedKeys {
   }
 
   #readOldest(): Queued {
-    const body = this.#store.get(stateTable.idempotencyQueue, position(this.#head));
+    const body = this.#store.get(stateTable.idempotencyQueue, keyOfNumber(this.#head));
     // A missing row means that the state is damaged. The decoder then throws, because an empty body
     // has no version.
     return decodeWith(readQueued, body ?? new Uint8Array(0));
   }
-}
-
-/**
- * Returns the key of a position in the queue. It is big-endian, so that the database sorts by
- * position.
- */
-function position(value: number): Uint8Array {
-  const bytes = Buffer.allocUnsafe(8);
-  writeU64(bytes, 0, value);
-  return bytes;
 }
 
 const version = 1;

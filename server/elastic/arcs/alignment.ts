@@ -75,5 +75,5 @@ function canActivate({ transfer }: ArcStatus, statuses: ReadonlyMap<ShardId, Arc
 
 async function abandon(peer: MovePeer, { move }: Transfer, signal: AbortSignal): Promise<void> {
   await peer.send({ type: "arcs_cancel", id: move.id });
-  await purge(peer, move.id, signal);
+  await purge(peer, signal);
 }

@@ -4,6 +4,7 @@ import { isPublished } from "../../../cluster/sharding/shard-changes.ts";
 import {
   afterTables,
   type ArcStatus,
+  bytesOfRows,
   isSameCursor,
   type Mark,
   type MovedRow,
@@ -216,7 +217,7 @@ class ArcMover {
         return null;
       }
       rows.push(...page.rows);
-      bytes += page.rows.reduce((sum, { key, body }) => sum + key.length + (body?.length ?? 0), 0);
+      bytes += bytesOfRows(page.rows);
       next = page.next;
       if (bytes >= gatheredBytesMin || next.table === afterTables || this.#control.isCancelled()) {
         return { ...page, rows };
@@ -275,8 +276,8 @@ class ArcMover {
       await this.#keepLeftovers(leftovers.sum, rows);
       return null;
     }
-    await purge(this.#donor, id, signal, leftovers?.pages);
-    await purge(this.#taker, id, signal);
+    await purge(this.#donor, signal, leftovers?.pages);
+    await purge(this.#taker, signal);
     return { type: "done" };
   }
 
@@ -322,9 +323,9 @@ class ArcMover {
     }
     this.#obstacle ??= status.transfer?.move.id === id ? status.transfer.obstacle : null;
     this.#report({ stage: "cancelling" });
-    await purge(this.#donor, id, this.#control.signal);
+    await purge(this.#donor, this.#control.signal);
     await this.#taker.send({ type: "arcs_cancel", id });
-    await purge(this.#taker, id, this.#control.signal);
+    await purge(this.#taker, this.#control.signal);
     return this.#obstacle === null
       ? { type: "cancelled" }
       : { type: "refused", reason: this.#obstacle };

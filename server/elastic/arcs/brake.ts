@@ -1,4 +1,4 @@
-import type { RowPage } from "../../../storage/commands/arc-commands.ts";
+import { bytesOfRows, type RowPage } from "../../../storage/commands/arc-commands.ts";
 
 /** Number of rounds without progress after which writers are slowed, and after which they stop. */
 const stallsUntilSlow = 5;
@@ -25,7 +25,6 @@ export class Brake {
     if (this.#stalls < stallsUntilSlow) {
       return null;
     }
-    const bytes = rows.reduce((sum, { key, body }) => sum + key.length + (body?.length ?? 0), 0);
-    return this.#stalls < stallsUntilStop ? Math.floor(bytes / 2) : 0;
+    return this.#stalls < stallsUntilStop ? Math.floor(bytesOfRows(rows) / 2) : 0;
   }
 }

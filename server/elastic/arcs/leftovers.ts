@@ -41,7 +41,6 @@ export async function surveyLeftovers(
 /** Deletes the rows that a move has left in a shard, and ends the move there. */
 export async function purge(
   peer: MovePeer,
-  id: number,
   signal: AbortSignal,
   known: Leftovers["pages"] = null,
 ): Promise<void> {
@@ -49,7 +48,7 @@ export async function purge(
   for await (const { rows, isLast } of pages ?? pagesOf(peer, signal)) {
     signal.throwIfAborted();
     if (rows.length > 0 || isLast) {
-      await peer.send({ type: "arcs_purge", id, rows, isLast });
+      await peer.send({ type: "arcs_purge", id: peer.moveId, rows, isLast });
     }
   }
 }

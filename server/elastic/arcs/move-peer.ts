@@ -7,8 +7,7 @@ import {
   firstCursor,
 } from "../../../storage/commands/arc-commands.ts";
 import type { Result } from "../../../storage/commands/commands.ts";
-import { nodeItself } from "../../api/principal.ts";
-import { holdFreely, type RequestContext } from "../../api/service.ts";
+import { ownContext, type RequestContext } from "../../api/service.ts";
 import { tooMuchQueued } from "../../routing/failures.ts";
 import type { Router } from "../../routing/router.ts";
 
@@ -20,14 +19,13 @@ const stepTimeoutMs = 10_000;
 /** One of the two shards of an arc move, as the mover reaches it. Throws `ServiceError`s. */
 export class MovePeer {
   readonly shard: ShardId;
-  readonly #id: number;
+  readonly moveId: number;
   readonly #router: ShardRouter;
   readonly #clock: () => number;
 
-  /** @param id that of the move */
-  constructor(shard: ShardId, id: number, router: ShardRouter, clock: () => number) {
+  constructor(shard: ShardId, moveId: number, router: ShardRouter, clock: () => number) {
     this.shard = shard;
-    this.#id = id;
+    this.moveId = moveId;
     this.#router = router;
     this.#clock = clock;
   }
@@ -43,7 +41,7 @@ export class MovePeer {
   }
 
   async read(wanted: ArcsQuery["wanted"], from = firstCursor): Promise<ArcsAnswer> {
-    const query = { type: "arcs", wanted, id: this.#id, from } as const;
+    const query = { type: "arcs", wanted, id: this.moveId, from } as const;
     const consistency = { type: "linearizable" } as const;
     const { value } = await this.#router.queryShard(
       this.shard,
@@ -60,14 +58,6 @@ export class MovePeer {
   }
 
   #context(): RequestContext {
-    return {
-      requestId: `arc-move-${this.#id}`,
-      principal: nodeItself,
-      deadlineMs: this.#clock() + stepTimeoutMs,
-      signal: null,
-      trace: "",
-      timings: new Map(),
-      hold: holdFreely,
-    };
+    return ownContext(this.#clock() + stepTimeoutMs, { requestId: `arc-move-${this.moveId}` });
   }
 }

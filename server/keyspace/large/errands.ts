@@ -6,8 +6,7 @@ import {
   type UploadStage,
 } from "../../../storage/commands/large/large-commands.ts";
 import { ServiceError } from "../../api/errors.ts";
-import { nodeItself } from "../../api/principal.ts";
-import { holdFreely, type RequestContext } from "../../api/service.ts";
+import { ownContext, type RequestContext } from "../../api/service.ts";
 import type { Router } from "../../routing/router.ts";
 
 /** Time that each errand gets. */
@@ -56,15 +55,7 @@ export class Errands {
       return null;
     }
     try {
-      return await errand({
-        requestId: "",
-        principal: nodeItself,
-        deadlineMs: this.#clock() + errandMs,
-        signal: this.#stop.signal,
-        trace: "",
-        timings: new Map(),
-        hold: holdFreely,
-      });
+      return await errand(ownContext(this.#clock() + errandMs, { signal: this.#stop.signal }));
     } catch (error) {
       if (error instanceof ServiceError) {
         return null;

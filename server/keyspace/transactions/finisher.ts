@@ -4,8 +4,7 @@ import type { Attempt, Commit } from "../../../storage/commands/step-commands.ts
 import type { Aged, Ledger } from "../../../storage/transactions/ledger.ts";
 import type { PreparedPart } from "../../../storage/transactions/rows.ts";
 import { ServiceError } from "../../api/errors.ts";
-import { nodeItself } from "../../api/principal.ts";
-import { holdFreely } from "../../api/service.ts";
+import { ownContext } from "../../api/service.ts";
 import type { Router } from "../../routing/router.ts";
 import type { Resolutions } from "./resolutions.ts";
 
@@ -157,15 +156,7 @@ export class Finisher {
     if (this.#options.isDeleted(shard)) {
       return command.type === "txn_inquire" ? { type: "inquired", commit: null } : { type: "done" };
     }
-    const context = {
-      requestId: "",
-      principal: nodeItself,
-      deadlineMs: clock() + stepMs,
-      signal: this.#stop.signal,
-      trace,
-      timings: new Map(),
-      hold: holdFreely,
-    };
+    const context = ownContext(clock() + stepMs, { signal: this.#stop.signal, trace });
     try {
       return (await router.executeShard(shard, command, context)).value.result;
     } catch (error) {
