@@ -87,6 +87,8 @@ export const featureLevels = {
   readers: 3,
   /** Jobs add and remove shards, and change the replication factor. */
   shard_jobs: 3,
+  /** A shard can be a namespace, which has a state machine of its own. */
+  namespaces: 3,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

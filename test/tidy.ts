@@ -106,6 +106,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
     ["meta transactions retries large", "tables of the meta shard, and those beside the keys"],
     ["arcs", "the keys that a shard owns, and their move to another shard"],
     ["machine", "what commands do to the state"],
+    ["namespace", "the state machine of a namespace, which shares nothing with machine"],
     ["backup", "the state of all shards as records, and the files that hold them"],
   ],
   server: [
@@ -119,6 +120,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
     ["keyspace", "the only entrance for every protocol: limits, rights, typed operations"],
     ["keyspace/transactions", "runs the transactions that the keyspace cannot give to one shard"],
     ["keyspace/large", "stores values in chunks, and removes the chunks that nobody needs"],
+    ["keyspace/namespaces", "runs the requests to namespaces"],
     ["telemetry", "looks at all of the above; nothing above looks back"],
     ["backup", "reads all shards as they are at one moment"],
     ["backup/schedule", "takes backups at an interval, and knows the last one"],
@@ -131,6 +133,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
     ["recovery", "revives shards that have lost their majority"],
     ["member", "joins the above to a node that lacks only its HTTP interface"],
     ["member/process", "what only a node on a real disk needs: its start, and the upkeep of files"],
+    ["etcd", "the protocol of etcd, on ports of its own"],
     ["http/deprecated", "names of earlier releases to the current ones and back"],
     ["http/forms", "text of requests to values and back"],
     ["http/kit", "what every route needs"],

@@ -1,6 +1,7 @@
 import type { FeatureLevel } from "../feature-level.ts";
 import type { NodeId, ShardId } from "../types.ts";
 import type { ArcMove } from "./arcs.ts";
+import type { NamespaceRecord } from "./namespaces.ts";
 import type { RoutingRule } from "./routing.ts";
 import type { TokenOwner } from "./tokens.ts";
 
@@ -81,6 +82,8 @@ export interface ShardRecord extends TokenOwner, ShardReplicas {
    * replicas of the shard change for the first time.
    */
   readonly bornOn?: string;
+  /** Present exactly if the shard is a namespace. It has no tokens then. */
+  readonly namespace?: NamespaceRecord;
 }
 
 /** The nodes that should have the replicas of a shard. */

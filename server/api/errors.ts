@@ -31,6 +31,7 @@ export const errorDefinitions = {
   not_found: refusal(404, "There is no such key"),
   no_such_node: refusal(404, "The cluster has no such node"),
   no_such_shard: refusal(404, "The cluster has no such shard"),
+  no_such_namespace: refusal(404, "The cluster has no such namespace"),
   no_such_user: refusal(404, "The cluster has no such user"),
   no_such_role: refusal(404, "The cluster has no such role"),
   no_such_job: refusal(404, "The cluster has no such job"),
