@@ -1,7 +1,7 @@
 import type { FeatureLevel } from "../feature-level.ts";
 import type { NodeId, ShardId } from "../types.ts";
 import type { ArcMove } from "./arcs.ts";
-import type { NamespaceRecord } from "./namespaces.ts";
+import type { NamespaceRecord, NamespaceSettings } from "./namespaces.ts";
 import type { RoutingRule } from "./routing.ts";
 import type { TokenOwner } from "./tokens.ts";
 
@@ -27,14 +27,16 @@ export interface ClusterMap {
    */
   readonly tokensPerShard: number;
   readonly nodes: readonly NodeRecord[];
-  /** All shards. The first is the meta shard. */
+  /** All shards. The first is the meta shard, and the namespaces come last. */
   readonly shards: readonly ShardRecord[];
   readonly routing: readonly RoutingRule[];
   /**
-   * The highest id that a shard has ever had. Absent while that shard exists. Ids are never reused;
-   * see `nextShardId`.
+   * The highest id that a data shard has ever had. Absent while that shard exists. Ids are never
+   * reused; see `nextShardId`.
    */
   readonly lastShardId?: number;
+  /** The highest id that a namespace has ever had. Absent if there never was one. */
+  readonly lastNamespaceId?: number;
 }
 
 /** One member of the cluster. */
@@ -133,7 +135,20 @@ export type MapChange =
   | { readonly type: "addShards"; readonly nodes: readonly NodeId[] }
   /** Gives arcs to another shard. A shard that gives away its last arc is retired. */
   | { readonly type: "moveArcs"; readonly move: ArcMove }
-  /** Removes a data shard. The meta shard refuses it while the shard has tokens. */
+  /**
+   * Adds a namespace with the next id, which is born on `node`. It replaces a namespace of the same
+   * name that is not open yet.
+   */
+  | {
+      readonly type: "addNamespace";
+      readonly name: string;
+      readonly settings: NamespaceSettings;
+      readonly node: NodeId;
+    }
+  | { readonly type: "setNamespace"; readonly id: ShardId; readonly settings: NamespaceSettings }
+  /** Lets a namespace take requests, for ever. */
+  | { readonly type: "openNamespace"; readonly id: ShardId }
+  /** Removes a data shard or a namespace. The meta shard refuses it while the shard has tokens. */
   | { readonly type: "removeShard"; readonly id: ShardId }
   | { readonly type: "setRouting"; readonly routing: readonly RoutingRule[] }
   | { readonly type: "setReplicationFactor"; readonly replicationFactor: number }

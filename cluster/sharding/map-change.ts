@@ -16,9 +16,10 @@ import {
   whatIsWrongBesideTokens,
   whatIsWrongWithMembers,
 } from "./map-check.ts";
+import { withNamespace, withNewNamespace } from "./namespace-changes.ts";
 import { metaVotersMax, planPlacement } from "./placement.ts";
 import { roleOf, withReaders } from "./readers.ts";
-import { withArcsMoved, withNewShards, withoutShard } from "./shard-changes.ts";
+import { isDataShard, withArcsMoved, withNewShards, withoutShard } from "./shard-changes.ts";
 import { chooseTokens } from "./tokens.ts";
 
 /**
@@ -72,7 +73,8 @@ export function changeMap(map: ClusterMap, change: MapChange): MapResult {
     return refused(changed);
   }
   const { lastShardId = 0, ...rest } = { ...map, ...changed };
-  const merged = lastShardId > (rest.shards.at(-1)?.id ?? 0) ? { ...rest, lastShardId } : rest;
+  const highest = rest.shards.findLast(isDataShard)?.id ?? 0;
+  const merged = lastShardId > highest ? { ...rest, lastShardId } : rest;
   const next = { ...merged, shards: withReaders(merged), epoch: map.epoch + 1 };
   const hasNewTokens = change.type === "putShard" || change.type === "removeShard";
   const reason = hasNewTokens ? whatIsWrong(next) : whatIsWrongBesideTokens(next);
@@ -139,6 +141,12 @@ function applyChange(map: ClusterMap, change: MapChange): Partial<ClusterMap> | 
       return withNewShards(map, change.nodes);
     case "moveArcs":
       return withArcsMoved(map, change.move);
+    case "addNamespace":
+      return withNewNamespace(map, change);
+    case "setNamespace":
+      return withNamespace(map, change.id, change.settings);
+    case "openNamespace":
+      return withNamespace(map, change.id, { isOpen: true });
     case "removeShard":
       return withoutShard(map, change.id);
     case "setRouting":

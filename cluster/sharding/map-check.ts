@@ -1,8 +1,10 @@
 import { featureLevels, hasFeature } from "../feature-level.ts";
 import { isNodeId, metaShard } from "../types.ts";
 import type { ClusterMap, NodeRecord, ShardRecord } from "./cluster-map.ts";
+import { isNamespace, wrongNamespaceName } from "./namespaces.ts";
 import { isReader } from "./readers.ts";
 import type { RoutingRule } from "./routing.ts";
+import { isDataShard } from "./shard-changes.ts";
 import { circle } from "./tokens.ts";
 
 /**
@@ -12,6 +14,7 @@ import { circle } from "./tokens.ts";
 export const mapLimits = {
   nodes: 256,
   dataShards: 4096,
+  namespaces: 256,
   replicationFactor: 7,
   tokensPerShard: 1024,
   /** Maximum number of tokens of all shards together. */
@@ -46,7 +49,13 @@ export function whatIsWrong(map: ClusterMap): string | null {
  * checking them takes too long for a change that leaves them as they are.
  */
 export function whatIsWrongBesideTokens(map: ClusterMap): string | null {
-  return whatIsWrongWithMembers(map) ?? wrongShards(map) ?? wrongReaders(map) ?? wrongRouting(map);
+  return (
+    whatIsWrongWithMembers(map) ??
+    wrongShards(map) ??
+    wrongNamespaces(map) ??
+    wrongReaders(map) ??
+    wrongRouting(map)
+  );
 }
 
 /**
@@ -123,11 +132,15 @@ function wrongShards(map: ClusterMap): string | null {
   if (shards[0]?.id !== metaShard) {
     return "the first shard must be the meta shard, 0";
   }
-  if (!isCount(shards.length - 1, mapLimits.dataShards)) {
-    return `a cluster has 1 to ${mapLimits.dataShards} data shards, not ${shards.length - 1}`;
+  const data = shards.slice(1).filter(({ id }) => !isNamespace(id));
+  if (!isCount(data.length, mapLimits.dataShards)) {
+    return `a cluster has 1 to ${mapLimits.dataShards} data shards, not ${data.length}`;
   }
-  if (map.lastShardId !== undefined && map.lastShardId <= (shards.at(-1)?.id ?? 0)) {
+  if (map.lastShardId !== undefined && map.lastShardId <= (data.at(-1)?.id ?? 0)) {
     return `the last shard id must be above the ids of all shards, not ${map.lastShardId}`;
+  }
+  if (isNamespace(map.lastShardId ?? 0)) {
+    return `the last shard id must be below the ids of namespaces, not ${map.lastShardId}`;
   }
   const nodes = new Set<string>(map.nodes.map((node) => node.id));
   return (
@@ -160,6 +173,44 @@ function wrongShard(shard: ShardRecord, nodes: ReadonlySet<string>): string | nu
     return "the meta shard owns no keys, so it has no tokens";
   }
   return null;
+}
+
+function wrongNamespaces({ shards, lastNamespaceId, featureLevel }: ClusterMap): string | null {
+  const own = shards.filter(({ id, namespace }) => isNamespace(id) || namespace !== undefined);
+  if (lastNamespaceId !== undefined && !hasFeature(featureLevel, "namespaces")) {
+    return `namespaces need feature level ${featureLevels.namespaces}, not ${featureLevel}`;
+  }
+  if (lastNamespaceId !== undefined && !isNamespace(lastNamespaceId)) {
+    return `${lastNamespaceId} is not the id of a namespace`;
+  }
+  if (own.length > mapLimits.namespaces) {
+    return `a cluster has at most ${mapLimits.namespaces} namespaces`;
+  }
+  const names = own.flatMap(({ namespace }) => namespace?.name ?? []);
+  return (
+    firstOf(own, (shard) => wrongNamespace(shard, lastNamespaceId ?? 0)) ??
+    wrongOrder("namespace", names.sort())
+  );
+}
+
+function wrongNamespace(shard: ShardRecord, lastId: number): string | null {
+  const { id, namespace, tokens, retired, lastMove, bornOn } = shard;
+  if (namespace === undefined || !isNamespace(id) || id > lastId) {
+    return `shard ${id} must have both the id and the record of a namespace, or neither`;
+  }
+  const { name, quotaBytes, historyMs, isOpen } = namespace;
+  if (tokens.length > 0 || retired === true || lastMove !== undefined) {
+    return `shard ${id} is a namespace, so it never has arcs`;
+  }
+  if (!isCount(quotaBytes, Number.MAX_SAFE_INTEGER)) {
+    return `the quota of shard ${id} must be a whole number from 1, not ${quotaBytes}`;
+  }
+  if (!Number.isSafeInteger(historyMs) || historyMs < 0) {
+    return `the history of shard ${id} must be a whole number from 0, not ${historyMs}`;
+  }
+  return isOpen && bornOn !== undefined
+    ? `shard ${id} is being born, so it is not open`
+    : wrongNamespaceName(name);
 }
 
 function wrongReaders({ nodes, shards, featureLevel }: ClusterMap): string | null {
@@ -214,7 +265,7 @@ function wrongRouting(map: ClusterMap): string | null {
   if (routing.length > mapLimits.routingRules) {
     return `a map has at most ${mapLimits.routingRules} routing rules, not ${routing.length}`;
   }
-  const shards = new Set<number>(map.shards.map((shard) => shard.id));
+  const shards = new Set<number>(map.shards.filter(isDataShard).map((shard) => shard.id));
   return (
     wrongOrder(
       "routing prefix",
@@ -231,7 +282,7 @@ function wrongRule(rule: RoutingRule, shards: ReadonlySet<number>): string | nul
   if (rule.type === "segments" && !isCount(rule.count, mapLimits.segments)) {
     return `${name} must count 1 to ${mapLimits.segments} segments, not ${rule.count}`;
   }
-  if (rule.type === "shard" && (rule.shard === metaShard || !shards.has(rule.shard))) {
+  if (rule.type === "shard" && !shards.has(rule.shard)) {
     return `${name} refers to shard ${rule.shard}, which is not a data shard of the map`;
   }
   return null;

@@ -3,6 +3,7 @@ import { type FeatureLevel, firstFeatureLevel, newestFeatureLevel } from "../fea
 import { isNodeId, NodeId, ShardId } from "../types.ts";
 import type { ClusterMap, MapResult, NodeRecord, NodeState, ShardRecord } from "./cluster-map.ts";
 import { whatIsWrong } from "./map-check.ts";
+import type { NamespaceRecord } from "./namespaces.ts";
 import type { RoutingRule } from "./routing.ts";
 
 /** Version of the format. Every encoded map contains it, and decoders refuse other versions. */
@@ -23,7 +24,8 @@ export function encodeMap(map: ClusterMap): Uint8Array {
   });
   const shards = map.shards.map((shard) => {
     const { id, voters, learners, weight, lastMove, retired, bornOn } = shard;
-    const start = JSON.stringify({ id, voters, learners, weight, lastMove, retired, bornOn });
+    const life = { lastMove, retired, bornOn, namespace: inOrder(shard.namespace) };
+    const start = JSON.stringify({ id, voters, learners, weight, ...life });
     return `${start.slice(0, -1)},"tokens":${textOf(shard.tokens)}}`;
   });
   const routing = map.routing.map((rule) => {
@@ -41,10 +43,19 @@ export function encodeMap(map: ClusterMap): Uint8Array {
     replicationFactor,
     tokensPerShard,
     lastShardId: map.lastShardId,
+    lastNamespaceId: map.lastNamespaceId,
   };
   const start = JSON.stringify({ ...head, nodes }).slice(0, -1);
   const text = `${start},"shards":[${shards.join()}],"routing":${JSON.stringify(routing)}}`;
   return new TextEncoder().encode(text);
+}
+
+function inOrder(namespace: NamespaceRecord | undefined): NamespaceRecord | undefined {
+  if (namespace === undefined) {
+    return undefined;
+  }
+  const { name, quotaBytes, historyMs, isOpen } = namespace;
+  return { name, quotaBytes, historyMs, isOpen };
 }
 
 /**
@@ -92,7 +103,7 @@ function parseMap(value: unknown): ClusterMap {
     "shards",
     "routing",
   ];
-  const fields = record(value, "map", names, ["lastShardId"]);
+  const fields = record(value, "map", names, ["lastShardId", "lastNamespaceId"]);
   if (fields.get("version") !== formatVersion) {
     throw new Malformed(`format version ${JSON.stringify(fields.get("version"))} is not known`);
   }
@@ -106,6 +117,9 @@ function parseMap(value: unknown): ClusterMap {
     shards: list(fields.get("shards"), "shards").map(parseShard),
     routing: list(fields.get("routing"), "routing").map(parseRule),
     ...(fields.has("lastShardId") && { lastShardId: shardId(fields.get("lastShardId")) }),
+    ...(fields.has("lastNamespaceId") && {
+      lastNamespaceId: shardId(fields.get("lastNamespaceId")),
+    }),
   };
 }
 
@@ -156,7 +170,7 @@ function nodeState(value: unknown): NodeState {
 
 function parseShard(value: unknown): ShardRecord {
   const names = ["id", "voters", "learners", "weight", "tokens"];
-  const fields = record(value, "shard", names, ["lastMove", "retired", "bornOn"]);
+  const fields = record(value, "shard", names, ["lastMove", "retired", "bornOn", "namespace"]);
   if (fields.has("retired") && fields.get("retired") !== true) {
     throw new Malformed("retired is true or absent");
   }
@@ -169,6 +183,21 @@ function parseShard(value: unknown): ShardRecord {
     ...(fields.has("lastMove") && { lastMove: number(fields.get("lastMove"), "lastMove") }),
     ...(fields.has("retired") && { retired: true }),
     ...(fields.has("bornOn") && { bornOn: string(fields.get("bornOn"), "bornOn") }),
+    ...(fields.has("namespace") && { namespace: parseNamespace(fields.get("namespace")) }),
+  };
+}
+
+function parseNamespace(value: unknown): NamespaceRecord {
+  const fields = record(value, "namespace", ["name", "quotaBytes", "historyMs", "isOpen"]);
+  const isOpen = fields.get("isOpen");
+  if (typeof isOpen !== "boolean") {
+    throw new Malformed("isOpen is true or false");
+  }
+  return {
+    name: string(fields.get("name"), "name"),
+    quotaBytes: number(fields.get("quotaBytes"), "quotaBytes"),
+    historyMs: number(fields.get("historyMs"), "historyMs"),
+    isOpen,
   };
 }
 

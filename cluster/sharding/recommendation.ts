@@ -3,7 +3,7 @@ import type { ClusterMap } from "./cluster-map.ts";
 import { isActive, isRingJob, type Job } from "./jobs.ts";
 import { mapLimits } from "./map-check.ts";
 import { votingNodes } from "./readers.ts";
-import { hasKeys } from "./shard-changes.ts";
+import { hasKeys, isDataShard } from "./shard-changes.ts";
 
 /** The advice to add shards. */
 export interface Recommendation {
@@ -35,7 +35,7 @@ export function recommendShards(
   const median = bytes.toSorted((a, b) => a - b)[(bytes.length - 1) >> 1] ?? 0;
   const forSize = median > bytesMax ? Math.floor((2 * count * median) / bytesMax) : 0;
   const forNodes = count < nodes ? shardsPerNode * nodes : 0;
-  const room = mapLimits.dataShards - (map.shards.length - 1);
+  const room = mapLimits.dataShards - map.shards.filter(isDataShard).length;
   const add = Math.min(room, Math.max(forSize, forNodes) - count);
   if (
     add <= 0 ||

@@ -1,6 +1,7 @@
 import { metaShard, type NodeId, ShardId } from "../types.ts";
 import { type ArcMove, type Arcs, arcsOf, areArcs, difference, union } from "./arcs.ts";
 import type { ClusterMap, ShardRecord } from "./cluster-map.ts";
+import { firstNamespaceShard, isNamespace } from "./namespaces.ts";
 import { circle, type TokenOwner } from "./tokens.ts";
 
 /* The life of a data shard in the cluster map: born, unfilled, with keys, retired, deleted. */
@@ -14,32 +15,42 @@ export function hasKeys({ tokens }: TokenOwner): boolean {
 }
 
 /** Returns whether clients depend on a shard. Users see only these shards. */
-export function isInUse(shard: TokenOwner): boolean {
-  return shard.id === metaShard || hasKeys(shard);
+export function isInUse(shard: TokenOwner & Pick<ShardRecord, "namespace">): boolean {
+  return shard.id === metaShard || hasKeys(shard) || shard.namespace?.isOpen === true;
 }
 
-/** Returns whether a shard is new and has not received any arcs yet. */
+/** Returns whether a shard is neither the meta shard nor a namespace. */
+export function isDataShard({ id }: Pick<ShardRecord, "id">): boolean {
+  return id !== metaShard && !isNamespace(id);
+}
+
+/** Returns whether a shard is new: it has received no arcs yet, or is a closed namespace. */
 export function isUnfilled(shard: ShardRecord): boolean {
   return !isInUse(shard) && shard.retired !== true;
 }
 
-/** Returns the id of the next new shard. A lower id that the map lacks was deleted. */
+/** Returns the id of the next data shard. A lower id that the map lacks was deleted. */
 export function nextShardId(map: Pick<ClusterMap, "shards" | "lastShardId">): ShardId {
-  return ShardId((map.lastShardId ?? map.shards.at(-1)?.id ?? 0) + 1);
+  return ShardId((map.lastShardId ?? map.shards.findLast(isDataShard)?.id ?? 0) + 1);
+}
+
+/** Returns whether a shard exists or has existed, according to a map. */
+export function wasCreated(map: ClusterMap, id: ShardId): boolean {
+  return isNamespace(id) ? id <= (map.lastNamespaceId ?? 0) : id < nextShardId(map);
 }
 
 /** Adds a shard for each of `nodes`, which is its only voter. */
 export function withNewShards(map: ClusterMap, nodes: readonly NodeId[]): Changed {
   const instances = new Map(map.nodes.map(({ id, instanceId }) => [id, instanceId]));
   const first = nextShardId(map);
-  if (first + nodes.length > 2 ** 31) {
+  if (first + nodes.length > firstNamespaceShard) {
     return "all ids of shards are used up";
   }
   const added = nodes.map((node, at): ShardRecord => {
     const bornOn = instances.get(node) ?? "";
     return { id: ShardId(first + at), voters: [node], learners: [], weight: 1, tokens: [], bornOn };
   });
-  return { shards: [...map.shards, ...added] };
+  return { shards: [...map.shards, ...added].sort((a, b) => a.id - b.id) };
 }
 
 /** Removes a shard, and remembers its id. */
@@ -62,7 +73,7 @@ export function withArcsMoved(map: ClusterMap, move: ArcMove): Changed {
   }
   const from = map.shards.find(({ id }) => id === move.from);
   const to = map.shards.find(({ id }) => id === move.to);
-  if (from === undefined || to === undefined || from === to || to.id === metaShard) {
+  if (from === undefined || to === undefined || from === to || !isDataShard(to)) {
     return `an arc move needs two data shards, not ${move.from} and ${move.to}`;
   }
   if (to.retired === true || to.bornOn !== undefined) {

@@ -15,6 +15,8 @@ import { Balancer } from "./balancer.ts";
 import { JobRequests } from "./job-requests.ts";
 import { Leftovers } from "./leftovers.ts";
 import { Mover } from "./mover.ts";
+import { NamespaceAdmin } from "./namespaces/admin.ts";
+import { Openings } from "./namespaces/openings.ts";
 import {
   decodeNodeReport,
   encodeNodeReport,
@@ -56,6 +58,8 @@ const reportTimeoutMs = 1000;
 /** Moves replicas and arcs: accepts jobs, carries them out, and replaces dead nodes. */
 export class Elastic {
   readonly requests: JobRequests;
+  readonly namespaces: NamespaceAdmin;
+  readonly #openings: Openings;
   readonly #options: ElasticOptions;
   readonly #silence: Silence;
   readonly #mover: Mover;
@@ -97,12 +101,24 @@ export class Elastic {
       sizes: () => this.#sizes(),
       catchUp: () => this.#catchUp(),
     });
+    this.namespaces = new NamespaceAdmin({
+      ...options,
+      isConnected,
+      catchUp: () => this.#catchUp(),
+    });
+    this.#openings = new Openings({
+      ...options,
+      leadsMeta,
+      isConnected,
+      ask: () => this.#ask(),
+    });
     this.#local = new LocalShards(options);
   }
 
   /** Stops the mover. Another node continues the jobs. */
   stop(): void {
     this.#mover.stop();
+    this.namespaces.stop();
   }
 
   /** Must be called when the jobs have changed. */
@@ -129,6 +145,7 @@ export class Elastic {
     this.#silence.tick(this.#options.map());
     this.#mover.check();
     this.#local.check();
+    this.#openings.check();
     this.#leftovers.check();
     if (this.#options.map() !== null) {
       this.#events.update(this.#options.jobs());

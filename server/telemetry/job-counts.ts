@@ -6,7 +6,7 @@ import {
   jobBefore,
   progressOf,
 } from "../../cluster/sharding/jobs.ts";
-import { hasKeys, isUnfilled } from "../../cluster/sharding/shard-changes.ts";
+import { hasKeys, isDataShard, isUnfilled } from "../../cluster/sharding/shard-changes.ts";
 import { requestSeconds } from "./buckets.ts";
 import type { Declarations } from "./declarations.ts";
 import type { NodeSnapshot, ShapeSnapshot } from "./metrics-source.ts";
@@ -87,7 +87,7 @@ export function shapeOf(map: ClusterMap | null, jobs: readonly Job[]): ShapeSnap
     : {
         replicationFactor: map.replicationFactor,
         shards: {
-          new: map.shards.filter(isUnfilled).length,
+          new: map.shards.filter(isDataShard).filter(isUnfilled).length,
           serving: map.shards.filter(hasKeys).length,
           retired: map.shards.filter(({ retired }) => retired === true).length,
         },

@@ -5,6 +5,7 @@ import type {
   ShardReplicas,
 } from "../../cluster/sharding/cluster-map.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
+import type { NamespaceSettings } from "../../cluster/sharding/namespaces.ts";
 import { isReader } from "../../cluster/sharding/readers.ts";
 import type { TokenOwner } from "../../cluster/sharding/tokens.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
@@ -78,6 +79,8 @@ const reader = field.checked(node, (record): NodeRecord => ({ ...record, role: "
 
 const replicas = { id: shardIdField, voters: list(nodeIdField), learners: list(nodeIdField) };
 
+const settings = struct<NamespaceSettings>({ quotaBytes: uint, historyMs: uint });
+
 const change = field.union<MapChange>("change of the map", {
   putNode: {
     code: 1,
@@ -95,6 +98,9 @@ const change = field.union<MapChange>("change of the map", {
   removeShard: { code: 5, fields: { id: shardIdField } },
   addShards: { code: 61, fields: { nodes: list(nodeIdField) } },
   moveArcs: { code: 62, fields: { move: arcMoveField } },
+  addNamespace: { code: 63, fields: { name: text, settings, node: nodeIdField } },
+  setNamespace: { code: 64, fields: { id: shardIdField, settings } },
+  openNamespace: { code: 65, fields: { id: shardIdField } },
   setRouting: { code: 6, fields: { routing: list(routingRuleField, 2) } },
   setReplicationFactor: { code: 7, fields: { replicationFactor: uint } },
   raiseFeatureLevel: { code: 8, fields: { featureLevel: new Field(uint.write, readFeatureLevel) } },

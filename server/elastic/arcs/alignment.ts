@@ -1,5 +1,6 @@
 import { type ArcMove, arcsOf } from "../../../cluster/sharding/arcs.ts";
-import { metaShard, type ShardId } from "../../../cluster/types.ts";
+import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";
+import type { ShardId } from "../../../cluster/types.ts";
 import type { ArcStatus, Transfer } from "../../../storage/commands/arc-commands.ts";
 import { type ArcMoverOptions, runArcMove } from "./arc-mover.ts";
 import { purge } from "./leftovers.ts";
@@ -24,7 +25,7 @@ export async function alignArcs(options: AlignmentOptions, signal: AbortSignal):
   // The map is read first, so each of its moves was released before the shards answer.
   const map = options.map();
   const shards = [];
-  for (const { id, lastMove = 0 } of map.shards.filter(({ id }) => id !== metaShard)) {
+  for (const { id, lastMove = 0 } of map.shards.filter(isDataShard)) {
     const { status, past } = await peerOf(id).read("past");
     shards.push({ id, lastMove, status, past });
   }

@@ -1,6 +1,6 @@
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { ClusterMap, ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
-import { nextShardId } from "../../../cluster/sharding/shard-changes.ts";
+import { wasCreated } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, type NodeId } from "../../../cluster/types.ts";
 
 /** The dependencies of `LocalShards`. */
@@ -39,7 +39,7 @@ export class LocalShards {
     }
     const known = new Set(map.shards.map(({ id }) => id));
     for (const { shard } of [...multiRaft.replicas()]) {
-      if (!known.has(shard) && shard < nextShardId(map)) {
+      if (!known.has(shard) && wasCreated(map, shard)) {
         multiRaft.discard(shard);
       }
     }

@@ -25,7 +25,13 @@ import {
 } from "../../../cluster/sharding/jobs.ts";
 import { mapLimits } from "../../../cluster/sharding/map-check.ts";
 import { votingNodes } from "../../../cluster/sharding/readers.ts";
-import { hasKeys, isUnfilled, nextShardId } from "../../../cluster/sharding/shard-changes.ts";
+import {
+  hasKeys,
+  isDataShard,
+  isUnfilled,
+  nextShardId,
+  wasCreated,
+} from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../api/errors.ts";
 import type { ShardChange } from "../../api/operations.ts";
@@ -128,7 +134,8 @@ function checkFactor(map: ClusterMap, active: readonly Job[], factor: number): v
 
 function checkAdding(map: ClusterMap, active: readonly Job[], count: number): void {
   const queued = active.filter(isRingJob).filter(({ ring }) => ring.shards.length === 0);
-  const present = queued.reduce((sum, { ring }) => sum + ring.count, map.shards.length - 1);
+  const existing = map.shards.filter(isDataShard).length;
+  const present = queued.reduce((sum, { ring }) => sum + ring.count, existing);
   if (present + count > mapLimits.dataShards) {
     const others = present - map.shards.filter(hasKeys).length;
     const including = others > 0 ? `, including ${others} that are planned or retired` : "";
@@ -143,8 +150,12 @@ function checkRemoving(map: ClusterMap, active: readonly Job[], id: ShardId): vo
   if (id === metaShard) {
     refuse("shard 0 holds the cluster map, and cannot be removed");
   }
+  if (shard?.namespace !== undefined) {
+    const { name } = shard.namespace;
+    refuse(`shard ${id} is the namespace ${name}: use \`flotilla namespace delete ${name}\``);
+  }
   if (shard === undefined || shard.retired === true) {
-    const detail = id < nextShardId(map) ? `shard ${id} was removed` : `there is no shard ${id}`;
+    const detail = wasCreated(map, id) ? `shard ${id} was removed` : `there is no shard ${id}`;
     throw new ServiceError("no_such_shard", detail);
   }
   const leaving = leavingShards(active);

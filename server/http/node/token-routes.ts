@@ -27,7 +27,9 @@ function jsonTokens(map: Pick<ClusterMap, "epoch" | "routing" | "shards">) {
       segments: rule.type === "segments" ? rule.count : null,
       shard: rule.type === "shard" ? rule.shard : null,
     })),
-    shards: map.shards.filter(isInUse).map(({ id, tokens }) => ({ shard: id, tokens })),
+    shards: map.shards
+      .filter((shard) => isInUse(shard) && shard.namespace === undefined)
+      .map(({ id, tokens }) => ({ shard: id, tokens })),
   };
 }
 
