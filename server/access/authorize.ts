@@ -132,7 +132,7 @@ function lacks(principal: Principal, permission: Permission, prefix: Uint8Array)
 }
 
 /** Returns null if one grant covers the whole range. */
-function lacksInRange(
+export function lacksInRange(
   principal: Principal,
   permission: Permission,
   { start, end }: { readonly start: Uint8Array; readonly end: Uint8Array | null },

@@ -73,7 +73,7 @@ export interface GuardOptions {
 }
 
 /** An operation of a client, with its rule. */
-interface Guarded {
+export interface Guarded {
   /** Name of the operation for the audit log. */
   readonly name: string;
   readonly targets: () => readonly Target[];
@@ -154,7 +154,7 @@ export class Guard {
   ): Promise<Served<CommandOutcome>> {
     const way =
       this.#options.coordinate(command, idempotency !== null) ?? routingKeyOf(this.map, command);
-    return this.#run(ruleOf(command), context, (present) => {
+    return this.run(ruleOf(command), context, (present) => {
       const { user } = present.principal;
       const key = idempotency && { ...idempotency, key: keyOfUser(user, idempotency.key) };
       const own =
@@ -194,7 +194,7 @@ export class Guard {
     consistency: Consistency,
     context: RequestContext,
   ): Promise<Served<QueryResultOf<Type>>> {
-    const served = this.#run(ruleOf(query), context, (present) =>
+    const served = this.run(ruleOf(query), context, (present) =>
       this.#options.router.query(firstOfOneShard(this.map, keys), query, consistency, present),
     );
     // A shard answers each query with a result of the same type.
@@ -208,7 +208,7 @@ export class Guard {
     consistency: Consistency,
     context: RequestContext,
   ): Promise<QueryResultOf<Type>> {
-    const { value } = await this.#run(ruleOf(query), context, (present) =>
+    const { value } = await this.run(ruleOf(query), context, (present) =>
       this.#options.router.queryShard(shard, query, consistency, present),
     );
     return value as QueryResultOf<Type>;
@@ -219,7 +219,7 @@ export class Guard {
     if (this.#options.coordinate(command, false) === null) {
       routingKeyOf(this.map, command);
     }
-    this.#admit(ruleOf(command), context);
+    this.admit(ruleOf(command), context);
   }
 
   /** Runs a step of an upload. The audit log has only denied steps, and the put at the end. */
@@ -227,7 +227,7 @@ export class Guard {
     command: LargeCommand,
     context: RequestContext,
   ): Promise<Served<CommandOutcome>> {
-    const present = this.#admit(ruleOf(command), context);
+    const present = this.admit(ruleOf(command), context);
     return this.#options.router.execute(routingKeyOfLarge(command), command, present, null);
   }
 
@@ -237,7 +237,7 @@ export class Guard {
     consistency: Consistency,
     context: RequestContext,
   ): Promise<Served<QueryResultOf<Type>>> {
-    const present = this.#admit(ruleOf(query), context);
+    const present = this.admit(ruleOf(query), context);
     const key = "index" in query ? routingKeyOfLarge(query) : query.key;
     const served = await this.#options.router.query(key, query, consistency, present);
     return served as Served<QueryResultOf<Type>>;
@@ -246,7 +246,7 @@ export class Guard {
   acquireLock(request: LockRequest, context: RequestContext): Promise<Served<CommandOutcome>> {
     const { lock, waitMs } = request;
     const rule = { ...ruleOf({ type: "lock", lock }), name: "lock_acquire" };
-    return this.#run(rule, context, (present) =>
+    return this.run(rule, context, (present) =>
       this.#wait(rule, present, request, waitMs ?? 0, (gone) =>
         this.#options.locks.acquire({ ...request, gone }, present),
       ),
@@ -260,7 +260,7 @@ export class Guard {
       targets: () => [{ type: "prefix", name: prefix }],
       check: (principal) => authorizeQueue(principal, prefix),
     };
-    return this.#run(rule, context, (present) =>
+    return this.run(rule, context, (present) =>
       this.#wait(rule, present, request, waitMs, (gone) =>
         this.#options.takes.take({ ...request, gone }, present),
       ),
@@ -285,7 +285,7 @@ export class Guard {
       targets: () => targetsOfWatch(filter),
       check: (principal) => authorizeWatch(principal, filter),
     };
-    const present = this.#admit(rule, context);
+    const present = this.admit(rule, context);
     const pass = this.#options.passes.begin(present.principal, rule.check);
     const signal = AbortSignal.any([request.signal, pass.lost]);
     try {
@@ -299,13 +299,13 @@ export class Guard {
   }
 
   /** Checks an operation, runs it with the client's present rights, and records its outcome. */
-  #run<T>(rule: Guarded, context: RequestContext, run: Operation<T>): Promise<T> {
+  run<T>(rule: Guarded, context: RequestContext, run: Operation<T>): Promise<T> {
     if (!this.hasStarted || this.#options.audit.hasData) {
       return this.#runAndRecord(rule, context, run);
     }
     // Most requests have nothing to wait for or to record, so they need no promise of their own.
     try {
-      return run(this.#admit(rule, context));
+      return run(this.admit(rule, context));
     } catch (error) {
       return Promise.reject(error);
     }
@@ -315,7 +315,7 @@ export class Guard {
     if (!this.hasStarted) {
       await this.started(context);
     }
-    const present = this.#admit(rule, context);
+    const present = this.admit(rule, context);
     try {
       const result = await run(present);
       this.#record(rule, present, null);
@@ -327,7 +327,7 @@ export class Guard {
   }
 
   /** Returns the context with the client's present rights. Throws if they do not suffice. */
-  #admit(rule: Guarded, context: RequestContext): RequestContext {
+  admit(rule: Guarded, context: RequestContext): RequestContext {
     const principal = this.#options.access.renewed(context.principal);
     const denial = principal === null ? null : rule.check(principal);
     if (principal !== null && denial === null) {

@@ -79,6 +79,8 @@ export class Keyspace {
   readonly deletions: DeletionLog;
   /** Uploads and downloads values that are too large for one command. */
   readonly large: LargeValues;
+  /** Checks and records the operations of namespaces. */
+  readonly checks: Pick<Guard, "run" | "admit">;
   readonly #guard: Guard;
   readonly #clock: () => number;
   readonly #restore: KeyspaceOptions["restore"];
@@ -89,6 +91,7 @@ export class Keyspace {
     this.admission = new Admission(options.limits, options.budget, options.onRefused);
     this.passes = new Passes(options.access, options.timers);
     this.#guard = new Guard({ ...options, passes: this.passes });
+    this.checks = this.#guard;
     this.large = options.large(this.#guard);
     this.deletions = new DeletionLog({ onEvent: () => {}, ...options });
     this.#clock = options.clock;

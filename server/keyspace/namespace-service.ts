@@ -63,7 +63,7 @@ export interface WatchSet {
   add(id: bigint, watch: NamespaceWatch): Promise<void>;
   /** Sends `cancelled` if there is such a watch. */
   cancel(id: bigint): void;
-  /** Sends `progress` for all watches, when they have got all that was committed before the call. */
+  /** Sends `progress` for all watches, when they have all that was committed before the call. */
   requestProgress(): void;
   close(): void;
 }
@@ -82,7 +82,7 @@ export type LoadStep =
   | { readonly type: "load_end"; readonly revision: number };
 
 /**
- * One namespace, as a protocol uses it. Methods reject with `Refused` or with a `ServiceError`. Each
+ * One namespace, as a protocol uses it. Methods reject with `Refused` or a `ServiceError`. Each
  * operation has the time limit of its call anew, so one call can serve a whole stream.
  *
  * Roles name the key K of the namespace N as `namespaces/N/K`.

@@ -9,6 +9,8 @@ import type { Coordinator } from "../recovery/coordinator.ts";
 import { ClientRights } from "../routing/client-rights.ts";
 import { FreeKeys } from "../routing/free-keys.ts";
 import type { Keyspace } from "../keyspace/keyspace.ts";
+import type { Namespaces } from "../keyspace/namespace-service.ts";
+import { NamespaceReplicas } from "../keyspace/namespaces/replicas.ts";
 import type { Finisher } from "../keyspace/transactions/finisher.ts";
 import { Forwarder, idsOfStart } from "../routing/forwarder.ts";
 import type { Elastic } from "../elastic/elastic.ts";
@@ -26,6 +28,7 @@ import {
   finisherOf,
   keyspaceOf,
   majoritiesOf,
+  namespacesOf,
   originOf,
   recoveryOf,
   restorerOf,
@@ -77,6 +80,7 @@ export class ClusterNode {
   readonly watches: WatchService;
   /** The only entrance for the requests of clients. */
   readonly keyspace: Keyspace;
+  readonly namespaces: Namespaces;
   readonly finisher: Finisher;
   readonly collector: ReturnType<typeof collectorOf>;
   readonly loads: NodeLoads;
@@ -97,36 +101,22 @@ export class ClusterNode {
   readonly #localWrites: LocalWrites;
   readonly #leaseLimit: LeaseLimit;
   readonly #requests: RequestServer;
+  readonly #namespaceReplicas: NamespaceReplicas;
   readonly #healing: Healing;
   readonly #ticker: Ticker;
   readonly #tracing: EntryTracing | null;
 
   constructor(options: ClusterNodeOptions) {
     this.#options = options;
-    const { config, home, transport, clock, timers, schedule, random } = options;
+    const { config, home, clock, timers } = options;
     this.#tracing = options.tracer ? new EntryTracing(options.tracer, () => this.multiRaft) : null;
     this.leaders = new LeaderTable(timers, clock);
     this.budget = new Budget(config);
     this.#leaseLimit = new LeaseLimit(config);
-    this.groups = new Groups({
-      config,
-      home,
-      transport,
-      hub: this.hub,
-      events: this.#events(),
-      onMap: (map) => this.reconciler.follow(map),
-      onJobs: () => this.elastic.jobsChanged(),
-      onRestore: restoreReporter(options.events),
-      onUnlocked: (shard, locks) => this.#keyQueues.wake(shard, locks),
-      onExpired: () => options.events.onExpired?.(),
-      clock,
-      schedule,
-      after: (delayMs, run) => timers.after(delayMs, run),
-      random,
-      loadOf: (node) => this.#recentLoads.of(node),
-      isTraced: () => this.#tracing?.isActive === true,
-      space: options.space ?? (() => "ok"),
-    });
+    const machine = (shard: ShardId) => this.groups.namespace(shard);
+    const reads = { machine, localReads: () => localReads };
+    this.#namespaceReplicas = new NamespaceReplicas({ ...reads, clock, timers });
+    this.groups = this.#makeGroups();
     const { multiRaft } = this.groups;
     this.majorities = majoritiesOf(this, options);
     this.#forwarder = new Forwarder(
@@ -135,7 +125,7 @@ export class ClusterNode {
       (to, request) => multiRaft.request(to, request),
       idsOfStart(home.identity),
     );
-    const localReads = this.#makeLocalReads();
+    const localReads: LocalReads = this.#makeLocalReads();
     this.#keyQueues = new KeyQueues({
       led: (shard) => (multiRaft.replica(shard)?.raft.isLeader ? this.groups.machine(shard) : null),
       isLost: (shard) => this.majorities.isLost(shard),
@@ -157,6 +147,7 @@ export class ClusterNode {
     this.restorer = restorerOf(this, options);
     this.recovery = recoveryOf(this, this.#forwarder, options);
     this.elastic = elasticOf(this, this.#forwarder, options);
+    this.namespaces = namespacesOf(this, this.#namespaceReplicas, options);
     this.backups = backupsOf(this, this.#forwarder, options);
     this.#requests = this.#makeRequestServer(localReads, freeKeys, rights);
     const { groups, router, leaderOf } = this;
@@ -168,6 +159,25 @@ export class ClusterNode {
       clock,
       timers,
       onTick: (elapsed) => this.#tick(elapsed),
+    });
+  }
+
+  #makeGroups(): Groups {
+    const { events, timers, space = () => "ok" } = this.#options;
+    return new Groups({
+      ...this.#options,
+      hub: this.hub,
+      namespaces: this.#namespaceReplicas,
+      events: this.#events(),
+      onMap: (map) => this.reconciler.follow(map),
+      onJobs: () => this.elastic.jobsChanged(),
+      onRestore: restoreReporter(events),
+      onUnlocked: (shard, locks) => this.#keyQueues.wake(shard, locks),
+      onExpired: () => events.onExpired?.(),
+      after: (delayMs, run) => timers.after(delayMs, run),
+      loadOf: (node) => this.#recentLoads.of(node),
+      isTraced: () => this.#tracing?.isActive === true,
+      space,
     });
   }
 
@@ -303,6 +313,7 @@ export class ClusterNode {
       budget: this.budget,
       leaders: this.leaders,
       watches: this.watches,
+      namespaces: this.#namespaceReplicas,
       load: () => this.loads.own(),
       clock,
       work,
@@ -392,6 +403,7 @@ export class ClusterNode {
     this.member.stop();
     this.#ticker.stop();
     this.watches.stop();
+    this.#namespaceReplicas.stop();
     this.finisher.stop();
     this.elastic.stop();
     this.collector.errands.stop();

@@ -9,6 +9,7 @@ import type { Transport } from "../../cluster/multiraft/transport.ts";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
+import { isNamespace } from "../../cluster/sharding/namespaces.ts";
 import { metaShard, type ShardId } from "../../cluster/types.ts";
 import type { Database } from "../../storage/disk/database.ts";
 import type { AccessState } from "../../storage/access/access.ts";
@@ -23,6 +24,7 @@ import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { DatabaseLogStore, type Witness } from "../../storage/log/database-log-store.ts";
 import type { KnownDamage } from "../../storage/log/known-damage.ts";
 import { MetaStateMachine } from "../../storage/machine/meta-state-machine.ts";
+import { NamespaceMachine } from "../../storage/namespace/namespace-machine.ts";
 import { FilterPool } from "../../storage/state/known-rows.ts";
 import { RowCache } from "../../storage/state/row-cache.ts";
 import { stateLimits } from "../../storage/state/state-limits.ts";
@@ -63,6 +65,11 @@ export interface GroupsOptions {
   readonly loadOf: MultiRaftOptions["loadOf"];
   /** Whether the entries of some shard are traced. */
   readonly isTraced?: () => boolean;
+  /** Those who wait for the revisions of namespaces. */
+  readonly namespaces?: {
+    readonly isWatched: boolean;
+    reached(shard: ShardId, revision: number): void;
+  };
   readonly space: MultiRaftOptions["space"];
 }
 
@@ -125,7 +132,10 @@ export class Groups {
       after,
       random,
       loadOf,
-      isWatched: () => options.hub.isWatched || options.isTraced?.() === true,
+      isWatched: () =>
+        options.hub.isWatched ||
+        options.namespaces?.isWatched === true ||
+        options.isTraced?.() === true,
       space,
       events,
     });
@@ -140,6 +150,13 @@ export class Groups {
     replica?.catchUp();
     const machine = replica?.machine;
     return machine instanceof KvStateMachine ? machine : null;
+  }
+
+  /** Like `machine`, for a namespace. */
+  namespace(shard: ShardId): NamespaceMachine | null {
+    const replica = this.multiRaft.replica(shard);
+    replica?.catchUp();
+    return replica?.machine instanceof NamespaceMachine ? replica.machine : null;
   }
 
   /** Returns what a shard lacks to apply a command, or null. Only its leader knows for sure. */
@@ -232,6 +249,22 @@ export class Groups {
     this.#options.onRestore?.(mark, before);
   }
 
+  #openNamespace(shard: ShardId): NamespaceMachine {
+    const { home, clock, namespaces } = this.#options;
+    return new NamespaceMachine({
+      database: home.database,
+      store: this.store,
+      rowCache: this.#rowCache,
+      filters: this.#filters,
+      shard,
+      clock,
+      historyMs: () =>
+        this.map?.shards.findLast(({ id }) => id === shard)?.namespace?.historyMs ?? 0,
+      isTimeStopped: () => hasRecords(this.restore),
+      onRevision: (revision) => namespaces?.reached(shard, revision),
+    });
+  }
+
   #open(shard: ShardId): StateMachine {
     const { home, hub, onMap, onJobs, clock } = this.#options;
     const { database } = home;
@@ -239,6 +272,9 @@ export class Groups {
       const onRestore = this.#onRestore.bind(this);
       this.#meta = new MetaStateMachine({ database, store: this.store, onMap, onJobs, onRestore });
       return this.#meta;
+    }
+    if (isNamespace(shard)) {
+      return this.#openNamespace(shard);
     }
     return new KvStateMachine({
       database,

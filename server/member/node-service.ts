@@ -20,6 +20,9 @@ import { Keyspace, type KeyspaceOptions } from "../keyspace/keyspace.ts";
 import { Coordinator as TransactionCoordinator } from "../keyspace/transactions/coordinator.ts";
 import { Finisher } from "../keyspace/transactions/finisher.ts";
 import { Resolutions } from "../keyspace/transactions/resolutions.ts";
+import type { Namespaces } from "../keyspace/namespace-service.ts";
+import { NamespaceDirectory } from "../keyspace/namespaces/directory.ts";
+import type { NamespaceReplicas } from "../keyspace/namespaces/replicas.ts";
 import { LockRequests } from "../locks/lock-requests.ts";
 import { TakeRequests } from "../queues/take-requests.ts";
 import { Restorer } from "../restore/restorer.ts";
@@ -204,6 +207,28 @@ export function keyspaceOf(
     },
     onRefused: (code) => events.onRefused?.(code),
     onEvent: (event) => events.onEvent?.(event),
+    clock,
+    timers,
+  });
+}
+
+/** Builds the part of a node that runs the requests to namespaces. */
+export function namespacesOf(
+  node: KeyspaceParts & Pick<BackupParts, "majorities"> & { keyspace: Keyspace; elastic: Elastic },
+  replicas: NamespaceReplicas,
+  { clock, timers, schedule, random }: ClusterNodeOptions,
+): Namespaces {
+  return new NamespaceDirectory({
+    calls: node.router.calls,
+    replicas,
+    guard: node.keyspace.checks,
+    passes: node.keyspace.passes,
+    map: () => node.reconciler.map,
+    catchUp: () => node.access.catchUp(),
+    ensureDefault: () => node.elastic.namespaces.put("default", {}),
+    isDiskLow: (shard) => node.majorities.isDiskLow(shard),
+    schedule,
+    random,
     clock,
     timers,
   });

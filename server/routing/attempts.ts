@@ -186,15 +186,25 @@ export class Attempts {
 
   /** Sends an encoded read to another node. */
   async read(journey: Journey, to: NodeId, payload: Uint8Array): Promise<Attempt<LocalRead>> {
-    const attempt = await this.#forward(journey, to, "read", payload);
-    if (attempt.type === "done") {
-      const refusal = journey.context.hold(attempt.value.length);
-      if (refusal !== null) {
-        throw refusal;
-      }
-      const { value, servedBy, stalenessMs = 0 } = attempt;
-      return { type: "done", value: { value: decodeQueryResult(value), stalenessMs }, servedBy };
+    const attempt = await this.readBytes(journey, to, payload);
+    if (attempt.type !== "done") {
+      return attempt;
     }
+    const refusal = journey.context.hold(attempt.value.length);
+    if (refusal !== null) {
+      throw refusal;
+    }
+    const { value, servedBy, stalenessMs = 0 } = attempt;
+    return { type: "done", value: { value: decodeQueryResult(value), stalenessMs }, servedBy };
+  }
+
+  /** Like `read`, but neither decodes the answer nor reserves memory for it. */
+  async readBytes(
+    journey: Journey,
+    to: NodeId,
+    payload: Uint8Array,
+  ): Promise<Attempt<Uint8Array> & { readonly stalenessMs?: number | undefined }> {
+    const attempt = await this.#forward(journey, to, "read", payload);
     // Repeat the read even if its outcome is unknown, because a read changes nothing.
     return attempt.type === "uncertain" ? retryAnywhere : attempt;
   }

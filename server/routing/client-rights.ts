@@ -56,6 +56,11 @@ export class ClientRights {
       : this.#holds(request, client);
   }
 
+  /** Returns whether the other node has checked a request with older users and roles. */
+  isOutdated({ client }: ForwardRequest): boolean {
+    return client !== "" && parse(client).epoch < this.#access.state.epoch;
+  }
+
   async #holdsLater(request: ForwardRequest, client: Client): Promise<boolean> {
     await this.#access.catchUp();
     if (client.epoch > this.#access.state.epoch) {

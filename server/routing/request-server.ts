@@ -1,5 +1,6 @@
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { ForwardRequest, ForwardResponse } from "../../cluster/multiraft/transport.ts";
+import { isNamespace } from "../../cluster/sharding/namespaces.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { CodecError } from "../../storage/codec/wire-codec.ts";
 import { decodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
@@ -33,6 +34,14 @@ export interface PollAnswerer {
   ): Promise<Uint8Array | null>;
 }
 
+/** The replicas of namespaces on this node. Routing does not know their commands and queries. */
+export interface NamespaceAnswerer {
+  /** Throws if this node cannot decode a command. */
+  check(command: Uint8Array): void;
+  /** Resolves to null if this node cannot answer the query. */
+  answer(request: ForwardRequest): Promise<Uint8Array | null>;
+}
+
 /** The dependencies of the request server. */
 export interface RequestServerOptions {
   readonly multiRaft: MultiRaft;
@@ -44,6 +53,7 @@ export interface RequestServerOptions {
   readonly budget: Budget;
   readonly leaders: LeaderTable;
   readonly watches: PollAnswerer;
+  readonly namespaces: NamespaceAnswerer;
   /** Measures the load of this node. */
   readonly load: () => NodeLoad;
   readonly clock: () => number;
@@ -95,6 +105,12 @@ export class RequestServer {
         () => this.#respond(from, request, "not_ready", nothing),
       );
       return;
+    }
+    if (isNamespace(request.shard)) {
+      // The sender checks the rights before each attempt, and will soon know the newer ones.
+      return this.#options.rights.isOutdated(request)
+        ? this.#respond(from, request, "not_ready", nothing)
+        : this.#serve(from, request, true);
     }
     const isAllowed = this.#options.rights.holds(request);
     if (isAllowed instanceof Promise) {
@@ -180,8 +196,12 @@ export class RequestServer {
     const { localWrites, rights, clock } = this.#options;
     const { shard, payload } = request;
     try {
-      if (shard === metaShard) {
-        decodeMetaCommand(payload);
+      if (shard === metaShard || isNamespace(shard)) {
+        if (shard === metaShard) {
+          decodeMetaCommand(payload);
+        } else {
+          this.#options.namespaces.check(payload);
+        }
         const error = holding.hold(bytesHeldFor(payload.length));
         return error === null
           ? { type: "admitted", weight: payload.length, end: () => {} }
@@ -219,6 +239,9 @@ export class RequestServer {
   }
 
   #answer(from: NodeId, request: ForwardRequest, holding: Holding): Promise<void> {
+    if (isNamespace(request.shard)) {
+      return this.#askNamespace(from, request);
+    }
     switch (request.kind) {
       case "watch":
         return this.#watch(from, request);
@@ -227,6 +250,14 @@ export class RequestServer {
       default:
         return this.#read(from, request, holding);
     }
+  }
+
+  async #askNamespace(from: NodeId, request: ForwardRequest): Promise<void> {
+    const { namespaces, multiRaft } = this.#options;
+    const answer = await namespaces.answer(request);
+    // The sender asks again when fewer bytes wait for the connection.
+    const fits = answer !== null && multiRaft.backlogBytes(from) + answer.length <= backlogBytesMax;
+    this.#respond(from, request, fits ? "ok" : "not_ready", fits ? answer : nothing);
   }
 
   async #choose(from: NodeId, request: ForwardRequest): Promise<void> {

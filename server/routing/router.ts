@@ -20,6 +20,7 @@ import { decodeChoice } from "./free-keys.ts";
 import { waitsForKeys } from "./key-queues.ts";
 import type { LocalRead, LocalReads } from "./local-reads.ts";
 import type { RequestWindow } from "./request-window.ts";
+import { ShardCalls } from "./shard-calls.ts";
 import { type RoutingTable, Travel, type TravelOptions } from "./travel.ts";
 import { Write } from "./write.ts";
 
@@ -38,6 +39,8 @@ export interface RouterOptions extends Omit<AttemptsOptions, "epoch">, TravelOpt
  * that the state machine recognises.
  */
 export class Router {
+  /** Routes the requests to namespaces. */
+  readonly calls: ShardCalls;
   readonly #options: RouterOptions;
   readonly #attempts: Attempts;
   readonly #travel: Travel;
@@ -48,6 +51,7 @@ export class Router {
     this.#options = options;
     this.#attempts = new Attempts({ ...options, epoch: () => this.table.epoch });
     this.#travel = new Travel(options, () => this.table);
+    this.calls = new ShardCalls({ ...options, attempts: this.#attempts, travel: this.#travel });
   }
 
   setTable(table: RoutingTable): void {

@@ -72,7 +72,7 @@ export interface DeleteRequest extends KeyRange {
   readonly wantPrevious: boolean;
 }
 
-/** Holds if it holds for every key in the range. `value` is for that target, `number` for others. */
+/** Must hold for every key in the range. `value` is for that target, `number` for others. */
 export interface Comparison extends KeyRange {
   readonly target: "version" | "createRevision" | "modRevision" | "value" | "lease";
   readonly operator: "=" | ">" | "<" | "!=";

@@ -78,6 +78,20 @@ export const stateTable = {
   movingChanges: 37,
   /** The donor's id of a TTL group -> the taker's id. Only in a taker. */
   movingGroups: 38,
+  /** One row of a namespace: its revision and other counters. */
+  namespaceCounters: 50,
+  /** Revision and number -> a change of a key. */
+  namespaceChanges: 51,
+  /** Key -> its newest change. */
+  namespaceHeads: 52,
+  /** Number -> a page of the tree of keys. */
+  namespaceKeys: 53,
+  /** Id -> a lease. */
+  namespaceLeases: 54,
+  /** Number -> a page of the tree of the keys of leases. */
+  namespaceLeaseKeys: 55,
+  /** The first revision that a recovery has skipped -> the next one. */
+  namespaceGaps: 56,
 } as const;
 
 /** Key of the only row in a table with a single row. */

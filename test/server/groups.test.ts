@@ -251,6 +251,7 @@ test("a forwarded write has an unknown outcome if a snapshot has replaced its lo
 /** Returns the part of the node that serves requests of other nodes. */
 function requestsOf(lone: LoneGroups): RequestServer {
   return new RequestServer({
+    namespaces: { check: () => {}, answer: () => Promise.resolve(null) },
     multiRaft: lone.groups.multiRaft,
     majorities,
     localReads: readsOf(lone),

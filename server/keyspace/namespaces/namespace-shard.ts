@@ -1,0 +1,89 @@
+import type { ShardId } from "../../../cluster/types.ts";
+import { decodeWith, encodeWith } from "../../../storage/codec/wire-codec.ts";
+import {
+  answerField,
+  envelopeField,
+  outcomeField,
+  questionField,
+} from "../../../storage/namespace/message-codec.ts";
+import type {
+  AnswerTo,
+  NamespaceAnswer,
+  NamespaceCommand,
+  NamespaceOutcome,
+  NamespaceQuery,
+  Question,
+} from "../../../storage/namespace/messages.ts";
+import { AppliedNamespaceOutcome } from "../../../storage/namespace/namespace-machine.ts";
+import { Refused } from "../../../storage/namespace/requests.ts";
+import type { RequestContext } from "../../api/service.ts";
+import type { ShardCalls } from "../../routing/shard-calls.ts";
+import type { NamespaceReplicas } from "./replicas.ts";
+
+/** The dependencies of a `NamespaceShard`. */
+export interface NamespaceShardOptions {
+  readonly calls: ShardCalls;
+  readonly replicas: NamespaceReplicas;
+  /** Runs a function after the input and output that is waiting. */
+  readonly schedule: (run: () => void) => void;
+}
+
+/** The state from which a replica may answer. By default, any state. */
+export type Freshness = Partial<Omit<Question, "query">>;
+
+/** Sends commands and queries to the shard of a namespace. A refusal is thrown as `Refused`. */
+export class NamespaceShard {
+  readonly id: ShardId;
+  readonly #options: NamespaceShardOptions;
+
+  constructor(id: ShardId, options: NamespaceShardOptions) {
+    this.id = id;
+    this.#options = options;
+  }
+
+  /** @param admit returns the context with the client's present rights, or throws */
+  async send<Type extends "verdict" | "done">(
+    command: NamespaceCommand,
+    context: RequestContext,
+    admit: (context: RequestContext) => RequestContext,
+  ): Promise<Extract<NamespaceOutcome, { type: Type }>> {
+    const outcome = await this.#options.calls.write(this.id, context, {
+      admit,
+      encode: (request) => encodeWith(envelopeField.write, { request, command }),
+      decode: (result) => {
+        const isLocal = result instanceof AppliedNamespaceOutcome;
+        const decoded = isLocal ? result.outcome : decodeWith(outcomeField.read, result.encode());
+        return decoded.type === "stale" ? null : decoded;
+      },
+    });
+    if (outcome.type === "refused") {
+      throw new Refused(outcome.reason);
+    }
+    // Only `run` has a verdict.
+    return outcome as Extract<NamespaceOutcome, { type: Type }>;
+  }
+
+  async ask<Type extends NamespaceQuery["type"]>(
+    query: NamespaceQuery & { readonly type: Type },
+    { isConfirmed = false, revisionMin = 0, waitMs = 0 }: Freshness,
+    context: RequestContext,
+  ): Promise<AnswerTo<Type>> {
+    const { calls, replicas } = this.#options;
+    const question = { query, isConfirmed, revisionMin, waitMs };
+    const answer = await calls.read<NamespaceAnswer>(this.id, context, {
+      here: () => replicas.ask(this.id, question, context.deadlineMs),
+      encode: () => encodeWith(questionField.write, question),
+      decode: (bytes) => decodeWith(answerField.read, bytes),
+    });
+    if (answer.type === "refused") {
+      throw new Refused(answer.reason);
+    }
+    // A shard answers each query with an answer of the same type.
+    return answer as AnswerTo<Type>;
+  }
+
+  /** Must be awaited between the queries of a long read, so that other requests get their turn. */
+  pause(): Promise<void> {
+    return new Promise((resolve) => this.#options.schedule(resolve));
+  }
+}

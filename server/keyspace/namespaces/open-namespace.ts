@@ -1,0 +1,262 @@
+import type { NamespaceRecord } from "../../../cluster/sharding/namespaces.ts";
+import type { ShardId } from "../../../cluster/types.ts";
+import { noValue } from "../../../storage/namespace/history.ts";
+import type { NamespaceCommand, NamespaceOutcome } from "../../../storage/namespace/messages.ts";
+import {
+  type KeyAnswer,
+  type KeyRequest,
+  type LeaseRecord,
+  namespaceLimits,
+  type NamespaceStatus,
+  partsOf,
+  Refused,
+} from "../../../storage/namespace/requests.ts";
+import { ServiceError } from "../../api/errors.ts";
+import { ownContext, type RequestContext } from "../../api/service.ts";
+import { diskFull } from "../../routing/failures.ts";
+import { pause, type Timers } from "../../runtime/timers.ts";
+import type { Call } from "../call.ts";
+import type { Guard, Guarded } from "../guard.ts";
+import type {
+  AtRevision,
+  LeaseState,
+  LoadStep,
+  Namespace,
+  NamespaceWatch,
+  WatchClient,
+  WatchSet,
+} from "../namespace-service.ts";
+import type { Passes } from "../passes.ts";
+import { Answers } from "./answers.ts";
+import { Feed } from "./feed.ts";
+import { NamespaceShard, type NamespaceShardOptions } from "./namespace-shard.ts";
+import { RangeRead } from "./ranges.ts";
+import { allKeys, NamespaceRights, needsOf, needsOfWatch, rangeOfKey } from "./rights.ts";
+import { Watches } from "./watches.ts";
+
+/** The parts of a node that every namespace uses. */
+export interface OpenNamespaceOptions extends NamespaceShardOptions {
+  readonly guard: Pick<Guard, "run" | "admit">;
+  readonly passes: Passes;
+  readonly isDiskLow: (shard: ShardId) => boolean;
+  readonly random: () => number;
+  readonly clock: () => number;
+  readonly timers: Timers;
+}
+
+type Done = Extract<NamespaceOutcome, { type: "done" }>;
+
+const confirmed = { isConfirmed: true } as const;
+const sweepPollMs = 100;
+
+/** A namespace as its clients use it: checks their rights, and divides their requests. */
+export class OpenNamespace implements Namespace {
+  readonly name: string;
+  readonly shard: ShardId;
+  readonly #options: OpenNamespaceOptions;
+  readonly #record: () => NamespaceRecord;
+  readonly #shard: NamespaceShard;
+  readonly #rights: NamespaceRights;
+  readonly #feed: Feed;
+
+  /** @param record returns the present settings, and throws when the namespace has been deleted */
+  constructor(shard: ShardId, record: () => NamespaceRecord, options: OpenNamespaceOptions) {
+    this.name = record().name;
+    this.shard = shard;
+    this.#options = options;
+    this.#record = record;
+    this.#shard = new NamespaceShard(shard, options);
+    this.#rights = new NamespaceRights(this.name);
+    this.#feed = new Feed(this.#shard, options.clock);
+  }
+
+  get quotaBytes(): number {
+    return this.#record().quotaBytes;
+  }
+
+  run(request: KeyRequest, call: Call): Promise<KeyAnswer> {
+    const rule = this.#rights.rule(request.type, () => needsOf(request));
+    const parts = partsOf(request);
+    if (!parts.some(({ type }) => type === "put" || type === "delete")) {
+      return this.#guarded(rule, call, (context) => this.#read(request, context));
+    }
+    return this.#guarded(rule, call, async (context) => {
+      this.#checkDisk(parts.some(({ type }) => type === "put"));
+      const command = { type: "run", request, quotaBytes: this.quotaBytes } as const;
+      const verdict = await this.#shard.send<"verdict">(command, context, this.#admitting(rule));
+      try {
+        return await new Answers(this.#shard, verdict, context).to(request);
+      } catch (cause) {
+        const detail = "the request has run, but the keys of its answer could not be read";
+        throw new ServiceError("outcome_unknown", detail, { cause, shard: this.shard });
+      }
+    });
+  }
+
+  async compact(revision: number, isPhysical: boolean, call: Call): Promise<AtRevision> {
+    const rule = this.#rights.rule("compact", () => [["write", allKeys]]);
+    const done = await this.#command(rule, { type: "compact", revision }, call);
+    return isPhysical ? this.swept(call) : done;
+  }
+
+  swept(call: Call): Promise<AtRevision> {
+    const rule = this.#rights.rule("sweep", () => [["write", allKeys]]);
+    return this.#guarded(rule, call, async (context) => {
+      for (; ; await pause(this.#options.timers, sweepPollMs)) {
+        const status = await this.#shard.ask({ type: "status" }, confirmed, context);
+        if (!status.isSweeping) {
+          return status;
+        }
+        if (this.#options.clock() >= context.deadlineMs || !call.isOpen) {
+          throw new ServiceError("outcome_unknown", "the old versions are still being removed");
+        }
+      }
+    });
+  }
+
+  async grant(id: bigint, ttlSeconds: number, call: Call): Promise<AtRevision & LeaseRecord> {
+    if (ttlSeconds > namespaceLimits.ttlSecondsMax) {
+      throw new Refused("ttl_too_large");
+    }
+    this.#checkDisk(true);
+    const word = (bits: number): bigint => BigInt(Math.floor(this.#options.random() * 2 ** bits));
+    const lease = {
+      id: id === 0n ? (word(31) << 32n) + word(31) + 1n : id,
+      ttlSeconds: Math.max(ttlSeconds, namespaceLimits.ttlSecondsMin),
+    };
+    const command = { type: "grant", ...lease, quotaBytes: this.quotaBytes } as const;
+    const rule = this.#rights.ruleForAnyKey("grant", "write");
+    return { ...lease, revision: (await this.#command(rule, command, call)).revision };
+  }
+
+  async revoke(id: bigint, call: Call): Promise<AtRevision> {
+    let rule = this.#rights.rule("revoke", () => [["write", allKeys]]);
+    if (rule.check(call.principal) !== null) {
+      const anyKey = this.#rights.ruleForAnyKey("revoke", "write");
+      const { keys } = await this.#guarded(anyKey, call, (context) =>
+        this.#lease(id, true, context),
+      );
+      const forKeys = this.#rights.rule("revoke", () =>
+        keys.map((key) => ["write", rangeOfKey(key)]),
+      );
+      rule = keys.length === 0 ? anyKey : forKeys;
+    }
+    return this.#command(rule, { type: "revoke", id }, call);
+  }
+
+  renew(id: bigint, call: Call): Promise<Done> {
+    return this.#command(this.#rights.ruleForAnyKey("renew", "write"), { type: "renew", id }, call);
+  }
+
+  lease(id: bigint, withKeys: boolean, call: Call): Promise<LeaseState> {
+    return this.#guarded(this.#rights.ruleForAnyKey("lease", "read"), call, async (context) => {
+      const lease = await this.#lease(id, withKeys, context);
+      const rule = this.#rights.rule("lease", () =>
+        lease.keys.map((key) => ["read", rangeOfKey(key)]),
+      );
+      this.#options.guard.admit(rule, context);
+      return lease;
+    });
+  }
+
+  leases(call: Call): Promise<AtRevision & { readonly ids: readonly bigint[] }> {
+    return this.#guarded(this.#rights.ruleForAnyKey("leases", "read"), call, (context) =>
+      this.#shard.ask({ type: "leases" }, confirmed, context),
+    );
+  }
+
+  async status(isConfirmed: boolean, call: Call): Promise<NamespaceStatus> {
+    this.#record();
+    const context = ownContext(this.#options.clock() + call.timeoutMs);
+    const { type: _, ...status } = await this.#shard.ask(
+      { type: "status" },
+      { isConfirmed },
+      context,
+    );
+    return status;
+  }
+
+  watch(client: WatchClient, call: Call): WatchSet {
+    const begin = async (watch: NamespaceWatch | null): Promise<number> => {
+      const isConfirmed = (watch?.startRevision ?? 0) === 0;
+      if (watch === null) {
+        return (await this.status(isConfirmed, call)).revision;
+      }
+      const rule = this.#rights.rule("watch", () => needsOfWatch(watch));
+      return (await this.#guarded(rule, call, () => this.status(isConfirmed, call))).revision;
+    };
+    const own = { shard: this.#shard, feed: this.#feed, rights: this.#rights, begin };
+    return new Watches({ ...this.#options, ...own, checkExists: this.#record }, client, call);
+  }
+
+  async load(step: LoadStep, call: Call): Promise<AtRevision> {
+    this.#record();
+    this.#checkDisk(step.type === "load");
+    const rule = this.#rights.rule("load", () => [["admin", allKeys]]);
+    return this.#shard.send<"done">(step, call.step(), this.#admitting(rule));
+  }
+
+  async #read(request: KeyRequest, context: RequestContext): Promise<KeyAnswer> {
+    const reads = request.type === "txn" ? [...request.success, ...request.failure] : [request];
+    const isConfirmed = !reads.every((each) => each.type === "range" && each.isSerializable);
+    const freshness = { isConfirmed: isConfirmed || reads.length === 0 };
+    const isOfPast = partsOf(request).some((part) => part.type === "range" && part.revision !== 0);
+    for (; ; await this.#shard.pause()) {
+      try {
+        if (request.type === "range") {
+          return await new RangeRead(this.#shard, request, context).run({ ...freshness, at: null });
+        }
+        const verdict = await this.#shard.ask({ type: "verdict", request }, freshness, context);
+        return await new Answers(this.#shard, verdict, context).to(request);
+      } catch (error) {
+        // A sweep has overtaken a long read of the present. The client has named no revision.
+        if (isOfPast || !(error instanceof Refused) || error.reason !== "compacted") {
+          throw error;
+        }
+        if (this.#options.clock() >= context.deadlineMs) {
+          throw new ServiceError("overloaded", "compactions have overtaken this read");
+        }
+      }
+    }
+  }
+
+  async #lease(id: bigint, withKeys: boolean, context: RequestContext): Promise<LeaseState> {
+    const ask = (keysFrom: Uint8Array | null) =>
+      this.#shard.ask({ type: "lease", id, keysFrom }, confirmed, context);
+    let page = await ask(withKeys ? noValue : null);
+    const keys = [...page.keys];
+    while (page.next !== null) {
+      page = await ask(page.next);
+      keys.push(...page.keys);
+    }
+    const { revision, ttlSeconds: grantedSeconds, remainingMs } = page;
+    return grantedSeconds === 0
+      ? { revision, grantedSeconds, remainingSeconds: -1, keys: [] }
+      : { revision, grantedSeconds, remainingSeconds: Math.floor(remainingMs / 1000), keys };
+  }
+
+  #command(rule: Guarded, command: NamespaceCommand, call: Call): Promise<Done> {
+    return this.#guarded(rule, call, (context) =>
+      this.#shard.send<"done">(command, context, this.#admitting(rule)),
+    );
+  }
+
+  async #guarded<T>(
+    rule: Guarded,
+    call: Call,
+    run: (context: RequestContext) => Promise<T>,
+  ): Promise<T> {
+    this.#record();
+    return this.#options.guard.run(rule, call.step(), run);
+  }
+
+  #admitting(rule: Guarded): (context: RequestContext) => RequestContext {
+    return (context) => this.#options.guard.admit(rule, context);
+  }
+
+  #checkDisk(grows: boolean): void {
+    if (grows && this.#options.isDiskLow(this.shard)) {
+      throw diskFull(this.shard);
+    }
+  }
+}

@@ -1,0 +1,119 @@
+import { unreachable } from "../../cluster/assert.ts";
+import { type NamespaceTables, runRequest } from "./key-requests.ts";
+import { type NamespaceCommand, type NamespaceOutcome, rejection } from "./messages.ts";
+import { namespaceLimits, type Refusal } from "./requests.ts";
+import { after } from "./rows.ts";
+import { beginSweep, sweep } from "./sweep.ts";
+
+type CommandOf<Type> = Extract<NamespaceCommand, { type: Type }>;
+
+/** Number of changes that one `sweep` looks at. */
+const sweptChangesMax = 500;
+
+/** Applies a command to the tables of a namespace. */
+export function applyCommand(tables: NamespaceTables, command: NamespaceCommand): NamespaceOutcome {
+  const { history, leases } = tables;
+  if (history.counters.isLoading && !command.type.startsWith("load")) {
+    return rejection("loading");
+  }
+  if (command.type === "run") {
+    return runRequest(tables, command.request, command.quotaBytes);
+  }
+  const refusal = apply(tables, command);
+  const ttlSeconds = "id" in command ? (leases.get(command.id)?.ttlSeconds ?? 0) : 0;
+  const { revision } = history.counters;
+  return refusal === null ? { type: "done", revision, ttlSeconds } : rejection(refusal);
+}
+
+function apply(
+  tables: NamespaceTables,
+  command: Exclude<NamespaceCommand, { type: "run" }>,
+): Refusal | null {
+  const { history, leases } = tables;
+  const { counters } = history;
+  switch (command.type) {
+    case "compact":
+      if (command.revision <= counters.compacted || command.revision > counters.revision) {
+        return command.revision > counters.revision ? "future_revision" : "compacted";
+      }
+      counters.compacted = command.revision;
+      return null;
+    case "sweep":
+      beginSweep(counters, command.upTo);
+      sweep(history, sweptChangesMax);
+      return null;
+    case "grant":
+      return grant(tables, command);
+    case "renew": {
+      const lease = leases.get(command.id);
+      if (lease !== null) {
+        leases.keep(command.id, lease.ttlSeconds);
+      }
+      return null;
+    }
+    case "revoke":
+    case "expire": {
+      const lease = leases.get(command.id);
+      if (lease === null || (command.type === "expire" && lease.index !== command.index)) {
+        return "lease_not_found";
+      }
+      leases.end(command.id);
+      return null;
+    }
+    case "load_begin":
+      counters.isLoading ||= counters.revision === 1 && counters.leases === 0;
+      return counters.isLoading ? null : "loading";
+    case "load":
+      return counters.isLoading ? load(tables, command) : "loading";
+    case "load_end":
+      return endLoad(tables, command);
+    default:
+      return unreachable(command);
+  }
+}
+
+function grant({ history, leases }: NamespaceTables, command: CommandOf<"grant">): Refusal | null {
+  const { counters } = history;
+  if (leases.get(command.id) !== null) {
+    return "lease_exists";
+  }
+  if (counters.usedBytes >= command.quotaBytes || counters.leases >= namespaceLimits.leases) {
+    return counters.usedBytes >= command.quotaBytes ? "no_space" : "too_many_leases";
+  }
+  leases.keep(command.id, command.ttlSeconds);
+  return null;
+}
+
+function load({ history, leases }: NamespaceTables, command: CommandOf<"load">): Refusal | null {
+  const added = new Set(command.leases.map(({ id }) => id).filter((id) => !leases.get(id)));
+  if (history.counters.leases + added.size > namespaceLimits.leases) {
+    return "too_many_leases";
+  }
+  for (const { key, lease } of command.kvs) {
+    if (key.length > namespaceLimits.keyBytes) {
+      return "key_too_long";
+    }
+    if (lease !== 0n && !added.has(lease) && leases.get(lease) === null) {
+      return "lease_not_found";
+    }
+  }
+  const { ttlSecondsMin: min, ttlSecondsMax: max } = namespaceLimits;
+  for (const { id, ttlSeconds } of command.leases) {
+    leases.keep(id, Math.max(min, Math.min(max, ttlSeconds)));
+  }
+  command.kvs.forEach((kv) => history.load(kv));
+  return null;
+}
+
+function endLoad(tables: NamespaceTables, command: CommandOf<"load_end">): Refusal | null {
+  const { counters } = tables.history;
+  if (!counters.isLoading) {
+    return counters.compacted >= command.revision ? null : "loading";
+  }
+  // Watches and sweeps may begin at this revision, so none of the loaded rows may have it.
+  const revision = Math.max(command.revision, counters.revision + 1);
+  const opened = { compacted: revision, swept: revision, sweep: after(revision), isLoading: false };
+  Object.assign(counters, { revision, ...opened });
+  tables.leases.restart();
+  return null;
+}

@@ -1,0 +1,73 @@
+import { decodeWith } from "../codec/wire-codec.ts";
+import { StoreFailure } from "../disk/failure.ts";
+import { StateDigest } from "../state/digest.ts";
+import type { FrozenState } from "../state/frozen-state.ts";
+import type { StateRow } from "../state/state-scan.ts";
+import { stateTable } from "../state/state-tables.ts";
+import { idOfBytes } from "./message-codec.ts";
+import type { KeyValue, LeaseRecord } from "./requests.ts";
+import {
+  bytesOfVersion,
+  changeField,
+  headField,
+  keyOfPosition,
+  keyValueOf,
+  leaseField,
+} from "./rows.ts";
+
+/** Some leases or keys of a namespace. */
+export interface NamespaceBlock {
+  readonly leases: readonly LeaseRecord[];
+  readonly kvs: readonly KeyValue[];
+}
+
+const blockBytesMax = 1024 * 1024;
+const blockRowsMax = 500;
+
+/** Yields the leases of a frozen namespace, and then the newest version of each live key. */
+export async function* frozenRecords(state: FrozenState): AsyncGenerator<NamespaceBlock> {
+  for await (const rows of rowsOf(state, stateTable.namespaceLeases)) {
+    const leases = rows.map(({ key, body }) => {
+      return { id: idOfBytes(key), ttlSeconds: decodeWith(leaseField.read, body).ttlSeconds };
+    });
+    yield { leases, kvs: [] };
+  }
+  for await (const rows of rowsOf(state, stateTable.namespaceHeads)) {
+    const kvs: KeyValue[] = [];
+    let bytes = 0;
+    for (const head of rows.map(({ body }) => decodeWith(headField.read, body))) {
+      if (head.version === 0) {
+        continue;
+      }
+      const body = state.get(stateTable.namespaceChanges, keyOfPosition(head));
+      if (body === null) {
+        throw new StoreFailure(
+          "corrupt",
+          `a namespace lacks a change of revision ${head.revision}`,
+        );
+      }
+      const kv = keyValueOf(decodeWith(changeField.read, body), head.revision);
+      if (bytes > 0 && bytes + bytesOfVersion(kv) > blockBytesMax) {
+        yield { leases: [], kvs: kvs.splice(0) };
+        bytes = 0;
+      }
+      kvs.push(kv);
+      bytes += bytesOfVersion(kv);
+    }
+    if (kvs.length > 0) {
+      yield { leases: [], kvs };
+    }
+  }
+}
+
+async function* rowsOf(state: FrozenState, table: number): AsyncGenerator<readonly StateRow[]> {
+  const scan = state.scan(table, new StateDigest());
+  try {
+    for (let rows = await scan.next(blockRowsMax); rows.length > 0;) {
+      yield rows;
+      rows = await scan.next(blockRowsMax);
+    }
+  } finally {
+    await scan.close();
+  }
+}

@@ -1,0 +1,241 @@
+import { uint } from "../codec/fields.ts";
+import { decodeWith } from "../codec/wire-codec.ts";
+import { textOf } from "../disk/key-ranges.ts";
+import { keyOfNumber } from "../disk/keys.ts";
+import type { FoundRow, StateStore } from "../state/state-store.ts";
+import { soleRow, stateTable } from "../state/state-tables.ts";
+import { KeyTree } from "./key-tree.ts";
+import { bytesOfId } from "./message-codec.ts";
+import { type KeyRange, type KeyValue, namespaceLimits, type Position } from "./requests.ts";
+import {
+  after,
+  bytesOfVersion,
+  type Change,
+  changeField,
+  type Counters,
+  countersField,
+  firstCounters,
+  type Head,
+  headField,
+  isBefore,
+  keyOfPosition,
+  keyValueOf,
+} from "./rows.ts";
+
+/** The value of a deletion, and of a read without values. */
+export const noValue: Uint8Array = new Uint8Array(0);
+
+/** The versions of all keys of a namespace. README.md describes the rows. */
+export class History {
+  counters: Counters = { ...firstCounters };
+  readonly #store: StateStore;
+  readonly #keys: KeyTree;
+  /** The id of a lease, followed by one of its keys. */
+  readonly #leaseKeys: KeyTree;
+  /** The changes of the revision that is being made. */
+  #pending: Change[] = [];
+
+  constructor(store: StateStore) {
+    this.#store = store;
+    this.#keys = new KeyTree(store, stateTable.namespaceKeys);
+    this.#leaseKeys = new KeyTree(store, stateTable.namespaceLeaseKeys);
+    this.reload();
+  }
+
+  /** Estimated size of the rows that `flush` would write. */
+  get changedBytes(): number {
+    return this.#keys.changedBytes + this.#leaseKeys.changedBytes;
+  }
+
+  /** Reads the counters from the current state, and forgets all pages. */
+  reload(): void {
+    const body = this.#store.get(stateTable.namespaceCounters, soleRow);
+    this.counters = body === null ? { ...firstCounters } : decodeWith(countersField.read, body);
+    this.#keys.reload();
+    this.#leaseKeys.reload();
+  }
+
+  /** Writes the changed pages. */
+  flush(): void {
+    this.#keys.flush();
+    this.#leaseKeys.flush();
+  }
+
+  /** Writes the counters. */
+  saveCounters(): void {
+    const row = this.#store.find(stateTable.namespaceCounters, soleRow);
+    this.#store.put(row, countersField.write, this.counters);
+  }
+
+  /** Returns the newest change of a key, which may be a deletion. */
+  head(key: Uint8Array): Head | null {
+    return key.length > namespaceLimits.keyBytes ? null : this.#headIn(this.#headRow(key));
+  }
+
+  /** Returns a change, or null if there is none or a sweep has removed it. */
+  change(at: Position): Change | null {
+    if (at.revision > this.counters.revision) {
+      return this.#pending[at.sub] ?? null;
+    }
+    const body = this.#store.get(stateTable.namespaceChanges, keyOfPosition(at));
+    return body === null ? null : decodeWith(changeField.read, body);
+  }
+
+  /** Returns the position after that of `change`. A revision without changes may begin a gap. */
+  next(at: Position, change: Change | null): Position {
+    if (change !== null) {
+      return change.isLast ? after(at.revision) : { revision: at.revision, sub: at.sub + 1 };
+    }
+    const gap = this.#store.get(stateTable.namespaceGaps, keyOfNumber(at.revision));
+    return gap === null ? after(at.revision) : { revision: decodeWith(uint.read, gap), sub: 0 };
+  }
+
+  /** Returns the key as it was at a position, or now. Null if it did not exist. */
+  version(key: Uint8Array, at: Position | null, withValue: boolean): KeyValue | null {
+    const head = this.head(key);
+    if (head !== null && !withValue && (at === null || isBefore(head, at))) {
+      const { createRevision, revision: modRevision, version, lease } = head;
+      const value = noValue;
+      return version === 0 ? null : { key, value, createRevision, modRevision, version, lease };
+    }
+    for (let place: Position | null = head; place !== null;) {
+      const change = this.change(place);
+      if (change !== null && (at === null || isBefore(place, at))) {
+        const value = withValue ? change.value : noValue;
+        return change.version === 0 ? null : keyValueOf({ ...change, value }, place.revision);
+      }
+      place = change?.previous ?? null;
+    }
+    return null;
+  }
+
+  /** Returns the number of keys that a range has now. */
+  count({ start, end }: KeyRange): number {
+    return isOneKey(start, end)
+      ? Number((this.head(start)?.version ?? 0) > 0)
+      : this.#keys.count(textOf(start), end && textOf(end));
+  }
+
+  /** Returns the first keys of a range. `withDeleted` adds those that older revisions may have. */
+  list({ start, end }: KeyRange, limit: number, withDeleted = false): readonly Uint8Array[] {
+    if (isOneKey(start, end)) {
+      return withDeleted || this.count({ start, end }) > 0 ? [start] : [];
+    }
+    const keys = this.#keys.list(textOf(start), end && textOf(end), limit, withDeleted);
+    return keys.map((key) => Buffer.from(key, "latin1"));
+  }
+
+  /** Returns the number of keys of a lease. */
+  countOfLease(id: bigint): number {
+    const prefix = textOf(bytesOfId(id));
+    return this.#leaseKeys.count(prefix, `${prefix}\uffff`);
+  }
+
+  /** Returns the first keys of a lease from `start` on. */
+  listOfLease(id: bigint, start: Uint8Array, limit: number): readonly Uint8Array[] {
+    const prefix = textOf(bytesOfId(id));
+    return this.#leaseKeys
+      .list(prefix + textOf(start), `${prefix}\uffff`, limit, false)
+      .map((key) => Buffer.from(key.slice(prefix.length), "latin1"));
+  }
+
+  /** Adds a put to the revision that is being made. With a null value, it adds a deletion. */
+  write(key: Uint8Array, value: Uint8Array | null, lease: bigint): void {
+    const row = this.#headRow(key);
+    const previous = this.#headIn(row);
+    const revision = this.counters.revision + 1;
+    const version = value === null ? 0 : (previous?.version ?? 0) + 1;
+    const createRevision = version <= 1 ? version * revision : (previous?.createRevision ?? 0);
+    const sub = this.#pending.length;
+    this.#setHead(row, key, previous, { revision, sub, createRevision, version, lease });
+    value ??= noValue;
+    this.#pending.push({ key, value, createRevision, version, lease, previous, isLast: false });
+  }
+
+  /** Ends the revision that is being made, unless it has no change. Returns its size. */
+  commit(): number {
+    const changes = this.#pending;
+    if (changes.length > 0) {
+      this.#pending = [];
+      const revision = ++this.counters.revision;
+      changes.forEach((change, sub) => {
+        this.#add({ revision, sub }, { ...change, isLast: sub === changes.length - 1 });
+      });
+    }
+    return changes.length;
+  }
+
+  /** Stores a key of a backup with its own revisions, unless the key exists. */
+  load(kv: KeyValue): void {
+    const row = this.#headRow(kv.key);
+    if (row.record === null) {
+      const at = { revision: kv.modRevision, sub: this.#keys.count("", null) };
+      this.#setHead(row, kv.key, null, { ...kv, ...at });
+      this.#add(at, { ...kv, previous: null, isLast: true });
+      this.counters.revision = Math.max(this.counters.revision, kv.modRevision);
+    }
+  }
+
+  /** Continues at a much higher revision, and counts all earlier ones as compacted. */
+  jump(revision: number): void {
+    const row = this.#store.find(stateTable.namespaceGaps, keyOfNumber(this.counters.revision + 1));
+    this.#store.put(row, uint.write, revision);
+    Object.assign(this.counters, { revision, compacted: revision });
+  }
+
+  /** Removes the row of a change, if it has one. Returns the size of its version. */
+  forget(at: Position): number {
+    const row = this.#store.find(stateTable.namespaceChanges, keyOfPosition(at));
+    const body = this.#store.body(row);
+    if (body === null) {
+      return 0;
+    }
+    const change = decodeWith(changeField.read, body);
+    const head = change.version === 0 ? this.head(change.key) : null;
+    if (head?.revision === at.revision && head.sub === at.sub) {
+      this.#store.delete(this.#headRow(change.key));
+      this.#keys.remove(textOf(change.key));
+    }
+    this.#store.delete(row);
+    this.counters.usedBytes -= bytesOfVersion(change);
+    return bytesOfVersion(change);
+  }
+
+  #add(at: Position, change: Change): void {
+    const row = this.#store.find(stateTable.namespaceChanges, keyOfPosition(at));
+    this.#store.put(row, changeField.write, change);
+    this.counters.usedBytes += bytesOfVersion(change);
+  }
+
+  #setHead(row: FoundRow, key: Uint8Array, previous: Head | null, head: Head): void {
+    this.#store.put(row, headField.write, head);
+    if (previous === null || previous.version > 0 !== head.version > 0) {
+      this.#keys.set(textOf(key), head.version > 0);
+    }
+    const before = previous?.lease ?? 0n;
+    if (before !== head.lease && before !== 0n) {
+      this.#leaseKeys.remove(textOf(bytesOfId(before)) + textOf(key));
+    }
+    if (before !== head.lease && head.lease !== 0n) {
+      this.#leaseKeys.set(textOf(bytesOfId(head.lease)) + textOf(key), true);
+    }
+  }
+
+  #headRow(key: Uint8Array): FoundRow {
+    return this.#store.find(stateTable.namespaceHeads, key);
+  }
+
+  #headIn(row: FoundRow): Head | null {
+    const body = this.#store.body(row);
+    return body === null ? null : decodeWith(headField.read, body);
+  }
+}
+
+/** Returns whether a range can have no key but `start`. */
+export function isOneKey(start: Uint8Array, end: Uint8Array | null): boolean {
+  return (
+    end?.length === start.length + 1 &&
+    end[start.length] === 0 &&
+    start.every((byte, at) => byte === end[at])
+  );
+}

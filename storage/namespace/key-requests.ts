@@ -1,0 +1,171 @@
+import { type History, noValue } from "./history.ts";
+import type { Leases } from "./leases.ts";
+import { type Rejection, rejection, type Verdict } from "./messages.ts";
+import {
+  type Comparison,
+  type KeyRequest,
+  type KeyValue,
+  namespaceLimits,
+  type PutRequest,
+  type Refusal,
+  type TxnRequest,
+} from "./requests.ts";
+import { bytesOfVersion } from "./rows.ts";
+import { sweep } from "./sweep.ts";
+
+/** The tables that requests use. */
+export interface NamespaceTables {
+  readonly history: History;
+  readonly leases: Leases;
+}
+
+/** A request of the branches that run. */
+interface Step {
+  readonly request: KeyRequest;
+  /** Whether the comparisons of a transaction hold. */
+  readonly holds: boolean;
+}
+
+/** Maximum size of the values that the comparisons of one request read. */
+const comparedBytesMax = 32 * 1024 * 1024;
+
+/**
+ * Runs a request. It chooses all branches and checks all requests first, on the state before the
+ * first change. So a refused request changes nothing, and one without writes can run as a query.
+ */
+export function runRequest(
+  tables: NamespaceTables,
+  request: KeyRequest,
+  quotaBytes: number,
+): Verdict | Rejection {
+  const { history } = tables;
+  const { revision } = history.counters;
+  const plan = new Plan(tables, request);
+  const refusal = plan.refusal(quotaBytes);
+  if (refusal !== null) {
+    return rejection(refusal);
+  }
+  const steps = plan.steps.map((step) => run(history, step));
+  // Writers share the work, so that a sweep cannot fall behind them.
+  sweep(history, 2 * history.commit());
+  return { type: "verdict", revision, steps };
+}
+
+function run(history: History, { request, holds }: Step): number {
+  switch (request.type) {
+    case "put": {
+      const { key, value, lease } = request;
+      const kept = value === null || lease === null ? history.version(key, null, !value) : null;
+      history.write(key, value ?? kept?.value ?? noValue, lease ?? kept?.lease ?? 0n);
+      return 1;
+    }
+    case "delete": {
+      const keys = history.list(request, Infinity);
+      keys.forEach((key) => history.write(key, null, 0n));
+      return keys.length;
+    }
+    default:
+      return Number(holds);
+  }
+}
+
+/** The steps of a request, and the reasons against them. */
+class Plan {
+  readonly steps: Step[] = [];
+  readonly #tables: NamespaceTables;
+  #keysLeft: number = namespaceLimits.touchedKeys;
+  #bytesLeft = comparedBytesMax;
+  /** Number of keys that the puts add to each lease. */
+  #joining: Map<bigint, number> | null = null;
+  #addedBytes = 0;
+
+  constructor(tables: NamespaceTables, request: KeyRequest) {
+    this.#tables = tables;
+    this.#add(request);
+  }
+
+  /** Returns the first refusal, in the order in which etcd finds them. */
+  refusal(quotaBytes: number): Refusal | null {
+    const { revision, compacted, usedBytes } = this.#tables.history.counters;
+    if (this.#keysLeft < 0 || this.#bytesLeft < 0) {
+      return "too_many_keys";
+    }
+    for (const { request } of this.steps) {
+      const refusal = request.type === "put" ? this.#refusalOfPut(request) : null;
+      if (refusal !== null) {
+        return refusal;
+      }
+    }
+    for (const { request } of this.steps) {
+      if (request.type === "range" && request.revision !== 0) {
+        if (request.revision > revision || request.revision < compacted) {
+          return request.revision > revision ? "future_revision" : "compacted";
+        }
+      }
+    }
+    return this.#addedBytes > 0 && usedBytes + this.#addedBytes > quotaBytes ? "no_space" : null;
+  }
+
+  #add(request: KeyRequest): void {
+    const holds = request.type === "txn" && this.#allHold(request);
+    this.steps.push({ request, holds });
+    if (request.type === "txn") {
+      (holds ? request.success : request.failure).forEach((each) => this.#add(each));
+    } else if (request.type === "delete") {
+      this.#keysLeft -= this.#tables.history.count(request);
+    }
+  }
+
+  #allHold({ compares }: TxnRequest): boolean {
+    const { history } = this.#tables;
+    return compares.every((comparison) => {
+      const keys = history.list(comparison, this.#keysLeft + 1);
+      const isOfValue = comparison.target === "value";
+      if (keys.length === 0) {
+        return !isOfValue && holds(comparison, null);
+      }
+      return keys.every((key) => {
+        const version = history.version(key, null, isOfValue);
+        this.#keysLeft -= 1;
+        this.#bytesLeft -= version?.value.length ?? 0;
+        return this.#keysLeft >= 0 && this.#bytesLeft >= 0 && holds(comparison, version);
+      });
+    });
+  }
+
+  #refusalOfPut({ key, value, lease }: PutRequest): Refusal | null {
+    const { history, leases } = this.#tables;
+    if (key.length > namespaceLimits.keyBytes) {
+      return "key_too_long";
+    }
+    const keeps = value === null || lease === null;
+    const before = keeps || lease !== 0n ? history.version(key, null, value === null) : null;
+    const lacksLease = lease !== null && lease !== 0n && leases.get(lease) === null;
+    // Only in a transaction, etcd looks for the key before it looks for the lease.
+    if (keeps && before === null && !(lacksLease && this.steps.length === 1)) {
+      return "key_not_found";
+    }
+    if (lacksLease) {
+      return "lease_not_found";
+    }
+    this.#addedBytes += bytesOfVersion({ key, value: value ?? before?.value ?? noValue });
+    if (lease === null || lease === 0n || lease === before?.lease) {
+      return null;
+    }
+    this.#joining ??= new Map();
+    const joining = (this.#joining.get(lease) ?? 0) + 1;
+    this.#joining.set(lease, joining);
+    const isFull = history.countOfLease(lease) + joining > namespaceLimits.touchedKeys;
+    return isFull ? "too_many_keys" : null;
+  }
+}
+
+/** A missing key counts as one whose numbers are 0. */
+function holds({ target, operator, number, value }: Comparison, key: KeyValue | null): boolean {
+  const own = target === "value" ? 0n : BigInt(key?.[target] ?? 0);
+  const order =
+    target === "value"
+      ? Buffer.compare(key?.value ?? noValue, value)
+      : Number(own > number) - Number(own < number);
+  return { "=": order === 0, "!=": order !== 0, ">": order > 0, "<": order < 0 }[operator];
+}

@@ -1,0 +1,199 @@
+import * as field from "../codec/fields.ts";
+import { Field, type Fields } from "../codec/fields.ts";
+import type { RequestId } from "../commands/commands.ts";
+import type {
+  NamespaceAnswer,
+  NamespaceCommand,
+  NamespaceEnvelope,
+  NamespaceOutcome,
+  NamespaceQuery,
+  Question,
+} from "./messages.ts";
+import {
+  type Comparison,
+  type KeyRange,
+  type KeyRequest,
+  type KeyValue,
+  type LeaseRecord,
+  type NamespaceEvent,
+  type Position,
+  refusals,
+} from "./requests.ts";
+
+const { bool, bytes, list, optional, struct, uint } = field;
+
+/** The first byte of every message. The envelopes of data shards begin with a lower one. */
+export const messageVersion = 64;
+
+/** Any number of a client. Beyond the safe integers it is cut, which changes no comparison. */
+export const int: Field<number> = new Field(
+  (writer, value) => {
+    writer.bool(value < 0);
+    writer.varuint(Math.min(Math.abs(value), Number.MAX_SAFE_INTEGER));
+  },
+  (reader) => (reader.bool() ? -reader.varuint() : reader.varuint()),
+);
+
+/** Returns the eight bytes of a lease's id. */
+export function bytesOfId(id: bigint): Buffer {
+  const key = Buffer.allocUnsafe(8);
+  key.writeBigInt64BE(BigInt.asIntN(64, id));
+  return key;
+}
+
+/** Returns the id of `bytesOfId`. */
+export function idOfBytes(key: Uint8Array): bigint {
+  return new DataView(key.buffer, key.byteOffset, 8).getBigInt64(0);
+}
+
+/** A signed number of 64 bits. Zero takes one byte. */
+export const int64: Field<bigint> = new Field(
+  (writer, value) => {
+    writer.bool(value !== 0n);
+    if (value !== 0n) {
+      writer.raw(bytesOfId(value));
+    }
+  },
+  (reader) => (reader.bool() ? idOfBytes(reader.raw(8)) : 0n),
+);
+
+/** A place in the history. */
+export const position: Field<Position> = struct<Position>({ revision: uint, sub: uint });
+
+const range: Fields<KeyRange> = { start: bytes, end: optional(bytes) };
+const lease: Fields<LeaseRecord> = { id: int64, ttlSeconds: uint };
+const keyValue = struct<KeyValue>({
+  key: bytes,
+  value: bytes,
+  createRevision: uint,
+  modRevision: uint,
+  version: uint,
+  lease: int64,
+});
+
+const targets = ["version", "createRevision", "modRevision", "value"] as const;
+const comparison = struct<Comparison>({
+  ...range,
+  target: field.oneOf("target", [...targets, "lease"] as const),
+  operator: field.oneOf("operator", ["=", ">", "<", "!="] as const),
+  number: int64,
+  value: bytes,
+});
+
+const branch = list(
+  new Field<KeyRequest>(
+    (writer, value) => request.write(writer, value),
+    (reader) => request.read(reader),
+  ),
+);
+
+const request: Field<KeyRequest> = field.union<KeyRequest>("request", {
+  range: {
+    code: 1,
+    fields: {
+      ...range,
+      revision: int,
+      limit: int,
+      sortOrder: field.oneOf("order", ["none", "ascend", "descend"] as const),
+      sortTarget: field.oneOf("target", [...targets, "key"] as const),
+      isSerializable: bool,
+      keysOnly: bool,
+      countOnly: bool,
+      modRevisionMin: int,
+      modRevisionMax: int,
+      createRevisionMin: int,
+      createRevisionMax: int,
+    },
+  },
+  put: {
+    code: 2,
+    fields: { key: bytes, value: optional(bytes), lease: optional(int64), wantPrevious: bool },
+  },
+  delete: { code: 3, fields: { ...range, wantPrevious: bool } },
+  txn: { code: 4, fields: { compares: list(comparison), success: branch, failure: branch } },
+});
+
+const command = field.union<NamespaceCommand>("command of a namespace", {
+  run: { code: 1, fields: { request, quotaBytes: uint } },
+  compact: { code: 2, fields: { revision: int } },
+  grant: { code: 3, fields: { ...lease, quotaBytes: uint } },
+  revoke: { code: 4, fields: { id: int64 } },
+  renew: { code: 5, fields: { id: int64 } },
+  expire: { code: 6, fields: { id: int64, index: uint } },
+  sweep: { code: 7, fields: { upTo: uint } },
+  load_begin: { code: 8, fields: {} },
+  load: { code: 9, fields: { leases: list(struct(lease)), kvs: list(keyValue) } },
+  load_end: { code: 10, fields: { revision: uint } },
+});
+
+const requestId = struct<RequestId>({ origin: field.text, sequence: uint, ackedBelow: uint });
+
+/** A command as the log has it. */
+export const envelopeField: Field<NamespaceEnvelope> = field.versioned(
+  "a command of a namespace",
+  messageVersion,
+  struct<NamespaceEnvelope>({ request: optional(requestId), command }),
+);
+
+const verdict = { code: 1, fields: { revision: uint, steps: list(uint) } };
+const refused = { code: 2, fields: { reason: field.oneOf("refusal", refusals) } };
+
+/** The result of a command. Shards store it for retries. */
+export const outcomeField: Field<NamespaceOutcome> = field.union<NamespaceOutcome>("outcome", {
+  verdict,
+  refused,
+  done: { code: 3, fields: { revision: uint, ttlSeconds: uint } },
+  stale: { code: 4, fields: {} },
+});
+
+const query = field.union<NamespaceQuery>("query of a namespace", {
+  verdict: { code: 1, fields: { request } },
+  status: { code: 3, fields: {} },
+  page: {
+    code: 4,
+    fields: { ...range, at: optional(position), revision: int, limit: int, keysOnly: bool },
+  },
+  growth: { code: 5, fields: { ...range, from: position, last: uint } },
+  events: { code: 6, fields: { ...range, from: position, wantPrevious: bool } },
+  lease: { code: 7, fields: { id: int64, keysFrom: optional(bytes) } },
+  leases: { code: 8, fields: {} },
+});
+
+/** A read for another node. */
+export const questionField: Field<Question> = field.versioned(
+  "a query of a namespace",
+  messageVersion,
+  struct<Question>({ query, isConfirmed: bool, revisionMin: uint, waitMs: uint }),
+);
+
+const events = list(struct<NamespaceEvent>({ current: keyValue, previous: optional(keyValue) }));
+const next = optional(bytes);
+
+/** The answer to such a read. */
+export const answerField: Field<NamespaceAnswer> = field.union<NamespaceAnswer>("answer", {
+  verdict,
+  refused,
+  status: {
+    code: 3,
+    fields: {
+      revision: uint,
+      compacted: int,
+      usedBytes: uint,
+      keys: uint,
+      leases: uint,
+      isSweeping: bool,
+      isLoading: bool,
+    },
+  },
+  page: {
+    code: 4,
+    fields: { revision: uint, at: position, kvs: list(keyValue), next, count: uint },
+  },
+  growth: { code: 5, fields: { created: uint, deleted: uint, next: position } },
+  events: { code: 6, fields: { revision: uint, compacted: int, events, next: position } },
+  lease: {
+    code: 7,
+    fields: { revision: uint, ttlSeconds: uint, remainingMs: uint, keys: list(bytes), next },
+  },
+  leases: { code: 8, fields: { revision: uint, ids: list(int64) } },
+});

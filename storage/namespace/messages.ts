@@ -1,0 +1,148 @@
+import type { RequestId } from "../commands/commands.ts";
+import type {
+  KeyRange,
+  KeyRequest,
+  KeyValue,
+  LeaseRecord,
+  NamespaceEvent,
+  NamespaceStatus,
+  Position,
+  Refusal,
+} from "./requests.ts";
+
+/* The commands and queries of a namespace's shard. message-codec.ts has their binary forms. */
+
+/** A command in the log. The quota travels with it, because the cluster map may change it. */
+export type NamespaceCommand =
+  | { readonly type: "run"; readonly request: KeyRequest; readonly quotaBytes: number }
+  | { readonly type: "compact"; readonly revision: number }
+  | ({ readonly type: "grant"; readonly quotaBytes: number } & LeaseRecord)
+  | { readonly type: "revoke"; readonly id: bigint }
+  | { readonly type: "renew"; readonly id: bigint }
+  /** Ends a lease, unless a log entry after `index` has renewed it. */
+  | { readonly type: "expire"; readonly id: bigint; readonly index: number }
+  /** Removes some compacted versions. After the last one, it goes on to revision `upTo`. */
+  | { readonly type: "sweep"; readonly upTo: number }
+  | { readonly type: "load_begin" }
+  | {
+      readonly type: "load";
+      readonly leases: readonly LeaseRecord[];
+      readonly kvs: readonly KeyValue[];
+    }
+  | { readonly type: "load_end"; readonly revision: number };
+
+/** A command, with the id by which the shard recognises a retry. */
+export interface NamespaceEnvelope {
+  readonly request: RequestId | null;
+  readonly command: NamespaceCommand;
+}
+
+/**
+ * The course of a `KeyRequest`. It has no keys or values, so it is small enough to be kept for
+ * retries. The node that answers the client reads them from the history.
+ */
+export interface Verdict {
+  readonly type: "verdict";
+  /** The revision before the request. */
+  readonly revision: number;
+  /** For each request that has run: its number of changes, or 1 if its comparisons held. */
+  readonly steps: readonly number[];
+}
+
+/** A request that has changed nothing. */
+export interface Rejection {
+  readonly type: "refused";
+  readonly reason: Refusal;
+}
+
+/** The result of a command. `stale` answers a retry whose first answer is no longer kept. */
+export type NamespaceOutcome =
+  | Verdict
+  | Rejection
+  | { readonly type: "done"; readonly revision: number; readonly ttlSeconds: number }
+  | { readonly type: "stale" };
+
+/** A read that takes a few milliseconds at most. A long read is a series of them. */
+export type NamespaceQuery =
+  | { readonly type: "status" }
+  /** Runs a request that has no write in any branch. */
+  | { readonly type: "verdict"; readonly request: KeyRequest }
+  /** Reads the first keys of a range at `at`, or else at `revision`, or else now. */
+  | ({
+      readonly type: "page";
+      readonly at: Position | null;
+      readonly revision: number;
+      readonly limit: number;
+      readonly keysOnly: boolean;
+    } & KeyRange)
+  /** Counts the creations and deletions in a range from `from` up to the revision `last`. */
+  | ({ readonly type: "growth"; readonly from: Position; readonly last: number } & KeyRange)
+  | ({
+      readonly type: "events";
+      readonly from: Position;
+      readonly wantPrevious: boolean;
+    } & KeyRange)
+  /** Returns the keys of the lease from `keysFrom` on. */
+  | { readonly type: "lease"; readonly id: bigint; readonly keysFrom: Uint8Array | null }
+  | { readonly type: "leases" };
+
+/** The answer to the query of the same type. `revision` is that of the replica. */
+export type NamespaceAnswer =
+  | Rejection
+  | Verdict
+  | ({ readonly type: "status" } & NamespaceStatus)
+  | {
+      readonly type: "page";
+      readonly revision: number;
+      readonly at: Position;
+      readonly kvs: readonly KeyValue[];
+      /** The key with which the next page begins. */
+      readonly next: Uint8Array | null;
+      /** Number of keys that the range has at `revision`. */
+      readonly count: number;
+    }
+  | {
+      readonly type: "growth";
+      readonly created: number;
+      readonly deleted: number;
+      readonly next: Position;
+    }
+  | {
+      readonly type: "events";
+      readonly revision: number;
+      /** If it is above the revision of `from`, there are no events. */
+      readonly compacted: number;
+      readonly events: readonly NamespaceEvent[];
+      readonly next: Position;
+    }
+  | {
+      readonly type: "lease";
+      readonly revision: number;
+      /** 0 if there is no such lease. */
+      readonly ttlSeconds: number;
+      readonly remainingMs: number;
+      readonly keys: readonly Uint8Array[];
+      readonly next: Uint8Array | null;
+    }
+  | { readonly type: "leases"; readonly revision: number; readonly ids: readonly bigint[] };
+
+/** The answer to a query that is not refused. */
+export type AnswerTo<Type extends NamespaceQuery["type"]> = Extract<
+  NamespaceAnswer,
+  { type: Type }
+>;
+
+/** A query, and the state from which a replica may answer it. */
+export interface Question {
+  readonly query: NamespaceQuery;
+  /** Whether a quorum must confirm that the state is current. */
+  readonly isConfirmed: boolean;
+  readonly revisionMin: number;
+  /** If above 0, the replica waits so long for `revisionMin`, and then answers in any case. */
+  readonly waitMs: number;
+}
+
+/** Returns the result of a request that has changed nothing. */
+export function rejection(reason: Refusal): Rejection {
+  return { type: "refused", reason };
+}

@@ -1,0 +1,250 @@
+import type {
+  AppliedResult,
+  SnapshotReader,
+  StateMachine,
+} from "../../cluster/multiraft/state-machine.ts";
+import { eraOf } from "../../cluster/raft/force.ts";
+import type { Configuration, Entry, LogIndex, Revision, ShardId } from "../../cluster/types.ts";
+import { CodecError, decodeWith, encodeWith } from "../codec/wire-codec.ts";
+import { decodeCommandEnvelope } from "../commands/command-codec.ts";
+import { decodeEntryPayload } from "../commands/entry-payload.ts";
+import type { Database } from "../disk/database.ts";
+import type { DatabaseLogStore } from "../log/database-log-store.ts";
+import type { StateRecords } from "../log/database-state-batch.ts";
+import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
+import { RetryWindows } from "../retries/retry-windows.ts";
+import { createSnapshotReader } from "../snapshot/reader.ts";
+import { SnapshotReceiver } from "../snapshot/receiver.ts";
+import type { FrozenState } from "../state/frozen-state.ts";
+import type { FilterPool } from "../state/known-rows.ts";
+import type { RowCache } from "../state/row-cache.ts";
+import { applyReadable } from "../state/shard-features.ts";
+import { stateLimits } from "../state/state-limits.ts";
+import { StateStore } from "../state/state-store.ts";
+import { applyCommand } from "./commands.ts";
+import { History } from "./history.ts";
+import type { NamespaceTables } from "./key-requests.ts";
+import { Leases } from "./leases.ts";
+import { envelopeField, messageVersion, outcomeField } from "./message-codec.ts";
+import type { NamespaceAnswer, NamespaceOutcome, NamespaceQuery } from "./messages.ts";
+import { answerQuery, statusOf } from "./queries.ts";
+import type { NamespaceStatus } from "./requests.ts";
+import { Upkeep, type UpkeepOptions } from "./upkeep.ts";
+
+/** Dependencies and settings of the state machine of a namespace. */
+export interface NamespaceMachineOptions extends UpkeepOptions {
+  readonly database: Database;
+  /** The store that provides generations for received snapshots. */
+  readonly store: DatabaseLogStore;
+  readonly rowCache: RowCache | null;
+  readonly filters?: FilterPool;
+  readonly shard: ShardId;
+  /** Returns whether no lease may end, because a restore keeps clients out of the cluster. */
+  readonly isTimeStopped: () => boolean;
+  /** Called when the revision has changed. Must not throw, and must not use the machine. */
+  readonly onRevision: (revision: number) => void;
+}
+
+/** Distance by which a recovery raises the revision, so that no lost revision is used again. */
+const revisionJump = 1_000_000_000;
+
+/** The outcome of a command that this process has applied. */
+export class AppliedNamespaceOutcome implements AppliedResult {
+  readonly outcome: NamespaceOutcome;
+  #encoded: Uint8Array | null = null;
+
+  constructor(outcome: NamespaceOutcome) {
+    this.outcome = outcome;
+  }
+
+  encode(): Uint8Array {
+    return (this.#encoded ??= encodeWith(outcomeField.write, this.outcome));
+  }
+}
+
+/** State machine of a namespace: keys with their history, and leases. */
+export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, SnapshotReceiver> {
+  readonly #options: NamespaceMachineOptions;
+  readonly #state: StateStore;
+  readonly #tables: NamespaceTables;
+  readonly #windows: RetryWindows;
+  readonly #upkeep: Upkeep;
+  #hasNewCounters = false;
+  #wasTimeStopped = false;
+
+  /** Opens the state that the database contains; see `StateStore`. */
+  constructor(options: NamespaceMachineOptions) {
+    this.#options = options;
+    this.#state = new StateStore(
+      options.database,
+      options.shard,
+      options.rowCache,
+      options.filters,
+    );
+    const history = new History(this.#state);
+    this.#tables = { history, leases: new Leases(this.#state, history, options.clock) };
+    this.#windows = new RetryWindows(this.#state, stateLimits);
+    this.#upkeep = new Upkeep(this.#tables, options);
+  }
+
+  get status(): NamespaceStatus {
+    return statusOf(this.#tables.history);
+  }
+
+  /** The revision that the clients of the namespace see. */
+  get ownRevision(): number {
+    return this.#tables.history.counters.revision;
+  }
+
+  get appliedIndex(): LogIndex {
+    return this.#state.appliedIndex;
+  }
+
+  /** Always 0: a namespace takes no part in the revisions of the data shards. */
+  get revision(): Revision {
+    return this.#state.revision;
+  }
+
+  get digest(): string {
+    this.#flush();
+    return this.#state.digest;
+  }
+
+  get isDirty(): boolean {
+    return this.#state.isDirty;
+  }
+
+  get unstagedBytes(): number {
+    return this.#state.unstagedBytes + this.#tables.history.changedBytes;
+  }
+
+  /** Resolves when the query `leases` can be answered. */
+  get leasesRestored(): Promise<void> {
+    return this.#tables.leases.restored;
+  }
+
+  apply(entry: Entry, configuration: Configuration): readonly AppliedResult[] {
+    this.#state.advance(entry, configuration);
+    if (entry.type !== "command") {
+      return [];
+    }
+    const before = this.ownRevision;
+    this.#hasNewCounters = true;
+    const results = applyReadable(this.#options.shard, entry.index, () =>
+      decodeEntryPayload(entry.payload).commands.map((bytes) => this.#run(bytes, entry)),
+    );
+    if (this.ownRevision !== before) {
+      this.#upkeep.sample();
+      this.#options.onRevision(this.ownRevision);
+    }
+    return results;
+  }
+
+  /** Answers a query from the current state. */
+  query(query: NamespaceQuery): NamespaceAnswer {
+    return answerQuery(this.#tables, query);
+  }
+
+  stage(batch: StateRecords): void {
+    this.#flush();
+    this.#state.stage(batch);
+  }
+
+  onDurable(): void {
+    if (this.#state.onDurable()) {
+      this.#hasNewCounters = false;
+      this.#tables.history.reload();
+      this.#tables.leases.restart();
+      this.#windows.reload();
+      this.#options.onRevision(this.ownRevision);
+    }
+  }
+
+  dueCommands(limit: number): readonly Uint8Array[] {
+    const { history, leases } = this.#tables;
+    if (leases.failure !== null) {
+      throw leases.failure;
+    }
+    const isStopped = history.counters.isLoading || this.#options.isTimeStopped();
+    if (this.#wasTimeStopped && !isStopped) {
+      leases.restart();
+    }
+    this.#wasTimeStopped = isStopped;
+    const commands = isStopped ? [] : this.#upkeep.due(limit, this.appliedIndex);
+    return commands.map((command) => encodeWith(envelopeField.write, { request: null, command }));
+  }
+
+  snapshot(): SnapshotReader {
+    return createSnapshotReader(this.#options.database, this.#options.shard);
+  }
+
+  receiveSnapshot(): SnapshotReceiver {
+    const { database, store, shard } = this.#options;
+    return new SnapshotReceiver(database, store, shard);
+  }
+
+  install(batch: DatabaseTurnBatch, received: SnapshotReceiver): void {
+    this.#state.install(batch, received);
+  }
+
+  collectGarbage(): Promise<void> {
+    return this.#options.store.collectGarbage();
+  }
+
+  /** Returns all rows as they are now, for a backup. The caller must close the result. */
+  freeze(): FrozenState {
+    this.#flush();
+    return this.#state.freeze();
+  }
+
+  /** Resolves to the approximate size of the shard on this node's disk in bytes. */
+  sizeOnDisk(): Promise<number> {
+    return this.#state.sizeOnDisk();
+  }
+
+  /** Computes the digest from all rows. The result must equal `digest` at the time of the call. */
+  recomputeDigest(): Promise<string> {
+    this.#flush();
+    return this.#state.recomputeDigest();
+  }
+
+  #run(bytes: Uint8Array, entry: Entry): AppliedResult {
+    if (bytes[0] !== messageVersion) {
+      return new AppliedNamespaceOutcome(this.#revive(bytes, entry));
+    }
+    const { request, command } = decodeWith(envelopeField.read, bytes);
+    const known = request && this.#windows.begin(request, entry.index);
+    if (known?.type === "answered") {
+      return { encode: () => known.outcome };
+    }
+    if (known?.type === "stale") {
+      return new AppliedNamespaceOutcome({ type: "stale" });
+    }
+    const applied = new AppliedNamespaceOutcome(applyCommand(this.#tables, command));
+    if (request !== null) {
+      this.#windows.record(request, applied.encode());
+    }
+    return applied;
+  }
+
+  /** Applies the first entry after a recovery, which is the same for all shards but shard 0. */
+  #revive(bytes: Uint8Array, { term }: Entry): NamespaceOutcome {
+    if (decodeCommandEnvelope(bytes).command.type !== "revive") {
+      throw new CodecError("unsupported_version", "a namespace has a command of a data shard");
+    }
+    const { history } = this.#tables;
+    if (!history.counters.isLoading) {
+      history.jump(Math.max(this.ownRevision + revisionJump, eraOf(term) * revisionJump));
+    }
+    return { type: "done", revision: this.ownRevision, ttlSeconds: 0 };
+  }
+
+  #flush(): void {
+    this.#windows.flush();
+    this.#tables.history.flush();
+    if (this.#hasNewCounters) {
+      this.#hasNewCounters = false;
+      this.#tables.history.saveCounters();
+    }
+  }
+}

@@ -1,0 +1,149 @@
+import { unreachable } from "../../cluster/assert.ts";
+import { type History, noValue } from "./history.ts";
+import { type NamespaceTables, runRequest } from "./key-requests.ts";
+import { type NamespaceAnswer, type NamespaceQuery, rejection } from "./messages.ts";
+import {
+  type KeyRange,
+  type KeyValue,
+  type NamespaceEvent,
+  type NamespaceStatus,
+  type Position,
+  partsOf,
+} from "./requests.ts";
+import { after, bytesOfVersion, type Change, isBefore, keyValueOf } from "./rows.ts";
+import { hasSweep } from "./sweep.ts";
+
+type QueryOf<Type> = Extract<NamespaceQuery, { type: Type }>;
+
+/** A query ends after so many keys or changes, or when it has read so many bytes. */
+const rowsMax = 512;
+const bytesMax = 1024 * 1024;
+
+/** Returns the counters of a namespace. */
+export function statusOf(history: History): NamespaceStatus {
+  const { counters } = history;
+  const { revision, compacted, usedBytes, leases, isLoading } = counters;
+  const keys = history.count({ start: noValue, end: null });
+  const isSweeping = hasSweep(counters) || counters.swept < compacted;
+  return { revision, compacted, usedBytes, keys, leases, isSweeping, isLoading };
+}
+
+/** Answers a query from the current state. */
+export function answerQuery(tables: NamespaceTables, query: NamespaceQuery): NamespaceAnswer {
+  const { history, leases } = tables;
+  if (history.counters.isLoading && query.type !== "status") {
+    return rejection("loading");
+  }
+  switch (query.type) {
+    case "status":
+      return { type: "status", ...statusOf(history) };
+    case "verdict":
+      if (partsOf(query.request).some(({ type }) => type === "put" || type === "delete")) {
+        throw new Error("a query must not write");
+      }
+      return runRequest(tables, query.request, Infinity);
+    case "page":
+      return page(history, query);
+    case "growth":
+      return growth(history, query);
+    case "events":
+      return events(history, query);
+    case "lease":
+      return lease(tables, query);
+    case "leases":
+      return { type: "leases", revision: history.counters.revision, ids: leases.ids };
+    default:
+      return unreachable(query);
+  }
+}
+
+function page(history: History, query: QueryOf<"page">): NamespaceAnswer {
+  const { revision, compacted, swept } = history.counters;
+  const at = query.at ?? after(query.revision > 0 ? query.revision : revision);
+  if (at.revision > revision + 1) {
+    return rejection("future_revision");
+  }
+  // A read that has begun may continue until a sweep can remove its rows.
+  if (at.revision <= (query.at === null ? compacted : swept)) {
+    return rejection("compacted");
+  }
+  const limit = Math.min(rowsMax, query.limit);
+  const keys = history.list(query, limit + 1, isBefore(at, after(revision)));
+  const kvs: KeyValue[] = [];
+  let read = 0;
+  for (let bytes = 0; read < Math.min(limit, keys.length) && bytes < bytesMax; read++) {
+    const version = history.version(keys[read] ?? noValue, at, !query.keysOnly);
+    if (version !== null) {
+      kvs.push(version);
+      bytes += bytesOfVersion(version);
+    }
+  }
+  const next = keys[read] ?? null;
+  const count = next === null && at.revision > revision ? kvs.length : history.count(query);
+  return { type: "page", revision, at, kvs, next, count };
+}
+
+function growth(history: History, query: QueryOf<"growth">): NamespaceAnswer {
+  if (query.from.revision <= history.counters.swept) {
+    return rejection("compacted");
+  }
+  let [created, deleted] = [0, 0];
+  const next = walk(history, query, query.last, ({ version }) => {
+    created += Number(version === 1);
+    deleted += Number(version === 0);
+    return 0;
+  });
+  return { type: "growth", created, deleted, next };
+}
+
+function events(history: History, query: QueryOf<"events">): NamespaceAnswer {
+  const { revision, compacted } = history.counters;
+  const found: NamespaceEvent[] = [];
+  const last = query.from.revision < compacted ? 0 : revision;
+  const next = walk(history, query, last, (change, at) => {
+    const isKept = query.wantPrevious && change.version !== 1 && at.revision > compacted;
+    const before = isKept && change.previous !== null ? history.change(change.previous) : null;
+    const previous = before && keyValueOf(before, change.previous?.revision ?? 0);
+    found.push({ current: keyValueOf(change, at.revision), previous });
+    return previous === null ? 0 : bytesOfVersion(previous);
+  });
+  return { type: "events", revision, compacted, events: found, next };
+}
+
+/**
+ * Visits the first changes of a range, up to the revision `last`. `visit` returns the bytes that it
+ * has read besides. Returns the position at which to continue.
+ */
+function walk(
+  history: History,
+  { start, end, from }: KeyRange & { readonly from: Position },
+  last: number,
+  visit: (change: Change, at: Position) => number,
+): Position {
+  let at = from;
+  for (let [rows, bytes] = [0, 0]; at.revision <= last && rows < rowsMax && bytes < bytesMax;) {
+    const change = history.change(at);
+    if (change !== null) {
+      const isBelowEnd = end === null || Buffer.compare(change.key, end) < 0;
+      const isInside = isBelowEnd && Buffer.compare(change.key, start) >= 0;
+      bytes += bytesOfVersion(change) + (isInside ? visit(change, at) : 0);
+    }
+    at = history.next(at, change);
+    rows += 1;
+  }
+  return at;
+}
+
+function lease({ history, leases }: NamespaceTables, query: QueryOf<"lease">): NamespaceAnswer {
+  const { id, keysFrom } = query;
+  const row = leases.get(id);
+  const keys = keysFrom === null ? [] : history.listOfLease(id, keysFrom, rowsMax + 1);
+  return {
+    type: "lease",
+    revision: history.counters.revision,
+    ttlSeconds: row?.ttlSeconds ?? 0,
+    remainingMs: row === null ? 0 : leases.remainingMs(id, row),
+    keys: keys.slice(0, rowsMax),
+    next: keys[rowsMax] ?? null,
+  };
+}

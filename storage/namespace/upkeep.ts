@@ -1,0 +1,113 @@
+import type { NamespaceTables } from "./key-requests.ts";
+import type { NamespaceCommand } from "./messages.ts";
+import { namespaceLimits } from "./requests.ts";
+import { hasSweep } from "./sweep.ts";
+
+/** The clock and the settings that `Upkeep` follows. */
+export interface UpkeepOptions {
+  /** Returns monotonic milliseconds. */
+  readonly clock: () => number;
+  /** Returns `NamespaceRecord.historyMs`, or 0 while it is not known. */
+  readonly historyMs: () => number;
+}
+
+/** A revision that something had reached at a time. */
+interface Sample {
+  readonly atMs: number;
+  readonly revision: number;
+}
+
+/** Pause between two calls of `due` after which a replica counts as a new leader. */
+const leadGapMs = 1500;
+/** Time for which a new leader ends no lease, so that clients can renew theirs. */
+const graceMs = 1000;
+/** Time after which a command is proposed again if it was not applied. */
+const reofferMs = 2000;
+/** Time between a compaction and its sweep, in which reads that have begun can end. */
+const sweepDelayMs = 1000;
+/** Number of samples of the revision within the age of the history. */
+const samplesPerHistory = 10;
+
+/** Finds the commands that the leader of a namespace proposes by itself. */
+export class Upkeep {
+  readonly #tables: NamespaceTables;
+  readonly #options: UpkeepOptions;
+  /** Every replica takes samples, so that a change of the leader does not delay compactions. */
+  readonly #samples: Sample[] = [];
+  /** A compacted revision that waits for its sweep. */
+  #compaction: Sample = { atMs: 0, revision: 0 };
+  #offered = { atMs: -Infinity, index: -1 };
+  #askedMs = -Infinity;
+  #graceEndMs = 0;
+
+  constructor(tables: NamespaceTables, options: UpkeepOptions) {
+    this.#tables = tables;
+    this.#options = options;
+  }
+
+  /** Notes the revision. Returns the one that the namespace had `historyMs` ago, or -1. */
+  sample(): number {
+    const historyMs = this.#options.historyMs();
+    const samples = this.#samples;
+    if (historyMs === 0) {
+      return -1;
+    }
+    const atMs = this.#options.clock();
+    if (atMs - (samples.at(-1)?.atMs ?? -Infinity) >= historyMs / samplesPerHistory) {
+      samples.push({ atMs, revision: this.#tables.history.counters.revision });
+    }
+    const isOld = (sample?: Sample): boolean => atMs - (sample?.atMs ?? atMs) >= historyMs;
+    while (isOld(samples[1])) {
+      samples.shift();
+    }
+    return isOld(samples[0]) ? (samples[0]?.revision ?? -1) : -1;
+  }
+
+  /** Returns at most `limit` commands. `index` is that of the last applied entry. */
+  due(limit: number, index: number): readonly NamespaceCommand[] {
+    const nowMs = this.#options.clock();
+    if (nowMs - this.#askedMs > leadGapMs) {
+      this.#graceEndMs = nowMs + graceMs;
+    }
+    this.#askedMs = nowMs;
+    const mayOffer = index !== this.#offered.index || nowMs - this.#offered.atMs >= reofferMs;
+    const commands = mayOffer ? this.#forHistory(nowMs) : [];
+    if (commands.length > 0) {
+      this.#offered = { atMs: nowMs, index };
+    }
+    const room = nowMs < this.#graceEndMs ? 0 : limit - commands.length;
+    return [...commands, ...this.#expirations(nowMs, room)].slice(0, limit);
+  }
+
+  #forHistory(nowMs: number): readonly NamespaceCommand[] {
+    const { counters } = this.#tables.history;
+    const commands: NamespaceCommand[] = [];
+    const revision = this.sample();
+    if (revision > Math.max(1, counters.compacted)) {
+      commands.push({ type: "compact", revision });
+    }
+    if (this.#compaction.revision <= counters.swept) {
+      this.#compaction = { atMs: nowMs, revision: counters.compacted };
+    }
+    const upTo = nowMs - this.#compaction.atMs >= sweepDelayMs ? this.#compaction.revision : 0;
+    if (upTo > counters.swept || hasSweep(counters)) {
+      commands.push({ type: "sweep", upTo });
+    }
+    return commands;
+  }
+
+  #expirations(nowMs: number, limit: number): readonly NamespaceCommand[] {
+    const { history, leases } = this.#tables;
+    const commands: NamespaceCommand[] = [];
+    let keysLeft = namespaceLimits.touchedKeys / 5;
+    for (let first = leases.heap.first; first !== undefined; first = leases.heap.first) {
+      if (first.wakeMs > nowMs || commands.length >= limit || keysLeft <= 0) {
+        break;
+      }
+      commands.push({ type: "expire", id: first.id, index: first.index });
+      keysLeft -= history.countOfLease(first.id);
+      leases.heap.move(first, nowMs + reofferMs);
+    }
+    return commands;
+  }
+}
