@@ -1,0 +1,172 @@
+import assert from "node:assert/strict";
+import { describe, it } from "node:test";
+import { encodeCommandEnvelope } from "../../../storage/commands/command-codec.ts";
+import { frozenRecords } from "../../../storage/namespace/frozen.ts";
+import { namespaceLimits } from "../../../storage/namespace/requests.ts";
+import { Prng } from "../../support/prng.ts";
+import { seed } from "../../support/seed.ts";
+import { everything, NamespaceHarness, put, remove } from "./harness.ts";
+
+const grant = (id: bigint, ttlSeconds: number) =>
+  ({ type: "grant", id, ttlSeconds, quotaBytes: 2 ** 30 }) as const;
+
+describe("The state machine of a namespace", () => {
+  it(`keeps every revision until it is compacted, and then frees it (seed ${seed})`, async () => {
+    const random = new Prng(seed);
+    const harness = await NamespaceHarness.create();
+    const model = new Map<string, string>();
+    const states = new Map<number, readonly string[]>([[1, []]]);
+    for (let step = 0; step < 600; step++) {
+      const key = `k${random.between(0, 9)}`;
+      if (random.next() < 0.6) {
+        harness.run(put(key, `${step}`), put(`${key}b`));
+        model.set(key, `${step}`).set(`${key}b`, "v");
+      } else {
+        harness.run(remove(key, `${key}c`));
+        [key, `${key}b`].forEach((each) => model.delete(each));
+      }
+      const { revision, compacted } = harness.machine.status;
+      states.set(
+        revision,
+        [...model.keys()].sort().map((each) => `${each}=${model.get(each)}`),
+      );
+      const past = random.between(Math.max(1, compacted - 2), revision);
+      assert.deepEqual(harness.read(past), past < compacted ? "compacted" : states.get(past));
+      if (step % 20 === 0) {
+        harness.send({ type: "compact", revision: random.between(past, revision) });
+        harness.lead(random.between(0, 1500));
+        await (step % 100 === 0 ? harness.restart() : null);
+      }
+    }
+    harness.run(put("k"));
+    harness.run(remove("k", "l"));
+    harness.run(put("last"));
+    harness.send({ type: "compact", revision: harness.machine.ownRevision });
+    harness.lead(4000);
+    const { usedBytes, keys, isSweeping } = harness.machine.status;
+    assert.deepEqual(
+      { usedBytes, keys, isSweeping },
+      { usedBytes: 69, keys: 1, isSweeping: false },
+    );
+    assert.equal(await harness.machine.recomputeDigest(), harness.machine.digest);
+  });
+
+  it("refuses puts above the quota, until a deletion is compacted", async () => {
+    const harness = await NamespaceHarness.create();
+    harness.quotaBytes = 1000;
+    assert.equal(harness.run(put("a", "x".repeat(900))), "verdict");
+    assert.equal(harness.run(remove("a"), put("b")), "no_space");
+    assert.equal(harness.run(remove("a")), "verdict");
+    harness.send({ type: "compact", revision: 3 });
+    harness.lead(1500);
+    assert.equal(harness.run(put("b", "x".repeat(800))), "verdict");
+  });
+
+  it("still has the deletions of the compacted revision for a watch", async () => {
+    const harness = await NamespaceHarness.create();
+    harness.run(put("a"), put("b"));
+    harness.run(remove("a", "c"));
+    harness.send({ type: "compact", revision: 3 });
+    harness.lead(1500);
+    const from = { revision: 3, sub: 0 };
+    const answer = harness.machine.query({
+      type: "events",
+      ...everything,
+      from,
+      wantPrevious: true,
+    });
+    assert.ok(answer.type === "events");
+    assert.deepEqual(
+      answer.events.map(({ current }) => current.version),
+      [0, 0],
+    );
+  });
+
+  it("compacts by age, and never what is younger", async () => {
+    const harness = await NamespaceHarness.create();
+    harness.historyMs = 10_000;
+    for (let second = 0; second < 30; second++) {
+      harness.run(put("a", `${second}`));
+      harness.lead(1000);
+    }
+    const { revision, compacted } = harness.machine.status;
+    assert.ok(
+      compacted <= revision - 9 && compacted >= revision - 12,
+      `${compacted} of ${revision}`,
+    );
+  });
+
+  it("ends a lease with its keys in one revision, but not after a renewal or early", async () => {
+    const harness = await NamespaceHarness.create();
+    harness.send(grant(-5n, 3));
+    harness.run(put("a", "v", -5n), put("b", "v", -5n), put("c", "v", -5n));
+    harness.run(put("c"));
+    harness.lead(2900);
+    harness.nowMs += 200;
+    const overtaken = harness.machine.dueCommands(10);
+    assert.equal(overtaken.length, 1);
+    harness.send({ type: "renew", id: -5n });
+    harness.apply(overtaken);
+    await harness.restart();
+    harness.lead(2900);
+    assert.deepEqual(harness.read(), ["a=v", "b=v", "c=v"]);
+    harness.lead(200);
+    assert.deepEqual([harness.read(), harness.machine.ownRevision], [["c=v"], 4]);
+  });
+
+  it("refuses a command that touches too many keys, and changes nothing", async () => {
+    const harness = await NamespaceHarness.create();
+    harness.send(grant(1n, 60));
+    harness.run(
+      ...Array.from({ length: namespaceLimits.touchedKeys }, (_, at) => put(`k${at}`, "", 1n)),
+    );
+    assert.equal(harness.run(put("k", "", 1n)), "too_many_keys");
+    harness.run(put("k"));
+    assert.equal(harness.run(put("a"), remove("k", "l")), "too_many_keys");
+    assert.equal(harness.run(put("k".repeat(namespaceLimits.keyBytes + 1))), "key_too_long");
+    assert.equal(harness.machine.ownRevision, 3);
+  });
+
+  it("answers a retry with the first verdict", async () => {
+    const harness = await NamespaceHarness.create();
+    const command = { type: "run", request: put("a"), quotaBytes: 1000 } as const;
+    const request = { origin: "n2", sequence: 1, ackedBelow: 1 };
+    const first = harness.send(command, request);
+    await harness.restart();
+    assert.deepEqual(harness.send(command, request), first);
+    assert.equal(harness.machine.ownRevision, 2);
+  });
+
+  it("jumps over lost revisions after a recovery, and sweeps across the gap", async () => {
+    const harness = await NamespaceHarness.create();
+    harness.run(put("a"));
+    const command = { type: "revive" } as const;
+    harness.apply([encodeCommandEnvelope({ level: 3, request: null, idempotency: null, command })]);
+    assert.deepEqual([harness.read(2), harness.read()], ["compacted", ["a=v"]]);
+    harness.run(put("a", "w"));
+    harness.send({ type: "compact", revision: 1_000_000_003 });
+    harness.lead(3000);
+    const { usedBytes, isSweeping } = harness.machine.status;
+    assert.deepEqual([usedBytes, isSweeping], [66, false]);
+  });
+
+  it("loads the records of another namespace, even twice, but not over its own", async () => {
+    const [source, target] = [await NamespaceHarness.create(), await NamespaceHarness.create()];
+    source.send(grant(7n, 5));
+    source.run(put("a"), put("b", "v", 7n), put("c"));
+    source.run(remove("c"));
+    assert.equal(source.send({ type: "load_begin" }).type, "refused");
+    target.send({ type: "load_begin" });
+    const frozen = source.machine.freeze();
+    for await (const block of frozenRecords(frozen)) {
+      [0, 1].forEach(() => target.send({ type: "load", ...block }));
+    }
+    await frozen.close();
+    assert.deepEqual([target.read(), target.run(put("d"))], ["loading", "loading"]);
+    target.send({ type: "load_end", revision: 100 });
+    assert.deepEqual([target.read(99), target.read(100)], ["compacted", source.read()]);
+    await target.machine.leasesRestored;
+    target.lead(5100);
+    assert.deepEqual([target.read(), target.machine.ownRevision], [["a=v"], 101]);
+  });
+});
