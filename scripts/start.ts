@@ -29,6 +29,8 @@ const usage = `${dev} [options]: a Flotilla cluster on this machine
   --base-port P         HTTP port of the first node           (8081)
   --peer-base-port P    peer port of the first node           (7081)
   --shared-port P       HTTP port that all nodes share        (none)
+  --etcd                serve clients of etcd, too
+  --etcd-base-port P    etcd port of the first node           (2379)
   --data DIR            where the nodes keep their data       (.data)
   --fresh               delete the data of an earlier cluster first
   --secure              use TLS and tokens, now and in later starts with the same data
@@ -48,6 +50,7 @@ interface Choices {
   readonly basePort: number;
   readonly peerBasePort: number;
   readonly sharedPort?: number;
+  readonly etcdBasePorts?: { readonly default: number };
   readonly dataDirectory: string;
   readonly fresh: boolean;
   readonly secure: boolean;
@@ -66,6 +69,8 @@ function readChoices(): Choices {
       "base-port": { type: "string", default: "8081" },
       "peer-base-port": { type: "string", default: "7081" },
       "shared-port": { type: "string" },
+      etcd: { type: "boolean", default: false },
+      "etcd-base-port": { type: "string" },
       data: { type: "string", default: defaultData },
       fresh: { type: "boolean", default: false },
       secure: { type: "boolean", default: false },
@@ -78,6 +83,7 @@ function readChoices(): Choices {
   }
   const given = (name: "nodes" | "shards" | "replication-factor", max: number): number | null =>
     values[name] === undefined ? null : count(`--${name}`, values[name], max);
+  const etcdPort = values["etcd-base-port"] ?? (values.etcd ? "2379" : null);
   return {
     nodes: given("nodes", 99),
     zones: values.zone.split(","),
@@ -88,6 +94,7 @@ function readChoices(): Choices {
     ...(values["shared-port"] === undefined
       ? {}
       : { sharedPort: count("--shared-port", values["shared-port"], 65_535) }),
+    ...(etcdPort === null ? {} : { etcdBasePorts: { default: count("--etcd-base-port", etcdPort, 65_535) } }),
     dataDirectory: values.data,
     fresh: values.fresh,
     secure: values.secure,
@@ -138,8 +145,8 @@ async function welcome(
   dataDirectory: string,
   protection: Protection | null,
 ): Promise<void> {
-  for (const { id, url, pid } of cluster.nodes) {
-    console.log(`${id}  ${url}  pid ${pid}`);
+  for (const { id, url, pid, etcd } of cluster.nodes) {
+    console.log(`${id}  ${url}  pid ${pid}${etcd["default"] ? `  etcd ${etcd["default"]}` : ""}`);
   }
   const [first, second] = cluster.nodes;
   const busiest = await busiestNode(first?.url ?? "", protection);
@@ -210,8 +217,9 @@ async function checkPorts(choices: Choices, nodes: number): Promise<void> {
   for (const [flag, first] of [
     ["--base-port", choices.basePort],
     ["--peer-base-port", choices.peerBasePort],
+    ["--etcd-base-port", choices.etcdBasePorts?.default],
   ] as const) {
-    for (let at = 0; at < nodes; at += 1) {
+    for (let at = 0; first !== undefined && at < nodes; at += 1) {
       if (!(await isFree(first + at))) {
         throw new Error(
           `port ${first + at} is in use: stop the program that uses it, or choose other ports with ${flag}`,

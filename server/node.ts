@@ -13,6 +13,7 @@ import { schemeOf } from "./config/access.ts";
 import { formatAddress } from "../cluster/transport/probe.ts";
 import { advertised, listenHost } from "./config/addresses.ts";
 import { type Certificates, openCertificates, watchCertificates } from "./config/certificates.ts";
+import type { EtcdServer } from "./etcd/server.ts";
 import { readCredentials } from "./member/identify.ts";
 import { type NodeParts, openParts } from "./member/process/parts.ts";
 import { Upkeep } from "./member/process/upkeep.ts";
@@ -68,6 +69,7 @@ export class Node {
   readonly #upkeep: Upkeep;
   readonly #certificates: Certificates;
   #stopWatchingCertificates = (): void => {};
+  #etcd: EtcdServer | null = null;
   #lastTickMs: number | null = null;
   #ticks = 0;
   #stopped: Promise<void> | null = null;
@@ -117,7 +119,7 @@ export class Node {
       space: () => directory.space.state,
       addresses: () => ({ peer: this.#peerAddress(), http: this.#http.advertisedAddress }),
       stalenessMs: (replica) => this.#observation.stalenessMs(replica),
-      load: () => measureLoad(metrics.instruments, this.#observation.disk),
+      load: () => ({ ...measureLoad(metrics.instruments, this.#observation.disk), ...this.#etcd?.announced }),
       events: this.#events(),
       work: new WorkMetrics(metrics, this.#hotKeys),
       ...(tracing === null ? {} : { tracer: tracing.tracer }),
@@ -180,6 +182,7 @@ export class Node {
     // error `starting` until this node knows the cluster map.
     await this.#http.start(() => opening.stop());
     this.#stopWatchingCertificates = watchCertificates(this.#certificates, timers);
+    await this.#startEtcd();
     await this.#transport.start(this.#cluster.transportHandlers());
     if (await this.#cluster.start()) {
       this.#metrics.instruments.startReplaySeconds.set((clock() - startedMs) / 1000);
@@ -188,6 +191,21 @@ export class Node {
       this.#log.info(addresses, "node started");
       const { nodeId } = this.#config;
       this.#eventLog.add({ kind: "node_started", detail: `${nodeId} has started`, nodeId });
+    }
+  }
+
+  /** Opens the ports for clients of etcd. Without such a port, their code is not loaded. */
+  async #startEtcd(): Promise<void> {
+    if (this.#config.etcdListen.length > 0) {
+      const { EtcdServer } = await import("./etcd/server.ts");
+      this.#etcd = new EtcdServer(this.#cluster, {
+        config: this.#config,
+        log: this.#log,
+        certificate: this.#certificates.forClients,
+        audit: this.#audit,
+        instruments: this.#metrics.instruments,
+      });
+      await this.#etcd.start();
     }
   }
 
@@ -210,9 +228,11 @@ export class Node {
     const startedMs = clock();
     this.#stopWatchingCertificates();
     const upkept = this.#upkeep.stop();
+    const etcdStopped = this.#etcd?.stop(shutdownTimeoutMs);
     await Promise.all([this.#http.drain(), this.#backups.stop()]);
     await this.#cluster.handOver(startedMs + shutdownTimeoutMs / 2);
     await this.#http.stop(Math.max(0, startedMs + shutdownTimeoutMs - clock()));
+    await etcdStopped;
     await this.#cluster.stop();
     await this.#transport.stop();
     await upkept;

@@ -12,7 +12,7 @@ interface Finding {
  * storage/ has its own limit, `topEntriesMax`, which also counts folders.
  */
 export const folderFilesMax = 24;
-export const topEntriesMax = 22;
+export const topEntriesMax = 23;
 /** Maximum median length of the shipped files. */
 export const medianLinesMax = 150;
 /** Maximum width of a table in a Markdown file. */

@@ -133,10 +133,10 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
     ["recovery", "revives shards that have lost their majority"],
     ["member", "joins the above to a node that lacks only its HTTP interface"],
     ["member/process", "what only a node on a real disk needs: its start, and the upkeep of files"],
-    ["etcd", "the protocol of etcd, on ports of its own"],
     ["http/deprecated", "names of earlier releases to the current ones and back"],
     ["http/forms", "text of requests to values and back"],
     ["http/kit", "what every route needs"],
+    ["etcd", "the protocol of etcd, on ports of its own; shares the guards of http/kit"],
     [
       "http/access http/kv http/locks http/queues http/groups http/batch http/watch http/restore http/node http/dashboard",
       "one resource each",

@@ -48,6 +48,8 @@ export interface LocalClusterOptions {
   readonly peerBasePort: number;
   /** Port that all nodes share. Each connection goes to one of them. */
   readonly sharedPort?: number;
+  /** First port for clients of etcd, by the name of the namespace. Each node takes the next. */
+  readonly etcdBasePorts?: Readonly<Record<string, number>>;
   readonly dataDirectory: string;
   /** Whether to delete the data directory before the first start. */
   readonly fresh: boolean;
@@ -81,6 +83,8 @@ export interface LocalNode {
   readonly url: string;
   readonly http: string;
   readonly peer: string;
+  /** The URLs for clients of etcd, by the name of the namespace. */
+  readonly etcd: Readonly<Record<string, string>>;
   pid: number | null;
 }
 
@@ -134,6 +138,12 @@ export class LocalCluster {
       url: `${scheme}://${formatAddress(host, basePort + at)}`,
       http: formatAddress(host, basePort + at),
       peer: formatAddress(host, peerBasePort + at),
+      etcd: Object.fromEntries(
+        Object.entries(this.#options.etcdBasePorts ?? {}).map(([name, port]) => [
+          name,
+          `${scheme}://${formatAddress(host, port + at)}`,
+        ]),
+      ),
       pid: null,
     };
     const running = { node, child: null, isStopping: false, isJoining, isReader };
@@ -297,6 +307,7 @@ export class LocalCluster {
       ...(zone === "default" ? [] : [`--zone=${zone}`]),
       ...(isReader ? ["--role=reader"] : []),
       ...(sharedPort === undefined ? [] : [`--http-shared-port=${sharedPort}`]),
+      ...Object.entries(node.etcd).map(([name, url]) => `--etcd-listen=${name}=${url.split(":").at(-1)}`),
       ...(certificates === undefined ? [] : [`--tls-dir=${join(certificates, node.id)}`]),
       ...(isJoining
         ? [`--join=${founders.map(({ address }) => address).join(",")}`]

@@ -41,6 +41,9 @@ export interface AccessControlOptions {
   readonly wallClock: () => number;
 }
 
+/** Stands for the number of the token if a certificate has identified the user. */
+export const noToken = -1;
+
 /** A client that has sent the token of the first administrator. */
 const firstAdministrator: Principal = {
   kind: "bootstrap",
@@ -139,6 +142,12 @@ export class AccessControl {
     return this.#isValid(principal) ? principal : null;
   }
 
+  /** Returns the user that a verified client certificate names, or null if there is none. */
+  certified(name: string): Principal | null {
+    const user = this.state.users.get(name);
+    return user === undefined ? null : this.#principal(user, null);
+  }
+
   /**
    * Returns a client with its present rights, or null if its token is no longer valid. Returns the
    * same object while nothing has changed.
@@ -153,7 +162,7 @@ export class AccessControl {
         return this.#acceptsBootstrap() ? principal : null;
       case "user": {
         if (principal.epoch !== this.state.epoch) {
-          return this.#owner(principal.user ?? "", principal.token?.id ?? 0);
+          return this.#owner(principal.user ?? "", principal.token?.id ?? noToken);
         }
         return this.#isValid(principal) ? principal : null;
       }
@@ -246,13 +255,16 @@ export class AccessControl {
 
   /** Returns the owner of a token. Returns null if the token is not valid. */
   #owner(name: string, tokenId: number): Principal | null {
+    if (tokenId === noToken) {
+      return this.certified(name);
+    }
     const user = this.state.users.get(name);
     const token = user?.tokens.find(({ id }) => id === tokenId);
     const principal = user && token ? this.#principal(user, token) : null;
     return principal !== null && this.#isValid(principal) ? principal : null;
   }
 
-  #principal(user: User, token: Token): Principal {
+  #principal(user: User, token: Token | null): Principal {
     const { name, roles } = user;
     const state = this.#state;
     const rights =

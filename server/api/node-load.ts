@@ -24,6 +24,8 @@ export interface NodeLoad {
   /** Operations on keys and locks that this node has answered to clients. */
   readonly reads: WorkCount;
   readonly writes: WorkCount;
+  /** The addresses at which the node serves namespaces to clients of etcd, if it has any. */
+  readonly etcd?: readonly { readonly namespace: string; readonly address: string }[];
 }
 
 /** Operations by their duration. */
@@ -67,7 +69,10 @@ function isLoad(value: unknown): value is NodeLoad {
   if (!isRecord(value)) {
     return false;
   }
-  const { disk, reads, writes } = value;
+  const { disk, reads, writes, etcd = [] } = value;
+  if (!Array.isArray(etcd) || !etcd.every((each) => isRecord(each) && typeof each["address"] === "string")) {
+    return false;
+  }
   const isDisk = disk === null || hasNumbers(disk, ["sizeBytes", "freeBytes"]);
   return isDisk && hasNumbers(value, numbers) && isWork(reads) && isWork(writes);
 }

@@ -6,7 +6,7 @@ import { type Permission, permissions } from "../../storage/access/access.ts";
  */
 export interface Principal {
   /**
-   * - `user`: has sent a valid token of a user.
+   * - `user`: has sent a valid token of a user, or a certificate with the name of a user.
    * - `bootstrap`: has sent the token of `--bootstrap-token-file`.
    * - `open`: has sent no token, and the cluster does not need one yet.
    * - `node`: this node itself. Only its own requests have this kind.
@@ -16,7 +16,7 @@ export interface Principal {
   readonly user: string | null;
   /** Names of the user's roles. Empty for the other kinds. */
   readonly roles: readonly string[];
-  /** Token of the request. Null for the other kinds. */
+  /** Token of the request. Null for a certificate, and for the other kinds. */
   readonly token: { readonly id: number; readonly expiresAtMs: number | null } | null;
   /** Epoch of the access state from which the rights were read. */
   readonly epoch: number;

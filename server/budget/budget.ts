@@ -1,5 +1,6 @@
 import { ServiceError } from "../api/errors.ts";
 import { Slots } from "../runtime/slots.ts";
+import { ConnectionCounts, planFiles } from "./open-files.ts";
 
 /** Limits of the memory that a node holds for clients and other nodes; see `MemoryPlan`. */
 export interface BudgetLimits {
@@ -33,6 +34,7 @@ export class Budget {
   readonly #limits: BudgetLimits;
   readonly #accounts = new Map<string, Account>();
   #heldBytes = 0;
+  #connections: ConnectionCounts | null = null;
 
   constructor(limits: BudgetLimits) {
     this.#limits = limits;
@@ -40,6 +42,12 @@ export class Budget {
 
   get heldBytes(): number {
     return this.#heldBytes;
+  }
+
+  /** The connections of clients to all ports of the node. */
+  get connections(): ConnectionCounts {
+    this.#connections ??= new ConnectionCounts(planFiles());
+    return this.#connections;
   }
 
   /** Returns the bytes held for the owner that uses the most. */

@@ -3,6 +3,7 @@ import { isNodeId, NodeId } from "../../cluster/types.ts";
 import { accessRules, accessSettings } from "./access.ts";
 import { isAddress, isHost, isLoopback, parseAddresses, parseInitialCluster } from "./addresses.ts";
 import { backupRules, backupSettings } from "./backups.ts";
+import { etcdSettings } from "./etcd.ts";
 import { placementRules, placementSettings } from "./placement.ts";
 import { scrubSettings } from "./scrubbing.ts";
 import { largeValueLimit, valueSettings } from "./values.ts";
@@ -89,6 +90,7 @@ const table = {
     allowed: "host:port",
     check: isAddress,
   }),
+  ...etcdSettings,
   peerHost: text({
     section: node,
     help: "IP address to listen on for other nodes; 0.0.0.0 for all of IPv4, :: for all of IPv6 and IPv4",

@@ -86,18 +86,20 @@ function readFlags(
       at += match?.[2] === undefined && argv[at + 1]?.startsWith("--") === false ? 1 : 0;
       continue;
     }
-    if (flags.has(name)) {
+    const earlier = flags.has(name) ? `${flags.get(name)},` : "";
+    const before = table[name]?.isRepeatable === true ? earlier : "";
+    if (before !== earlier) {
       errors.push(`--${flag} is given twice`);
     }
     const next = argv[at + 1];
     if (match?.[2] !== undefined) {
-      flags.set(name, match[2]);
+      flags.set(name, before + match[2]);
     } else if (table[name]?.isSwitch === true) {
       flags.set(name, "true");
     } else if (next === undefined || next.startsWith("--")) {
       errors.push(`--${flag} has no value; it must be ${table[name]?.allowed}`);
     } else {
-      flags.set(name, next);
+      flags.set(name, before + next);
       at += 1;
     }
   }

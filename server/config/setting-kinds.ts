@@ -13,6 +13,8 @@ export interface Setting<Value> {
   readonly parse: (text: string) => Parsed<Value> | null;
   /** Whether the flag needs no value. Without a value, it means `true`. */
   readonly isSwitch: boolean;
+  /** Whether the flag may be given several times. Its values are then joined with commas. */
+  readonly isRepeatable?: boolean;
 }
 
 /** A parsed value. The object distinguishes the valid value null from a parse error. */

@@ -4,7 +4,7 @@ import { CodecError } from "../../storage/codec/wire-codec.ts";
 import type { AccessAuthor } from "../../storage/access/access.ts";
 import { decodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import type { Command } from "../../storage/commands/commands.ts";
-import type { AccessControl } from "../access/access-control.ts";
+import { type AccessControl, noToken } from "../access/access-control.ts";
 import { authorize, authorizeQueue, type Denial } from "../access/authorize.ts";
 import { ServiceError } from "../api/errors.ts";
 import type { Principal } from "../api/principal.ts";
@@ -31,7 +31,7 @@ export class ClientRights {
     if (author.kind === "node") {
       return "";
     }
-    const user = author.kind === "user" ? ` ${principal.token?.id} ${author.name}` : "";
+    const user = author.kind === "user" ? ` ${principal.token?.id ?? noToken} ${author.name}` : "";
     return `${principal.epoch} ${author.kind}${user}`;
   }
 

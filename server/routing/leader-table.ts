@@ -32,6 +32,11 @@ export class LeaderTable {
     return this.#entries.get(shard)?.leader ?? null;
   }
 
+  /** Returns the newest term that was reported for a shard, or 0. */
+  term(shard: ShardId): number {
+    return this.#entries.get(shard)?.term ?? 0;
+  }
+
   /**
    * Returns the time since the leader of a shard was last reported. For a shard that never had a
    * leader, returns the time since this node has started.

@@ -65,6 +65,17 @@ function declareHttp(declare: Declarations) {
       requestSeconds,
       ["method", "route"],
     ),
+    etcdRequests: declare.counter(
+      "etcd_requests_total",
+      "Calls to the etcd ports that have ended, by the status code of gRPC.",
+      ["namespace", "method", "code"],
+    ),
+    etcdRequestSeconds: declare.histogram(
+      "etcd_request_duration_seconds",
+      "Duration of the calls to the etcd ports, except streams.",
+      requestSeconds,
+      ["method"],
+    ),
     httpRequestsInFlight: declare.plainGauge("http_requests_in_flight", "Requests in progress."),
     httpRejected: declare.counter(
       "http_rejected_total",

@@ -12,7 +12,7 @@ import type { LiveCertificate } from "../../../cluster/transport/certificate.ts"
 import { clientOf } from "../../api/client-name.ts";
 import type { ErrorCode, ServiceError } from "../../api/errors.ts";
 import type { Account, Budget } from "../../budget/budget.ts";
-import { ConnectionCounts, planFiles } from "../../budget/open-files.ts";
+import type { ConnectionCounts } from "../../budget/open-files.ts";
 import { soon, systemTimers, type Timer } from "../../runtime/timers.ts";
 import type { CutReason } from "../../telemetry/request-observer.ts";
 import { closeWith } from "./broken-requests.ts";
@@ -55,7 +55,7 @@ const uploadsMax = 48;
 export class Connections {
   readonly #options: ConnectionsOptions;
   readonly #connections = new Map<Socket, Connection>();
-  readonly #counts = new ConnectionCounts(planFiles());
+  readonly #counts: ConnectionCounts;
   readonly #scheduler = new FairScheduler();
   /** Number of large bodies from which this iteration of the event loop has read, by client. */
   readonly #uploads = new Map<Account, number>();
@@ -65,6 +65,7 @@ export class Connections {
 
   constructor(options: ConnectionsOptions) {
     this.#options = options;
+    this.#counts = options.budget.connections;
     this.#injected = options.budget.open("no connection");
   }
 

@@ -8,15 +8,13 @@ import {
   notSureYet,
   refusalOf,
 } from "../../access/authorize.ts";
+import { TokenWait } from "../../access/token-wait.ts";
 import type { Pass, Passes } from "../../keyspace/passes.ts";
 import type { Principal } from "../../api/principal.ts";
 import { ServiceError } from "../../api/errors.ts";
-import { pause, systemTimers } from "../../runtime/timers.ts";
 import { decodePercent, splitTarget } from "../forms/percent.ts";
 import type { RouteAccess } from "./route-access.ts";
 
-/** Minimum time between two questions to the meta shard about unknown tokens. */
-const askAgainMs = 100;
 const bearer = /^bearer +([^ ]+) *$/i;
 const readingMethods = new Set(["GET", "HEAD"]);
 
@@ -29,15 +27,13 @@ export class Gate {
   readonly #passes: Passes;
   readonly #audit: AuditLog;
   readonly #changes = new WeakMap<FastifyRequest, object>();
-  /** The next question to the meta shard. All requests with unknown tokens wait for it. */
-  #question: Promise<unknown> | null = null;
-  /** Resolves when the next question may begin. */
-  #mayAsk: Promise<void> = Promise.resolve();
+  readonly #tokenWait: TokenWait;
 
   constructor(access: AccessControl, passes: Passes, audit: AuditLog) {
     this.#access = access;
     this.#passes = passes;
     this.#audit = audit;
+    this.#tokenWait = new TokenWait(access);
   }
 
   /**
@@ -60,8 +56,7 @@ export class Gate {
     if (principal !== null || (token === null && !this.#access.isUnsure)) {
       return this.#check(request, rule, principal);
     }
-    this.#question ??= this.#askMetaShard();
-    return this.#question.then(() => this.#check(request, rule, this.#access.principalOf(token)));
+    return this.#tokenWait.next().then(() => this.#check(request, rule, this.#access.principalOf(token)));
   }
 
   /**
@@ -152,15 +147,6 @@ export class Gate {
         outcome: exchange.outcome,
       }),
     );
-  }
-
-  async #askMetaShard(): Promise<void> {
-    await this.#mayAsk;
-    // Later requests must ask again, because this answer may not include their tokens yet.
-    this.#question = null;
-    const answer = this.#access.catchUp();
-    this.#mayAsk = answer.then(() => pause(systemTimers, askAgainMs));
-    await answer;
   }
 }
 

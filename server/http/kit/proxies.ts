@@ -7,6 +7,10 @@ const hopsMax = 16;
 /** Maximum number of addresses for which the result of the check is kept. */
 const checkedMax = 4096;
 
+interface ProxiedRequest extends Pick<IncomingMessage, "headers"> {
+  readonly socket: { readonly remoteAddress?: string | undefined };
+}
+
 /** The proxies that may name the client of a request, in `X-Forwarded-For`. */
 export class TrustedProxies {
   readonly #networks: BlockList | null = null;
@@ -44,7 +48,7 @@ export class TrustedProxies {
    * last entry that is not a trusted proxy. The client may have invented all earlier entries. If a
    * proxy names no valid address, that proxy counts as the client.
    */
-  clientBehind({ socket, headers }: IncomingMessage): string | null {
+  clientBehind({ socket, headers }: ProxiedRequest): string | null {
     if (this.#networks === null) {
       return null;
     }

@@ -1,0 +1,276 @@
+import { randomBytes } from "node:crypto";
+import type { IncomingHttpHeaders } from "node:http";
+import type { ServerHttp2Stream } from "node:http2";
+import { clientOf } from "../api/client-name.ts";
+import { nodeItself } from "../api/principal.ts";
+import { schemeOf } from "../config/access.ts";
+import { isAddress } from "../config/addresses.ts";
+import { BrowserGuard } from "../http/kit/browsers.ts";
+import { TrustedProxies } from "../http/kit/proxies.ts";
+import { Call, type CallOptions } from "../keyspace/call.ts";
+import type { Namespace } from "../keyspace/namespace-service.ts";
+import type { Connection, OpenCall } from "./connection.ts";
+import { etcdErrorOf, etcdErrors, own, unimplemented } from "./errors.ts";
+import { GrpcWire, timeoutOf } from "./grpc-wire.ts";
+import { Identities, tokenOf } from "./identities.ts";
+import { answerJson, type HttpExchange, JsonWire } from "./json-wire.ts";
+import { Members } from "./members.ts";
+import { etcdVersion, schema } from "./messages.ts";
+import { authenticate, gatewayMethods, grpcMethods, memberList, type Method } from "./methods.ts";
+import type { EtcdParts } from "./parts.ts";
+import { Rpc } from "./rpc.ts";
+import type { Wire } from "./wire.ts";
+
+/** The head of a request. `headers.host` is set for HTTP/2, too, unless the request is gRPC. */
+export interface Head {
+  readonly connection: Connection;
+  readonly method: string;
+  readonly path: string;
+  readonly headers: IncomingHttpHeaders;
+}
+
+const gatewayPath = /^\/v3(?:beta|alpha)?\/(.+)$/;
+const emptyRequest = schema.lookupType("EmptyRequest");
+/** Time for which a call that requires a leader waits for one, and a probe for its answer. */
+const leaderWaitMs = 2000;
+/** Number of seconds without a leader after which a stream that requires one fails. */
+const leaderlessLooksMax = 3;
+
+/** Takes each request to one port through its checks to its method. */
+export class Dispatcher {
+  readonly guard: BrowserGuard;
+  readonly proxies: TrustedProxies;
+  readonly #parts: EtcdParts;
+  readonly #name: string;
+  readonly #address: () => string;
+  readonly #options: CallOptions;
+  readonly #identities: Identities;
+  readonly #members: Members;
+  readonly #idPrefix: string;
+  #calls = 0;
+
+  /** `name` is that of the namespace, and `address` returns the `host:port` for clients. */
+  constructor(parts: EtcdParts, name: string, address: () => string, closing: AbortSignal) {
+    const { config, instruments } = parts;
+    this.guard = new BrowserGuard(config, (code) => instruments.httpRejected.inc({ code }, 1));
+    this.proxies = new TrustedProxies(config.httpTrustedProxies);
+    this.#parts = parts;
+    this.#name = name;
+    this.#address = address;
+    this.#options = parts.keyspace.listener(config.requestTimeoutMs, closing);
+    this.#identities = new Identities(parts.access, parts.audit);
+    this.#members = new Members(parts.view, schemeOf(config));
+    this.#idPrefix = `${config.nodeId}-${randomBytes(3).toString("hex")}-`;
+  }
+
+  /** Serves a call of gRPC. Web pages cannot make one, so it needs no `BrowserGuard`. */
+  grpc(head: Head, stream: ServerHttp2Stream): void {
+    const method = grpcMethods.get(head.path);
+    const wire = new GrpcWire(stream, head.headers);
+    this.#begin(head, wire, method ?? null, (rpc) =>
+      method === undefined
+        ? Promise.reject(unimplemented(head.path))
+        : this.#serve(head, method, rpc),
+    );
+  }
+
+  /** Serves a request that is not gRPC. */
+  http(head: Head, exchange: HttpExchange): void {
+    const [path = "", query] = head.path.split("?");
+    const name = gatewayPath.exec(path)?.[1];
+    const method = gatewayMethods.get(name ?? "") ?? null;
+    const wire = new JsonWire(exchange, method?.requestType ?? emptyRequest, method?.isStream ?? false);
+    this.#begin(head, wire, method, async (rpc) => {
+      const refusal = this.guard.refusal(head);
+      if (refusal !== null) {
+        throw refusal;
+      }
+      if (method !== null && head.method === "POST") {
+        return this.#serve(head, method, rpc);
+      }
+      if (method === null && name !== undefined) {
+        throw unimplemented(path);
+      }
+      const [status, body] = await this.#plainAnswer(head, path, query, rpc.call);
+      if (rpc.outcome === null) {
+        answerJson(exchange, status, body);
+        rpc.answered(status === 200 ? "OK" : status === 503 ? "Unavailable" : "NotFound");
+      }
+    });
+  }
+
+  async #plainAnswer(
+    { method }: Head,
+    path: string,
+    query: string | undefined,
+    call: Call,
+  ): Promise<readonly [status: number, body: object]> {
+    const isProbe = path === "/version" || path === "/health";
+    if (!isProbe && !gatewayPath.test(path)) {
+      return [404, { message: "this port serves version 3 of etcd's API, below /v3/" }];
+    }
+    if (!isProbe || (method !== "GET" && method !== "HEAD")) {
+      return [405, { message: `use ${isProbe ? "GET" : "POST"}` }];
+    }
+    if (path === "/version") {
+      return [200, { etcdserver: etcdVersion, etcdcluster: "3.5.0" }];
+    }
+    const reason = await this.#illness(new URLSearchParams(query), call);
+    return [reason === "" ? 200 : 503, { health: String(reason === ""), reason }];
+  }
+
+  /** Resolves to the reason why the namespace is not healthy, or to an empty text. */
+  async #illness(query: URLSearchParams, call: Call): Promise<string> {
+    call.principal = nodeItself;
+    call.timeoutMs = leaderWaitMs;
+    try {
+      const namespace = await this.#parts.namespaces.open(this.#name, call);
+      const status = await namespace.status(query.get("serializable") !== "true", call);
+      const isFull = status.usedBytes >= namespace.quotaBytes;
+      if (isFull && !query.getAll("exclude").includes("NOSPACE")) {
+        return "ALARM NOSPACE";
+      }
+      return status.isLoading ? "LOADING" : "";
+    } catch (thrown) {
+      const error = etcdErrorOf(thrown);
+      if (error === null) {
+        throw thrown;
+      }
+      return error.code === "Unavailable" ? "RAFT NO LEADER" : error.message;
+    }
+  }
+
+  /** Admits a call and runs it. Its share of the limits is free when it has ended and closed. */
+  #begin(head: Head, wire: Wire, method: Method | null, run: (rpc: Rpc) => Promise<void>): void {
+    const { budget, config, instruments } = this.#parts;
+    const { connection, headers } = head;
+    const behind = this.proxies.clientBehind({ socket: connection, headers });
+    const forwarded = behind === null ? null : budget.open(clientOf({ remoteAddress: behind }));
+    const id = this.#idPrefix + ++this.#calls;
+    const client = behind ?? connection.remoteAddress;
+    const call = new Call({ id, client, account: forwarded ?? connection.account, trace: "" }, this.#options);
+    const rpc = new Rpc(wire, call, config.bodyTimeoutMs);
+    const begunMs = performance.now();
+    let unfinished = 2;
+    const finished = (): void => {
+      if (--unfinished === 0) {
+        call.end();
+        forwarded?.close();
+        this.#count(method, rpc, begunMs);
+      }
+    };
+    const open: OpenCall = {
+      isStream: method?.isStream ?? false,
+      look: (nowMs) => {
+        if (rpc.look(nowMs)) {
+          instruments.httpConnectionsCut.inc({ reason: "stalled" }, 1);
+        }
+      },
+      stop: () => rpc.fail(etcdErrors.stopped),
+      closed: () => {
+        if (connection.calls.delete(open)) {
+          rpc.closed();
+          finished();
+        }
+      },
+    };
+    connection.calls.add(open);
+    wire.output.on("close", open.closed);
+    const refusal = this.#options.closing.aborted ? etcdErrors.stopped : call.admit(0);
+    (refusal === null ? run(rpc) : Promise.reject(refusal)).then(finished, (thrown: unknown) => {
+      this.#fail(rpc, thrown);
+      finished();
+    });
+  }
+
+  #count(served: Method | null, { outcome }: Rpc, begunMs: number): void {
+    const { etcdRequests, etcdRequestSeconds } = this.#parts.instruments;
+    const method = served?.name ?? "other";
+    etcdRequests.inc({ namespace: this.#name, method, code: outcome ?? "Canceled" }, 1);
+    if (served?.isStream === false) {
+      etcdRequestSeconds.observe({ method }, (performance.now() - begunMs) / 1000);
+    }
+  }
+
+  #fail(rpc: Rpc, thrown: unknown): void {
+    const error = etcdErrorOf(thrown);
+    const { id } = rpc.call;
+    if (error === null && rpc.outcome === null) {
+      this.#parts.log.error({ error: thrown, requestId: id }, "a request to an etcd port failed");
+    }
+    rpc.fail(error ?? own("Internal", `internal error; search the log of this node for ${id}`));
+  }
+
+  async #serve(head: Head, method: Method, rpc: Rpc): Promise<void> {
+    const { connection, headers } = head;
+    const { call } = rpc;
+    this.#limitTime(rpc, method, timeoutOf(headers["grpc-timeout"]));
+    if (method !== authenticate) {
+      const { certificate } = connection;
+      const isValid = certificate !== null && Date.now() < certificate.expiresMs;
+      const credentials = { token: tokenOf(headers), certified: isValid ? certificate.name : null };
+      const principal =
+        this.#identities.known(credentials) ?? (await this.#identities.confirmed(credentials));
+      if (principal === null && method === memberList && credentials.token === null) {
+        const used = String(headers.host ?? headers[":authority"]);
+        const members = this.#members.alone(isAddress(used) ? used : this.#address());
+        return rpc.answer(method.responseType, { header: { revision: 0 }, members });
+      }
+      if (principal === null) {
+        throw this.#identities.refuse(credentials, method.name, call, this.#name);
+      }
+      call.principal = principal;
+    }
+    const message = method.isStream ? null : await rpc.receiveOnly(method.requestType);
+    if (method === authenticate) {
+      const { password } = message as { readonly password: string };
+      call.principal = await this.#identities.login(password, call, this.#name);
+    }
+    const namespace = await this.#parts.namespaces.open(this.#name, call);
+    if ((headers["hasleader"] ?? headers["grpc-metadata-hasleader"]) === "true") {
+      await this.#requireLeader(rpc, method, namespace);
+    }
+    if (rpc.outcome !== null) {
+      return;
+    }
+    const members = this.#members;
+    const header = (revision: number) => members.header(namespace.shard, revision);
+    const fail = (thrown: unknown): void => this.#fail(rpc, thrown);
+    const served = { rpc, namespace, members, address: this.#address, header, fail };
+    // The message was decoded with the type that the method declares.
+    const answer = await method.run(served, message as never);
+    return answer === null ? rpc.end() : rpc.answer(method.responseType, answer);
+  }
+
+  #limitTime(rpc: Rpc, { isStream }: Method, timeoutMs: number | null): void {
+    if (timeoutMs !== null) {
+      rpc.deadlineMs = performance.now() + timeoutMs;
+      if (!isStream) {
+        rpc.call.timeoutMs = Math.min(timeoutMs, this.#parts.config.requestTimeoutMaxMs);
+      }
+    }
+  }
+
+  /** Fails a call now or later if this node has no leader, so that the client tries another. */
+  async #requireLeader(rpc: Rpc, method: Method, namespace: Namespace): Promise<void> {
+    const hasLeader = (): boolean => this.#parts.view.leaderOf(namespace.shard) !== null;
+    if (!hasLeader()) {
+      const { call } = rpc;
+      const { timeoutMs } = call;
+      call.timeoutMs = Math.min(timeoutMs, leaderWaitMs);
+      await namespace.status(true, call).catch(() => Promise.reject(etcdErrors.noLeader));
+      call.timeoutMs = timeoutMs;
+    }
+    // A write that has begun may still be applied, so it must not end with "no leader".
+    if (!method.isStream) {
+      return;
+    }
+    let looks = 0;
+    rpc.onLook = () => {
+      looks = hasLeader() ? 0 : looks + 1;
+      if (looks >= leaderlessLooksMax) {
+        rpc.fail(etcdErrors.noLeader);
+      }
+    };
+  }
+}

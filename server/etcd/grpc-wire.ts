@@ -1,0 +1,146 @@
+import type { IncomingHttpHeaders, OutgoingHttpHeaders, ServerHttp2Stream } from "node:http2";
+import { gunzipSync } from "node:zlib";
+import protobuf from "protobufjs";
+import { codes, EtcdError } from "./errors.ts";
+import { requestBytesMax } from "./messages.ts";
+import type { MessageReader, Wire } from "./wire.ts";
+
+/** A frame begins with a flag for compression and the length of its message. */
+const prefixBytes = 5;
+/** Size above which a message is not even read. etcd has the same margin. */
+const messageBytesMax = requestBytesMax + 512 * 1024;
+const noBytes = Buffer.alloc(0);
+
+const head = { ":status": 200, "content-type": "application/grpc" };
+const withTrailers = { waitForTrailers: true };
+const succeeded = { "grpc-status": "0" };
+const unitMs = { H: 3_600_000, M: 60_000, S: 1000, m: 1, u: 1e-3, n: 1e-6 } as const;
+
+/** Returns the milliseconds in `grpc-timeout`, or null without one. Throws if it is malformed. */
+export function timeoutOf(header: string | string[] | undefined): number | null {
+  if (header === undefined) {
+    return null;
+  }
+  if (typeof header !== "string" || !/^\d{1,8}[HMSmun]$/.test(header)) {
+    throw new EtcdError("Internal", "malformed grpc-timeout");
+  }
+  return Math.ceil(parseInt(header, 10) * unitMs[header.at(-1) as keyof typeof unitMs]);
+}
+
+/** Reads the frames of gRPC. It copies a message at most once, however it was split. */
+export class FrameReader implements MessageReader {
+  bufferedBytes = 0;
+  readonly #encoding: string;
+  #chunks: Buffer[] = [];
+  #neededBytes = prefixBytes;
+
+  /** `encoding` is the value of `grpc-encoding`. */
+  constructor(encoding: string) {
+    this.#encoding = encoding;
+  }
+
+  push(chunk: Buffer): void {
+    this.#chunks.push(chunk);
+    this.bufferedBytes += chunk.length;
+  }
+
+  next(): Buffer | null {
+    if (this.bufferedBytes < this.#neededBytes) {
+      return null;
+    }
+    const bytes =
+      this.#chunks.length > 1 ? Buffer.concat(this.#chunks) : (this.#chunks[0] ?? noBytes);
+    const length = bytes.readUInt32BE(1);
+    if (length > messageBytesMax) {
+      const text = `grpc: received message larger than max (${length} vs. ${messageBytesMax})`;
+      throw new EtcdError("ResourceExhausted", text);
+    }
+    const end = prefixBytes + length;
+    if (bytes.length < end) {
+      this.#chunks = [bytes];
+      this.#neededBytes = end;
+      return null;
+    }
+    this.#chunks = bytes.length === end ? [] : [bytes.subarray(end)];
+    this.bufferedBytes -= end;
+    this.#neededBytes = prefixBytes;
+    const message = bytes.subarray(prefixBytes, end);
+    return bytes[0] === 0 ? message : this.#inflate(bytes[0], message);
+  }
+
+  #inflate(flag: number | undefined, message: Buffer): Buffer {
+    if (flag !== 1 || this.#encoding === "identity") {
+      throw new EtcdError("Internal", "grpc: the flag for compression does not fit grpc-encoding");
+    }
+    if (this.#encoding !== "gzip") {
+      throw new EtcdError("Unimplemented", "grpc: the only supported grpc-encoding is gzip");
+    }
+    try {
+      return gunzipSync(message, { maxOutputLength: messageBytesMax });
+    } catch (error) {
+      throw error instanceof RangeError
+        ? new EtcdError(
+            "ResourceExhausted",
+            `grpc: received message after decompression larger than max (${messageBytesMax})`,
+          )
+        : new EtcdError("Internal", "grpc: failed to decompress the received message");
+    }
+  }
+}
+
+/** A call of gRPC on a stream of HTTP/2. */
+export class GrpcWire implements Wire {
+  readonly input: ServerHttp2Stream;
+  readonly output: ServerHttp2Stream;
+  readonly reader: FrameReader;
+  readonly absentMessage = null;
+  #trailers: OutgoingHttpHeaders = succeeded;
+
+  constructor(stream: ServerHttp2Stream, headers: IncomingHttpHeaders) {
+    this.input = stream;
+    this.output = stream;
+    this.reader = new FrameReader(String(headers["grpc-encoding"] ?? "identity"));
+  }
+
+  encode(type: protobuf.Type, message: object): Buffer {
+    // The two zeros reserve the prefix. In Node.js, the writer returns a Buffer.
+    const writer = protobuf.Writer.create().uint32(0).fixed32(0);
+    const frame = type.encode(message, writer).finish() as Buffer;
+    frame.writeUInt32BE(frame.length - prefixBytes, 1);
+    return frame;
+  }
+
+  write(bytes: Buffer): boolean {
+    return !this.#begin() || this.output.write(bytes);
+  }
+
+  end(bytes: Buffer | null): void {
+    if (this.#begin()) {
+      this.output.end(bytes ?? undefined);
+    }
+  }
+
+  fail({ code, message }: EtcdError): void {
+    const stream = this.output;
+    const text = message.toWellFormed().replace(/[^ -$&-~]+/g, encodeURIComponent);
+    this.#trailers = { "grpc-status": String(codes[code].grpc), "grpc-message": text };
+    if (stream.headersSent) {
+      this.end(null);
+    } else if (!stream.closed && !stream.destroyed) {
+      stream.respond({ ...head, ...this.#trailers }, { endStream: true });
+    }
+  }
+
+  /** Sends the headers, once. Returns false if the client has closed the stream. */
+  #begin(): boolean {
+    const stream = this.output;
+    if (stream.closed || stream.destroyed) {
+      return false;
+    }
+    if (!stream.headersSent) {
+      stream.respond(head, withTrailers);
+      stream.on("wantTrailers", () => stream.sendTrailers(this.#trailers));
+    }
+    return true;
+  }
+}

@@ -1,0 +1,154 @@
+import { STATUS_CODES } from "node:http";
+import type { Readable, Writable } from "node:stream";
+import type protobuf from "protobufjs";
+import { codes, EtcdError, etcdErrors } from "./errors.ts";
+import { fromJson, parseJson, toJson } from "./json-form.ts";
+import { requestBytesMax } from "./messages.ts";
+import type { MessageReader, Wire } from "./wire.ts";
+
+/** Leaves room for base64 and for the names of the fields. */
+const textBytesMax = 2 * requestBytesMax;
+/** Allows the deepest transaction, in which each level has two objects and a list. */
+const depthMax = 110;
+/** Allows the largest transaction. Parsing many small objects takes much time and memory. */
+const containersMax = 16_384;
+const [quote, backslash, openBrace, closeBrace, openBracket, closeBracket] = Buffer.from('"\\{}[]');
+
+/** A request of HTTP/1.1 or HTTP/2, and its answer. */
+export interface HttpExchange {
+  readonly input: Readable;
+  readonly output: Writable;
+  /** Sends the status and the headers of JSON. Returns false if the client has gone. */
+  begin(status: number): boolean;
+}
+
+/** Reads JSON objects that follow each other, with or without white space between them. */
+export class JsonReader implements MessageReader {
+  bufferedBytes = 0;
+  readonly #type: protobuf.Type;
+  readonly #unread: Buffer[] = [];
+  /** The beginning of the current object. The following members describe its end. */
+  #read: Buffer[] = [];
+  #readBytes = 0;
+  #depth = 0;
+  #containers = 0;
+  #isInText = false;
+  #isEscaped = false;
+
+  constructor(type: protobuf.Type) {
+    this.#type = type;
+  }
+
+  push(chunk: Buffer): void {
+    this.#unread.push(chunk);
+    this.bufferedBytes += chunk.length;
+  }
+
+  next(): Buffer | null {
+    for (let chunk = this.#unread.shift(); chunk !== undefined; chunk = this.#unread.shift()) {
+      const end = this.#scan(chunk);
+      if (end === -1 && this.#depth === 0) {
+        this.bufferedBytes -= chunk.length;
+        continue;
+      }
+      const part = end === -1 ? chunk : chunk.subarray(0, end);
+      this.#read.push(part);
+      this.#readBytes += part.length;
+      if (this.#readBytes > textBytesMax) {
+        throw etcdErrors.tooLarge;
+      }
+      if (end !== -1) {
+        this.#unread.unshift(chunk.subarray(end));
+        return this.#take();
+      }
+    }
+    return null;
+  }
+
+  #take(): Buffer {
+    const text = Buffer.concat(this.#read).toString();
+    this.bufferedBytes -= this.#readBytes;
+    this.#read = [];
+    this.#readBytes = 0;
+    this.#containers = 0;
+    // In Node.js, the writer returns a Buffer.
+    return this.#type.encode(fromJson(this.#type, parseJson(text))).finish() as Buffer;
+  }
+
+  /** Returns the offset after the end of the current object, or -1 if the chunk does not have it. */
+  #scan(chunk: Buffer): number {
+    for (let at = 0; at < chunk.length; at++) {
+      const byte = chunk[at] ?? 0;
+      if (this.#isInText) {
+        this.#isInText = this.#isEscaped || byte !== quote;
+        this.#isEscaped = !this.#isEscaped && byte === backslash;
+      } else if (this.#depth === 0 && byte !== openBrace && byte > 32) {
+        throw new EtcdError("InvalidArgument", "the body must be a JSON object");
+      } else if (byte === quote) {
+        this.#isInText = true;
+      } else if (byte === openBrace || byte === openBracket) {
+        if (++this.#depth > depthMax || ++this.#containers > containersMax) {
+          throw etcdErrors.tooManyOperations;
+        }
+      } else if ((byte === closeBrace || byte === closeBracket) && --this.#depth === 0) {
+        return at + 1;
+      }
+    }
+    return -1;
+  }
+}
+
+/** Answers a request with one JSON object. */
+export function answerJson(exchange: HttpExchange, status: number, body: object): void {
+  if (exchange.begin(status)) {
+    exchange.output.end(JSON.stringify(body));
+  }
+}
+
+/** A call of the JSON gateway. A stream has one object on each line. */
+export class JsonWire implements Wire {
+  readonly input: Readable;
+  readonly output: Writable;
+  readonly reader: JsonReader;
+  readonly absentMessage = Buffer.alloc(0);
+  readonly #exchange: HttpExchange;
+  readonly #isStream: boolean;
+  #hasBegun = false;
+
+  constructor(exchange: HttpExchange, requestType: protobuf.Type, isStream: boolean) {
+    this.input = exchange.input;
+    this.output = exchange.output;
+    this.reader = new JsonReader(requestType);
+    this.#exchange = exchange;
+    this.#isStream = isStream;
+  }
+
+  encode(type: protobuf.Type, message: object): Buffer {
+    const result = toJson(type, message);
+    return Buffer.from(this.#isStream ? `${JSON.stringify({ result })}\n` : JSON.stringify(result));
+  }
+
+  write(bytes: Buffer): boolean {
+    return !this.#begin(200) || this.output.write(bytes);
+  }
+
+  end(bytes: Buffer | null): void {
+    if (this.#begin(200)) {
+      this.output.end(bytes ?? undefined);
+    }
+  }
+
+  fail({ code, message }: EtcdError): void {
+    const { grpc, http } = codes[code];
+    const inStream = { grpc_code: grpc, http_code: http, message, http_status: STATUS_CODES[http] };
+    const body = this.#isStream ? { error: inStream } : { error: message, code: grpc, message };
+    if (this.#begin(http)) {
+      this.output.end(`${JSON.stringify(body)}\n`);
+    }
+  }
+
+  #begin(status: number): boolean {
+    this.#hasBegun ||= this.#exchange.begin(status);
+    return this.#hasBegun && !this.output.destroyed;
+  }
+}
