@@ -2,8 +2,9 @@
 #
 #   docker-compose up -d --build     three nodes: http://localhost:8081 to 8083
 #   docker-compose --profile five up -d --build     five nodes: http://localhost:8081 to 8085
+#   docker-compose --profile etcd up -d --build     clients of etcd, too: http://localhost:2379
 #
-# The profile also adds two nodes to a running cluster of three. They join it by themselves.
+# The profile five also adds two nodes to a running cluster of three. They join it by themselves.
 #
 #   Prometheus http://localhost:9090, Grafana http://localhost:3000
 #
@@ -119,6 +120,22 @@ services:
     volumes: ["n5:/var/lib/flotilla", "keys:/run/flotilla:ro"]
     networks: { clients: {}, peers: { aliases: [n5.peers] } }
 
+  # A node without votes that serves clients of etcd; see docs/etcd.md.
+  etcd:
+    <<: *node
+    profiles: [etcd]
+    hostname: etcd
+    environment:
+      <<: *environment
+      FLOTILLA_NODE_ID: etcd
+      FLOTILLA_ROLE: reader
+      FLOTILLA_ETCD_LISTEN: "2379"
+      FLOTILLA_HTTP_ADVERTISE: "etcd:8080"
+      FLOTILLA_PEER_ADVERTISE: etcd.peers:7080
+    ports: ["127.0.0.1:2379:2379"]
+    volumes: ["etcd:/var/lib/flotilla", "keys:/run/flotilla:ro"]
+    networks: { clients: {}, peers: { aliases: [etcd.peers] } }
+
   prometheus:
     image: prom/prometheus:v3.13.0
     restart: unless-stopped
@@ -173,5 +190,6 @@ volumes:
   n3: {}
   n4: {}
   n5: {}
+  etcd: {}
   prometheus: {}
   grafana: {}

@@ -7,8 +7,9 @@ const usage = `${commandLines.certs} --out DIR --nodes n1,n2,n3 [options]: certi
   --out DIR        folder for the authority, and for one folder per node (--tls-dir)
   --nodes A,B,C    ids of the nodes
   --names X,Y      further host names and IP addresses of the nodes   (none)
+  --clients U,V    users that get a certificate for the etcd ports    (none)
   --cluster NAME   name of the cluster in the certificates            (flotilla)
-  --days N         validity of the nodes' certificates                (365)
+  --days N         validity of the certificates                       (365)
 
 If DIR already contains an authority, it issues the new certificates. To renew them, run the same
 command again. To add nodes, run it with the new ids. Keep DIR/ca.key secret: its owner can act as
@@ -21,6 +22,7 @@ function readChoices(): ClusterCertificates | null {
       out: { type: "string", default: "" },
       nodes: { type: "string", default: "" },
       names: { type: "string", default: "" },
+      clients: { type: "string", default: "" },
       cluster: { type: "string", default: "flotilla" },
       days: { type: "string", default: "365" },
       help: { type: "boolean", default: false },
@@ -32,11 +34,14 @@ function readChoices(): ClusterCertificates | null {
   const { out, cluster } = values;
   const [nodes, names] = [listOf(values.nodes), listOf(values.names)];
   const days = Number(values.days);
-  const areNames = nodes.length > 0 && [...nodes, cluster].every((name) => namePattern.test(name));
+  const clients = listOf(values.clients);
+  const owners = [...nodes, ...clients];
+  const areNames =
+    owners.length > 0 && [...owners, cluster].every((name) => namePattern.test(name));
   if (out === "" || !areNames || !Number.isInteger(days) || days < 1) {
     throw new Error("--out and --nodes are needed, and --days is a whole number; see --help");
   }
-  return { out, nodes, names, cluster, days };
+  return { out, nodes, names, clients, cluster, days };
 }
 
 function listOf(text: string): readonly string[] {

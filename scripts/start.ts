@@ -94,7 +94,9 @@ function readChoices(): Choices {
     ...(values["shared-port"] === undefined
       ? {}
       : { sharedPort: count("--shared-port", values["shared-port"], 65_535) }),
-    ...(etcdPort === null ? {} : { etcdBasePorts: { default: count("--etcd-base-port", etcdPort, 65_535) } }),
+    ...(etcdPort === null
+      ? {}
+      : { etcdBasePorts: { default: count("--etcd-base-port", etcdPort, 65_535) } }),
     dataDirectory: values.data,
     fresh: values.fresh,
     secure: values.secure,

@@ -119,7 +119,10 @@ export class Node {
       space: () => directory.space.state,
       addresses: () => ({ peer: this.#peerAddress(), http: this.#http.advertisedAddress }),
       stalenessMs: (replica) => this.#observation.stalenessMs(replica),
-      load: () => ({ ...measureLoad(metrics.instruments, this.#observation.disk), ...this.#etcd?.announced }),
+      load: () => ({
+        ...measureLoad(metrics.instruments, this.#observation.disk),
+        ...this.#etcd?.announced,
+      }),
       events: this.#events(),
       work: new WorkMetrics(metrics, this.#hotKeys),
       ...(tracing === null ? {} : { tracer: tracing.tracer }),

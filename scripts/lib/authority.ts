@@ -29,6 +29,8 @@ export interface Subject {
   readonly names: readonly string[];
   /** The nodes that may use the certificate. Empty for a certificate of a client. */
   readonly nodes: readonly CertifiedNode[];
+  /** The user that a certificate of a client names. Such a certificate cannot identify a server. */
+  readonly user?: string;
   readonly days: number;
 }
 
@@ -85,11 +87,11 @@ export class Authority {
   }
 
   /** Issues a TLS certificate for a server or a client, with a new key. */
-  async issue({ names, nodes, days }: Subject): Promise<Issued> {
+  async issue({ names, nodes, days, user }: Subject): Promise<Issued> {
     const keys = await newKeys();
     const uris = nodes.map((node) => ({ type: "url" as const, value: nodeUri(node) }));
     const created = await X509CertificateGenerator.create({
-      subject: [{ CN: [nodes[0]?.id ?? names[0] ?? "client"] }],
+      subject: [{ CN: [user ?? nodes[0]?.id ?? names[0] ?? "client"] }],
       issuer: this.#parsed.subjectName,
       publicKey: keys.publicKey,
       signingKey: this.#key,
@@ -98,8 +100,15 @@ export class Authority {
       extensions: [
         new BasicConstraintsExtension(false, undefined, true),
         new KeyUsagesExtension(KeyUsageFlags.digitalSignature, true),
-        new ExtendedKeyUsageExtension([ExtendedKeyUsage.serverAuth, ExtendedKeyUsage.clientAuth]),
-        new SubjectAlternativeNameExtension([...names.map(generalName), ...uris]),
+        ...(user === undefined
+          ? [
+              new ExtendedKeyUsageExtension([
+                ExtendedKeyUsage.serverAuth,
+                ExtendedKeyUsage.clientAuth,
+              ]),
+              new SubjectAlternativeNameExtension([...names.map(generalName), ...uris]),
+            ]
+          : [new ExtendedKeyUsageExtension([ExtendedKeyUsage.clientAuth])]),
         await SubjectKeyIdentifierExtension.create(keys.publicKey),
         await AuthorityKeyIdentifierExtension.create(this.#parsed),
       ],

@@ -11,6 +11,8 @@ export interface ClusterCertificates {
    * Host names and IP addresses of the nodes, in addition to their ids and the loopback addresses.
    */
   readonly names: readonly string[];
+  /** Users that get a certificate for the etcd ports, each in the folder `client-USER`. */
+  readonly clients?: readonly string[];
   readonly cluster: string;
   readonly days: number;
 }
@@ -20,18 +22,23 @@ const ownNames = ["localhost", "127.0.0.1", "::1"];
 
 /**
  * Issues new certificates, and writes one folder for each node. The node can use this folder as
- * `--tls-dir`. Uses the authority in `out`, or creates one there. Returns the paths of the nodes'
- * folders.
+ * `--tls-dir`. Uses the authority in `out`, or creates one there. Returns the folders.
  */
 export async function writeCertificates(wanted: ClusterCertificates): Promise<readonly string[]> {
-  const { out, nodes, names, cluster, days } = wanted;
+  const { out, nodes, names, cluster, days, clients = [] } = wanted;
   await mkdir(out, { recursive: true });
   const authority = await openAuthority(out, cluster);
   const folders: string[] = [];
-  for (const id of nodes) {
-    const folder = join(out, id);
-    const all = [...new Set([id, ...ownNames, ...names])];
-    const issued = await authority.issue({ names: all, nodes: [{ cluster, id }], days });
+  const owners = [
+    ...nodes.map((id) => ({
+      folder: join(out, id),
+      names: [...new Set([id, ...ownNames, ...names])],
+      nodes: [{ cluster, id }],
+    })),
+    ...clients.map((user) => ({ folder: join(out, `client-${user}`), names: [], nodes: [], user })),
+  ];
+  for (const { folder, ...subject } of owners) {
+    const issued = await authority.issue({ ...subject, days });
     await mkdir(folder, { recursive: true });
     await writeFile(join(folder, "ca.crt"), authority.certificate);
     await write({ certificate: join(folder, "tls.crt"), key: join(folder, "tls.key") }, issued);

@@ -307,7 +307,9 @@ export class LocalCluster {
       ...(zone === "default" ? [] : [`--zone=${zone}`]),
       ...(isReader ? ["--role=reader"] : []),
       ...(sharedPort === undefined ? [] : [`--http-shared-port=${sharedPort}`]),
-      ...Object.entries(node.etcd).map(([name, url]) => `--etcd-listen=${name}=${url.split(":").at(-1)}`),
+      ...Object.entries(node.etcd).map(
+        ([name, url]) => `--etcd-listen=${name}=${url.split(":").at(-1)}`,
+      ),
       ...(certificates === undefined ? [] : [`--tls-dir=${join(certificates, node.id)}`]),
       ...(isJoining
         ? [`--join=${founders.map(({ address }) => address).join(",")}`]

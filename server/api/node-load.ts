@@ -70,7 +70,10 @@ function isLoad(value: unknown): value is NodeLoad {
     return false;
   }
   const { disk, reads, writes, etcd = [] } = value;
-  if (!Array.isArray(etcd) || !etcd.every((each) => isRecord(each) && typeof each["address"] === "string")) {
+  if (
+    !Array.isArray(etcd) ||
+    !etcd.every((each) => isRecord(each) && typeof each["address"] === "string")
+  ) {
     return false;
   }
   const isDisk = disk === null || hasNumbers(disk, ["sizeBytes", "freeBytes"]);

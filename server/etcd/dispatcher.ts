@@ -79,7 +79,11 @@ export class Dispatcher {
     const [path = "", query] = head.path.split("?");
     const name = gatewayPath.exec(path)?.[1];
     const method = gatewayMethods.get(name ?? "") ?? null;
-    const wire = new JsonWire(exchange, method?.requestType ?? emptyRequest, method?.isStream ?? false);
+    const wire = new JsonWire(
+      exchange,
+      method?.requestType ?? emptyRequest,
+      method?.isStream ?? false,
+    );
     this.#begin(head, wire, method, async (rpc) => {
       const refusal = this.guard.refusal(head);
       if (refusal !== null) {
@@ -148,7 +152,10 @@ export class Dispatcher {
     const forwarded = behind === null ? null : budget.open(clientOf({ remoteAddress: behind }));
     const id = this.#idPrefix + ++this.#calls;
     const client = behind ?? connection.remoteAddress;
-    const call = new Call({ id, client, account: forwarded ?? connection.account, trace: "" }, this.#options);
+    const call = new Call(
+      { id, client, account: forwarded ?? connection.account, trace: "" },
+      this.#options,
+    );
     const rpc = new Rpc(wire, call, config.bodyTimeoutMs);
     const begunMs = performance.now();
     let unfinished = 2;

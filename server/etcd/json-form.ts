@@ -15,7 +15,8 @@ export function fromJson(type: protobuf.Type, json: unknown): object {
   }
   const message: Record<string, unknown> = {};
   for (const field of type.fieldsArray) {
-    const value = (json as Fields)[protobuf.util.camelCase(field.name)] ?? (json as Fields)[field.name];
+    const value =
+      (json as Fields)[protobuf.util.camelCase(field.name)] ?? (json as Fields)[field.name];
     if (value === undefined || value === null) {
       continue;
     }

@@ -1,6 +1,15 @@
 import { once } from "node:events";
-import { createServer as createHttpServer, type IncomingMessage, type Server as HttpServer, type ServerResponse } from "node:http";
-import { type IncomingHttpHeaders, performServerHandshake, type ServerHttp2Stream } from "node:http2";
+import {
+  createServer as createHttpServer,
+  type IncomingMessage,
+  type Server as HttpServer,
+  type ServerResponse,
+} from "node:http";
+import {
+  type IncomingHttpHeaders,
+  performServerHandshake,
+  type ServerHttp2Stream,
+} from "node:http2";
 import { createServer, type Server, type Socket } from "node:net";
 import { formatAddress, parseAddress } from "../../cluster/transport/probe.ts";
 import { clientOf } from "../api/client-name.ts";
@@ -29,7 +38,9 @@ const http2Options = {
 };
 const jsonHeaders: Readonly<Record<string, string>> = {
   "content-type": "application/json",
-  ...Object.fromEntries(inertHeaders.flatMap((name, at) => (at % 2 === 0 ? [[name, inertHeaders[at + 1]]] : []))),
+  ...Object.fromEntries(
+    inertHeaders.flatMap((name, at) => (at % 2 === 0 ? [[name, inertHeaders[at + 1]]] : [])),
+  ),
 };
 
 function ignore(): void {}
@@ -73,7 +84,9 @@ export class Listener {
   async start(): Promise<void> {
     this.#server.listen({ host: listenHost(this.#parts.config.httpHost), port: this.#port });
     await once(this.#server, "listening");
-    this.#server.on("error", (error) => this.#parts.log.warn({ error }, "an etcd port failed to accept"));
+    this.#server.on("error", (error) =>
+      this.#parts.log.warn({ error }, "an etcd port failed to accept"),
+    );
     const address = this.#server.address();
     this.#port = typeof address === "object" && address !== null ? address.port : this.#port;
     this.#planLook();

@@ -38,7 +38,13 @@ function define(fullName: string, paths: readonly string[], run: Method["run"]):
     throw new Error(`proto/etcd.proto does not have ${fullName}`);
   }
   const { resolvedRequestType: requestType, resolvedResponseType: responseType } = declared;
-  const method = { name, requestType, responseType, isStream: declared.requestStream === true, run };
+  const method = {
+    name,
+    requestType,
+    responseType,
+    isStream: declared.requestStream === true,
+    run,
+  };
   grpcMethods.set(`/etcdserverpb.${fullName}`, method);
   paths.forEach((path) => gatewayMethods.set(path, method));
   return method;
@@ -100,7 +106,7 @@ async function revoke({ namespace, rpc, header }: Served, { ID }: LeaseMessage):
 async function keepAlive({ namespace, rpc, header, fail }: Served): Promise<null> {
   rpc.call.becomeWatcher();
   const answered: Promise<unknown>[] = [];
-  for (let next; (next = await rpc.receive(renewal.requestType)) !== null; ) {
+  for (let next; (next = await rpc.receive(renewal.requestType)) !== null;) {
     const { ID } = next as LeaseMessage;
     const renewed = Promise.all([namespace.renew(bigintOf(ID), rpc.call), answered.at(-1)]);
     const sent = renewed.then(([{ revision, ttlSeconds }]) =>
@@ -168,7 +174,10 @@ async function defragment({ namespace, rpc, header }: Served): Promise<object> {
   return { header: header((await namespace.swept(rpc.call)).revision) };
 }
 
-async function members(served: Served, message: { readonly linearizable: boolean }): Promise<object> {
+async function members(
+  served: Served,
+  message: { readonly linearizable: boolean },
+): Promise<object> {
   const { namespace, rpc, header, address } = served;
   if (message.linearizable) {
     await namespace.status(true, rpc.call);

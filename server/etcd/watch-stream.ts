@@ -5,7 +5,16 @@ import type { NamespaceWatch, WatchMessage, WatchSet } from "../keyspace/namespa
 import { etcdErrorOf } from "./errors.ts";
 import { eventMessage } from "./key-answers.ts";
 import { keysOf } from "./key-requests.ts";
-import { bigintOf, bytesOf, type Int64, int64Of, type KeysMessage, numberOf, requestBytesMax, schema } from "./messages.ts";
+import {
+  bigintOf,
+  bytesOf,
+  type Int64,
+  int64Of,
+  type KeysMessage,
+  numberOf,
+  requestBytesMax,
+  schema,
+} from "./messages.ts";
 import type { Served } from "./served.ts";
 
 interface CreateMessage extends KeysMessage {
@@ -51,7 +60,7 @@ export class WatchStream {
   async run(): Promise<void> {
     const { rpc } = this.#served;
     try {
-      for (let next; (next = await rpc.receive(requestType)) !== null; ) {
+      for (let next; (next = await rpc.receive(requestType)) !== null;) {
         const { create_request, cancel_request, progress_request } = next as RequestMessage;
         if (create_request) {
           await this.#create(create_request);
@@ -102,7 +111,12 @@ export class WatchStream {
   async #refuse(reason: string): Promise<void> {
     const { namespace, rpc } = this.#served;
     const { revision } = await namespace.status(false, rpc.call);
-    this.#send(revision, { watch_id: noWatch, created: true, canceled: true, cancel_reason: reason });
+    this.#send(revision, {
+      watch_id: noWatch,
+      created: true,
+      canceled: true,
+      cancel_reason: reason,
+    });
   }
 
   #forward(message: WatchMessage): void {
@@ -115,7 +129,11 @@ export class WatchStream {
         return this.#send(revision, { watch_id });
       case "compacted":
         this.#fragmented.delete(message.id);
-        return this.#send(revision, { watch_id, canceled: true, compact_revision: message.compacted });
+        return this.#send(revision, {
+          watch_id,
+          canceled: true,
+          compact_revision: message.compacted,
+        });
       case "cancelled":
         this.#fragmented.delete(message.id);
         return this.#send(revision, { watch_id, canceled: true });

@@ -272,6 +272,15 @@ test("compose starts three nodes by default and five with the profile", () => {
   }
 });
 
+test("the profile etcd of compose adds a reader that serves the default namespace", () => {
+  const { profiles, environment = {}, ports } = compose.services["etcd"] ?? assert.fail();
+  const { role, etcdListen, join } = startInCompose(environment);
+  assert.deepEqual(profiles, ["etcd"]);
+  assert.deepEqual(ports, ["127.0.0.1:2379:2379"]);
+  assert.deepEqual(etcdListen, [{ namespace: "default", port: 2379 }]);
+  assert.deepEqual([role, join.length], ["reader", 3]);
+});
+
 test("only one service of compose builds the image", () => {
   const building = Object.entries(compose.services).filter(([, { build }]) => build !== undefined);
   assert.deepEqual(
@@ -282,7 +291,7 @@ test("only one service of compose builds the image", () => {
 
 test("services of compose wait only for the cluster secret, run without privileges, and listen only on 127.0.0.1", () => {
   for (const [name, service] of Object.entries(compose.services)) {
-    const dependencies = /^n\d$/.test(name)
+    const dependencies = /^(n\d|etcd)$/.test(name)
       ? { keys: { condition: "service_completed_successfully" } }
       : undefined;
     assert.deepEqual(service.depends_on, dependencies, name);

@@ -24,6 +24,8 @@ const alert = 'ALERTS{alertname="FlotillaShardWithoutLeader",alertstate="firing"
 const rare = [
   "flotilla_arc_moves_total",
   "flotilla_certificate_remaining_seconds",
+  "flotilla_etcd_request_duration_seconds",
+  "flotilla_etcd_requests_total",
   "flotilla_http_connections_cut_total",
   "flotilla_large_value_bytes_total",
   "flotilla_large_value_steps_total",

@@ -69,7 +69,10 @@ export class BrowserGuard {
   }
 
   /** Returns an error if the request must not be served, otherwise null. */
-  refusal({ method = "", headers }: Pick<IncomingMessage, "method" | "headers">): ServiceError | null {
+  refusal({
+    method = "",
+    headers,
+  }: Pick<IncomingMessage, "method" | "headers">): ServiceError | null {
     const { host, origin } = headers;
     if (host !== undefined && host !== this.#knownHost && !this.#isOwnName(host)) {
       return this.#refuse(

@@ -56,7 +56,9 @@ export class Gate {
     if (principal !== null || (token === null && !this.#access.isUnsure)) {
       return this.#check(request, rule, principal);
     }
-    return this.#tokenWait.next().then(() => this.#check(request, rule, this.#access.principalOf(token)));
+    return this.#tokenWait
+      .next()
+      .then(() => this.#check(request, rule, this.#access.principalOf(token)));
   }
 
   /**
