@@ -22,6 +22,7 @@ export type { BackupEvent, BackupStatus } from "./calls/backups.ts";
 export type { LostShard, RecoveryOptions, RecoveryPlan, RecoveryResult } from "./calls/recovery.ts";
 export type { ClusterJob } from "./calls/cluster-jobs.ts";
 export type { ChangeOptions, ClusterAdmin, WaitForJobOptions } from "./calls/cluster-admin.ts";
+export type { NamespaceAdmin, NamespaceInfo, NamespaceOptions } from "./calls/namespaces.ts";
 export type { ClaimOptions } from "./claim.ts";
 export type { ConnectionOptions, ConnectionState } from "./connection.ts";
 export type { Job, TakeOptions } from "./queue.ts";

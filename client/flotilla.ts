@@ -28,6 +28,7 @@ import {
 import { takeBackup } from "./calls/take-backup.ts";
 import { runTransaction } from "./calls/transaction.ts";
 import { ClusterAdmin } from "./calls/cluster-admin.ts";
+import { NamespaceAdmin } from "./calls/namespaces.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
 import { download, type Download, type DownloadOptions } from "./large/download.ts";
 import { getEntry, loadNewest } from "./large/load.ts";
@@ -70,11 +71,14 @@ type Content = Pick<ApiRequest, "body" | "headers" | "isUrgent">;
 export class FlotillaClient implements AsyncDisposable {
   /** Changes the shards and the replication factor, and follows jobs. */
   readonly cluster: ClusterAdmin;
+  /** Creates, lists and deletes the namespaces that etcd clients use. */
+  readonly namespaces: NamespaceAdmin;
   readonly #caller: Caller;
 
   constructor(caller: Caller) {
     this.#caller = caller;
     this.cluster = new ClusterAdmin(caller);
+    this.namespaces = new NamespaceAdmin(caller);
   }
 
   /** Returns an entry, or null if there is no such key. */

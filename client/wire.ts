@@ -28,7 +28,7 @@ import {
 
 /**
  * All names of the HTTP API: paths, parameters, headers and members of JSON documents. Only
- * `large/names.ts` and `calls/lock-documents.ts` have further ones.
+ * `large/names.ts` and some files in `calls/` have further ones.
  */
 
 /** A received JSON object. */
@@ -78,6 +78,7 @@ export const paths = {
   jobs: "/v1/jobs",
   shards: "/v1/shards",
   factor: "/v1/replication-factor",
+  namespaces: "/v1/namespaces",
   restores: "/v1/restores",
   backups: "/v1/backups",
   compaction: "/v1/compaction",

@@ -294,6 +294,7 @@ export class Node {
       log,
       version,
       keyspace: this.#cluster.keyspace,
+      namespaces: this.#cluster.namespaces,
       service: clusterServiceOf(this.#cluster, observation),
       certificate: this.#certificates.forClients,
       access: this.#cluster.access,

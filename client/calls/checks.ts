@@ -101,6 +101,9 @@ const optionsByMethod = {
   jobs: call,
   waitForJob: { ...call, onProgress: "function" },
   cancelJob: call,
+  "namespaces.create": { ...call, quotaBytes: "integer", history: "any" },
+  "namespaces.list": call,
+  "namespaces.delete": call,
   planRecovery: call,
   applyRecovery: { ...call, empty: "any" },
 } satisfies Record<string, Members>;

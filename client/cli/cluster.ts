@@ -46,6 +46,8 @@ export interface NodeLoad {
 /** The state of a shard, as its leader reports it. */
 export interface ShardState {
   readonly id: number;
+  /** The name of the namespace, if the shard is one. */
+  readonly namespace?: string;
   readonly leader: string | null;
   readonly voters: readonly string[];
   readonly learners: readonly string[];
@@ -266,8 +268,10 @@ export function lossSentences({ nodes, shards }: ClusterState): readonly string[
 }
 
 /** Returns the numbers of the first few shards as text. */
-export function shardNames(shards: readonly Pick<ShardState, "id">[]): string {
-  const ids = shards.map(({ id }) => id);
+export function shardNames(shards: readonly Pick<ShardState, "id" | "namespace">[]): string {
+  const ids = shards.map(({ id, namespace }) =>
+    namespace ? `${id} (namespace ${namespace})` : id,
+  );
   const names =
     ids.length > 9 ? `${ids.slice(0, 8).join(", ")} and ${ids.length - 8} more` : ids.join(", ");
   return `${ids.length === 1 ? "shard" : "shards"} ${names}`;

@@ -1,5 +1,5 @@
 import { backupCommands } from "./backup/commands.ts";
-import { shardCommands } from "./changes/commands.ts";
+import { namespaceCommands, shardCommands } from "./changes/commands.ts";
 import type { Input } from "./input.ts";
 import type { Connection } from "./settings.ts";
 
@@ -369,6 +369,7 @@ const changeCommands: readonly CommandDescription[] = [
 
 /** Descriptions of the commands that have two words, by the first word. */
 export const families: Readonly<Record<string, string>> = {
+  namespace: "manage namespaces: independent stores for etcd clients",
   recover: "revive shards that have lost their majority for good",
   role: "manage roles: what users may do with which keys",
   user: "manage users and their roles",
@@ -476,6 +477,7 @@ export const commands: readonly (CommandDescription | LocalCommandDescription)[]
   ...backupCommands,
   ...changeCommands,
   ...shardCommands,
+  ...namespaceCommands,
   ...accessCommands,
   ...localCommands,
 ];

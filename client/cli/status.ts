@@ -74,15 +74,25 @@ export async function shards(input: Input, { caller }: Connection): Promise<void
     printJson(plain(state).shards);
     return;
   }
+  const hasNames = state.shards.some(({ namespace }) => namespace !== undefined);
   await printTable(
-    ["shard", "leader", "voters", "learners", "entries", "behind"],
-    state.shards.map(({ id, leader, voters, learners, applied, lag }) => [
+    [
+      "shard",
+      "leader",
+      "voters",
+      "learners",
+      "entries",
+      "behind",
+      ...(hasNames ? ["namespace"] : []),
+    ],
+    state.shards.map(({ id, leader, voters, learners, applied, lag, namespace = "" }) => [
       String(id),
       leader ?? mark("none", "bad"),
       voters.join(" "),
       learners.join(" "),
       String(applied),
       [...lag].flatMap(([node, entries]) => (entries > 0 ? [`${node}: ${entries}`] : [])).join(" "),
+      ...(hasNames ? [namespace] : []),
     ]),
   );
 }

@@ -66,6 +66,12 @@ export type ClusterEventKind =
   | "backup_read"
   /** This node has given up reading a backup. `detail` has the reason. */
   | "backup_aborted"
+  /** A new namespace is open. */
+  | "namespace_created"
+  /** A namespace has another quota or history. */
+  | "namespace_changed"
+  /** A namespace was deleted with all its keys. */
+  | "namespace_deleted"
   /** A group has the members that a job has planned. */
   | "replica_moved"
   /** A shard has given arcs to another shard, with all their keys. */

@@ -4,6 +4,7 @@ import type { Recommendation } from "../../cluster/sharding/recommendation.ts";
 import type { Ring } from "../../cluster/sharding/ring.ts";
 import { type NodeId, Revision, ShardId } from "../../cluster/types.ts";
 import type { ChangeEvent, KeyRecord } from "../../storage/commands/commands.ts";
+import type { NamespaceOperations } from "./namespaces.ts";
 import type { NodeLoad } from "./node-load.ts";
 import type { ServiceError } from "./errors.ts";
 import type { BackupSource, ClusterOperations } from "./operations.ts";
@@ -21,6 +22,7 @@ export { Revision, ShardId };
 export interface ClusterService {
   /** Operations that change the cluster itself. */
   readonly operations: ClusterOperations;
+  readonly namespaces: NamespaceOperations;
   readonly restores: Restores<RequestContext>;
   readonly backups: BackupSource;
   /**
@@ -275,6 +277,8 @@ export interface NodeView {
 /** State of one shard as this node sees it. */
 export interface ShardView {
   readonly id: ShardId;
+  /** The name of the namespace, if the shard is one. */
+  readonly namespace?: string | undefined;
   /** Null if this node is not sure of the leader. */
   readonly leader: NodeId | null;
   /** Time since this node last knew the leader. 0 if it knows the leader now. */

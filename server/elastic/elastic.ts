@@ -16,6 +16,7 @@ import { JobRequests } from "./job-requests.ts";
 import { Leftovers } from "./leftovers.ts";
 import { Mover } from "./mover.ts";
 import { NamespaceAdmin } from "./namespaces/admin.ts";
+import { namespaceEvents } from "./namespaces/events.ts";
 import { Openings } from "./namespaces/openings.ts";
 import {
   decodeNodeReport,
@@ -71,6 +72,8 @@ export class Elastic {
   /** The newest job that this node has seen. */
   #lastJob = 0;
   #isLeaving = false;
+  /** The map whose namespaces this node has reported last. */
+  #reported: ClusterMap | null = null;
 
   constructor(options: ElasticOptions) {
     this.#options = options;
@@ -146,6 +149,7 @@ export class Elastic {
     this.#mover.check();
     this.#local.check();
     this.#openings.check();
+    this.#reportNamespaces();
     this.#leftovers.check();
     if (this.#options.map() !== null) {
       this.#events.update(this.#options.jobs());
@@ -155,6 +159,14 @@ export class Elastic {
       this.#isLeaving = true;
       this.#options.onRemoved();
     }
+  }
+
+  #reportNamespaces(): void {
+    const map = this.#options.map();
+    if (map !== null && this.#reported !== null && map !== this.#reported) {
+      namespaceEvents(this.#reported, map).forEach((event) => this.#options.onEvent(event));
+    }
+    this.#reported = map;
   }
 
   /** Returns whether a job removes this node, and no group needs it any more. */

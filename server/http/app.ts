@@ -11,6 +11,7 @@ import { type ErrorCode, ServiceError } from "../api/errors.ts";
 import type { Log } from "../runtime/log.ts";
 import type { Tracer } from "../tracing/tracing.ts";
 import type { Keyspace } from "../keyspace/keyspace.ts";
+import type { Namespaces } from "../keyspace/namespace-service.ts";
 import type { NodeInsight } from "../telemetry/insight.ts";
 import type { RequestObserver } from "../telemetry/request-observer.ts";
 import { Gate } from "./kit/gate.ts";
@@ -36,6 +37,7 @@ import { combinedRoutes } from "./combined/route.ts";
 import { kvRoutes } from "./kv/routes.ts";
 import { groupRoutes } from "./groups/routes.ts";
 import { lockRoutes } from "./locks/routes.ts";
+import { namespaceRoutes } from "./namespaces/routes.ts";
 import { queueRoutes } from "./queues/routes.ts";
 import { restoreRoutes } from "./restore/routes.ts";
 import { manyRoutes } from "./batch/routes.ts";
@@ -57,6 +59,7 @@ import { watchRoutes } from "./watch/routes.ts";
 /** The parts of a node that the HTTP server uses. */
 export interface AppOptions {
   readonly keyspace: Keyspace;
+  readonly namespaces: Namespaces;
   readonly service: ClusterService;
   /** Checks the tokens and the rights of clients. */
   readonly access: AccessControl;
@@ -149,7 +152,13 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const backups = [backupRoutes, history, restoreRoutes, recoveryRoutes];
   const nodes = [canStopRoutes, scrapeTargetRoutes, jobRoutes, ...backups, accessRoutes];
   const local = [eventRoutes(options.insight), compactionRoutes(options.compactor)];
-  const work = [...keyRoutes, clusterRoutes, ...nodes, ...local];
+  const work = [
+    ...keyRoutes,
+    clusterRoutes,
+    ...nodes,
+    namespaceRoutes(options.namespaces),
+    ...local,
+  ];
   const pages = [
     probeRoutes(options.insight),
     dashboardRoutes,

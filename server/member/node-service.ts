@@ -307,6 +307,7 @@ export function clusterServiceOf(node: ClusterParts, observation: Observation): 
   const { elastic, loads, reconciler, router } = node;
   return {
     operations: elastic.requests,
+    namespaces: elastic.namespaces,
     restores: node.restorer,
     backups: node.backups,
     get map(): ClusterMap {

@@ -23,7 +23,7 @@ export interface HealthSnapshot {
    */
   readonly hasCaughtUp: boolean;
   readonly isReader?: boolean;
-  /** All shards with keys, on whichever nodes they are. */
+  /** All shards with keys and all open namespaces, on whichever nodes they are. */
   readonly shards: readonly ShardHealth[];
   readonly replicas: readonly ReplicaHealth[];
 }
@@ -31,6 +31,8 @@ export interface HealthSnapshot {
 /** The state of a shard, as far as this node knows. */
 export interface ShardHealth {
   readonly shard: ShardId;
+  /** The name of the namespace, if the shard is one. */
+  readonly namespace?: string;
   readonly leader: NodeId | null;
   /** The missing voters, if the shard has lost its majority. */
   readonly missingVoters: readonly NodeId[];
@@ -174,11 +176,12 @@ function shardsCheck({ shards, replicas, isReader = false }: HealthSnapshot): He
 function shardCheck(shard: ShardHealth, replicas: readonly ReplicaHealth[]): HealthCheck {
   const replica = replicas.find((candidate) => candidate.shard === shard.shard);
   const complaint = whyUnserved(shard) ?? (replica === undefined ? null : whyNotReady(replica));
+  const subject = shard.namespace === undefined ? "" : `namespace ${shard.namespace}: `;
   return {
     name: `shard-${shard.shard}`,
     ok: complaint === null,
     required: false,
-    detail: complaint ?? `led by ${shard.leader}${progressOf(replica)}`,
+    detail: subject + (complaint ?? `led by ${shard.leader}${progressOf(replica)}`),
     shard: shard.shard,
   };
 }

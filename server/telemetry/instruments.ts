@@ -2,6 +2,7 @@ import { counts, diskSeconds, outageSeconds, requestSeconds, sizeBytes } from ".
 import type { Declarations } from "./declarations.ts";
 import { declareTransactions } from "./transaction-instruments.ts";
 import { declareJobs } from "./job-counts.ts";
+import { declareNamespaces } from "./namespace-metrics.ts";
 import { declareLargeValues } from "./large-instruments.ts";
 
 /** All metrics by the name that the code uses. */
@@ -16,6 +17,7 @@ export function declareAll(declare: Declarations) {
     ...declareTransactions(declare),
     ...declareLargeValues(declare),
     ...declareJobs(declare),
+    ...declareNamespaces(declare),
     ...declareShards(declare),
     ...declareReplicas(declare),
     ...declareConsensus(declare),

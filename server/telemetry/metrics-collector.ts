@@ -8,6 +8,7 @@ import type {
 } from "./metrics-source.ts";
 import type { Instruments } from "./instruments.ts";
 import type { Metrics } from "./metrics.ts";
+import { collectNamespaces } from "./namespace-metrics.ts";
 import type { ShardObserver } from "./shard-observer.ts";
 
 /**
@@ -54,6 +55,7 @@ export class MetricsCollector {
     into.jobs.set({ state: "active" }, snapshot.jobs.active);
     into.jobs.set({ state: "waiting" }, snapshot.jobs.waiting);
     collectShape(into, snapshot.shape);
+    collectNamespaces(into, snapshot.namespaces ?? []);
     into.recommendedShards.set(snapshot.recommendedShards ?? 0);
     into.restoreIncomplete.set(Number(snapshot.isRestoring));
     into.ringOwnership.reset();

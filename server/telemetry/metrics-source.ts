@@ -33,6 +33,7 @@ export interface NodeSnapshot {
   readonly snapshotsSending: number;
   readonly snapshotsReceiving: number;
   readonly shards: readonly ShardSnapshot[];
+  readonly namespaces?: readonly NamespaceSnapshot[];
   /** Number of jobs that change the cluster, and how many of them wait for something. */
   readonly jobs: { readonly active: number; readonly waiting: number };
   /** Absent before the node knows the cluster map. */
@@ -50,6 +51,16 @@ export interface NodeSnapshot {
   readonly peers: readonly PeerSnapshot[];
   /** The size of the disk, or null before the first measurement. */
   readonly disk: DiskSnapshot | null;
+}
+
+/** The counters of a namespace that has a replica on this node. */
+export interface NamespaceSnapshot {
+  readonly name: string;
+  readonly usedBytes: number;
+  readonly quotaBytes: number;
+  readonly keys: number;
+  readonly leases: number;
+  readonly revision: number;
 }
 
 /** The state of one replica on this node. */

@@ -15,6 +15,7 @@ import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { FailureDetector } from "./failure-detector.ts";
 import { countJobs, shapeOf } from "./job-counts.ts";
+import { namespaceSnapshots } from "./namespace-metrics.ts";
 import { hasCaughtUp, type HealthSnapshot, type HealthSource } from "./health.ts";
 import type { Budget } from "../budget/budget.ts";
 import type { ClusterView, NodeView, ShardView } from "../api/service.ts";
@@ -182,6 +183,7 @@ export class Observation implements MetricsSource, HealthSource {
       snapshotsSending: sending,
       snapshotsReceiving: receiving,
       shards: [...multiRaft.replicas()].map((replica) => this.#shard(replica)),
+      namespaces: namespaceSnapshots(map(), multiRaft),
       jobs: countJobs(this.#options.jobs()),
       shape: shapeOf(map(), this.#options.jobs()),
       recommendedShards: this.#recommendation()?.add ?? 0,
@@ -208,9 +210,10 @@ export class Observation implements MetricsSource, HealthSource {
       hasCaughtUp: this.#hasCaughtUp,
       isReader: this.#role() === "reader",
       shards: (map()?.shards ?? [])
-        .filter(({ tokens }) => tokens.length > 0)
-        .map(({ id }) => ({
+        .filter((shard) => hasKeys(shard) || shard.namespace?.isOpen === true)
+        .map(({ id, namespace }) => ({
           shard: id,
+          ...(namespace && { namespace: namespace.name }),
           leader: leaderOf(id),
           missingVoters: missingVoters(id),
           emptyVoters: emptyVoters(id),
@@ -240,7 +243,10 @@ export class Observation implements MetricsSource, HealthSource {
       nodes: (current?.nodes ?? []).map((node) => this.#node(node)),
       shards: (current?.shards ?? [])
         .filter(isInUse)
-        .map(({ id, voters, learners }) => this.#shardView(id, voters, learners)),
+        .map(({ id, voters, learners, namespace }) => ({
+          ...this.#shardView(id, voters, learners),
+          ...(namespace && { namespace: namespace.name }),
+        })),
     };
   }
 

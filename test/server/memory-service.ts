@@ -38,6 +38,7 @@ import type { Query, QueryResult } from "../../storage/commands/queries.ts";
 import { type StateLimits, stateLimits } from "../../storage/state/state-limits.ts";
 import { idleLoad } from "../support/loads.ts";
 import type { NodeLoad } from "../../server/api/node-load.ts";
+import { memoryNamespaceAdmin } from "./memory-namespaces.ts";
 import { memoryOperations } from "./memory-operations.ts";
 import { watchMachines, type ChangeListener } from "./memory-watch.ts";
 
@@ -105,6 +106,7 @@ export class MemoryService implements ClusterService {
   };
   readonly map: ClusterMap;
   readonly operations: ClusterOperations;
+  readonly namespaces: ClusterService["namespaces"];
   /** Tests replace it. By default, a backup has no bytes but one empty block. */
   backups: BackupSource = { take: () => Readable.from([new Uint8Array(0)]) };
   readonly recovery: ClusterService["recovery"] = {
@@ -144,6 +146,7 @@ export class MemoryService implements ClusterService {
   private constructor(map: ClusterMap, store: DatabaseLogStore, limits: Partial<StateLimits>) {
     this.map = map;
     this.operations = memoryOperations(map);
+    this.namespaces = memoryNamespaceAdmin(map);
     this.#limits = limits;
     this.#store = store;
     this.#ring = new Ring(map);

@@ -264,6 +264,8 @@ describe("names, types and units", () => {
       ["PUT", "/v1/roles/app", { grants: [{ prefix: "app/", permissions: ["read"] }] }],
       ["PUT", "/v1/users/ann", { roles: ["app"] }],
       ["POST", "/v1/users/ann/tokens", { ttl: "1h" }],
+      ["PUT", "/v1/namespaces/a"],
+      ["GET", "/v1/namespaces"],
       ["GET", "/v1/users"],
       ["GET", "/v1/roles"],
       ["GET", "/v1/access"],

@@ -80,7 +80,7 @@ describe("the API's description", () => {
         "GET /v1/cluster/ring",
         "GET /v1/cluster/tokens",
         "GET /v1/access",
-        ...["roles", "users"].flatMap((name) => [
+        ...["namespaces", "roles", "users"].flatMap((name) => [
           `GET /v1/${name}`,
           ...["GET", "PUT", "DELETE"].map((method) => `${method} /v1/${name}/{name}`),
         ]),

@@ -10,6 +10,7 @@ import { EventLog } from "../../server/telemetry/event-log.ts";
 import { AuditLog } from "../../server/access/audit-log.ts";
 import { systemTimers } from "../../server/runtime/timers.ts";
 import { MemoryAccess } from "./memory-access.ts";
+import { emptyNamespaces } from "./memory-namespaces.ts";
 import { MemoryService } from "./memory-service.ts";
 import { Errands } from "../../server/keyspace/large/errands.ts";
 import { largeLimits } from "../../server/keyspace/large/large-limits.ts";
@@ -120,6 +121,7 @@ export async function startServer(
   const keyspace = new Keyspace({ ...parts, onEvent: (event) => events.add(event) });
   const app = await buildApp({
     keyspace,
+    namespaces: emptyNamespaces,
     service,
     access,
     audit,

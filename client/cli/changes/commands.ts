@@ -35,3 +35,33 @@ export const shardCommands = [
     load: async () => (await import("./shards.ts")).setFactor,
   },
 ] as const;
+
+/** The commands for namespaces. */
+export const namespaceCommands = [
+  {
+    usage: "namespace create <name>",
+    summary: "create a store for etcd clients, or change its settings",
+    group,
+    options: {
+      "--quota <size>": "refuse puts when all versions together have this size (2GiB)",
+      "--history <duration>": "compact versions of this age; with 0, only clients compact (1h)",
+    },
+    examples: ["flotilla namespace create vault --quota 500MiB --history 10m"],
+    load: async () => (await import("./namespaces.ts")).create,
+  },
+  {
+    usage: "namespace list",
+    summary: "list all namespaces with their sizes and settings",
+    group,
+    examples: ["flotilla namespace list"],
+    load: async () => (await import("./namespaces.ts")).list,
+  },
+  {
+    usage: "namespace delete <name>",
+    summary: "delete a namespace with all its keys",
+    group,
+    options: { "--yes": "do not ask; required without a terminal" },
+    examples: ["flotilla namespace delete vault --yes"],
+    load: async () => (await import("./namespaces.ts")).remove,
+  },
+] as const;

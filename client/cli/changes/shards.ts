@@ -26,7 +26,9 @@ export async function remove(input: Input, { caller }: Connection): Promise<void
       await startChange(caller, change, { dryRun: true });
     }
     const { body } = await caller.call({ method: "GET", path: paths.cluster, kind: "repeatable" });
-    const shards = listOf(parseDocument(body)["shards"]).map(({ shard }) => Number(shard));
+    const shards = listOf(parseDocument(body)["shards"])
+      .filter(({ namespace }) => namespace === undefined)
+      .map(({ shard }) => Number(shard));
     if (shards.every((id) => id === 0 || ids.includes(id))) {
       throw new Exit(exitCodes.error, "these are all shards, and a cluster needs one");
     }

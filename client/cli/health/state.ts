@@ -65,9 +65,10 @@ export function combine({ views: all, foreignUrls, silences }: Survey): ClusterS
   const nodes = nodesOf(document, views, silences);
   const isUp = (id: unknown): boolean => nodes.some((node) => node.id === id && node.isUp);
   const connected = views.filter(({ nodeId }) => isUp(nodeId));
-  const shards = listOf(document["shards"]).map((shard) =>
-    shardOf(shard, connected.length > 0 ? connected : views, isUp),
-  );
+  const shards = listOf(document["shards"]).map((shard) => ({
+    ...shardOf(shard, connected.length > 0 ? connected : views, isUp),
+    ...(typeof shard["namespace"] === "string" && { namespace: shard["namespace"] }),
+  }));
   const restoring = document["restoring_backup_id"];
   return {
     clusterId: text(document["cluster_id"]),

@@ -291,6 +291,15 @@ groups:
           summary: "The shards are too large, or too few for the nodes"
           description: "Run `flotilla shards add {{ $value }}`. `flotilla status` shows the reason."
           runbook: deploy/README.md#flotillashardsrecommended
+      - alert: FlotillaNamespaceFull
+        expr: max by (job, name) (flotilla_namespace_used_bytes / flotilla_namespace_quota_bytes) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The namespace {{ $labels.name }} uses {{ $value | humanizePercentage }} of its quota"
+          description: "At 100% it refuses puts and new leases. Raise its quota, shorten its history, or delete keys."
+          runbook: deploy/README.md#flotillanamespacefull
       # While all shards work, a transaction keeps its key locks for about ten seconds at most.
       - alert: FlotillaKeysLocked
         expr: max by (job, shard) (flotilla_key_lock_age_seconds) > 30

@@ -398,6 +398,28 @@ tests:
               runbook: deploy/README.md#flotillashardsrecommended
       - { alertname: FlotillaShardsRecommended, eval_time: 75m, exp_alerts: [] }
 
+  - name: A nearly full namespace is reported until its quota is raised
+    interval: 1m
+    input_series:
+      - {
+          series: 'flotilla_namespace_used_bytes{job="kv",instance="n1",name="a"}',
+          values: "90x20",
+        }
+      - {
+          series: 'flotilla_namespace_quota_bytes{job="kv",instance="n1",name="a"}',
+          values: "100x10 200x9",
+        }
+    alert_rule_test:
+      - alertname: FlotillaNamespaceFull
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: kv, name: a }
+            exp_annotations:
+              summary: The namespace a uses 90% of its quota
+              description: At 100% it refuses puts and new leases. Raise its quota, shorten its history, or delete keys.
+              runbook: deploy/README.md#flotillanamespacefull
+      - { alertname: FlotillaNamespaceFull, eval_time: 15m, exp_alerts: [] }
+
   - name: Keys that stay locked are reported across a change of leaders, and brief locks are not
     interval: 15s
     input_series:

@@ -50,7 +50,9 @@ async function ownHttp(): Promise<FastifyInstance> {
   const healthy = { ok: true, checks: [] };
   const { fastify: app } = await buildApp({
     ...instantKeyspace(openToAll, instantAnswers()),
+    namespaces: { open: unused },
     service: {
+      namespaces: { list: unused, get: unused, put: unused, delete: unused },
       ring: unused,
       cluster: unused,
       backups: { take: unused },

@@ -13,6 +13,7 @@ import {
 import type { NodeId } from "../../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../../storage/commands/meta-commands.ts";
 import { ServiceError } from "../../api/errors.ts";
+import type { NamespaceOperations } from "../../api/namespaces.ts";
 import { requireFeature } from "../../keyspace/shard-rules.ts";
 import { pause } from "../../runtime/timers.ts";
 import { inSlices, type Slicing } from "../shards/slices.ts";
@@ -31,11 +32,8 @@ const patienceMs = 30_000;
 /** Interval between two looks at the map while a request waits. */
 const lookEveryMs = 25;
 
-/**
- * Creates, changes and deletes namespaces for clients, on any node. `Openings` opens them. Methods
- * reject with a `ServiceError`, and repeating a request is harmless.
- */
-export class NamespaceAdmin {
+/** Changes the namespaces in the cluster map for clients. `Openings` opens the new ones. */
+export class NamespaceAdmin implements NamespaceOperations {
   readonly #options: NamespaceAdminOptions;
   #isStopped = false;
 
@@ -48,7 +46,6 @@ export class NamespaceAdmin {
     this.#isStopped = true;
   }
 
-  /** Resolves to all namespaces by name, even those that are not open yet. */
   async list(): Promise<readonly NamespaceShard[]> {
     await this.#options.catchUp();
     return namespacesOf(this.#map()).toSorted((a, b) =>
@@ -56,7 +53,6 @@ export class NamespaceAdmin {
     );
   }
 
-  /** Resolves to a namespace, open or not. */
   async get(name: string): Promise<NamespaceShard> {
     checkName(name);
     await this.#options.catchUp();
@@ -67,10 +63,6 @@ export class NamespaceAdmin {
     return shard;
   }
 
-  /**
-   * Creates a namespace, or changes the given settings of an existing one. Resolves when it is open.
-   * It still opens later if the time runs out.
-   */
   async put(
     name: string,
     settings: Partial<NamespaceSettings> = {},
@@ -103,15 +95,25 @@ export class NamespaceAdmin {
     }
   }
 
-  /** Deletes a namespace with all its keys. Each node then deletes its replica. */
-  async delete(name: string, deadlineMs = this.#options.clock() + patienceMs): Promise<void> {
-    const first = await this.get(name);
+  async delete(name: string, deadlineMs = this.#options.clock() + patienceMs): Promise<boolean> {
+    checkName(name);
+    await this.#options.catchUp();
+    const first = namespaceNamed(this.#map(), name);
+    if (first === undefined) {
+      // The map of a node that is cut off may lack the namespace. The meta shard refuses an old epoch.
+      await this.#change(deadlineMs, (map) => {
+        const isAbsent = namespaceNamed(map, name) === undefined;
+        return Promise.resolve(isAbsent ? { type: "setReplicas", replicas: [] } : null);
+      });
+      return namespaceNamed(this.#map(), name) !== undefined && this.delete(name, deadlineMs);
+    }
     await this.#change(deadlineMs, (map) => {
       const shard = namespaceNamed(map, name);
       // Only a namespace that is not open gets a new id. Otherwise, somebody has created another.
       const isSame = shard !== undefined && (shard.id === first.id || !first.namespace.isOpen);
       return Promise.resolve(isSame ? { type: "removeShard", id: shard.id } : null);
     });
+    return true;
   }
 
   /** Proposes the change that fits the present map, until this node has applied one. */

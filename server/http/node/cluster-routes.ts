@@ -117,6 +117,7 @@ function jsonShard(shard: ShardView) {
   const { local } = shard;
   return {
     shard: shard.id,
+    ...(shard.namespace !== undefined && { namespace: shard.namespace }),
     leader: shard.leader,
     leader_unknown_ms: shard.leaderUnknownMs,
     voters: shard.voters,
@@ -193,6 +194,9 @@ const clusterDocs: RouteDocs = {
         shards: Type.Array(
           Type.Object({
             shard: Type.Integer(),
+            namespace: Type.Optional(
+              Type.String({ description: "Its name, if the shard is one." }),
+            ),
             leader: leaderSchema,
             leader_unknown_ms: Type.Integer({
               description:

@@ -23,6 +23,7 @@ const tags = [
   { name: "locks", description: "Locks with fencing tokens" },
   { name: "queues", description: "Keys that several workers process" },
   { name: "ttl groups", description: "Keys that expire together" },
+  { name: "namespaces", description: "Independent stores for etcd clients" },
   { name: "access", description: "Users, tokens and roles" },
   { name: "cluster", description: "Nodes, shards, and the place of a key" },
   { name: "operations", description: "Health, metrics, slow requests" },

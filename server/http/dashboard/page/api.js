@@ -9,11 +9,14 @@
  * @typedef {{ role: string, term: string, applied_index: string, commit_index: string,
  *   lag_entries: Record<string, number> }} LocalReplica
  * @typedef {{ shard: number, leader: string | null, voters: string[], learners: string[],
- *   empty_voters: string[],
+ *   empty_voters: string[], namespace?: string,
  *   local: LocalReplica | null }} Shard
  * @typedef {{ cluster_id: string, node_id: string, epoch: string, nodes: ClusterNode[],
  *   restoring_backup_id?: string, recommendation?: { detail: string, command: string } | null,
  *   shards: Shard[] }} Cluster
+ * @typedef {{ name: string, shard: number, state: string, quota_bytes: number,
+ *   revision: string | null, key_count: number | null, lease_count: number | null,
+ *   used_bytes: number | null }} Namespace
  * @typedef {{ epoch: string, shards: { shard: number, tokens: number[] }[] }} Tokens
  * @typedef {{ latency_buckets: number[] }} Work
  * @typedef {{ uptime_ms: number, event_loop_busy_ms: number, processor_ms: number,

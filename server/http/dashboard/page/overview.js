@@ -3,6 +3,7 @@ import { may } from "./api.js";
 import { state } from "./state.js";
 import { figures } from "./figures.js";
 import { ringView } from "./ring.js";
+import { namespaceTable } from "./namespaces.js";
 import { nodeCards } from "./nodes.js";
 import { shardTable } from "./shards.js";
 import { timeline } from "./timeline.js";
@@ -56,6 +57,7 @@ export function overview(redraw) {
           : nothing
       }
     </div>
+    ${state.namespaces.length === 0 ? nothing : html`<section aria-labelledby="namespaces-title">${namespaceTable(state.namespaces)}</section>`}
     <section aria-labelledby="shards-title">${shardTable(cluster)}</section>
   `;
 }

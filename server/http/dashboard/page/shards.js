@@ -37,8 +37,9 @@ function row(shard, cluster) {
   const { shard: id, leader, voters, learners, local } = shard;
   const followers = voters.filter((voter) => voter !== leader);
   const behind = Object.entries(local?.lag_entries ?? {}).filter(([, entries]) => entries > 0);
+  const purpose = id === 0 ? "cluster map" : shard.namespace && `namespace ${shard.namespace}`;
   return html`<tr>
-    <th scope="row">${id}${id === 0 ? html` <small>cluster map</small>` : ""}</th>
+    <th scope="row">${id}${purpose ? html` <small>${purpose}</small>` : ""}</th>
     <td>${leader === null ? html`<span class="badge bad">none</span>` : chip(leader, cluster)}</td>
     <td>
       ${followers.map((node) => chip(node, cluster))}

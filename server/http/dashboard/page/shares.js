@@ -38,7 +38,8 @@ export function sharesOf({ shards }) {
  */
 export function sectorsOf(cluster, shares, job) {
   const added = job?.kind === "add_shards" ? (job.shards ?? []) : [];
-  const ids = [...new Set([...cluster.shards.map(({ shard }) => shard), ...added])].filter(
+  const present = cluster.shards.filter(({ namespace }) => namespace === undefined);
+  const ids = [...new Set([...present.map(({ shard }) => shard), ...added])].filter(
     (id) => id !== 0,
   );
   const weights = ids.map((id) => Math.max(shares.get(id) ?? 0, evenShareMin / ids.length));

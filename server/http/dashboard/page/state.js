@@ -4,7 +4,7 @@ import { sharesOf } from "./shares.js";
 
 /**
  * @import { Access, Backups, Tokens } from "./api.js"
- * @import { Cluster, ClusterEvent, Job, Loads } from "./api.js"
+ * @import { Cluster, ClusterEvent, Job, Loads, Namespace } from "./api.js"
  * @import { Rates } from "./rates.js"
  *
  * @typedef {{ at: number, total: Rates, nodes: Map<string, Rates> }} Sample
@@ -21,6 +21,7 @@ const eventsMax = 200;
  */
 const sampleMsMin = 0.8 * pollMs;
 let measuredAt = 0;
+let isReadingNamespaces = false;
 /** @type {{ close: () => void } | null} */
 let eventStream = null;
 
@@ -53,6 +54,8 @@ export const state = {
   samples: [],
   /** @type {Job[]} */
   jobs: [],
+  /** @type {Namespace[]} */
+  namespaces: [],
   /** @type {Backups | null} */
   backups: null,
   /**
@@ -130,6 +133,7 @@ async function readCluster() {
     isOperator ? getJson("/v1/backups").catch(() => state.backups) : null,
   ]);
   state.backups = backups;
+  void readNamespaces(cluster);
   if (cluster.epoch !== state.ring.epoch) {
     /** @type {Tokens} */
     const tokens = await getJson("/v1/cluster/tokens");
@@ -150,6 +154,23 @@ async function readCluster() {
   state.cluster = cluster;
   state.loads = loads;
   state.jobs = jobs;
+}
+
+/**
+ * Reads the namespaces beside the rest, because one without a leader delays the answer.
+ *
+ * @param {Cluster} cluster
+ */
+async function readNamespaces({ shards }) {
+  if (!may(state.access, "admin") || shards.every(({ namespace }) => namespace === undefined)) {
+    state.namespaces = [];
+  } else if (!isReadingNamespaces) {
+    isReadingNamespaces = true;
+    /** @type {{ namespaces: Namespace[] }} */
+    const { namespaces } = await getJson("/v1/namespaces").catch(() => state);
+    state.namespaces = namespaces;
+    isReadingNamespaces = false;
+  }
 }
 
 /** @param {() => void} onEvent */

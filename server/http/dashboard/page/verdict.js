@@ -101,10 +101,10 @@ export function lastFailoverMs(events) {
 }
 
 /**
- * Returns the shards that hold keys of clients. Shard 0 holds the cluster map.
+ * Returns the shards that own a part of the ring: neither shard 0 nor a namespace does.
  *
  * @param {Cluster} cluster
  */
 export function keyShards({ shards }) {
-  return shards.filter(({ shard }) => shard !== 0);
+  return shards.filter(({ shard, namespace }) => shard !== 0 && namespace === undefined);
 }

@@ -1,0 +1,99 @@
+import type { ApiRequest, Caller, CallOptions } from "../caller.ts";
+import { FlotillaError, NotDoneError } from "../errors.ts";
+import { type Duration, milliseconds } from "../time.ts";
+import * as wire from "../wire.ts";
+import { checkName, checkOptions } from "./checks.ts";
+import { segmentOf } from "./path-names.ts";
+
+/** Options of `namespaces.create`. A setting that is left out stays as it is. */
+export interface NamespaceOptions extends CallOptions {
+  /** Size of all versions from which puts and new leases are refused. 2 GiB at first. */
+  readonly quotaBytes?: number | undefined;
+  /** Age from which old versions are compacted, in whole seconds; 0 for never. An hour at first. */
+  readonly history?: Duration | undefined;
+}
+
+/** A namespace. Its counters are null while it does not answer. */
+export interface NamespaceInfo {
+  readonly name: string;
+  readonly shard: number;
+  /** `opening`, `open`, `loading` (a restore or an import has not ended) or `unavailable`. */
+  readonly state: string;
+  readonly quotaBytes: number;
+  readonly historyMs: number;
+  readonly revision: string | null;
+  readonly keyCount: number | null;
+  readonly leaseCount: number | null;
+  readonly usedBytes: number | null;
+}
+
+/** Manages the namespaces that etcd clients use. All methods need the permission `admin`. */
+export class NamespaceAdmin {
+  readonly #caller: Caller;
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
+  /** Creates a namespace, or changes the settings of an existing one. Resolves when it is open. */
+  async create(name: string, options: NamespaceOptions = {}): Promise<NamespaceInfo> {
+    checkOptions("namespaces.create", options);
+    const { quotaBytes, history } = options;
+    const seconds = history === undefined ? undefined : milliseconds(history) / 1000;
+    if (!Number.isInteger(seconds ?? 0)) {
+      throw new RangeError("the history of a namespace must be whole seconds, such as 90s or 1h");
+    }
+    const body = wire.jsonBody({ quota_bytes: quotaBytes, history_seconds: seconds });
+    const answer = await this.#send({ method: "PUT", path: pathOf(name), ...body }, options);
+    return infoOf(wire.parseDocument(answer.body));
+  }
+
+  /** Returns all namespaces by name. */
+  async list(options: CallOptions = {}): Promise<NamespaceInfo[]> {
+    checkOptions("namespaces.list", options);
+    const { body } = await this.#send({ method: "GET", path: wire.paths.namespaces }, options);
+    return wire.listOf(wire.parseDocument(body)["namespaces"]).map(infoOf);
+  }
+
+  /** Deletes a namespace with all its keys. Resolves to false if there certainly was none. */
+  async delete(name: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("namespaces.delete", options);
+    const answer = await this.#send({ method: "DELETE", path: pathOf(name) }, options);
+    return wire.parseDocument(answer.body)["deleted"] === true || answer.followsLostAnswer === true;
+  }
+
+  async #send(request: Omit<ApiRequest, "kind">, { timeout, signal }: CallOptions) {
+    const options = { signal, ...(timeout === undefined ? {} : { timeout }) };
+    try {
+      return await this.#caller.call({ ...request, kind: "repeatable" }, options);
+    } catch (cause) {
+      const lacksRoute =
+        cause instanceof FlotillaError &&
+        cause.status === 404 &&
+        !["no_such_namespace", "bad_answer"].includes(cause.code);
+      const message = "the release of this node has no namespaces: upgrade all nodes";
+      throw lacksRoute ? new NotDoneError({ code: "upgrade_pending", message, cause }) : cause;
+    }
+  }
+}
+
+function pathOf(name: string): string {
+  checkName("the name of a namespace", name);
+  return `${wire.paths.namespaces}/${segmentOf(name)}`;
+}
+
+function infoOf(document: wire.Document): NamespaceInfo {
+  const count = (name: string): number | null =>
+    typeof document[name] === "number" ? document[name] : null;
+  return {
+    name: wire.text(document["name"]),
+    shard: Number(document["shard"]),
+    state: wire.text(document["state"]),
+    quotaBytes: Number(document["quota_bytes"]),
+    historyMs: 1000 * Number(document["history_seconds"]),
+    revision: wire.text(document["revision"]) || null,
+    keyCount: count("key_count"),
+    leaseCount: count("lease_count"),
+    usedBytes: count("used_bytes"),
+  };
+}

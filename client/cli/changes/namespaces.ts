@@ -1,0 +1,93 @@
+import type { NamespaceInfo } from "../../calls/namespaces.ts";
+import { Exit, exitCodes } from "../failure.ts";
+import { durationOf, type Input, UsageError } from "../input.ts";
+import { formatOf, printJson, printTable, report, sizeText, timeText } from "../output.ts";
+import type { Connection } from "../settings.ts";
+
+const units = ["B", "KiB", "MiB", "GiB", "TiB"];
+
+/** Creates a namespace, or changes its settings. */
+export async function create(input: Input, { client }: Connection): Promise<void> {
+  const [quota, history] = [input.text("quota"), input.text("history")];
+  const made = await client.namespaces.create(input.argument(0), {
+    quotaBytes: quota === undefined ? undefined : quotaOf(quota),
+    history: history === undefined ? undefined : historyOf(history),
+  });
+  const settings = `quota ${sizeText(made.quotaBytes)}, history ${historyText(made)}`;
+  report(input, jsonOf(made), `the namespace ${made.name} is open: ${settings}`);
+}
+
+/** Lists all namespaces with their settings and counters. */
+export async function list(input: Input, { client }: Connection): Promise<void> {
+  const all = await client.namespaces.list();
+  if (formatOf(input) === "json") {
+    printJson(all.map(jsonOf));
+    return;
+  }
+  await printTable(
+    ["namespace", "state", "shard", "revision", "keys", "leases", "used", "quota", "history"],
+    all.map((each) => [
+      each.name,
+      each.state,
+      ...[each.shard, each.revision, each.keyCount, each.leaseCount].map((n) => String(n ?? "-")),
+      each.usedBytes === null ? "-" : sizeText(each.usedBytes),
+      sizeText(each.quotaBytes),
+      historyText(each),
+    ]),
+  );
+}
+
+/** Deletes a namespace, after the user has confirmed it. */
+export async function remove(input: Input, { client }: Connection): Promise<void> {
+  const name = input.argument(0);
+  if (!input.has("yes")) {
+    if (!process.stdin.isTTY) {
+      throw new UsageError(`this deletes all keys of the namespace ${name}: confirm it with --yes`);
+    }
+    const { confirm } = await import("@clack/prompts");
+    const message = `Delete the namespace ${name} with all its keys?`;
+    if ((await confirm({ message, initialValue: false, output: process.stderr })) !== true) {
+      throw new Exit(exitCodes.error, "nothing was deleted");
+    }
+  }
+  if (!(await client.namespaces.delete(name))) {
+    throw new Exit(exitCodes.notFound, `there is no namespace ${name}`);
+  }
+  report(input, { deleted: true }, `deleted the namespace ${name}`);
+}
+
+function quotaOf(text: string): number {
+  const [, count, unit = "B"] = /^(\d+(?:\.\d+)?) ?(B|[KMGT]iB)?$/.exec(text) ?? [];
+  const bytes = Math.floor(Number(count) * 1024 ** units.indexOf(unit));
+  if (!Number.isSafeInteger(bytes) || bytes < 1) {
+    throw new UsageError("--quota must be a size above 0, such as 500MiB or 8GiB");
+  }
+  return bytes;
+}
+
+function historyOf(text: string): number {
+  const ms = text === "0" ? 0 : durationOf(text, "--history");
+  if (ms % 1000 !== 0) {
+    throw new UsageError("--history must be whole seconds, such as 90s or 1h, or 0");
+  }
+  return ms;
+}
+
+function historyText({ historyMs }: NamespaceInfo): string {
+  return historyMs === 0 ? "unlimited" : timeText(historyMs);
+}
+
+function jsonOf(namespace: NamespaceInfo): object {
+  const { name, shard, state, revision } = namespace;
+  return {
+    name,
+    shard,
+    state,
+    quota_bytes: namespace.quotaBytes,
+    history_seconds: namespace.historyMs / 1000,
+    revision,
+    key_count: namespace.keyCount,
+    lease_count: namespace.leaseCount,
+    used_bytes: namespace.usedBytes,
+  };
+}

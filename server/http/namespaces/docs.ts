@@ -1,0 +1,99 @@
+import Type from "typebox";
+import { counterSchema } from "../forms/json-values.ts";
+import { commonProblems, json, problem, type RouteDocs } from "../kit/route-kit.ts";
+
+const quota = "Size of all versions from which puts and new leases are refused.";
+const history = "Age from which old versions are compacted. With 0, only clients compact.";
+const tenYearsSeconds = 3650 * 86_400;
+
+/** Schema of the body of requests that create or change a namespace. */
+export const namespaceBody = Type.Object(
+  {
+    quota_bytes: Type.Optional(
+      Type.Integer({ minimum: 1, maximum: 2 ** 50, description: `${quota} 2 GiB at first.` }),
+    ),
+    history_seconds: Type.Optional(
+      Type.Integer({
+        minimum: 0,
+        maximum: tenYearsSeconds,
+        description: `${history} 3600 at first.`,
+      }),
+    ),
+  },
+  { additionalProperties: false },
+);
+
+const unknown = "Null while the namespace does not answer.";
+const count = (description: string) =>
+  Type.Union([Type.Integer(), Type.Null()], { description: `${description} ${unknown}` });
+
+const namespaceSchema = Type.Object(
+  {
+    name: Type.String(),
+    shard: Type.Integer(),
+    state: Type.String({
+      description: "opening, open, loading (a restore or an import has not ended) or unavailable.",
+    }),
+    quota_bytes: Type.Integer({ description: quota }),
+    history_seconds: Type.Integer({ description: history }),
+    revision: Type.Union([counterSchema("The revision that etcd clients see."), Type.Null()]),
+    key_count: count("Keys that exist now."),
+    lease_count: count("Leases that have not ended."),
+    used_bytes: count("Size of all versions, which the quota limits."),
+  },
+  { title: "Namespace" },
+);
+
+const tags = ["namespaces"];
+const example = { name: "vault" };
+const refused = problem("`cluster_refuses`: `detail` says why.");
+
+/** Describes the routes of namespaces for OpenAPI. */
+export const namespaceDocs = {
+  list: {
+    id: "listNamespaces",
+    summary: "List all namespaces",
+    tags,
+    responses: {
+      ...commonProblems,
+      200: json(
+        "The namespaces, by name.",
+        Type.Object({ namespaces: Type.Array(namespaceSchema) }),
+      ),
+    },
+  },
+  put: {
+    id: "putNamespace",
+    summary: "Create a namespace, or change its settings",
+    description:
+      "Answers when the namespace is open. The body is optional, and a setting that it lacks stays as it is.",
+    tags,
+    example,
+    body: { quota_bytes: 2 ** 30 },
+    responses: { ...commonProblems, 200: json("The namespace.", namespaceSchema), 409: refused },
+  },
+  show: {
+    id: "getNamespace",
+    summary: "Show a namespace",
+    tags,
+    example,
+    responses: {
+      ...commonProblems,
+      200: json("The namespace.", namespaceSchema),
+      404: problem("`no_such_namespace`."),
+    },
+  },
+  delete: {
+    id: "deleteNamespace",
+    summary: "Delete a namespace with all its keys",
+    tags,
+    example,
+    responses: {
+      ...commonProblems,
+      200: json(
+        "The namespace does not exist any more. `deleted` is false if it did not exist before.",
+        Type.Object({ deleted: Type.Boolean() }),
+      ),
+    },
+  },
+} satisfies Record<string, RouteDocs>;

@@ -1,0 +1,47 @@
+import assert from "node:assert/strict";
+import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { changeMap } from "../../cluster/sharding/map-change.ts";
+import { namespacesOf } from "../../cluster/sharding/namespace-changes.ts";
+import { NamespaceAdmin } from "../../server/elastic/namespaces/admin.ts";
+import type { Namespace, Namespaces } from "../../server/keyspace/namespace-service.ts";
+import { systemTimers } from "../../server/runtime/timers.ts";
+import type { MapCommand, MetaOutcome } from "../../storage/commands/meta-commands.ts";
+import { change } from "../support/maps.ts";
+
+/** Returns the operations on a map in memory, where each namespace opens at once. */
+export function memoryNamespaceAdmin(
+  first: ClusterMap,
+  deliver = (apply: () => MetaOutcome): MetaOutcome => apply(),
+): NamespaceAdmin {
+  let map = first;
+  const apply = (command: MapCommand): MetaOutcome => {
+    assert.equal(command.type, "change");
+    if (command.ifEpoch !== map.epoch) {
+      return { type: "stale", epoch: map.epoch };
+    }
+    const next = changeMap(map, command.change);
+    if (next.type === "refused") {
+      return { ...next, epoch: map.epoch };
+    }
+    const replicas = namespacesOf(next.map).filter(({ namespace }) => !namespace.isOpen);
+    const openings = replicas.map(({ id }) => ({ type: "openNamespace", id }) as const);
+    map = change(next.map, { type: "setReplicas", replicas }, ...openings);
+    return { type: "changed", epoch: map.epoch };
+  };
+  return new NamespaceAdmin({
+    clock: () => performance.now(),
+    timers: systemTimers,
+    map: () => map,
+    isConnected: () => true,
+    propose: (command) => Promise.resolve().then(() => deliver(() => apply(command))),
+    catchUp: () => Promise.resolve(),
+  });
+}
+
+const counters = { revision: 1, compacted: -1, usedBytes: 0, keys: 0, leases: 0 };
+const empty: Pick<Namespace, "status"> = {
+  status: () => Promise.resolve({ ...counters, isSweeping: false, isLoading: false }),
+};
+
+/** Namespaces that are always empty, and only tell their counters. */
+export const emptyNamespaces: Namespaces = { open: () => Promise.resolve(empty as Namespace) };
