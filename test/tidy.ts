@@ -128,6 +128,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
     ["elastic/arcs", "moves the keys of some arcs from one shard to another"],
     ["elastic/replicas", "the steps in which replicas move"],
     ["elastic/shards", "the steps in which shards come and go"],
+    ["elastic/namespaces", "the steps in which namespaces come and go"],
     ["elastic", "accepts jobs and carries them out"],
     ["restore", "stores the records of a backup"],
     ["recovery", "revives shards that have lost their majority"],

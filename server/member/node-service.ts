@@ -164,7 +164,7 @@ export function elasticOf(
       runMeasuredArcMove({ router, map, clock, timers }, work ?? null, move, control),
     onEvent: (event) => events.onEvent?.(event),
     onRemoved: () => events.onRemoved(),
-    sizeOf: async (shard) => groups.machine(shard)?.sizeOnDisk() ?? 0,
+    sizeOf: async (shard) => (groups.machine(shard) ?? groups.namespace(shard))?.sizeOnDisk() ?? 0,
     replaceAfterMs: config.replaceAfterMs,
   });
 }
