@@ -1,6 +1,6 @@
 import type { NamespaceRecord } from "../../../cluster/sharding/namespaces.ts";
 import type { ShardId } from "../../../cluster/types.ts";
-import { noValue } from "../../../storage/namespace/history.ts";
+import { isOneKey, noValue } from "../../../storage/namespace/history.ts";
 import type { NamespaceCommand, NamespaceOutcome } from "../../../storage/namespace/messages.ts";
 import {
   type KeyAnswer,
@@ -78,7 +78,8 @@ export class OpenNamespace implements Namespace {
     const rule = this.#rights.rule(request.type, () => needsOf(request));
     const parts = partsOf(request);
     if (!parts.some(({ type }) => type === "put" || type === "delete")) {
-      return this.#guarded(rule, call, (context) => this.#read(request, context));
+      const isLong = parts.some((part) => part.type === "range" && !isOneKey(part.start, part.end));
+      return this.#guarded(rule, call, (context) => this.#read(request, context), isLong);
     }
     return this.#guarded(rule, call, async (context) => {
       this.#checkDisk(parts.some(({ type }) => type === "put"));
@@ -245,9 +246,16 @@ export class OpenNamespace implements Namespace {
     rule: Guarded,
     call: Call,
     run: (context: RequestContext) => Promise<T>,
+    isLong = false,
   ): Promise<T> {
     this.#record();
-    return this.#options.guard.run(rule, call.step(), run);
+    // Most requests need no signal, and aborting one at their end is expensive.
+    const deadlineMs = this.#options.clock() + call.timeoutMs;
+    return this.#options.guard.run(
+      rule,
+      isLong ? call.step() : { ...call.context(), deadlineMs },
+      run,
+    );
   }
 
   #admitting(rule: Guarded): (context: RequestContext) => RequestContext {
