@@ -2,6 +2,7 @@ import { backupCommands } from "./backup/commands.ts";
 import { namespaceCommands, shardCommands } from "./changes/commands.ts";
 import type { Input } from "./input.ts";
 import type { Connection } from "./settings.ts";
+import { importCommand } from "./transfer/commands.ts";
 
 /** One command, as `--help` shows it. */
 export interface CommandDescription {
@@ -131,25 +132,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     ],
     load: async () => (await import("./transfer/export.ts")).dump,
   },
-  {
-    usage: "import [file]",
-    summary: "store the keys of an export, or of a file from etcd, Consul, JSON, .env or CSV",
-    group: "Keys",
-    options: {
-      "--format <format>": "ndjson, etcd, consul, json, env or csv; recognised if not given",
-      "--prefix <text>": "put this text before every key",
-      "--on-conflict <action>": "for keys that exist: overwrite (the default), skip or fail",
-      "--dry-run": "check the file and count its keys, but store nothing",
-      "--skip <n>": "leave out the first n keys, to continue an import that has failed",
-      "--partial": "accept an export whose end is missing",
-    },
-    examples: [
-      "flotilla import sessions.ndjson",
-      "flotilla import sessions.ndjson --on-conflict skip --dry-run",
-      "echo DB=postgres | flotilla import --format env --prefix settings/",
-    ],
-    load: async () => (await import("./transfer/import.ts")).load,
-  },
+  importCommand,
   {
     usage: "del [keys...]",
     summary: "delete keys; in a script, --prefix deletes without asking",

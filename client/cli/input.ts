@@ -58,7 +58,7 @@ export class Input {
   refuse(names: readonly string[], reason: string): void {
     const name = names.find((each) => this.isTyped(each));
     if (name !== undefined) {
-      throw new UsageError(`--${name} ${reason}`);
+      throw new UsageError(`--${name.replace(/[A-Z]/g, "-$&").toLowerCase()} ${reason}`);
     }
   }
 

@@ -6,7 +6,7 @@ import { ServiceError } from "./errors.ts";
 export interface RestoreRequest {
   /** A name that the client has chosen for this attempt. */
   readonly run: string;
-  /** The records of the backup without its TTL groups, keys and kept answers. */
+  /** The records of the backup without its TTL groups, leases, keys and kept answers. */
   readonly outline: readonly BackupRecord[];
   readonly keepsTokens: boolean;
   /** SHA-256 of the token of a new administrator, or null. */
@@ -38,6 +38,20 @@ export interface PrefixRestoreRequest {
   readonly records: readonly BackupRecord[];
   readonly overwrites: boolean;
   readonly isDryRun: boolean;
+}
+
+/** The steps of the load of a namespace, in their order. `check` changes nothing. */
+export const namespaceSteps = ["check", "begin", "load", "end"] as const;
+
+/** One step of the load of a namespace, from a backup or from etcd. */
+export interface NamespaceLoadRequest {
+  readonly step: (typeof namespaceSteps)[number];
+  /** The restore of the whole cluster that is in progress, or null while clients work. */
+  readonly run: string | null;
+  /** For `load` and `end`, the result of `begin`. */
+  readonly shard: number;
+  /** The record `namespace`. For `load`, leases and keys follow. */
+  readonly records: readonly BackupRecord[];
 }
 
 /** The fate of the keys in one request. */
@@ -80,6 +94,8 @@ export interface Restores<Context> {
   abandon(context: Context): Promise<boolean>;
   /** Like `load`, but while clients work. */
   loadPrefix(request: PrefixRestoreRequest, context: Context): Promise<RestoreCounts>;
+  /** Fills a new or empty namespace. Resolves to its shard, or to null if there is none yet. */
+  loadNamespace(request: NamespaceLoadRequest, context: Context): Promise<number | null>;
 }
 
 /** Returns the error for a request that arrives before a restore is complete. */

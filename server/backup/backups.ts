@@ -1,13 +1,10 @@
 import { hasFeature } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { isNamespace } from "../../cluster/sharding/namespaces.ts";
 import { isInUse } from "../../cluster/sharding/shard-changes.ts";
 import { metaShard, type NodeId, Revision } from "../../cluster/types.ts";
-import {
-  type BackupRecord,
-  blockOf,
-  noRecords,
-  type RecordCounts,
-} from "../../storage/backup/records.ts";
+import { allKeysOf, noRecords, sumOf } from "../../storage/backup/counts.ts";
+import { type BackupRecord, blockOf } from "../../storage/backup/records.ts";
 import { decodeWith, encodeWith } from "../../storage/codec/wire-codec.ts";
 import { backupUnreadMs } from "../api/backups.ts";
 import { notStarted, ServiceError } from "../api/errors.ts";
@@ -133,7 +130,7 @@ export class Backups implements BackupSource {
       counts = sumOf(counts, block.counts);
       yield block.bytes;
     }
-    this.#end(run, "ok", `backup ${id} has read ${counts.keys} keys`);
+    this.#end(run, "ok", `backup ${id} has read ${allKeysOf(counts)} keys`);
     yield blockOf({ type: "end", ...counts });
   }
 
@@ -175,16 +172,6 @@ function beginOf({ id, map }: Run, cut: Cut): BackupRecord {
   const { takenAtMs } = cut;
   const revision = Revision(Math.max(...cut.shards.map((shard) => shard.revision)));
   const used = new Set<number>(cut.map.shards.filter(isInUse).map((shard) => shard.id));
-  const shards = cut.shards.filter(({ shard }) => used.has(shard));
+  const shards = cut.shards.filter(({ shard }) => used.has(shard) && !isNamespace(shard));
   return { type: "begin", backupId: id, clusterId, takenAtMs, featureLevel, revision, shards };
-}
-
-function sumOf(a: RecordCounts, b: RecordCounts): RecordCounts {
-  return {
-    roles: a.roles + b.roles,
-    users: a.users + b.users,
-    groups: a.groups + b.groups,
-    keys: a.keys + b.keys,
-    answers: a.answers + b.answers,
-  };
 }

@@ -4,7 +4,8 @@ import { pause, type Timer } from "../runtime/timers.ts";
 import { closeCut, type Cut, type CutOptions, setbackOf } from "./cut.ts";
 import { chunkLost, errorOf } from "./failures.ts";
 import { type BackupAnswer, type BackupRequest, leaseMs, travelMs } from "./protocol.ts";
-import { blockOf, noRecords } from "../../storage/backup/records.ts";
+import { noRecords } from "../../storage/backup/counts.ts";
+import { blockOf } from "../../storage/backup/records.ts";
 import { chunkKeyOf, type ChunkName } from "../../storage/commands/large/large-commands.ts";
 import { chunksOf } from "../../storage/commands/large/manifest.ts";
 

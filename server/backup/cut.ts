@@ -6,7 +6,13 @@ import type { Decision } from "../../storage/transactions/rows.ts";
 import type { ServiceError } from "../api/errors.ts";
 import { pause, type Timers } from "../runtime/timers.ts";
 import { errorOf, type Setback } from "./failures.ts";
-import { type BackupAnswer, type BackupRequest, confirmMs, travelMs } from "./protocol.ts";
+import {
+  type BackupAnswer,
+  type BackupRequest,
+  confirmMs,
+  openNamespacesOf,
+  travelMs,
+} from "./protocol.ts";
 
 /** The parts that a coordinator needs to make a cut. */
 export interface CutOptions {
@@ -99,7 +105,9 @@ export function setbackOf(node: NodeId, answer: BackupAnswer | null): Setback {
 
 /** A retired shard has no keys, but it may have decided transactions. */
 function shardsOf({ shards }: ClusterMap): readonly ShardId[] {
-  return shards.filter((shard) => !isUnfilled(shard)).map(({ id }) => id);
+  return shards
+    .filter((shard) => shard.namespace?.isOpen ?? !isUnfilled(shard))
+    .map(({ id }) => id);
 }
 
 async function tryCut(
@@ -110,6 +118,7 @@ async function tryCut(
 ): Promise<Cut | Setback> {
   const { ask, leaderOf, wallClock } = options;
   const shards = shardsOf(map);
+  const namespaces = openNamespacesOf(map);
   const lastMoves = new Map(map.shards.map(({ id, lastMove = 0 }) => [id, lastMove]));
   const holders = new Map<ShardId, NodeId>();
   for (const shard of shards) {
@@ -125,7 +134,8 @@ async function tryCut(
   const decisions: Decision[] = [];
   const hold = async (node: NodeId): Promise<Setback | null> => {
     const led = shards.filter((shard) => holders.get(shard) === node);
-    const answer = await ask(node, { type: "hold", id, shards: led, holdMs }, holdMs + travelMs);
+    const request = { type: "hold", id, shards: led, holdMs, namespaces } as const;
+    const answer = await ask(node, request, holdMs + travelMs);
     if (answer?.type !== "held") {
       return setbackOf(node, answer);
     }

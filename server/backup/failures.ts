@@ -56,6 +56,8 @@ export function errorOf({ reason, node, shard }: Setback): ServiceError {
       return failed(
         `keys of shard ${shard} are between two shards: see flotilla jobs, and try again`,
       );
+    case "other_namespaces":
+      return failed("namespaces are being created, changed or deleted all the time: try again");
     case "busy":
       return failed(`${node} serves too many other backups: try again when they have ended`);
     case "forgotten":

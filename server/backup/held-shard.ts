@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from "node:util";
 import { assert } from "../../cluster/assert.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
@@ -6,6 +7,7 @@ import type { ShardCut } from "../../storage/backup/records.ts";
 import {
   accessRecords,
   dataRecords,
+  namespaceRecords,
   type RecordBlock,
   type ShardRecords,
 } from "../../storage/backup/shard-records.ts";
@@ -13,8 +15,9 @@ import { isRestoring } from "../../storage/commands/restore-commands.ts";
 import type { Commit } from "../../storage/commands/step-commands.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { MetaStateMachine } from "../../storage/machine/meta-state-machine.ts";
+import { NamespaceMachine } from "../../storage/namespace/namespace-machine.ts";
 import type { Decision } from "../../storage/transactions/rows.ts";
-import { type Miss, miss } from "./protocol.ts";
+import { type Miss, miss, type OpenNamespace, openNamespacesOf } from "./protocol.ts";
 
 /** The part of one shard in a cut, on the shard's leader. README.md has the steps. */
 export class HeldShard {
@@ -45,7 +48,7 @@ export class HeldShard {
   }
 
   /** Waits until the entries in the log are applied, and freezes the state. */
-  async freeze(): Promise<ShardCut | Miss> {
+  async freeze(namespaces: readonly OpenNamespace[]): Promise<ShardCut | Miss> {
     const { raft, machine, proposals } = this.#replica;
     this.#replica.catchUp();
     if (machine.appliedIndex < raft.lastIndex) {
@@ -60,9 +63,15 @@ export class HeldShard {
     if (machine instanceof MetaStateMachine && isRestoring(machine.restore)) {
       return miss("restoring");
     }
+    if (
+      machine instanceof MetaStateMachine &&
+      !isDeepStrictEqual(namespaces, openNamespacesOf(machine.map))
+    ) {
+      return miss("other_namespaces");
+    }
     const { appliedIndex, revision, digest } = machine;
     const cut = { shard: this.shard, appliedIndex, revision, digest };
-    this.#frozen = { cut, records: recordsOf(this.#replica, this.#commits) };
+    this.#frozen = { cut, records: recordsOf(this.#replica, this.#commits, namespaces) };
     if (machine instanceof KvStateMachine) {
       const { decisions, parts } = machine.ledger;
       this.decisions = [...decisions.values()];
@@ -142,9 +151,18 @@ export class HeldShard {
   }
 }
 
-function recordsOf({ machine }: Replica, commits: ReadonlyMap<string, Commit>): ShardRecords {
+function recordsOf(
+  { shard, machine }: Replica,
+  commits: ReadonlyMap<string, Commit>,
+  namespaces: readonly OpenNamespace[],
+): ShardRecords {
   if (machine instanceof MetaStateMachine) {
     return accessRecords(machine.access);
+  }
+  if (machine instanceof NamespaceMachine) {
+    const settings = namespaces.find((each) => each.shard === shard);
+    assert(settings !== undefined, "a coordinator names every namespace that it holds");
+    return namespaceRecords(machine.freeze(), settings, machine.status);
   }
   assert(machine instanceof KvStateMachine, "a shard has an unknown state machine");
   // Reading the digest writes the ledger to the state.

@@ -100,7 +100,7 @@ export class Holder {
 
   async #hold(
     from: NodeId,
-    { id, shards, holdMs }: Extract<BackupRequest, { type: "hold" }>,
+    { id, shards, holdMs, namespaces }: Extract<BackupRequest, { type: "hold" }>,
   ): Promise<BackupAnswer> {
     const { multiRaft, isDiskLow } = this.#options;
     if (isDiskLow()) {
@@ -123,7 +123,9 @@ export class Holder {
     }
     const late = (shard: ShardId) => ended.then(() => miss("late", shard));
     const results = await Promise.all(
-      [...holding.shards.values()].map((held) => Promise.race([held.freeze(), late(held.shard)])),
+      [...holding.shards.values()].map((held) =>
+        Promise.race([held.freeze(namespaces), late(held.shard)]),
+      ),
     );
     const cuts = results.filter((result): result is ShardCut => !("reason" in result));
     const homes = [...new Set([...holding.shards.values()].flatMap((held) => held.homes))];

@@ -1,18 +1,38 @@
+import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { ShardId } from "../../cluster/types.ts";
-import {
-  countFields,
-  type ShardCut,
-  shardCutField,
-  uploadFields,
-} from "../../storage/backup/records.ts";
+import { countFields } from "../../storage/backup/counts.ts";
+import { type NamedSettings, settingsFields } from "../../storage/backup/namespace-records.ts";
+import { type ShardCut, shardCutField, uploadFields } from "../../storage/backup/records.ts";
 import type { RecordBlock } from "../../storage/backup/shard-records.ts";
 import * as field from "../../storage/codec/fields.ts";
 import { type Decision, decisionField } from "../../storage/transactions/rows.ts";
 
+/** A namespace that belongs in a backup. */
+export interface OpenNamespace extends NamedSettings {
+  readonly shard: ShardId;
+}
+
+/** Returns the namespaces of a map that belong in a backup. */
+export function openNamespacesOf(map: ClusterMap | null): readonly OpenNamespace[] {
+  return (map?.shards ?? []).flatMap(({ id: shard, namespace }) => {
+    if (namespace?.isOpen !== true) {
+      return [];
+    }
+    const { name, quotaBytes, historyMs } = namespace;
+    return { shard, name, quotaBytes, historyMs };
+  });
+}
+
 /** A request from a backup's coordinator to a holder. `id` names one attempt to make a cut. */
 export type BackupRequest = { readonly id: string } & (
   | /** Hold back the writes of these shards for at most `holdMs`, and freeze their states. */
-    { readonly type: "hold"; readonly shards: readonly ShardId[]; readonly holdMs: number }
+    {
+      readonly type: "hold";
+      readonly shards: readonly ShardId[];
+      readonly holdMs: number;
+      /** The namespaces of the whole cluster, as the coordinator knows them. */
+      readonly namespaces: readonly OpenNamespace[];
+    }
     /** Let the writes continue, and confirm that the frozen states were current until now. */
   | { readonly type: "confirm" }
   /** Send the decisions in the frozen state of this home shard. */
@@ -40,6 +60,7 @@ export type BackupRequest = { readonly id: string } & (
  * - `late`: the hold has ended too early.
  * - `busy`: the holder serves too many other backups.
  * - `forgotten`: the holder has no frozen states for this attempt, for example after a restart.
+ * - `other_namespaces`: the meta shard has other namespaces than the coordinator knows.
  */
 const missReasons = [
   "not_leader",
@@ -49,6 +70,7 @@ const missReasons = [
   "disk_full",
   "unreadable",
   "restoring",
+  "other_namespaces",
 ] as const;
 
 /** The answer of a holder that cannot do what was asked. */
@@ -84,12 +106,13 @@ export function miss(reason: Miss["reason"], shard: ShardId | null = null): Miss
 const { bytes, list, optional, struct, text: id, uint } = field;
 const shard = field.checked(uint, ShardId);
 const decisions = list(decisionField, 4);
+const namespaces = list(struct<OpenNamespace>({ shard, ...settingsFields }), 4);
 
 /** The binary form of a request. */
 export const requestField: field.Field<BackupRequest> = field.union<BackupRequest>(
   "request for a backup",
   {
-    hold: { code: 1, fields: { id, shards: list(shard), holdMs: uint } },
+    hold: { code: 1, fields: { id, shards: list(shard), holdMs: uint, namespaces } },
     confirm: { code: 2, fields: { id } },
     pull: { code: 3, fields: { id, shard, block: uint, decisions } },
     keep: { code: 4, fields: { id } },

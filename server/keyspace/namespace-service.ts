@@ -10,6 +10,9 @@ import type {
 import type { ShardId } from "../../cluster/types.ts";
 import type { Call } from "./call.ts";
 
+/** The part of a call that a restore has, too. */
+export type StepCall = Pick<Call, "step" | "timeoutMs" | "isOpen">;
+
 /** An answer, with the revision that the namespace had then. */
 export interface AtRevision {
   readonly revision: number;
@@ -105,11 +108,11 @@ export interface Namespace {
   lease(id: bigint, withKeys: boolean, call: Call): Promise<LeaseState>;
   leases(call: Call): Promise<AtRevision & { readonly ids: readonly bigint[] }>;
   /** Needs no permission. Without `isConfirmed`, the counters may be out of date. */
-  status(isConfirmed: boolean, call: Call): Promise<NamespaceStatus>;
+  status(isConfirmed: boolean, call: StepCall): Promise<NamespaceStatus>;
   /** Opens a stream of watches. It counts as one watcher of the node. */
   watch(client: WatchClient, call: Call): WatchSet;
   /** Needs the permission `admin`. */
-  load(step: LoadStep, call: Call): Promise<AtRevision>;
+  load(step: LoadStep, call: StepCall): Promise<AtRevision>;
 }
 
 /** The namespaces of the cluster. */
@@ -118,5 +121,5 @@ export interface Namespaces {
    * Returns a namespace that is open, or waits for it until the call's time limit. Rejects with
    * `no_such_namespace`. The name `default` is created at its first use.
    */
-  open(name: string, call: Call): Promise<Namespace>;
+  open(name: string, call: StepCall): Promise<Namespace>;
 }

@@ -144,10 +144,10 @@ export class ClusterNode {
     this.finisher = finisherOf(this, options);
     this.collector = collectorOf(this, options);
     this.keyspace = keyspaceOf(this, options);
-    this.restorer = restorerOf(this, options);
     this.recovery = recoveryOf(this, this.#forwarder, options);
     this.elastic = elasticOf(this, this.#forwarder, options);
     this.namespaces = namespacesOf(this, this.#namespaceReplicas, options);
+    this.restorer = restorerOf(this, options);
     this.backups = backupsOf(this, this.#forwarder, options);
     this.#requests = this.#makeRequestServer(localReads, freeKeys, rights);
     const { groups, router, leaderOf } = this;

@@ -25,6 +25,7 @@ import { NamespaceDirectory } from "../keyspace/namespaces/directory.ts";
 import type { NamespaceReplicas } from "../keyspace/namespaces/replicas.ts";
 import { LockRequests } from "../locks/lock-requests.ts";
 import { TakeRequests } from "../queues/take-requests.ts";
+import { namespaceWayOf } from "../restore/namespace-way.ts";
 import { Restorer } from "../restore/restorer.ts";
 import { lossOf } from "../routing/failures.ts";
 import type { Forwarder } from "../routing/forwarder.ts";
@@ -236,7 +237,8 @@ export function namespacesOf(
 
 /** Builds the part of a node that restores backups. */
 export function restorerOf(
-  node: KeyspaceParts & Pick<ClusterParts, "loads">,
+  node: KeyspaceParts &
+    Pick<ClusterParts, "loads" | "elastic"> & { readonly namespaces: Namespaces },
   options: ClusterNodeOptions,
 ): Restorer {
   const { router, access, groups } = node;
@@ -244,6 +246,12 @@ export function restorerOf(
   const editor = new MapEditor(router, clock);
   return new Restorer({
     router,
+    namespaces: namespaceWayOf(
+      node.namespaces,
+      node.elastic.namespaces,
+      () => node.reconciler.map,
+      clock,
+    ),
     mark: () => groups.restore,
     jobs: () => groups.jobs,
     catchUp: () => access.catchUp(),

@@ -58,7 +58,8 @@ export function planOf(census: Census): Omit<RecoveryPlan, "openTransactions"> {
   return { id, bans: absentNodes(census), promotes, shards };
 }
 
-function lostShard(census: Census, { id: shard, voters: planned }: ShardRecord): LostShard | null {
+function lostShard(census: Census, record: ShardRecord): LostShard | null {
+  const { id: shard, voters: planned, namespace } = record;
   const intact = intactReplicas(census, shard);
   const isLost = (id: NodeId): boolean => !intact.some(({ node }) => node === id);
   const best = intact.find(({ lastIndex }) => lastIndex > 0);
@@ -72,13 +73,15 @@ function lostShard(census: Census, { id: shard, voters: planned }: ShardRecord):
   }
   const lostVoters = [...new Set(halves.flat())].filter(isLost).sort();
   if (best === undefined) {
-    return { shard, survivor: null, lostVoters, mayLose: "all of its keys" };
+    const mayLose = namespace ? `all keys of the namespace ${namespace.name}` : "all of its keys";
+    return { shard, survivor: null, lostVoters, mayLose };
   }
   const { node, lastTerm, lastIndex, revision } = best;
-  const what =
-    shard === metaShard
-      ? "changes of nodes, users, roles and tokens"
-      : `writes after revision ${revision}`;
+  // The clients of a namespace see other revisions than those of its shard.
+  const writes = namespace
+    ? `writes to the namespace ${namespace.name}`
+    : `writes after revision ${revision}`;
+  const what = shard === metaShard ? "changes of nodes, users, roles and tokens" : writes;
   const mayLose = `${what} that only ${lostVoters.join(", ")} had received`;
   return { shard, survivor: { node, lastTerm, lastIndex, revision }, lostVoters, mayLose };
 }

@@ -12,6 +12,7 @@ import type { AuditLog } from "../access/audit-log.ts";
 import { ServiceError } from "../api/errors.ts";
 import type { ClusterEvent } from "../api/events.ts";
 import {
+  type NamespaceLoadRequest,
   type PrefixRestoreRequest,
   type RestoreBegun,
   type RestoreCounts,
@@ -27,6 +28,8 @@ import type { Router } from "../routing/router.ts";
 import { pause, type Timers } from "../runtime/timers.ts";
 import { Loads } from "./loads.ts";
 import { Marks, type MarksOptions } from "./marks.ts";
+import type { NamespaceWay } from "./namespace-way.ts";
+import { NamespaceWork } from "./namespace-work.ts";
 import { accessOf, summaryOf } from "./outline.ts";
 import { checkRoom } from "./room.ts";
 import { ShardWork, superseded } from "./shard-work.ts";
@@ -34,6 +37,7 @@ import { ShardWork, superseded } from "./shard-work.ts";
 /** The parts of a node that restores use. */
 export interface RestorerOptions extends MarksOptions {
   readonly router: Router;
+  readonly namespaces: NamespaceWay;
   readonly access: () => AccessState;
   readonly jobs: () => readonly Job[];
   readonly limits: Limits;
@@ -88,8 +92,12 @@ export class Restorer implements Restores<RequestContext> {
       throw new ServiceError("cluster_refuses", detail);
     }
     // Look before closing, so that a restore into the wrong cluster does not disturb its clients.
-    if (!isRestoring(found) && !(await new ShardWork(router, context).isEmpty())) {
-      throw notEmpty(found?.phase === "done" && found.backupId === summary.backupId);
+    if (!isRestoring(found)) {
+      const isSame = found?.phase === "done" && found.backupId === summary.backupId;
+      const objection = await this.#objection(request, context, isSame);
+      if (objection !== null) {
+        throw objection;
+      }
     }
     // A restore that continues has filled a part of the room itself.
     if (request.size !== undefined && !hasRecords(found)) {
@@ -102,7 +110,7 @@ export class Restorer implements Restores<RequestContext> {
     const work = new ShardWork(router, later);
     let mark = await this.#marks.change((now) => attemptAfter(now, silent, request.run, summary));
     if (mark.phase === "checking") {
-      mark = await this.#check(mark, work);
+      mark = await this.#check(mark, work, () => this.#objection(request, later, false));
     }
     if (mark.phase === "loading") {
       await work.stage(mark, "loading");
@@ -118,7 +126,9 @@ export class Restorer implements Restores<RequestContext> {
     if (mark.phase === "discarding") {
       await work.stage(mark, "closed");
       const halfwayMs = (clock() + later.deadlineMs) / 2;
-      if (!(await work.discard(mark, () => clock() < halfwayMs))) {
+      const hasTime = () => clock() < halfwayMs;
+      const namespaces = this.#namespaces(later);
+      if (!(await work.discard(mark, hasTime)) || !(await namespaces.discard(hasTime))) {
         return false;
       }
       mark = await this.#advance(mark, "discarding", "withdrawing");
@@ -154,14 +164,30 @@ export class Restorer implements Restores<RequestContext> {
     return last;
   }
 
+  /** Resolves to the error for a cluster that is not empty, otherwise to null. */
+  async #objection({ outline }: RestoreRequest, context: RequestContext, isSameBackup: boolean) {
+    return (await new ShardWork(this.#options.router, context).isEmpty())
+      ? this.#namespaces(context).objection(outline)
+      : notEmpty(isSameBackup);
+  }
+
+  #namespaces(context: RequestContext): NamespaceWork {
+    return new NamespaceWork(this.#options.namespaces, context);
+  }
+
   /** Closes all shards. If they are not empty, opens them again and throws. */
-  async #check(checking: RestoreMark, work: ShardWork): Promise<RestoreMark> {
+  async #check(
+    checking: RestoreMark,
+    work: ShardWork,
+    look: () => Promise<ServiceError | null>,
+  ): Promise<RestoreMark> {
     await work.stage(checking, "closed");
-    const phase = (await work.isEmpty()) ? "loading" : "withdrawing";
+    const objection = await look();
+    const phase = objection === null ? "loading" : "withdrawing";
     const mark = await this.#advance(checking, "checking", phase);
     if (mark.phase === "withdrawing" || mark.phase === "withdrawn") {
       await this.#withdraw(mark, work);
-      throw notEmpty(false);
+      throw objection ?? notEmpty(false);
     }
     return mark;
   }
@@ -172,20 +198,53 @@ export class Restorer implements Restores<RequestContext> {
   }
 
   async load(run: string, records: readonly BackupRecord[], context: RequestContext) {
-    const { router, limits, clock } = this.#options;
+    const { router, limits } = this.#options;
+    const mark = await this.#continue(run);
+    const loads = new Loads(records, router.table, limits, () => true);
+    return new ShardWork(router, context).load(loads, { attempt: mark.attempt, overwrites: false });
+  }
+
+  async loadNamespace(request: NamespaceLoadRequest, context: RequestContext) {
+    const { router, onEvent } = this.#options;
+    const {
+      run,
+      step,
+      records: [head],
+    } = request;
+    requireFeature(router, "namespaces", "a namespace");
+    if (run === null) {
+      const mark = await this.#marks.read();
+      if (isRestoring(mark)) {
+        throw restoreIncomplete(mark);
+      }
+    } else if (step === "end") {
+      throw new ServiceError("bad_request", "the finish of a restore opens its namespaces");
+    } else {
+      await this.#continue(run);
+    }
+    const shard = await this.#namespaces(context).step(request);
+    if (step === "end" && head?.type === "namespace") {
+      const detail = `the namespace ${head.name} is loaded, with ${head.keys} keys`;
+      onEvent({ kind: "restore_ended", detail });
+    }
+    return shard;
+  }
+
+  /** Returns the mark, and shows that its attempt is alive. Throws unless `run` is loading. */
+  async #continue(run: string): Promise<RestoreMark> {
+    const { clock } = this.#options;
     const isOwn = (mark: RestoreMark | null) => mark?.run === run && mark.phase === "loading";
     const mark = isOwn(this.mark) ? this.mark : await this.#marks.read();
     if (mark === null || !isOwn(mark)) {
       throw superseded();
     }
-    const loads = new Loads(records, router.table, limits, () => true);
     if (clock() - this.#beatAtMs >= beatMs) {
       this.#beatAtMs = clock();
       // The answer does not matter: if the mark has changed, another node has done the same.
       const next = { ...mark, step: mark.step + 1 };
       await this.#options.propose({ type: "restore", mark: next, access: null });
     }
-    return new ShardWork(router, context).load(loads, { attempt: mark.attempt, overwrites: false });
+    return mark;
   }
 
   async finish(request: RestoreRequest, context: RequestContext): Promise<void> {
@@ -209,8 +268,10 @@ export class Restorer implements Restores<RequestContext> {
         const detail = `the cluster has ${keys} of the backup's ${mark.keys} keys; run \`flotilla restore\` again`;
         throw new ServiceError("cluster_refuses", detail);
       }
+      await this.#namespaces(context).checkAll(request.outline);
       await this.#advance(mark, "loading", "opening");
     }
+    await this.#namespaces(context).openAll(request.outline);
     await work.stage(mark, "open");
     const lineage = hash("sha256", `${mark.run} ${mark.attempt}`, "hex").slice(0, 10);
     await this.#marks.change((now) => {

@@ -6,6 +6,7 @@ import {
   type LargeValue,
   type MaybeLarge,
 } from "../commands/large/manifest.ts";
+import type { NamespaceHead, NamespaceItem } from "./namespace-records.ts";
 
 /** Begins a large value. A restore decides by this record whether it needs the chunks. */
 export interface UploadRecord {
@@ -28,6 +29,7 @@ type KeyRecord = MaybeLarge & { readonly type: "key"; readonly key: Uint8Array }
 type OtherRecord = {
   readonly type: "begin" | "access" | "role" | "user" | "group" | "answer" | "end";
 };
+type NamespaceRecord = NamespaceHead | NamespaceItem;
 
 /** A large value whose `upload` record has passed, but not its key. */
 interface Begun {
@@ -42,7 +44,7 @@ export class LargeCheck {
   #begun: Begun | null = null;
 
   /** Takes the next record. Throws CodecError if it does not fit the records before it. */
-  add(record: UploadRecord | ChunkRecord | KeyRecord | OtherRecord): void {
+  add(record: UploadRecord | ChunkRecord | KeyRecord | NamespaceRecord | OtherRecord): void {
     const begun = this.#begun;
     if (begun === null) {
       if (record.type === "upload") {

@@ -1,7 +1,7 @@
 import { createHash, timingSafeEqual } from "node:crypto";
+import { type RecordCounts, sumOf } from "./counts.ts";
 import { Cipher, cipherName, type BackupKey } from "./encryption.ts";
 import { BackupError, damaged } from "./failure.ts";
-import type { RecordCounts } from "./records.ts";
 
 /** The file that makes a backup complete. */
 export const manifestFile = "manifest.json";
@@ -105,7 +105,8 @@ export function decodeManifest(path: string, content: Buffer): Manifest {
   if (wrong !== undefined) {
     throw damaged(path, `its property ${wrong[0]} is invalid`);
   }
-  return Object.fromEntries(Object.keys(checks).map((name) => [name, json[name]])) as never;
+  const known = Object.fromEntries(Object.keys(checks).map((name) => [name, json[name]]));
+  return { ...known, counts: sumOf(json["counts"] as Partial<RecordCounts>) } as never;
 }
 
 /**
@@ -159,6 +160,7 @@ function parseJson(content: Buffer): Readonly<Record<string, unknown>> | null {
 type Check = (value: unknown) => boolean;
 
 const isCount: Check = (value) => Number.isSafeInteger(value) && (value as number) >= 0;
+const isCountOrAbsent: Check = (value) => value === undefined || isCount(value);
 
 function matches(pattern: RegExp): Check {
   return (value) => typeof value === "string" && pattern.test(value);
@@ -189,7 +191,15 @@ const checks: Readonly<Record<keyof Manifest, Check>> = {
   feature_level: isCount,
   revision: isCount,
   shards: isCount,
-  counts: has({ roles: isCount, users: isCount, groups: isCount, keys: isCount, answers: isCount }),
+  counts: has({
+    roles: isCount,
+    users: isCount,
+    groups: isCount,
+    keys: isCount,
+    answers: isCount,
+    namespaces: isCountOrAbsent,
+    namespace_keys: isCountOrAbsent,
+  }),
   record_bytes: isCount,
   encryption: (value) => value === null || isEncryption(value),
   files: (value) => Array.isArray(value) && value.length > 0 && value.every(isFile),

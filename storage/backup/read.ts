@@ -1,5 +1,6 @@
 import { CodecError } from "../codec/wire-codec.ts";
 import { readManifest } from "./catalog.ts";
+import { differingCount } from "./counts.ts";
 import { DataFileReader } from "./data-file.ts";
 import type { BackupKey, Cipher } from "./encryption.ts";
 import { BackupError, damaged } from "./failure.ts";
@@ -100,8 +101,7 @@ function agrees(record: BackupRecord | undefined, manifest: Manifest): boolean {
       record.revision === manifest.revision
     );
   }
-  const names = ["keys", "groups", "answers", "users", "roles"] as const;
-  return record?.type !== "end" || names.every((name) => record[name] === manifest.counts[name]);
+  return record?.type !== "end" || differingCount(record, manifest.counts) === undefined;
 }
 
 /** Adds the file to an error of the records. */

@@ -13,14 +13,21 @@ import {
   withManifest,
   writeManifest,
 } from "../commands/large/manifest.ts";
+import { countRecord, differingCount, endField, type EndRecord, noRecords } from "./counts.ts";
 import { type ChunkRecord, LargeCheck, type UploadRecord } from "./large-records.ts";
+import {
+  NamespaceCheck,
+  namespaceForms,
+  type NamespaceHead,
+  type NamespaceItem,
+} from "./namespace-records.ts";
 
 /**
  * One item of a backup. Records name no shard, so they fit a cluster with any number of shards.
  *
  * A stream has this order: `begin`, `access`, all roles, all users, then for each shard its TTL
- * groups, its keys in byte order and its kept answers, and `end`. The key of a large value follows
- * its `upload` and all its chunks.
+ * groups, its keys in byte order and its kept answers, then the namespaces, and `end`. The key of a
+ * large value follows its `upload` and all its chunks.
  */
 export type BackupRecord =
   | BeginRecord
@@ -32,6 +39,8 @@ export type BackupRecord =
   | UploadRecord
   | ChunkRecord
   | AnswerRecord
+  | NamespaceHead
+  | NamespaceItem
   | EndRecord;
 
 /** Says which moment of which cluster the stream shows. */
@@ -103,20 +112,6 @@ export interface AnswerRecord {
   readonly outcome: Uint8Array;
 }
 
-/** The number of records of each kind in a stream. */
-export interface RecordCounts {
-  readonly roles: number;
-  readonly users: number;
-  readonly groups: number;
-  readonly keys: number;
-  readonly answers: number;
-}
-
-/** The last record. A stream without it is incomplete. */
-export interface EndRecord extends RecordCounts {
-  readonly type: "end";
-}
-
 const { bool, bytes, nullable, revision, text, uint } = field;
 
 /** The binary form of a `ShardCut`. */
@@ -126,15 +121,6 @@ export const shardCutField: field.Field<ShardCut> = field.struct({
   revision,
   digest: text,
 });
-
-/** The binary form of `RecordCounts`. */
-export const countFields: field.Fields<RecordCounts> = {
-  roles: uint,
-  users: uint,
-  groups: uint,
-  keys: uint,
-  answers: uint,
-};
 
 /** The binary form of an `UploadRecord`. */
 export const uploadFields: field.Fields<Omit<UploadRecord, "type">> = {
@@ -199,9 +185,10 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
     code: 7,
     fields: { name: bytes, resource: bytes, client: text, fingerprint: text, outcome: bytes },
   },
-  end: { code: 8, fields: countFields },
+  end: { code: 8, fields: endField },
   upload: { code: 9, fields: uploadFields },
   chunk: { code: 10, fields: { key: bytes, id: uploadIdField, index: uint, bytes } },
+  ...namespaceForms,
 });
 
 /** Maximum size of an encoded record. It is far above the largest value. */
@@ -282,42 +269,15 @@ export async function* encodeRecords(
   }
 }
 
-/** The property of `RecordCounts` that counts each kind of record. */
-const countNames = {
-  role: "roles",
-  user: "users",
-  group: "groups",
-  key: "keys",
-  answer: "answers",
-} as const;
-
-/** The counts of a stream without records. */
-export const noRecords: RecordCounts = { roles: 0, users: 0, groups: 0, keys: 0, answers: 0 };
-
-/** Adds a record to `counts`, if records of its kind are counted. */
-export function countRecord(
-  counts: Record<keyof RecordCounts, number>,
-  { type }: BackupRecord,
-): void {
-  if (
-    type === "key" ||
-    type === "answer" ||
-    type === "group" ||
-    type === "user" ||
-    type === "role"
-  ) {
-    counts[countNames[type]] += 1;
-  }
-}
-
 /**
  * Decodes a stream that arrives in chunks of any size. Throws CodecError unless the stream has
- * `begin` first and `end` last, with true counts and whole large values. Bytes in records are views
- * of the chunks.
+ * `begin` first and `end` last, with true counts, whole large values and whole namespaces. Bytes in
+ * records are views of the chunks.
  */
 export class RecordReader {
   readonly #counts = { ...noRecords };
   readonly #large = new LargeCheck();
+  readonly #namespaces = new NamespaceCheck();
   #place: "before" | "inside" | "after" = "before";
   /** Chunks with the start of the next record, their size, and the size that it needs. */
   #rest: Uint8Array[] = [];
@@ -368,13 +328,14 @@ export class RecordReader {
       this.#place = "inside";
     } else if (record.type === "end") {
       this.#place = "after";
-      const wrong = Object.values(countNames).find((name) => record[name] !== this.#counts[name]);
+      const wrong = differingCount(record, this.#counts);
       if (wrong !== undefined) {
         const found = `${this.#counts[wrong]} ${wrong}`;
-        throw new CodecError("malformed", `the backup has ${found}, not ${record[wrong]}`);
+        throw new CodecError("malformed", `the backup has ${found}, not ${record[wrong] ?? 0}`);
       }
     }
     this.#large.add(record);
+    this.#namespaces.add(record);
     countRecord(this.#counts, record);
     return record;
   }

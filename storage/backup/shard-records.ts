@@ -10,20 +10,17 @@ import {
   type StoredRecord,
 } from "../machine/key-table.ts";
 import { decodeStoredGroup, groupNameIn } from "../machine/ttl-groups.ts";
+import { frozenRecords } from "../namespace/frozen.ts";
+import type { NamespaceStatus } from "../namespace/requests.ts";
 import { StateDigest } from "../state/digest.ts";
 import { expiryClockOf, remainingAt } from "../state/expiry-clock.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { type CommitOf, DecidedWrites } from "./decided-writes.ts";
-import {
-  type BackupRecord,
-  blockBytes,
-  countRecord,
-  noRecords,
-  type RecordCounts,
-  RecordWriter,
-} from "./records.ts";
+import { countRecord, noRecords, type RecordCounts } from "./counts.ts";
+import type { NamedSettings } from "./namespace-records.ts";
+import { type BackupRecord, blockBytes, RecordWriter } from "./records.ts";
 import { withManifest } from "../commands/large/manifest.ts";
 import type { UploadRecord } from "./large-records.ts";
 
@@ -54,12 +51,28 @@ export function accessRecords({ isOn, epoch, roles, users }: AccessState): Shard
     ...[...roles.values()].map((role) => ({ type: "role", role }) as const),
     ...[...users.values()].map((user) => ({ type: "user", user }) as const),
   ];
-  return {
-    ...inBlocks([records], () => Promise.resolve()),
-    chunk: () => null,
-    hasChunks: () => false,
-  };
+  return { ...inBlocks([records], () => Promise.resolve()), ...noChunks };
 }
+
+/** Returns the records of a namespace. A namespace that is being loaded has none. */
+export function namespaceRecords(
+  state: FrozenState,
+  { name, quotaBytes, historyMs }: NamedSettings,
+  { revision, keys, isLoading }: NamespaceStatus,
+): ShardRecords {
+  async function* steps(): AsyncGenerator<BackupRecord[]> {
+    yield [{ type: "namespace", name, quotaBytes, historyMs, revision, keys }];
+    for await (const { leases, kvs } of frozenRecords(state)) {
+      yield [
+        ...leases.map((lease) => ({ ...lease, type: "lease" }) as const),
+        ...kvs.map((kv) => ({ ...kv, type: "namespace_key" }) as const),
+      ];
+    }
+  }
+  return { ...inBlocks(isLoading ? [] : steps(), () => state.close()), ...noChunks };
+}
+
+const noChunks = { chunk: () => null, hasChunks: () => false };
 
 /**
  * Returns the records of a data shard. `next` rejects with a StoreFailure if a row does not match

@@ -2,6 +2,7 @@ import { createHash, randomBytes } from "node:crypto";
 import { assert } from "../../cluster/assert.ts";
 import { isLeftover, readManifest } from "./catalog.ts";
 import { inPieces } from "./chunk-queue.ts";
+import { type EndRecord, sumOf } from "./counts.ts";
 import { dataFileMark, packBlock, plainBytesMax } from "./data-file.ts";
 import { Cipher, cipherName, type BackupKey } from "./encryption.ts";
 import { BackupError, hasCode } from "./failure.ts";
@@ -12,7 +13,7 @@ import {
   type DataFile,
   type Manifest,
 } from "./manifest.ts";
-import { RecordReader, type BeginRecord, type EndRecord } from "./records.ts";
+import { RecordReader, type BeginRecord } from "./records.ts";
 import { pathOf, type Target } from "./target.ts";
 
 /** Options of `writeBackup`. */
@@ -131,7 +132,7 @@ class BackupWriter {
       this.#options.signal?.throwIfAborted();
       let keys = 0;
       for (const record of reader.push(chunk)) {
-        if (record.type === "key") {
+        if (record.type === "key" || record.type === "namespace_key") {
           keys++;
         } else if (record.type === "begin") {
           this.#begin = record;
@@ -196,7 +197,6 @@ class BackupWriter {
   #manifestOf(files: readonly DataFile[]): Manifest {
     const [begin, end, cipher] = [this.#begin, this.#end, this.#cipher];
     assert(begin !== null && end !== null, "a complete stream has `begin` and `end`");
-    const { keys, groups, answers, users, roles } = end;
     return {
       version: formatVersion,
       backup_id: begin.backupId,
@@ -205,7 +205,7 @@ class BackupWriter {
       feature_level: begin.featureLevel,
       revision: begin.revision,
       shards: begin.shards.filter(({ shard }) => shard !== 0).length,
-      counts: { keys, groups, answers, users, roles },
+      counts: sumOf(end),
       record_bytes: this.#recordBytes,
       encryption: cipher && { cipher: cipherName, salt: cipher.salt, key_check: cipher.keyCheck },
       files,

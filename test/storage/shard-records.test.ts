@@ -3,12 +3,12 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { Revision } from "../../cluster/types.ts";
+import { noRecords } from "../../storage/backup/counts.ts";
 import {
   BackupAborted,
   type BackupRecord,
   blockBytes,
   encodeFailure,
-  noRecords,
   RecordReader,
   RecordWriter,
 } from "../../storage/backup/records.ts";

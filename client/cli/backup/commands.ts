@@ -28,6 +28,8 @@ export const backupCommands = [
     options: {
       "--prefix <text>": "restore only the keys that begin with this text, while clients work",
       "--on-conflict <action>": "if such keys have changed: fail (the default), skip or overwrite",
+      "--namespace <name>": "restore only this namespace, while clients use the others",
+      "--as <name>": "give that namespace another name",
       "--dry-run": "check the backup and the cluster, but change nothing",
       "--keep-tokens": "make the tokens in the backup valid, even those revoked since",
       "--recover-administrator": "create an administrator, and print its token",

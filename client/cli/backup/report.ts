@@ -1,3 +1,4 @@
+import { allKeysOf } from "../../../storage/backup/counts.ts";
 import { resolve } from "node:path";
 import { storedBytesOf, type Manifest } from "../../../storage/backup/manifest.ts";
 import type { Target } from "../../../storage/backup/target.ts";
@@ -17,7 +18,7 @@ export async function reportBackup(
     cluster_id: manifest.cluster_id,
     taken_at: manifest.taken_at,
     size_bytes: storedBytesOf(manifest),
-    key_count: manifest.counts.keys,
+    key_count: allKeysOf(manifest.counts),
   });
   try {
     await caller.call(

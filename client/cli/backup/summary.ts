@@ -25,6 +25,7 @@ export function printSummary(
     counted(counts.answers, "kept answer"),
     counted(counts.users, "user"),
     counted(counts.roles, "role"),
+    ...(counts.namespaces > 0 ? [namespacesText(counts)] : []),
   ];
   const rows = {
     taken: `${facts.taken_at}${ageText(Date.now() - Date.parse(facts.taken_at))}`,
@@ -40,6 +41,11 @@ export function printSummary(
 /** Returns a number with its noun, such as `1 key` or `2 keys`. */
 export function counted(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+/** Returns the numbers of namespaces and of their keys, as text. */
+export function namespacesText(counts: Manifest["counts"]): string {
+  return `${counted(counts.namespaces, "namespace")} with ${counted(counts.namespace_keys, "key")}`;
 }
 
 function ageText(ms: number): string {

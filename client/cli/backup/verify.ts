@@ -13,7 +13,10 @@ export async function verify(input: Input): Promise<void> {
   const progress = startProgress("Verifying", storedBytesOf(backup.manifest));
   try {
     for await (const { records, position } of backup.batches()) {
-      progress.advance(records.filter(({ type }) => type === "key").length, position);
+      progress.advance(
+        records.filter(({ type }) => type === "key" || type === "namespace_key").length,
+        position,
+      );
     }
   } finally {
     progress.end();

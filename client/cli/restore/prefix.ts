@@ -66,7 +66,9 @@ export async function restorePrefix(
 function wanted(prefix: Buffer): (record: BackupRecord) => boolean {
   const matches = (name: Uint8Array) => prefix.equals(name.subarray(0, prefix.length));
   return (record) =>
-    "key" in record ? matches(record.key) : record.type === "group" && matches(record.name);
+    "key" in record
+      ? record.type !== "namespace_key" && matches(record.key)
+      : record.type === "group" && matches(record.name);
 }
 
 /** Checks every byte of a backup, and counts the wanted records. */

@@ -5,26 +5,28 @@ import { targetAndKey } from "../backup/arguments.ts";
 import { type Input, UsageError } from "../input.ts";
 import type { Connection } from "../settings.ts";
 import { abandonRestore } from "./abandon.ts";
+import { restoreNamespace } from "./namespaces.ts";
 import { conflictActions, restorePrefix, type Selection } from "./prefix.ts";
 import { restoreWhole } from "./whole.ts";
 
 /** The feature level from which a cluster has the routes for a restore. */
 const featureLevelMin = 3;
 
-const otherOptions = [
+/** The options that do not apply to the restore of one namespace. */
+const nativeOptions = [
   "prefix",
   "onConflict",
-  "dryRun",
   "keepTokens",
   "recoverAdministrator",
   "skipSizeCheck",
-  "keyFile",
-] as const;
+];
+const otherOptions = [...nativeOptions, "namespace", "as", "dryRun", "keyFile"];
 
-/** Restores a backup into an empty cluster, or the keys with a prefix into any cluster. */
+/** Restores a backup into an empty cluster, or some keys or a namespace into any cluster. */
 export async function restore(input: Input, { caller }: Connection): Promise<void> {
   if (input.has("abandon")) {
-    const isAlone = input.args[0] === undefined && !otherOptions.some((name) => input.has(name));
+    const isAlone =
+      input.args[0] === undefined && !otherOptions.some((name) => input.isTyped(name));
     if (!isAlone) {
       throw new UsageError("--abandon takes no target and no other option of a restore");
     }
@@ -34,11 +36,20 @@ export async function restore(input: Input, { caller }: Connection): Promise<voi
   if (input.args[0] === undefined) {
     throw new UsageError("name the target that has the backup");
   }
+  const namespace = input.text("namespace");
+  if (namespace === undefined) {
+    input.refuse(["as"], "needs --namespace");
+  } else {
+    input.refuse(nativeOptions, "does not apply to --namespace");
+  }
   const selection = selectionOf(input);
   const { target, key } = await targetAndKey(input);
   const backup = await readBackup(target, { key });
   // Checking a backup can take long. A wrong address or token should fail before that.
   await checkRelease(caller);
+  if (namespace !== undefined) {
+    return restoreNamespace(input, caller, backup, namespace);
+  }
   await (selection === null
     ? restoreWhole(input, caller, backup)
     : restorePrefix(input, caller, backup, selection));

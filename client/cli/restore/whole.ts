@@ -1,15 +1,18 @@
 import { hash, randomBytes } from "node:crypto";
 import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.ts";
+import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import { RecordWriter } from "../../../storage/backup/records.ts";
 import type { Caller } from "../../caller.ts";
 import { randomName } from "../../encoding.ts";
 import { FlotillaError } from "../../errors.ts";
 import { type Document, paths, pathWith } from "../../wire.ts";
-import { counted } from "../backup/summary.ts";
+import { counted, namespacesText } from "../backup/summary.ts";
 import { describeFailure, Exit } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { finishOutput, formatOf, note, print, report } from "../output.ts";
+import { NamespaceSender } from "./namespace-sender.ts";
+import { sendNamespaces } from "./namespaces.ts";
 import { post, recordsOf, send } from "./sender.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 
@@ -36,7 +39,8 @@ export async function restoreWhole(input: Input, caller: Caller, backup: Backup)
   const begun = await post(caller, path, outline);
   noteKept(begun);
   const facts = { backup_id: id, taken_at: takenAt, ...counts, dry_run: isDryRun };
-  const what = `${counted(counts.keys, "key")} and ${counted(counts.users, "user")} as of ${takenAt}`;
+  const namespaces = counts.namespaces > 0 ? `, ${namespacesText(counts)},` : "";
+  const what = `${counted(counts.keys, "key")}${namespaces} and ${counted(counts.users, "user")} as of ${takenAt}`;
   if (isDryRun) {
     return report(input, facts, `The backup ${id} can be restored, with ${what}.`);
   }
@@ -49,6 +53,9 @@ export async function restoreWhole(input: Input, caller: Caller, backup: Backup)
         isWanted: ({ type }) => dataTypes.has(type),
       });
       ungrouped = sent.ungrouped_keys;
+      if (counts.namespaces > 0) {
+        await sendNamespaces(backup, (head) => new NamespaceSender(caller, head, run));
+      }
     }
     if (token !== null) {
       // Show the token before it is needed, so that no interruption can lock the operator out.
@@ -87,7 +94,7 @@ async function survey(backup: Backup) {
       } else if (record.type === "group") {
         largest.largest_key_bytes = Math.max(largest.largest_key_bytes, record.name.length);
         addTime(record.name);
-      } else if (!dataTypes.has(record.type)) {
+      } else if (!dataTypes.has(record.type) && !isNamespaceItem(record)) {
         hasTokens ||= record.type === "user" && record.user.tokens.length > 0;
         outline.add(record);
       }
@@ -101,9 +108,10 @@ const rowBytes = 24;
 
 /** Estimates the disk space of a backup's data. LevelDB compresses about half as well as gzip. */
 function diskBytesOf(manifest: Manifest): number {
-  const { keys, groups, answers } = manifest.counts;
+  const { keys, groups, answers, namespace_keys: namespaceKeys } = manifest.counts;
   const content = Math.min(manifest.record_bytes, 2 * storedBytesOf(manifest));
-  return content + rowBytes * (keys + groups + answers);
+  // A key of a namespace has two rows.
+  return content + rowBytes * (keys + groups + answers + 2 * namespaceKeys);
 }
 
 function newToken(): string {

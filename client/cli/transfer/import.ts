@@ -3,6 +3,9 @@ import { UsageError, type Input } from "../input.ts";
 import { formatOf, note, printJson } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
+import { Gateway } from "./etcd/gateway.ts";
+import { NamespaceImport } from "./etcd/namespace.ts";
+import { EtcdSource } from "./etcd/native.ts";
 import { fileFormatOf, readItems, type FileFormat } from "./formats.ts";
 import { keysText, Place, sizeOf, type Item, type Reading } from "./items.ts";
 import { Pass, refusal, type OnConflict, type PassOptions } from "./pass.ts";
@@ -13,12 +16,19 @@ const endSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 const defaultTimeoutMs = 10_000;
 const warningsMax = 20;
 
-/** Stores the keys of a file. A regular file is checked before the first write. */
+const etcdOptions = ["namespace", "etcdCa", "etcdCert", "etcdKey", "etcdUser", "etcdPassword"];
+
+/** Stores the keys of a file or of etcd. A regular file is checked before the first write. */
 export async function load(input: Input, connection: Connection): Promise<void> {
-  const isJson = formatOf(input) === "json";
+  checkOptions(input);
   const isDry = input.has("dryRun");
   const stop = new AbortController();
-  const job = new Import(input, connection, stop.signal);
+  const etcd = input.text("fromEtcd") === undefined ? null : new Gateway(input, stop.signal);
+  const namespace = input.text("namespace");
+  const job =
+    etcd !== null && namespace !== undefined
+      ? new NamespaceImport(input, connection.caller, etcd, namespace)
+      : new Import(input, connection, etcd, stop.signal);
   let received: NodeJS.Signals | null = null;
   const onSignal = (signal: NodeJS.Signals): void => {
     // A second signal ends the process at once.
@@ -28,14 +38,9 @@ export async function load(input: Input, connection: Connection): Promise<void> 
   };
   endSignals.forEach((each) => process.on(each, onSignal));
   try {
-    const { counts } = await job.run(isDry);
+    await job.run(isDry);
     job.warnings.forEach((warning) => note(warning));
-    if (isJson) {
-      const { stored, skipped, expired, repeated, ungrouped } = counts;
-      printJson({ stored, ungrouped, skipped, expired, repeated, dry_run: isDry });
-    } else {
-      note(summary(counts, isDry));
-    }
+    job.report(isDry);
   } catch (error) {
     const { code, text } = describeFailure(error);
     const message = `${text}\n${job.state()}`;
@@ -48,13 +53,30 @@ export async function load(input: Input, connection: Connection): Promise<void> 
     process.kill(process.pid, received);
   } finally {
     endSignals.forEach((each) => process.off(each, onSignal));
+    etcd?.close();
+  }
+}
+
+/** Refuses options that would have no effect, and a wrong `-o` before any work. */
+function checkOptions(input: Input): void {
+  formatOf(input);
+  if (input.text("fromEtcd") === undefined) {
+    return input.refuse(etcdOptions, "needs --from-etcd");
+  }
+  if (input.args[0] !== undefined) {
+    throw new UsageError("give either a file or --from-etcd");
+  }
+  input.refuse(["format", "skip", "partial"], "is for files, not for --from-etcd");
+  if (input.text("namespace") !== undefined) {
+    input.refuse(["prefix", "onConflict"], "is for native keys, not for --namespace");
   }
 }
 
 /** One import: a pass that checks the file, if it can be read twice, and a pass that writes. */
 class Import {
   readonly warnings = new Set<string>();
-  readonly #source: Source;
+  readonly #source: Source | EtcdSource;
+  readonly #isJson: boolean;
   readonly #target: Target;
   readonly #onConflict: OnConflict;
   readonly #skip: number;
@@ -63,13 +85,15 @@ class Import {
   readonly #reading: Reading;
   readonly #signal: AbortSignal;
   #writing: Pass | null = null;
+  #last: Pass | null = null;
 
-  constructor(input: Input, connection: Connection, signal: AbortSignal) {
+  constructor(input: Input, connection: Connection, etcd: Gateway | null, signal: AbortSignal) {
+    this.#isJson = formatOf(input) === "json";
     this.#format = fileFormatOf(input.text("format"));
     this.#onConflict = onConflictOf(input.text("onConflict"));
     this.#skip = input.count("skip", 0);
     this.#prefix = Buffer.from(input.text("prefix") ?? "");
-    this.#source = new Source(input.args[0]);
+    this.#source = etcd === null ? new Source(input.args[0]) : new EtcdSource(etcd);
     this.#signal = signal;
     const { name } = this.#source;
     const warn = (text: string): void =>
@@ -83,12 +107,30 @@ class Import {
     );
   }
 
+  async run(isDry: boolean): Promise<void> {
+    this.#last = await this.#passes(isDry);
+  }
+
+  /** Prints the result of `run`. */
+  report(isDry: boolean): void {
+    if (this.#last === null) {
+      return;
+    }
+    const { counts } = this.#last;
+    const { stored, skipped, expired, repeated, ungrouped } = counts;
+    if (this.#isJson) {
+      printJson({ stored, ungrouped, skipped, expired, repeated, dry_run: isDry });
+    } else {
+      note(summary(counts, isDry));
+    }
+  }
+
   /** Returns the last pass. */
-  async run(isDry: boolean): Promise<Pass> {
+  async #passes(isDry: boolean): Promise<Pass> {
     if (isDry) {
       return this.#check(true, (items) => this.#rehearse(items));
     }
-    if (this.#source.bytes !== null) {
+    if (this.#source.bytes !== null || this.#source instanceof EtcdSource) {
       const reads = this.#onConflict === "fail";
       await this.#check(reads, async (items) =>
         reads ? this.#target.preview(items) : items.map(() => "stored"),
@@ -109,8 +151,10 @@ class Import {
     const open = unknown === 0 ? "" : `; ${keysText(unknown)} may or may not be stored`;
     // Keys after the first failure may be stored, and would now count as conflicts.
     const conflicts = this.#onConflict === "fail" ? " --on-conflict skip" : "";
-    const options = `--skip ${pass.done}${conflicts}`;
-    return `${summary(pass.counts, false)}${open}.\nTo continue, run the same command with ${options}`;
+    // The next run reads another revision of etcd, in which the keys have other positions.
+    const skip = this.#source instanceof EtcdSource ? "" : ` --skip ${pass.done}`;
+    const options = skip + conflicts === "" ? " again" : ` with${skip}${conflicts}`;
+    return `${summary(pass.counts, false)}${open}.\nTo continue, run the same command${options}`;
   }
 
   /** Finds out what a write of these keys would do. */
@@ -172,9 +216,13 @@ class Import {
     return pass;
   }
 
-  async *#items(keepsLarge: boolean): AsyncGenerator<Item> {
-    const chunks = this.#source.chunks(this.#signal);
-    for await (const item of readItems(chunks, this.#format, { ...this.#reading, keepsLarge })) {
+  async *#items(isWriting: boolean): AsyncGenerator<Item> {
+    const [source, reading] = [this.#source, { ...this.#reading, keepsLarge: isWriting }];
+    const items =
+      source instanceof EtcdSource
+        ? source.items(isWriting ? reading.warn : null)
+        : readItems(source.chunks(this.#signal), this.#format, reading);
+    for await (const item of items) {
       this.#signal.throwIfAborted();
       if (item.key.length === 0) {
         throw new Place(this.#reading, item.line).error("the key is empty");

@@ -16,7 +16,7 @@ export interface Item {
   readonly ttlMs: number | null;
   /** Name of the key's TTL group. `ttlMs` is then the remaining time of the group. */
   readonly group?: Buffer;
-  /** The line on which the key begins. */
+  /** The line on which the key begins, or 0 if the key comes from no file. */
   readonly line: number;
 }
 

@@ -160,7 +160,7 @@ export class Pass {
       this.#fail(position, refusal(name, item, outcome));
     } else if (onConflict === "fail" && (isRepeated || outcome === "exists")) {
       const cause = isRepeated ? "is in the file twice" : "exists";
-      const text = `${name}, line ${item.line}: the key ${quoted(item.key.toString())} ${cause}`;
+      const text = `${placeOf(name, item)}: the key ${quoted(item.key.toString())} ${cause}`;
       this.#fail(position, new Exit(exitCodes.preconditionFailed, text));
     } else if (isRepeated) {
       this.counts.repeated++;
@@ -180,9 +180,13 @@ export class Pass {
   }
 }
 
+function placeOf(name: string, { line }: Item): string {
+  return line === 0 ? name : `${name}, line ${line}`;
+}
+
 /** Returns the error that ends the command when the cluster has not taken a key. */
 export function refusal(name: string, item: Item, error: FlotillaError): Exit {
   // The summary says how many outcomes are unknown, so the advice for a single key is left out.
   const { code, text } = describeFailure(new NotDoneError(error));
-  return new Exit(code, `${name}, line ${item.line}, key ${quoted(item.key.toString())}: ${text}`);
+  return new Exit(code, `${placeOf(name, item)}, key ${quoted(item.key.toString())}: ${text}`);
 }

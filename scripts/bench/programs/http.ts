@@ -64,6 +64,7 @@ async function ownHttp(): Promise<FastifyInstance> {
         finish: unused,
         abandon: unused,
         loadPrefix: unused,
+        loadNamespace: unused,
       },
       recovery: { plan: unused, apply: unused },
       get operations() {

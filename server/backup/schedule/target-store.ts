@@ -1,3 +1,4 @@
+import { allKeysOf } from "../../../storage/backup/counts.ts";
 import { resolve } from "node:path";
 import { deleteBackup, listBackups } from "../../../storage/backup/catalog.ts";
 import { readKeyFile } from "../../../storage/backup/encryption.ts";
@@ -24,7 +25,7 @@ export async function openStore(text: string, keyFile: string | null): Promise<B
       for await (const _ of backup.batches()) {
         onProgress();
       }
-      return { bytes: storedBytesOf(backup.manifest), keys: backup.manifest.counts.keys };
+      return { bytes: storedBytesOf(backup.manifest), keys: allKeysOf(backup.manifest.counts) };
     },
     async list(isWanted, { signal, onProgress }) {
       const listed = await listBackups(parent, signal, (name) => {
@@ -36,7 +37,7 @@ export async function openStore(text: string, keyFile: string | null): Promise<B
           return { name, state: problem?.code === "missing" ? "incomplete" : "unreadable" };
         }
         const { cluster_id: clusterId, counts } = manifest;
-        return { name, state: "complete", clusterId, keys: counts.keys };
+        return { name, state: "complete", clusterId, keys: allKeysOf(counts) };
       });
     },
     delete: (name, { signal }) => deleteBackup(parent.below(name), signal),

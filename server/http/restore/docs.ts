@@ -1,5 +1,5 @@
 import Type from "typebox";
-import { restoreNames } from "../../api/restores.ts";
+import { namespaceSteps, restoreNames } from "../../api/restores.ts";
 import type { Config } from "../../config/config.ts";
 import {
   bytesParameter,
@@ -66,6 +66,16 @@ export function restoreForms(config: Config) {
     load: queryForm(load),
     finish: queryForm(finish),
     abandon: queryForm(commonParameters(config)),
+    namespace: queryForm({
+      ...load,
+      step: wordParameter("The step of the load.", namespaceSteps, "check"),
+      shard: numberParameter({
+        description: "For `load` and `end`, the answer of `begin`.",
+        otherwise: 0,
+        min: 0,
+        max: 2 ** 31,
+      }),
+    }),
     prefix: queryForm({
       ...commonParameters(config),
       backup_id: nameParameter("The backup from which the records come, for the events."),
@@ -92,9 +102,32 @@ const counts = json(
   }),
 );
 const outline =
-  "The body has the records `begin`, `access`, `role`, `user` and `end` of the backup; see docs/backup-format.md.";
+  "The body has the records `begin`, `access`, `role`, `user`, `namespace` and `end` of the backup; see docs/backup-format.md.";
 const records =
   "The TTL group of each key must precede the key in the same body. A large value takes one request for its `upload`, which counts as a written key if the chunks are needed, then any number for its chunks, then one for its key. The request can be repeated.";
+
+/** Describes the route that loads a namespace. */
+export function namespaceDocs(forms: ReturnType<typeof restoreForms>): RouteDocs {
+  return {
+    tags,
+    id: "loadNamespace",
+    summary: "Fill a new or empty namespace with leases and keys that keep their revisions",
+    description:
+      "`flotilla restore` and `flotilla import` make these requests. Each body begins with the record `namespace`; see docs/backup-format.md. `check` changes nothing. `begin` creates the namespace, closes it to clients, and sets its settings unless the quota is 0. `load` stores the leases and keys that follow. `end` checks the number of keys, and opens the namespace at the revision of the record, or above those of its keys. The restore of a whole cluster gives its `run`, and makes no `end`. Each request can be repeated.",
+    query: forms.namespace,
+    example: { step: "check" },
+    body: "",
+    responses: {
+      ...refused,
+      200: json(
+        "The step is done.",
+        Type.Object({
+          shard: Type.Optional(Type.Integer({ description: "The shard of the namespace." })),
+        }),
+      ),
+    },
+  };
+}
 
 /** Describes the routes that restore. */
 export function restoreDocs(forms: ReturnType<typeof restoreForms>) {

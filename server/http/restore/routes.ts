@@ -7,7 +7,7 @@ import { anyValueBytesMax } from "../../keyspace/limits.ts";
 import { readBody } from "../forms/body-reader.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { callOf, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-import { restoreDocs, restoreForms } from "./docs.ts";
+import { namespaceDocs, restoreDocs, restoreForms } from "./docs.ts";
 
 /** Room in a body besides the largest value. All users and roles of a cluster fit into it. */
 const recordsBytesMax = 4 * 1024 * 1024;
@@ -69,6 +69,12 @@ export const restoreRoutes: Routes = (app, kit) => {
       isDryRun: query.dry_run,
     };
     return jsonCounts(await restores.loadPrefix(restore, await contextOf(request, query.timeout)));
+  });
+  app.post("/v1/restores/namespace", admin(namespaceDocs(forms)), async (request) => {
+    const { timeout, step, run, shard } = forms.namespace.parse(queryOf(request));
+    const load = { step, run, shard, records: recordsOf(request) };
+    const found = await restores.loadNamespace(load, await contextOf(request, timeout));
+    return found === null ? {} : { shard: found };
   });
 };
 

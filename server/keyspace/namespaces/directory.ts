@@ -4,8 +4,7 @@ import type { ShardId } from "../../../cluster/types.ts";
 import { notStarted, ServiceError } from "../../api/errors.ts";
 import { noLeader } from "../../routing/failures.ts";
 import { pause } from "../../runtime/timers.ts";
-import type { Call } from "../call.ts";
-import type { Namespace, Namespaces } from "../namespace-service.ts";
+import type { Namespace, Namespaces, StepCall } from "../namespace-service.ts";
 import { OpenNamespace, type OpenNamespaceOptions } from "./open-namespace.ts";
 
 /** The dependencies of `NamespaceDirectory`. */
@@ -37,7 +36,7 @@ export class NamespaceDirectory implements Namespaces {
     return this.#records.get(shard) ?? null;
   }
 
-  async open(name: string, call: Call): Promise<Namespace> {
+  async open(name: string, call: StepCall): Promise<Namespace> {
     const { clock, timers } = this.#options;
     this.#follow();
     const deadlineMs = clock() + call.timeoutMs;

@@ -23,6 +23,7 @@ import type {
   LoadStep,
   Namespace,
   NamespaceWatch,
+  StepCall,
   WatchClient,
   WatchSet,
 } from "../namespace-service.ts";
@@ -166,7 +167,7 @@ export class OpenNamespace implements Namespace {
     );
   }
 
-  async status(isConfirmed: boolean, call: Call): Promise<NamespaceStatus> {
+  async status(isConfirmed: boolean, call: StepCall): Promise<NamespaceStatus> {
     this.#record();
     const context = ownContext(this.#options.clock() + call.timeoutMs);
     const { type: _, ...status } = await this.#shard.ask(
@@ -190,7 +191,7 @@ export class OpenNamespace implements Namespace {
     return new Watches({ ...this.#options, ...own, checkExists: this.#record }, client, call);
   }
 
-  async load(step: LoadStep, call: Call): Promise<AtRevision> {
+  async load(step: LoadStep, call: StepCall): Promise<AtRevision> {
     this.#record();
     this.#checkDisk(step.type === "load");
     const rule = this.#rights.rule("load", () => [["admin", allKeys]]);

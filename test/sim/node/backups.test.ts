@@ -193,7 +193,7 @@ test("a holder sends the same block again if its answer was lost", async () => {
     cluster.run("n1", ({ backups }) => backups.holder.answer(NodeId("n2"), request), 1000);
   const pull = (block: number) =>
     ask({ type: "pull", id: "a", shard: metaShard, decisions: [], block });
-  await ask({ type: "hold", id: "a", shards: [metaShard], holdMs: 80 });
+  await ask({ type: "hold", id: "a", shards: [metaShard], holdMs: 80, namespaces: [] });
   const first = await pull(0);
   assert.ok(first.type === "pulled" && first.block !== null);
   assert.deepEqual(await pull(0), first);

@@ -1,0 +1,84 @@
+import {
+  isNamespaceItem,
+  type NamespaceHead,
+  namespaceRevisionGap,
+} from "../../../storage/backup/namespace-records.ts";
+import type { Backup } from "../../../storage/backup/read.ts";
+import type { Caller } from "../../caller.ts";
+import { counted } from "../backup/summary.ts";
+import { describeFailure, Exit, exitCodes } from "../failure.ts";
+import type { Input } from "../input.ts";
+import { report } from "../output.ts";
+import { NamespaceSender, unfinishedAdvice } from "./namespace-sender.ts";
+import { recordsOf } from "./sender.ts";
+
+/** Begins and fills each namespace of a backup for which `senderOf` returns a sender. */
+export async function sendNamespaces(
+  backup: Backup,
+  senderOf: (head: NamespaceHead) => NamespaceSender | null,
+): Promise<void> {
+  let sender: NamespaceSender | null = null;
+  for await (const records of recordsOf(backup, "Restored")) {
+    for (const record of records) {
+      if (record.type === "namespace") {
+        await sender?.flush();
+        sender = senderOf(record);
+        await sender?.begin();
+      } else if (isNamespaceItem(record)) {
+        await sender?.add(record);
+      }
+    }
+  }
+  await sender?.flush();
+}
+
+/** Restores one namespace of a backup into a cluster that serves clients. */
+export async function restoreNamespace(
+  input: Input,
+  caller: Caller,
+  backup: Backup,
+  original: string,
+): Promise<void> {
+  const { backup_id: id, taken_at: takenAt } = backup.manifest;
+  const head = await headOf(backup, original);
+  const name = input.text("as") ?? original;
+  const revision = head.revision + namespaceRevisionGap;
+  const isDryRun = input.has("dryRun");
+  const sender = new NamespaceSender(caller, { ...head, name });
+  await sender.check();
+  if (!isDryRun) {
+    try {
+      await sendNamespaces(backup, (each) => (each.name === original ? sender : null));
+      await sender.end(revision);
+    } catch (error) {
+      const { code, text } = describeFailure(error);
+      throw sender.hasBegun ? new Exit(code, `${text}\n${unfinishedAdvice(name)}`) : error;
+    }
+  }
+  report(
+    input,
+    {
+      backup_id: id,
+      taken_at: takenAt,
+      namespace: name,
+      keys: head.keys,
+      revision,
+      dry_run: isDryRun,
+    },
+    `${isDryRun ? "Would restore" : "Restored"} the namespace ${name}, with ${counted(head.keys, "key")} as of ${takenAt}.`,
+  );
+}
+
+/** Checks every byte of a backup, and returns the first record of a namespace. */
+async function headOf(backup: Backup, name: string): Promise<NamespaceHead> {
+  const heads: NamespaceHead[] = [];
+  for await (const records of recordsOf(backup, "Verified")) {
+    heads.push(...records.filter((record) => record.type === "namespace"));
+  }
+  const head = heads.find((each) => each.name === name);
+  if (head === undefined) {
+    const names = heads.map((each) => JSON.stringify(each.name)).join(", ") || "none";
+    throw new Exit(exitCodes.notFound, `the backup has no namespace "${name}"; it has ${names}`);
+  }
+  return head;
+}

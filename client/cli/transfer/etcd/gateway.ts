@@ -1,0 +1,177 @@
+import { NodeTransport } from "../../../node-transport.ts";
+import { limit } from "../../../time.ts";
+import { ConnectError } from "../../../transport.ts";
+import type { Document } from "../../../wire.ts";
+import { readPem, readText } from "../../documents/credentials.ts";
+import { Exit, exitCodes } from "../../failure.ts";
+import { type Input, UsageError } from "../../input.ts";
+
+/** Says that an answer is above `answerBytesMax`. A smaller page may succeed. */
+export class AnswerTooLarge extends Error {
+  override readonly name = "AnswerTooLarge";
+}
+
+const answerBytesMax = 64 * 1024 * 1024;
+const defaultTimeoutMs = 60_000;
+
+const useAccount = "Give a user that may read all keys, with --etcd-user and --etcd-password.";
+/** Advice for the errors of etcd, by a part of their text. */
+const advice: readonly (readonly [RegExp, string])[] = [
+  [
+    /has been compacted/,
+    "etcd has compacted the revision that was being copied. Stop the programs that compact it, or let it keep more history.",
+  ],
+  [/user name is empty|permission denied|authentication failed/, useAccount],
+  [/authentication is not enabled/, "Leave out --etcd-user."],
+  [
+    /CommonName/,
+    "With authentication on, the gateway of etcd needs a client certificate without a common name, and --etcd-user.",
+  ],
+];
+
+/** Calls a running etcd through its JSON gateway. Its errors name etcd, and say what to do. */
+export class Gateway {
+  /** Names this etcd in messages. */
+  readonly name: string;
+  readonly #origin: string;
+  readonly #transport: NodeTransport;
+  readonly #account: { readonly name: string; readonly password: string } | null;
+  readonly #timeoutMs: number;
+  readonly #signal: AbortSignal;
+  #token: Promise<string> | null = null;
+
+  /** Takes the address and the credentials from the options of `import`. */
+  constructor(input: Input, signal: AbortSignal) {
+    const [ca, cert, key] = ["etcdCa", "etcdCert", "etcdKey"].map((name) => input.text(name));
+    if ((cert === undefined) !== (key === undefined)) {
+      throw new UsageError("--etcd-cert and --etcd-key work only together");
+    }
+    this.#origin = originOf(input.text("fromEtcd") ?? "", (ca ?? cert) !== undefined);
+    this.name = `etcd at ${this.#origin}`;
+    this.#account = accountOf(input);
+    this.#transport = new NodeTransport({
+      ca: readPem(ca, "certificate"),
+      cert: readPem(cert, "certificate"),
+      key: readPem(key, "private key"),
+    });
+    this.#timeoutMs = input.duration("timeout") ?? defaultTimeoutMs;
+    this.#signal = signal;
+  }
+
+  /** Calls a method such as `kv/range`. Authenticates again if the token has expired. */
+  async call(method: string, request: object): Promise<Document> {
+    const token = (this.#token ??= this.#authenticate());
+    let answer = await this.#post(method, request, await token);
+    if (answer.status === 401 && this.#account !== null) {
+      this.#token = this.#token === token ? this.#authenticate() : this.#token;
+      answer = await this.#post(method, request, await this.#token);
+    }
+    return this.#documentOf(answer);
+  }
+
+  close(): void {
+    this.#transport.close();
+  }
+
+  async #authenticate(): Promise<string> {
+    return this.#account === null
+      ? ""
+      : String(this.#documentOf(await this.#post("auth/authenticate", this.#account, ""))["token"]);
+  }
+
+  async #post(method: string, request: object, token: string): Promise<Answer> {
+    const time = limit(this.#timeoutMs, [this.#signal]);
+    const headers = { "content-type": "application/json", ...(token && { authorization: token }) };
+    const [url, body] = [`${this.#origin}/v3/${method}`, Buffer.from(JSON.stringify(request))];
+    try {
+      const answer = await this.#transport.send(
+        { method: "POST", url, headers, body },
+        time.signal,
+      );
+      const chunks: Uint8Array[] = [];
+      let bytes = 0;
+      for await (const chunk of answer.chunks()) {
+        if ((bytes += chunk.length) > answerBytesMax) {
+          throw new AnswerTooLarge(
+            `${this.name} has sent more than ${answerBytesMax} bytes at once`,
+          );
+        }
+        chunks.push(chunk);
+      }
+      return { status: answer.status, text: Buffer.concat(chunks).toString() };
+    } catch (error) {
+      this.#signal.throwIfAborted();
+      throw error instanceof AnswerTooLarge ? error : this.#silence(error, time.signal.aborted);
+    } finally {
+      time.end();
+    }
+  }
+
+  #silence(error: unknown, isLate: boolean): Exit {
+    const cause = (error instanceof Error ? error.message : String(error)).trim();
+    const what = error instanceof ConnectError ? "cannot be reached" : "has not answered";
+    const text = isLate
+      ? `has not answered within ${this.#timeoutMs} ms\nGive it more time with --timeout.`
+      : `${what}: ${cause}\nCheck the address. For TLS, give --etcd-ca, and perhaps --etcd-cert and --etcd-key.`;
+    return new Exit(exitCodes.unavailable, `${this.name} ${text}`);
+  }
+
+  #documentOf({ status, text }: Answer): Document {
+    const document = parse(text);
+    if (status === 200 && document?.["header"] !== undefined) {
+      return document;
+    }
+    const said = String(document?.["message"] ?? document?.["error"] ?? text)
+      .replace(/\p{Cc}+/gu, " ")
+      .slice(0, 200)
+      .trim();
+    const isOther = status === 200 || status === 404 || status === 405;
+    const next = isOther
+      ? "Give the client address of etcd 3.4 or later, with its JSON gateway on (--enable-grpc-gateway)."
+      : advice.find(([pattern]) => pattern.test(said))?.[1];
+    const lines = [`${this.name} has answered ${status}: ${said}`, ...(next ? [next] : [])];
+    throw new Exit(status >= 503 ? exitCodes.unavailable : exitCodes.error, lines.join("\n"));
+  }
+}
+
+interface Answer {
+  readonly status: number;
+  readonly text: string;
+}
+
+function parse(text: string): Document | null {
+  try {
+    return JSON.parse(text) as Document | null;
+  } catch {
+    return null;
+  }
+}
+
+function originOf(address: string, hasTls: boolean): string {
+  const text = address.includes("://") ? address : `${hasTls ? "https" : "http"}://${address}`;
+  const url = URL.canParse(text) && !text.includes(",") ? new URL(text) : null;
+  if (url === null || !/^https?:$/.test(url.protocol) || url.href !== `${url.origin}/`) {
+    throw new UsageError("--from-etcd needs one address, such as host:2379 or https://host:2379");
+  }
+  if (hasTls && url.protocol === "http:") {
+    throw new UsageError(`certificates need TLS, but ${url.origin} is without: write https://`);
+  }
+  return url.origin;
+}
+
+function accountOf(input: Input): { name: string; password: string } | null {
+  const [name, given] = [input.text("etcdUser"), input.text("etcdPassword")];
+  if (name === undefined) {
+    if (given !== undefined) {
+      throw new UsageError("--etcd-password needs --etcd-user");
+    }
+    return null;
+  }
+  const password = given?.startsWith("@")
+    ? readText(given.slice(1)).replace(/\r?\n$/, "")
+    : (given ?? process.env["ETCDCTL_PASSWORD"]);
+  if (password === undefined) {
+    throw new UsageError("--etcd-user needs --etcd-password, or the variable ETCDCTL_PASSWORD");
+  }
+  return { name, password };
+}

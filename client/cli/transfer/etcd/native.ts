@@ -1,0 +1,45 @@
+import { bytesType, type Item, ttlMsMax } from "../items.ts";
+import type { Gateway } from "./gateway.ts";
+import { Snapshot } from "./snapshot.ts";
+
+/** A running etcd as the source of native keys. Each pass reads the same revision. */
+export class EtcdSource {
+  readonly name: string;
+  /** The size is not known, so the progress has no end. */
+  readonly bytes = null;
+  readonly readBytes = 0;
+  readonly #gateway: Gateway;
+  #snapshot: Snapshot | null = null;
+
+  constructor(gateway: Gateway) {
+    this.name = gateway.name;
+    this.#gateway = gateway;
+  }
+
+  /**
+   * Yields all keys. The remaining time of a lease becomes the time to live of its keys.
+   *
+   * @param warn is called at the end if etcd has changed meanwhile
+   */
+  async *items(warn: ((text: string) => void) | null): AsyncGenerator<Item> {
+    const snapshot = (this.#snapshot ??= await Snapshot.take(this.#gateway));
+    for await (const keys of snapshot.pages()) {
+      const leases = await snapshot.leases(keys.map(({ lease }) => lease));
+      for (const { key, value, lease } of keys) {
+        const leftMs = Math.min(ttlMsMax, 1000 * (leases.get(lease)?.remainingSeconds ?? 0));
+        const ttlMs = lease === 0n ? null : leftMs;
+        yield {
+          key: Buffer.from(key),
+          value: Buffer.from(value),
+          contentType: bytesType,
+          ttlMs,
+          line: 0,
+        };
+      }
+    }
+    const warning = warn && (await snapshot.warning());
+    if (warning !== null) {
+      warn?.(warning);
+    }
+  }
+}

@@ -1,0 +1,40 @@
+import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import type { ShardId } from "../../cluster/types.ts";
+import type { NamespaceStatus } from "../../storage/namespace/requests.ts";
+import { ServiceError } from "../api/errors.ts";
+import type { RequestContext } from "../api/service.ts";
+import type { NamespaceAdmin } from "../elastic/namespaces/admin.ts";
+import type { LoadStep, Namespaces } from "../keyspace/namespace-service.ts";
+
+/** The way to the namespaces. It works while a restore refuses clients. */
+export interface NamespaceWay {
+  readonly admin: Pick<NamespaceAdmin, "list" | "put" | "delete">;
+  readonly load: (shard: ShardId, step: LoadStep, context: RequestContext) => Promise<unknown>;
+  /** Resolves to the counters with all changes that were made before the call. */
+  readonly status: (shard: ShardId, context: RequestContext) => Promise<NamespaceStatus>;
+}
+
+/** Reaches namespaces by their shards, because a name can pass to a new namespace. */
+export function namespaceWayOf(
+  namespaces: Namespaces,
+  admin: NamespaceWay["admin"],
+  map: () => ClusterMap | null,
+  clock: () => number,
+): NamespaceWay {
+  const open = async (shard: ShardId, context: RequestContext) => {
+    const call = { step: () => context, timeoutMs: context.deadlineMs - clock(), isOpen: true };
+    const name = map()?.shards.find(({ id }) => id === shard)?.namespace?.name;
+    const namespace = name === undefined ? null : await namespaces.open(name, call);
+    if (namespace?.shard !== shard) {
+      throw new ServiceError("no_such_namespace", "a namespace was deleted meanwhile");
+    }
+    return { namespace, call };
+  };
+  return {
+    admin,
+    load: (shard, step, context) =>
+      open(shard, context).then(({ namespace, call }) => namespace.load(step, call)),
+    status: (shard, context) =>
+      open(shard, context).then(({ namespace, call }) => namespace.status(true, call)),
+  };
+}
