@@ -12,6 +12,7 @@ const folders = [
   "test/sim/transactions/mutations",
   "test/sim/large/mutations",
   "test/sim/resharding/mutations",
+  "test/sim/namespaces/mutations",
 ];
 
 // Checks only that the bugs can still be planted. `npm run mutate` checks that the simulations find

@@ -2,7 +2,7 @@ import { parseArgs } from "node:util";
 import { sweep } from "./sweep.ts";
 import { isWorldName, worldOf, type SeedResult, type WorldName } from "./worlds.ts";
 
-const usage = `npm run simulate -- core|node|recovery|transactions|large|resharding [options]
+const usage = `npm run simulate -- core|node|recovery|transactions|large|resharding|namespaces [options]
 
   core            the Raft core: test/sim/core/README.md
   node            whole nodes: test/sim/node/README.md
@@ -10,6 +10,7 @@ const usage = `npm run simulate -- core|node|recovery|transactions|large|reshard
   transactions    transactions over shards: test/sim/transactions/README.md
   large           large values: test/sim/large/README.md
   resharding      shards that are added and removed: test/sim/resharding/README.md
+  namespaces      the stores of etcd clients: test/sim/namespaces/README.md
 
   --seeds 1-300      a range of seeds
   --seeds 300        as many new seeds                  (500)

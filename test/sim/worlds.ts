@@ -3,6 +3,7 @@ const worlds = {
   node: () => import("./node/run.ts"),
   recovery: () => import("./recovery/run.ts"),
   large: () => import("./large/run.ts"),
+  namespaces: () => import("./namespaces/run.ts"),
   resharding: () => import("./resharding/run.ts"),
   transactions: () => import("./transactions/run.ts"),
 };

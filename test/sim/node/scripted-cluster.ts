@@ -31,6 +31,8 @@ const beatMs = 5;
 export class ScriptedCluster {
   readonly time = new VirtualTime();
   readonly network: Network;
+  /** The behaviour of all links. A test may change it at any time. */
+  readonly links = { ...calm };
   readonly machines: Machine[];
   /** For each node that the cluster has refused, its name in the network and the error message. */
   readonly refusals: string[] = [];
@@ -48,7 +50,7 @@ export class ScriptedCluster {
     const { time } = this;
     const random = new Prng(seed);
     this.network = new Network({
-      scenario: calm,
+      scenario: this.links,
       time,
       random: random.fork(),
       arrive: (at, run) => this.machines.find(({ place }) => place === at)?.arrive(run),
