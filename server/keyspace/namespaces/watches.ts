@@ -99,7 +99,7 @@ export class Watches implements WatchSet {
       id,
       bounds: [textOf(start), end === null ? "\uffff" : textOf(end)],
       next: first === 0 ? revision + 1 : Math.max(0, first),
-      progressMin: first,
+      progressMin: first === 0 ? revision : first,
       isQuiet: true,
       take: (revisions) => this.#deliver(watcher, revisions, this.#room === null),
       drop: () => this.#catchUp(watcher),
@@ -155,6 +155,7 @@ export class Watches implements WatchSet {
     }
     if (revision >= needed) {
       this.#awaited = null;
+      this.#watchers.forEach((watcher) => (watcher.progressMin = revision));
       this.#send({ type: "progress", id: null, revision });
     }
   }
