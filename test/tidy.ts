@@ -143,6 +143,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
       "one resource each",
     ],
     ["http/combined", "several requests of http/kv in one"],
+    ["http/terraform", "states of Terraform, which are keys of http/kv"],
     ["http", "the app with all routes: the outermost layer, so that nothing depends on HTTP"],
     [".", "the process, which joins everything"],
   ],

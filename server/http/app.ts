@@ -54,6 +54,7 @@ import { requireAccessRules } from "./kit/route-access.ts";
 import type { RouteKit, Routes } from "./kit/route-kit.ts";
 import type { ClusterService } from "../api/service.ts";
 import { lazyValidation, noCompilers } from "./kit/validation.ts";
+import { terraformMethods, terraformRoutes } from "./terraform/routes.ts";
 import { watchRoutes } from "./watch/routes.ts";
 
 /** The parts of a node that the HTTP server uses. */
@@ -100,6 +101,7 @@ const keyRoutes = [
   lockRoutes,
   queueRoutes,
   groupRoutes,
+  terraformRoutes,
 ];
 
 /**
@@ -244,7 +246,7 @@ function createFastify(
     maxHeaderSize: headersBytesMax,
     connectionsCheckingInterval: timeoutCheckMs,
   };
-  return fastify({
+  const app = fastify({
     logger: false,
     genReqId: requestIds(`${config.nodeId}-${processId}`),
     requestIdHeader: false,
@@ -271,6 +273,8 @@ function createFastify(
         }
       }),
   });
+  terraformMethods.forEach((method) => app.addHttpMethod(method, { hasBody: true }));
+  return app;
 }
 
 const noQuery = Object.freeze({});

@@ -41,7 +41,7 @@ interface Row {
 const standardHeaders = new Set([
   ...["etag", "link", "content-security-policy"],
   ...["range", "if-range", "accept-ranges", "content-range"],
-  ...["content-digest", "repr-digest", "want-repr-digest"],
+  ...["content-digest", "repr-digest", "want-repr-digest", "content-md5"],
 ]);
 
 function readTable(): ReadonlyMap<string, Row> {
@@ -49,7 +49,7 @@ function readTable(): ReadonlyMap<string, Row> {
   const [, section = ""] = page.split("\n## Names, types and units\n");
   const rows = new Map<string, Row>();
   // An item reads: - `name` (request: text or boolean; answer: text; header: `Name`): meaning
-  const items = section.replaceAll("\n  ", " ").matchAll(/^- `([a-z0-9_]+)` \(([^)]+)\): /gm);
+  const items = section.replaceAll("\n  ", " ").matchAll(/^- `([a-z0-9_]+|ID)` \(([^)]+)\): /gm);
   for (const [, name = "", uses = ""] of items) {
     assert.ok(!rows.has(name), `${name} is listed twice`);
     const use = (place: string) => new RegExp(`${place}[a-z ]*: \`?([^;\`]+)`).exec(uses)?.[1];

@@ -71,6 +71,7 @@ describe("the API's description", () => {
         "DELETE /v1/ttl-groups/{key}",
         "PUT /v1/ttl-groups",
         "DELETE /v1/ttl-groups",
+        ...["POST", "GET", "DELETE"].map((method) => `${method} /v1/terraform/{name}`),
         "GET /v1/cluster",
         "GET /v1/nodes",
         "GET /v1/nodes/can-stop",

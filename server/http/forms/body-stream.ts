@@ -197,3 +197,14 @@ export class BodyStream {
     }
   }
 }
+
+/** Returns whether the decoded body of a request may have more than `bytesMax` bytes. */
+export function mayExceed({ raw }: FastifyRequest, bytesMax: number): boolean {
+  const { headers } = raw;
+  if (codingOf(headers) !== null) {
+    return true;
+  }
+  return headers["transfer-encoding"] === undefined
+    ? Number(headers["content-length"]) > bytesMax
+    : !raw.complete || raw.readableLength > bytesMax;
+}

@@ -1,3 +1,4 @@
+import { Buffer } from "node:buffer";
 import type { FastifyRequest } from "fastify";
 import type { AccessControl } from "../../access/access-control.ts";
 import type { AuditLog } from "../../access/audit-log.ts";
@@ -16,6 +17,7 @@ import { decodePercent, splitTarget } from "../forms/percent.ts";
 import type { RouteAccess } from "./route-access.ts";
 
 const bearer = /^bearer +([^ ]+) *$/i;
+const basic = /^basic +([^ ]+) *$/i;
 const readingMethods = new Set(["GET", "HEAD"]);
 
 /**
@@ -156,9 +158,21 @@ function objection(rule: RouteAccess, principal: Principal): Denial | null {
   return rule === "metrics" || rule === "admin" ? authorizeCluster(principal, rule) : null;
 }
 
-/** Returns the token in `Authorization: Bearer`, or null if the request has none. */
-function tokenOf({ headers }: FastifyRequest): string | null {
-  return bearer.exec(headers.authorization ?? "")?.[1] ?? null;
+/** Returns the token in `Authorization`, or null if the request has none. */
+function tokenOf(request: FastifyRequest): string | null {
+  const { authorization } = request.headers;
+  return authorization === undefined
+    ? null
+    : (bearer.exec(authorization)?.[1] ?? passwordOf(request, authorization));
+}
+
+/** Returns the password of basic authentication if the route takes one. Any user name will do. */
+function passwordOf(request: FastifyRequest, authorization: string): string | null {
+  if (request.routeOptions.config.takesPassword !== true) {
+    return null;
+  }
+  const pair = Buffer.from(basic.exec(authorization)?.[1] ?? "", "base64").toString();
+  return /^[^:]*:(.+)$/.exec(pair)?.[1] ?? null;
 }
 
 function unauthenticated(token: string | null): ServiceError {

@@ -13,6 +13,11 @@ export type RouteAccess = "public" | "user" | "metrics" | "admin";
 declare module "fastify" {
   interface FastifyContextConfig {
     access: RouteAccess;
+    /**
+     * Set if the token may be the password of basic authentication. Other routes ignore passwords,
+     * because browsers remember them and send them unasked.
+     */
+    takesPassword?: boolean;
   }
 }
 

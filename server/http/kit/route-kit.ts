@@ -46,6 +46,8 @@ export interface RouteDocs {
   readonly summary: string;
   readonly description?: string;
   readonly tags: readonly string[];
+  /** Name of the parameter for the rest of the path, if it is not `key`. */
+  readonly pathParameter?: string;
   readonly query?: AnyQueryForm;
   readonly headers?: Readonly<Record<string, string>>;
   /** Names of the query parameters that a request must have. */

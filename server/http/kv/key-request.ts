@@ -50,10 +50,10 @@ export class SingleReply implements KeyReply {
 
   send(status: number, headers: HeaderList, body: Uint8Array | string | null): void {
     const reply = this.#reply;
-    if (status === 307 && isReceiving(reply.request.raw)) {
-      // The client sends its large body to the other node instead.
+    if ((status === 307 || status === 423) && isReceiving(reply.request.raw)) {
+      // This node does not need the rest of the large body.
       const pairs = headers.flatMap((name, at) => (at % 2 === 0 ? [[name, headers[at + 1]]] : []));
-      const answer = { status, headers: Object.fromEntries(pairs), body: Buffer.alloc(0) };
+      const answer = { status, headers: Object.fromEntries(pairs), body: Buffer.from(body ?? "") };
       reply.hijack();
       answerEarly(reply.request.raw, reply.raw, answer);
     } else {

@@ -7,9 +7,8 @@ import { kvDocs } from "./docs.ts";
 import { bareRoute, type KeyHandler, keyHandlers } from "./handlers.ts";
 import { SingleReply } from "./key-request.ts";
 import { writeForms } from "./writes.ts";
-import { codingOf } from "../forms/body-coding.ts";
 import { readBody } from "../forms/body-reader.ts";
-import { BodyStream } from "../forms/body-stream.ts";
+import { BodyStream, mayExceed } from "../forms/body-stream.ts";
 import { hasDigest } from "../forms/digests.ts";
 import { namesKey } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
@@ -87,17 +86,6 @@ function readRawBodies(app: FastifyInstance, { config, keyspace }: RouteKit): vo
       readBody(request, limit, done);
     }
   });
-}
-
-/** Returns whether the decoded body of a request may have more than `bytesMax` bytes. */
-function mayExceed({ raw }: FastifyRequest, bytesMax: number): boolean {
-  const { headers } = raw;
-  if (codingOf(headers) !== null) {
-    return true;
-  }
-  return headers["transfer-encoding"] === undefined
-    ? Number(headers["content-length"]) > bytesMax
-    : !raw.complete || raw.readableLength > bytesMax;
 }
 
 /**

@@ -3,7 +3,9 @@ import { formsOfBody, freePart } from "../forms/body-reader.ts";
 import { type BodyStream, streamBytes } from "../forms/body-stream.ts";
 import { callOf, type RouteKit } from "../kit/route-kit.ts";
 import type { HeldPart } from "../../api/service.ts";
+import type { Call } from "../../keyspace/call.ts";
 import { largeLimits } from "../../keyspace/large/large-limits.ts";
+import type { KeyRequest } from "./key-request.ts";
 import { idempotencyFor, put, putOf, sendPut, tagged, type Write } from "./writes.ts";
 
 type Parts = AsyncGenerator<Buffer, void>;
@@ -18,7 +20,7 @@ export async function putStream(
   body: BodyStream,
 ): Promise<void> {
   const { request, form } = write;
-  const { large, limits } = kit.keyspace;
+  const { large } = kit.keyspace;
   const call = callOf(request, form.timeout);
   const command = putOf(write);
   const idempotency = idempotencyFor(request);
@@ -29,23 +31,15 @@ export async function putStream(
     const waits = request.headers.expect !== undefined;
     const asked = waits ? command : { ...command, condition: null };
     await tagged(write, large.check(asked, call, idempotency));
-    const memory = call.part();
-    const start = await readStart(parts, limits.valueBytesMax, memory);
-    if (start.length <= limits.valueBytesMax) {
+    const read = await smallOrLarge(kit, request, parts);
+    if (read instanceof Uint8Array) {
       const { id, method, headers, raw, exchange } = request;
-      const whole = { id, method, headers, raw, exchange, body: start };
+      const whole = { id, method, headers, raw, exchange, body: read };
       return put(kit, { ...write, request: whole });
     }
-    pieces = resumed(start, parts, () => {
-      freePart(request.raw, start);
-      memory.release();
-    });
+    pieces = read;
   }
-  // The keyspace counts the chunks that it sends, but not the one that it fills.
-  const refusal = call.becomeTransfer() ?? call.hold(streamBytes + largeLimits.chunkBytes);
-  if (refusal !== null) {
-    throw refusal;
-  }
+  beginTransfer(call);
   const upload = {
     put: command,
     body: pieces,
@@ -54,6 +48,32 @@ export async function putStream(
   };
   const served = await tagged(write, large.upload(upload, call, idempotency));
   sendPut(write, served, served);
+}
+
+/** Returns a body of unknown size: whole if it fits an ordinary value, otherwise as its parts. */
+export async function smallOrLarge(
+  { keyspace: { limits } }: RouteKit,
+  { raw, exchange }: Pick<KeyRequest, "raw" | "exchange">,
+  parts: Parts,
+): Promise<Buffer | Parts> {
+  const memory = exchange.part();
+  const start = await readStart(parts, limits.valueBytesMax, memory);
+  if (start.length <= limits.valueBytesMax) {
+    return start;
+  }
+  return resumed(start, parts, () => {
+    freePart(raw, start);
+    memory.release();
+  });
+}
+
+/** Counts a call as the upload of a large value. Throws if the node has reached a limit. */
+export function beginTransfer(call: Call): void {
+  // The keyspace counts the chunks that it sends, but not the one that it fills.
+  const refusal = call.becomeTransfer() ?? call.hold(streamBytes + largeLimits.chunkBytes);
+  if (refusal !== null) {
+    throw refusal;
+  }
 }
 
 /** Reads until the body ends, or until more than `bytesMax` bytes have arrived. */

@@ -24,11 +24,15 @@ const tags = [
   { name: "queues", description: "Keys that several workers process" },
   { name: "ttl groups", description: "Keys that expire together" },
   { name: "namespaces", description: "Independent stores for etcd clients" },
+  { name: "terraform", description: "States of Terraform and OpenTofu" },
   { name: "access", description: "Users, tokens and roles" },
   { name: "cluster", description: "Nodes, shards, and the place of a key" },
   { name: "operations", description: "Health, metrics, slow requests" },
   { name: "key64", description: "The same operations for keys that a path cannot contain" },
 ];
+
+/** OpenAPI 3.0 has no place for other methods, such as LOCK. */
+const describedMethods = new Set(["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH"]);
 
 const introduction = `Any node answers for any key. Values are bytes of any content type.
 
@@ -46,7 +50,7 @@ Answers leave out deprecated members and headers if the request has \`Accept: */
 export function describeRoutes(app: FastifyInstance, version: string): () => OpenApiObject {
   const routes: DescribedRoute[] = [];
   app.addHook("onRoute", ({ method, url, config, schema }) => {
-    if (config?.docs !== undefined && typeof method === "string") {
+    if (config?.docs !== undefined && typeof method === "string" && describedMethods.has(method)) {
       const body: unknown = schema?.body;
       const isSchema = typeof body === "object" && body !== null;
       routes.push({
@@ -66,7 +70,8 @@ function documentOf(routes: readonly DescribedRoute[], version: string): OpenApi
   const schemas = new OpenApiSchemas();
   const paths: Record<string, Record<string, unknown>> = {};
   for (const route of routes) {
-    const path = route.url.replace("*", "{key}").replace(/:([a-z]+)/g, "{$1}");
+    const rest = `{${route.docs.pathParameter ?? "key"}}`;
+    const path = route.url.replace("*", rest).replace(/:([a-z]+)/g, "{$1}");
     paths[path] = { ...paths[path], [route.method.toLowerCase()]: operationOf(route, schemas) };
   }
   return {
@@ -109,10 +114,12 @@ function operationOf(route: DescribedRoute, schemas: OpenApiSchemas): OpenApiObj
 }
 
 function parametersOf({ url, docs }: DescribedRoute, schemas: OpenApiSchemas): readonly object[] {
-  const { example = {}, required = [], headers = {} } = docs;
+  const { example = {}, required = [], headers = {}, pathParameter = "key" } = docs;
   const exampleOf = (name: string) => (name in example ? { example: example[name] } : {});
   const isInPath = url.endsWith("*");
-  const names = isInPath ? ["key"] : [...url.matchAll(/:([a-z]+)/g)].map(([, name = ""]) => name);
+  const names = isInPath
+    ? [pathParameter]
+    : [...url.matchAll(/:([a-z]+)/g)].map(([, name = ""]) => name);
   const path = names.map((name) => ({
     name,
     in: "path",

@@ -1,12 +1,14 @@
 import { Buffer } from "node:buffer";
 import { createHash, hash } from "node:crypto";
+import { assert } from "../../../cluster/assert.ts";
 import type { CommandOutcome, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import type { LargeCommand } from "../../../storage/commands/large/large-commands.ts";
 import type { LargeValue } from "../../../storage/commands/large/manifest.ts";
 import { errorDefinitions, ServiceError } from "../../api/errors.ts";
 import type { HeldPart, Served } from "../../api/service.ts";
 import type { Call } from "../call.ts";
-import { successOf, uploadExpired } from "../results.ts";
+import { commandOf, whileUnchanged } from "../operations.ts";
+import { type Executed, requireUnchanged, successOf, uploadExpired } from "../results.ts";
 import { inChunks } from "./chunker.ts";
 import {
   clientGone,
@@ -64,7 +66,9 @@ export class Upload {
       const large = await this.#sendChunks().catch((error: unknown) => {
         throw notApplied(error);
       });
-      const served = successOf("put", await this.#commit(large, idempotency));
+      const outcome = await this.#commit(large, idempotency);
+      const served =
+        this.#request.unchanged === undefined ? successOf("put", outcome) : putWithin(outcome);
       isLive = !served.value.replayed;
       const replayed = served.value.replayed && idempotency !== null;
       const { sizeBytes, sha256 } = large;
@@ -166,10 +170,10 @@ export class Upload {
     return result === "done" || result === "upload_lost";
   }
 
-  async #step(part: HeldPart, commandOf: () => LargeCommand): Promise<void> {
+  async #step(part: HeldPart, next: () => LargeCommand): Promise<void> {
     try {
       await persist(this.#options, this.#call, part, async (context) => {
-        const command = commandOf();
+        const command = next();
         const refusal = command.type === "chunk_put" ? part.hold(command.bytes.length) : null;
         if (refusal !== null) {
           throw refusal;
@@ -193,7 +197,9 @@ export class Upload {
 
   /** Stores the manifest. It always has an Idempotency-Key, so that it can be sent again. */
   async #commit(large: LargeValue, given: IdempotencyKey | null): Promise<Served<CommandOutcome>> {
-    const command = { ...this.#request.put, value: new Uint8Array(0), large };
+    const { unchanged } = this.#request;
+    const put = { ...this.#request.put, value: new Uint8Array(0), large };
+    const command = unchanged === undefined ? put : commandOf(whileUnchanged(unchanged, put), 0);
     const own = { key: large.id, fingerprint: "", client: "uploads" };
     const idempotency = given === null ? own : withContent(given, large);
     let unknown: ServiceError | null = null;
@@ -217,6 +223,16 @@ export class Upload {
 export function tooLarge(bytesMax: number): ServiceError {
   const detail = `this node accepts values of up to ${bytesMax} bytes`;
   return new ServiceError("value_too_large", detail, { extra: { limit_bytes: bytesMax } });
+}
+
+/** Returns the answer to the put in a transaction of `whileUnchanged`. Throws if it has not run. */
+function putWithin(outcome: Served<CommandOutcome>): Executed<"put"> {
+  const served = successOf("transaction", outcome);
+  requireUnchanged(served);
+  const { results, revision } = served.value.result;
+  const [put] = results;
+  assert(put?.type === "put", "the transaction of an upload has one put");
+  return { ...served, value: { ...served.value, result: { ...put, revision } } };
 }
 
 function checkBody(request: UploadRequest, { sizeBytes, sha256 }: LargeValue): void {
