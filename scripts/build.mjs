@@ -12,7 +12,8 @@ function isAsset(path) {
 }
 
 rmSync(join(root, "dist"), { recursive: true, force: true });
-compile("tsconfig.build.json");
+// `npm run types` checks the types. Checking them again would slow down every installation.
+compile("tsconfig.build.json", "--noCheck");
 for (const folder of ["client", "cluster", "proto", "server", "storage"]) {
   cpSync(join(root, folder), join(root, "dist", folder), { recursive: true, filter: isAsset });
 }

@@ -11,7 +11,7 @@ const read = (path) => readFileSync(join(root, path), "utf8");
 const folder = mkdtempSync(join(tmpdir(), `${name}-`));
 process.on("exit", () => rmSync(folder, { recursive: true, force: true }));
 
-compile("scripts/tsconfig.client.json", "--outDir", join(folder, "dist"));
+compile("scripts/tsconfig.client.json", "--noCheck", "--outDir", join(folder, "dist"));
 rmSync(join(folder, "dist/client/cli"), { recursive: true });
 rmSync(join(folder, "dist/storage"), { recursive: true, force: true });
 const { version, license, type, exports } = JSON.parse(read("package.json"));

@@ -11,6 +11,9 @@ import { root, type Stage, stagesOf, type Tier } from "./tiers.ts";
 /** Time limit of a test that has none of its own. It is generous, because machines can be busy. */
 const testMinutesMax: Readonly<Record<Tier, number>> = { quick: 3, system: 15 };
 
+/** Time that each further file adds to the limit of its stage, so that a suite can grow. */
+const furtherFileMs = 3000;
+
 /** The failures and skips of a stage. */
 export interface Outcome {
   readonly hasFailed: boolean;
@@ -21,7 +24,8 @@ export interface Outcome {
 /**
  * Runs test files, and writes the report to `output`. Each test has `testMs`. A file has twice as
  * long, which also ends a process that a leaked socket keeps alive. The stage has four times as
- * long, which also ends a test that blocks its event loop.
+ * long and `furtherFileMs` for each further file, which also ends a test that blocks its event
+ * loop.
  */
 export async function runStage(
   { files, concurrency }: Stage,
@@ -29,15 +33,20 @@ export async function runStage(
   output: NodeJS.WritableStream,
 ): Promise<Outcome> {
   const fileLimit = new URL(`./support/file-time-limit.ts?ms=${2 * testMs}`, import.meta.url);
+  const compileCache = new URL("./support/compile-cache.ts", import.meta.url);
   const stop = new AbortController();
   const end = (): void => stop.abort(new Error("the tests were stopped, or took too long"));
-  const timer = setTimeout(end, 4 * testMs);
+  const timer = setTimeout(end, 4 * testMs + (files.length - 1) * furtherFileMs);
   process.once("exit", end);
   const events = run({
     files,
     concurrency,
     cwd: root,
-    execArgv: [`--test-timeout=${testMs}`, `--import=${fileLimit.href}`],
+    execArgv: [
+      `--test-timeout=${testMs}`,
+      `--import=${fileLimit.href}`,
+      `--import=${compileCache.href}`,
+    ],
     signal: stop.signal,
   });
   let hasFailed = false;

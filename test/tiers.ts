@@ -20,12 +20,32 @@ const simulations = /^test\/sim\/node\//;
 const solitary =
   /^test\/(chaos\/|hostile\/|queues\/|ops\/containers|e2e\/(broken-nodes|dashboard|locks|transactions|ttl)\.)/;
 
+/** Long files, which start first and in this order, so that no stage ends with one of them. */
+const longest = [
+  "e2e/install",
+  "sim/node/node-sim",
+  "client/package",
+  "backup/s3",
+  "e2e/examples",
+  "storage/crash-points",
+  "transport/real-networks",
+  "storage/migration",
+  "storage/corruption",
+  "ops/routine-logs",
+  "ops/prometheus",
+].map((name) => `test/${name}.test.ts`);
+
+function rankOf(file: string): number {
+  return longest.includes(file) ? longest.indexOf(file) : longest.length;
+}
+
 /** Returns the stages of a tier. Each test file is in exactly one stage of one tier. */
 export function stagesOf(tier: Tier): readonly Stage[] {
   const files = globSync("test/**/*.test.ts", { cwd: root })
     .map((file) => file.replaceAll("\\", "/"))
     .filter((file) => tierOf(file) === tier)
-    .sort();
+    .sort()
+    .sort((a, b) => rankOf(a) - rankOf(b));
   if (tier === "quick") {
     return [{ files, concurrency: 2 }];
   }

@@ -16,6 +16,9 @@ import { temporaryDirectory } from "../support/temporary.ts";
 const timeoutMs = 120_000;
 const npmScripts = /npm (start|run|ci)\b/;
 
+/** By default, each source and each place is tried once. This also tries the other two pairs. */
+const triesAll = process.env["FLOTILLA_TEST_INSTALLS"] === "all";
+
 /** An installed command, and the shell in which a user types it. */
 interface Installation {
   readonly command: string;
@@ -29,7 +32,7 @@ test("Flotilla works outside of its repository", { timeout: 1_500_000 }, async (
   const tarball = join(clone, (await npm(clone, "pack", "--silent")).trim());
   const sources = { "a tarball": tarball, "a git URL": `git+${pathToFileURL(clone).href}` };
   for (const [at, [what, source]] of Object.entries(sources).entries()) {
-    await context.test(`from ${what}, in a project`, async (inner) => {
+    const inProject = async (inner: TestContext): Promise<void> => {
       const cwd = await emptyProject(join(folder, `project-${at}`));
       await npm(cwd, "install", source);
       const local = { command: join(cwd, "node_modules/.bin/flotilla"), cwd, env: shellWith() };
@@ -38,13 +41,19 @@ test("Flotilla works outside of its repository", { timeout: 1_500_000 }, async (
       if (source === tarball) {
         await tryOldNode({ ...local, env: shellWith(await nodeOfVersion(20, folder)) }, url);
       }
-    });
-    await context.test(`from ${what}, globally`, async (inner) => {
+    };
+    const globally = async (inner: TestContext): Promise<void> => {
       const [cwd, prefix] = [join(folder, `home-${at}`), join(folder, `prefix-${at}`)];
       await mkdir(cwd);
       await npm(cwd, "install", "--global", "--prefix", prefix, source);
       await tryEverything(inner, { command: join(prefix, "bin/flotilla"), cwd, env: shellWith() });
-    });
+    };
+    if (triesAll || source === tarball) {
+      await context.test(`from ${what}, in a project`, inProject);
+    }
+    if (triesAll || source !== tarball) {
+      await context.test(`from ${what}, globally`, globally);
+    }
   }
 });
 
