@@ -13,8 +13,8 @@ export interface NamespaceOperations {
   /** Resolves to a namespace, open or not. */
   get(name: string): Promise<NamespaceShard>;
   /**
-   * Creates a namespace, or changes the given settings of an existing one. Resolves when it is open.
-   * It still opens later if the time runs out.
+   * Creates a namespace, or changes the given settings of an existing one. Resolves when it is
+   * open. It still opens later if the time runs out.
    */
   put(
     name: string,

@@ -31,7 +31,7 @@ const add = (name: string, settings = namespaceDefaults): MapChange => {
 const born = change(founded, add("a"));
 const shardOf = (map: ClusterMap) => namespaceNamed(map, "a") ?? assert.fail();
 
-/** Returns the next step, if the group has these voters. Null stands for a group without a leader. */
+/** Returns the next step, if the group has these voters. Null stands for no leader. */
 function step(map: ClusterMap, voters: readonly NodeId[] | null, waitedMs = 0, down = "") {
   const rest = { term: 1, commitIndex: LogIndex(1), cost: 1, isJoint: false, learners: [] };
   const group = voters && { ...rest, shard: first, voters, alive: voters, following: voters };

@@ -100,7 +100,7 @@ export class NamespaceAdmin implements NamespaceOperations {
     await this.#options.catchUp();
     const first = namespaceNamed(this.#map(), name);
     if (first === undefined) {
-      // The map of a node that is cut off may lack the namespace. The meta shard refuses an old epoch.
+      // This node may have an old map. An empty change succeeds only with the present epoch.
       await this.#change(deadlineMs, (map) => {
         const isAbsent = namespaceNamed(map, name) === undefined;
         return Promise.resolve(isAbsent ? { type: "setReplicas", replicas: [] } : null);

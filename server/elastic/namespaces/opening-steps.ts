@@ -12,7 +12,7 @@ export interface OpeningWorld {
   readonly map: ClusterMap;
   readonly survey: Pick<Survey, "group" | "hasLeader">;
   readonly isConnected: (id: NodeId) => boolean;
-  /** Time for which this leader of the meta shard has seen the namespace with its present voters. */
+  /** Time for which this leader has seen the namespace with its present voters. */
   readonly waitedMs: number;
 }
 
