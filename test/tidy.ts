@@ -142,6 +142,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
       "http/access http/kv http/locks http/queues http/groups http/batch http/watch http/restore http/node http/dashboard",
       "one resource each",
     ],
+    ["http/namespaces", "creates and deletes namespaces"],
     ["http/combined", "several requests of http/kv in one"],
     ["http/terraform", "states of Terraform, which are keys of http/kv"],
     ["http", "the app with all routes: the outermost layer, so that nothing depends on HTTP"],

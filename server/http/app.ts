@@ -154,13 +154,8 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const backups = [backupRoutes, history, restoreRoutes, recoveryRoutes];
   const nodes = [canStopRoutes, scrapeTargetRoutes, jobRoutes, ...backups, accessRoutes];
   const local = [eventRoutes(options.insight), compactionRoutes(options.compactor)];
-  const work = [
-    ...keyRoutes,
-    clusterRoutes,
-    ...nodes,
-    namespaceRoutes(options.namespaces),
-    ...local,
-  ];
+  const namespaces = namespaceRoutes(options.namespaces);
+  const work = [...keyRoutes, clusterRoutes, ...nodes, namespaces, ...local];
   const pages = [
     probeRoutes(options.insight),
     dashboardRoutes,

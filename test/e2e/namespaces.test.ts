@@ -30,13 +30,13 @@ test("a namespace is created while a node is down, heals, and is deleted", async
 
   await client.namespaces.create("b");
   assert.equal(await client.namespaces.delete("a"), true);
+  for (const node of [0, 1, 2]) {
+    await shows(node, "/metrics", (text) => !text.includes(`raft_term{shard="${shard}"}`));
+  }
   assert.deepEqual(
     (await client.namespaces.list()).map(({ name }) => name),
     ["b"],
   );
-  for (const node of [0, 1, 2]) {
-    await shows(node, "/metrics", (text) => !text.includes(`raft_term{shard="${shard}"}`));
-  }
 
   await Promise.all([cluster.kill("n2"), cluster.kill("n3")]);
   await shows(0, "/readyz?verbose", (text) => text.includes("namespace b: no majority"));
