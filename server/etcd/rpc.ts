@@ -29,6 +29,7 @@ export class Rpc {
   #wake: (() => void) | null = null;
   #isReading = false;
   #hasInputEnded = false;
+  #isAnswered = false;
   #incoming: HeldPart | null = null;
   #incomingBytes = 0;
   #outgoing: HeldPart | null = null;
@@ -174,6 +175,7 @@ export class Rpc {
       throw refusal;
     }
     this.#wire.end(bytes);
+    this.#isAnswered = true;
     this.#finish("OK", this.#patienceMs + bytes.length / slowestBytesPerMs);
   }
 
@@ -205,7 +207,10 @@ export class Rpc {
   #finish(outcome: Code, closeWithinMs: number): void {
     this.outcome = outcome;
     this.#sendByMs = performance.now() + closeWithinMs;
-    this.call.close();
+    // After the answer, no work is left to abort, and aborting creates an exception with a stack.
+    if (!this.#isAnswered) {
+      this.call.close();
+    }
     this.#wakeUp();
     this.#drained?.resolve();
     if (this.#isReading) {

@@ -1,0 +1,100 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { readConfig } from "../../server/config/config.ts";
+import { etcdErrors } from "../../server/etcd/errors.ts";
+import { type TxnMessage, txnOf } from "../../server/etcd/key-requests.ts";
+import { schema } from "../../server/etcd/messages.ts";
+import { fragmentsOf } from "../../server/etcd/watch-stream.ts";
+
+const type = schema.lookupType("TxnRequest");
+const b = (text: string) => Buffer.from(text);
+const put = (key: string, more = {}) => ({ request_put: { key: b(key), ...more } });
+const get = (key: string, more = {}) => ({ request_range: { key: b(key), ...more } });
+const del = (key: string, end = "") => ({
+  request_delete_range: { key: b(key), range_end: b(end) },
+});
+const txn = (success: object[], failure: object[] = []) => ({ request_txn: { success, failure } });
+const gets = (count: number) => Array.from({ length: count }, () => get("a"));
+const nested = (depth: number): object => (depth === 0 ? get("a") : txn([nested(depth - 1)]));
+
+function check(success: object[], compare: object[] = []) {
+  return txnOf(type.decode(type.encode({ success, compare }).finish()) as unknown as TxnMessage);
+}
+
+test("wrong requests get the errors of etcd", () => {
+  const cases: [keyof typeof etcdErrors, object[]][] = [
+    ["emptyKey", [put("")]],
+    ["emptyKey", [del("", "\0")]],
+    ["emptyKey", [txn([], [get("")])]],
+    ["keyNotFound", [{}]],
+    ["valueProvided", [put("a", { ignore_value: true, value: b("v") })]],
+    ["leaseProvided", [put("a", { ignore_lease: true, lease: 1 })]],
+    ["invalidSort", [get("a", { sort_order: 3 })]],
+    ["invalidSort", [get("a", { sort_target: -1 })]],
+    ["tooManyOperations", gets(129)],
+    ["tooManyOperations", [txn(gets(128))]],
+    ["tooManyOperations", [nested(32)]],
+    ["tooManyOperations", Array.from({ length: 64 }, () => txn(gets(64)))],
+    ["duplicateKey", [put("a"), put("a")]],
+    ["duplicateKey", [put("b"), del("a", "c")]],
+    ["duplicateKey", [del("a", "\0"), put("z")]],
+    ["duplicateKey", [txn([put("a")]), txn([], [del("a")])]],
+    ["duplicateKey", [txn([], [put("a"), put("a")])]],
+  ];
+  cases.forEach(([name, success], at) =>
+    assert.throws(() => check(success), etcdErrors[name], `case ${at}`),
+  );
+  assert.throws(() => check([], [{}]), etcdErrors.emptyKey);
+  assert.throws(() => check([], [{ key: b("a"), result: 9 }]), /unknown result/);
+});
+
+test("requests at the limits, and writes that exclude each other, are accepted", () => {
+  for (const success of [
+    gets(128),
+    [txn(gets(127))],
+    [nested(31)],
+    [del("a", "c"), del("b"), put("c")],
+    [txn([put("a")], [put("a")]), txn([put("b")], [del("b")])],
+  ]) {
+    assert.equal(check(success).success.length, success.length);
+  }
+});
+
+test("a comparison uses only the operand of its target", () => {
+  const { compares } = check(
+    [],
+    [
+      { key: b("a"), target: 2, mod_revision: 7 },
+      { key: b("a"), range_end: b("\0"), target: 1, version: 7 },
+    ],
+  );
+  assert.deepEqual(
+    compares.map(({ target, number, end }) => [target, number, end]),
+    [
+      ["modRevision", 7n, b("a\0")],
+      ["createRevision", 0n, null],
+    ],
+  );
+});
+
+test("fragments keep the order of events, and have at least one", () => {
+  const events = [2000, 600, 600, 600, 1].map((kib, modRevision) => {
+    const value = Buffer.alloc(kib * 1024);
+    const current = { key: b("a"), value, createRevision: 1, modRevision, version: 1, lease: 0n };
+    return { current, previous: null };
+  });
+  const parts = fragmentsOf(events).map((part) => part.map(({ current }) => current.modRevision));
+  assert.deepEqual(parts, [[0], [1, 2], [3, 4]]);
+});
+
+test("--etcd-listen can be repeated, and is closed beyond loopback", () => {
+  const reading = readConfig(["--etcd-listen", "2379", "--etcd-listen=k8s=2479"], {}, "");
+  assert.deepEqual(reading.type === "config" && reading.config.etcdListen, [
+    { namespace: "default", port: 2379 },
+    { namespace: "k8s", port: 2479 },
+  ]);
+  for (const wrong of ["70000", "a/b=1", "=1", "a=", "1,b=1", "host:1"]) {
+    assert.equal(readConfig([`--etcd-listen=${wrong}`], {}, "").type, "errors", wrong);
+  }
+  assert.equal(readConfig(["--etcd-listen=2379", "--http-host=0.0.0.0"], {}, "").type, "errors");
+});

@@ -1,0 +1,195 @@
+import assert from "node:assert/strict";
+import { on, once } from "node:events";
+import { readFile, writeFile } from "node:fs/promises";
+import { request } from "node:http";
+import { request as requestWithTls } from "node:https";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { text } from "node:stream/consumers";
+import { test } from "node:test";
+import { Etcd3 } from "etcd3";
+import { writeCertificates } from "../../scripts/lib/certificate-folders.ts";
+import { freePorts, startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+
+const b64 = (plain: string) => Buffer.from(plain).toString("base64");
+const patient = ["--request-timeout-ms=60000"];
+
+async function open(url: string, body: string | null, options: object = {}) {
+  const send = url.startsWith("https") ? requestWithTls : request;
+  const sent = send(url, { method: body === null ? "GET" : "POST", agent: false, ...options });
+  return (await once(sent.end(body ?? undefined), "response"))[0];
+}
+
+async function call(url: string, body: object | null, options: object = {}) {
+  const response = await open(url, body && JSON.stringify(body), options);
+  return { status: response.statusCode, ...JSON.parse((await text(response)) || "{}") };
+}
+
+test("clients of etcd use a node in clear text", async (context) => {
+  const etcdBasePorts = { default: await freePorts(1), absent: await freePorts(1) };
+  const { cluster } = await startCluster(context, {
+    nodes: 1,
+    shards: 1,
+    etcdBasePorts,
+    flags: patient,
+  });
+  const { default: url = "", absent = "" } = cluster.nodes[0]?.etcd ?? {};
+  const client = new Etcd3({ hosts: url });
+  context.after(() => client.close());
+
+  await context.test("over gRPC: keys, leases, watches and errors", async () => {
+    assert.equal((await client.put("a").value("1")).header.revision, "2");
+    const watcher = await client.watch().prefix("a").withPreviousKV().create();
+    const puts = on(watcher, "put");
+    const lease = await client.leaseClient.leaseGrant({ TTL: 600, ID: "-5" });
+    const large = "x".repeat(1 << 20);
+    await client
+      .if("a", "Value", "==", "1")
+      .then(client.put("a").value(large).lease(lease.ID))
+      .commit();
+    const [current, previous] = (await puts.next()).value ?? [];
+    assert.deepEqual(
+      [current.lease, current.value.length, `${previous.value}`],
+      ["-5", 1 << 20, "1"],
+    );
+    await watcher.cancel();
+    assert.equal(await client.get("a").revision(2).string(), "1");
+    await assert.rejects(
+      client.put("a").value(large.repeat(2).slice(9999)).exec(),
+      /request is too large/,
+    );
+    await assert.rejects(client.get("a").revision(99).string(), /is a future revision/);
+    await assert.rejects(client.auth.userList(), /UNIMPLEMENTED.*flotilla user/);
+    const { members } = await client.cluster.memberList({});
+    assert.deepEqual(
+      members.map(({ clientURLs }) => clientURLs),
+      [[url]],
+    );
+    assert.equal((await client.maintenance.status()).leader, members[0]?.ID);
+  });
+
+  await context.test("as JSON: the same keys, probes and refusals", async () => {
+    const { kvs } = await call(`${url}/v3beta/kv/range`, { key: b64("a"), keysOnly: true });
+    const numbers = { create_revision: "2", mod_revision: "3", version: "2", lease: "-5" };
+    assert.deepEqual(kvs, [{ key: b64("a"), ...numbers }]);
+    assert.equal((await call(`${url}/v3/lease/keepalive`, { ID: -5 })).result.TTL, "600");
+    const message = "etcdserver: key is not provided";
+    assert.deepEqual(await call(`${url}/v3/kv/put`, {}), {
+      status: 400,
+      error: message,
+      code: 3,
+      message,
+    });
+    assert.equal((await call(`${url}/version`, null)).etcdserver, "3.5.16");
+    await eventually(
+      "health",
+      60_000,
+      async () => (await call(`${url}/health`, null)).health === "true" || null,
+    );
+    assert.equal((await call(`${url}/v2/keys/a`, null)).status, 404);
+    assert.equal((await call(`${absent}/v3/kv/range`, { key: b64("a") })).status, 404);
+    for (const headers of [{ origin: "http://shop.example" }, { host: "shop.example" }]) {
+      assert.equal((await call(`${url}/v3/kv/put`, { key: b64("a") }, { headers })).status, 403);
+    }
+  });
+
+  await context.test("a stream refuses single watches, and ends when the node stops", async () => {
+    const requests = [
+      { create_request: { key: b64("w"), watch_id: 7 } },
+      { create_request: { key: b64("w"), watch_id: 7 } },
+      { create_request: { key: b64("w"), range_end: b64("a") } },
+      { create_request: { key: b64("w") } },
+      { cancel_request: { watch_id: 7 } },
+      { progress_request: {} },
+    ];
+    const input = await open(
+      `${url}/v3/watch`,
+      requests.map((each) => JSON.stringify(each)).join(""),
+    );
+    const lines = createInterface({ input })[Symbol.asyncIterator]();
+    const refused = { watch_id: "-1", created: true, canceled: true };
+    for (const expected of [
+      { watch_id: "7", created: true },
+      { ...refused, cancel_reason: "mvcc: duplicate watch ID provided on the WatchStream" },
+      { ...refused, cancel_reason: "mvcc: watcher range is empty" },
+      { created: true },
+      { watch_id: "7", canceled: true },
+      { watch_id: "-1" },
+    ]) {
+      const { header, ...result } = JSON.parse((await lines.next()).value ?? "").result;
+      assert.deepEqual([header.revision, result], ["3", expected]);
+    }
+    await cluster.stop("n1");
+    assert.equal(
+      JSON.parse((await lines.next()).value ?? "").error.message,
+      "etcdserver: server stopped",
+    );
+  });
+});
+
+test("with TLS, a token or a certificate identifies a client of etcd", async (context) => {
+  const out = await temporaryDirectory(context);
+  const common = { names: [], cluster: "test", days: 1 };
+  await writeCertificates({ ...common, out, nodes: ["n1"], clients: ["app", "nobody"] });
+  await writeCertificates({ ...common, out: join(out, "other"), nodes: [], clients: ["app"] });
+  const first = "first-token-".repeat(4);
+  await writeFile(join(out, "token"), first);
+  const { cluster, urls } = await startCluster(context, {
+    nodes: 1,
+    shards: 1,
+    certificates: out,
+    etcdBasePorts: { default: await freePorts(1) },
+    flags: [...patient, `--bootstrap-token-file=${out}/token`, `--audit-log=${out}/audit`],
+  });
+  const url = cluster.nodes[0]?.etcd["default"] ?? "";
+  const ca = await readFile(join(out, "ca.crt"));
+  const headers = { authorization: `Bearer ${first}`, "content-type": "application/json" };
+  const manage = (method: string, path: string, body: object) =>
+    call(`${urls[0]}/v1/${path}`, body, { method, headers, ca });
+  const grants = [{ prefix: "namespaces/default/app/", permissions: ["read", "write"] }];
+  await manage("PUT", "roles/app", { grants });
+  await manage("PUT", "users/app", { roles: ["app"] });
+  const { token } = await manage("POST", "users/app/tokens", {});
+  const put = async (key: string, options: object) =>
+    (await call(`${url}/v3/kv/put`, { key: b64(key) }, { ca, ...options })).message ?? "ok";
+  const certified = async (folder: string) => ({
+    cert: await readFile(join(out, folder, "tls.crt")),
+    key: await readFile(join(out, folder, "tls.key")),
+  });
+
+  const app = await certified("client-app");
+  assert.equal(await put("app/a", app), "ok");
+  assert.equal(await put("other", app), "etcdserver: permission denied");
+  assert.equal(
+    await put("app/a", await certified("client-nobody")),
+    "etcdserver: permission denied",
+  );
+  assert.equal(
+    await put("app/a", await certified("other/client-app")),
+    "etcdserver: user name is empty",
+  );
+  assert.equal(await put("app/a", {}), "etcdserver: user name is empty");
+  assert.equal(
+    await put("app/a", { headers: { authorization: "x" } }),
+    "etcdserver: invalid auth token",
+  );
+  const login = await call(`${url}/v3/auth/authenticate`, { name: "app", password: "x" }, { ca });
+  assert.match(login.message, /authentication failed/);
+
+  const hosts = url.replace("127.0.0.1", "localhost");
+  const client = new Etcd3({
+    hosts,
+    credentials: { rootCertificate: ca },
+    auth: { username: "app", password: token },
+  });
+  context.after(() => client.close());
+  assert.deepEqual(await client.getAll().prefix("app/").keys(), ["app/a"]);
+
+  await manage("PUT", "users/app", { roles: [] });
+  assert.equal(await put("app/a", app), "etcdserver: permission denied");
+  await eventually("the refusal is in the audit log", 60_000, async () =>
+    /"etcd Authenticate".*"unauthenticated"/.exec(await readFile(join(out, "audit"), "utf8")),
+  );
+});
