@@ -84,7 +84,7 @@ export function parseJson(text: string): unknown {
   }
 }
 
-/** Returns a message as JSON: bytes in base64, numbers as text, and without fields that are zero. */
+/** Returns a message as JSON: bytes in base64, numbers as text, and no fields that are zero. */
 export function toJson(type: protobuf.Type, message: object): object {
   const json: Record<string, unknown> = {};
   for (const field of type.fieldsArray) {

@@ -75,7 +75,7 @@ export class JsonReader implements MessageReader {
     return this.#type.encode(fromJson(this.#type, parseJson(text))).finish() as Buffer;
   }
 
-  /** Returns the offset after the end of the current object, or -1 if the chunk does not have it. */
+  /** Returns the offset after the end of the current object, or -1 if it is not in the chunk. */
   #scan(chunk: Buffer): number {
     for (let at = 0; at < chunk.length; at++) {
       const byte = chunk[at] ?? 0;

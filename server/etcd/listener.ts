@@ -19,8 +19,9 @@ import { inertHeaders } from "../http/kit/browsers.ts";
 import { systemTimers, type Timer } from "../runtime/timers.ts";
 import type { Connection } from "./connection.ts";
 import { Dispatcher } from "./dispatcher.ts";
-import type { EtcdParts } from "./parts.ts";
+import { repairFirstCall } from "./first-call.ts";
 import { Handshakes } from "./handshakes.ts";
+import type { EtcdParts } from "./parts.ts";
 
 /** Estimated memory of a connection, with HTTP/2 and TLS. */
 const connectionBytes = 64 * 1024;
@@ -155,7 +156,7 @@ export class Listener {
     this.#connections.add(connection);
     this.#handshakes.begin(connection, (stream, isHttp2) => {
       if (isHttp2) {
-        this.#beginHttp2(connection, stream);
+        repairFirstCall(stream, () => this.#beginHttp2(connection, stream));
       } else {
         this.#ofSocket.set(stream, connection);
         this.#http1.emit("connection", stream);

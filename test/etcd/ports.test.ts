@@ -3,6 +3,7 @@ import { on, once } from "node:events";
 import { readFile, writeFile } from "node:fs/promises";
 import { request } from "node:http";
 import { request as requestWithTls } from "node:https";
+import { connect } from "node:http2";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
@@ -69,6 +70,19 @@ test("clients of etcd use a node in clear text", async (context) => {
     );
     assert.equal((await client.maintenance.status()).leader, members[0]?.ID);
   });
+
+  await context.test(
+    "a first call with a URL as its authority is served, as Go 3.4 sends it",
+    async () => {
+      const session = connect(url);
+      context.after(() => session.destroy());
+      const path = "/etcdserverpb.Maintenance/Status";
+      const headers = { ":method": "POST", ":path": path, ":authority": url };
+      const stream = session.request({ ...headers, "content-type": "application/grpc" });
+      const [trailers] = await once(stream.end(Buffer.alloc(5)).resume(), "trailers");
+      assert.equal(trailers["grpc-status"], "0");
+    },
+  );
 
   await context.test("as JSON: the same keys, probes and refusals", async () => {
     const { kvs } = await call(`${url}/v3beta/kv/range`, { key: b64("a"), keysOnly: true });
