@@ -150,7 +150,7 @@ const layers: Readonly<Record<string, readonly (readonly [folders: string, why: 
   ],
 };
 
-/** The only place where shipped code may import each package. Every dependency needs an entry. */
+/** The only places where shipped code may import each package. Every dependency needs an entry. */
 const dependencyPlaces: Readonly<Record<string, string>> = {
   commander: "client/cli/main.ts",
   "cli-table3": "client/cli/output.ts",
@@ -163,7 +163,7 @@ const dependencyPlaces: Readonly<Record<string, string>> = {
   "@node-rs/crc32": "storage/disk/checksum.ts",
   "@grpc/grpc-js": "cluster/transport/",
   "@grpc/proto-loader": "cluster/transport/",
-  protobufjs: "cluster/transport/",
+  protobufjs: "cluster/transport/ or server/etcd/",
   fastify: "server/http/",
   "@fastify/": "server/http/",
   // The browser loads these two packages from the node.
@@ -356,7 +356,7 @@ function checkDependencies(file: ParsedFile): readonly Finding[] {
       return known.endsWith("/") ? target.startsWith(known) : isIn(`${target}/`, [`${known}/`]);
     });
     const place = name === undefined ? undefined : dependencyPlaces[name];
-    if (place !== undefined && file.path.startsWith(place)) {
+    if (place !== undefined && isIn(file.path, place.split(" or "))) {
       return [];
     }
     return [{ line, what: `only ${place ?? "nobody"} may import ${target}` }];

@@ -1,8 +1,8 @@
 import type protobuf from "protobufjs";
 import type { HeldPart } from "../api/service.ts";
 import type { Call } from "../keyspace/call.ts";
+import { decodeRequest } from "./decode.ts";
 import { type Code, EtcdError, etcdErrors } from "./errors.ts";
-import { requestBytesMax } from "./messages.ts";
 import type { Wire } from "./wire.ts";
 
 /** Size up to which `Call.admit` has counted a request or an answer already. */
@@ -66,7 +66,7 @@ export class Rpc {
       this.#countIncoming(reader.bufferedBytes + (bytes?.length ?? 0));
       if (bytes !== null) {
         this.#receiveByMs = Infinity;
-        return decode(type, bytes);
+        return decodeRequest(type, bytes);
       }
       if (reader.bufferedBytes > 0) {
         if (this.#hasInputEnded) {
@@ -231,16 +231,5 @@ export class Rpc {
       this.onLook?.();
     }
     return false;
-  }
-}
-
-function decode(type: protobuf.Type, bytes: Buffer): object {
-  if (bytes.length > requestBytesMax) {
-    throw etcdErrors.tooLarge;
-  }
-  try {
-    return type.decode(bytes);
-  } catch {
-    throw new EtcdError("Internal", `grpc: the request is not a valid ${type.name}`);
   }
 }

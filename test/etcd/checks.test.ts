@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { readConfig } from "../../server/config/config.ts";
+import { decodeRequest } from "../../server/etcd/decode.ts";
 import { etcdErrors } from "../../server/etcd/errors.ts";
 import { type TxnMessage, txnOf } from "../../server/etcd/key-requests.ts";
 import { schema } from "../../server/etcd/messages.ts";
@@ -18,7 +19,9 @@ const gets = (count: number) => Array.from({ length: count }, () => get("a"));
 const nested = (depth: number): object => (depth === 0 ? get("a") : txn([nested(depth - 1)]));
 
 function check(success: object[], compare: object[] = []) {
-  return txnOf(type.decode(type.encode({ success, compare }).finish()) as unknown as TxnMessage);
+  return txnOf(
+    decodeRequest(type, Buffer.from(type.encode({ success, compare }).finish())) as TxnMessage,
+  );
 }
 
 test("wrong requests get the errors of etcd", () => {
@@ -58,6 +61,12 @@ test("requests at the limits, and writes that exclude each other, are accepted",
   ]) {
     assert.equal(check(success).success.length, success.length);
   }
+});
+
+test("a flood of empty messages is refused before it is decoded", () => {
+  const flood = Buffer.alloc(1 << 20, Buffer.of(0x12, 0));
+  assert.throws(() => decodeRequest(type, flood), etcdErrors.tooManyOperations);
+  assert.throws(() => decodeRequest(type, Buffer.alloc(999, 0x12)), { name: "EtcdError" });
 });
 
 test("a comparison uses only the operand of its target", () => {
