@@ -65,6 +65,8 @@ export function checkEtcdHistory(
     {
       initial: { revision: 1, compacted: -1, leases: new Map() },
       keyOf: ({ revision, compacted, leases }) => `${revision} ${compacted} ${[...leases].sort()}`,
+      isObserver: ([, { type }], output) =>
+        typeof output === "string" || !hasEffect({ type, ...output }),
       step: (state, input, output) => {
         const next = step(chronicle, state, input, output);
         next.forEach(() => explained.add(input[0]));
@@ -85,6 +87,18 @@ export function checkEtcdHistory(
     return [`${verdict === "undecided" ? "undecided at" : "nothing explains"} ${canonical(first)}`];
   }
   return verdict === "linearizable" ? [] : [`the search for an order ends with: ${verdict}`];
+}
+
+interface Answered {
+  readonly type: string;
+  readonly answers?: readonly Answered[];
+  readonly deleted?: number;
+  readonly ttlSeconds?: number;
+}
+
+function hasEffect({ type, answers, deleted, ttlSeconds }: Answered): boolean {
+  const reads = ["range", "lease", "leases"].includes(type);
+  return answers?.some(hasEffect) ?? !(reads || deleted === 0 || ttlSeconds === 0);
 }
 
 /** Judges a serializable read, which may see any earlier state. */

@@ -25,6 +25,11 @@ export interface Model<State, Input, Output> {
   step(state: State, input: Input, output: Output | null): readonly State[];
   /** Returns equal strings for equal states. */
   keyOf(state: State): string;
+  /**
+   * Returns whether an operation with this answer changes no state. The search takes such an
+   * operation as soon as it fits, and tries no other place for it.
+   */
+  readonly isObserver?: (input: Input, output: Output) => boolean;
 }
 
 /** Result of a check. `undecided` means that the search was stopped after `stepsMax` steps. */
@@ -60,7 +65,7 @@ export function checkLinearizable<State, Input, Output>(
   const path: Frame<State>[] = [];
   let open = sorted.filter((operation) => operation.return !== null).length;
   let states: ReadonlyMap<string, State> = new Map([[model.keyOf(model.initial), model.initial]]);
-  path.push({ states, candidates: candidatesOf(sorted, done), next: 0 });
+  path.push(frameOf(model, states, sorted, done));
   for (let steps = 0; open > 0; steps++) {
     if (steps > stepsMax) {
       return "undecided";
@@ -90,9 +95,28 @@ export function checkLinearizable<State, Input, Output>(
       continue;
     }
     open -= operation.return === null ? 0 : 1;
-    path.push({ states, candidates: candidatesOf(sorted, done), next: 0 });
+    path.push(frameOf(model, states, sorted, done));
   }
   return "linearizable";
+}
+
+function frameOf<State, Input, Output>(
+  model: Model<State, Input, Output>,
+  states: ReadonlyMap<string, State>,
+  sorted: readonly Operation<Input, Output>[],
+  done: Done,
+): Frame<State> {
+  const candidates = candidatesOf(sorted, done);
+  const observer = candidates.find((at) => {
+    const operation = sorted[at];
+    return (
+      operation !== undefined &&
+      operation.output !== null &&
+      model.isObserver?.(operation.input, operation.output) === true &&
+      stepAll(model, states, operation).size === states.size
+    );
+  });
+  return { states, candidates: observer === undefined ? candidates : [observer], next: 0 };
 }
 
 /**
