@@ -129,11 +129,8 @@ export class WatchStream {
         return this.#send(revision, { watch_id });
       case "compacted":
         this.#fragmented.delete(message.id);
-        return this.#send(revision, {
-          watch_id,
-          canceled: true,
-          compact_revision: message.compacted,
-        });
+        // etcd leaves the revision out of this header.
+        return this.#send(0, { watch_id, canceled: true, compact_revision: message.compacted });
       case "cancelled":
         this.#fragmented.delete(message.id);
         return this.#send(revision, { watch_id, canceled: true });
