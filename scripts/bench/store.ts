@@ -28,6 +28,8 @@ export interface FlotillaOptions {
   readonly isInspected?: boolean;
   /** Whether clients and nodes use TLS. */
   readonly isSecure?: boolean;
+  /** The etcd port of the first node, by the name of the namespace. */
+  readonly etcdBasePorts?: Readonly<Record<string, number>>;
 }
 
 /** Debugger port of the first node. */
@@ -55,6 +57,7 @@ export async function withFlotilla<T>(
     basePort: await freePorts(nodes),
     peerBasePort: await freePorts(nodes),
     ...(isSecure ? { certificates: await trustedCertificates(directory) } : {}),
+    etcdBasePorts: options.etcdBasePorts ?? {},
     dataDirectory: join(directory, "flotilla"),
     fresh: true,
     flags: flags ?? [],

@@ -1,5 +1,6 @@
 import { compare, single } from "./compare.ts";
 import { idle, memory } from "./cost-suites.ts";
+import { etcdProtocol } from "./etcd-suite.ts";
 import { floor, singleFloor } from "./floor/suite.ts";
 import type { BenchOptions } from "./options.ts";
 import { overload } from "./overload.ts";
@@ -24,6 +25,7 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "Flotilla compared with etcd, each with one node on one processor",
     run: single,
   },
+  etcd: { about: "a namespace compared with etcd, both over gRPC", run: etcdProtocol },
   shards: { about: "writes and reads with 1, 8 and 64 shards", run: shards },
   values: { about: "writes and reads with values of 64 B to 64 KiB", run: values },
   keys: { about: "writes and reads with more and more keys", run: keys },

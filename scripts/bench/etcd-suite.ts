@@ -1,0 +1,124 @@
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { text } from "node:stream/consumers";
+import { freePorts } from "../lib/free-ports.ts";
+import { hasEtcd } from "./etcd-cluster.ts";
+import { compileGrpcLoad } from "./grpc-load.ts";
+import { type Load, measure, type Sample, settle, warmUp } from "./measure.ts";
+import type { BenchOptions } from "./options.ts";
+import { preload } from "./preload.ts";
+import { type Store, withEtcd, withFlotilla } from "./store.ts";
+import { median, ms, rate, type Report, sum } from "./table.ts";
+
+/** Measurements of the two servers in the same round. */
+interface Round {
+  readonly flotilla: Sample;
+  readonly etcd: Sample;
+}
+
+const nodes = 3;
+
+/**
+ * Drives a namespace and a real etcd with the same gRPC load, in alternating rounds. Before that,
+ * runs `etcdctl check perf` against the namespace.
+ */
+export async function etcdProtocol(options: BenchOptions): Promise<Report> {
+  const { directory } = options;
+  if (!options.withEtcd || !hasEtcd()) {
+    throw new Error("this suite needs etcd and etcdctl (Debian: etcd-server, etcd-client)");
+  }
+  compileGrpcLoad(directory);
+  const etcdBasePort = await freePorts(nodes);
+  const etcdBasePorts = { default: etcdBasePort };
+  return withFlotilla({ directory, nodes, shards: 1, etcdBasePorts }, async (native) => {
+    await createNamespace(native);
+    const urls = native.urls.map((_, at) => `http://127.0.0.1:${etcdBasePort + at}`);
+    const failure = await checkPerf(urls);
+    const rounds = await withEtcd({ directory, nodes }, (etcd) =>
+      measureAll({ ...native, dialect: "etcd", urls }, etcd, options),
+    );
+    return reportOf(rounds, options, failure);
+  });
+}
+
+/** Creates the namespace. It keeps its history for as long as `EtcdCluster` does. */
+async function createNamespace({ urls: [url] }: Store): Promise<void> {
+  const response = await fetch(`${url}/v1/namespaces/default`, {
+    method: "PUT",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify({ history_seconds: 30 }),
+  });
+  if (!response.ok) {
+    throw new Error(`the namespace was not created: ${await response.text()}`);
+  }
+}
+
+/** Runs etcd's own check, and prints its verdicts. Returns the failure, if there is one. */
+async function checkPerf(urls: readonly string[]): Promise<string | undefined> {
+  console.log("Flotilla: etcdctl check perf --load=s, for a minute");
+  const child = spawn("etcdctl", [`--endpoints=${urls.join(",")}`, "check", "perf", "--load=s"], {
+    env: { PATH: process.env["PATH"] },
+    stdio: ["ignore", "pipe", "inherit"],
+  });
+  process.once("exit", () => child.kill("SIGKILL"));
+  const [output] = await Promise.all([text(child.stdout), once(child, "exit")]);
+  console.log(output.match(/(PASS|FAIL).*/g)?.join("\n") ?? output);
+  return child.exitCode === 0 ? undefined : "etcdctl check perf has failed";
+}
+
+async function measureAll(flotilla: Store, etcd: Store, options: BenchOptions): Promise<Round[]> {
+  const base = { workload: "write", connections: 63, prefix: "bench-", isBinary: true } as const;
+  const load: Load = { ...options, ...base };
+  for (const store of [flotilla, etcd]) {
+    await preload(store, { ...load, from: 1, to: options.keys });
+    await warmUp(store, load, options.warmupSeconds);
+  }
+  const rounds: Round[] = [];
+  for (const workload of ["write", "read"] as const) {
+    const of = async (store: Store): Promise<Sample> => {
+      await settle([flotilla, etcd], load.seconds / 4);
+      console.log(store === etcd ? "etcd:" : "Flotilla:");
+      return measure(store, { ...load, workload });
+    };
+    for (let round = 0; round < options.rounds; round += 1) {
+      rounds.push(
+        round % 2 === 0
+          ? { flotilla: await of(flotilla), etcd: await of(etcd) }
+          : { etcd: await of(etcd), flotilla: await of(flotilla) },
+      );
+    }
+  }
+  return rounds;
+}
+
+function reportOf(rounds: readonly Round[], options: BenchOptions, failure?: string): Report {
+  const version = /\d[\d.]*/.exec(execFileSync("etcd", ["--version"], { encoding: "utf8" }))?.[0];
+  const groups = [...Map.groupBy(rounds, ({ etcd }) => `${etcd.workload}, 63 in flight`)];
+  const medians = (group: readonly Round[], field: "requestsPerSecond" | "p50Ms" | "p99Ms") =>
+    [
+      median(group.map(({ flotilla }) => flotilla[field])),
+      median(group.map(({ etcd }) => etcd[field])),
+    ] as const;
+  const errors = sum(rounds.map(({ flotilla, etcd }) => flotilla.errors + etcd.errors));
+  return {
+    name: "etcd",
+    title: `A namespace / etcd ${version}, both over gRPC, three nodes, ${options.keys} keys, medians`,
+    columns: ["workload", "Flotilla", "etcd", "ratio", "p50", "p99"],
+    rows: groups.map(([label, group]) => {
+      const [ours, theirs] = medians(group, "requestsPerSecond");
+      const latencies = [medians(group, "p50Ms"), medians(group, "p99Ms")];
+      const pairs = latencies.map((pair) => pair.map(ms).join(" / "));
+      return [label, rate(ours), rate(theirs), (ours / theirs).toFixed(2), ...pairs];
+    }),
+    samples: rounds,
+    chart: groups.map(([label, group]) => {
+      const [ours, theirs] = medians(group, "requestsPerSecond");
+      const bars = [
+        { name: "Flotilla", value: ours },
+        { name: "etcd", value: theirs },
+      ];
+      return { label, bars };
+    }),
+    failure: errors > 0 ? `${errors} requests have failed, so the rows compare nothing` : failure,
+  };
+}
