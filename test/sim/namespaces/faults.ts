@@ -37,7 +37,7 @@ export class Faults {
     });
     sometimes(random.between(0, 3), () => this.#harm());
     sometimes(random.pick([0, 0, 1]), () => this.#harms.part());
-    sometimes(random.pick([0, 3]), () => this.#reset());
+    sometimes(random.pick([0, 3, 40]), () => this.#reset());
     sometimes(Number(cluster.machines.length > 3 && random.chance(0.4)), () => this.#drain());
   }
 
