@@ -43,13 +43,20 @@ export async function etcdProtocol(options: BenchOptions): Promise<Report> {
 
 /** Creates the namespace. It keeps its history for as long as `EtcdCluster` does. */
 async function createNamespace({ urls: [url] }: Store): Promise<void> {
-  const response = await fetch(`${url}/v1/namespaces/default`, {
-    method: "PUT",
-    headers: { "content-type": "application/json" },
-    body: JSON.stringify({ history_seconds: 30 }),
-  });
-  if (!response.ok) {
-    throw new Error(`the namespace was not created: ${await response.text()}`);
+  for (let attempt = 1; ; attempt += 1) {
+    const response = await fetch(`${url}/v1/namespaces/default`, {
+      method: "PUT",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify({ history_seconds: 30 }),
+    });
+    const answer = await response.text();
+    if (response.ok) {
+      return;
+    }
+    // 504 means that the namespace exists, but is not open yet.
+    if (response.status !== 504 || attempt === 10) {
+      throw new Error(`the namespace was not created: ${answer}`);
+    }
   }
 }
 
