@@ -73,8 +73,10 @@ export class NamespaceReplicas implements NamespaceAnswerer {
     } else if ((isConfirmed || isBehind) && !(await this.#confirm(shard, deadlineMs))) {
       return null;
     }
-    if (query.type === "leases") {
-      await before.leasesRestored;
+    // A snapshot that arrives meanwhile makes the replica read its leases again.
+    for (let awaited = null; query.type === "leases" && awaited !== before.leasesRestored;) {
+      awaited = before.leasesRestored;
+      await awaited;
     }
     // The replica may have been replaced by an empty one meanwhile.
     return this.#machine(shard) === before ? before.query(query) : null;
