@@ -12,6 +12,9 @@ export interface SweepOptions<Result> {
   readonly onResult?: (result: Result) => void;
 }
 
+/** A process keeps some megabytes of each seed, so a new one takes its place after this many. */
+const seedsPerWorker = 125;
+
 /** Runs all seeds of a range in several processes. The results are in no particular order. */
 export async function sweep<Result extends SeedResult>(
   world: WorldName,
@@ -21,17 +24,21 @@ export async function sweep<Result extends SeedResult>(
   const workers = Math.min(options.workers ?? availableParallelism(), last - first + 1);
   const results: Result[] = [];
   let next = first;
-  const take = (): number | null => {
-    const isOver =
-      options.stopsAtFailure === true && results.some(({ failure }) => failure !== null);
-    return next > last || isOver ? null : next++;
-  };
+  const isOver = (): boolean =>
+    next > last ||
+    (options.stopsAtFailure === true && results.some(({ failure }) => failure !== null));
   const onResult = (result: Result): void => {
     results.push(result);
     options.onResult?.(result);
   };
   const args = [world, ...(isOdd ? ["odd"] : [])];
-  await Promise.all(Array.from({ length: workers }, () => runWorker(args, take, onResult)));
+  const runWorkers = async (): Promise<void> => {
+    while (!isOver()) {
+      let left = seedsPerWorker;
+      await runWorker(args, () => (isOver() || left-- === 0 ? null : next++), onResult);
+    }
+  };
+  await Promise.all(Array.from({ length: workers }, runWorkers));
   return results;
 }
 
