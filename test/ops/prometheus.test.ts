@@ -19,7 +19,7 @@ const alert = 'ALERTS{alertname="FlotillaShardWithoutLeader",alertstate="firing"
 
 /**
  * Metrics that may have no value in this cluster, because they count rare events, or because the
- * cluster uses no TLS.
+ * cluster has no TLS and no namespace.
  */
 const rare = [
   "flotilla_arc_moves_total",
@@ -29,6 +29,11 @@ const rare = [
   "flotilla_http_connections_cut_total",
   "flotilla_large_value_bytes_total",
   "flotilla_large_value_steps_total",
+  "flotilla_namespace_keys",
+  "flotilla_namespace_leases",
+  "flotilla_namespace_quota_bytes",
+  "flotilla_namespace_revision",
+  "flotilla_namespace_used_bytes",
   "flotilla_raft_leadership_transfers_total",
   "flotilla_raft_read_index_failures_total",
   "flotilla_shard_leaderless",
