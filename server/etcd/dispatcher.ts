@@ -193,7 +193,7 @@ export class Dispatcher {
   #count(served: Method | null, { outcome }: Rpc, begunMs: number): void {
     const { etcdRequests, etcdRequestSeconds } = this.#parts.instruments;
     const method = served?.name ?? "other";
-    etcdRequests.inc({ namespace: this.#name, method, code: outcome ?? "Canceled" }, 1);
+    etcdRequests.inc({ name: this.#name, method, code: outcome ?? "Canceled" }, 1);
     if (served?.isStream === false) {
       etcdRequestSeconds.observe({ method }, (performance.now() - begunMs) / 1000);
     }

@@ -70,7 +70,7 @@ function declareHttp(declare: Declarations) {
     etcdRequests: declare.counter(
       "etcd_requests_total",
       "Calls to the etcd ports that have ended, by the status code of gRPC.",
-      ["namespace", "method", "code"],
+      ["name", "method", "code"],
     ),
     etcdRequestSeconds: declare.histogram(
       "etcd_request_duration_seconds",
