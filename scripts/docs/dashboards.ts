@@ -1,13 +1,19 @@
-import type { Dashboard, Panel, Query, Row, Step, Variable } from "./panels.ts";
+import {
+  byNode,
+  choice,
+  neutralSteps,
+  quantiles,
+  row,
+  series,
+  stat,
+  table,
+  timeline,
+} from "./panel-kinds.ts";
+import type { Dashboard, Step } from "./panels.ts";
 
-const nodeFilter = '{instance=~"$instance"}';
 const goodWhenZero: readonly Step[] = [
   { from: null, color: "green" },
   { from: 1, color: "red" },
-];
-const goodWhenOne: readonly Step[] = [
-  { from: null, color: "red" },
-  { from: 1, color: "green" },
 ];
 const availabilitySteps: readonly Step[] = [
   { from: null, color: "red" },
@@ -152,6 +158,36 @@ export const overview: Dashboard = {
         "Every write waits for this on a majority.",
         "flotilla_storage_sync_duration_seconds",
         "instance",
+      ),
+    ),
+    row(
+      "Namespaces",
+      series(
+        "Quota used",
+        "A full namespace refuses puts. Old versions count too.",
+        "percentunit",
+        [
+          {
+            expr: "max by (name) (flotilla_namespace_used_bytes / flotilla_namespace_quota_bytes)",
+            legend: "{{name}}",
+          },
+        ],
+      ),
+      series("Size and quota", "Size of all versions, in the largest replica.", "bytes", [
+        { expr: "max by (name) (flotilla_namespace_used_bytes)", legend: "{{name}}" },
+        { expr: "max by (name) (flotilla_namespace_quota_bytes)", legend: "{{name}} quota" },
+      ]),
+      series("Calls of etcd clients", "Ended, by method and status code.", "reqps", [
+        {
+          expr: "sum by (method, code) (rate(flotilla_etcd_requests_total[$__rate_interval]))",
+          legend: "{{method}} {{code}}",
+        },
+      ]),
+      quantiles(
+        "Latency of etcd clients",
+        "By method, without streams.",
+        "flotilla_etcd_request_duration_seconds",
+        "method",
       ),
     ),
   ],
@@ -400,73 +436,3 @@ export const node: Dashboard = {
     ),
   ],
 };
-
-function row(title: string, ...panels: readonly Panel[]): Row {
-  return { title, panels };
-}
-
-function stat(
-  title: string,
-  description: string,
-  unit: string,
-  expr: string,
-  steps: readonly Step[],
-): Panel {
-  return { title, description, kind: "stat", unit, queries: [{ expr, legend: "" }], steps };
-}
-
-function series(
-  title: string,
-  description: string,
-  unit: string,
-  queries: readonly Query[],
-): Panel {
-  return { title, description, kind: "timeseries", unit, queries };
-}
-
-/**
- * Returns a panel that shows a value over time. It is green while the value is 1, and red while it
- * is 0.
- */
-function timeline(title: string, description: string, expr: string, legend: string): Panel {
-  const queries = [{ expr, legend }];
-  return { title, description, kind: "state-timeline", unit: "short", queries, steps: goodWhenOne };
-}
-
-function table(title: string, description: string, expr: string): Panel {
-  return { title, description, kind: "table", unit: "short", queries: [{ expr, legend: "" }] };
-}
-
-/**
- * Returns a panel with the 50th and 99th percentile of a histogram, for each value of one label.
- */
-function quantiles(
-  title: string,
-  description: string,
-  histogram: string,
-  label: string,
-  ofChosenNodes = false,
-): Panel {
-  const filter = ofChosenNodes ? nodeFilter : "";
-  const rate = `sum by (${label}, le) (rate(${histogram}_bucket${filter}[$__rate_interval]))`;
-  return series(title, description, "s", [
-    { expr: `histogram_quantile(0.5, ${rate})`, legend: `{{${label}}} p50` },
-    { expr: `histogram_quantile(0.99, ${rate})`, legend: `{{${label}}} p99` },
-  ]);
-}
-
-/**
- * Returns a query with one line per node. `{$}` in the expression is replaced by a filter for the
- * nodes that are selected at the top of the dashboard.
- */
-function byNode(expr: string): Query {
-  return { expr: expr.replaceAll("{$}", nodeFilter), legend: "{{instance}}" };
-}
-
-function choice(name: string, label: string, query: string): Variable {
-  return { name, label, query };
-}
-
-function neutralSteps(): readonly Step[] {
-  return [{ from: null, color: "green" }];
-}

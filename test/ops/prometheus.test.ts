@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { dashboardFiles } from "../../scripts/docs/generated-files.ts";
 import { Metrics } from "../../server/telemetry/metrics.ts";
-import { startCluster } from "../support/cluster.ts";
+import { freePorts, startCluster } from "../support/cluster.ts";
 import { clusterSeenBy, keyOfEachShard } from "../support/cluster-view.ts";
 import { whyNoProgram } from "./support/debian-program.ts";
 import { PrometheusServer } from "./support/prometheus-server.ts";
@@ -19,21 +19,14 @@ const alert = 'ALERTS{alertname="FlotillaShardWithoutLeader",alertstate="firing"
 
 /**
  * Metrics that may have no value in this cluster, because they count rare events, or because the
- * cluster has no TLS and no namespace.
+ * cluster has no TLS.
  */
 const rare = [
   "flotilla_arc_moves_total",
   "flotilla_certificate_remaining_seconds",
-  "flotilla_etcd_request_duration_seconds",
-  "flotilla_etcd_requests_total",
   "flotilla_http_connections_cut_total",
   "flotilla_large_value_bytes_total",
   "flotilla_large_value_steps_total",
-  "flotilla_namespace_keys",
-  "flotilla_namespace_leases",
-  "flotilla_namespace_quota_bytes",
-  "flotilla_namespace_revision",
-  "flotilla_namespace_used_bytes",
   "flotilla_raft_leadership_transfers_total",
   "flotilla_raft_read_index_failures_total",
   "flotilla_shard_leaderless",
@@ -69,7 +62,8 @@ test(
   },
   async (context) => {
     const flags = [`--backup-target=${await temporaryDirectory(context)}`];
-    const { cluster, urls } = await startCluster(context, { flags });
+    const etcdBasePorts = { default: await freePorts(3) };
+    const { cluster, urls } = await startCluster(context, { flags, etcdBasePorts });
     const prometheus = await PrometheusServer.start(
       new Map(cluster.nodes.map(({ id, http }) => [id, http])),
     );
@@ -78,6 +72,10 @@ test(
     const writers = writersOf(keys.values(), urls);
     context.after(() => writers.stop());
 
+    await eventually("a client of etcd is served", 60_000, async () => {
+      const url = `${cluster.nodes[0]?.etcd["default"]}/v3/kv/put`;
+      return (await fetch(url, { method: "POST", body: '{"key":"YQ=="}' })).ok || null;
+    });
     await eventually("three targets up", 30_000, async () =>
       (await prometheus.query("up == 1")).length === 3 ? true : null,
     );
