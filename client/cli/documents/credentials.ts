@@ -1,4 +1,4 @@
-/** Reads the files with tokens, certificates and private keys. */
+/** Reads the files with tokens, passwords, certificates and private keys. */
 import { readFileSync, statSync } from "node:fs";
 import { reasonOf, UsageError } from "../input.ts";
 import { note } from "../output.ts";
@@ -22,15 +22,29 @@ export function tokenOf(token: string | undefined): string | (() => string) | un
 }
 
 function readToken(path: string): string {
+  // An empty file is no error: `token create > file` empties it before the first token exists.
+  return readLine(path, "token", isToken);
+}
+
+/** Returns the password in a file, without the spaces and empty lines around it. */
+export function readPassword(path: string): string {
+  const password = readLine(path, "password", () => true);
+  if (password === "") {
+    throw new FileError(path, 1, "the file has no password");
+  }
+  return password;
+}
+
+/** Returns the only line of a file that is not blank, or an empty text. */
+function readLine(path: string, what: string, isValid: (line: string) => boolean): string {
   const lines = readText(path)
     .split(/\r|\n/)
     .map((line) => line.trim());
   const first = lines.findIndex((line) => line !== "");
-  const bad = lines.findIndex((line, at) => line !== "" && (at > first || !isToken(line)));
+  const bad = lines.findIndex((line, at) => line !== "" && (at > first || !isValid(line)));
   if (bad !== -1) {
-    throw new FileError(path, bad + 1, "the file must contain one token and nothing else");
+    throw new FileError(path, bad + 1, `the file must contain one ${what} and nothing else`);
   }
-  // An empty file is no error: `token create > file` empties it before the first token exists.
   return lines[first] ?? "";
 }
 

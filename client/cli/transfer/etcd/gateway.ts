@@ -2,7 +2,7 @@ import { NodeTransport } from "../../../node-transport.ts";
 import { limit } from "../../../time.ts";
 import { ConnectError } from "../../../transport.ts";
 import type { Document } from "../../../wire.ts";
-import { readPem, readText } from "../../documents/credentials.ts";
+import { readPassword, readPem } from "../../documents/credentials.ts";
 import { Exit, exitCodes } from "../../failure.ts";
 import { type Input, UsageError } from "../../input.ts";
 
@@ -168,7 +168,7 @@ function accountOf(input: Input): { name: string; password: string } | null {
     return null;
   }
   const password = given?.startsWith("@")
-    ? readText(given.slice(1)).replace(/\r?\n$/, "")
+    ? readPassword(given.slice(1))
     : (given ?? process.env["ETCDCTL_PASSWORD"]);
   if (password === undefined) {
     throw new UsageError("--etcd-user needs --etcd-password, or the variable ETCDCTL_PASSWORD");
