@@ -162,7 +162,7 @@ function recordsOf(
   if (machine instanceof NamespaceMachine) {
     const settings = namespaces.find((each) => each.shard === shard);
     assert(settings !== undefined, "a coordinator names every namespace that it holds");
-    return namespaceRecords(machine.freeze(), settings, machine.status);
+    return namespaceRecords(machine.freeze(), machine.digest, settings, machine.status);
   }
   assert(machine instanceof KvStateMachine, "a shard has an unknown state machine");
   // Reading the digest writes the ledger to the state.

@@ -80,6 +80,8 @@ export type LoadStep =
       readonly type: "load";
       readonly leases: readonly LeaseRecord[];
       readonly kvs: readonly KeyValue[];
+      /** Size above which the step is refused with `no_space`, or null. */
+      readonly quotaBytes: number | null;
     }
   /** Opens the namespace at this revision, or above its keys. All earlier ones are compacted. */
   | { readonly type: "load_end"; readonly revision: number };

@@ -1,8 +1,10 @@
 import { wrongNamespaceName } from "../../cluster/sharding/namespaces.ts";
 import {
+  aboutKey,
   isNamespaceItem,
   type NamespaceHead,
   type NamespaceItem,
+  wrongSize,
 } from "../../storage/backup/namespace-records.ts";
 import type { BackupRecord } from "../../storage/backup/records.ts";
 import { namespaceLimits } from "../../storage/namespace/requests.ts";
@@ -10,12 +12,10 @@ import { ServiceError } from "../api/errors.ts";
 import type { LoadStep } from "../keyspace/namespace-service.ts";
 
 /** Highest revision or version that leaves room for those of a namespace's life. */
-const numberMax = 2 ** 48;
+const numberMax = 2 ** 52;
 /** Limits of one command, which keep the time to apply it at some milliseconds. */
 const loadRecordsMax = 1000;
 const loadBytesMax = 512 * 1024;
-/** Maximum size of one key with its value. */
-const itemBytesMax = 2 * 1024 * 1024;
 
 /** Returns the first record of a namespace. Throws if the record is something else, or invalid. */
 export function checkedHead(record: BackupRecord | undefined): NamespaceHead {
@@ -33,7 +33,11 @@ export function checkedHead(record: BackupRecord | undefined): NamespaceHead {
 }
 
 /** Divides leases and keys into commands. Throws if a namespace could not hold one of them. */
-export function loadStepsOf(head: NamespaceHead, records: readonly BackupRecord[]): LoadStep[] {
+export function loadStepsOf(
+  head: NamespaceHead,
+  records: readonly BackupRecord[],
+  quotaBytes: number | null,
+): LoadStep[] {
   const parts: NamespaceItem[][] = [];
   let bytes = Infinity;
   for (const record of records) {
@@ -53,6 +57,7 @@ export function loadStepsOf(head: NamespaceHead, records: readonly BackupRecord[
     type: "load",
     leases: items.filter((item) => item.type === "lease"),
     kvs: items.filter((item) => item.type === "namespace_key"),
+    quotaBytes,
   }));
 }
 
@@ -61,7 +66,7 @@ function sizeOf(item: NamespaceItem): number {
 }
 
 function checkItem(item: NamespaceItem, head: NamespaceHead): void {
-  const { keyBytes, ttlSecondsMax } = namespaceLimits;
+  const { ttlSecondsMax } = namespaceLimits;
   if (item.type === "lease") {
     if (item.id === 0n || item.ttlSeconds < 1 || item.ttlSeconds > ttlSecondsMax) {
       throw malformed(`a lease has the id ${item.id} and ${item.ttlSeconds} seconds to live`);
@@ -69,15 +74,10 @@ function checkItem(item: NamespaceItem, head: NamespaceHead): void {
     return;
   }
   const { key, createRevision, modRevision, version } = item;
-  const fault = (text: string) =>
-    malformed(`the key ${JSON.stringify(Buffer.from(key.subarray(0, 80)).toString())} ${text}`);
-  if (key.length === 0 || key.length > keyBytes) {
-    throw fault(`has ${key.length} bytes, and a namespace accepts 1 to ${keyBytes}`);
-  }
-  if (sizeOf(item) > itemBytesMax) {
-    throw fault(
-      `has ${sizeOf(item)} bytes with its value, and a namespace accepts ${itemBytesMax}`,
-    );
+  const fault = (text: string) => malformed(aboutKey(key, text));
+  const reason = wrongSize(item);
+  if (reason !== null) {
+    throw malformed(reason);
   }
   if (createRevision < 1 || createRevision > modRevision || modRevision > head.revision) {
     throw fault(`has the revisions ${createRevision} and ${modRevision} of ${head.revision}`);

@@ -1,11 +1,13 @@
 import type { NamespaceShard } from "../../cluster/sharding/namespace-changes.ts";
 import type { ShardId } from "../../cluster/types.ts";
-import {
-  type NamespaceHead,
-  namespaceRevisionGap,
-} from "../../storage/backup/namespace-records.ts";
+import { type NamespaceHead, restoredRevision } from "../../storage/backup/namespace-records.ts";
 import type { BackupRecord } from "../../storage/backup/records.ts";
-import { type NamespaceStatus, Refused } from "../../storage/namespace/requests.ts";
+import {
+  namespaceLimits,
+  type NamespaceStatus,
+  type Refusal,
+  Refused,
+} from "../../storage/namespace/requests.ts";
 import { ServiceError } from "../api/errors.ts";
 import type { NamespaceLoadRequest } from "../api/restores.ts";
 import type { RequestContext } from "../api/service.ts";
@@ -29,8 +31,10 @@ export class NamespaceWork {
     if (step !== "load" && records.length > 1) {
       throw new ServiceError("bad_request", "only the step load takes leases and keys");
     }
-    const loads = loadStepsOf(head, records.slice(1));
     const found = await this.#find(head.name);
+    // Only an import brings no settings, and only an import must fit into the quota.
+    const quotaBytes = head.quotaBytes === 0 ? (found?.namespace.quotaBytes ?? null) : null;
+    const loads = loadStepsOf(head, records.slice(1), quotaBytes);
     if (step === "check" || step === "begin") {
       // A whole restore has checked the namespaces before, and continues its own loads.
       if (found !== undefined && run === null) {
@@ -76,11 +80,16 @@ export class NamespaceWork {
   }
 
   /** Opens the namespaces of a backup, except those that were deleted since `checkAll`. */
-  async openAll(outline: readonly BackupRecord[]): Promise<void> {
+  async openAll(outline: readonly BackupRecord[], nowMs: number): Promise<void> {
     for (const [head, shard] of await this.#shardsOf(outline)) {
-      const revision = head.revision + namespaceRevisionGap;
+      const step = { type: "load_end", revision: restoredRevision(head.revision, nowMs) } as const;
       if (shard !== undefined) {
-        await this.#load(head, shard, { type: "load_end", revision });
+        await this.#way.load(shard, step, this.#context).catch((error: unknown) => {
+          // An earlier request has opened the namespace, at the revision of an earlier time.
+          if (!(error instanceof Refused && error.reason === "loading")) {
+            throw error;
+          }
+        });
       }
     }
   }
@@ -141,9 +150,7 @@ export class NamespaceWork {
       if (!(error instanceof Refused)) {
         throw error;
       }
-      const state = step.type === "load_begin" ? "has been written to" : "is not being loaded";
-      const why = error.reason === "loading" ? state : `refuses the records: ${error.reason}`;
-      throw refusal(`the namespace ${name} ${why}`);
+      throw refusal(`the namespace ${name} ${explain(error.reason, step, name)}`);
     }
   }
 
@@ -159,6 +166,17 @@ export class NamespaceWork {
   async #find(name: string): Promise<NamespaceShard | undefined> {
     return (await this.#way.admin.list()).find(({ namespace }) => namespace.name === name);
   }
+}
+
+function explain(reason: Refusal, step: LoadStep, name: string): string {
+  const { leases, touchedKeys } = namespaceLimits;
+  const texts: Partial<Record<Refusal, string>> = {
+    loading: step.type === "load_begin" ? "has been written to" : "is not being loaded",
+    no_space: `would exceed its quota: the import needs a larger one, from \`flotilla namespace create ${name} --quota SIZE\``,
+    too_many_keys: `accepts ${touchedKeys} keys for one lease: spread the keys over more leases`,
+    too_many_leases: `accepts ${leases} leases: revoke some`,
+  };
+  return texts[reason] ?? `refuses the records: ${reason}`;
 }
 
 function headsOf(outline: readonly BackupRecord[]): readonly NamespaceHead[] {

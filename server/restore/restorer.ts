@@ -271,7 +271,7 @@ export class Restorer implements Restores<RequestContext> {
       await this.#namespaces(context).checkAll(request.outline);
       await this.#advance(mark, "loading", "opening");
     }
-    await this.#namespaces(context).openAll(request.outline);
+    await this.#namespaces(context).openAll(request.outline, wallClock());
     await work.stage(mark, "open");
     const lineage = hash("sha256", `${mark.run} ${mark.attempt}`, "hex").slice(0, 10);
     await this.#marks.change((now) => {

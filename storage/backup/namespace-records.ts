@@ -1,7 +1,11 @@
 import type { NamespaceSettings } from "../../cluster/sharding/namespaces.ts";
 import * as field from "../codec/fields.ts";
 import { CodecError } from "../codec/wire-codec.ts";
-import type { KeyValue, LeaseRecord } from "../namespace/requests.ts";
+import { type KeyValue, type LeaseRecord, namespaceLimits } from "../namespace/requests.ts";
+
+// The command checks the records of an import by the same rules as the nodes.
+export { namespaceLimits } from "../namespace/requests.ts";
+export { bytesOfVersion } from "../namespace/rows.ts";
 
 /** The name and the settings of a namespace. */
 export interface NamedSettings extends NamespaceSettings {
@@ -20,11 +24,38 @@ export interface NamespaceHead extends NamedSettings {
 export type NamespaceItem =
   ({ readonly type: "lease" } & LeaseRecord) | ({ readonly type: "namespace_key" } & KeyValue);
 
+/** A clock that shows an earlier time than this one, the start of 2020, has never been set. */
+const earliestMs = Date.UTC(2020, 0);
+/** Distance from the revision of a backup, if the clock is of no use. */
+const revisionGap = 1_000_000_000;
+/** Maximum size of one key with its value. */
+const itemBytesMax = 2 * 1024 * 1024;
+
 /**
- * Distance between the revision of a namespace in a backup and its revision after a restore. The
- * original may have given out further revisions, which its clients remember.
+ * Returns the revision at which a restored namespace opens: the time in microseconds. No namespace
+ * makes a revision per microsecond, so the original and all earlier restores have stayed below it.
  */
-export const namespaceRevisionGap = 1_000_000_000;
+export function restoredRevision(ofBackup: number, nowMs: number): number {
+  const ofClock = 1000 * Math.floor(nowMs);
+  return nowMs >= earliestMs && ofClock > ofBackup ? ofClock : ofBackup + revisionGap;
+}
+
+/** Returns a sentence about a key. It quotes the start of the key. */
+export function aboutKey(key: Uint8Array, text: string): string {
+  return `the key ${JSON.stringify(Buffer.from(key.subarray(0, 80)).toString())} ${text}`;
+}
+
+/** Returns why a namespace cannot load a key of this size, or null. */
+export function wrongSize({ key, value }: KeyValue): string | null {
+  const { keyBytes } = namespaceLimits;
+  if (key.length === 0 || key.length > keyBytes) {
+    return aboutKey(key, `has ${key.length} bytes, and a namespace accepts 1 to ${keyBytes}`);
+  }
+  const size = key.length + value.length;
+  return size > itemBytesMax
+    ? aboutKey(key, `has ${size} bytes with its value, and a namespace accepts ${itemBytesMax}`)
+    : null;
+}
 
 const { bytes, text, uint } = field;
 

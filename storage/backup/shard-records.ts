@@ -54,15 +54,19 @@ export function accessRecords({ isOn, epoch, roles, users }: AccessState): Shard
   return { ...inBlocks([records], () => Promise.resolve()), ...noChunks };
 }
 
-/** Returns the records of a namespace. A namespace that is being loaded has none. */
+/**
+ * Returns the records of a namespace. A namespace that is being loaded has none. `next` rejects
+ * like that of `dataRecords`.
+ */
 export function namespaceRecords(
   state: FrozenState,
+  digest: string,
   { name, quotaBytes, historyMs }: NamedSettings,
   { revision, keys, isLoading }: NamespaceStatus,
 ): ShardRecords {
   async function* steps(): AsyncGenerator<BackupRecord[]> {
     yield [{ type: "namespace", name, quotaBytes, historyMs, revision, keys }];
-    for await (const { leases, kvs } of frozenRecords(state)) {
+    for await (const { leases, kvs } of frozenRecords(state, digest)) {
       yield [
         ...leases.map((lease) => ({ ...lease, type: "lease" }) as const),
         ...kvs.map((kv) => ({ ...kv, type: "namespace_key" }) as const),

@@ -1,8 +1,9 @@
 import { unreachable } from "../../cluster/assert.ts";
+import type { History } from "./history.ts";
 import { type NamespaceTables, runRequest } from "./key-requests.ts";
 import { type NamespaceCommand, type NamespaceOutcome, rejection } from "./messages.ts";
 import { namespaceLimits, type Refusal } from "./requests.ts";
-import { after } from "./rows.ts";
+import { after, bytesOfVersion } from "./rows.ts";
 import { beginSweep, sweep } from "./sweep.ts";
 
 type CommandOf<Type> = Extract<NamespaceCommand, { type: Type }>;
@@ -97,12 +98,33 @@ function load({ history, leases }: NamespaceTables, command: CommandOf<"load">):
       return "lease_not_found";
     }
   }
+  const excess = excessOf(history, command);
+  if (excess !== null) {
+    return excess;
+  }
   const { ttlSecondsMin: min, ttlSecondsMax: max } = namespaceLimits;
   for (const { id, ttlSeconds } of command.leases) {
     leases.keep(id, Math.max(min, Math.min(max, ttlSeconds)));
   }
   command.kvs.forEach((kv) => history.load(kv));
   return null;
+}
+
+/** Returns the limit that the new keys of a load exceed. A repeated load has no new keys. */
+function excessOf(history: History, { kvs, quotaBytes }: CommandOf<"load">): Refusal | null {
+  const keysOfLease = new Map<bigint, number>();
+  let addedBytes = 0;
+  for (const kv of kvs.filter(({ key }) => history.head(key) === null)) {
+    addedBytes += bytesOfVersion(kv);
+    if (kv.lease !== 0n) {
+      keysOfLease.set(kv.lease, (keysOfLease.get(kv.lease) ?? history.countOfLease(kv.lease)) + 1);
+    }
+  }
+  if ([...keysOfLease.values()].some((count) => count > namespaceLimits.touchedKeys)) {
+    return "too_many_keys";
+  }
+  const isFull = history.counters.usedBytes + addedBytes > (quotaBytes ?? Infinity);
+  return addedBytes > 0 && isFull ? "no_space" : null;
 }
 
 function endLoad(tables: NamespaceTables, command: CommandOf<"load_end">): Refusal | null {

@@ -24,15 +24,25 @@ export interface NamespaceBlock {
 const blockBytesMax = 1024 * 1024;
 const blockRowsMax = 500;
 
-/** Yields the leases of a frozen namespace, and then the newest version of each live key. */
-export async function* frozenRecords(state: FrozenState): AsyncGenerator<NamespaceBlock> {
-  for await (const rows of rowsOf(state, stateTable.namespaceLeases)) {
+const copiedTables: readonly number[] = [stateTable.namespaceLeases, stateTable.namespaceHeads];
+
+/**
+ * Yields the leases of a frozen namespace, and then the newest version of each live key. Empty
+ * blocks show that it progresses. Throws a StoreFailure at the end unless all rows, with those of
+ * the history, match the digest `expected`.
+ */
+export async function* frozenRecords(
+  state: FrozenState,
+  expected: string,
+): AsyncGenerator<NamespaceBlock> {
+  const digest = new StateDigest();
+  for await (const rows of rowsOf(state, stateTable.namespaceLeases, digest)) {
     const leases = rows.map(({ key, body }) => {
       return { id: idOfBytes(key), ttlSeconds: decodeWith(leaseField.read, body).ttlSeconds };
     });
     yield { leases, kvs: [] };
   }
-  for await (const rows of rowsOf(state, stateTable.namespaceHeads)) {
+  for await (const rows of rowsOf(state, stateTable.namespaceHeads, digest)) {
     const kvs: KeyValue[] = [];
     let bytes = 0;
     for (const head of rows.map(({ body }) => decodeWith(headField.read, body))) {
@@ -54,14 +64,24 @@ export async function* frozenRecords(state: FrozenState): AsyncGenerator<Namespa
       kvs.push(kv);
       bytes += bytesOfVersion(kv);
     }
-    if (kvs.length > 0) {
-      yield { leases: [], kvs };
+    yield { leases: [], kvs };
+  }
+  for (const table of Object.values(stateTable).filter((each) => !copiedTables.includes(each))) {
+    for await (const _rows of rowsOf(state, table, digest)) {
+      yield { leases: [], kvs: [] };
     }
+  }
+  if (digest.toString() !== expected) {
+    throw new StoreFailure("corrupt", "the rows of the namespace do not match its digest");
   }
 }
 
-async function* rowsOf(state: FrozenState, table: number): AsyncGenerator<readonly StateRow[]> {
-  const scan = state.scan(table, new StateDigest());
+async function* rowsOf(
+  state: FrozenState,
+  table: number,
+  digest: StateDigest,
+): AsyncGenerator<readonly StateRow[]> {
+  const scan = state.scan(table, digest);
   try {
     for (let rows = await scan.next(blockRowsMax); rows.length > 0;) {
       yield rows;

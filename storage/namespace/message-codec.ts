@@ -122,7 +122,10 @@ const command = field.union<NamespaceCommand>("command of a namespace", {
   expire: { code: 6, fields: { id: int64, index: uint } },
   sweep: { code: 7, fields: { upTo: uint } },
   load_begin: { code: 8, fields: {} },
-  load: { code: 9, fields: { leases: list(struct(lease)), kvs: list(keyValue) } },
+  load: {
+    code: 9,
+    fields: { leases: list(struct(lease)), kvs: list(keyValue), quotaBytes: optional(uint) },
+  },
   load_end: { code: 10, fields: { revision: uint } },
 });
 

@@ -28,6 +28,8 @@ export type NamespaceCommand =
       readonly type: "load";
       readonly leases: readonly LeaseRecord[];
       readonly kvs: readonly KeyValue[];
+      /** Null in a restore, which must bring back a namespace that was above its quota. */
+      readonly quotaBytes: number | null;
     }
   | { readonly type: "load_end"; readonly revision: number };
 

@@ -234,7 +234,10 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     }
     const { history } = this.#tables;
     if (!history.counters.isLoading) {
-      history.jump(Math.max(this.ownRevision + revisionJump, eraOf(term) * revisionJump));
+      // This replica may have missed earlier recoveries, or may be empty. The first term passes
+      // the last recovery. The second passes all of them, unless the namespace was restored.
+      const era = Math.max(1, eraOf(term));
+      history.jump(Math.max(this.ownRevision + era * revisionJump, era * era * revisionJump));
     }
     return { type: "done", revision: this.ownRevision, ttlSeconds: 0 };
   }

@@ -1,12 +1,15 @@
 import assert from "node:assert/strict";
 import { execFile, spawn, spawnSync } from "node:child_process";
-import { once } from "node:events";
+import { on, once } from "node:events";
+import { writeFile } from "node:fs/promises";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { fileURLToPath } from "node:url";
+import { Etcd3 } from "etcd3";
+import { readPassword } from "../../client/cli/documents/credentials.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { freePorts, startCluster, type TestCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
@@ -50,12 +53,12 @@ async function startEtcd(context: TestContext) {
   return { url, call, put };
 }
 
-/** Passes requests on to etcd. Runs `action` once, before the second page. */
+/** Passes requests on to etcd. Runs `action` once, before the second page of the second pass. */
 async function interfering(context: TestContext, url: string, action: () => Promise<unknown>) {
   let pages = 0;
   const pass = async (request: IncomingMessage, response: ServerResponse) => {
     const body = await text(request);
-    if (body.includes('"limit"') && ++pages === 2) {
+    if (body.includes('"limit"') && ++pages === 4) {
       await action();
     }
     const answer = await fetch(url + request.url, { method: "POST", body });
@@ -102,8 +105,15 @@ async function namespacesIn(folder: string) {
 }
 
 test("a running etcd moves into Flotilla, and on through a backup", { skip }, async (context) => {
-  const small = { nodes: 1, shards: 1, replicationFactor: 1 };
-  const [first, second] = [await startCluster(context, small), await startCluster(context, small)];
+  const small = {
+    nodes: 1,
+    shards: 1,
+    replicationFactor: 1,
+    flags: ["--request-timeout-ms=60000"],
+  };
+  const start = async () =>
+    startCluster(context, { ...small, etcdBasePorts: { shop: await freePorts(1) } });
+  const [first, second] = [await start(), await start()];
   const etcd = await startEtcd(context);
   const flotilla = commandFor(first);
   const from = (address: string, code: number, ...words: string[]) =>
@@ -115,6 +125,21 @@ test("a running etcd moves into Flotilla, and on through a backup", { skip }, as
     leases: ["7 3600", `${leaseId} 3600`],
     kvs,
   };
+
+  const namespace = async (method: string, name: string, body?: object) => {
+    const url = `${first.urls[0]}/v1/namespaces/${name}`;
+    return (await fetch(url, { method, body: JSON.stringify(body) })).json();
+  };
+
+  await context.test("keys above the quota are refused before any is stored", async () => {
+    await namespace("PUT", "shop", { quota_bytes: 3000 });
+    assert.match(
+      await from(etcd.url, 1, "--namespace", "shop"),
+      /need 3.2 KiB.*\n.*namespace create shop --quota 1MiB.*\nNothing was stored/,
+    );
+    const raised = await namespace("PUT", "shop", { quota_bytes: 2 ** 20 });
+    assert.partialDeepStrictEqual(raised, { state: "open", revision: "1", used_bytes: 0 });
+  });
 
   await context.test("a namespace gets one revision of etcd, and only once", async () => {
     const busy = await interfering(context, etcd.url, () => etcd.put("twice", "too late"));
@@ -132,6 +157,7 @@ test("a running etcd moves into Flotilla, and on through a backup", { skip }, as
     );
     const said = await from(compacting, 1, "--namespace", "half");
     assert.match(said, /has compacted the revision.*\n.*flotilla namespace delete half/);
+    assert.partialDeepStrictEqual(await namespace("GET", "half"), { state: "loading" });
   });
 
   await context.test("native keys get the time of their lease, with a password", async () => {
@@ -140,7 +166,13 @@ test("a running etcd moves into Flotilla, and on through a backup", { skip }, as
     await etcd.call("auth/user/grant", { user: "root", role: "root" });
     await etcd.call("auth/enable", {});
     assert.match(await from(etcd.url, 1), /--etcd-user/);
-    const account = ["--etcd-user", "root", "--etcd-password", "secret"];
+    const file = join(first.directory, "password.txt");
+    await writeFile(file, "\n");
+    assert.throws(() => readPassword(file), /line 1: the file has no password/);
+    await writeFile(file, "root\nsecret\n");
+    assert.throws(() => readPassword(file), /line 2: the file must contain one password/);
+    await writeFile(file, "secret \r\n\r\n");
+    const account = ["--etcd-user", "root", "--etcd-password", `@${file}`];
     assert.match(await from(etcd.url, 0, "--prefix", "e/", ...account), /^43 keys stored/);
     assert.equal(await (await fetch(`${first.urls[0]}/v1/kv/e/twice`)).text(), "third");
   });
@@ -154,13 +186,52 @@ test("a running etcd moves into Flotilla, and on through a backup", { skip }, as
     );
     assert.deepEqual(expiring, ["e/held"]);
     const other = commandFor(second);
+    const beforeMs = Date.now();
     await other(0, "restore", one);
     await other(0, "restore", one, "--namespace", "shop", "--as", "again");
     await other(0, "backup", two);
-    const restored = { ...copy, revision: copy.revision + 1_000_000_000 };
+    const restored = await namespacesIn(two);
     assert.deepEqual(
-      await namespacesIn(two),
-      ["shop", "again"].map((name) => ({ name, ...restored })),
+      restored.map((each) => ({ ...each, revision: copy.revision })),
+      ["shop", "again"].map((name) => ({ name, ...copy })),
     );
+    const [earlier = 0, later = 0] = restored.map(({ revision }) => revision);
+    assert.ok(1000 * beforeMs < earlier && earlier < later && later < 1000 * Date.now());
+    const client = new Etcd3({ hosts: second.cluster.nodes[0]?.etcd["shop"] ?? "" });
+    context.after(() => client.close());
+    const { revision } = (await client.put("a").value("b")).header;
+    assert.equal(revision, String(earlier + 1));
+    assert.ok((await client.if("a", "Mod", "==", revision).commit()).succeeded);
+  });
+
+  await context.test("clients of etcd continue on the imported namespace", async (own) => {
+    const url = first.cluster.nodes[0]?.etcd["shop"] ?? "";
+    const client = new Etcd3({ hosts: url });
+    own.after(() => client.close());
+    const body = JSON.stringify({ key: "AA==", range_end: "AA==" });
+    const range = await (await fetch(`${url}/v3/kv/range`, { method: "POST", body })).json();
+    assert.deepEqual((range as { kvs: unknown }).kvs, kvs);
+    assert.partialDeepStrictEqual(range, { header: { revision: String(copy.revision) } });
+    const { leases } = await client.leaseClient.leaseLeases();
+    assert.deepEqual(leases.map(({ ID }) => ID).sort(), ["7", leaseId]);
+    const held = await client.leaseClient.leaseTimeToLive({ ID: leaseId, keys: true });
+    assert.deepEqual([held.grantedTTL, held.keys.map(String)], ["3600", ["held"]]);
+
+    await client.put("twice").value("here");
+    await client.leaseClient.leaseRevoke({ ID: leaseId });
+    // A client that has seen the last revision of etcd resumes at the next one.
+    const start = String(Number(header.revision) + 1);
+    const watcher = client.watch().prefix("").startRevision(start).withPreviousKV().watcher();
+    const seen: string[] = [];
+    for await (const [{ events }] of on(watcher, "data")) {
+      for (const { type, kv, prev_kv: before } of events) {
+        seen.push(`${type} ${kv.key} ${kv.mod_revision} ${kv.version} ${before?.value}`);
+      }
+      if (seen.length >= 2) {
+        break;
+      }
+    }
+    assert.deepEqual(seen, ["Put twice 47 3 second", "Delete held 48 0 x"]);
+    await watcher.cancel();
   });
 });

@@ -14,7 +14,7 @@ export async function create(input: Input, { client }: Connection): Promise<void
     history: history === undefined ? undefined : historyOf(history),
   });
   const settings = `quota ${sizeText(made.quotaBytes)}, history ${historyText(made)}`;
-  report(input, jsonOf(made), `the namespace ${made.name} is open: ${settings}`);
+  report(input, jsonOf(made), `the namespace ${made.name} is ${made.state}: ${settings}`);
 }
 
 /** Lists all namespaces with their settings and counters. */

@@ -1,7 +1,7 @@
 import {
   isNamespaceItem,
   type NamespaceHead,
-  namespaceRevisionGap,
+  restoredRevision,
 } from "../../../storage/backup/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import type { Caller } from "../../caller.ts";
@@ -42,13 +42,14 @@ export async function restoreNamespace(
   const { backup_id: id, taken_at: takenAt } = backup.manifest;
   const head = await headOf(backup, original);
   const name = input.text("as") ?? original;
-  const revision = head.revision + namespaceRevisionGap;
+  let revision = restoredRevision(head.revision, Date.now());
   const isDryRun = input.has("dryRun");
   const sender = new NamespaceSender(caller, { ...head, name });
   await sender.check();
   if (!isDryRun) {
     try {
       await sendNamespaces(backup, (each) => (each.name === original ? sender : null));
+      revision = restoredRevision(head.revision, Date.now());
       await sender.end(revision);
     } catch (error) {
       const { code, text } = describeFailure(error);

@@ -39,6 +39,7 @@ export class NamespaceHarness {
   readonly store: DatabaseLogStore;
   machine: NamespaceMachine;
   nowMs = 0;
+  term = 1;
   historyMs = 0;
   quotaBytes = 2 ** 30;
 
@@ -62,7 +63,7 @@ export class NamespaceHarness {
     const index = LogIndex(this.machine.appliedIndex + 1);
     const payload = encodeEntryPayload(Revision(0), commands);
     const results = this.machine.apply(
-      { index, term: Term(1), type: "command", payload },
+      { index, term: Term(this.term), type: "command", payload },
       configuration,
     );
     return results.map((result) => decodeWith(outcomeField.read, result.encode()));

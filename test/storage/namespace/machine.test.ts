@@ -158,8 +158,8 @@ describe("The state machine of a namespace", () => {
     assert.equal(source.send({ type: "load_begin" }).type, "refused");
     target.send({ type: "load_begin" });
     const frozen = source.machine.freeze();
-    for await (const block of frozenRecords(frozen)) {
-      [0, 1].forEach(() => target.send({ type: "load", ...block }));
+    for await (const block of frozenRecords(frozen, source.machine.digest)) {
+      [0, 1].forEach(() => target.send({ type: "load", ...block, quotaBytes: null }));
     }
     await frozen.close();
     assert.deepEqual([target.read(), target.run(put("d"))], ["loading", "loading"]);

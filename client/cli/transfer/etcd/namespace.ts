@@ -1,13 +1,19 @@
+import { namespaceDefaults } from "../../../../cluster/sharding/namespaces.ts";
 import type { Caller } from "../../../caller.ts";
+import { NamespaceAdmin } from "../../../calls/namespaces.ts";
 import { counted } from "../../backup/summary.ts";
 import type { Input } from "../../input.ts";
 import { formatOf, note, printJson } from "../../output.ts";
 import { startProgress } from "../../progress.ts";
 import { NamespaceSender, unfinishedAdvice } from "../../restore/namespace-sender.ts";
 import type { Gateway } from "./gateway.ts";
-import { Snapshot } from "./snapshot.ts";
+import { Needs } from "./needs.ts";
+import { type EtcdKey, Snapshot } from "./snapshot.ts";
 
-/** Copies a running etcd into a namespace, with its revisions and leases. It runs once. */
+/**
+ * Copies a running etcd into a namespace, with its revisions and leases. It runs once. A first pass
+ * checks that everything fits, so that a refusal leaves nothing behind.
+ */
 export class NamespaceImport {
   readonly warnings = new Set<string>();
   readonly #input: Input;
@@ -15,9 +21,9 @@ export class NamespaceImport {
   readonly #gateway: Gateway;
   readonly #name: string;
   readonly #counts = { stored: 0, expired: 0, leases: 0 };
-  /** For each lease that was looked up, whether it was copied. Otherwise it had ended. */
-  readonly #leases = new Map<bigint, boolean>([[0n, true]]);
-  /** Null in a dry run. */
+  /** The time to live of each lease that was looked up. Null if it had ended. */
+  readonly #leases = new Map<bigint, number | null>();
+  /** Null until the keys are checked. */
   #sender: NamespaceSender | null = null;
   #revision = 0;
 
@@ -41,10 +47,12 @@ export class NamespaceImport {
       revision,
       keys,
     });
-    this.#sender = isDry ? null : sender;
-    await (isDry ? sender.check() : sender.begin());
-    const progress = startProgress(isDry ? "Checking" : "Importing", keys);
-    await this.#copy(snapshot, (count) => progress.advance(count)).finally(() => progress.end());
+    await sender.check();
+    await this.#check(snapshot);
+    if (!isDry) {
+      this.#sender = sender;
+      await this.#copy(snapshot, sender);
+    }
     const warning = await snapshot.warning();
     if (warning !== null) {
       this.warnings.add(`warning: ${this.#gateway.name}: ${warning}`);
@@ -71,32 +79,64 @@ export class NamespaceImport {
     return this.#sender?.hasBegun === true ? unfinishedAdvice(this.#name) : "Nothing was stored.";
   }
 
-  async #copy(snapshot: Snapshot, onKeys: (count: number) => void): Promise<void> {
-    for await (const keys of snapshot.pages()) {
-      await this.#copyLeases(
+  /** Reads all keys and leases, and throws unless the namespace can hold them. */
+  async #check(snapshot: Snapshot): Promise<void> {
+    const needs = new Needs();
+    // A client may hold a lease that has no key yet.
+    const ids = await snapshot.leaseIds();
+    needs.checkLeases(ids.length);
+    await this.#lookUp(snapshot, ids);
+    for await (const keys of pagesOf(snapshot, "Checking")) {
+      // The list may come from a member of etcd that lags behind.
+      await this.#lookUp(
         snapshot,
         keys.map(({ lease }) => lease),
       );
-      for (const key of keys) {
-        const isAlive = this.#leases.get(key.lease) === true;
-        this.#counts[isAlive ? "stored" : "expired"] += 1;
-        if (isAlive) {
-          await this.#sender?.add(key);
-        }
-      }
-      onKeys(keys.length);
+      const alive = keys.filter((key) => this.#isAlive(key));
+      alive.forEach((key) => needs.add(key));
+      this.#counts.stored += alive.length;
+      this.#counts.expired += keys.length - alive.length;
     }
-    // A client may hold a lease that has no key yet.
-    await this.#copyLeases(snapshot, await snapshot.leaseIds());
+    const all = await new NamespaceAdmin(this.#caller).list();
+    const { quotaBytes } = all.find(({ name }) => name === this.#name) ?? namespaceDefaults;
+    needs.checkQuota(this.#name, quotaBytes);
   }
 
-  async #copyLeases(snapshot: Snapshot, ids: readonly bigint[]): Promise<void> {
+  async #lookUp(snapshot: Snapshot, ids: readonly bigint[]): Promise<void> {
     const unknown = ids.filter((id) => !this.#leases.has(id));
     const alive = await snapshot.leases(unknown);
-    unknown.forEach((id) => this.#leases.set(id, alive.has(id)));
-    for (const [id, { grantedSeconds }] of alive) {
-      this.#counts.leases += 1;
-      await this.#sender?.add({ type: "lease", id, ttlSeconds: grantedSeconds });
+    unknown.forEach((id) => this.#leases.set(id, alive.get(id)?.grantedSeconds ?? null));
+    this.#counts.leases += alive.size;
+  }
+
+  async #copy(snapshot: Snapshot, sender: NamespaceSender): Promise<void> {
+    await sender.begin();
+    for (const [id, ttlSeconds] of this.#leases) {
+      if (ttlSeconds !== null) {
+        await sender.add({ type: "lease", id, ttlSeconds });
+      }
     }
+    for await (const keys of pagesOf(snapshot, "Importing")) {
+      for (const key of keys.filter((each) => this.#isAlive(each))) {
+        await sender.add(key);
+      }
+    }
+  }
+
+  #isAlive({ lease }: EtcdKey): boolean {
+    return lease === 0n || this.#leases.get(lease) !== null;
+  }
+}
+
+/** Yields all keys, and shows the progress under `title`. */
+async function* pagesOf(snapshot: Snapshot, title: string): AsyncGenerator<readonly EtcdKey[]> {
+  const progress = startProgress(title, snapshot.keyCount);
+  try {
+    for await (const keys of snapshot.pages()) {
+      yield keys;
+      progress.advance(keys.length);
+    }
+  } finally {
+    progress.end();
   }
 }
