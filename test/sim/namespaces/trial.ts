@@ -1,6 +1,6 @@
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { firstNamespaceShard } from "../../../cluster/sharding/namespaces.ts";
-import { checkEtcdHistory } from "../../checkers/etcd-history.ts";
+import { checkEtcdHistory, type EtcdInput } from "../../checkers/etcd-history.ts";
 import { Chronicle } from "../../checkers/etcd-model.ts";
 import { checkEtcdWatch } from "../../checkers/etcd-watches.ts";
 import { Prng } from "../../support/prng.ts";
@@ -17,6 +17,13 @@ import { Watcher } from "./watcher.ts";
 
 const faultMs = 3200;
 const healMs = 30_000;
+const filler: EtcdInput = {
+  type: "put",
+  key: Buffer.from("z"),
+  value: Buffer.of(),
+  lease: 0n,
+  wantPrevious: false,
+};
 
 /** One seeded run: requests and watches under faults, healing, and the checks. */
 export class Trial {
@@ -125,15 +132,8 @@ export class Trial {
   async #catchUp(): Promise<void> {
     const { cluster, highest, chronicle } = this.#stage;
     const endMs = cluster.time.now + healMs;
-    // A watch of a future revision holds back the progress of its stream.
-    const filler = { type: "put", key: Buffer.from("z"), value: Buffer.of(), lease: 0n } as const;
-    const last = [1, 2, 3].map(() => ({ ...filler, wantPrevious: false }));
-    for (const input of [...last, readAll]) {
-      while ((await this.#settle(this.#clients.send(input))) === null) {
-        check(cluster.time.now < endMs, "liveness", () => `no ${input.type} after healing`);
-        await this.#pass(100);
-      }
-    }
+    await this.#insist(filler, endMs);
+    await this.#insist(readAll, endMs);
     for (;;) {
       const needed = Math.max(highest.answered, ...this.#watchers.map((it) => it.progress));
       const late = this.#watchers.filter(({ progress }) => progress < highest.answered);
@@ -141,11 +141,25 @@ export class Trial {
         return;
       }
       check(cluster.time.now < endMs, "watchers catch up", () => `${late.length} lack ${needed}`);
+      // As in etcd, a watch of a future revision holds back the progress of its stream. A watch
+      // that resumes after the last revision is one, too.
+      if (late.some(({ lastStart }) => lastStart > highest.answered)) {
+        await this.#insist(filler, endMs);
+      }
       for (const watcher of this.#watchers) {
         watcher.slowMs = 0;
         watcher.act(true);
       }
       await this.#pass(50);
+    }
+  }
+
+  /** Repeats a request until it gets an answer. */
+  async #insist(input: EtcdInput, endMs: number): Promise<void> {
+    const { time } = this.#stage.cluster;
+    while ((await this.#settle(this.#clients.send(input))) === null) {
+      check(time.now < endMs, "liveness", () => `no ${input.type} after healing`);
+      await this.#pass(100);
     }
   }
 

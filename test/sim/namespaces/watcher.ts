@@ -68,6 +68,11 @@ export class Watcher {
     }
   }
 
+  /** The highest revision at which one of its watches would resume. */
+  get lastStart(): number {
+    return Math.max(0, ...[...this.#watches.values()].map(({ startRevision }) => startRevision));
+  }
+
   close(): void {
     const stream = this.#stream;
     this.#stream = null;
