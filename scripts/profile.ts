@@ -7,7 +7,7 @@ import { isWorkload, type Workload } from "./bench/load.ts";
 import { type Load, measure, warmUp } from "./bench/measure.ts";
 import { preload } from "./bench/preload.ts";
 import { type CpuProfile, type Share, summarize } from "./bench/profile-summary.ts";
-import { inspectorPort, withFlotilla } from "./bench/store.ts";
+import { inspectorPort, withFlotilla, withNamespace } from "./bench/store.ts";
 import { hasWrk } from "./bench/wrk.ts";
 import { runProgram } from "./lib/program.ts";
 
@@ -20,6 +20,7 @@ const usage = `npm run profile -- WORKLOAD [options]: where one of three nodes s
   --shards N         shards of the cluster                 (8)
   --keys N           keys, all written before the load     (20000)
   --value-bytes N    size of a value                       (256)
+  --etcd             load a namespace over gRPC, instead of native keys
   --out DIR          where the profile is written          (bench-results)
 
 The .cpuprofile opens in the developer tools of a browser. Needs wrk (Debian package wrk).`;
@@ -35,6 +36,7 @@ const { values, positionals } = parseArgs({
     shards: { type: "string", default: "8" },
     keys: { type: "string", default: "20000" },
     "value-bytes": { type: "string", default: "256" },
+    etcd: { type: "boolean", default: false },
     out: { type: "string", default: "bench-results" },
     help: { type: "boolean", default: false },
   },
@@ -47,7 +49,7 @@ async function main(): Promise<void> {
     process.exitCode = values.help ? 0 : 2;
     return;
   }
-  if (!hasWrk()) {
+  if (!values.etcd && !hasWrk()) {
     throw new Error("wrk is not on the PATH: install it (Debian: apt-get install wrk)");
   }
   const directory = await mkdtemp(join(tmpdir(), "flotilla-profile-"));
@@ -73,8 +75,8 @@ async function profiled(workload: Workload, directory: string): Promise<CpuProfi
     valueBytes: Number(values["value-bytes"]),
     directory,
   };
-  const shards = Number(values.shards);
-  return withFlotilla({ directory, shards, isInspected: true }, async (store) => {
+  const options = { directory, shards: Number(values.shards), isInspected: true };
+  return (values.etcd ? withNamespace : withFlotilla)(options, async (store) => {
     await preload(store, { ...load, from: 1, to: load.keys });
     await warmUp(store, load, Number(values.warmup));
     const inspector = await Inspector.connect(inspectorPort);

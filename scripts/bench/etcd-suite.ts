@@ -1,13 +1,12 @@
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { text } from "node:stream/consumers";
-import { freePorts } from "../lib/free-ports.ts";
 import { hasEtcd } from "./etcd-cluster.ts";
 import { compileGrpcLoad } from "./grpc-load.ts";
 import { type Load, measure, type Sample, settle, warmUp } from "./measure.ts";
 import type { BenchOptions } from "./options.ts";
 import { preload } from "./preload.ts";
-import { type Store, withEtcd, withFlotilla } from "./store.ts";
+import { type Store, withEtcd, withNamespace } from "./store.ts";
 import { median, ms, rate, type Report, sum } from "./table.ts";
 
 /** Measurements of the two servers in the same round. */
@@ -15,8 +14,6 @@ interface Round {
   readonly flotilla: Sample;
   readonly etcd: Sample;
 }
-
-const nodes = 3;
 
 /**
  * Drives a namespace and a real etcd with the same gRPC load, in alternating rounds. Before that,
@@ -28,36 +25,11 @@ export async function etcdProtocol(options: BenchOptions): Promise<Report> {
     throw new Error("this suite needs etcd and etcdctl (Debian: etcd-server, etcd-client)");
   }
   compileGrpcLoad(directory);
-  const etcdBasePort = await freePorts(nodes);
-  const etcdBasePorts = { default: etcdBasePort };
-  return withFlotilla({ directory, nodes, shards: 1, etcdBasePorts }, async (native) => {
-    await createNamespace(native);
-    const urls = native.urls.map((_, at) => `http://127.0.0.1:${etcdBasePort + at}`);
-    const failure = await checkPerf(urls);
-    const rounds = await withEtcd({ directory, nodes }, (etcd) =>
-      measureAll({ ...native, dialect: "etcd", urls }, etcd, options),
-    );
+  return withNamespace({ directory }, async (namespace) => {
+    const failure = await checkPerf(namespace.urls);
+    const rounds = await withEtcd({ directory }, (etcd) => measureAll(namespace, etcd, options));
     return reportOf(rounds, options, failure);
   });
-}
-
-/** Creates the namespace. It keeps its history for as long as `EtcdCluster` does. */
-async function createNamespace({ urls: [url] }: Store): Promise<void> {
-  for (let attempt = 1; ; attempt += 1) {
-    const response = await fetch(`${url}/v1/namespaces/default`, {
-      method: "PUT",
-      headers: { "content-type": "application/json" },
-      body: JSON.stringify({ history_seconds: 30 }),
-    });
-    const answer = await response.text();
-    if (response.ok) {
-      return;
-    }
-    // 504 means that the namespace exists, but is not open yet.
-    if (response.status !== 504 || attempt === 10) {
-      throw new Error(`the namespace was not created: ${answer}`);
-    }
-  }
 }
 
 /** Runs etcd's own check, and prints its verdicts. Returns the failure, if there is one. */

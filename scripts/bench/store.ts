@@ -96,6 +96,41 @@ export async function withFlotilla<T>(
   }
 }
 
+/** Like `withFlotilla`, but the store is a namespace, at the etcd ports of three nodes. */
+export async function withNamespace<T>(
+  options: Pick<FlotillaOptions, "directory" | "isInspected">,
+  use: (store: Store) => Promise<T>,
+): Promise<T> {
+  const port = await freePorts(3);
+  return withFlotilla(
+    { ...options, shards: 1, etcdBasePorts: { default: port } },
+    async (native) => {
+      await createNamespace(native);
+      const urls = native.urls.map((_, at) => `http://127.0.0.1:${port + at}`);
+      return use({ ...native, dialect: "etcd", urls });
+    },
+  );
+}
+
+/** Creates the namespace. It keeps its history for as long as `EtcdCluster` does. */
+async function createNamespace({ urls: [url] }: Store): Promise<void> {
+  for (let attempt = 1; ; attempt += 1) {
+    const response = await fetch(`${url}/v1/namespaces/default`, {
+      method: "PUT",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify({ history_seconds: 30 }),
+    });
+    const answer = await response.text();
+    if (response.ok) {
+      return;
+    }
+    // 504 means that the namespace exists, but is not open yet.
+    if (response.status !== 504 || attempt === 10) {
+      throw new Error(`the namespace was not created: ${answer}`);
+    }
+  }
+}
+
 /**
  * Starts a new etcd cluster and calls `use`. Afterwards, stops the cluster, even if `use` has
  * failed.
