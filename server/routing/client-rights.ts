@@ -1,4 +1,5 @@
 import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
+import { isNamespace } from "../../cluster/sharding/namespaces.ts";
 import { metaShard } from "../../cluster/types.ts";
 import { CodecError } from "../../storage/codec/wire-codec.ts";
 import type { AccessAuthor } from "../../storage/access/access.ts";
@@ -56,9 +57,13 @@ export class ClientRights {
       : this.#holds(request, client);
   }
 
-  /** Returns whether the other node has checked a request with older users and roles. */
+  /** Returns whether the other node has checked a user's request with older users and roles. */
   isOutdated({ client }: ForwardRequest): boolean {
-    return client !== "" && parse(client).epoch < this.#access.state.epoch;
+    if (client === "") {
+      return false;
+    }
+    const { author, epoch } = parse(client);
+    return author.kind === "user" && epoch < this.#access.state.epoch;
   }
 
   async #holdsLater(request: ForwardRequest, client: Client): Promise<boolean> {
@@ -114,6 +119,10 @@ function parse(client: string): Client {
 function denialOf(principal: Principal, { kind, shard, payload }: ForwardRequest): Denial | null {
   if (shard === metaShard) {
     // The meta shard checks the author of a change when it applies the change.
+    return null;
+  }
+  if (isNamespace(shard)) {
+    // A write is refused if it `isOutdated`. A read is checked once, as on a node with a replica.
     return null;
   }
   switch (kind) {

@@ -106,12 +106,6 @@ export class RequestServer {
       );
       return;
     }
-    if (isNamespace(request.shard)) {
-      // The sender checks the rights before each attempt, and will soon know the newer ones.
-      return this.#options.rights.isOutdated(request)
-        ? this.#respond(from, request, "not_ready", nothing)
-        : this.#serve(from, request, true);
-    }
     const isAllowed = this.#options.rights.holds(request);
     if (isAllowed instanceof Promise) {
       isAllowed.then(
@@ -199,6 +193,9 @@ export class RequestServer {
       if (shard === metaShard || isNamespace(shard)) {
         if (shard === metaShard) {
           decodeMetaCommand(payload);
+        } else if (rights.isOutdated(request)) {
+          // The sender checks the rights before each attempt, and will soon know the newer ones.
+          return null;
         } else {
           this.#options.namespaces.check(payload);
         }
