@@ -146,17 +146,20 @@ export class Groups {
    * Committed entries that have waited are applied first.
    */
   machine(shard: ShardId): KvStateMachine | null {
-    const replica = this.multiRaft.replica(shard);
-    replica?.catchUp();
-    const machine = replica?.machine;
+    const machine = this.#current(shard);
     return machine instanceof KvStateMachine ? machine : null;
   }
 
   /** Like `machine`, for a namespace. */
   namespace(shard: ShardId): NamespaceMachine | null {
+    const machine = this.#current(shard);
+    return machine instanceof NamespaceMachine ? machine : null;
+  }
+
+  #current(shard: ShardId): StateMachine | undefined {
     const replica = this.multiRaft.replica(shard);
     replica?.catchUp();
-    return replica?.machine instanceof NamespaceMachine ? replica.machine : null;
+    return replica?.machine;
   }
 
   /** Returns what a shard lacks to apply a command, or null. Only its leader knows for sure. */

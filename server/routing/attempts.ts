@@ -65,6 +65,16 @@ export interface Journey {
   move: { tries: number; readonly endMs: number } | null;
 }
 
+/** Returns the journey of a request that has made no attempt yet. */
+export function journeyTo(
+  shard: ShardId,
+  routingKey: Uint8Array | null,
+  context: RequestContext,
+  waits = true,
+): Journey {
+  return { shard, routingKey, context, isUncertain: false, waits, move: null };
+}
+
 /**
  * Minimum time to wait for the answer of another node. Usually an attempt waits for half of the
  * request's remaining time, so that the other half remains for another attempt.
@@ -90,7 +100,7 @@ export class Attempts {
     }
     const { localWrites, rights } = this.#options;
     const { shard, context } = journey;
-    const isStillAllowed = (): boolean => rights.allows(context.principal, write.command);
+    const isStillAllowed = (): boolean => rights.allows(context.principal, write.envelope.command);
     if (!isStillAllowed()) {
       return this.#refused(journey, rightLost());
     }

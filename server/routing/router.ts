@@ -13,7 +13,14 @@ import { namesOfQuery } from "../../storage/machine/key-queries.ts";
 import { notStarted, ServiceError } from "../api/errors.ts";
 import { restoreIncomplete } from "../api/restores.ts";
 import type { Consistency, RequestContext, Served } from "../api/service.ts";
-import { Attempts, type AttemptsOptions, type Journey, retryAnywhere, spend } from "./attempts.ts";
+import {
+  Attempts,
+  type AttemptsOptions,
+  type Journey,
+  journeyTo,
+  retryAnywhere,
+  spend,
+} from "./attempts.ts";
 import { diskFull, keyMoving, mayPassAlone, tooMuchQueued } from "./failures.ts";
 import { encodeForwardedQuery } from "./forwarded-query.ts";
 import { decodeChoice } from "./free-keys.ts";
@@ -22,7 +29,7 @@ import type { LocalRead, LocalReads } from "./local-reads.ts";
 import type { RequestWindow } from "./request-window.ts";
 import { ShardCalls } from "./shard-calls.ts";
 import { type RoutingTable, Travel, type TravelOptions } from "./travel.ts";
-import { Write } from "./write.ts";
+import { encodeForKeys, Write } from "./write.ts";
 
 export type { RoutingTable };
 
@@ -167,11 +174,8 @@ export class Router {
   ): Promise<Served<CommandOutcome>> {
     const { clock } = this.#options;
     const startedMs = clock();
-    const write = new Write(this.#options.window, {
-      level: this.table.featureLevel,
-      idempotency,
-      command,
-    });
+    const envelope = { level: this.table.featureLevel, idempotency, command };
+    const write = new Write(this.#options.window, envelope, encodeForKeys);
     let result = "internal";
     if (this.#options.majorities.isDiskLow(journey.shard) && mayGrow(command)) {
       throw diskFull(journey.shard);
@@ -387,15 +391,6 @@ function fits(
   const needsMove =
     consistency.type === "session" || (consistency.type === "stale" && lastMove === 0);
   return type !== "moved" && (isRange ? lead === 0 : lead >= 0 || !needsMove);
-}
-
-function journeyTo(
-  shard: ShardId,
-  routingKey: Uint8Array | null,
-  context: RequestContext,
-  waits = true,
-): Journey {
-  return { shard, routingKey, context, isUncertain: false, waits, move: null };
 }
 
 function codeOf(error: unknown): string {

@@ -1,12 +1,11 @@
 import type { AppliedResult } from "../../cluster/multiraft/state-machine.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
-import type { RequestId } from "../../storage/commands/commands.ts";
 import type { RequestContext } from "../api/service.ts";
-import { type Attempt, type Attempts, type Journey, retryAnywhere } from "./attempts.ts";
+import { type Attempt, type Attempts, journeyTo, retryAnywhere } from "./attempts.ts";
 import { tooMuchQueued } from "./failures.ts";
 import type { RequestWindow } from "./request-window.ts";
 import type { Travel } from "./travel.ts";
-import { bytesHeldFor } from "./write.ts";
+import { bytesHeldFor, type Encoder, Write } from "./write.ts";
 
 /** The dependencies of `ShardCalls`. */
 export interface ShardCallsOptions {
@@ -17,10 +16,11 @@ export interface ShardCallsOptions {
 }
 
 /** A command whose form routing does not know. */
-export interface OpaqueWrite<T> {
+export interface OpaqueWrite<Command, T> {
+  readonly command: Command;
   /** Returns the context with the client's present rights. Throws if they do not suffice. */
   readonly admit: (context: RequestContext) => RequestContext;
-  readonly encode: (request: RequestId | null) => Uint8Array;
+  readonly encode: Encoder<Command>;
   /** Returns null if the shard has forgotten the request id. */
   readonly decode: (result: AppliedResult) => T | null;
 }
@@ -41,36 +41,35 @@ export class ShardCalls {
     this.#options = options;
   }
 
-  /** Applies a command once. As in `Write`, it gets a request id when it is forwarded. */
-  async write<T>(shard: ShardId, context: RequestContext, write: OpaqueWrite<T>): Promise<T> {
+  /** Applies a command once. */
+  async write<Command, T>(
+    shard: ShardId,
+    context: RequestContext,
+    { command, admit, encode, decode }: OpaqueWrite<Command, T>,
+  ): Promise<T> {
     const { nodeId, window, attempts, travel } = this.#options;
-    const journey = { ...journeyOf(shard, context) };
-    let request: RequestId | null = null;
-    let bytes: Uint8Array | null = null;
+    const journey = { ...journeyTo(shard, null, context, false) };
+    const write = new Write(window, command, encode);
+    let isFirst = true;
     const attempt = (to: NodeId): Promise<Attempt<AppliedResult>> => {
       try {
-        journey.context = write.admit(context);
+        journey.context = admit(context);
       } catch (error) {
         throw journey.isUncertain ? travel.outcomeUnknown(journey) : error;
       }
-      const isFirst = bytes === null;
-      if (bytes === null || (request === null && to !== nodeId)) {
-        request = to === nodeId ? null : window.open(shard);
-        bytes = write.encode(request);
-      }
+      const bytes = to === nodeId ? write.localBytes(shard) : write.forwardedBytes(shard);
       const refusal = isFirst ? context.hold(bytesHeldFor(bytes.length)) : null;
+      isFirst = false;
       return refusal === null ? attempts.writeBytes(journey, to, bytes) : Promise.reject(refusal);
     };
     try {
-      const outcome = write.decode((await travel.run(journey, attempt)).value);
+      const outcome = decode((await travel.run(journey, attempt)).value);
       if (outcome === null) {
         throw journey.isUncertain ? travel.outcomeUnknown(journey) : tooMuchQueued(shard);
       }
       return outcome;
     } finally {
-      if (request !== null) {
-        window.close(shard, request);
-      }
+      write.close();
     }
   }
 
@@ -81,7 +80,7 @@ export class ShardCalls {
     if (local !== null) {
       return local;
     }
-    const journey = journeyOf(shard, context);
+    const journey = journeyTo(shard, null, context, false);
     const { value } = await travel.run(journey, async (to): Promise<Attempt<T>> => {
       if (to === nodeId) {
         const own = await read.here();
@@ -92,8 +91,4 @@ export class ShardCalls {
     });
     return value;
   }
-}
-
-function journeyOf(shard: ShardId, context: RequestContext): Journey {
-  return { shard, routingKey: null, context, isUncertain: false, waits: false, move: null };
 }

@@ -54,25 +54,32 @@ export function weightOf(command: Command, bytes: number, estimate: Estimate): n
   return isLight ? Math.min(weight, lightBytesMax) : null;
 }
 
+/** Encodes a command, with or without a request id. */
+export type Encoder<Envelope> = (envelope: Envelope, request: RequestId | null) => Uint8Array;
+
+type KeyEnvelope = Omit<CommandEnvelope, "request">;
+
+/** The `Encoder` for data shards. */
+export const encodeForKeys: Encoder<KeyEnvelope> = ({ level, idempotency, command }, request) =>
+  encodeCommandEnvelope({ level, request, idempotency, command });
+
 /**
  * One write and its encoded command. A write that only this node proposes needs no request id,
  * because its position in the log reveals its outcome. A forwarded write gets a request id, which
  * all its retries share.
  */
-export class Write {
+export class Write<Envelope = KeyEnvelope> {
   readonly #window: RequestWindow;
-  readonly envelope: Omit<CommandEnvelope, "request">;
+  readonly #encoder: Encoder<Envelope>;
+  readonly envelope: Envelope;
   /** The request id, and the shard for which it counts. Null until the write is forwarded. */
   #request: { readonly shard: ShardId; readonly id: RequestId } | null = null;
   #bytes: Uint8Array | null = null;
 
-  constructor(window: RequestWindow, envelope: Omit<CommandEnvelope, "request">) {
+  constructor(window: RequestWindow, envelope: Envelope, encoder: Encoder<Envelope>) {
     this.#window = window;
+    this.#encoder = encoder;
     this.envelope = envelope;
-  }
-
-  get command(): Command {
-    return this.envelope.command;
   }
 
   /**
@@ -81,7 +88,7 @@ export class Write {
    */
   localBytes(shard: ShardId): Uint8Array {
     this.#follow(shard);
-    return this.#bytes ?? this.#encode(null);
+    return this.#bytes ?? this.#encoder(this.envelope, null);
   }
 
   /** The request id in the last encoded command, or null. */
@@ -92,7 +99,7 @@ export class Write {
   forwardedBytes(shard: ShardId): Uint8Array {
     this.#follow(shard);
     this.#request ??= { shard, id: this.#window.open(shard) };
-    this.#bytes ??= this.#encode(this.#request.id);
+    this.#bytes ??= this.#encoder(this.envelope, this.#request.id);
     return this.#bytes;
   }
 
@@ -109,10 +116,5 @@ export class Write {
     if (this.#request?.shard !== shard) {
       this.close();
     }
-  }
-
-  #encode(request: RequestId | null): Uint8Array {
-    const { level, idempotency, command } = this.envelope;
-    return encodeCommandEnvelope({ level, request, idempotency, command });
   }
 }

@@ -1,3 +1,4 @@
+import type { AppliedResult } from "../../../cluster/multiraft/state-machine.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { decodeWith, encodeWith } from "../../../storage/codec/wire-codec.ts";
 import {
@@ -18,6 +19,7 @@ import { AppliedNamespaceOutcome } from "../../../storage/namespace/namespace-ma
 import { Refused } from "../../../storage/namespace/requests.ts";
 import type { RequestContext } from "../../api/service.ts";
 import type { ShardCalls } from "../../routing/shard-calls.ts";
+import type { Encoder } from "../../routing/write.ts";
 import type { NamespaceReplicas } from "./replicas.ts";
 
 /** The dependencies of a `NamespaceShard`. */
@@ -30,6 +32,15 @@ export interface NamespaceShardOptions {
 
 /** The state from which a replica may answer. By default, any state. */
 export type Freshness = Partial<Omit<Question, "query">>;
+
+const encodeCommand: Encoder<NamespaceCommand> = (command, request) =>
+  encodeWith(envelopeField.write, { request, command });
+
+function outcomeOf(result: AppliedResult): NamespaceOutcome | null {
+  const isLocal = result instanceof AppliedNamespaceOutcome;
+  const outcome = isLocal ? result.outcome : decodeWith(outcomeField.read, result.encode());
+  return outcome.type === "stale" ? null : outcome;
+}
 
 /** Sends commands and queries to the shard of a namespace. A refusal is thrown as `Refused`. */
 export class NamespaceShard {
@@ -48,13 +59,10 @@ export class NamespaceShard {
     admit: (context: RequestContext) => RequestContext,
   ): Promise<Extract<NamespaceOutcome, { type: Type }>> {
     const outcome = await this.#options.calls.write(this.id, context, {
+      command,
       admit,
-      encode: (request) => encodeWith(envelopeField.write, { request, command }),
-      decode: (result) => {
-        const isLocal = result instanceof AppliedNamespaceOutcome;
-        const decoded = isLocal ? result.outcome : decodeWith(outcomeField.read, result.encode());
-        return decoded.type === "stale" ? null : decoded;
-      },
+      encode: encodeCommand,
+      decode: outcomeOf,
     });
     if (outcome.type === "refused") {
       throw new Refused(outcome.reason);
