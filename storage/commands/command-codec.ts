@@ -49,9 +49,7 @@ function writeEnvelope(writer: ByteWriter, envelope: CommandEnvelope): void {
     writer.varuint(level);
   }
   if (request !== null) {
-    writer.string(request.origin);
-    writer.varuint(request.sequence);
-    writer.varuint(request.ackedBelow);
+    writeRequestId(writer, request);
   }
   if (idempotency !== null) {
     writer.string(idempotency.key);
@@ -72,13 +70,21 @@ function readEnvelope(reader: ByteReader): CommandEnvelope {
   const level = (flags & hasLevel) === 0 ? firstFeatureLevel : readFeatureLevel(reader);
   return {
     level,
-    request: (flags & hasRequest) === 0 ? null : readRequest(reader),
+    request: (flags & hasRequest) === 0 ? null : readRequestId(reader),
     idempotency: (flags & hasIdempotency) === 0 ? null : readIdempotency(reader, level),
     command: commandField.read(reader),
   };
 }
 
-function readRequest(reader: ByteReader): RequestId {
+/** Writes the id by which a shard recognises a retry. */
+export function writeRequestId(writer: ByteWriter, request: RequestId): void {
+  writer.string(request.origin);
+  writer.varuint(request.sequence);
+  writer.varuint(request.ackedBelow);
+}
+
+/** Reads the id of `writeRequestId`. */
+export function readRequestId(reader: ByteReader): RequestId {
   return { origin: reader.string(), sequence: reader.varuint(), ackedBelow: reader.varuint() };
 }
 

@@ -159,7 +159,9 @@ export class History {
       this.#pending = [];
       const revision = ++this.counters.revision;
       changes.forEach((change, sub) => {
-        this.#add({ revision, sub }, { ...change, isLast: sub === changes.length - 1 });
+        const key = keyOfPosition({ revision, sub });
+        const row = this.#store.absent(stateTable.namespaceChanges, key);
+        this.#add(row, sub === changes.length - 1 ? { ...change, isLast: true } : change);
       });
     }
     return changes.length;
@@ -171,7 +173,7 @@ export class History {
     if (row.record === null) {
       const at = { revision: kv.modRevision, sub: this.#keys.count("", null) };
       this.#setHead(row, kv.key, null, { ...kv, ...at });
-      this.#add(at, { ...kv, previous: null, isLast: true });
+      this.#add(this.#changeRow(at), { ...kv, previous: null, isLast: true });
       this.counters.revision = Math.max(this.counters.revision, kv.modRevision);
     }
   }
@@ -183,9 +185,14 @@ export class History {
     Object.assign(this.counters, { revision, compacted: revision });
   }
 
+  /** Runs code that reads old changes only once, so that they displace nothing from the cache. */
+  passing(run: () => void): void {
+    this.#store.ending(run);
+  }
+
   /** Removes the row of a change, if it has one. Returns the size of its version. */
   forget(at: Position): number {
-    const row = this.#store.find(stateTable.namespaceChanges, keyOfPosition(at));
+    const row = this.#changeRow(at);
     const body = this.#store.body(row);
     if (body === null) {
       return 0;
@@ -201,8 +208,7 @@ export class History {
     return bytesOfVersion(change);
   }
 
-  #add(at: Position, change: Change): void {
-    const row = this.#store.find(stateTable.namespaceChanges, keyOfPosition(at));
+  #add(row: FoundRow, change: Change): void {
     this.#store.put(row, changeField.write, change);
     this.counters.usedBytes += bytesOfVersion(change);
   }
@@ -219,6 +225,10 @@ export class History {
     if (before !== head.lease && head.lease !== 0n) {
       this.#leaseKeys.set(textOf(bytesOfId(head.lease)) + textOf(key), true);
     }
+  }
+
+  #changeRow(at: Position): FoundRow {
+    return this.#store.find(stateTable.namespaceChanges, keyOfPosition(at));
   }
 
   #headRow(key: Uint8Array): FoundRow {

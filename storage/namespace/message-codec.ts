@@ -1,6 +1,6 @@
 import * as field from "../codec/fields.ts";
 import { Field, type Fields } from "../codec/fields.ts";
-import type { RequestId } from "../commands/commands.ts";
+import { readRequestId, writeRequestId } from "../commands/command-codec.ts";
 import type {
   NamespaceAnswer,
   NamespaceCommand,
@@ -17,6 +17,7 @@ import {
   type LeaseRecord,
   type NamespaceEvent,
   type Position,
+  type PutRequest,
   refusals,
 } from "./requests.ts";
 
@@ -60,7 +61,9 @@ export const int64: Field<bigint> = new Field(
 /** A place in the history. */
 export const position: Field<Position> = struct<Position>({ revision: uint, sub: uint });
 
-const range: Fields<KeyRange> = { start: bytes, end: optional(bytes) };
+const optionalBytes = optional(bytes);
+const optionalInt64 = optional(int64);
+const range: Fields<KeyRange> = { start: bytes, end: optionalBytes };
 const lease: Fields<LeaseRecord> = { id: int64, ttlSeconds: uint };
 const keyValue = struct<KeyValue>({
   key: bytes,
@@ -79,6 +82,23 @@ const comparison = struct<Comparison>({
   number: int64,
   value: bytes,
 });
+
+/** A put is written out, like the envelope, because every replica decodes each one. */
+const put = new Field<PutRequest>(
+  (writer, { key, value, lease, wantPrevious }) => {
+    writer.bytes(key);
+    optionalBytes.write(writer, value);
+    optionalInt64.write(writer, lease);
+    writer.bool(wantPrevious);
+  },
+  (reader) => ({
+    type: "put",
+    key: reader.bytes(),
+    value: reader.bool() ? reader.bytes() : null,
+    lease: reader.bool() ? int64.read(reader) : null,
+    wantPrevious: reader.bool(),
+  }),
+);
 
 const branch = list(
   new Field<KeyRequest>(
@@ -105,16 +125,21 @@ const request: Field<KeyRequest> = field.union<KeyRequest>("request", {
       createRevisionMax: int,
     },
   },
-  put: {
-    code: 2,
-    fields: { key: bytes, value: optional(bytes), lease: optional(int64), wantPrevious: bool },
-  },
+  put: { code: 2, fields: put },
   delete: { code: 3, fields: { ...range, wantPrevious: bool } },
   txn: { code: 4, fields: { compares: list(comparison), success: branch, failure: branch } },
 });
 
+const run = new Field<Extract<NamespaceCommand, { type: "run" }>>(
+  (writer, value) => {
+    request.write(writer, value.request);
+    writer.varuint(value.quotaBytes);
+  },
+  (reader) => ({ type: "run", request: request.read(reader), quotaBytes: reader.varuint() }),
+);
+
 const command = field.union<NamespaceCommand>("command of a namespace", {
-  run: { code: 1, fields: { request, quotaBytes: uint } },
+  run: { code: 1, fields: run },
   compact: { code: 2, fields: { revision: int } },
   grant: { code: 3, fields: { ...lease, quotaBytes: uint } },
   revoke: { code: 4, fields: { id: int64 } },
@@ -129,13 +154,23 @@ const command = field.union<NamespaceCommand>("command of a namespace", {
   load_end: { code: 10, fields: { revision: uint } },
 });
 
-const requestId = struct<RequestId>({ origin: field.text, sequence: uint, ackedBelow: uint });
-
 /** A command as the log has it. */
 export const envelopeField: Field<NamespaceEnvelope> = field.versioned(
   "a command of a namespace",
   messageVersion,
-  struct<NamespaceEnvelope>({ request: optional(requestId), command }),
+  new Field<NamespaceEnvelope>(
+    (writer, envelope) => {
+      writer.bool(envelope.request !== null);
+      if (envelope.request !== null) {
+        writeRequestId(writer, envelope.request);
+      }
+      command.write(writer, envelope.command);
+    },
+    (reader) => ({
+      request: reader.bool() ? readRequestId(reader) : null,
+      command: command.read(reader),
+    }),
+  ),
 );
 
 const verdict = { code: 1, fields: { revision: uint, steps: list(uint) } };

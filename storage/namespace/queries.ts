@@ -1,8 +1,9 @@
 import { unreachable } from "../../cluster/assert.ts";
-import { type History, noValue } from "./history.ts";
+import { type History, isOneKey, noValue } from "./history.ts";
 import { type NamespaceTables, runRequest } from "./key-requests.ts";
 import { type NamespaceAnswer, type NamespaceQuery, rejection } from "./messages.ts";
 import {
+  isWrite,
   type KeyRange,
   type KeyValue,
   type NamespaceEvent,
@@ -38,7 +39,7 @@ export function answerQuery(tables: NamespaceTables, query: NamespaceQuery): Nam
     case "status":
       return { type: "status", ...statusOf(history) };
     case "verdict":
-      if (partsOf(query.request).some(({ type }) => type === "put" || type === "delete")) {
+      if (partsOf(query.request).some(isWrite)) {
         throw new Error("a query must not write");
       }
       return runRequest(tables, query.request, Infinity);
@@ -68,7 +69,9 @@ function page(history: History, query: QueryOf<"page">): NamespaceAnswer {
     return rejection("compacted");
   }
   const limit = Math.min(rowsMax, query.limit);
-  const keys = history.list(query, limit + 1, isBefore(at, after(revision)));
+  // `version` finds out by itself whether one key exists.
+  const withDeleted = isBefore(at, after(revision)) || isOneKey(query.start, query.end);
+  const keys = history.list(query, limit + 1, withDeleted);
   const kvs: KeyValue[] = [];
   let read = 0;
   for (let bytes = 0; read < Math.min(limit, keys.length) && bytes < bytesMax; read++) {

@@ -157,6 +157,11 @@ export interface NamespaceStatus {
   readonly isLoading: boolean;
 }
 
+/** Returns whether a request is a put or a deletion. */
+export function isWrite({ type }: KeyRequest): boolean {
+  return type === "put" || type === "delete";
+}
+
 /** Returns all requests in a request, in both branches and at any depth, beginning with itself. */
 export function partsOf(request: KeyRequest): readonly KeyRequest[] {
   return request.type === "txn"

@@ -24,6 +24,12 @@ export function beginSweep(counters: Counters, upTo: number): void {
  * begin there.
  */
 export function sweep(history: History, count: number): void {
+  if (hasSweep(history.counters)) {
+    history.passing(() => sweepChanges(history, count));
+  }
+}
+
+function sweepChanges(history: History, count: number): void {
   const { counters } = history;
   for (let [left, bytes] = [count, 0]; left > 0 && bytes < stepBytesMax; left--) {
     if (!hasSweep(counters)) {

@@ -84,10 +84,20 @@ export class RowCache {
     this.#set(key, crc32c(key), record, record !== null && !isEnding);
   }
 
-  /** Caches a record that was written to the database, or null if the row was deleted. */
-  written(key: Uint8Array, record: Uint8Array | null): void {
+  /**
+   * Caches a record that was written to the database, or null if the row was deleted.
+   *
+   * @param isIndex whether the row is very small and leads to others, so that it is worth keeping
+   *   before its first read
+   */
+  written(key: Uint8Array, record: Uint8Array | null, isIndex = false): void {
     const hash = crc32c(key);
-    this.#set(key, hash, record, this.#main.lengthOf(key, hash) !== undefined);
+    const isInMain = this.#main.lengthOf(key, hash) !== undefined;
+    const joinsMain = !isInMain && isIndex && record !== null;
+    if (joinsMain) {
+      this.#recent.delete(key, hash);
+    }
+    this.#set(key, hash, record, isInMain || joinsMain);
   }
 
   /** Like `written`, but keeps only the length. It saves the copy of a large record. */

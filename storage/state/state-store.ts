@@ -25,6 +25,7 @@ import { Overlay } from "./overlay.ts";
 import type { RowCache } from "./row-cache.ts";
 import type { SnapshotReceiver } from "../snapshot/receiver.ts";
 import { keyInTable, type StateRow, StateScan, stateRowId } from "./state-scan.ts";
+import { stateTable } from "./state-tables.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import { ByteWriter } from "../codec/wire-codec.ts";
@@ -177,6 +178,12 @@ export class StateStore {
     return { id, key: rowKey, record };
   }
 
+  /** Like `find`, without a search. The caller must be sure that the row does not exist. */
+  absent(table: number, key: Uint8Array): FoundRow {
+    const rowKey = stateKey(this.#prefix, table, key);
+    return { id: stateRowId(rowKey), key: rowKey, record: null };
+  }
+
   /**
    * Turns the cache on or off for this state. Turning it off empties the cache of the whole node,
    * because the rows of this state would go out of date there.
@@ -323,7 +330,8 @@ export class StateStore {
     if (installed === null) {
       for (const { key, record, parts } of this.#overlay.staged()) {
         if (parts === undefined || record === null) {
-          this.#cacheOf(key)?.written(key, record);
+          const isIndex = key[statePrefixBytes] === stateTable.namespaceHeads;
+          this.#cacheOf(key)?.written(key, record, isIndex);
         } else {
           this.#cacheOf(key)?.replaced(key, record.length);
         }

@@ -123,7 +123,7 @@ test(`the cache returns the latest value of rows that grow, shrink and vanish (s
       const length = random.pick([0, 100, 100, 5_000, 10_000, 30_000]);
       const record = length === 0 ? null : String(step).padEnd(length);
       database.set(name, record);
-      cache.written(key, bytesOf(record));
+      cache.written(key, bytesOf(record), random.chance(0.3));
     } else if (cache.get(key) === undefined) {
       cache.loaded(key, bytesOf(stored));
     } else {
@@ -133,6 +133,25 @@ test(`the cache returns the latest value of rows that grow, shrink and vanish (s
     }
   }
   assert.ok(known > 10_000, `only ${known} lookups found a row`);
+});
+
+test("a new row of an index outlasts other new rows, and leaves no older record behind", () => {
+  const key = Buffer.from("a");
+  const fill = (cache: RowCache, isIndex: boolean) => {
+    for (let row = 0; row < 10_000; row++) {
+      cache.written(Buffer.from(`row ${row}`), Buffer.alloc(100), isIndex);
+    }
+  };
+  for (const [isIndex, expected] of [
+    [false, "new"],
+    [true, undefined],
+  ] as const) {
+    const cache = new RowCache(256 * 1024);
+    cache.loaded(key, null);
+    cache.written(key, Buffer.from("new"), true);
+    fill(cache, isIndex);
+    assert.equal(textOf(cache.get(key)), expected);
+  }
 });
 
 test("new, missing, expiring and large rows do not displace a small row that was read", () => {

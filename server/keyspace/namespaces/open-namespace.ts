@@ -3,6 +3,7 @@ import type { ShardId } from "../../../cluster/types.ts";
 import { isOneKey, noValue } from "../../../storage/namespace/history.ts";
 import type { NamespaceCommand, NamespaceOutcome } from "../../../storage/namespace/messages.ts";
 import {
+  isWrite,
   type KeyAnswer,
   type KeyRequest,
   type LeaseRecord,
@@ -78,7 +79,7 @@ export class OpenNamespace implements Namespace {
   run(request: KeyRequest, call: Call): Promise<KeyAnswer> {
     const rule = this.#rights.rule(request.type, () => needsOf(request));
     const parts = partsOf(request);
-    if (!parts.some(({ type }) => type === "put" || type === "delete")) {
+    if (!parts.some(isWrite)) {
       const isLong = parts.some((part) => part.type === "range" && !isOneKey(part.start, part.end));
       return this.#guarded(rule, call, (context) => this.#read(request, context), isLong);
     }
@@ -202,7 +203,6 @@ export class OpenNamespace implements Namespace {
     const reads = request.type === "txn" ? [...request.success, ...request.failure] : [request];
     const isConfirmed = !reads.every((each) => each.type === "range" && each.isSerializable);
     const freshness = { isConfirmed: isConfirmed || reads.length === 0 };
-    const isOfPast = partsOf(request).some((part) => part.type === "range" && part.revision !== 0);
     for (; ; await this.#shard.pause()) {
       try {
         if (request.type === "range") {
@@ -212,6 +212,7 @@ export class OpenNamespace implements Namespace {
         return await new Answers(this.#shard, verdict, context).to(request);
       } catch (error) {
         // A sweep has overtaken a long read of the present. The client has named no revision.
+        const isOfPast = partsOf(request).some((it) => it.type === "range" && it.revision !== 0);
         if (isOfPast || !(error instanceof Refused) || error.reason !== "compacted") {
           throw error;
         }
