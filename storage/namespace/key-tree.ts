@@ -218,7 +218,7 @@ export class KeyTree {
 }
 
 /** Returns the place of the first key that is not below `key`, from the place `low` on. */
-function firstFrom(keys: readonly string[], key: string, low = 0): number {
+export function firstFrom(keys: readonly string[], key: string, low = 0): number {
   for (let high = keys.length; low < high;) {
     const middle = (low + high) >> 1;
     if ((keys[middle] ?? "") < key) {

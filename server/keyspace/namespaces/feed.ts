@@ -13,6 +13,8 @@ export interface Revisions extends Pick<AnswerTo<"events">, "revision" | "compac
   readonly next: number;
   /** The key of each event, with one character per byte. */
   readonly keys: readonly string[];
+  /** The same keys in their own order, so that a watch of other keys need not look at each. */
+  readonly sortedKeys: readonly string[];
 }
 
 /** A watch that has got all earlier events. */
@@ -56,7 +58,8 @@ export async function readRevisions(
     if (next.sub === 0 || next.revision > first || compacted > first) {
       const whole = events.filter(({ current }) => current.modRevision < next.revision);
       const keys = whole.map(({ current }) => textOf(current.key));
-      return { revision, compacted, events: whole, keys, next: next.revision };
+      const sortedKeys = keys.toSorted();
+      return { revision, compacted, events: whole, keys, sortedKeys, next: next.revision };
     }
     from = next;
   }

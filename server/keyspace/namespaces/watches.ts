@@ -1,4 +1,5 @@
 import { textOf } from "../../../storage/disk/key-ranges.ts";
+import { firstFrom } from "../../../storage/namespace/key-tree.ts";
 import type { NamespaceEvent } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { type HeldPart, ownContext } from "../../api/service.ts";
@@ -185,15 +186,7 @@ export class Watches implements WatchSet {
 
   /** Sends the events that a watch selects. Returns false if there are some but no room. */
   #deliver(watcher: Watcher, revisions: Revisions, hasRoom: boolean): boolean {
-    const [start, end] = watcher.bounds;
-    const events: NamespaceEvent[] = [];
-    revisions.keys.forEach((key, at) => {
-      const event = key >= start && key < end ? revisions.events[at] : undefined;
-      const isWanted = event?.current.version === 0 ? watcher.wantsDeletions : watcher.wantsPuts;
-      if (event !== undefined && isWanted && event.current.modRevision >= watcher.next) {
-        events.push(watcher.wantPrevious ? event : { current: event.current, previous: null });
-      }
-    });
+    const events = selected(watcher, revisions);
     if (events.length > 0 && !hasRoom) {
       return false;
     }
@@ -295,4 +288,21 @@ export class Watches implements WatchSet {
       this.#client.fail(error);
     }
   }
+}
+
+/** Returns the events that a watch wants and has not got. */
+function selected(watcher: Watcher, revisions: Revisions): readonly NamespaceEvent[] {
+  const [start, end] = watcher.bounds;
+  const events: NamespaceEvent[] = [];
+  if ((revisions.sortedKeys[firstFrom(revisions.sortedKeys, start)] ?? end) >= end) {
+    return events;
+  }
+  revisions.keys.forEach((key, at) => {
+    const event = key >= start && key < end ? revisions.events[at] : undefined;
+    const isWanted = event?.current.version === 0 ? watcher.wantsDeletions : watcher.wantsPuts;
+    if (event !== undefined && isWanted && event.current.modRevision >= watcher.next) {
+      events.push(watcher.wantPrevious ? event : { current: event.current, previous: null });
+    }
+  });
+  return events;
 }

@@ -9,6 +9,7 @@ import { Watches, type WatchesOptions } from "../../../server/keyspace/namespace
 import { everything } from "./requests.ts";
 
 const wants = { wantPrevious: false, wantsPuts: true, wantsDeletions: true, wantsProgress: false };
+const none = { events: [], keys: [], sortedKeys: [] };
 const nothing = () => null;
 
 /** Opens a stream on a shard without events, whose revision and feed the test controls. */
@@ -68,7 +69,7 @@ test("an old request for progress gets no revision below the creation of a later
   state.revision = 7;
   await add(2n);
   for (const revision of [6, 7]) {
-    followers[0]?.take({ revision, compacted: -1, events: [], keys: [], next: revision + 1 });
+    followers[0]?.take({ revision, compacted: -1, ...none, next: revision + 1 });
     await setImmediate();
   }
   assert.deepEqual(progress, [7]);
