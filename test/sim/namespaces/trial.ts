@@ -17,6 +17,7 @@ import { Watcher } from "./watcher.ts";
 
 const faultMs = 3200;
 const healMs = 30_000;
+const sweepMs = 1500;
 const filler: EtcdInput = {
   type: "put",
   key: Buffer.from("z"),
@@ -92,6 +93,9 @@ export class Trial {
       await this.#work();
       await this.#agree();
       await checkDigests(cluster.machines, (digest) => this.#settle(digest));
+      if (this.#stage.random.chance(0.25)) {
+        await this.#watchAfterSweep();
+      }
       await this.#catchUp();
       this.#checkRecords();
       count("runs", cluster.snapshots > 0 ? "with snapshots" : "without snapshots");
@@ -126,6 +130,15 @@ export class Trial {
       }
       check(time.now < endMs, "agreement", () => obstacle);
     }
+  }
+
+  /** Begins a watch at the compacted revision, when the versions before it have been removed. */
+  async #watchAfterSweep(): Promise<void> {
+    const { cluster, chronicle } = this.#stage;
+    const { revision } = chronicle;
+    await this.#insist({ type: "compact", revision }, cluster.time.now + healMs);
+    await this.#pass(sweepMs);
+    this.#watchers.at(-1)?.watchAllFrom(revision);
   }
 
   /** Reads all keys, and waits until every watcher has progress up to that revision. */

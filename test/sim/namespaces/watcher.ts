@@ -73,6 +73,12 @@ export class Watcher {
     return Math.max(0, ...[...this.#watches.values()].map(({ startRevision }) => startRevision));
   }
 
+  /** Adds a watch of all keys, on a new stream. */
+  watchAllFrom(startRevision: number): void {
+    this.#watches.set(++this.#ids, { ...whole, startRevision, wantPrevious: true });
+    this.#connect();
+  }
+
   close(): void {
     const stream = this.#stream;
     this.#stream = null;
