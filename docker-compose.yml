@@ -132,7 +132,7 @@ services:
       FLOTILLA_ETCD_LISTEN: "2379"
       FLOTILLA_HTTP_ADVERTISE: "etcd:8080"
       FLOTILLA_PEER_ADVERTISE: etcd.peers:7080
-    ports: ["127.0.0.1:2379:2379"]
+    ports: ["127.0.0.1:${FLOTILLA_ETCD_PORT:-2379}:2379"]
     volumes: ["etcd:/var/lib/flotilla", "keys:/run/flotilla:ro"]
     networks: { clients: {}, peers: { aliases: [etcd.peers] } }
 

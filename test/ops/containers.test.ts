@@ -248,6 +248,21 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
     await assertKept(writers);
   });
 
+  test("the profile etcd adds a node that serves clients of etcd", async () => {
+    const call = async (path: string, request: object) => {
+      const body = JSON.stringify(request);
+      const answer = await fetch(`${cluster.etcdUrl}/v3/kv/${path}`, { method: "POST", body });
+      assert.equal(answer.status, 200);
+      return (await answer.json()) as { kvs?: { value: string }[] };
+    };
+    const [key, value] = [btoa("greeting"), btoa("hello")];
+    await cluster.start("etcd");
+    await eventually("the namespace default", catchUpTimeoutMs, () => call("range", { key }));
+    await call("put", { key, value });
+    assert.equal((await call("range", { key })).kvs?.[0]?.value, value);
+    await cluster.stop("etcd");
+  });
+
   test("the secure variant has certificates, a first token and a user for metrics", async () => {
     const secure = await ComposeCluster.create(["deploy/secure.yml"]);
     try {

@@ -276,7 +276,7 @@ test("the profile etcd of compose adds a reader that serves the default namespac
   const { profiles, environment = {}, ports } = compose.services["etcd"] ?? assert.fail();
   const { role, etcdListen, join } = startInCompose(environment);
   assert.deepEqual(profiles, ["etcd"]);
-  assert.deepEqual(ports, ["127.0.0.1:2379:2379"]);
+  assert.deepEqual(ports, ["127.0.0.1:${FLOTILLA_ETCD_PORT:-2379}:2379"]);
   assert.deepEqual(etcdListen, [{ namespace: "default", port: 2379 }]);
   assert.deepEqual([role, join.length], ["reader", 3]);
 });

@@ -44,12 +44,17 @@ async function dockerProgram(): Promise<string> {
 export class ComposeCluster {
   readonly ids = ["n1", "n2", "n3"] as const;
   readonly joining = ["n4", "n5"] as const;
+  /** The published port of the node `etcd`. */
+  readonly etcdUrl: string;
   readonly #docker: string;
   readonly #project: string;
   readonly #env: NodeJS.ProcessEnv;
   readonly #urls: ReadonlyMap<string, string>;
 
-  private constructor(docker: string, ports: readonly number[], files: readonly string[]) {
+  private constructor(docker: string, firstPort: number, files: readonly string[]) {
+    const ports = [0, 1, 2, 3, 4].map((at) => firstPort + at);
+    const etcdPort = firstPort + ports.length;
+    this.etcdUrl = `http://127.0.0.1:${etcdPort}`;
     this.#docker = docker;
     this.#project = `flotilla-test-${ports[0]}`;
     const all = [...this.ids, ...this.joining];
@@ -58,7 +63,8 @@ export class ComposeCluster {
       ...process.env,
       COMPOSE_PROJECT_NAME: this.#project,
       COMPOSE_FILE: ["docker-compose.yml", ...files].join(":"),
-      COMPOSE_PROFILES: "five",
+      COMPOSE_PROFILES: "five,etcd",
+      FLOTILLA_ETCD_PORT: String(etcdPort),
       FLOTILLA_IMAGE: image,
       ...Object.fromEntries(
         ports.map((port, at) => [`FLOTILLA_HTTP_PORT_${at + 1}`, String(port)]),
@@ -72,9 +78,7 @@ export class ComposeCluster {
    */
   static async create(files: readonly string[] = []): Promise<ComposeCluster> {
     await runWell(engineScript, ["image", baseImage], { timeoutMs: engineTimeoutMs });
-    const first = await freePorts(5);
-    const ports = [0, 1, 2, 3, 4].map((at) => first + at);
-    return new ComposeCluster(await dockerProgram(), ports, files);
+    return new ComposeCluster(await dockerProgram(), await freePorts(6), files);
   }
 
   /**
