@@ -148,7 +148,7 @@ export class Trial {
     await this.#insist(filler, endMs);
     await this.#insist(readAll, endMs);
     for (;;) {
-      const needed = Math.max(highest.answered, ...this.#watchers.map((it) => it.progress));
+      const needed = Math.max(highest.answered, ...this.#watchers.map((it) => it.seen));
       const late = this.#watchers.filter(({ progress }) => progress < highest.answered);
       if (late.length === 0 && chronicle.revision >= needed) {
         return;

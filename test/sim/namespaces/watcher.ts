@@ -37,6 +37,8 @@ export class Watcher {
   readonly records: WatchRecord[] = [];
   /** The highest revision up to which a node has promised that all events have arrived. */
   progress = 0;
+  /** The highest revision that events or progress have named. */
+  seen = 0;
   /** Maximum time for which the client has no room after a message. */
   slowMs: number;
   readonly #stage: Stage;
@@ -187,6 +189,7 @@ export class Watcher {
 
   #record(stream: Stream, message: WatchMessage): void {
     const { id, revision, type } = message;
+    this.seen = Math.max(this.seen, type === "events" || id === null ? revision : 0);
     if (id === null) {
       const owed = stream.owed.shift() ?? Infinity;
       check(revision >= owed, "progress is current", () => `${revision} after ${owed}`);
