@@ -128,10 +128,15 @@ export class Dispatcher {
     call.principal = nodeItself;
     call.timeoutMs = leaderWaitMs;
     try {
-      const namespace = await this.#parts.namespaces.open(this.#name, call);
+      // A probe needs no token, so it creates `default` only where any client could.
+      const { namespaces } = this.#parts;
+      const isOpen = this.#identities.known({ token: null, certified: null }) !== null;
+      const namespace = await namespaces[isOpen ? "open" : "find"](this.#name, call);
+      if (namespace === null) {
+        return "";
+      }
       const status = await namespace.status(query.get("serializable") !== "true", call);
-      const isFull = status.usedBytes >= namespace.quotaBytes;
-      if (isFull && !query.getAll("exclude").includes("NOSPACE")) {
+      if (namespace.isFull(status.usedBytes) && !query.getAll("exclude").includes("NOSPACE")) {
         return "ALARM NOSPACE";
       }
       return status.isLoading ? "LOADING" : "";
@@ -275,6 +280,11 @@ export class Dispatcher {
     let looks = 0;
     rpc.onLook = () => {
       looks = hasLeader() ? 0 : looks + 1;
+      try {
+        namespace.checkExists();
+      } catch (thrown) {
+        this.#fail(rpc, thrown);
+      }
       if (looks >= leaderlessLooksMax) {
         rpc.fail(etcdErrors.noLeader);
       }

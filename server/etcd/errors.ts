@@ -131,7 +131,7 @@ const alternatives: readonly (readonly [RegExp, string])[] = [
   [/downgrade$/i, "see --feature-level"],
   [/lock|election/i, "use the locks and elections of your client library, or `etcdctl lock`"],
   [/RangeStream$/, "use Range with a limit"],
-  [/alarm$/i, "the alarm ends by itself when the namespace is below its quota"],
+  [/alarm$/i, "the alarm ends by itself when the quota and the disks have room again"],
 ];
 
 /** Returns the error for a method that Flotilla does not have. */

@@ -152,7 +152,7 @@ async function status({ namespace, rpc, header, members }: Served): Promise<obje
     raftTerm: members.view.termOf(namespace.shard),
     errors: [
       ...(leader === null ? [etcdErrors.noLeader.message] : []),
-      ...(usedBytes >= namespace.quotaBytes ? ["alarm:NOSPACE"] : []),
+      ...(namespace.isFull(usedBytes) ? ["alarm:NOSPACE"] : []),
     ],
   };
 }
@@ -165,7 +165,7 @@ async function alarms(
     throw unimplemented("raising or clearing an alarm");
   }
   const { revision, usedBytes } = await namespace.status(true, rpc.call);
-  const isListed = usedBytes >= namespace.quotaBytes && (alarm === 0 || alarm === alarmNoSpace);
+  const isListed = namespace.isFull(usedBytes) && (alarm === 0 || alarm === alarmNoSpace);
   const noSpace = { memberID: members.ownId, alarm: alarmNoSpace };
   return { header: header(revision), alarms: isListed ? [noSpace] : [] };
 }

@@ -95,7 +95,10 @@ export type LoadStep =
 export interface Namespace {
   readonly name: string;
   readonly shard: ShardId;
-  readonly quotaBytes: number;
+  /** Returns whether puts are refused, because this size has reached the quota or disks are full. */
+  isFull(usedBytes: number): boolean;
+  /** Throws `no_such_namespace` if the namespace has been deleted. */
+  checkExists(): void;
   /** The protocol has checked the number of operations, and that no key is written twice. */
   run(request: KeyRequest, call: Call): Promise<KeyAnswer>;
   /** With `isPhysical`, resolves only when the old versions are removed. */
@@ -124,4 +127,6 @@ export interface Namespaces {
    * `no_such_namespace`. The name `default` is created at its first use.
    */
   open(name: string, call: StepCall): Promise<Namespace>;
+  /** Like `open`, but resolves to null instead of creating `default`. */
+  find(name: string, call: StepCall): Promise<Namespace | null>;
 }

@@ -28,6 +28,8 @@ interface Step {
 
 /** Maximum size of the values that the comparisons of one request read. */
 const comparedBytesMax = 32 * 1024 * 1024;
+/** Maximum size by which the last request may exceed the quota. */
+const crossingBytesMax = 2 * 1024 * 1024;
 
 /**
  * Runs a request. It chooses all branches and checks all requests first, on the state before the
@@ -103,7 +105,13 @@ class Plan {
         }
       }
     }
-    return this.#addedBytes > 0 && usedBytes + this.#addedBytes > quotaBytes ? "no_space" : null;
+    return this.#fits(usedBytes, quotaBytes) ? null : "no_space";
+  }
+
+  /** A request may cross the quota. Otherwise puts would fail while no alarm and no alert says so. */
+  #fits(usedBytes: number, quotaBytes: number): boolean {
+    const roomBytes = usedBytes < quotaBytes ? quotaBytes - usedBytes + crossingBytesMax : 0;
+    return this.#addedBytes <= Math.min(quotaBytes, roomBytes);
   }
 
   #add(request: KeyRequest): void {

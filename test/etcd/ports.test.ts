@@ -109,6 +109,25 @@ test("clients of etcd use a node in clear text", async (context) => {
     }
   });
 
+  await context.test("the alarm is raised exactly while puts are refused for space", async () => {
+    const setQuota = (quota_bytes: number) =>
+      call(`${cluster.nodes[0]?.url}/v1/namespaces/absent`, { quota_bytes }, { method: "PUT" });
+    const put = () =>
+      call(`${absent}/v3/kv/put`, { key: b64("a"), value: b64("x".repeat(400_000)) });
+    const state = async () => [
+      (await call(`${absent}/v3/maintenance/alarm`, {})).alarms?.[0].alarm,
+      (await call(`${absent}/health`, null)).status,
+      (await put()).status,
+    ];
+    assert.equal((await setQuota(1 << 20)).state, "open");
+    for (let puts = 0; puts < 3; puts++) {
+      assert.deepEqual(await state(), [undefined, 200, 200]);
+    }
+    assert.deepEqual(await state(), ["NOSPACE", 503, 429]);
+    await setQuota(2 << 20);
+    assert.deepEqual(await state(), [undefined, 200, 200]);
+  });
+
   await context.test("a stream refuses single watches, and ends when the node stops", async () => {
     const requests = [
       { create_request: { key: b64("w"), watch_id: 7 } },
@@ -166,6 +185,9 @@ test("with TLS, a token or a certificate identifies a client of etcd", async (co
   await manage("PUT", "roles/app", { grants });
   await manage("PUT", "users/app", { roles: ["app"] });
   const { token } = await manage("POST", "users/app/tokens", {});
+  assert.equal((await call(`${url}/health`, null, { ca })).health, "true");
+  const listed = await call(`${urls[0]}/v1/namespaces`, null, { headers, ca });
+  assert.deepEqual(listed.namespaces, [], "a probe without a token must create nothing");
   const put = async (key: string, options: object) =>
     (await call(`${url}/v3/kv/put`, { key: b64(key) }, { ca, ...options })).message ?? "ok";
   const certified = async (folder: string) => ({

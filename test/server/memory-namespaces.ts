@@ -42,6 +42,7 @@ const counters = { revision: 1, compacted: -1, usedBytes: 0, keys: 0, leases: 0 
 const empty: Pick<Namespace, "status"> = {
   status: () => Promise.resolve({ ...counters, isSweeping: false, isLoading: false }),
 };
+const open = () => Promise.resolve(empty as Namespace);
 
 /** Namespaces that are always empty, and only tell their counters. */
-export const emptyNamespaces: Namespaces = { open: () => Promise.resolve(empty as Namespace) };
+export const emptyNamespaces: Namespaces = { open, find: open };

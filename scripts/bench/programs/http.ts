@@ -50,7 +50,7 @@ async function ownHttp(): Promise<FastifyInstance> {
   const healthy = { ok: true, checks: [] };
   const { fastify: app } = await buildApp({
     ...instantKeyspace(openToAll, instantAnswers()),
-    namespaces: { open: unused },
+    namespaces: { open: unused, find: unused },
     service: {
       namespaces: { list: unused, get: unused, put: unused, delete: unused },
       ring: unused,

@@ -56,6 +56,18 @@ export class NamespaceDirectory implements Namespaces {
     }
   }
 
+  async find(name: string, call: StepCall): Promise<Namespace | null> {
+    if (name === "default" && this.#shardOf(name) === null) {
+      if (this.#map === null || !(await this.#options.catchUp())) {
+        throw notStarted();
+      }
+      if (this.#shardOf(name) === null) {
+        return null;
+      }
+    }
+    return this.open(name, call);
+  }
+
   /** Throws if the name is certainly unknown. */
   async #lookFor(name: string): Promise<void> {
     const { catchUp, ensureDefault } = this.#options;

@@ -72,8 +72,12 @@ export class OpenNamespace implements Namespace {
     this.#feed = new Feed(this.#shard, options.clock);
   }
 
-  get quotaBytes(): number {
-    return this.#record().quotaBytes;
+  isFull(usedBytes: number): boolean {
+    return usedBytes >= this.#record().quotaBytes || this.#options.isDiskLow(this.shard);
+  }
+
+  checkExists(): void {
+    this.#record();
   }
 
   run(request: KeyRequest, call: Call): Promise<KeyAnswer> {
@@ -85,7 +89,7 @@ export class OpenNamespace implements Namespace {
     }
     return this.#guarded(rule, call, async (context) => {
       this.#checkDisk(parts.some(({ type }) => type === "put"));
-      const command = { type: "run", request, quotaBytes: this.quotaBytes } as const;
+      const command = { type: "run", request, quotaBytes: this.#record().quotaBytes } as const;
       const verdict = await this.#shard.send<"verdict">(command, context, this.#admitting(rule));
       try {
         return await new Answers(this.#shard, verdict, context).to(request);
@@ -127,7 +131,7 @@ export class OpenNamespace implements Namespace {
       id: id === 0n ? (word(31) << 32n) + word(31) + 1n : id,
       ttlSeconds: Math.max(ttlSeconds, namespaceLimits.ttlSecondsMin),
     };
-    const command = { type: "grant", ...lease, quotaBytes: this.quotaBytes } as const;
+    const command = { type: "grant", ...lease, quotaBytes: this.#record().quotaBytes } as const;
     const rule = this.#rights.ruleForAnyKey("grant", "write");
     return { ...lease, revision: (await this.#command(rule, command, call)).revision };
   }

@@ -54,10 +54,14 @@ describe("The state machine of a namespace", () => {
   it("refuses puts above the quota, until a deletion is compacted", async () => {
     const harness = await NamespaceHarness.create();
     harness.quotaBytes = 1000;
+    assert.equal(harness.run(put("a", "x".repeat(1000))), "no_space");
     assert.equal(harness.run(put("a", "x".repeat(900))), "verdict");
+    // The alarm compares the size with the quota, so puts must be able to reach it.
+    assert.equal(harness.run(put("a")), "verdict");
+    assert.ok(harness.machine.status.usedBytes >= 1000);
     assert.equal(harness.run(remove("a"), put("b")), "no_space");
     assert.equal(harness.run(remove("a")), "verdict");
-    harness.send({ type: "compact", revision: 3 });
+    harness.send({ type: "compact", revision: 4 });
     harness.lead(1500);
     assert.equal(harness.run(put("b", "x".repeat(800))), "verdict");
   });
