@@ -95,7 +95,7 @@ export type LoadStep =
 export interface Namespace {
   readonly name: string;
   readonly shard: ShardId;
-  /** Returns whether puts are refused, because this size has reached the quota or disks are full. */
+  /** Returns whether puts are refused: this size has reached the quota, or the disks are full. */
   isFull(usedBytes: number): boolean;
   /** Throws `no_such_namespace` if the namespace has been deleted. */
   checkExists(): void;

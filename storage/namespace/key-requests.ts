@@ -108,7 +108,7 @@ class Plan {
     return this.#fits(usedBytes, quotaBytes) ? null : "no_space";
   }
 
-  /** A request may cross the quota. Otherwise puts would fail while no alarm and no alert says so. */
+  /** A request may cross the quota. Otherwise puts would fail without an alarm. */
   #fits(usedBytes: number, quotaBytes: number): boolean {
     const roomBytes = usedBytes < quotaBytes ? quotaBytes - usedBytes + crossingBytesMax : 0;
     return this.#addedBytes <= Math.min(quotaBytes, roomBytes);

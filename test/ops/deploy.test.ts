@@ -169,7 +169,7 @@ test("promtool accepts the rules and their unit tests", async (context) => {
 test("every variable that the images, compose and Kubernetes set is a setting", () => {
   const variables = Object.keys(settingsTable).map(variableOf);
   // Variables that the compose file and the command `flotilla` read, but not the node.
-  const ofOthers = /^FLOTILLA_(IMAGE|HTTP_PORT_|ENDPOINTS|CA|TOKEN|TIMEOUT)$/;
+  const ofOthers = /^FLOTILLA_(IMAGE|HTTP_PORT_|ETCD_PORT|ENDPOINTS|CA|TOKEN|TIMEOUT)$/;
   for (const file of operatorFiles) {
     for (const [name] of read(file).matchAll(/FLOTILLA_[A-Z_]+/g)) {
       assert.ok(
