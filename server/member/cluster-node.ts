@@ -341,7 +341,9 @@ export class ClusterNode {
       return leader;
     }
     const isRecent = this.leaders.ageMs(shard) < 3 * config.electionTicks * config.tickMs;
-    return this.multiRaft.isReachable(leader) && (isFollowing || isRecent) ? leader : null;
+    // Only a voter campaigns, and so forgets a leader that has stepped down.
+    const wouldNotice = isFollowing && replica.raft.configuration.voters.includes(config.nodeId);
+    return this.multiRaft.isReachable(leader) && (wouldNotice || isRecent) ? leader : null;
   };
 
   /**

@@ -70,6 +70,20 @@ test("a reader takes no vote, not even that of a dead voter, and can always stop
   assert.deepEqual((await ask(cluster, "n1", (jobs) => jobs.canStop([r1]))).objections, []);
 });
 
+test("a reader forgets a leader that has lost its majority", async () => {
+  const { cluster } = await withReader(3);
+  await cluster.pass(5000);
+  const shards = cluster.node(r1).groups.map?.shards.map(({ id }) => id) ?? [];
+  const leaders = () => shards.map((id) => cluster.node(r1).leaderOf(id));
+  const [survivor] = leaders();
+  assert.ok(survivor && !leaders().includes(null));
+  ["n1", "n2", "n3"]
+    .filter((id) => id !== survivor)
+    .forEach((id) => cluster.machine(id).end("power"));
+  await cluster.pass(5000);
+  assert.deepEqual(leaders(), [null, null, null]);
+});
+
 test("a reader receives new shards, also those that were added while it was frozen", async () => {
   const { cluster, operator } = await withReader(3, { replaceAfterMs: 600_000 });
   const run = async (change: Parameters<typeof reshape>[1]) =>
