@@ -1,4 +1,5 @@
 import { featureLevels, newestFeatureLevel, type Feature } from "../../cluster/feature-level.ts";
+import { type NamespaceTrouble, type NamespaceUsage, troubleOf } from "./health/namespaces.ts";
 
 /** The state of a node, as all nodes together report it. */
 export interface NodeState {
@@ -48,6 +49,8 @@ export interface ShardState {
   readonly id: number;
   /** The name of the namespace, if the shard is one. */
   readonly namespace?: string;
+  /** Absent if the shard is no namespace, or if no node with a replica has reported it. */
+  readonly usage?: NamespaceUsage;
   readonly leader: string | null;
   readonly voters: readonly string[];
   readonly learners: readonly string[];
@@ -102,20 +105,29 @@ function judgeReplicas(state: ClusterState): Verdict {
   const loss = lossSentences(state);
   const atRisk = shards.filter(({ voters }) => voters.some((id) => isDown(id, nodes)));
   const behind = lagging(state);
+  const troubles = (severity: NamespaceTrouble["severity"]): readonly string[] =>
+    namespaceTroubles(state)
+      .filter((trouble) => trouble.severity === severity)
+      .map(({ detail, next }) => `${detail} ${next}`);
+  const isLoading = shards.some(({ usage }) => usage?.isLoading);
   const sentences = [
     ...(away.length > 0 ? [`Not reachable: ${away.join(", ")}.`] : []),
     ...disagreements(state),
     ...loss,
     ...(loss.length === 0 && atRisk.length > 0
-      ? [`All keys can be used, but some replicas of ${shardNames(atRisk)} are not reachable.`]
+      ? [
+          `${isLoading ? "Some" : "All keys can be used, but some"} replicas of ${shardNames(atRisk)} are not reachable.`,
+        ]
       : []),
     ...(behind.length > 0 ? [`Replicas of ${shardNames(behind)} are catching up.`] : []),
+    ...troubles("problem"),
   ];
   // One copy can be what the operator has chosen, so it does not change the health.
   const single = shards.filter((shard) => copiesOf(shard, nodes) === 1);
   const copies = supports(state, "backups") ? "backups" : "exports";
   const upgrade = unfinishedUpgrade(state);
   const notes = [
+    ...troubles("risk"),
     ...(single.length > 0
       ? [
           `No redundancy: only one copy of ${shardNames(single)} is available. Keep all data directories, and take ${copies}.`,
@@ -136,6 +148,13 @@ function judgeReplicas(state: ClusterState): Verdict {
     return { health: "good", sentences: ["All nodes and shards work.", ...notes] };
   }
   return { health: loss.length > 0 ? "bad" : "warning", sentences: [...sentences, ...notes] };
+}
+
+/** Returns the namespaces that refuse clients or will soon, unless a whole restore explains it. */
+export function namespaceTroubles(state: ClusterState): readonly NamespaceTrouble[] {
+  return (state.restoringBackupId === undefined ? state.shards : []).flatMap(
+    ({ namespace, usage }) => (namespace && usage && troubleOf(namespace, usage)) || [],
+  );
 }
 
 /** Returns whether the feature level of the cluster allows a feature. */

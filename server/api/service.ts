@@ -279,6 +279,10 @@ export interface ShardView {
   readonly id: ShardId;
   /** The name of the namespace, if the shard is one. */
   readonly namespace?: string | undefined;
+  /** Size and state of the namespace, if this node has a working replica of it. */
+  readonly usage?:
+    | { readonly usedBytes: number; readonly quotaBytes: number; readonly isLoading: boolean }
+    | undefined;
   /** Null if this node is not sure of the leader. */
   readonly leader: NodeId | null;
   /** Time since this node last knew the leader. 0 if it knows the leader now. */

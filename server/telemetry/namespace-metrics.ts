@@ -27,7 +27,7 @@ export function declareNamespaces(declare: Declarations) {
 export function namespaceSnapshots(
   map: ClusterMap | null,
   multiRaft: MultiRaft,
-): readonly NamespaceSnapshot[] {
+): readonly (NamespaceSnapshot & { readonly isLoading: boolean })[] {
   return namespacesOf(map ?? { shards: [] }).flatMap(({ id, namespace }) => {
     const replica = multiRaft.replica(id);
     return namespace.isOpen &&

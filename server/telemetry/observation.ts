@@ -231,8 +231,9 @@ export class Observation implements MetricsSource, HealthSource {
   }
 
   cluster(): ClusterView {
-    const { nodeId, map } = this.#options;
+    const { nodeId, map, multiRaft } = this.#options;
     const current = map();
+    const usages = new Map(namespaceSnapshots(current, multiRaft).map((each) => [each.name, each]));
     return {
       clusterId: current?.clusterId ?? "",
       nodeId,
@@ -245,7 +246,7 @@ export class Observation implements MetricsSource, HealthSource {
         .filter(isInUse)
         .map(({ id, voters, learners, namespace }) => ({
           ...this.#shardView(id, voters, learners),
-          ...(namespace && { namespace: namespace.name }),
+          ...(namespace && { namespace: namespace.name, usage: usages.get(namespace.name) }),
         })),
     };
   }

@@ -83,3 +83,63 @@ test("doctor finds nothing in a sound cluster, and reads risks from metrics", ()
     /^problem: The disk of n2.*\nrisk: A certificate of n2 expires in 2 h.*\nrisk: A change/,
   );
 });
+
+test("a node that denies its leadership is not shown as the leader", () => {
+  const [voter, reader] = [viewOf("n1", ["n5"], ""), viewOf("n5", ["n1"], "n1")];
+  const local = { role: "preCandidate", term: 1 };
+  const shards = [{ shard: 1, leader: null, leader_unknown_ms: 25_000, voters: ids, local }];
+  const { state, verdict } = stateOf({ ...voter, document: { ...voter.document, shards } }, reader);
+  assert.equal(state.shards[0]?.leader, null);
+  assert.doesNotMatch(verdict, /disagree/);
+  assert.equal(stateOf(viewOf("n2", ids, "n1")).state.shards[0]?.leader, "n1");
+});
+
+/** Returns what `status` and `doctor` say about a namespace whose replica on n5 is far behind. */
+function aboutNamespace(usage: object, cluster = {}, metrics = "") {
+  const [first, ...others] = ids.toReversed().map((id) => {
+    const view = viewOf(id, ids, "n1");
+    const old = { applied_index: "1", used_bytes: 0, quota_bytes: 1000, is_loading: false };
+    const own = id === "n5" && "used_bytes" in usage ? old : { applied_index: "9", ...usage };
+    const local = { role: id === "n1" ? "leader" : "follower", ...own };
+    const shards = [{ shard: 1, namespace: "app", leader: "n1", voters: ids, local }];
+    return { ...view, document: { ...view.document, ...cluster, shards } };
+  });
+  assert.ok(first);
+  const { state, verdict } = stateOf(first, ...others);
+  const findings = diagnose({ state, backups: null, metrics: new Map([["n1", metrics]]) });
+  const lines = findings.map(({ severity, detail, next }) => `${severity}: ${detail} ${next}`);
+  return { verdict, findings: lines.join("\n") };
+}
+
+test("status and doctor name a namespace that is full, or nearly so", () => {
+  const using = (bytes: number) => aboutNamespace({ used_bytes: bytes, quota_bytes: 1000 });
+  for (const sound of [using(799), aboutNamespace({})]) {
+    assert.deepEqual(sound, { verdict: "good: All nodes and shards work.", findings: "" });
+  }
+  assert.match(using(800).verdict, /^good: .*app uses 80 %/);
+  assert.match(using(800).findings, /^risk: .*app uses 80 %.*create app --quota/);
+  // A put that does not fit is refused, so a full namespace usually stays just below its quota.
+  assert.match(using(990).verdict, /^warning: .*app uses 99 %.*puts of more than 10 B/);
+  assert.match(using(5900).verdict, /^warning: .*app is full.*create app --quota.*etcdctl compact/);
+  assert.match(using(1000).findings, /^problem: .*app is full.*create app --quota/);
+});
+
+test("status and doctor name a namespace that is being loaded", () => {
+  const usage = { used_bytes: 2000, quota_bytes: 1000, is_loading: true };
+  const { verdict, findings } = aboutNamespace(usage);
+  assert.match(verdict, /^warning: The namespace app refuses clients.*namespace delete app/);
+  assert.match(
+    findings,
+    /^problem: The namespace app refuses clients.*namespace delete app[^\n]*$/,
+  );
+  const whole = aboutNamespace(usage, { restoring_backup_id: "b" });
+  assert.doesNotMatch(whole.verdict + whole.findings, /namespace delete/);
+});
+
+test("doctor says how namespaces give space back to a full disk", () => {
+  const low = "flotilla_storage_disk_low 1";
+  assert.match(aboutNamespace({}, {}, low).findings, /del --prefix.*etcdctl compact.*ace delete/);
+  const { state } = stateOf(viewOf("n1", ids, "n1"));
+  const [native] = diagnose({ state, backups: null, metrics: new Map([["n1", low]]) });
+  assert.match(native?.next ?? "", /del --prefix`\.$/);
+});

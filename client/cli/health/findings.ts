@@ -6,6 +6,7 @@ import {
   judge,
   lagging,
   lossSentences,
+  namespaceTroubles,
   shardNames,
   supports,
   unfinishedUpgrade,
@@ -13,6 +14,7 @@ import {
   type NodeState,
 } from "../cluster.ts";
 import { sizeText, timeText } from "../output.ts";
+import { shrinkAdvice } from "./namespaces.ts";
 
 /** Something that is wrong now (`problem`) or can become wrong (`risk`), and the next step. */
 export interface Finding {
@@ -43,11 +45,12 @@ export function diagnose({ state, backups, metrics }: Evidence): readonly Findin
   const upgrade = unfinishedUpgrade(state);
   return [
     ...outages(state),
+    ...namespaceTroubles(state),
     ...state.nodes.flatMap((node) => nodeFindings(node, state)),
     ...disagreements(state).map((detail) =>
       problem(
         detail,
-        "Check the network between the nodes, and --endpoints. Then run `flotilla status`.",
+        "If all nodes run, check the network between them, and --endpoints. Then run `flotilla status`.",
       ),
     ),
     ...[...metrics].flatMap(([id, text]) => metricFindings(id, text, state)),
@@ -120,11 +123,18 @@ function nodeFindings(node: NodeState, cluster: ClusterState): readonly Finding[
     found.push(
       risk(
         `The disk of ${id} has only ${sizeText(load.freeBytes)} of ${sizeText(load.sizeBytes)} free.`,
-        "Enlarge the disk, or delete keys with `flotilla del --prefix`.",
+        diskAdvice(cluster),
       ),
     );
   }
   return found;
+}
+
+function diskAdvice({ shards }: ClusterState): string {
+  const native = "Enlarge the disk, or delete keys with `flotilla del --prefix`.";
+  return shards.some(({ namespace }) => namespace !== undefined)
+    ? `${native} In a namespace, ${shrinkAdvice}, or delete all of it with \`flotilla namespace delete\`. \`flotilla namespace list\` shows their sizes.`
+    : native;
 }
 
 /** Returns the samples of a metric, each with the text of its labels. */
@@ -135,10 +145,10 @@ function samplesOf(metrics: string, name: string): { labels: string; value: numb
 
 /** Metrics of a node that must be 0, and their meaning otherwise. */
 const alarms: Readonly<Record<string, (id: string, state: ClusterState) => Finding>> = {
-  storage_disk_low: (id) =>
+  storage_disk_low: (id, state) =>
     problem(
       `The disk of ${id} is nearly full. Writes fail when this is true for a majority.`,
-      "Enlarge the disk, or delete keys with `flotilla del --prefix`.",
+      diskAdvice(state),
     ),
   raft_is_quarantined: (id, { nodes }) =>
     nodes.some((node) => node.id === id && node.role === "reader")

@@ -194,9 +194,15 @@ function shardOf(
       return 2 * voters.filter((voter) => unreachedBy(view).includes(voter)).length < voters.length;
     })
     .sort((a, b) => Number(b.local["term"]) - Number(a.local["term"]));
+  // Other nodes may remember a leader that has stepped down, so its own answer decides.
+  const denies = (node: unknown): boolean =>
+    views.some(({ nodeId }) => nodeId === node) &&
+    !seen.some(({ view, each }) => view.nodeId === node && each["leader"] === node);
   const named = seen
     .map(({ each }) => each["leader"])
-    .find((node) => isUp(node) && !claims.some(({ view }) => view.nodeId === node));
+    .find(
+      (node) => isUp(node) && !denies(node) && !claims.some(({ view }) => view.nodeId === node),
+    );
   const leader = led?.view.nodeId ?? named;
   const lag = isObject(led?.local["lag_entries"]) ? led.local["lag_entries"] : {};
   return {
@@ -207,7 +213,20 @@ function shardOf(
     emptyVoters: [...new Set(seen.flatMap(({ each }) => namesOf(each["empty_voters"])))].sort(),
     applied: Math.max(0, ...seen.map(({ local }) => Number(local["applied_index"] ?? 0))),
     lag: new Map(Object.entries(lag).map(([node, entries]) => [node, Number(entries)])),
+    ...usageOf(seen.map(({ local }) => local)),
   };
+}
+
+/** Returns the usage of a namespace according to the replica that has applied most. */
+function usageOf(replicas: readonly Document[]): Pick<ShardState, "usage"> {
+  const [newest] = replicas
+    .filter((local) => typeof local["used_bytes"] === "number")
+    .sort((a, b) => Number(b["applied_index"]) - Number(a["applied_index"]));
+  if (newest === undefined) {
+    return {};
+  }
+  const [usedBytes, quotaBytes] = [Number(newest["used_bytes"]), Number(newest["quota_bytes"])];
+  return { usage: { usedBytes, quotaBytes, isLoading: newest["is_loading"] === true } };
 }
 
 function loadOf(load: Document): NodeLoad {

@@ -114,7 +114,7 @@ function jsonLoad(load: NodeLoad) {
 }
 
 function jsonShard(shard: ShardView) {
-  const { local } = shard;
+  const { local, usage } = shard;
   return {
     shard: shard.id,
     ...(shard.namespace !== undefined && { namespace: shard.namespace }),
@@ -134,6 +134,11 @@ function jsonShard(shard: ShardView) {
             revision: String(local.revision),
             digest: local.digest,
             lag_entries: local.lagEntries,
+            ...(usage && {
+              used_bytes: usage.usedBytes,
+              quota_bytes: usage.quotaBytes,
+              is_loading: usage.isLoading,
+            }),
           },
   };
 }
@@ -217,6 +222,11 @@ const clusterDocs: RouteDocs = {
                 revision: revisionSchema,
                 digest: Type.String({ description: "Equal on all replicas at one index." }),
                 lag_entries: Type.Record(Type.String(), Type.Integer()),
+                used_bytes: Type.Optional(Type.Integer({ description: "Of a namespace." })),
+                quota_bytes: Type.Optional(Type.Integer({ description: "Of a namespace." })),
+                is_loading: Type.Optional(
+                  Type.Boolean({ description: "A restore or an import fills the namespace." }),
+                ),
               }),
               Type.Null(),
             ]),
