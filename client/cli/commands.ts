@@ -306,7 +306,7 @@ const changeCommands: readonly CommandDescription[] = [
   },
   {
     usage: "transfer <shard> <node>",
-    summary: "make a node the leader of a shard; the node must have a replica",
+    summary: "make a node the leader of a shard or a namespace; it must have a replica",
     group: "Changes of the cluster",
     examples: ["flotilla transfer 0 n1"],
     load: async () => (await import("./jobs.ts")).transfer,

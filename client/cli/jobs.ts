@@ -11,6 +11,7 @@ import {
 } from "../wire.ts";
 import { follow, runJobs } from "./changes/follow.ts";
 import { changeText, jobOf, movesText } from "./changes/job-text.ts";
+import { Exit, exitCodes } from "./failure.ts";
 import type { Input } from "./input.ts";
 import { formatOf, note, print, printJson, printTable, report } from "./output.ts";
 import type { Connection } from "./settings.ts";
@@ -54,9 +55,22 @@ export async function canStop(input: Input, { caller }: Connection): Promise<voi
 
 /** Makes a node the leader of a shard. */
 export async function transfer(input: Input, { caller }: Connection): Promise<void> {
-  const [shard = "", node = ""] = input.args;
+  const [word = "", node = ""] = input.args;
+  const shard = /^\d+$/.test(word) ? word : await shardOfNamespace(caller, word);
   const answer = await send(caller, "POST", pathWith(shardPath(shard, "/transfer"), { to: node }));
   report(input, answer, `${node} will lead shard ${shard}`);
+}
+
+async function shardOfNamespace(caller: Caller, name: string): Promise<string> {
+  const shards = listOf((await send(caller, "GET", paths.cluster))["shards"]);
+  const shard = shards.find(({ namespace }) => namespace === name);
+  if (shard === undefined) {
+    throw new Exit(
+      exitCodes.error,
+      `${name} is neither the number of a shard nor the name of a namespace: \`flotilla shards\` lists both`,
+    );
+  }
+  return text(shard["shard"]);
 }
 
 /** Lists jobs, or follows one until it ends. */

@@ -28,10 +28,17 @@ async function start(
         ...{ node_id: `n${at + 1}`, http_address: address, state: "active", is_connected: true },
         ...{ feature_level: 3, ...node },
       })),
-      shards: [0, 1].map((shard) => ({ shard, leader: "n1", voters, learners: learners[shard] })),
+      shards: [0, 1].map((shard) => ({
+        shard,
+        leader: "n1",
+        voters,
+        learners: learners[shard],
+        ...(shard === 1 && { namespace: "app" }),
+      })),
     };
     const document = {
       "/v1/cluster": cluster,
+      "/v1/shards/1/transfer?to=n3": {},
       "/v1/nodes": { nodes: [] },
       "/v1/backups": { schedule: null, last_backup: null, running: null, last_failure: null },
     }[request.url ?? ""];
@@ -65,6 +72,18 @@ test("status and doctor name the nodes that hold back an upgrade, and advise no 
 test("compact says that an old node needs an upgrade", async (context) => {
   const run = await start(context, 2, [{ feature_level: 2 }, {}, {}]);
   assert.match(await run("compact", "n1"), /n1 was not compacted: .*upgrade the node\nexit 1$/);
+});
+
+test("transfer takes the name of a namespace, and --quota names its units", async (context) => {
+  const run = await start(context, 3, [{}, {}, {}]);
+  const [known, unknown, quota] = await Promise.all([
+    run("transfer", "app", "n3"),
+    run("transfer", "ap", "n3"),
+    run("namespace", "create", "x", "--quota", "1GB"),
+  ]);
+  assert.match(known, /n3 will lead shard 1\nexit 0$/);
+  assert.match(unknown, /ap is neither .*`flotilla shards` lists both\nexit 1$/);
+  assert.match(quota, /B, KiB, MiB, GiB, TiB.*not 1GB.*exit 2$/s);
 });
 
 test("status tells drained nodes from draining ones, also when they are stopped", async (context) => {

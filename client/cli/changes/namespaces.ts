@@ -13,8 +13,7 @@ export async function create(input: Input, { client }: Connection): Promise<void
     quotaBytes: quota === undefined ? undefined : quotaOf(quota),
     history: history === undefined ? undefined : historyOf(history),
   });
-  const settings = `quota ${sizeText(made.quotaBytes)}, history ${historyText(made)}`;
-  report(input, jsonOf(made), `the namespace ${made.name} is ${made.state}: ${settings}`);
+  report(input, jsonOf(made), `the namespace ${made.name} is ${made.state}: ${settingsText(made)}`);
 }
 
 /** Lists all namespaces with their settings and counters. */
@@ -60,7 +59,9 @@ function quotaOf(text: string): number {
   const [, count, unit = "B"] = /^(\d+(?:\.\d+)?) ?(B|[KMGT]iB)?$/.exec(text) ?? [];
   const bytes = Math.floor(Number(count) * 1024 ** units.indexOf(unit));
   if (!Number.isSafeInteger(bytes) || bytes < 1) {
-    throw new UsageError("--quota must be a size above 0, such as 500MiB or 8GiB");
+    throw new UsageError(
+      `--quota must be a size above 0 in one of the units ${units.join(", ")}, such as 500MiB, not ${text}`,
+    );
   }
   return bytes;
 }
@@ -73,7 +74,12 @@ function historyOf(text: string): number {
   return ms;
 }
 
-function historyText({ historyMs }: NamespaceInfo): string {
+/** Returns the settings of a namespace as text. */
+export function settingsText(settings: Pick<NamespaceInfo, "quotaBytes" | "historyMs">): string {
+  return `quota ${sizeText(settings.quotaBytes)}, history ${historyText(settings)}`;
+}
+
+function historyText({ historyMs }: Pick<NamespaceInfo, "historyMs">): string {
   return historyMs === 0 ? "unlimited" : timeText(historyMs);
 }
 
