@@ -40,7 +40,7 @@ export class NamespaceWork {
       if (found !== undefined && run === null) {
         await this.#refuseUsed(found);
       }
-      return step === "begin" ? this.#begin(head, found) : (found?.id ?? null);
+      return step === "begin" ? this.#begin(head, found, run !== null) : (found?.id ?? null);
     }
     if (found === undefined || found.id !== shard) {
       throw refusal(`the namespace ${head.name} was deleted, or its load has not begun`);
@@ -123,14 +123,22 @@ export class NamespaceWork {
     }
   }
 
-  /** Changes the settings of an existing namespace only after it has proved to be empty. */
-  async #begin(head: NamespaceHead, found: NamespaceShard | undefined): Promise<ShardId> {
+  /**
+   * Gives a new namespace the settings of the backup. Only a whole restore changes those of an
+   * existing one, after it has proved to be empty.
+   */
+  async #begin(
+    head: NamespaceHead,
+    found: NamespaceShard | undefined,
+    isWhole: boolean,
+  ): Promise<ShardId> {
     const { name, quotaBytes, historyMs } = head;
     const put = (settings: object) => this.#way.admin.put(name, settings, this.#context.deadlineMs);
-    const { id } = found?.namespace.isOpen === true ? found : await put({});
+    const settings = quotaBytes > 0 ? { quotaBytes, historyMs } : {};
+    const { id } = found?.namespace.isOpen === true ? found : await put(found ? {} : settings);
     await this.#load(head, id, { type: "load_begin" });
-    if (quotaBytes > 0) {
-      await put({ quotaBytes, historyMs });
+    if (isWhole && found !== undefined) {
+      await put(settings);
     }
     return id;
   }

@@ -24,6 +24,8 @@ export interface WriteOptions {
   readonly signal?: AbortSignal | undefined;
   /** Receives the number of keys in each chunk. */
   readonly onKeys?: (count: number) => void;
+  /** Receives the name of each namespace. */
+  readonly onNamespace?: (name: string) => void;
   /** Size of the blocks after which the next data file begins. */
   readonly fileBytes?: number;
 }
@@ -134,6 +136,8 @@ class BackupWriter {
       for (const record of reader.push(chunk)) {
         if (record.type === "key" || record.type === "namespace_key") {
           keys++;
+        } else if (record.type === "namespace") {
+          this.#options.onNamespace?.(record.name);
         } else if (record.type === "begin") {
           this.#begin = record;
         } else if (record.type === "end") {

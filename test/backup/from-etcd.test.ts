@@ -158,6 +158,7 @@ test("a running etcd moves into Flotilla, and on through a backup", { skip }, as
     const said = await from(compacting, 1, "--namespace", "half");
     assert.match(said, /has compacted the revision.*\n.*flotilla namespace delete half/);
     assert.partialDeepStrictEqual(await namespace("GET", "half"), { state: "loading" });
+    assert.match(await flotilla(1, "status"), /^The namespace half refuses clients/m);
   });
 
   await context.test("native keys get the time of their lease, with a password", async () => {
@@ -179,7 +180,10 @@ test("a running etcd moves into Flotilla, and on through a backup", { skip }, as
 
   await context.test("a backup restores all namespaces, or one under another name", async () => {
     const [one, two] = [join(first.directory, "one"), join(first.directory, "two")];
-    assert.match(await flotilla(0, "backup", one), /43 keys, .* 1 namespace with 43 keys/);
+    const taken = await flotilla(0, "backup", one);
+    assert.match(taken, /43 keys, .* 1 namespace with 43 keys/);
+    assert.match(taken, /lacks the namespace half: a restore or an import/);
+    assert.doesNotMatch(taken, /lacks the namespace shop/);
     assert.deepEqual(await namespacesIn(one), [{ name: "shop", ...copy }]);
     const expiring = (await recordsOf(await openTarget(one))).flatMap((record) =>
       record.type === "key" && record.ttlMs !== null ? Buffer.from(record.key).toString() : [],
@@ -187,8 +191,18 @@ test("a running etcd moves into Flotilla, and on through a backup", { skip }, as
     assert.deepEqual(expiring, ["e/held"]);
     const other = commandFor(second);
     const beforeMs = Date.now();
-    await other(0, "restore", one);
-    await other(0, "restore", one, "--namespace", "shop", "--as", "again");
+    const create = (name: string) =>
+      fetch(`${second.urls[0]}/v1/namespaces/${name}`, {
+        method: "PUT",
+        body: JSON.stringify({ quota_bytes: 2048 }),
+      });
+    await create("shop");
+    assert.match(await other(0, "restore", one), /shop .*quota 1.0 MiB.* instead of quota 2.0 KiB/);
+    await create("again");
+    assert.match(
+      await other(0, "restore", one, "--namespace", "shop", "--as", "again"),
+      /keeps its settings: quota 2.0 KiB.*The backup has quota 1.0 MiB.*\n.*again is full/,
+    );
     await other(0, "backup", two);
     const restored = await namespacesIn(two);
     assert.deepEqual(

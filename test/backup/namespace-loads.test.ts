@@ -27,7 +27,7 @@ const key = (number: number, lease = 0n) =>
   }) as const;
 const fullLease = Array.from({ length: namespaceLimits.touchedKeys }, (_, at) => key(at, 10n));
 
-test("an import must fit into the quota, and a restore need not", async () => {
+test("an import must fit into the quota, and a restore need not, but keeps it", async () => {
   const cluster = await ScriptedCluster.start(1, { shards: 1, replicationFactor: 1 });
   const shards = new Map<string, number>();
   const send = (name: string, step: NamespaceLoadRequest["step"], ...items: NamespaceItem[]) => {
@@ -52,6 +52,18 @@ test("an import must fit into the quota, and a restore need not", async () => {
   await send("restore", "begin");
   assert.equal(await send("restore", "load", key(1), key(2), key(3)), "done");
   assert.equal(await send("restore", "end"), "done");
+
+  await cluster.run(
+    "n1",
+    ({ elastic }) => elastic.namespaces.put("own", { quotaBytes: 7 }),
+    60_000,
+  );
+  await send("own", "begin");
+  const all = await cluster.run("n1", ({ elastic }) => elastic.namespaces.list(), 60_000);
+  assert.deepEqual(
+    all.map(({ namespace: it }) => `${it.name} ${it.quotaBytes} ${it.historyMs}`),
+    ["import 200 3600000", "own 7 3600000", "restore 200 0"],
+  );
 });
 
 test("a load gives a lease no more keys than a client could", async () => {

@@ -5,18 +5,19 @@ import { formatOf, print, printJson, sizeText, timeText } from "../output.ts";
 
 const dayMs = 86_400_000;
 
-/** Prints what a backup contains, and when it was taken. JSON output leaves out `headline`. */
+/** Prints what a backup contains, and when it was taken. JSON has `more`, and no `headline`. */
 export function printSummary(
   input: Input,
   headline: string,
   target: Target,
   manifest: Manifest,
+  more: object = {},
 ): void {
   const { version, encryption, files, counts, ...facts } = manifest;
   const bytes = storedBytesOf({ files });
   if (formatOf(input) === "json") {
     const stored = { bytes, encrypted: encryption !== null, format_version: version };
-    printJson({ target: target.name, ...facts, counts, ...stored });
+    printJson({ target: target.name, ...facts, counts, ...stored, ...more });
     return;
   }
   const contents = [

@@ -7,6 +7,7 @@ import type { Input } from "../input.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
 import { targetAndKey } from "./arguments.ts";
+import { noteOmissions } from "./omissions.ts";
 import { reportBackup } from "./report.ts";
 import { printSummary } from "./summary.ts";
 
@@ -23,10 +24,20 @@ export async function backup(input: Input, { caller, client }: Connection): Prom
   const { signal } = interrupts;
   const progress = startProgress("Backing up", null);
   const onKeys = (count: number): void => progress.advance(count);
+  const stored = new Set<string>();
+  const onNamespace = (name: string): void => void stored.add(name);
   try {
-    const writing = writeBackup(target, client.backup({ signal }), { key, signal, onKeys });
+    const writing = writeBackup(target, client.backup({ signal }), {
+      key,
+      signal,
+      onKeys,
+      onNamespace,
+    });
     const manifest = await writing.finally(() => progress.end());
-    printSummary(input, `The backup in ${target.name} is complete`, target, manifest);
+    const omitted = await noteOmissions(client, stored, signal);
+    printSummary(input, `The backup in ${target.name} is complete`, target, manifest, {
+      omitted_namespaces: omitted,
+    });
     await reportBackup(caller, target, manifest);
   } catch (error) {
     if (hasCode(error, "unknown")) {

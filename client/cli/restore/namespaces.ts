@@ -10,6 +10,7 @@ import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { report } from "../output.ts";
 import { NamespaceSender, unfinishedAdvice } from "./namespace-sender.ts";
+import { noteKeptSettings } from "./namespace-settings.ts";
 import { recordsOf } from "./sender.ts";
 
 /** Begins and fills each namespace of a backup for which `senderOf` returns a sender. */
@@ -56,6 +57,7 @@ export async function restoreNamespace(
       throw sender.hasBegun ? new Exit(code, `${text}\n${unfinishedAdvice(name)}`) : error;
     }
   }
+  await noteKeptSettings(caller, { ...head, name });
   report(
     input,
     {

@@ -1,6 +1,6 @@
 import { hash, randomBytes } from "node:crypto";
 import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.ts";
-import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
+import { isNamespaceItem, type NamespaceHead } from "../../../storage/backup/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import { RecordWriter } from "../../../storage/backup/records.ts";
 import type { Caller } from "../../caller.ts";
@@ -12,6 +12,7 @@ import { describeFailure, Exit } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { finishOutput, formatOf, note, print, report } from "../output.ts";
 import { NamespaceSender } from "./namespace-sender.ts";
+import { noteReplacedSettings } from "./namespace-settings.ts";
 import { sendNamespaces } from "./namespaces.ts";
 import { post, recordsOf, send } from "./sender.ts";
 import { noteUngrouped } from "./ungrouped.ts";
@@ -23,7 +24,7 @@ const repeat =
 /** Restores a whole backup into an empty cluster. */
 export async function restoreWhole(input: Input, caller: Caller, backup: Backup): Promise<void> {
   const { backup_id: id, taken_at: takenAt, counts } = backup.manifest;
-  const { outline, largest, times, hasTokens } = await survey(backup);
+  const { outline, largest, times, hasTokens, heads } = await survey(backup);
   const isDryRun = input.has("dryRun");
   const token = input.has("recoverAdministrator") && !isDryRun ? newToken() : null;
   const run = randomName();
@@ -38,6 +39,7 @@ export async function restoreWhole(input: Input, caller: Caller, backup: Backup)
   const path = pathWith(paths.restores, { ...terms, ...largest, ...room, dry_run: isDryRun });
   const begun = await post(caller, path, outline);
   noteKept(begun);
+  await noteReplacedSettings(caller, heads);
   const facts = { backup_id: id, taken_at: takenAt, ...counts, dry_run: isDryRun };
   const namespaces = counts.namespaces > 0 ? `, ${namespacesText(counts)},` : "";
   const what = `${counted(counts.keys, "key")}${namespaces} and ${counted(counts.users, "user")} as of ${takenAt}`;
@@ -81,6 +83,7 @@ async function survey(backup: Backup) {
     times.ttl_key_bytes += name.length;
   };
   let hasTokens = false;
+  const heads: NamespaceHead[] = [];
   for await (const records of recordsOf(backup, "Verified")) {
     for (const record of records) {
       if (record.type === "key") {
@@ -97,10 +100,13 @@ async function survey(backup: Backup) {
       } else if (!dataTypes.has(record.type) && !isNamespaceItem(record)) {
         hasTokens ||= record.type === "user" && record.user.tokens.length > 0;
         outline.add(record);
+        if (record.type === "namespace") {
+          heads.push(record);
+        }
       }
     }
   }
-  return { outline: outline.take(), largest, times, hasTokens };
+  return { outline: outline.take(), largest, times, hasTokens, heads };
 }
 
 /** Disk space of a row that no compression removes: its checksum, revisions and LevelDB's data. */

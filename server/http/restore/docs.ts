@@ -113,7 +113,7 @@ export function namespaceDocs(forms: ReturnType<typeof restoreForms>): RouteDocs
     id: "loadNamespace",
     summary: "Fill a new or empty namespace with leases and keys that keep their revisions",
     description:
-      "`flotilla restore` and `flotilla import` make these requests. Each body begins with the record `namespace`; see docs/backup-format.md. `check` changes nothing. `begin` creates the namespace, closes it to clients, and sets its settings unless the quota is 0. `load` stores the leases and keys that follow. If the quota in the record is 0, they must fit into that of the namespace. `end` checks the number of keys, and opens the namespace at the revision of the record, or above those of its keys. The restore of a whole cluster gives its `run`, and makes no `end`. Each request can be repeated.",
+      "`flotilla restore` and `flotilla import` make these requests. Each body begins with the record `namespace`; see docs/backup-format.md. `check` changes nothing. `begin` creates the namespace, with the settings of the record unless its quota is 0, and closes it to clients. An existing namespace keeps its settings, except in the restore of a whole cluster. `load` stores the leases and keys that follow. If the quota in the record is 0, they must fit into that of the namespace. `end` checks the number of keys, and opens the namespace at the revision of the record, or above those of its keys. The restore of a whole cluster gives its `run`, and makes no `end`. Each request can be repeated.",
     query: forms.namespace,
     example: { step: "check" },
     body: "",

@@ -1,0 +1,52 @@
+import type { NamedSettings } from "../../../storage/backup/namespace-records.ts";
+import type { Caller } from "../../caller.ts";
+import { NamespaceAdmin, type NamespaceInfo } from "../../calls/namespaces.ts";
+import { settingsText } from "../changes/namespaces.ts";
+import { troubleOf } from "../health/namespaces.ts";
+import { describeFailure } from "../failure.ts";
+import { note } from "../output.ts";
+
+/** Says which existing namespaces a whole restore gives other settings. Call it before the load. */
+export async function noteReplacedSettings(
+  caller: Caller,
+  heads: readonly NamedSettings[],
+): Promise<void> {
+  for (const old of heads.length > 0 ? await namespacesOf(caller) : []) {
+    const head = heads.find(({ name }) => name === old.name);
+    if (head !== undefined && differ(old, head)) {
+      note(
+        `The namespace ${old.name} gets the settings of the backup: ${settingsText(head)}, instead of ${settingsText(old)}.`,
+      );
+    }
+  }
+}
+
+/** Says if the target of a restore has other settings than the backup, or no room left. */
+export async function noteKeptSettings(caller: Caller, head: NamedSettings): Promise<void> {
+  const target = (await namespacesOf(caller)).find(({ name }) => name === head.name);
+  if (target === undefined) {
+    return;
+  }
+  const { name, quotaBytes, usedBytes } = target;
+  if (differ(target, head)) {
+    note(
+      `The namespace ${name} keeps its settings: ${settingsText(target)}. The backup has ${settingsText(head)}. \`flotilla namespace create\` changes them.`,
+    );
+  }
+  const trouble = troubleOf(name, { quotaBytes, usedBytes: usedBytes ?? 0, isLoading: false });
+  if (trouble !== null) {
+    note(`${trouble.detail} ${trouble.next}`);
+  }
+}
+
+/** A failure is only noted, because the restore does not depend on the list. */
+function namespacesOf(caller: Caller): Promise<readonly NamespaceInfo[]> {
+  return new NamespaceAdmin(caller).list().catch((error: unknown) => {
+    note(`Could not compare the settings of namespaces: ${describeFailure(error).text}`);
+    return [];
+  });
+}
+
+function differ(a: NamedSettings, b: NamedSettings): boolean {
+  return a.quotaBytes !== b.quotaBytes || a.historyMs !== b.historyMs;
+}
