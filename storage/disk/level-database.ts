@@ -182,9 +182,9 @@ export class LevelDatabase implements Database {
     }
   }
 
-  /** Removes deleted and overwritten data from the disk. This can take minutes. */
-  async compact(): Promise<void> {
-    await this.#writer(() => this.#level.compactRange(firstKey, lastKey));
+  /** Removes deleted and overwritten data from the disk. Needs room for a copy of the range. */
+  async compact({ gte, lt }: KeyRange = { gte: firstKey, lt: lastKey }): Promise<void> {
+    await this.#writer(() => this.#level.compactRange(gte, lt));
   }
 
   /** Moves recent writes from LevelDB's log to a table, and deletes files that nothing uses. */

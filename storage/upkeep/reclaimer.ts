@@ -126,8 +126,15 @@ export class Reclaimer {
 
   /** Frees every byte that it can in a small database. Call it while the disk is nearly full. */
   async relieve(): Promise<void> {
-    if ((await this.sizeBytes()) <= smallBytesMax) {
-      await this.#database.compact();
+    if ((await this.sizeBytes()) > smallBytesMax) {
+      return;
+    }
+    // Given all keys, LevelDB merges two small tables with all older ones between them in one step.
+    for await (const slice of slicesOf(allKeys, this.#sizeOf, this.#sliceBytes)) {
+      await this.#database.compact(slice);
+      if (!this.#space.canCompact(await measureSpace(this.#database.path))) {
+        return;
+      }
     }
   }
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { writeFile } from "node:fs/promises";
+import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { DiskSpace } from "../../storage/directory/disk-space.ts";
@@ -82,6 +82,22 @@ test("a deleted range returns its space, and the rest is not compacted", async (
   run.compactedBytes = 0;
   await reclaimer.reclaim(run);
   assert.equal(run.compactedBytes, 0);
+});
+
+test("on a nearly full disk, no step of a compaction copies the whole store", async (context) => {
+  const { database } = await filled(context);
+  const space = await DiskSpace.open(database.path);
+  Object.assign(space.limits, { lowBytes: 16 * MB });
+  // One new table spans all others, as when keys are appended between two that change often.
+  const batch = database.batch();
+  ["a", "z"].forEach((key) => batch.put(Buffer.from(key), Buffer.from("new")));
+  await batch.write(false);
+  const log = () => readFile(join(database.path, "LOG"), "utf8");
+  const before = (await log()).length;
+  await new Reclaimer(database, space).relieve();
+  const outputs = [...(await log()).slice(before).matchAll(/Compacted .* => (\d+) bytes/g)];
+  assert.ok(outputs.length > 0);
+  assert.ok(Math.max(...outputs.map(([, bytes]) => Number(bytes))) < 12 * MB, outputs.join("\n"));
 });
 
 test("rows that are deleted before they reach a table return their space", async (context) => {
