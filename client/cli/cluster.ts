@@ -40,6 +40,8 @@ export interface NodeLoad {
   readonly memoryBytes: number;
   readonly freeBytes: number | null;
   readonly sizeBytes: number | null;
+  /** Present if the disk is nearly full. */
+  readonly isDiskLow?: true;
   readonly reads: number;
   readonly writes: number;
 }
@@ -98,6 +100,23 @@ export function judge(state: ClusterState): Verdict {
   return { health: "bad", sentences: [restore, ...others] };
 }
 
+function fullDisks({
+  nodes,
+  shards,
+}: ClusterState): Record<"problems" | "notes", readonly string[]> {
+  const low = nodes.filter(({ load }) => load?.isDiskLow).map(({ id }) => id);
+  const stopped = shards.filter(
+    ({ voters }) =>
+      low.length > 0 && 2 * voters.filter((id) => low.includes(id)).length >= voters.length,
+  );
+  const refusal = `Writes that would store more to ${shardNames(stopped)} are refused.`;
+  return {
+    problems: stopped.length > 0 ? [refusal] : [],
+    notes:
+      low.length > 0 ? [`Nearly full disks: ${low.join(", ")}. Enlarge them, or delete keys.`] : [],
+  };
+}
+
 function judgeReplicas(state: ClusterState): Verdict {
   const { nodes, shards } = state;
   const empty = new Set(shards.flatMap(({ emptyVoters }) => emptyVoters));
@@ -110,6 +129,7 @@ function judgeReplicas(state: ClusterState): Verdict {
       .filter((trouble) => trouble.severity === severity)
       .map(({ detail, next }) => `${detail} ${next}`);
   const isLoading = shards.some(({ usage }) => usage?.isLoading);
+  const disks = fullDisks(state);
   const sentences = [
     ...(away.length > 0 ? [`Not reachable: ${away.join(", ")}.`] : []),
     ...disagreements(state),
@@ -120,6 +140,7 @@ function judgeReplicas(state: ClusterState): Verdict {
         ]
       : []),
     ...(behind.length > 0 ? [`Replicas of ${shardNames(behind)} are catching up.`] : []),
+    ...disks.problems,
     ...troubles("problem"),
   ];
   // One copy can be what the operator has chosen, so it does not change the health.
@@ -127,6 +148,7 @@ function judgeReplicas(state: ClusterState): Verdict {
   const copies = supports(state, "backups") ? "backups" : "exports";
   const upgrade = unfinishedUpgrade(state);
   const notes = [
+    ...disks.notes,
     ...troubles("risk"),
     ...(single.length > 0
       ? [

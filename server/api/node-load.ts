@@ -20,7 +20,12 @@ export interface NodeLoad {
   /** Number of shards that the node leads. */
   readonly leaderships: number;
   /** Size and free space of the disk with the data directory. Null until they are known. */
-  readonly disk: { readonly sizeBytes: number; readonly freeBytes: number } | null;
+  readonly disk: {
+    readonly sizeBytes: number;
+    readonly freeBytes: number;
+    /** Whether it is nearly full. Earlier releases do not say. */
+    readonly isLow?: boolean;
+  } | null;
   /** Operations on keys and locks that this node has answered to clients. */
   readonly reads: WorkCount;
   readonly writes: WorkCount;

@@ -31,7 +31,9 @@ export function measureLoad(
     machineIdleMs: processors.idleMs,
     machineProcessors: processors.count,
     memoryBytes: process.memoryUsage.rss(),
-    disk: disk?.sizeBytes ? { sizeBytes: disk.sizeBytes, freeBytes: disk.freeBytes } : null,
+    disk: disk?.sizeBytes
+      ? { sizeBytes: disk.sizeBytes, freeBytes: disk.freeBytes, isLow: disk.isLow }
+      : null,
     reads: sumOf(samples, (op) => reads.has(op)),
     writes: sumOf(samples, (op) => !reads.has(op)),
   };

@@ -162,9 +162,9 @@ export class Observation implements MetricsSource, HealthSource {
     return this.#options.multiRaft.freshness.ageMs(replica);
   }
 
-  /** Size of the disk, or null before the first measurement. */
+  /** The last size of the disk and its present state. Null before the first measurement. */
   get disk(): DiskSnapshot | null {
-    return this.#disk;
+    return this.#disk && { ...this.#disk, isLow: this.#options.isDiskLow() };
   }
 
   snapshot(): NodeSnapshot {
@@ -193,7 +193,7 @@ export class Observation implements MetricsSource, HealthSource {
         .map(({ id }) => id)
         .filter((id) => this.#options.leaderOf(id) === null),
       peers: this.#peers(),
-      disk: this.#disk,
+      disk: this.disk,
     };
   }
 

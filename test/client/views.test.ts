@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { judge } from "../../client/cli/cluster.ts";
+import { judge, type NodeLoad } from "../../client/cli/cluster.ts";
 import { diagnose } from "../../client/cli/health/findings.ts";
 import { combine } from "../../client/cli/health/state.ts";
 import type { View } from "../../client/cli/health/survey.ts";
@@ -118,10 +118,22 @@ test("status and doctor name a namespace that is full, or nearly so", () => {
   }
   assert.match(using(800).verdict, /^good: .*app uses 80 %/);
   assert.match(using(800).findings, /^risk: .*app uses 80 %.*create app --quota/);
-  // A put that does not fit is refused, so a full namespace usually stays just below its quota.
-  assert.match(using(990).verdict, /^warning: .*app uses 99 %.*puts of more than 10 B/);
+  assert.match(using(990).verdict, /^good: .*app uses 99 %/);
   assert.match(using(5900).verdict, /^warning: .*app is full.*create app --quota.*etcdctl compact/);
   assert.match(using(1000).findings, /^problem: .*app is full.*create app --quota/);
+});
+
+test("status names full disks, and warns when they stop the writes of a shard", () => {
+  const withFull = (...full: string[]) => {
+    const { state } = stateOf(viewOf("n1", ids, "n1"));
+    const load = { isDiskLow: true } as NodeLoad;
+    const nodes = state.nodes.map((node) => (full.includes(node.id) ? { ...node, load } : node));
+    const { health, sentences } = judge({ ...state, nodes });
+    return `${health}: ${sentences.join(" ")}`;
+  };
+  assert.doesNotMatch(withFull(), /disk/);
+  assert.match(withFull("n2", "n3"), /^good: .*Nearly full disks: n2, n3\./);
+  assert.match(withFull("n2", "n3", "n4"), /^warning: .*Writes .* to shard 1 are refused/);
 });
 
 test("status and doctor name a namespace that is being loaded", () => {

@@ -17,8 +17,6 @@ export interface NamespaceTrouble {
 
 /** Equals the limit of the alert in deploy/prometheus. */
 const riskPercent = 80;
-/** A put that does not fit is refused, so a full namespace usually stays below its quota. */
-const problemPercent = 95;
 
 /** The way to free space in a namespace. Deleted values count until they are compacted. */
 export const shrinkAdvice =
@@ -40,11 +38,11 @@ export function troubleOf(name: string, usage: NamespaceUsage): NamespaceTrouble
   }
   const sizes = `${sizeText(usedBytes)} of ${sizeText(quotaBytes)}`;
   return {
-    severity: percent < problemPercent ? "risk" : "problem",
+    severity: usedBytes < quotaBytes ? "risk" : "problem",
     detail:
       usedBytes >= quotaBytes
         ? `The namespace ${name} is full (${sizes}), and refuses puts and new leases.`
-        : `The namespace ${name} uses ${percent} % of its quota (${sizes}), and refuses puts of more than ${sizeText(quotaBytes - usedBytes)}.`,
+        : `The namespace ${name} uses ${percent} % of its quota (${sizes}).`,
     next: `Raise the quota with \`flotilla namespace create ${name} --quota SIZE\`, or ${shrinkAdvice}.`,
   };
 }

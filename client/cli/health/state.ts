@@ -238,6 +238,7 @@ function loadOf(load: Document): NodeLoad {
     memoryBytes: Number(load["memory_bytes"]),
     freeBytes: disk && Number(disk["free_bytes"]),
     sizeBytes: disk && Number(disk["size_bytes"]),
+    ...(disk?.["is_low"] === true ? { isDiskLow: true } : {}),
     reads: countOf(load["reads"]),
     writes: countOf(load["writes"]),
   };

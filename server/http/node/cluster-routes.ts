@@ -107,7 +107,7 @@ function jsonLoad(load: NodeLoad) {
     machine_idle_ms: load.machineIdleMs,
     machine_processors: load.machineProcessors,
     memory_bytes: load.memoryBytes,
-    disk: disk && { size_bytes: disk.sizeBytes, free_bytes: disk.freeBytes },
+    disk: disk && { size_bytes: disk.sizeBytes, free_bytes: disk.freeBytes, is_low: disk.isLow },
     reads: { latency_buckets: reads.buckets },
     writes: { latency_buckets: writes.buckets },
   };
@@ -274,7 +274,11 @@ const nodesDocs: RouteDocs = {
                   machine_processors: Type.Integer(),
                   memory_bytes: Type.Integer(),
                   disk: Type.Union([
-                    Type.Object({ size_bytes: Type.Integer(), free_bytes: Type.Integer() }),
+                    Type.Object({
+                      size_bytes: Type.Integer(),
+                      free_bytes: Type.Integer(),
+                      is_low: Type.Optional(Type.Boolean()),
+                    }),
                     Type.Null(),
                   ]),
                   reads: workSchema,
