@@ -4,8 +4,7 @@ import { CodecError } from "../codec/wire-codec.ts";
 import { type KeyValue, type LeaseRecord, namespaceLimits } from "../namespace/requests.ts";
 
 // The command checks the records of an import by the same rules as the nodes.
-export { namespaceLimits } from "../namespace/requests.ts";
-export { bytesOfVersion } from "../namespace/rows.ts";
+export { bytesOfVersion, namespaceLimits } from "../namespace/requests.ts";
 
 /** The name and the settings of a namespace. */
 export interface NamedSettings extends NamespaceSettings {

@@ -2,8 +2,8 @@ import { unreachable } from "../../cluster/assert.ts";
 import type { History } from "./history.ts";
 import { type NamespaceTables, runRequest } from "./key-requests.ts";
 import { type NamespaceCommand, type NamespaceOutcome, rejection } from "./messages.ts";
-import { namespaceLimits, type Refusal } from "./requests.ts";
-import { after, bytesOfVersion } from "./rows.ts";
+import { bytesOfVersion, namespaceLimits, type Refusal } from "./requests.ts";
+import { after } from "./rows.ts";
 import { beginSweep, sweep } from "./sweep.ts";
 
 type CommandOf<Type> = Extract<NamespaceCommand, { type: Type }>;

@@ -5,15 +5,8 @@ import type { FrozenState } from "../state/frozen-state.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { idOfBytes } from "./message-codec.ts";
-import type { KeyValue, LeaseRecord } from "./requests.ts";
-import {
-  bytesOfVersion,
-  changeField,
-  headField,
-  keyOfPosition,
-  keyValueOf,
-  leaseField,
-} from "./rows.ts";
+import { bytesOfVersion, type KeyValue, type LeaseRecord } from "./requests.ts";
+import { changeField, headField, keyOfPosition, keyValueOf, leaseField } from "./rows.ts";
 
 /** Some leases or keys of a namespace. */
 export interface NamespaceBlock {

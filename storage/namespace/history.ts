@@ -6,10 +6,15 @@ import type { FoundRow, StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import { KeyTree } from "./key-tree.ts";
 import { bytesOfId } from "./message-codec.ts";
-import { type KeyRange, type KeyValue, namespaceLimits, type Position } from "./requests.ts";
+import {
+  bytesOfVersion,
+  type KeyRange,
+  type KeyValue,
+  namespaceLimits,
+  type Position,
+} from "./requests.ts";
 import {
   after,
-  bytesOfVersion,
   type Change,
   changeField,
   type Counters,

@@ -2,6 +2,7 @@ import { type History, noValue } from "./history.ts";
 import type { Leases } from "./leases.ts";
 import { type Rejection, rejection, type Verdict } from "./messages.ts";
 import {
+  bytesOfVersion,
   type Comparison,
   type KeyRequest,
   type KeyValue,
@@ -10,7 +11,6 @@ import {
   type Refusal,
   type TxnRequest,
 } from "./requests.ts";
-import { bytesOfVersion } from "./rows.ts";
 import { sweep } from "./sweep.ts";
 
 /** The tables that requests use. */

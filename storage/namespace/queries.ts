@@ -3,6 +3,7 @@ import { type History, isOneKey, noValue } from "./history.ts";
 import { type NamespaceTables, runRequest } from "./key-requests.ts";
 import { type NamespaceAnswer, type NamespaceQuery, rejection } from "./messages.ts";
 import {
+  bytesOfVersion,
   isWrite,
   type KeyRange,
   type KeyValue,
@@ -11,7 +12,7 @@ import {
   type Position,
   partsOf,
 } from "./requests.ts";
-import { after, bytesOfVersion, type Change, isBefore, keyValueOf } from "./rows.ts";
+import { after, type Change, isBefore, keyValueOf } from "./rows.ts";
 import { hasSweep } from "./sweep.ts";
 
 type QueryOf<Type> = Extract<NamespaceQuery, { type: Type }>;

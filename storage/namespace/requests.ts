@@ -157,6 +157,11 @@ export interface NamespaceStatus {
   readonly isLoading: boolean;
 }
 
+/** Returns the size that a version counts in the quota. It includes an estimate of its rows. */
+export function bytesOfVersion({ key, value }: Pick<KeyValue, "key" | "value">): number {
+  return key.length + value.length + 64;
+}
+
 /** Returns whether a request is a put or a deletion. */
 export function isWrite({ type }: KeyRequest): boolean {
   return type === "put" || type === "delete";

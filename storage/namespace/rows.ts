@@ -146,11 +146,6 @@ export function after(revision: number): Position {
   return { revision: revision + 1, sub: 0 };
 }
 
-/** Returns the size that a version counts in the quota. It includes an estimate of its rows. */
-export function bytesOfVersion({ key, value }: Pick<KeyValue, "key" | "value">): number {
-  return key.length + value.length + 64;
-}
-
 /** Returns a change as clients see it. */
 export function keyValueOf(change: Omit<KeyValue, "modRevision">, modRevision: number): KeyValue {
   const { key, value, createRevision, version, lease } = change;

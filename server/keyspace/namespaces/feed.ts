@@ -1,6 +1,9 @@
 import type { AnswerTo } from "../../../storage/namespace/messages.ts";
-import type { KeyRange, NamespaceEvent } from "../../../storage/namespace/requests.ts";
-import { bytesOfVersion } from "../../../storage/namespace/rows.ts";
+import {
+  bytesOfVersion,
+  type KeyRange,
+  type NamespaceEvent,
+} from "../../../storage/namespace/requests.ts";
 import { textOf } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { ownContext, type RequestContext } from "../../api/service.ts";

@@ -1,13 +1,13 @@
 import { noValue } from "../../../storage/namespace/history.ts";
 import type { AnswerTo } from "../../../storage/namespace/messages.ts";
-import type {
-  KeyAnswer,
-  KeyRange,
-  KeyValue,
-  Position,
-  RangeRequest,
+import {
+  bytesOfVersion,
+  type KeyAnswer,
+  type KeyRange,
+  type KeyValue,
+  type Position,
+  type RangeRequest,
 } from "../../../storage/namespace/requests.ts";
-import { bytesOfVersion } from "../../../storage/namespace/rows.ts";
 import { ServiceError } from "../../api/errors.ts";
 import type { RequestContext } from "../../api/service.ts";
 import type { Freshness, NamespaceShard } from "./namespace-shard.ts";
