@@ -3,6 +3,7 @@ import { get, type IncomingMessage } from "node:http";
 import { afterEach, beforeEach, describe, test } from "node:test";
 import { EventSource } from "eventsource";
 import { wakes } from "../support/settled.ts";
+import { FairScheduler } from "../../server/http/kit/fair-scheduler.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 interface Event {
@@ -157,36 +158,16 @@ describe("watching over HTTP", () => {
     reader.response.destroy();
   });
 
-  test("large values of several watches are converted in different iterations of the event loop", async (t) => {
-    const bytes = 512 * 1024;
-    await put("i/large", "x".repeat(bytes));
-    let isOver = false;
-    let iteration = 0;
-    const count = (): void => {
-      iteration += 1;
-      if (!isOver) {
-        setImmediate(count);
-      }
-    };
-    count();
-    const conversions: number[] = [];
-    const stringify = JSON.stringify.bind(JSON);
-    t.mock.method(JSON, "stringify", (value: unknown) => {
-      const text = stringify(value);
-      if (text.length > bytes) {
-        conversions.push(iteration);
-      }
-      return text;
-    });
-    const readState = async (): Promise<void> => {
-      const reader = await Reader.open(`${base}/v1/watch?prefix=i/large&initial=1`);
-      assert.equal((await reader.next()).data["key"], "i/large");
-      reader.response.destroy();
-    };
-    await Promise.all(Array.from({ length: 3 }, readState));
-    isOver = true;
-    assert.equal(conversions.length, 3);
-    assert.equal(new Set(conversions).size, 3);
+  test("a watch asks for a slice of the event loop before each event", async (t) => {
+    const reader = await Reader.open(`${base}/v1/watch?prefix=i/`);
+    await watched(1);
+    const { mock } = t.mock.method(FairScheduler.prototype, "next");
+    for (let events = 1; events <= 3; events++) {
+      await put("i/a", "x");
+      await reader.next();
+      assert.ok(mock.callCount() >= events);
+    }
+    reader.response.destroy();
   });
 
   test("the id of any event resumes after it", async () => {
