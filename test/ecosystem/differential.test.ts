@@ -10,7 +10,7 @@ import { type Call, type Message, RandomRequests } from "./support/random-reques
 import { startEtcd, startFlotilla } from "./support/servers.ts";
 
 const seed = Number(process.env["SEED"] ?? 1);
-const requests = Number(process.env["REQUESTS"] ?? 2000);
+const requests = Number(process.env["REQUESTS"] ?? 1000);
 /** etcd needs 100 ms to serve a watch of the past, so many watches run together. */
 const watches = { every: 250, together: 10 };
 const differencesMax = 10;

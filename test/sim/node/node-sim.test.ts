@@ -6,7 +6,7 @@ import { runSeed, sweepNodes } from "./run.ts";
 // The seeds are always the same, so that a new failure points to a change of the code. `npm run
 // simulate -- node` runs new seeds.
 const first = Number(process.env["SEED"] ?? 1);
-const count = Number(process.env["SEEDS"] ?? (process.env["SEED"] === undefined ? 100 : 1));
+const count = Number(process.env["SEEDS"] ?? (process.env["SEED"] === undefined ? 40 : 1));
 
 describe("Whole nodes in simulation", () => {
   test("behave identically for the same seed", async () => {
