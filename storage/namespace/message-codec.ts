@@ -228,7 +228,10 @@ export const answerField: Field<NamespaceAnswer> = field.union<NamespaceAnswer>(
     fields: { revision: uint, at: position, kvs: list(keyValue), next, count: uint },
   },
   growth: { code: 5, fields: { created: uint, deleted: uint, next: position } },
-  events: { code: 6, fields: { revision: uint, compacted: int, events, next: position } },
+  events: {
+    code: 6,
+    fields: { revision: uint, compacted: int, oldest: uint, events, next: position },
+  },
   lease: {
     code: 7,
     fields: { revision: uint, ttlSeconds: uint, remainingMs: uint, keys: list(bytes), next },

@@ -112,8 +112,12 @@ export type NamespaceAnswer =
   | {
       readonly type: "events";
       readonly revision: number;
-      /** If it is above the revision of `from`, there are no events. */
       readonly compacted: number;
+      /**
+       * The first revision that can be read. It is below `compacted` until the sweep begins. If it
+       * is above the revision of `from`, there are no events.
+       */
+      readonly oldest: number;
       readonly events: readonly NamespaceEvent[];
       readonly next: Position;
     }

@@ -20,6 +20,8 @@ type QueryOf<Type> = Extract<NamespaceQuery, { type: Type }>;
 /** A query ends after so many keys or changes, or when it has read so many bytes. */
 const rowsMax = 512;
 const bytesMax = 1024 * 1024;
+/** Revisions by which a watch may trail a compaction. A recovery jumps further, and so ends it. */
+const trailingMax = 100_000;
 
 /** Returns the counters of a namespace. */
 export function statusOf(history: History): NamespaceStatus {
@@ -101,17 +103,18 @@ function growth(history: History, query: QueryOf<"growth">): NamespaceAnswer {
 }
 
 function events(history: History, query: QueryOf<"events">): NamespaceAnswer {
-  const { revision, compacted } = history.counters;
+  const { revision, compacted, swept } = history.counters;
+  const oldest = Math.max(swept, compacted - trailingMax);
   const found: NamespaceEvent[] = [];
-  const last = query.from.revision < compacted ? 0 : revision;
+  const last = query.from.revision < oldest ? 0 : revision;
   const next = walk(history, query, last, (change, at) => {
-    const isKept = query.wantPrevious && change.version !== 1 && at.revision > compacted;
+    const isKept = query.wantPrevious && change.version !== 1 && at.revision > oldest;
     const before = isKept && change.previous !== null ? history.change(change.previous) : null;
     const previous = before && keyValueOf(before, change.previous?.revision ?? 0);
     found.push({ current: keyValueOf(change, at.revision), previous });
     return previous === null ? 0 : bytesOfVersion(previous);
   });
-  return { type: "events", revision, compacted, events: found, next };
+  return { type: "events", revision, compacted, oldest, events: found, next };
 }
 
 /**

@@ -11,7 +11,7 @@ import type { NamespaceShard } from "./namespace-shard.ts";
 import { allKeys } from "./rights.ts";
 
 /** The events of some whole revisions. */
-export interface Revisions extends Pick<AnswerTo<"events">, "revision" | "compacted" | "events"> {
+export interface Revisions extends Omit<AnswerTo<"events">, "type" | "next"> {
   /** The first revision that follows. */
   readonly next: number;
   /** The key of each event, with one character per byte. */
@@ -49,7 +49,7 @@ export async function readRevisions(
     const isFirst = from.revision === first && from.sub === 0;
     const freshness = isFirst && waitMs === 0 ? {} : { revisionMin: from.revision };
     const page = await shard.ask(query, { ...freshness, waitMs: isFirst ? waitMs : 0 }, context);
-    const { revision, compacted, next } = page;
+    const { revision, compacted, oldest, next } = page;
     const bytes = page.events.reduce((sum, { current, previous }) => {
       return sum + bytesOfVersion(current) + (previous === null ? 0 : bytesOfVersion(previous));
     }, 0);
@@ -58,11 +58,11 @@ export async function readRevisions(
       throw refusal;
     }
     events.push(...page.events);
-    if (next.sub === 0 || next.revision > first || compacted > first) {
+    if (next.sub === 0 || next.revision > first || oldest > first) {
       const whole = events.filter(({ current }) => current.modRevision < next.revision);
       const keys = whole.map(({ current }) => textOf(current.key));
       const sortedKeys = keys.toSorted();
-      return { revision, compacted, events: whole, keys, sortedKeys, next: next.revision };
+      return { revision, compacted, oldest, events: whole, keys, sortedKeys, next: next.revision };
     }
     from = next;
   }
@@ -105,7 +105,7 @@ export class Feed {
       if (followers.size === 0) {
         return;
       }
-      if (revisions === null || revisions.compacted > first) {
+      if (revisions === null || revisions.oldest > first) {
         const dropped = [...followers];
         followers.clear();
         dropped.forEach((follower) => follower.drop());

@@ -184,13 +184,13 @@ export class OpenNamespace implements Namespace {
   }
 
   watch(client: WatchClient, call: Call): WatchSet {
-    const begin = async (watch: NamespaceWatch | null): Promise<number> => {
+    const begin = async (watch: NamespaceWatch | null): Promise<NamespaceStatus> => {
       const isConfirmed = (watch?.startRevision ?? 0) === 0;
       if (watch === null) {
-        return (await this.status(isConfirmed, call)).revision;
+        return this.status(isConfirmed, call);
       }
       const rule = this.#rights.rule("watch", () => needsOfWatch(watch));
-      return (await this.#guarded(rule, call, () => this.status(isConfirmed, call))).revision;
+      return this.#guarded(rule, call, () => this.status(isConfirmed, call));
     };
     const own = { shard: this.#shard, feed: this.#feed, rights: this.#rights, begin };
     return new Watches({ ...this.#options, ...own, checkExists: this.#record }, client, call);

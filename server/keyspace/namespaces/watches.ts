@@ -1,6 +1,6 @@
 import { textOf } from "../../../storage/disk/key-ranges.ts";
 import { firstFrom } from "../../../storage/namespace/key-tree.ts";
-import type { NamespaceEvent } from "../../../storage/namespace/requests.ts";
+import type { NamespaceEvent, NamespaceStatus } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../api/errors.ts";
 import { type HeldPart, ownContext } from "../../api/service.ts";
 import { pause, type Timer, type Timers } from "../../runtime/timers.ts";
@@ -23,8 +23,8 @@ export interface WatchesOptions {
   readonly feed: Feed;
   readonly rights: NamespaceRights;
   readonly passes: Passes;
-  /** Checks and records a new watch, or with null a request for progress. Returns the revision. */
-  readonly begin: (watch: NamespaceWatch | null) => Promise<number>;
+  /** Checks and records a new watch, or with null a request for progress. */
+  readonly begin: (watch: NamespaceWatch | null) => Promise<NamespaceStatus>;
   /** Throws if the namespace has been deleted. */
   readonly checkExists: () => void;
   readonly clock: () => number;
@@ -35,6 +35,8 @@ export interface WatchesOptions {
 interface Watcher extends NamespaceWatch, Follower {
   readonly id: bigint;
   readonly bounds: readonly [start: string, end: string];
+  /** The compaction at its creation. A later one counts only when its sweep begins. */
+  readonly compacted: number;
   /** The first revision that the watch has not got. */
   next: number;
   /** The revision below which a progress message would set its client back. */
@@ -65,6 +67,8 @@ export class Watches implements WatchSet {
   #room: Promise<void> | null = null;
   /** The revision that a requested progress message must reach. */
   #awaited: number | null = null;
+  /** The highest revision of the namespace that this stream has seen. */
+  #revision = 0;
   #bytes = { now: 0, held: 0 };
   #progress = { isAsking: false, isWanted: false, isPlanned: false };
   #isReading = false;
@@ -89,16 +93,18 @@ export class Watches implements WatchSet {
   }
 
   async add(id: bigint, watch: NamespaceWatch): Promise<void> {
-    const revision = await this.#options.begin(watch);
+    const { revision, compacted } = await this.#options.begin(watch);
     if (this.#isClosed) {
       return;
     }
+    this.#revision = Math.max(this.#revision, revision);
     const { start, end, startRevision } = watch;
     const first = Math.min(startRevision, Number.MAX_SAFE_INTEGER);
     const watcher: Watcher = {
       ...watch,
       id,
       bounds: [textOf(start), end === null ? "\uffff" : textOf(end)],
+      compacted,
       next: first === 0 ? revision + 1 : Math.max(0, first),
       progressMin: first === 0 ? revision : first,
       isQuiet: true,
@@ -115,7 +121,7 @@ export class Watches implements WatchSet {
     const watcher = this.#watchers.get(id);
     if (watcher !== undefined) {
       this.#remove(watcher);
-      this.#send({ type: "cancelled", id, revision: watcher.next - 1 });
+      this.#send({ type: "cancelled", id, revision: this.#revision });
     }
   }
 
@@ -139,7 +145,8 @@ export class Watches implements WatchSet {
     for (progress.isAsking = true; progress.isWanted && !this.#isClosed;) {
       progress.isWanted = false;
       // Like etcd, stay silent if there is no answer now. Clients ask again.
-      this.#awaited = await this.#options.begin(null).catch(() => this.#awaited);
+      const status = await this.#options.begin(null).catch(() => null);
+      this.#awaited = status?.revision ?? this.#awaited;
       this.#tellProgress();
     }
     progress.isAsking = false;
@@ -186,6 +193,7 @@ export class Watches implements WatchSet {
 
   /** Sends the events that a watch selects. Returns false if there are some but no room. */
   #deliver(watcher: Watcher, revisions: Revisions, hasRoom: boolean): boolean {
+    this.#revision = Math.max(this.#revision, revisions.revision);
     const events = selected(watcher, revisions);
     if (events.length > 0 && !hasRoom) {
       return false;
@@ -229,11 +237,12 @@ export class Watches implements WatchSet {
     const context = ownContext(clock() + eventsTimeoutMs, { hold, signal: this.#call.gone });
     try {
       const revisions = await readRevisions(shard, watcher, 0, context);
-      const { revision, compacted } = revisions;
+      const { revision, oldest } = revisions;
       if (!this.#behind.has(watcher)) {
         return true;
       }
-      if (compacted > watcher.next) {
+      if (Math.max(oldest, watcher.compacted) > watcher.next) {
+        const compacted = Math.max(revisions.compacted, watcher.compacted);
         this.#remove(watcher);
         this.#send({ type: "compacted", id: watcher.id, compacted, revision });
         return true;
@@ -301,7 +310,8 @@ function selected(watcher: Watcher, revisions: Revisions): readonly NamespaceEve
     const event = key >= start && key < end ? revisions.events[at] : undefined;
     const isWanted = event?.current.version === 0 ? watcher.wantsDeletions : watcher.wantsPuts;
     if (event !== undefined && isWanted && event.current.modRevision >= watcher.next) {
-      events.push(watcher.wantPrevious ? event : { current: event.current, previous: null });
+      const hasPrevious = watcher.wantPrevious && event.current.modRevision > watcher.compacted;
+      events.push(hasPrevious ? event : { current: event.current, previous: null });
     }
   });
   return events;
