@@ -105,12 +105,33 @@ export class NamespaceHarness {
   }
 
   async restart(): Promise<void> {
+    await this.#persist();
+    this.machine = this.#open();
+    await this.machine.leasesRestored;
+  }
+
+  /** Replaces the state by a snapshot of another replica. Calls `onWritten` before it is used. */
+  async installFrom(source: NamespaceHarness, onWritten: () => void): Promise<void> {
+    await source.#persist();
+    const [reader, receiver] = [source.machine.snapshot(), this.machine.receiveSnapshot()];
+    for await (const chunk of reader.chunks(1 << 16)) {
+      await receiver.write(chunk);
+    }
+    await reader.close();
+    const metadata = await receiver.finish();
+    const batch = this.store.batch();
+    this.machine.install(batch, receiver);
+    batch.resetLog(shard, metadata);
+    await batch.write();
+    onWritten();
+    this.machine.onDurable();
+  }
+
+  async #persist(): Promise<void> {
     const batch = this.store.batch();
     this.machine.stage(batch);
     await batch.write();
     this.machine.onDurable();
-    this.machine = this.#open();
-    await this.machine.leasesRestored;
   }
 
   #open(): NamespaceMachine {
