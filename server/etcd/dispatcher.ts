@@ -239,8 +239,13 @@ export class Dispatcher {
       call.principal = await this.#identities.login(password, call, this.#name);
     }
     const namespace = await this.#parts.namespaces.open(this.#name, call);
-    if ((headers["hasleader"] ?? headers["grpc-metadata-hasleader"]) === "true") {
-      await this.#requireLeader(rpc, method, namespace);
+    const needsLeader = (headers["hasleader"] ?? headers["grpc-metadata-hasleader"]) === "true";
+    if (needsLeader) {
+      await this.#requireLeader(call, namespace);
+    }
+    // A write that has begun may still be applied, so it must not end with "no leader".
+    if (method.isStream) {
+      this.#supervise(rpc, namespace, needsLeader);
     }
     if (rpc.outcome !== null) {
       return;
@@ -263,23 +268,25 @@ export class Dispatcher {
     }
   }
 
-  /** Fails a call now or later if this node has no leader, so that the client tries another. */
-  async #requireLeader(rpc: Rpc, method: Method, namespace: Namespace): Promise<void> {
-    const hasLeader = (): boolean => this.#parts.view.leaderOf(namespace.shard) !== null;
-    if (!hasLeader()) {
-      const { call } = rpc;
+  #hasLeader({ shard }: Namespace): boolean {
+    return this.#parts.view.leaderOf(shard) !== null;
+  }
+
+  /** Throws if this node has no leader, so that the client tries another. */
+  async #requireLeader(call: Call, namespace: Namespace): Promise<void> {
+    if (!this.#hasLeader(namespace)) {
       const { timeoutMs } = call;
       call.timeoutMs = Math.min(timeoutMs, leaderWaitMs);
       await namespace.status(true, call).catch(() => Promise.reject(etcdErrors.noLeader));
       call.timeoutMs = timeoutMs;
     }
-    // A write that has begun may still be applied, so it must not end with "no leader".
-    if (!method.isStream) {
-      return;
-    }
+  }
+
+  /** Fails a stream when its namespace is deleted, or when it needs a leader and has none. */
+  #supervise(rpc: Rpc, namespace: Namespace, needsLeader: boolean): void {
     let looks = 0;
     rpc.onLook = () => {
-      looks = hasLeader() ? 0 : looks + 1;
+      looks = needsLeader && !this.#hasLeader(namespace) ? looks + 1 : 0;
       try {
         namespace.checkExists();
       } catch (thrown) {

@@ -128,6 +128,21 @@ test("clients of etcd use a node in clear text", async (context) => {
     assert.deepEqual(await state(), [undefined, 200, 200]);
   });
 
+  await context.test("streams end with the reason when their namespace is deleted", async () => {
+    // The second stream has no watch, so no read can meet the deletion.
+    const streams = await Promise.all(
+      ['{"create_request":{}}', '{"progress_request":{}}'].map((body) =>
+        open(`${absent}/v3/watch`, body),
+      ),
+    );
+    await call(`${cluster.nodes[0]?.url}/v1/namespaces/absent`, null, { method: "DELETE" });
+    for (const stream of streams) {
+      const [, last = ""] = (await text(stream)).split("\n");
+      const { grpc_code, message } = JSON.parse(last).error;
+      assert.deepEqual([grpc_code, message], [5, "flotilla: the cluster has no namespace absent"]);
+    }
+  });
+
   await context.test("a stream refuses single watches, and ends when the node stops", async () => {
     const requests = [
       { create_request: { key: b64("w"), watch_id: 7 } },
