@@ -13,7 +13,7 @@ import type { Connection, OpenCall } from "./connection.ts";
 import { etcdErrorOf, etcdErrors, own, unimplemented } from "./errors.ts";
 import { GrpcWire, timeoutOf } from "./grpc-wire.ts";
 import { Identities, tokenOf } from "./identities.ts";
-import { answerJson, type HttpExchange, JsonWire } from "./json-wire.ts";
+import { answerPlainly, type HttpExchange, JsonWire } from "./json-wire.ts";
 import { Members } from "./members.ts";
 import { etcdVersion, schema } from "./messages.ts";
 import { authenticate, gatewayMethods, grpcMethods, memberList, type Method } from "./methods.ts";
@@ -30,6 +30,7 @@ export interface Head {
 }
 
 const gatewayPath = /^\/v3(?:beta|alpha)?\/(.+)$/;
+const probePaths = ["/version", "/health", "/livez", "/readyz"];
 const emptyRequest = schema.lookupType("EmptyRequest");
 /** Time for which a call that requires a leader waits for one, and a probe for its answer. */
 const leaderWaitMs = 2000;
@@ -97,7 +98,7 @@ export class Dispatcher {
       }
       const [status, body] = await this.#plainAnswer(head, path, query, rpc.call);
       if (rpc.outcome === null) {
-        answerJson(exchange, status, body);
+        answerPlainly(exchange, status, body);
         rpc.answered(status === 200 ? "OK" : status === 503 ? "Unavailable" : "NotFound");
       }
     });
@@ -108,8 +109,8 @@ export class Dispatcher {
     path: string,
     query: string | undefined,
     call: Call,
-  ): Promise<readonly [status: number, body: object]> {
-    const isProbe = path === "/version" || path === "/health";
+  ): Promise<readonly [status: number, body: object | string]> {
+    const isProbe = probePaths.includes(path);
     if (!isProbe && !gatewayPath.test(path)) {
       return [404, { message: "this port serves version 3 of etcd's API, below /v3/" }];
     }
@@ -118,6 +119,14 @@ export class Dispatcher {
     }
     if (path === "/version") {
       return [200, { etcdserver: etcdVersion, etcdcluster: "3.5.0" }];
+    }
+    if (path === "/livez") {
+      return [200, "ok"];
+    }
+    if (path === "/readyz") {
+      // A full namespace stays ready, because its clients must be able to delete keys.
+      const reason = await this.#illness(new URLSearchParams({ exclude: "NOSPACE" }), call);
+      return reason === "" ? [200, "ok"] : [503, reason];
     }
     const reason = await this.#illness(new URLSearchParams(query), call);
     return [reason === "" ? 200 : 503, { health: String(reason === ""), reason }];

@@ -10,7 +10,7 @@ export const codes = {
   NotFound: { grpc: 5, http: 404 },
   PermissionDenied: { grpc: 7, http: 403 },
   ResourceExhausted: { grpc: 8, http: 429 },
-  FailedPrecondition: { grpc: 9, http: 412 },
+  FailedPrecondition: { grpc: 9, http: 400 },
   OutOfRange: { grpc: 11, http: 400 },
   Unimplemented: { grpc: 12, http: 501 },
   Internal: { grpc: 13, http: 500 },

@@ -7,7 +7,7 @@ type Fields = Readonly<Record<string, unknown>>;
 
 /**
  * Returns the fields of a message for protobufjs. Accepts `range_end` as well as `rangeEnd`, and
- * skips unknown names, as etcd does. Throws if a value has the wrong type.
+ * skips unknown names, as etcd does. Throws if a value has the wrong type, or excludes another.
  */
 export function fromJson(type: protobuf.Type, json: unknown): object {
   if (typeof json !== "object" || json === null || Array.isArray(json)) {
@@ -26,6 +26,13 @@ export function fromJson(type: protobuf.Type, json: unknown): object {
     message[field.name] = Array.isArray(value)
       ? value.map((each) => valueFromJson(field, each))
       : valueFromJson(field, value);
+  }
+  for (const { oneof } of type.oneofsArray) {
+    const given = oneof.filter((name) => name in message);
+    if (given.length > 1) {
+      const text = `${type.name} may have only one of ${given.join(", ")}`;
+      throw new EtcdError("InvalidArgument", text);
+    }
   }
   return message;
 }
@@ -58,8 +65,11 @@ function valueFromJson(field: protobuf.Field, value: unknown): unknown {
   throw invalid(field);
 }
 
-function isBase64(text: string): boolean {
-  return text.length % 4 === 0 && /^[A-Za-z0-9+/]*={0,2}$/.test(text);
+/** Accepts either alphabet, with or without padding, and line breaks as `base64` writes them. */
+function isBase64(wrapped: string): boolean {
+  const text = wrapped.replace(/[\r\n]/g, "");
+  const isWhole = text.endsWith("=") ? text.length % 4 === 0 : text.length % 4 !== 1;
+  return isWhole && /^(?:[A-Za-z0-9+/]*|[\w-]*)={0,2}$/.test(text);
 }
 
 function integerOf(value: unknown): bigint | null {
@@ -69,7 +79,7 @@ function integerOf(value: unknown): bigint | null {
 }
 
 function invalid({ name, type, repeated }: protobuf.Field): EtcdError {
-  const form = type === "bytes" ? "base64 with padding" : type;
+  const form = type === "bytes" ? "base64" : type;
   return new EtcdError("InvalidArgument", `${name} must be ${repeated ? "a list of " : ""}${form}`);
 }
 

@@ -12,14 +12,15 @@ const textBytesMax = 2 * requestBytesMax;
 const depthMax = 110;
 /** Allows the largest transaction. Parsing many small objects takes much time and memory. */
 const containersMax = 16_384;
+const jsonType = "application/json";
 const [quote, backslash, openBrace, closeBrace, openBracket, closeBracket] = Buffer.from('"\\{}[]');
 
 /** A request of HTTP/1.1 or HTTP/2, and its answer. */
 export interface HttpExchange {
   readonly input: Readable;
   readonly output: Writable;
-  /** Sends the status and the headers of JSON. Returns false if the client has gone. */
-  begin(status: number): boolean;
+  /** Sends the status and the headers. Returns false if the client has gone. */
+  begin(status: number, contentType: string): boolean;
 }
 
 /** Reads JSON objects that follow each other, with or without white space between them. */
@@ -98,10 +99,11 @@ export class JsonReader implements MessageReader {
   }
 }
 
-/** Answers a request with one JSON object. */
-export function answerJson(exchange: HttpExchange, status: number, body: object): void {
-  if (exchange.begin(status)) {
-    exchange.output.end(JSON.stringify(body));
+/** Answers a request with one JSON object, or with a line of text. */
+export function answerPlainly(exchange: HttpExchange, status: number, body: object | string): void {
+  const isText = typeof body === "string";
+  if (exchange.begin(status, isText ? "text/plain; charset=utf-8" : jsonType)) {
+    exchange.output.end(isText ? `${body}\n` : JSON.stringify(body));
   }
 }
 
@@ -148,7 +150,7 @@ export class JsonWire implements Wire {
   }
 
   #begin(status: number): boolean {
-    this.#hasBegun ||= this.#exchange.begin(status);
+    this.#hasBegun ||= this.#exchange.begin(status, jsonType);
     return this.#hasBegun && !this.output.destroyed;
   }
 }

@@ -37,12 +37,9 @@ const http2Options = {
   streamResetBurst: 20_000,
   streamResetRate: 2000,
 };
-const jsonHeaders: Readonly<Record<string, string>> = {
-  "content-type": "application/json",
-  ...Object.fromEntries(
-    inertHeaders.flatMap((name, at) => (at % 2 === 0 ? [[name, inertHeaders[at + 1]]] : [])),
-  ),
-};
+const commonHeaders: Readonly<Record<string, string>> = Object.fromEntries(
+  inertHeaders.flatMap((name, at) => (at % 2 === 0 ? [[name, inertHeaders[at + 1] ?? ""]] : [])),
+);
 
 function ignore(): void {}
 
@@ -186,9 +183,9 @@ export class Listener {
       this.#dispatcher.grpc({ connection, method, path, headers }, stream);
       return;
     }
-    const begin = (status: number): boolean => {
+    const begin = (status: number, contentType: string): boolean => {
       if (!stream.closed && !stream.destroyed) {
-        stream.respond({ ":status": status, ...jsonHeaders });
+        stream.respond({ ":status": status, "content-type": contentType, ...commonHeaders });
       }
       return stream.headersSent && stream.writable;
     };
@@ -204,10 +201,11 @@ export class Listener {
       socket.destroy();
       return;
     }
-    const begin = (status: number): boolean => {
+    const begin = (status: number, contentType: string): boolean => {
       const isClosing = this.#closing.signal.aborted;
       response.statusCode = status;
-      response.setHeaders(new Map(Object.entries(jsonHeaders)));
+      response.setHeaders(new Map(Object.entries(commonHeaders)));
+      response.setHeader("content-type", contentType);
       if (isClosing) {
         response.setHeader("connection", "close");
       }

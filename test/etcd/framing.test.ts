@@ -69,6 +69,28 @@ test("JSON objects are read whole, however the bytes are split", () => {
   }
 });
 
+test("base64 may be URL-safe, wrapped or without padding, but not damaged", () => {
+  const type = schema.lookupType("PutRequest");
+  const convert = (key: string) => toJson(type, fromJson(type, { key }));
+  for (const key of ["+//+YQ==", "-__-YQ==", "+//+YQ", "+//+\r\nYQ==\n"]) {
+    assert.deepEqual(convert(key), { key: "+//+YQ==" }, key);
+  }
+  for (const key of ["Y", "YQ=", "Y===", "====", "YQ==YQ==", "YQ== ", "+__-", "é"]) {
+    assert.throws(() => convert(key), { code: "InvalidArgument" }, key);
+  }
+});
+
+test("JSON with two of the fields that exclude each other is refused", () => {
+  const type = schema.lookupType("RequestOp");
+  const key = { key: "YQ==" };
+  assert.throws(
+    () => fromJson(type, { request_range: key, requestPut: key }),
+    /RequestOp may have only one of request_range, request_put/,
+  );
+  const one = fromJson(type, { request_range: null, requestPut: key });
+  assert.deepEqual(toJson(type, one), { request_put: key });
+});
+
 test("JSON has both spellings of names, exact numbers and no zeros", () => {
   const type = schema.lookupType("RangeRequest");
   const convert = (text: string) => toJson(type, fromJson(type, parseJson(text)));

@@ -102,6 +102,16 @@ test("clients of etcd use a node in clear text", async (context) => {
       60_000,
       async () => (await call(`${url}/health`, null)).health === "true" || null,
     );
+    assert.equal((await call(`${url}/v3/lease/grant`, { ID: -5 })).status, 400);
+    const probe = async (address: string) => {
+      const response = await open(address, null);
+      return `${response.statusCode} ${await text(response)}`;
+    };
+    assert.equal(await probe(`${absent}/livez`), "200 ok\n");
+    assert.match(await probe(`${absent}/readyz`), /^503 .*no namespace absent\n$/);
+    await eventually("readiness", 60_000, async () => {
+      return (await probe(`${url}/readyz?verbose`)) === "200 ok\n" || null;
+    });
     assert.equal((await call(`${url}/v2/keys/a`, null)).status, 404);
     assert.equal((await call(`${absent}/v3/kv/range`, { key: b64("a") })).status, 404);
     for (const headers of [{ origin: "http://shop.example" }, { host: "shop.example" }]) {
@@ -124,6 +134,7 @@ test("clients of etcd use a node in clear text", async (context) => {
       assert.deepEqual(await state(), [undefined, 200, 200]);
     }
     assert.deepEqual(await state(), ["NOSPACE", 503, 429]);
+    assert.equal(await text(await open(`${absent}/readyz`, null)), "ok\n");
     await setQuota(2 << 20);
     assert.deepEqual(await state(), [undefined, 200, 200]);
   });
