@@ -31,7 +31,7 @@ import type {
 import type { Passes } from "../passes.ts";
 import { Answers } from "./answers.ts";
 import { Feed } from "./feed.ts";
-import { NamespaceShard, type NamespaceShardOptions } from "./namespace-shard.ts";
+import { type Freshness, NamespaceShard, type NamespaceShardOptions } from "./namespace-shard.ts";
 import { RangeRead } from "./ranges.ts";
 import { allKeys, NamespaceRights, needsOf, needsOfWatch, rangeOfKey } from "./rights.ts";
 import { Watches } from "./watches.ts";
@@ -50,6 +50,8 @@ type Done = Extract<NamespaceOutcome, { type: "done" }>;
 
 const confirmed = { isConfirmed: true } as const;
 const sweepPollMs = 100;
+/** Time after a write in which a replica that lacks it waits, before it answers without it. */
+const ownWriteMs = 1000;
 
 /** A namespace as its clients use it: checks their rights, and divides their requests. */
 export class OpenNamespace implements Namespace {
@@ -60,6 +62,9 @@ export class OpenNamespace implements Namespace {
   readonly #shard: NamespaceShard;
   readonly #rights: NamespaceRights;
   readonly #feed: Feed;
+  /** The newest write and compaction that this node has answered. A follower applies them later. */
+  #written = { revision: 0, atMs: -Infinity };
+  #compacted = -1;
 
   /** @param record returns the present settings, and throws when the namespace has been deleted */
   constructor(shard: ShardId, record: () => NamespaceRecord, options: OpenNamespaceOptions) {
@@ -92,7 +97,7 @@ export class OpenNamespace implements Namespace {
       const command = { type: "run", request, quotaBytes: this.#record().quotaBytes } as const;
       const verdict = await this.#shard.send<"verdict">(command, context, this.#admitting(rule));
       try {
-        return await new Answers(this.#shard, verdict, context).to(request);
+        return this.#noteWrite(await new Answers(this.#shard, verdict, context).to(request));
       } catch (cause) {
         const detail = "the request has run, but the keys of its answer could not be read";
         throw new ServiceError("outcome_unknown", detail, { cause, shard: this.shard });
@@ -103,6 +108,7 @@ export class OpenNamespace implements Namespace {
   async compact(revision: number, isPhysical: boolean, call: Call): Promise<AtRevision> {
     const rule = this.#rights.rule("compact", () => [["write", allKeys]]);
     const done = await this.#command(rule, { type: "compact", revision }, call);
+    this.#compacted = Math.max(this.#compacted, revision);
     return isPhysical ? this.swept(call) : done;
   }
 
@@ -177,10 +183,10 @@ export class OpenNamespace implements Namespace {
     const context = ownContext(this.#options.clock() + call.timeoutMs);
     const { type: _, ...status } = await this.#shard.ask(
       { type: "status" },
-      { isConfirmed },
+      this.#freshness(isConfirmed),
       context,
     );
-    return status;
+    return { ...status, compacted: Math.max(status.compacted, this.#compacted) };
   }
 
   watch(client: WatchClient, call: Call): WatchSet {
@@ -206,7 +212,7 @@ export class OpenNamespace implements Namespace {
   async #read(request: KeyRequest, context: RequestContext): Promise<KeyAnswer> {
     const reads = request.type === "txn" ? [...request.success, ...request.failure] : [request];
     const isConfirmed = !reads.every((each) => each.type === "range" && each.isSerializable);
-    const freshness = { isConfirmed: isConfirmed || reads.length === 0 };
+    const freshness = this.#freshness(isConfirmed || reads.length === 0);
     for (; ; await this.#shard.pause()) {
       try {
         if (request.type === "range") {
@@ -227,6 +233,20 @@ export class OpenNamespace implements Namespace {
     }
   }
 
+  #noteWrite<Answer extends AtRevision>(answer: Answer): Answer {
+    if (answer.revision > this.#written.revision) {
+      this.#written = { revision: answer.revision, atMs: this.#options.clock() };
+    }
+    return answer;
+  }
+
+  /** Lets an unconfirmed read see the writes through this node, as on a member of etcd. */
+  #freshness(isConfirmed: boolean): Freshness {
+    const { revision: revisionMin, atMs } = this.#written;
+    const waitMs = Math.ceil(atMs + ownWriteMs - this.#options.clock());
+    return isConfirmed || waitMs <= 0 ? { isConfirmed } : { revisionMin, waitMs };
+  }
+
   async #lease(id: bigint, withKeys: boolean, context: RequestContext): Promise<LeaseState> {
     const ask = (keysFrom: Uint8Array | null) =>
       this.#shard.ask({ type: "lease", id, keysFrom }, confirmed, context);
@@ -243,8 +263,8 @@ export class OpenNamespace implements Namespace {
   }
 
   #command(rule: Guarded, command: NamespaceCommand, call: Call): Promise<Done> {
-    return this.#guarded(rule, call, (context) =>
-      this.#shard.send<"done">(command, context, this.#admitting(rule)),
+    return this.#guarded(rule, call, async (context) =>
+      this.#noteWrite(await this.#shard.send<"done">(command, context, this.#admitting(rule))),
     );
   }
 

@@ -21,7 +21,7 @@ export interface NamespaceReplicasOptions {
   readonly timers: Timers;
 }
 
-/** A question that waits for a revision. Each node has about one for each namespace. */
+/** A question that waits for a revision: that of a feed, or a read that follows a write. */
 interface Waiter {
   readonly shard: ShardId;
   readonly revision: number;

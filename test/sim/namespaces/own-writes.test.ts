@@ -1,0 +1,71 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
+import { firstNamespaceShard } from "../../../cluster/sharding/namespaces.ts";
+import type { Call } from "../../../server/keyspace/call.ts";
+import type { Namespace, WatchMessage } from "../../../server/keyspace/namespace-service.ts";
+import { put } from "../../storage/namespace/harness.ts";
+import { withCall } from "../node/calls.ts";
+import { ScriptedCluster } from "../node/scripted-cluster.ts";
+import { everything, readAll } from "./requests.ts";
+
+const serializable = { ...readAll, isSerializable: true };
+const wants = { wantPrevious: false, wantsPuts: true, wantsDeletions: true, wantsProgress: false };
+
+test("a follower shows its clients what they have just done through it", async (context) => {
+  const cluster = await ScriptedCluster.start(3, { shards: 1, replicationFactor: 3 });
+  const isReady = () => cluster.nodes.every((it) => it.router.featureLevel === newestFeatureLevel);
+  await cluster.until(isReady, 30_000);
+  const { deadlineMs } = cluster.context("n1");
+  await cluster.run("n1", ({ elastic }) => elastic.namespaces.put("n", {}, deadlineMs), 30_000);
+  await cluster.pass(1000);
+  const ids = cluster.machines.map(({ id }) => id);
+  const leader = cluster.node("n1").multiRaft.replica(firstNamespaceShard)?.raft.leader;
+  const follower = ids.find((id) => id !== leader);
+  assert.ok(leader && follower);
+  const use = (run: (namespace: Namespace, call: Call) => Promise<void>) =>
+    cluster.run(
+      follower,
+      (node) =>
+        withCall(node, cluster.context(follower), new AbortController().signal, async (call) =>
+          run(await node.namespaces.open("n", call), call),
+        ),
+      30_000,
+    );
+
+  await context.test("a serializable read and the status have the write", () =>
+    use(async (namespace, call) => {
+      for (let round = 0; round < 10; round++) {
+        const { revision } = await namespace.run(put("a"), call);
+        const next = round % 2 ? namespace.status(false, call) : namespace.run(serializable, call);
+        assert.equal((await next).revision, revision);
+      }
+    }),
+  );
+
+  await context.test("a watch below the compaction is cancelled", () =>
+    use(async (namespace, call) => {
+      const { revision } = await namespace.status(true, call);
+      for (let startRevision = 2; startRevision < revision; startRevision++) {
+        await namespace.compact(startRevision + 1, false, call);
+        const { promise, resolve, reject } = Promise.withResolvers<string>();
+        const send = ({ type }: WatchMessage) => (type === "created" || resolve(type), null);
+        const watches = namespace.watch({ send, fail: reject }, call);
+        await watches.add(1n, { ...everything, ...wants, startRevision });
+        assert.equal(await promise, "compacted");
+        watches.close();
+      }
+    }),
+  );
+
+  await context.test("a serializable read is answered if the write never arrives", () =>
+    use(async (namespace, call) => {
+      for (let isBehind = false; !isBehind;) {
+        cluster.network.heal();
+        const { revision } = await namespace.run(put("a"), call);
+        ids.filter((id) => id !== follower).forEach((id) => cluster.network.cut(follower, id));
+        isBehind = (await namespace.run(serializable, call)).revision < revision;
+      }
+    }),
+  );
+});
