@@ -51,7 +51,7 @@ export class ApiServer {
       "--endpoint-reconciler-type=none",
       "--cert-dir=.",
       "--token-auth-file=tokens.csv",
-      "--authorization-mode=AlwaysAllow",
+      "--authorization-mode=RBAC",
       "--service-account-key-file=accounts.key",
       "--service-account-signing-key-file=accounts.key",
       `--service-account-issuer=${server.#url}`,
