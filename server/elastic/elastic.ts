@@ -104,17 +104,15 @@ export class Elastic {
       sizes: () => this.#sizes(),
       catchUp: () => this.#catchUp(),
     });
+    const isDiskLow = (id: NodeId): boolean => multiRaft.isDiskLow([id]);
+    const mayTake = (id: NodeId): boolean => isConnected(id) && !isDiskLow(id);
     this.namespaces = new NamespaceAdmin({
       ...options,
-      isConnected,
+      mayTake,
+      isDiskLow,
       catchUp: () => this.#catchUp(),
     });
-    this.#openings = new Openings({
-      ...options,
-      leadsMeta,
-      isConnected,
-      ask: () => this.#ask(),
-    });
+    this.#openings = new Openings({ ...options, leadsMeta, mayTake, ask: () => this.#ask() });
     this.#local = new LocalShards(options);
   }
 

@@ -32,7 +32,8 @@ export function memoryNamespaceAdmin(
     clock: () => performance.now(),
     timers: systemTimers,
     map: () => map,
-    isConnected: () => true,
+    mayTake: () => true,
+    isDiskLow: () => false,
     propose: (command) => Promise.resolve().then(() => deliver(() => apply(command))),
     catchUp: () => Promise.resolve(),
   });

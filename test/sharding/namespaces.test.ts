@@ -36,8 +36,8 @@ function step(map: ClusterMap, voters: readonly NodeId[] | null, waitedMs = 0, d
   const rest = { term: 1, commitIndex: LogIndex(1), cost: 1, isJoint: false, learners: [] };
   const group = voters && { ...rest, shard: first, voters, alive: voters, following: voters };
   const survey = { group: () => group, hasLeader: () => group !== null };
-  const isConnected = (id: NodeId) => !down.includes(id);
-  return finish(openingStep({ map, survey, isConnected, waitedMs }, shardOf(map)));
+  const mayTake = (id: NodeId) => !down.includes(id);
+  return finish(openingStep({ map, survey, mayTake, waitedMs }, shardOf(map)));
 }
 
 const after = (map: ClusterMap, next: MapChange | null) => change(map, next ?? assert.fail());

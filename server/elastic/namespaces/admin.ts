@@ -1,5 +1,5 @@
 import type { ClusterMap, MapChange } from "../../../cluster/sharding/cluster-map.ts";
-import { planBirths } from "../../../cluster/sharding/group-sizes.ts";
+import { newGroupSize, planBirths } from "../../../cluster/sharding/group-sizes.ts";
 import {
   namespaceNamed,
   type NamespaceShard,
@@ -10,6 +10,7 @@ import {
   type NamespaceSettings,
   wrongNamespaceName,
 } from "../../../cluster/sharding/namespaces.ts";
+import { votingNodes } from "../../../cluster/sharding/readers.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../../storage/commands/meta-commands.ts";
 import { ServiceError } from "../../api/errors.ts";
@@ -21,7 +22,8 @@ import { inSlices, type Slicing } from "../shards/slices.ts";
 /** The dependencies of `NamespaceAdmin`. */
 export interface NamespaceAdminOptions extends Slicing {
   readonly map: () => ClusterMap | null;
-  readonly isConnected: (id: NodeId) => boolean;
+  readonly mayTake: (id: NodeId) => boolean;
+  readonly isDiskLow: (id: NodeId) => boolean;
   readonly propose: (command: MapCommand) => Promise<MetaOutcome>;
   /** Resolves when this node has the present map, or has waited long enough for it. */
   readonly catchUp: () => Promise<void>;
@@ -167,8 +169,13 @@ export class NamespaceAdmin implements NamespaceOperations {
   }
 
   async #firstVoter(map: ClusterMap): Promise<NodeId> {
-    const steps = planBirths(map, 1, { mayTake: this.#options.isConnected });
-    const [node] = await inSlices(steps, this.#options);
+    const nodes = votingNodes(map).map(({ id }) => id);
+    const low = nodes.filter(this.#options.isDiskLow);
+    if (low.length > 0 && 2 * (nodes.length - low.length) <= newGroupSize(map)) {
+      const detail = `too few nodes have space for a new namespace (nearly full: ${low.join(", ")})`;
+      throw new ServiceError("disk_full", `${detail}; nothing was done`);
+    }
+    const [node] = await inSlices(planBirths(map, 1, this.#options), this.#options);
     if (node === undefined) {
       throw new ServiceError("cluster_refuses", "no active node can take a namespace: add a node");
     }

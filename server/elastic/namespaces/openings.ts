@@ -13,7 +13,7 @@ export interface OpeningsOptions extends Slicing {
   readonly log: Log;
   readonly map: () => ClusterMap | null;
   readonly leadsMeta: () => boolean;
-  readonly isConnected: (id: NodeId) => boolean;
+  readonly mayTake: (id: NodeId) => boolean;
   /** Asks all nodes for their groups. */
   readonly ask: () => Promise<ReadonlyMap<NodeId, NodeReport>>;
   readonly propose: (command: MapCommand) => Promise<MetaOutcome>;
@@ -64,12 +64,12 @@ export class Openings {
 
   /** Makes one step for each namespace. A chain of epochs ensures that nothing else has changed. */
   async #step(map: ClusterMap): Promise<void> {
-    const { ask, propose, isConnected, log } = this.#options;
+    const { ask, propose, mayTake, log } = this.#options;
     const survey = new Survey(map, await ask());
     let ifEpoch = map.epoch;
     for (const shard of closedIn(map)) {
       const waitedMs = this.#askedMs - (this.#since.get(stageOf(shard)) ?? this.#askedMs);
-      const world = { map: this.#options.map() ?? map, survey, isConnected, waitedMs };
+      const world = { map: this.#options.map() ?? map, survey, mayTake, waitedMs };
       const change = await inSlices(openingStep(world, shard), this.#options);
       if (change === null) {
         continue;
