@@ -43,7 +43,7 @@ export function errorOf({ reason, node, shard }: Setback): ServiceError {
     case "disk_full":
       return new ServiceError(
         "disk_full",
-        `the disk of ${node} is nearly full, and a backup keeps it from freeing space: give the node more space, or save the keys with flotilla export`,
+        `the disk of ${node} is nearly full, and a backup keeps it from freeing space: give the node more space, or save the keys with flotilla export, which leaves out namespaces`,
         options,
       );
     case "restoring":

@@ -178,6 +178,11 @@ test("a running etcd moves into Flotilla, and on through a backup", { skip }, as
     assert.equal(await (await fetch(`${first.urls[0]}/v1/kv/e/twice`)).text(), "third");
   });
 
+  await context.test("an export of all keys says that it lacks the namespaces", async () => {
+    assert.match(await flotilla(0, "export"), /lacks the keys of namespaces: shop, half\./);
+    assert.doesNotMatch(await flotilla(0, "export", "e/"), /namespaces/);
+  });
+
   await context.test("a backup restores all namespaces, or one under another name", async () => {
     const [one, two] = [join(first.directory, "one"), join(first.directory, "two")];
     const taken = await flotilla(0, "backup", one);

@@ -2,6 +2,7 @@ import type { Caller } from "../../caller.ts";
 import { FlotillaError } from "../../errors.ts";
 import { download } from "../../large/download.ts";
 import { Entry } from "../../values.ts";
+import { listOf, parseDocument, paths } from "../../wire.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { inBase64 } from "./large-values.ts";
@@ -45,6 +46,9 @@ export async function dump(input: Input, { client, caller }: Connection): Promis
     }
     const missing = salvage?.missing ?? [];
     await file.end(missing.length + lost === 0 ? count : null);
+    if (prefix === "") {
+      await noteNamespaces(caller);
+    }
     if (missing.length > 0) {
       throw new Exit(exitCodes.unavailable, missingText(missing, count));
     }
@@ -61,6 +65,19 @@ export async function dump(input: Input, { client, caller }: Connection): Promis
     throw new Exit(code, `${text}\nThe export is incomplete: it has ${keysText(count)}.`);
   } finally {
     progress?.end();
+  }
+}
+
+/** Warns that namespaces are left out. The export is whole even if the cluster does not tell. */
+async function noteNamespaces(caller: Caller): Promise<void> {
+  const request = { method: "GET", path: paths.cluster, kind: "repeatable" } as const;
+  const shards = await caller
+    .call(request, { timeout: "2s" })
+    .then(({ body }) => listOf(parseDocument(body)["shards"]))
+    .catch(() => []);
+  const names = shards.flatMap(({ namespace }) => (typeof namespace === "string" ? namespace : []));
+  if (names.length > 0) {
+    note(`The export lacks the keys of namespaces: ${names.join(", ")}. Only a backup has them.`);
   }
 }
 
