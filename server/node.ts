@@ -96,7 +96,7 @@ export class Node {
       canStop: () => this.#cluster.elastic.requests.canStop([config.nodeId]),
     });
     this.#outages = new OutageLog(log, clock, timers, {
-      hasLeader: (shard) => this.#cluster.leaderOf(shard) !== null,
+      lacksLeader: (shard) => this.#lacksLeader(shard),
       stateOf: (peer) => this.#stateOf(peer),
     });
     this.#eventLog = new EventLog(String(directory.identity.incarnation));
@@ -392,6 +392,11 @@ export class Node {
       onTick: () => this.#ticked(),
       onEvent: (event) => this.#eventLog.add(event),
     };
+  }
+
+  #lacksLeader(shard: ShardId): boolean {
+    const exists = this.#cluster.reconciler.map?.shards.some(({ id }) => id === shard) ?? true;
+    return exists && this.#cluster.leaderOf(shard) === null;
   }
 
   #stateOf(peer: NodeId): NodeState | null {

@@ -5,7 +5,8 @@ import type { Timer, Timers } from "../runtime/timers.ts";
 
 /** The present state of the cluster. It decides whether a warning that is due is still true. */
 export interface OutageView {
-  readonly hasLeader: (shard: ShardId) => boolean;
+  /** Returns false for a shard that was deleted. */
+  readonly lacksLeader: (shard: ShardId) => boolean;
   /** Returns null for a node that is not in the cluster. */
   readonly stateOf: (peer: NodeId) => NodeState | null;
 }
@@ -150,7 +151,7 @@ export class OutageLog {
 
   #remind(peer: NodeId, outage: Outage): void {
     // `leaderChanged` is not called for a shard whose replica has left this node.
-    for (const shard of [...outage.waiting].filter(this.#view.hasLeader)) {
+    for (const shard of [...outage.waiting].filter((each) => !this.#view.lacksLeader(each))) {
       outage.waiting.delete(shard);
       this.#leaders.delete(shard);
     }

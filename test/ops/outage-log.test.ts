@@ -32,7 +32,7 @@ function setUp(view: Partial<OutageView> = {}) {
         return timer;
       },
     },
-    { hasLeader: () => false, stateOf: () => "active", ...view },
+    { lacksLeader: () => true, stateOf: () => "active", ...view },
   );
   const failures = new LastingFailures({ log, clock: () => nowMs });
   const pass = (ms: number): void => {
@@ -123,7 +123,7 @@ test("A missing connection is reported once, with its latest problem, when it la
 });
 
 test("A shard that has a leader causes no warning, even if its replica has left this node", () => {
-  const { outages, lines, warnings, pass } = setUp({ hasLeader: (shard) => shard === 1 });
+  const { outages, lines, warnings, pass } = setUp({ lacksLeader: (shard) => shard !== 1 });
   outages.leaderChanged(ShardId(1), n2, 0);
   outages.disconnected(n2, "gone");
   pass(10_000);
