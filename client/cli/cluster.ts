@@ -113,7 +113,9 @@ function fullDisks({
   return {
     problems: stopped.length > 0 ? [refusal] : [],
     notes:
-      low.length > 0 ? [`Nearly full disks: ${low.join(", ")}. Enlarge them, or delete keys.`] : [],
+      low.length > 0
+        ? [`Nearly full disks: ${low.join(", ")}. Enlarge them, or delete keys or other files.`]
+        : [],
   };
 }
 

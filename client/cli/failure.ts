@@ -47,7 +47,8 @@ const adviceByError: Readonly<Record<string, string>> = {
     "Is a node running there? Start one with `flotilla start`, or give other addresses with --endpoints or FLOTILLA_ENDPOINTS. Nodes with TLS need --ca or FLOTILLA_CA.",
   timeout: "See `flotilla status`, or give it more time with --timeout.",
   no_leader: "`flotilla status` shows whether nodes are away or have lost their data.",
-  disk_full: "Delete keys with `flotilla del`, or give the nodes more space.",
+  disk_full:
+    "Give the nodes more space, or delete keys. `flotilla doctor` names the disks and the commands.",
   key_locked:
     "The key is free when that transaction ends. Try again; if it stays locked, `flotilla status` shows which nodes are away.",
   key_moving:

@@ -84,9 +84,8 @@ export class SpaceWatch {
     if (space.state === "ok") {
       log.info({ freeBytes }, "the disk has enough free space again");
     } else {
-      const { lowBytes } = space.limits;
       log.warn(
-        { freeBytes, neededBytes: lowBytes },
+        { freeBytes, neededBytes: space.neededBytes },
         `the disk is ${space.state === "low" ? "nearly full" : "full"}: delete keys, or enlarge the disk`,
       );
     }

@@ -31,6 +31,7 @@ export interface SpaceLimits {
 }
 
 const MiB = 1024 * 1024;
+const recoveryRatio = 1.25;
 
 /** Returns the limits for a file system of this size. */
 export function spaceLimits(sizeBytes: number): SpaceLimits {
@@ -93,6 +94,11 @@ export class DiskSpace {
     return this.#longLogBytes;
   }
 
+  /** Free space at which a disk that is nearly full counts as ok again. */
+  get neededBytes(): number {
+    return Math.ceil(recoveryRatio * this.limits.lowBytes) + this.#missingBytes;
+  }
+
   /**
    * Returns whether there is enough free space to compact the whole store. The node would stop if
    * the disk became full during a compaction. The reserve counts, because it is deleted when the
@@ -115,7 +121,7 @@ export class DiskSpace {
     if (freeBytes < fullBytes) {
       await this.freeReserve();
     }
-    const margin = this.#state === "ok" ? 1 : 1.25;
+    const margin = this.#state === "ok" ? 1 : recoveryRatio;
     // The space of a missing reserve does not count as free. Otherwise, a full disk would count as
     // low when the reserve is deleted, and new entries would fill the space.
     const usableBytes = freeBytes - this.#missingBytes;

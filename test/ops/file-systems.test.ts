@@ -44,6 +44,21 @@ test("free space is counted in fragments, not in the preferred size of a write",
   assert.equal(space.state, "full");
 });
 
+test("a full disk is ok again with exactly the free space that it asks for", async (t) => {
+  const path = await temporaryDirectory(t);
+  const sizes = { bsize: 1, frsize: 1, blocks: 2 ** 26, bavail: 0 };
+  replace(t, "statfs", () => Promise.resolve(sizes));
+  const space = await DiskSpace.open(path);
+  sizes.bavail = space.neededBytes;
+  await space.look();
+  assert.equal(space.state, "ok");
+  sizes.bavail = space.limits.lowBytes - 1;
+  await space.look();
+  sizes.bavail = space.neededBytes - 1;
+  await space.look();
+  assert.equal(space.state, "low");
+});
+
 test("a directory is created although another process creates its parent at that moment", async (t) => {
   const parent = join(await temporaryDirectory(t), "shared");
   const { mkdir } = fs;
