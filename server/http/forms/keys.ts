@@ -9,7 +9,7 @@ const useKey64 = "Name such a key by ?key64=<base64url of its bytes> instead.";
  * Returns the key that follows `route` in a path. Refuses keys that clients and proxies may change
  * in a path: bytes that are not UTF-8, and the segments `.` and `..`.
  */
-export function keyOfPath(path: string, route: string): Uint8Array {
+export function keyOfPath(path: string, route: string, advice = useKey64): Uint8Array {
   if (!path.startsWith(route)) {
     throw new ServiceError(
       "no_such_route",
@@ -24,12 +24,12 @@ export function keyOfPath(path: string, route: string): Uint8Array {
     );
   }
   if (!isUtf8(key)) {
-    throw new ServiceError("bad_key", `the path's bytes are not UTF-8. ${useKey64}`);
+    throw new ServiceError("bad_key", `the path's bytes are not UTF-8. ${advice}`);
   }
   if (hasDotSegment(key)) {
     throw new ServiceError(
       "bad_key",
-      `a key with the segment . or .. cannot be in a path. ${useKey64}`,
+      `a key with the segment . or .. cannot be in a path. ${advice}`,
     );
   }
   return key;

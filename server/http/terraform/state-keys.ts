@@ -13,7 +13,7 @@ export interface StateKeys {
 
 /** Returns the keys of the state that a path names. Throws if the name cannot be a tag. */
 export function stateKeysOf(path: string): StateKeys {
-  const name = Buffer.from(keyOfPath(path, bareRoute)).toString();
+  const name = Buffer.from(keyOfPath(path, bareRoute, "Give the state another name.")).toString();
   if (name === "" || /[{}]/.test(name)) {
     throw new ServiceError("bad_key", "the name of a state must not be empty or contain { or }");
   }
