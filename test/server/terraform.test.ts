@@ -129,7 +129,7 @@ test("bad requests are refused and change nothing", async (context) => {
   for (const target of ["", "a%7Db", "%7Ba", "s?id=a", "s?ID="]) {
     assert.equal(await status("POST", target, "new"), 400, target);
   }
-  assert.match((await send("GET", "%FF")).text, /400.*Give the state another name/);
+  assert.match((await send("GET", "a%2F..%2Fb")).text, /400.*Give the state another name/);
   assert.equal(await status("POST", "n".repeat(1100), "new"), 414);
   assert.equal(await status("POST", "s", ""), 400);
   assert.equal(await status("POST", "s", "new", { "content-encoding": "gzip" }), 415);
