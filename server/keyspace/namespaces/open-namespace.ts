@@ -33,6 +33,7 @@ import { Answers } from "./answers.ts";
 import { Feed } from "./feed.ts";
 import { type Freshness, NamespaceShard, type NamespaceShardOptions } from "./namespace-shard.ts";
 import { RangeRead } from "./ranges.ts";
+import { RecentRevision } from "./recent-revision.ts";
 import { allKeys, NamespaceRights, needsOf, needsOfWatch, rangeOfKey } from "./rights.ts";
 import { Watches } from "./watches.ts";
 
@@ -50,8 +51,6 @@ type Done = Extract<NamespaceOutcome, { type: "done" }>;
 
 const confirmed = { isConfirmed: true } as const;
 const sweepPollMs = 100;
-/** Time after a write in which a replica that lacks it waits, before it answers without it. */
-const ownWriteMs = 1000;
 
 /** A namespace as its clients use it: checks their rights, and divides their requests. */
 export class OpenNamespace implements Namespace {
@@ -62,9 +61,8 @@ export class OpenNamespace implements Namespace {
   readonly #shard: NamespaceShard;
   readonly #rights: NamespaceRights;
   readonly #feed: Feed;
-  /** The newest write and compaction that this node has answered. A follower applies them later. */
-  #written = { revision: 0, atMs: -Infinity };
-  #compacted = -1;
+  readonly #written: RecentRevision;
+  readonly #compacted: RecentRevision;
 
   /** @param record returns the present settings, and throws when the namespace has been deleted */
   constructor(shard: ShardId, record: () => NamespaceRecord, options: OpenNamespaceOptions) {
@@ -75,6 +73,8 @@ export class OpenNamespace implements Namespace {
     this.#shard = new NamespaceShard(shard, options);
     this.#rights = new NamespaceRights(this.name);
     this.#feed = new Feed(this.#shard, options.clock);
+    this.#written = new RecentRevision(options.clock);
+    this.#compacted = new RecentRevision(options.clock);
   }
 
   isFull(usedBytes: number): boolean {
@@ -108,7 +108,7 @@ export class OpenNamespace implements Namespace {
   async compact(revision: number, isPhysical: boolean, call: Call): Promise<AtRevision> {
     const rule = this.#rights.rule("compact", () => [["write", allKeys]]);
     const done = await this.#command(rule, { type: "compact", revision }, call);
-    this.#compacted = Math.max(this.#compacted, revision);
+    this.#compacted.note(revision);
     return isPhysical ? this.swept(call) : done;
   }
 
@@ -186,7 +186,8 @@ export class OpenNamespace implements Namespace {
       this.#freshness(isConfirmed),
       context,
     );
-    return { ...status, compacted: Math.max(status.compacted, this.#compacted) };
+    const compacted = Math.max(status.compacted, this.#compacted.get()?.revisionMin ?? -1);
+    return { ...status, compacted };
   }
 
   watch(client: WatchClient, call: Call): WatchSet {
@@ -234,17 +235,13 @@ export class OpenNamespace implements Namespace {
   }
 
   #noteWrite<Answer extends AtRevision>(answer: Answer): Answer {
-    if (answer.revision > this.#written.revision) {
-      this.#written = { revision: answer.revision, atMs: this.#options.clock() };
-    }
+    this.#written.note(answer.revision);
     return answer;
   }
 
   /** Lets an unconfirmed read see the writes through this node, as on a member of etcd. */
   #freshness(isConfirmed: boolean): Freshness {
-    const { revision: revisionMin, atMs } = this.#written;
-    const waitMs = Math.ceil(atMs + ownWriteMs - this.#options.clock());
-    return isConfirmed || waitMs <= 0 ? { isConfirmed } : { revisionMin, waitMs };
+    return (isConfirmed ? null : this.#written.get()) ?? { isConfirmed };
   }
 
   async #lease(id: bigint, withKeys: boolean, context: RequestContext): Promise<LeaseState> {

@@ -4,6 +4,7 @@ import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { firstNamespaceShard } from "../../../cluster/sharding/namespaces.ts";
 import type { Call } from "../../../server/keyspace/call.ts";
 import type { Namespace, WatchMessage } from "../../../server/keyspace/namespace-service.ts";
+import { RecentRevision } from "../../../server/keyspace/namespaces/recent-revision.ts";
 import { put } from "../../storage/namespace/harness.ts";
 import { withCall } from "../node/calls.ts";
 import { ScriptedCluster } from "../node/scripted-cluster.ts";
@@ -68,4 +69,17 @@ test("a follower shows its clients what they have just done through it", async (
       }
     }),
   );
+});
+
+test("a node forgets a revision that a recovery may have taken back", () => {
+  let nowMs = 0;
+  const recent = new RecentRevision(() => nowMs);
+  recent.note(1e15);
+  nowMs = 400;
+  recent.note(1e15 - 1);
+  assert.deepEqual(recent.get(), { revisionMin: 1e15, waitMs: 600 });
+  nowMs = 1000;
+  assert.equal(recent.get(), null);
+  recent.note(1e9);
+  assert.deepEqual(recent.get(), { revisionMin: 1e9, waitMs: 1000 });
 });
