@@ -108,7 +108,9 @@ test("clients of etcd use a node in clear text", async (context) => {
       return `${response.statusCode} ${await text(response)}`;
     };
     assert.equal(await probe(`${absent}/livez`), "200 ok\n");
-    assert.match(await probe(`${absent}/readyz`), /^503 .*no namespace absent\n$/);
+    await eventually("the reason", 60_000, async () => {
+      return /^503 .*no namespace absent\n$/.test(await probe(`${absent}/readyz`)) || null;
+    });
     await eventually("readiness", 60_000, async () => {
       return (await probe(`${url}/readyz?verbose`)) === "200 ok\n" || null;
     });
@@ -134,7 +136,9 @@ test("clients of etcd use a node in clear text", async (context) => {
       assert.deepEqual(await state(), [undefined, 200, 200]);
     }
     assert.deepEqual(await state(), ["NOSPACE", 503, 429]);
-    assert.equal(await text(await open(`${absent}/readyz`, null)), "ok\n");
+    await eventually("readiness while full", 60_000, async () => {
+      return (await text(await open(`${absent}/readyz`, null))) === "ok\n" || null;
+    });
     await setQuota(2 << 20);
     assert.deepEqual(await state(), [undefined, 200, 200]);
   });

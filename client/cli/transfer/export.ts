@@ -72,7 +72,7 @@ export async function dump(input: Input, { client, caller }: Connection): Promis
 async function noteNamespaces(caller: Caller): Promise<void> {
   const request = { method: "GET", path: paths.cluster, kind: "repeatable" } as const;
   const shards = await caller
-    .call(request, { timeout: "2s" })
+    .call(request)
     .then(({ body }) => listOf(parseDocument(body)["shards"]))
     .catch(() => []);
   const names = shards.flatMap(({ namespace }) => (typeof namespace === "string" ? namespace : []));
