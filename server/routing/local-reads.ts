@@ -60,6 +60,9 @@ const scansMax = 8;
  */
 const freeBytes = 16 * 1024;
 
+/** Age of a state from which a replica trails. A dead leader is noticed earlier. */
+const trailingMs = 2000;
+
 /** Longest pause between two looks at a locked key. */
 const lookMsMax = 100;
 
@@ -78,6 +81,19 @@ export class LocalReads {
    */
   hosts(shard: ShardId): boolean {
     return this.#options.multiRaft.replica(shard)?.takesPart ?? false;
+  }
+
+  /**
+   * Returns whether the replica on this node has fallen far behind a leader that it can reach, for
+   * example because its disk is full.
+   */
+  trails(shard: ShardId): boolean {
+    const { multiRaft, stalenessMs } = this.#options;
+    const replica = multiRaft.replica(shard);
+    if (replica === null || replica.raft.isLeader || replica.raft.leader === null) {
+      return false;
+    }
+    return stalenessMs(replica) > trailingMs && multiRaft.isReachable(replica.raft.leader);
   }
 
   /**

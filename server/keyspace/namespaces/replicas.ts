@@ -16,7 +16,7 @@ import type { Timers } from "../../runtime/timers.ts";
 export interface NamespaceReplicasOptions {
   /** Returns the machine of a replica on this node, with all committed entries applied. */
   readonly machine: (shard: ShardId) => NamespaceMachine | null;
-  readonly localReads: () => Pick<LocalReads, "hosts" | "confirm">;
+  readonly localReads: () => Pick<LocalReads, "hosts" | "trails" | "confirm">;
   readonly clock: () => number;
   readonly timers: Timers;
 }
@@ -63,13 +63,15 @@ export class NamespaceReplicas implements NamespaceAnswerer {
     deadlineMs: number,
   ): Promise<NamespaceAnswer | null> {
     const { query, isConfirmed, revisionMin, waitMs } = question;
+    const { clock } = this.#options;
     const before = this.#machine(shard);
-    if (before === null) {
+    // Otherwise the watches on this node would stop without a sign.
+    if (before === null || this.#options.localReads().trails(shard)) {
       return null;
     }
     const isBehind = before.ownRevision < revisionMin;
     if (isBehind && waitMs > 0) {
-      await this.#wait(shard, revisionMin, waitMs);
+      await this.#wait(shard, revisionMin, Math.min(waitMs, (deadlineMs - clock()) / 2));
     } else if ((isConfirmed || isBehind) && !(await this.#confirm(shard, deadlineMs))) {
       return null;
     }

@@ -10,7 +10,11 @@ test("a list of leases is whole when a snapshot arrives while the replica reads 
   const [leader, follower] = [await NamespaceHarness.create(), await NamespaceHarness.create()];
   const replicas = new NamespaceReplicas({
     machine: () => follower.machine,
-    localReads: () => ({ hosts: () => true, confirm: () => Promise.resolve(true) }),
+    localReads: () => ({
+      hosts: () => true,
+      trails: () => false,
+      confirm: () => Promise.resolve(true),
+    }),
     clock: () => 0,
     timers: systemTimers,
   });
