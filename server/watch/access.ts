@@ -36,8 +36,8 @@ export interface WatchAccess {
   layout(): Layout;
   shardOf(key: Uint8Array): ShardId;
   /**
-   * Returns the replica of the shard on this node, or null if there is none that can serve reads.
-   * Returns the same object as long as the replica exists.
+   * Returns the replica of the shard on this node, or null if there is none that can serve reads,
+   * or if it trails its leader. Returns the same object as long as the replica exists.
    */
   source(shard: ShardId): ChangeSource | null;
   /**
@@ -112,7 +112,9 @@ export class NodeWatchAccess implements WatchAccess {
 
   source(shard: ShardId): ChangeSource | null {
     const { localReads, machine } = this.#options;
-    return localReads.hosts(shard) ? machine(shard) : null;
+    // The age of the state is known only after `machine` has applied the entries that have waited.
+    const source = localReads.hosts(shard) ? machine(shard) : null;
+    return localReads.trails(shard) ? null : source;
   }
 
   async confirm(shard: ShardId): Promise<boolean> {
