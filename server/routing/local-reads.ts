@@ -84,16 +84,22 @@ export class LocalReads {
   }
 
   /**
-   * Returns whether the replica on this node has fallen far behind a leader that it can reach, for
-   * example because its disk is full.
+   * Like `hosts`, but false if the replica has fallen far behind a leader that it can reach, for
+   * example because its disk is full. A watch of such a replica would stop without a sign.
    */
-  trails(shard: ShardId): boolean {
+  keepsUp(shard: ShardId): boolean {
     const { multiRaft, stalenessMs } = this.#options;
     const replica = multiRaft.replica(shard);
-    if (replica === null || replica.raft.isLeader || replica.raft.leader === null) {
+    if (!replica?.takesPart) {
       return false;
     }
-    return stalenessMs(replica) > trailingMs && multiRaft.isReachable(replica.raft.leader);
+    // Entries that wait to be applied would count as missing.
+    replica.catchUp();
+    const { isLeader, leader } = replica.raft;
+    if (isLeader || leader === null) {
+      return true;
+    }
+    return stalenessMs(replica) <= trailingMs || !multiRaft.isReachable(leader);
   }
 
   /**

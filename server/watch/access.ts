@@ -112,9 +112,7 @@ export class NodeWatchAccess implements WatchAccess {
 
   source(shard: ShardId): ChangeSource | null {
     const { localReads, machine } = this.#options;
-    // The age of the state is known only after `machine` has applied the entries that have waited.
-    const source = localReads.hosts(shard) ? machine(shard) : null;
-    return localReads.trails(shard) ? null : source;
+    return localReads.keepsUp(shard) ? machine(shard) : null;
   }
 
   async confirm(shard: ShardId): Promise<boolean> {

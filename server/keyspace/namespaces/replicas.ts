@@ -16,7 +16,7 @@ import type { Timers } from "../../runtime/timers.ts";
 export interface NamespaceReplicasOptions {
   /** Returns the machine of a replica on this node, with all committed entries applied. */
   readonly machine: (shard: ShardId) => NamespaceMachine | null;
-  readonly localReads: () => Pick<LocalReads, "hosts" | "trails" | "confirm">;
+  readonly localReads: () => Pick<LocalReads, "hosts" | "keepsUp" | "confirm">;
   readonly clock: () => number;
   readonly timers: Timers;
 }
@@ -63,10 +63,9 @@ export class NamespaceReplicas implements NamespaceAnswerer {
     deadlineMs: number,
   ): Promise<NamespaceAnswer | null> {
     const { query, isConfirmed, revisionMin, waitMs } = question;
-    const { clock } = this.#options;
-    const before = this.#machine(shard);
-    // Otherwise the watches on this node would stop without a sign.
-    if (before === null || this.#options.localReads().trails(shard)) {
+    const { clock, localReads, machine } = this.#options;
+    const before = localReads().keepsUp(shard) ? machine(shard) : null;
+    if (before === null) {
       return null;
     }
     const isBehind = before.ownRevision < revisionMin;

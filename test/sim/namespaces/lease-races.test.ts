@@ -12,7 +12,7 @@ test("a list of leases is whole when a snapshot arrives while the replica reads 
     machine: () => follower.machine,
     localReads: () => ({
       hosts: () => true,
-      trails: () => false,
+      keepsUp: () => true,
       confirm: () => Promise.resolve(true),
     }),
     clock: () => 0,
