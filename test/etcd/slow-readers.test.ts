@@ -41,23 +41,30 @@ function newCall() {
     lobby: new Lobby(limits),
     scheduler: schedulerOf(budget),
   };
-  const call = new PortCall({ id: "", client: "", account, trace: "" }, options, () => {});
-  return { account, call };
+  const call = new PortCall({ id: "", client: "10.0.0.9", account, trace: "" }, options, () => {});
+  return { account, call, lobby: options.lobby };
 }
 
 /** Returns a call whose client takes nothing until `read` is called. */
-async function unreadCall(context: TestContext) {
+async function unreadCall(context: TestContext, onCrowded = () => {}) {
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const { port } = server.address() as AddressInfo;
   const session = connect(`http://127.0.0.1:${port}`, { settings: { initialWindowSize: 0 } });
   context.after(() => [session.destroy(), server.close()]);
   await once(session, "localSettings");
-  openCall(session, "Watch/Watch").resume();
+  const request = openCall(session, "Watch/Watch").resume();
+  const { call, lobby } = newCall();
   const [stream] = (await once(server, "stream")) as [ServerHttp2Stream];
-  const rpc = new Rpc(new GrpcWire(stream, {}), newCall().call, limits, () => {});
+  const rpc = new Rpc(new GrpcWire(stream, {}), call, limits, onCrowded);
   stream.on("error", () => {}).on("close", () => rpc.closed());
-  return { rpc, read: () => session.settings({ initialWindowSize: 1 << 20 }) };
+  return {
+    rpc,
+    request,
+    stream,
+    lobby,
+    read: () => session.settings({ initialWindowSize: 1 << 20 }),
+  };
 }
 
 test("a stream has no room after a few small messages, until its client reads", async (context) => {
@@ -92,6 +99,20 @@ test("a client that stops reading a large answer stops its source, and is cut of
   await sent;
   assert.deepEqual([made, hasEnded, rpc.outcome], [1, true, "Canceled"]);
 });
+
+for (const [owners, retires] of [
+  [["10.0.0.1", "10.0.0.2"], 0],
+  [["10.0.0.1", "10.0.0.9"], 1],
+] as const) {
+  test(`a full lobby ${retires ? "retires those who fill it" : "leaves a quiet client's connection open"}`, async (context) => {
+    let retired = 0;
+    const { rpc, request, stream, lobby } = await unreadCall(context, () => (retired += 1));
+    owners.forEach((owner) => assert.equal(lobby.waiting.open(owner).hold(32 << 20, 1), null));
+    request.write(Buffer.alloc(32 * 1024));
+    await once(stream, "close");
+    assert.deepEqual([rpc.outcome, retired], ["Unavailable", retires]);
+  });
+}
 
 /** Measures a list of two pages. `beforePage` runs in each pass. */
 async function listOf(readsTwice: boolean, beforePage: (reading: AnswerReading) => void) {

@@ -28,6 +28,8 @@ export interface PortCallOptions extends CallOptions {
 
 /** Estimated memory of a stream that waits for the next renewal. */
 const restingBytes = 6 * 1024;
+/** Memory in the lobby from which a client is one of those that fill it. */
+const crowdingBytes = 1024 * 1024;
 
 /** A call on an etcd port. It takes part in the rotation of clients, and can wait in the lobby. */
 export class PortCall extends Call {
@@ -73,6 +75,11 @@ export class PortCall extends Call {
     }
     this.#waiting ??= this.#shareOf(this.#options.lobby.waiting);
     return this.#waiting.holding.hold(bytes, 1) === null;
+  }
+
+  /** Whether many other calls of the same client wait. */
+  get isCrowding(): boolean {
+    return (this.#waiting?.account.heldBytes ?? 0) >= crowdingBytes;
   }
 
   /** Reserves room for a message before it is read. Waits like `WaitingPart.wait`. */

@@ -43,7 +43,7 @@ export class Rpc {
   /** Time at which the call is cut off, because its client does not read. */
   #sendByMs = Infinity;
 
-  /** `onCrowded` is called if the call is refused because too many others wait. */
+  /** `onCrowded` is called if the call is refused while many others of its client wait. */
   constructor(wire: Wire, call: PortCall, limits: RpcLimits, onCrowded: () => void) {
     const patienceMs = limits.bodyTimeoutMs;
     this.#wire = wire;
@@ -52,10 +52,13 @@ export class Rpc {
     this.#waitMsMax = limits.requestTimeoutMaxMs;
     this.#requestBytesMax = limits.etcdRequestBytesMax;
     const crowded = (): void => {
+      const { isCrowding } = call;
       this.fail(noRoom);
       // Nothing counts this call, so it must not wait for its client.
       soon(() => wire.output.destroy());
-      onCrowded();
+      if (isCrowding) {
+        onCrowded();
+      }
     };
     this.#inbox = new Inbox(wire, { call, patienceMs, waitMs: () => this.#waitMs, crowded });
   }
