@@ -16,7 +16,9 @@ const pollMs = 500;
 /** Time after which a failed read is repeated. */
 const retryMs = 100;
 /** Time for which new watches of the past wait for others, to share one pass with them. */
-const gatherMs = 100;
+const gatherMs = 50;
+/** Number of times that they wait, as long as others keep arriving. */
+const gatherRoundsMax = 10;
 /** Number of revisions that are cheap enough to read for one watch. */
 const nearRevisions = 32;
 
@@ -66,7 +68,17 @@ export class Feed {
       return this.resume(follower);
     }
     this.#gathering.add(follower);
-    this.#gathered ??= this.#options.timers.after(gatherMs, () => {
+    if (this.#gathered === null) {
+      this.#gather(1);
+    }
+  }
+
+  #gather(round: number): void {
+    const { size } = this.#gathering;
+    this.#gathered = this.#options.timers.after(gatherMs, () => {
+      if (this.#gathering.size > size && round < gatherRoundsMax) {
+        return this.#gather(round + 1);
+      }
       this.#gathered = null;
       this.#gathering.forEach((each) => this.resume(each));
       this.#gathering.clear();

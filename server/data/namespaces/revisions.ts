@@ -40,6 +40,8 @@ const pageTimeoutMs = 5000;
 const revisionBytesMax = 4 * 1024 * 1024;
 /** Memory that is reserved before a page is read. Only large values make a page larger. */
 const pageBytes = 1024 * 1024;
+/** Number of pages that one read may gather, so that each watch gets their events together. */
+const gatheredPagesMax = 16;
 
 /** The events of some whole revisions, which many watches share. */
 export class Revisions {
@@ -113,14 +115,17 @@ export async function readRevisions(
 ): Promise<Revisions | null> {
   const events: NamespaceEvent[] = [];
   let from = { revision: first, sub: 0 };
-  for (let bytes = 0; bytes < revisionBytesMax; await source.shard.pause()) {
-    const page = await readPage(source, wanted, from, from.sub === 0 ? waitMs : 0);
+  for (let [pages, bytes] = [1, 0]; bytes < revisionBytesMax; pages++) {
+    const page = await readPage(source, wanted, from, pages === 1 ? waitMs : 0);
     from = page.next;
     events.push(...page.events);
-    if (from.sub === 0 || from.revision > first || page.oldest > first) {
+    bytes += bytesOfEvents(page.events);
+    const hasMore = from.revision <= Math.min(page.revision, until - 1);
+    const gathers = hasMore && pages < gatheredPagesMax && bytes < pageBytes;
+    if (page.oldest > first || (!gathers && (from.sub === 0 || from.revision > first))) {
       return new Revisions(page, events, Math.min(from.revision, until));
     }
-    bytes += bytesOfEvents(page.events);
+    await source.shard.pause();
   }
   return null;
 }

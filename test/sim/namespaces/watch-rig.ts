@@ -116,7 +116,8 @@ export class WatchRig {
 
   /** Lets 100 ms pass, and runs turns until nothing is left to do. */
   async settle(): Promise<void> {
-    for (let ms = 100; await this.turn(ms);) {
+    await this.turn(50);
+    for (let ms = 50; await this.turn(ms);) {
       ms = 0;
     }
   }

@@ -151,7 +151,7 @@ test("1,000 watches of single keys resume 10,000 changes back in few passes", as
       seen,
       numbers(1000).map((n) => expected(n).filter((revision) => revision >= startOf(n))),
     );
-    const passesMax = turnsEach > 0 ? 6 : 2;
+    const passesMax = turnsEach > 0 ? 3 : 2;
     assert.ok(rig.counts.pages <= passesMax * pagesOfPass, `${name}: ${rig.counts.pages} pages`);
   }
 });
