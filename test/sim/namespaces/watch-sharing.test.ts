@@ -238,3 +238,17 @@ test("each watch gets its part of a large revision in pages, before later events
   ]);
   assert.ok(heldMax > 1 << 20 && heldMax < 2 << 20, `${heldMax} bytes`);
 });
+
+test("a read that ends within a revision leaves all of it to the next one", async (context) => {
+  const rig = await WatchRig.create(context);
+  numbers(900).forEach((n) => rig.harness.run(put(`k${1000 + n}`, "x".repeat(2000))));
+  ["k10", "k13", "k16"].forEach((start, at) => rig.harness.run(remove(start, `k1${3 * at + 3}`)));
+  const told: number[] = [];
+  const watches = rig.stream((message) => (told.push(...revisionsIn(message)), null));
+  await watches.add(0n, rig.watch({ startRevision: 902 }));
+  await rig.settle();
+  assert.deepEqual(
+    told,
+    [902, 903, 904].flatMap((revision) => Array(300).fill(revision)),
+  );
+});

@@ -3,6 +3,7 @@ import { test } from "node:test";
 import { NodeId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import { ScriptedCluster } from "../node/scripted-cluster.ts";
+import { intactReplicas } from "../../../server/control/recovery/plan.ts";
 import { Operator } from "./operator.ts";
 
 const [n1, n2, n3] = [NodeId("n1"), NodeId("n2"), NodeId("n3")];
@@ -65,4 +66,17 @@ test("two recoveries that have banned each other stop neither side", async () =>
   assert.ok(await operator.put(n1, "a", "one"));
   assert.ok(await operator.put(n2, "a", "two"));
   assert.equal(await operator.get(n1, "a"), "one");
+});
+
+test("of the survivors, the one with the latest term and then the longest log comes first", () => {
+  const logs = { n1: [2, 90], n2: [3, 40], n3: [3, 50], n4: [1, 99] };
+  const nodes = Object.entries(logs).map(([id, [lastTerm, lastIndex]]) => {
+    const replica = { shard: 1, isIntact: true, voters: [id], lastTerm, lastIndex };
+    return [id, { replicas: [replica] }] as const;
+  });
+  const ranked = intactReplicas({ nodes: new Map(nodes) } as never, 1 as never);
+  assert.deepEqual(
+    ranked.map(({ node }) => node),
+    ["n3", "n2", "n1", "n4"],
+  );
 });

@@ -73,3 +73,21 @@ for (const isPaused of [false, true]) {
     assert.deepEqual(await scene.settled(a, b), [["1"], ["2"]]);
   });
 }
+
+test("a coordinator that hears nothing of its decision aborts no part", async () => {
+  const { scene, a, b, both } = await begin();
+  const { cluster } = scene;
+  const via = scene.followerOf(2);
+  scene.delayMs = ({ command }) => (command.type === "txn_finish" && command.commit ? 15_000 : 0);
+  scene.after = ({ command }) => {
+    if (command.type === "txn_decide") {
+      cluster.machines.forEach(({ id }) => id !== via && cluster.network.cut(id, via));
+      scene.after = () => {};
+    }
+  };
+  assert.equal(codeOf(await scene.end(scene.send(via, both))), "outcome_unknown");
+  await cluster.pass(100);
+  scene.delayMs = () => 0;
+  cluster.network.heal();
+  assert.deepEqual(await scene.settled(a, b), [["1"], ["2"]]);
+});
