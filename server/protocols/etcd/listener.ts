@@ -19,6 +19,7 @@ import type { EtcdPort } from "../../base/config/etcd.ts";
 import { inertHeaders } from "../shared/browsers.ts";
 import { schedulerOf } from "../shared/fair-scheduler.ts";
 import { systemTimers, type Timer } from "../../base/runtime/timers.ts";
+import { CallPace } from "./call-pace.ts";
 import { type PortConnection, ConnectionMemory, retire } from "./connection.ts";
 import { Dispatcher } from "./dispatcher.ts";
 import { etcdErrors, own } from "./errors.ts";
@@ -28,6 +29,8 @@ import type { EtcdParts } from "./parts.ts";
 
 /** Estimated processor time of a handshake. */
 const handshakeMs = 1;
+/** The first bytes of HTTP/2 can begin hundreds of calls, so they count for much more. */
+const firstCallsMs = 5;
 const lookMs = 1000;
 /** Maximum number of requests of HTTP/1.1 that a client may send ahead of their answers. */
 const pipelinedMax = 32;
@@ -95,6 +98,7 @@ export class Listener {
   readonly #server: Server;
   readonly #http1: HttpServer;
   readonly #entrance: ConnectionMemory;
+  readonly #pace: CallPace;
   readonly #handshakes: Handshakes;
   readonly #dispatcher: Dispatcher;
   readonly #closing = new AbortController();
@@ -108,6 +112,7 @@ export class Listener {
     this.#parts = parts;
     this.#port = port;
     this.#entrance = new ConnectionMemory(parts.lobby.waiting);
+    this.#pace = new CallPace(schedulerOf(parts.budget));
     this.#handshakes = new Handshakes(parts.certificate, () =>
       this.#connections.forEach((each) => each.certificate && retire(each, distrusted)),
     );
@@ -206,13 +211,16 @@ export class Listener {
     if (connection.socket.destroyed) {
       return;
     }
-    const { certificate, config } = this.#parts;
+    const { budget, certificate, config } = this.#parts;
     // A program that opens a thousand connections needs many seconds for its side of TLS.
     const patienceMs = certificate === null ? config.headersTimeoutMs : config.bodyTimeoutMs;
     connection.idleUntilMs = performance.now() + patienceMs;
     this.#handshakes.begin(connection, (stream, isHttp2) => {
       if (isHttp2) {
-        repairFirstCall(stream, callsMax, () => this.#beginHttp2(connection, stream));
+        const begin = (): void => this.#beginHttp2(connection, stream);
+        repairFirstCall(stream, callsMax, () =>
+          schedulerOf(budget).inSlice(connection.account, firstCallsMs, begin),
+        );
       } else {
         this.#ofSocket.set(stream, connection);
         this.#http1.emit("connection", stream);
@@ -222,7 +230,11 @@ export class Listener {
   }
 
   #beginHttp2(connection: PortConnection, socket: Socket): void {
+    if (socket.destroyed || connection.socket.destroyed) {
+      return;
+    }
     const session = performServerHandshake(socket, http2Options);
+    this.#pace.add(connection);
     connection.close = () => session.close();
     connection.countLasting = growingLimit(session);
     session.on("error", ignore);
@@ -242,6 +254,7 @@ export class Listener {
     headers: IncomingHttpHeaders,
   ): void {
     stream.on("error", ignore);
+    this.#pace.count(connection);
     if ((stream.id ?? 0) > streamIdMax) {
       retire(connection, exhausted);
     }
