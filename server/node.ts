@@ -472,9 +472,10 @@ export class Node {
     fitHeapInto(this.#config.memoryBudget);
     if (this.#ticks % diskMeasureTicks === 0) {
       this.#measureCertificates();
-      this.#observation
-        .measureDisk()
-        .catch((error: unknown) => this.#log.warn({ error }, "the disk could not be measured"));
+      this.#observation.measureDisk().catch((error: unknown) => {
+        // A stop closes the store during the measurement.
+        this.#log[this.#stopped ? "debug" : "warn"]({ error }, "the disk could not be measured");
+      });
     }
     this.#ticks += 1;
   }
