@@ -7,6 +7,12 @@ import { applyPatch, readPlantedBugs } from "./sim/planted-bugs.ts";
 const root = join(import.meta.dirname, "..");
 const read = (file: string): string => readFileSync(join(root, file), "utf8");
 
+/** Returns the names that a string or a template can stand for. */
+function patternOf(source: string): RegExp {
+  const parts = source.split(/\$\{.*?\}/).map((part) => part.replaceAll(/[^\w ]/g, "\\$&"));
+  return new RegExp(`^${parts.join(".*")}$`);
+}
+
 // Checks only that the bugs can still be planted. `npm run mutate` checks that seeds and tests find
 // them, which takes an hour.
 describe("A planted bug finds its place exactly once, and the test that it names:", () => {
@@ -18,8 +24,8 @@ describe("A planted bug finds its place exactly once, and the test that it names
         }
         if (bug.test !== null) {
           const { file, name } = bug.test;
-          const tests = read(file).matchAll(/\b(?:test|it)\(\s*"(.+?)",/g);
-          const named = [...tests].filter((found) => found[1] === name);
+          const tests = read(file).matchAll(/\b(?:test|it)\(\s*["`](.+?)["`],/g);
+          const named = [...tests].filter((found) => patternOf(found[1] ?? "").test(name));
           assert.equal(named.length, 1, `${file} must have one test "${name}"`);
         }
       });
