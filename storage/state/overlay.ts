@@ -1,4 +1,5 @@
 import { assert } from "../../cluster/assert.ts";
+import { ByteWriter } from "../codec/wire-codec.ts";
 import type { RecordPart } from "../disk/database.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 
@@ -10,8 +11,48 @@ export interface OverlayRow {
   readonly key: Uint8Array;
   /** The sealed record, or null for a deleted row. */
   readonly record: Uint8Array | null;
-  /** The large value in the record, as a view of the log entry that has brought it. */
-  readonly parts?: readonly RecordPart[];
+}
+
+/** A row whose large value stays a view of the log entry that has brought it. */
+export class SplitRow implements OverlayRow {
+  readonly id: string;
+  readonly key: Uint8Array;
+  readonly length: number;
+  /** The bytes of the record before and after the value. */
+  readonly #rest: Uint8Array;
+  readonly #value: RecordPart;
+
+  constructor(id: string, key: Uint8Array, rest: Uint8Array, value: RecordPart) {
+    this.id = id;
+    this.key = key;
+    this.length = rest.length + value.bytes.length;
+    this.#rest = rest;
+    this.#value = value;
+  }
+
+  /** A new copy of the whole record. */
+  get record(): Uint8Array {
+    return Buffer.concat(this.#pieces());
+  }
+
+  putInto(batch: StateRecords): void {
+    joined.clear();
+    this.#pieces().forEach((piece) => joined.raw(piece));
+    batch.put(this.key, joined.view(), [this.#value]);
+  }
+
+  #pieces(): readonly Uint8Array[] {
+    const { at, bytes } = this.#value;
+    return [this.#rest.subarray(0, at), bytes, this.#rest.subarray(at)];
+  }
+}
+
+/** A batch copies its input, so one buffer serves all rows. */
+const joined = new ByteWriter();
+
+/** Returns the size of a row's record, or 0 if the row is deleted. */
+export function lengthOfRow(row: OverlayRow): number {
+  return row instanceof SplitRow ? row.length : (row.record?.length ?? 0);
 }
 
 /**
@@ -39,8 +80,8 @@ export class Overlay {
   }
 
   set(row: OverlayRow): void {
-    const replaced = this.#current.get(row.id)?.record?.length ?? 0;
-    this.#changedBytes += (row.record?.length ?? 0) - replaced;
+    const replaced = this.#current.get(row.id);
+    this.#changedBytes += lengthOfRow(row) - (replaced === undefined ? 0 : lengthOfRow(replaced));
     this.#current.set(row.id, row);
   }
 
@@ -53,11 +94,13 @@ export class Overlay {
     this.#inFlight = this.#current;
     this.#current = new Map();
     this.#changedBytes = 0;
-    for (const { key, record, parts } of this.#inFlight.values()) {
-      if (record === null) {
-        batch.del(key);
+    for (const row of this.#inFlight.values()) {
+      if (row instanceof SplitRow) {
+        row.putInto(batch);
+      } else if (row.record === null) {
+        batch.del(row.key);
       } else {
-        batch.put(key, record, parts);
+        batch.put(row.key, row.record);
       }
     }
   }

@@ -27,7 +27,7 @@ import {
 } from "../disk/keys.ts";
 import { FrozenState } from "./frozen-state.ts";
 import { type FilterPool, KnownRows } from "./known-rows.ts";
-import { Overlay } from "./overlay.ts";
+import { lengthOfRow, Overlay, SplitRow } from "./overlay.ts";
 import type { RowCache } from "./row-cache.ts";
 import type { SnapshotReceiver } from "../snapshot/receiver.ts";
 import { keyInTable, type StateRow, StateScan, stateRowId } from "./state-scan.ts";
@@ -205,7 +205,7 @@ export class StateStore {
   lengthOf(table: number, key: Uint8Array): number {
     const rowKey = stateKey(this.#prefix, table, key);
     const changed = this.#overlay.get(stateRowId(rowKey));
-    const record = changed === undefined ? undefined : (changed.record?.length ?? 0);
+    const record = changed && lengthOfRow(changed);
     return record ?? this.#cache?.lengthOf(rowKey) ?? this.#stored(rowKey)?.length ?? 0;
   }
 
@@ -289,12 +289,14 @@ export class StateStore {
     }
     this.#digest.add(record);
     this.#tell(row.key, record);
-    const changed = { id: row.id, key: rowSlabs.keep(row.key), record: rowSlabs.copy(record) };
+    const key = rowSlabs.keep(row.key);
     if (tail === undefined || tail.length < (this.#database.partBytesMin ?? Infinity)) {
-      this.#overlay.set(changed);
+      this.#overlay.set({ id: row.id, key, record: rowSlabs.copy(record) });
     } else {
       const at = record.length - sealBytes - tail.length;
-      this.#overlay.set({ ...changed, parts: [{ at, bytes: tail }] });
+      record.copyWithin(at, record.length - sealBytes);
+      const rest = rowSlabs.copy(record.subarray(0, at + sealBytes));
+      this.#overlay.set(new SplitRow(row.id, key, rest, { at, bytes: tail }));
     }
   }
 
@@ -334,12 +336,13 @@ export class StateStore {
   onDurable(): boolean {
     const installed = this.#installing;
     if (installed === null) {
-      for (const { key, record, parts } of this.#overlay.staged()) {
-        if (parts === undefined || record === null) {
-          const isIndex = key[statePrefixBytes] === stateTable.namespaceHeads;
-          this.#cacheOf(key)?.written(key, record, isIndex);
+      for (const row of this.#overlay.staged()) {
+        const { key } = row;
+        if (row instanceof SplitRow) {
+          this.#cacheOf(key)?.replaced(key, row.length);
         } else {
-          this.#cacheOf(key)?.replaced(key, record.length);
+          const isIndex = key[statePrefixBytes] === stateTable.namespaceHeads;
+          this.#cacheOf(key)?.written(key, row.record, isIndex);
         }
       }
       return false;
