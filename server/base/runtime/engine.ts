@@ -38,6 +38,9 @@ export function engineFlags(nodeMajor: number): readonly string[] {
     // Shrinking the heap of an idle process discards optimized code. The next load would run at a
     // fifth of the speed for two seconds. Only Node 24 has this option.
     ...(nodeMajor === 24 ? ["--no-memory-reducer-favors-memory"] : []),
+    // V8 frees young buffers when they reach twice this size. By default, they would first cause a
+    // full collection. Only Node 24 is known to have this option.
+    ...(nodeMajor === 24 ? ["--scavenger-max-new-space-capacity-mb=4"] : []),
   ];
 }
 
