@@ -16,7 +16,7 @@ import { storeFailure } from "./failure.ts";
 import { GarbageMap } from "./garbage-map.ts";
 import { reportNativeGarbage } from "./native-memory.ts";
 import { LogSpace } from "./log-space.ts";
-import { ReadAhead } from "./read-ahead.ts";
+import { blockingDiskReads, ReadAhead } from "./read-ahead.ts";
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>;
 
@@ -55,11 +55,7 @@ export class LevelDatabase implements Database {
   readonly readAhead = new ReadAhead({
     read: (keys) => this.#level.getMany(keys),
     clock: () => performance.now(),
-    diskReads: () => {
-      const { majorPageFault, fsRead } = process.resourceUsage();
-      // `fsRead` counts blocks of 512 bytes.
-      return Math.max(majorPageFault, fsRead / 8);
-    },
+    diskReads: blockingDiskReads,
   });
   readonly garbage = new GarbageMap((key) => this.#lengthOf(key));
   readonly #level: Level;

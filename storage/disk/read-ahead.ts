@@ -1,3 +1,5 @@
+import { readFileSync } from "node:fs";
+
 /** Time above which a read counts as slow. A read from the system's cache takes microseconds. */
 const slowMs = 0.3;
 /** Most time that one slow read counts for, and the time that each fast read makes up for. */
@@ -22,6 +24,22 @@ export interface ReadAheadOptions {
   readonly clock: () => number;
   /** Returns the number of pages that the process has read from a disk, not from a cache. */
   readonly diskReads: () => number;
+}
+
+/**
+ * Returns the number of pages for which the event loop has waited. Other threads, such as those of
+ * the collector of payloads, count only where the system cannot tell them apart.
+ */
+export function blockingDiskReads(): number {
+  try {
+    const [, bytes] =
+      /^read_bytes: (\d+)/m.exec(readFileSync("/proc/thread-self/io", "utf8")) ?? [];
+    return Number(bytes) / 4096;
+  } catch {
+    const { majorPageFault, fsRead } = process.resourceUsage();
+    // `fsRead` counts blocks of 512 bytes.
+    return Math.max(majorPageFault, fsRead / 8);
+  }
 }
 
 interface Job {
