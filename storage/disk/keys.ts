@@ -57,6 +57,9 @@ export const keyDeadlinesTable = 8;
 /** The table of the chunks of large values, the only other one with payloads. */
 export const chunksTable = 41;
 
+/** Number of the table with the versions of a namespace's keys. */
+export const namespaceChangesTable = 51;
+
 /**
  * Length of `[kind][shard][generation]`, the start of every state key. Only this part of the key
  * differs between replicas.

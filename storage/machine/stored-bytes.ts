@@ -32,7 +32,7 @@ export const noEstimate: Estimate = { storedBytes: 0, sharedBytes: 0, end: () =>
 const searchShare = 1 / 4;
 
 /** Size from which a put covers the read of the old value. */
-const coveringBytesMin = 16 * 1024;
+const coveringBytesMin = 1024;
 
 type KeyOperation = TransactionOperation | Extract<Command, { type: "touch" }>;
 

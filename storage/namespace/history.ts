@@ -214,7 +214,7 @@ export class History {
   }
 
   #add(row: FoundRow, change: Change): void {
-    this.#store.put(row, changeField.write, change);
+    this.#store.put(row, changeField.write, change, change.value);
     this.counters.usedBytes += bytesOfVersion(change);
   }
 

@@ -1,5 +1,5 @@
 import { Buffer } from "node:buffer";
-import { isSealed, sealRecord } from "../disk/checksum.ts";
+import { crc32c, isSealed, sealBytes, sealRecord } from "../disk/checksum.ts";
 import { type Database, type DatabaseBatch, type KeyRange, pairsOf } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { prefixRange, readU32, recordKind, successor } from "../disk/keys.ts";
@@ -8,9 +8,17 @@ import { decodeStub, type Pointer, type Stub } from "./stub.ts";
 
 /** Length of `[backReference][file][offset]`. The key of the row follows. */
 const prefixBytes = 9;
-/** Number of back references per step. The event loop looks up a row for each of them. */
-const referencesPerStep = 64;
-const noBytes = new Uint8Array(0);
+/** Size below which a payload is verified sooner than its row is found. */
+const summedBytesMax = 16 * 1024;
+const sumBytes = 8;
+
+/** A back reference. Its row may point elsewhere by now. */
+export interface BackReference {
+  readonly key: Uint8Array;
+  readonly offset: number;
+  /** Length and CRC32C of a small payload. Null for large ones, and for those of release 0.2.0. */
+  readonly sum: { readonly length: number; readonly crc: number } | null;
+}
 
 /** A row that points to a payload. A row has at most one pointer. */
 export interface LiveRow {
@@ -19,10 +27,19 @@ export interface LiveRow {
   readonly pointer: Pointer;
 }
 
-/** Records in the batch that the row with this key points to `extent`. */
-export function putReference(batch: DatabaseBatch, rowKey: Uint8Array, extent: Extent): void {
+/** Records in the batch that the row with this key points to `extent`, which has these bytes. */
+export function putReference(
+  batch: DatabaseBatch,
+  rowKey: Uint8Array,
+  extent: Extent,
+  bytes: Uint8Array,
+): void {
   const key = referenceKey(rowKey, extent);
-  batch.put(key, sealRecord(key, noBytes));
+  const body = Buffer.allocUnsafe(bytes.length < summedBytesMax ? sumBytes : 0);
+  if (body.length > 0) {
+    body.writeUInt32BE(crc32c(bytes), body.writeUInt32BE(bytes.length));
+  }
+  batch.put(key, sealRecord(key, body));
 }
 
 /** Returns the key `[backReference][file][offset][row key]`. */
@@ -50,29 +67,36 @@ export function rowAt(
 }
 
 /**
- * Returns the rows that point to a file, in the order of their offsets. Throws StoreFailure
- * `corrupt` if a back reference is damaged, because its row is then unknown.
+ * Returns the back references of a file in steps, in the order of their offsets. Throws
+ * StoreFailure `corrupt` if one is damaged, because its row is then unknown.
  */
-export async function* liveRowsOf(state: Database, file: number): AsyncGenerator<LiveRow> {
+export async function* referenceStepsOf(
+  state: Database,
+  file: number,
+  perStep: number,
+): AsyncGenerator<readonly BackReference[]> {
   const iterator = state.iterate(referencesOf(file));
   try {
-    for (;;) {
-      const pairs = await iterator.next(referencesPerStep);
-      if (pairs.length === 0) {
-        return;
-      }
-      for (const [key, value] of pairs) {
+    for (let pairs; (pairs = await iterator.next(perStep)).length > 0;) {
+      yield pairs.map(([key, value]) => {
         if (!isSealed(key, value)) {
           throw new StoreFailure("corrupt", `a back reference of payload file ${file} is damaged`);
         }
-        const row = rowAt(state, key.subarray(prefixBytes), { file, offset: readU32(key, 5) });
-        if (row !== null) {
-          yield row;
-        }
-      }
+        const hasSum = value.length === sumBytes + sealBytes;
+        const sum = hasSum ? { length: readU32(value, 0), crc: readU32(value, 4) } : null;
+        return { key: key.subarray(prefixBytes), offset: readU32(key, 5), sum };
+      });
     }
   } finally {
     await iterator.close();
+  }
+}
+
+/** Returns the rows that point to a file. Throws like `referenceStepsOf`. */
+export async function* liveRowsOf(state: Database, file: number): AsyncGenerator<LiveRow> {
+  // The steps are short, because the event loop looks up a row for each reference.
+  for await (const references of referenceStepsOf(state, file, 64)) {
+    yield* references.flatMap(({ key, offset }) => rowAt(state, key, { file, offset }) ?? []);
   }
 }
 

@@ -21,7 +21,11 @@ export interface PayloadCollectorOptions {
 export type Effort = "normal" | "urgent" | "forced";
 
 /** The share of garbage from which a file is collected. */
-const garbageShare = { changing: 1 / 2, quiet: 1 / 10, forced: 1 / 50 };
+const garbageShare = { changing: 3 / 4, crowded: 1 / 2, quiet: 1 / 10, forced: 1 / 50 };
+/** Size of all files, relative to their live bytes, from which they count as crowded. */
+const crowdedRatio = 1.75;
+/** Number of files that a round counts after a start. Each takes up to 8,000 reads of rows. */
+const countsPerRound = 6;
 /** A closed file below this share of the maximum size is merged with others. */
 const smallShare = 1 / 16;
 
@@ -57,11 +61,15 @@ export class PayloadCollector {
     for (const info of this.#dueCounts(nowMs, effort)) {
       await this.#count(info);
     }
-    const chosen = [...table.infos.values()]
-      .filter((info) => this.#isWorthIt(info, nowMs, effort))
-      .map((info) => ({ info, liveBytes: info.liveBytes }))
-      .sort((a, b) => a.liveBytes - b.liveBytes);
-    for (const { info } of chosen) {
+    const files = [...table.infos.values()]
+      .map((info) => ({ info, bytes: info.bytes, liveBytes: info.liveBytes }))
+      .sort((a, b) => a.liveBytes * b.bytes - b.liveBytes * a.bytes);
+    let excessBytes = files.reduce((sum, it) => sum + it.bytes - crowdedRatio * it.liveBytes, 0);
+    for (const { info, bytes, liveBytes } of files) {
+      if (!this.#isWorthIt(info, nowMs, effort, excessBytes > 0)) {
+        continue;
+      }
+      excessBytes -= bytes - liveBytes;
       table.checkUsable();
       for (const { appender } of [log, state]) {
         if (appender.current === info) {
@@ -81,7 +89,11 @@ export class PayloadCollector {
   /** Returns the files without a count, and now and then another one to correct its estimate. */
   #dueCounts(nowMs: number, effort: Effort): readonly FileInfo[] {
     const infos = [...this.#options.table.infos.values()];
-    const due = infos.filter(({ live }) => live === null || effort === "forced");
+    const uncounted = infos.filter(({ isCounted }) => !isCounted);
+    const due =
+      effort === "forced"
+        ? infos
+        : uncounted.slice(0, effort === "normal" ? countsPerRound : Infinity);
     if (due.length > 0 || nowMs < this.#nextCountMs) {
       return due;
     }
@@ -99,9 +111,10 @@ export class PayloadCollector {
       }
     });
     info.live = live;
+    info.isCounted = true;
   }
 
-  #isWorthIt(info: FileInfo, nowMs: number, effort: Effort): boolean {
+  #isWorthIt(info: FileInfo, nowMs: number, effort: Effort, isCrowded: boolean): boolean {
     const { log, limits } = this.#options;
     const { bytes, liveBytes } = info;
     const before = this.#seen.get(info);
@@ -122,8 +135,8 @@ export class PayloadCollector {
     } else if (isSmall) {
       return true;
     }
-    const { changing, quiet, forced } = garbageShare;
-    const share = effort === "forced" ? forced : isQuiet ? quiet : changing;
+    const { changing, crowded, quiet, forced } = garbageShare;
+    const share = effort === "forced" ? forced : isQuiet ? quiet : isCrowded ? crowded : changing;
     return bytes - liveBytes >= share * bytes;
   }
 

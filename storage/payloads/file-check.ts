@@ -1,7 +1,7 @@
-import { isSealed } from "../disk/checksum.ts";
+import { crc32c, isSealed } from "../disk/checksum.ts";
 import type { Database } from "../disk/database.ts";
 import { statePrefixBytes } from "../disk/keys.ts";
-import { type LiveRow, liveRowsOf } from "./back-references.ts";
+import { type LiveRow, liveRowsOf, referenceStepsOf, rowAt } from "./back-references.ts";
 import type { FileTable } from "./file-table.ts";
 import type { ReadFault } from "./payload-files.ts";
 import type { CollectedRow } from "./state-payloads.ts";
@@ -17,17 +17,45 @@ export interface CheckedRow extends CollectedRow {
   readonly fault: ReadFault | null;
 }
 
-/** Reads and verifies the rows that point to a file, some at a time. */
+/**
+ * Verifies small payloads with the checksums in their back references, and calls `onIntact` for
+ * each, whether it is live or not. Returns the rows that point to the other payloads of the file.
+ */
+export async function* unprovenRowsOf(
+  state: Database,
+  table: FileTable,
+  file: number,
+  onIntact: (rowKey: Uint8Array, bytes: number) => void,
+): AsyncGenerator<LiveRow> {
+  for await (const references of referenceStepsOf(state, file, 256)) {
+    const summed = references.flatMap(({ offset, sum }) =>
+      sum ? [offset, offset + sum.length] : [],
+    );
+    const start = summed[0] ?? 0;
+    const span = Buffer.allocUnsafe(Math.max(start, ...summed) - start);
+    await table.files.read(span.length > 0 ? [{ file, offset: start, target: span }] : []);
+    for (const { key, offset, sum } of references) {
+      if (sum && crc32c(span, 0, offset - start, offset - start + sum.length) === sum.crc) {
+        onIntact(key, sum.length);
+      } else {
+        yield* [rowAt(state, key, { file, offset })].filter((row) => row !== null);
+      }
+    }
+  }
+}
+
+/** Reads and verifies rows that point to a file, some at a time. By default, these are all. */
 export async function* checkedRowsOf(
   state: Database,
   table: FileTable,
   file: number,
+  found: AsyncIterable<LiveRow> = liveRowsOf(state, file),
 ): AsyncGenerator<readonly CheckedRow[]> {
   const endView = table.openView();
   try {
     let rows: LiveRow[] = [];
     let bytes = 0;
-    for await (const row of liveRowsOf(state, file)) {
+    for await (const row of found) {
       rows.push(row);
       bytes += row.pointer.length;
       if (bytes >= stepBytes) {

@@ -20,11 +20,14 @@ export class FileInfo {
    * counted yet. The estimate chooses files to collect, but never justifies a deletion.
    */
   live: Map<string, number> | null;
+  /** Whether `live` leaves out the garbage of earlier processes. */
+  isCounted: boolean;
 
   constructor(number: number, bytes: number, isNew: boolean) {
     this.number = number;
     this.bytes = bytes;
     this.isOpen = isNew;
+    this.isCounted = isNew;
     this.live = isNew ? new Map() : null;
   }
 

@@ -22,8 +22,11 @@ export class LogPayloads extends ResolvingDatabase {
     this.#origins = origins;
     this.#isIndexed = table.infos.size === 0;
     this.#rules = {
-      largeParts: (_key, _value, parts) =>
-        parts.filter(({ bytes }) => bytes.length >= limits.payloadBytesMin),
+      largeParts: (_key, _value, parts) => {
+        const large = parts.filter(({ bytes }) => bytes.length >= limits.payloadBytesMin);
+        const turnBytes = large.reduce((sum, { bytes }) => sum + bytes.length, 0);
+        return turnBytes >= limits.turnBytesMin ? large : [];
+      },
       changes: () => {},
       write: (batch, records, sync) => this.#write(batch, records, sync),
     };

@@ -2,6 +2,8 @@
 export interface PayloadLimits {
   /** Size from which an entry or a value is stored in a payload file. */
   readonly payloadBytesMin: number;
+  /** Size of such entries from which a turn writes them to a file, which costs it a second sync. */
+  readonly turnBytesMin: number;
   /** Size from which a file takes no more payloads. */
   readonly fileBytesMax: number;
   /** Interval of the collector's rounds. */
@@ -12,7 +14,8 @@ export interface PayloadLimits {
 
 /** The limits of a node, unless its disk is small. Tests use smaller ones. */
 export const payloadLimits: PayloadLimits = {
-  payloadBytesMin: 16 * 1024,
+  payloadBytesMin: 2 * 1024,
+  turnBytesMin: 32 * 1024,
   fileBytesMax: 16 * 1024 * 1024,
   roundMs: 2000,
   quietMs: 20_000,

@@ -4,7 +4,7 @@ import { textOf } from "../disk/key-ranges.ts";
 import { prefixRange, recordKind, statePrefixBytes } from "../disk/keys.ts";
 import { referencedFiles } from "./back-references.ts";
 import { PayloadCollector, type Effort } from "./collector.ts";
-import { checkedRowsOf } from "./file-check.ts";
+import { checkedRowsOf, unprovenRowsOf } from "./file-check.ts";
 import { countLive, FileTable } from "./file-table.ts";
 import { LogPayloads } from "./log-payloads.ts";
 import { Origins } from "./origins.ts";
@@ -118,8 +118,14 @@ export class PayloadStore {
     const live = new Map<string, number>();
     // One range for each state is enough, because its whole replica is replaced.
     const keys = new Map<string, KeyRange>();
+    const { inner } = this.#state;
+    let isCounted = true;
+    const unproven = unprovenRowsOf(inner, this.#table, file, (key, bytes) => {
+      countLive(live, key, bytes);
+      isCounted = false;
+    });
     try {
-      for await (const rows of checkedRowsOf(this.#state.inner, this.#table, file)) {
+      for await (const rows of checkedRowsOf(inner, this.#table, file, unproven)) {
         for (const { key, pointer, isIntact, fault } of rows) {
           countLive(live, key, pointer.length);
           const state = key.subarray(0, statePrefixBytes);
@@ -138,8 +144,8 @@ export class PayloadStore {
       return { why: error.message, keys: [allStates], isOfReferences: true };
     }
     const info = this.#table.infos.get(file);
-    if (info !== undefined) {
-      info.live ??= live;
+    if (info?.live === null) {
+      Object.assign(info, { live, isCounted });
     }
     return keys.size === 0 ? null : { why, keys: [...keys.values()], isOfReferences: false };
   }

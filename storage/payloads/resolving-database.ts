@@ -13,6 +13,11 @@ import type { FileRead } from "./payload-files.ts";
 import { payloadsAhead } from "./payloads-ahead.ts";
 import { decodeStub, expandStub, type Stub } from "./stub.ts";
 
+/** Size from which an iterator reads a payload on another thread. */
+const threadBytesMin = 16 * 1024;
+
+type ReadAll = (reads: readonly FileRead[]) => Promise<void>;
+
 /**
  * A Database whose readers get whole records, although some are stored as stubs. Its snapshots and
  * iterators keep the files that they may need. Subclasses decide how records are written.
@@ -50,19 +55,39 @@ export abstract class ResolvingDatabase implements Database {
       this.onStub(key, stub);
     }
     const { record, reads } = expandStub(stub);
+    reads.forEach((read) => this.#readNow(read));
+    return record;
+  }
+
+  #readNow(read: FileRead): void {
     const { readAhead } = this.inner;
     const startedMs = readAhead === undefined ? 0 : performance.now();
     try {
-      for (const read of reads) {
-        if (this.table.files.readSync(read) !== null) {
-          this.table.suspects.add(read.file);
-        }
+      if (this.table.files.readSync(read) !== null) {
+        this.table.suspects.add(read.file);
       }
     } catch (error) {
       throw this.table.fail(error);
     }
     readAhead?.blocked?.(performance.now() - startedMs);
-    return record;
+  }
+
+  /** Reads small payloads at once while the disk is warm. A thread would cost ten times as much. */
+  async #read(reads: readonly FileRead[]): Promise<void> {
+    const later: FileRead[] = [];
+    for (const read of reads) {
+      if (read.target.length < threadBytesMin && this.inner.readAhead?.isCold === false) {
+        this.#readNow(read);
+      } else {
+        later.push(read);
+      }
+    }
+    if (later.length > 0) {
+      const faults = await this.table.files.read(later).catch((error: unknown) => {
+        throw this.table.fail(error);
+      });
+      faults.forEach(({ file }) => this.table.suspects.add(file));
+    }
   }
 
   iterate(range: KeyRange, options: IterateOptions = {}): DatabaseIterator {
@@ -71,7 +96,10 @@ export abstract class ResolvingDatabase implements Database {
       range,
       snapshot === undefined ? options : { ...options, snapshot: innerOf(snapshot) },
     );
-    return keysOnly === true ? inner : new ResolvingIterator(inner, this.table, needsValue);
+    const read = (reads: readonly FileRead[]): Promise<void> => this.#read(reads);
+    return keysOnly === true
+      ? inner
+      : new ResolvingIterator(inner, read, this.table.openView(), needsValue);
   }
 
   snapshot(): DatabaseSnapshot {
@@ -115,18 +143,23 @@ const stepBytesMax = 1024 * 1024;
 
 class ResolvingIterator implements DatabaseIterator {
   readonly #inner: DatabaseIterator;
-  readonly #table: FileTable;
+  readonly #read: ReadAll;
   readonly #needsValue: IterateOptions["needsValue"];
   readonly #endView: () => void;
   /** Pairs that were read from the database, but did not fit into the last step. */
   #left: readonly DatabasePair[] = [];
   #step: Promise<unknown> | null = null;
 
-  constructor(inner: DatabaseIterator, table: FileTable, needsValue: IterateOptions["needsValue"]) {
+  constructor(
+    inner: DatabaseIterator,
+    read: ReadAll,
+    endView: () => void,
+    needsValue: IterateOptions["needsValue"],
+  ) {
     this.#needsValue = needsValue;
     this.#inner = inner;
-    this.#table = table;
-    this.#endView = table.openView();
+    this.#read = read;
+    this.#endView = endView;
   }
 
   next(count: number): Promise<readonly DatabasePair[]> {
@@ -156,10 +189,7 @@ class ResolvingIterator implements DatabaseIterator {
     }
     this.#left = stored.slice(pairs.length);
     if (reads.length > 0) {
-      const faults = await this.#table.files.read(reads).catch((error: unknown) => {
-        throw this.#table.fail(error);
-      });
-      faults.forEach(({ file }) => this.#table.suspects.add(file));
+      await this.#read(reads);
     }
     return pairs;
   }

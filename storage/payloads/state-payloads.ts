@@ -8,7 +8,13 @@ import {
   type RecordPart,
 } from "../disk/database.ts";
 import { textOf } from "../disk/key-ranges.ts";
-import { chunksTable, recordKind, statePrefixBytes, userKeysTable } from "../disk/keys.ts";
+import {
+  chunksTable,
+  namespaceChangesTable,
+  recordKind,
+  statePrefixBytes,
+  userKeysTable,
+} from "../disk/keys.ts";
 import { Appender } from "./appender.ts";
 import {
   type LiveRow,
@@ -101,7 +107,7 @@ export class StatePayloads extends ResolvingDatabase {
           if (now !== null) {
             const pointers = [{ ...extent, at: now.pointer.at }];
             batch.put(row.key, encodeStub(row.key, { pointers, rest: now.stub.rest }));
-            putReference(batch, row.key, extent);
+            putReference(batch, row.key, extent, row.bytes);
             // If damage loses this batch, the old reference shows that the row needs a lost file.
             batch.del(referenceKey(row.key, row.pointer));
             this.#count(row.key, row.pointer, -1);
@@ -139,7 +145,8 @@ export class StatePayloads extends ResolvingDatabase {
     parts: readonly RecordPart[],
   ): readonly RecordPart[] {
     const table = key[0] === recordKind.state ? key[statePrefixBytes] : undefined;
-    const isOfUser = table === userKeysTable || table === chunksTable;
+    const isOfUser =
+      table === userKeysTable || table === chunksTable || table === namespaceChangesTable;
     if (value.length < this.partBytesMin || !isOfUser) {
       return noParts;
     }
@@ -161,7 +168,7 @@ export class StatePayloads extends ResolvingDatabase {
         isAppended ||= origin === null;
         const extent = origin ?? this.appender.add(bytes);
         batch.put(key, encodeStub(key, { pointers: [{ ...extent, at }], rest }));
-        putReference(batch, key, extent);
+        putReference(batch, key, extent, bytes);
         return { ...extent, key };
       }),
     );
@@ -192,8 +199,9 @@ export class StatePayloads extends ResolvingDatabase {
     this.#recent.delete(hash);
     this.#recent.set(hash, extent);
     if (this.#recent.size > recentRowsMax) {
-      const [oldest = hash] = this.#recent.keys();
-      this.#recent.delete(oldest);
+      // Many go at once, because each new iterator has to pass all deleted entries.
+      const oldest = [...this.#recent.keys()].slice(0, recentRowsMax / 4);
+      oldest.forEach((each) => this.#recent.delete(each));
     }
   }
 

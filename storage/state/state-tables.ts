@@ -1,4 +1,9 @@
-import { chunksTable, keyDeadlinesTable, userKeysTable } from "../disk/keys.ts";
+import {
+  chunksTable,
+  keyDeadlinesTable,
+  namespaceChangesTable,
+  userKeysTable,
+} from "../disk/keys.ts";
 
 /**
  * Numbers of the tables of a shard's state. The number is the byte after the generation in a state
@@ -81,7 +86,7 @@ export const stateTable = {
   /** One row of a namespace: its revision and other counters. */
   namespaceCounters: 50,
   /** Revision and number -> a change of a key. */
-  namespaceChanges: 51,
+  namespaceChanges: namespaceChangesTable,
   /** Key -> its newest change. */
   namespaceHeads: 52,
   /** Number -> a page of the tree of keys. */

@@ -92,7 +92,13 @@ function withCrashPoints(database: Database): Database {
   };
 }
 
-const payloadLimits = { payloadBytesMin: 100, fileBytesMax: 2000, roundMs: 0, quietMs: 0 };
+const payloadLimits = {
+  payloadBytesMin: 100,
+  turnBytesMin: 150,
+  fileBytesMax: 2000,
+  roundMs: 0,
+  quietMs: 0,
+};
 
 if (reach("before", "open")) {
   die();

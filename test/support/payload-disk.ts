@@ -17,8 +17,15 @@ export type Perform = (change: () => void, needsSpace: boolean) => Promise<void>
 
 /** Returns limits with which a few small writes fill files and keep the collector busy. */
 export function smallPayloadLimits(random: Prng): PayloadLimits {
+  const [payloadBytesMin, turnBytesMin] = random.pick([
+    [4, 0],
+    [4, 150],
+    [60, 0],
+    [2048, 32 * 1024],
+  ] as const);
   return {
-    payloadBytesMin: random.pick([4, 4, 60, 16 * 1024]),
+    payloadBytesMin,
+    turnBytesMin,
     fileBytesMax: random.pick([500, 4000]),
     roundMs: random.pick([100, 1000]),
     quietMs: 1000,

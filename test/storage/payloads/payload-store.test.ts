@@ -103,6 +103,57 @@ test("deleted, overwritten and cleared values return their space by themselves",
   assert.equal(await store.state.sizeOf({ gte: empty, lt: Uint8Array.of(0xff) }), 0);
 });
 
+test("a turn with few large entries needs no file, and its values get one later", async () => {
+  const { disk, random, store } = await filled(0);
+  const value = random.bytes(300);
+  await writeTurn(store, 2, value);
+  assert.equal(disk.appendedBytes, 0);
+  await writeRow(store, 1, value);
+  assert.deepEqual([disk.appendedBytes, readRow(store, 1)], [300, value]);
+});
+
+test("steady overwrites take less than twice the space, and few values are moved", async () => {
+  const { disk, random, inner, store: first } = await filled(0);
+  await first.close();
+  const limits = { ...smallLimits, fileBytesMax: 40_000, quietMs: Infinity };
+  const store = new PayloadStore({ ...inner, files: disk.open(async (run) => run()), limits });
+  const [rows, writes] = [600, 3000];
+  let bytesMax = 0;
+  for (let at = 0; at < rows + writes; at += 1) {
+    const value = Buffer.alloc(1000, at);
+    await writeTurn(store, at + 2, value);
+    await writeRow(store, at < rows ? at : random.range(0, rows - 1), value);
+    store.tick(at, false);
+    await setImmediate();
+    bytesMax = Math.max(bytesMax, disk.bytes);
+  }
+  assert.ok(bytesMax < 2 * rows * 1000, `${bytesMax} bytes`);
+  const moved = disk.appendedBytes / 1000 - rows - writes;
+  assert.ok(moved > 0 && moved < writes / 2, `${moved} moves`);
+});
+
+test("a start verifies small values without their rows, and counts the garbage later", async (context) => {
+  const { disk, inner, open, store } = await filled(80);
+  for (let name = 0; name < 80; name += 2) {
+    await writeRow(store, name, null);
+  }
+  await store.close();
+  const next = open();
+  const reads = context.mock.method(inner.state, "getSync");
+  assert.deepEqual([await verifyAll(next), reads.mock.callCount()], [[], 0]);
+  await idle(next);
+  assert.equal(disk.bytes, 40_000);
+});
+
+test("a flipped bit in a small value is found at the start", async () => {
+  const { disk, open, store } = await filled(4);
+  await store.close();
+  for (const { bytes } of disk.files.values()) {
+    bytes[2500] = (bytes[2500] ?? 0) ^ 1;
+  }
+  assert.equal((await verifyAll(open())).length, 1);
+});
+
 test("the next process collects the garbage that it finds", async () => {
   const { disk, open, store } = await filled(40);
   for (let name = 0; name < 40; name += 2) {

@@ -14,6 +14,7 @@ import type { PayloadStore } from "../../../storage/payloads/payload-store.ts";
 
 export const smallLimits: PayloadLimits = {
   payloadBytesMin: 200,
+  turnBytesMin: 400,
   fileBytesMax: 8000,
   roundMs: 10,
   quietMs: 100,
