@@ -84,11 +84,21 @@ function isRecent(atMs: number, nowMs: number): boolean {
   return nowMs - atMs <= windowMs;
 }
 
+/**
+ * A node that uses all the time of its container is saturated, however idle the machine is. Below
+ * one processor, the whole allowance of the container counts as one.
+ */
 function useBetween(first: NodeLoad, last: NodeLoad): Use {
   const elapsedMs = last.uptimeMs - first.uptimeMs;
+  const limit = last.processorLimit ?? Infinity;
+  const used = (last.processorMs - first.processorMs) / elapsedMs;
+  const idle = Math.min((last.machineIdleMs - first.machineIdleMs) / elapsedMs, limit - used);
   return {
-    eventLoop: (last.loopBusyMs - first.loopBusyMs) / elapsedMs,
-    idleProcessors: (last.machineIdleMs - first.machineIdleMs) / elapsedMs,
+    eventLoop: Math.max(
+      (last.loopBusyMs - first.loopBusyMs) / elapsedMs,
+      Math.min(1, used / limit),
+    ),
+    idleProcessors: Math.max(0, idle) / Math.min(1, limit),
     leaderships: last.leaderships,
   };
 }

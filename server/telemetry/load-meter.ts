@@ -1,7 +1,7 @@
 import { performance } from "node:perf_hooks";
 import type { Query } from "../../storage/commands/queries.ts";
 import { loadBoundsMs, type NodeLoad, type WorkCount } from "../base/api/node-load.ts";
-import { measureProcessors } from "../base/runtime/processors.ts";
+import { measureProcessors, processorLimit } from "../base/runtime/processors.ts";
 import type { DiskSnapshot } from "./metrics-source.ts";
 import type { Instruments } from "./instruments.ts";
 import type { Sample } from "./tally.ts";
@@ -30,6 +30,7 @@ export function measureLoad(
     processorMs: (user + system) / 1000,
     machineIdleMs: processors.idleMs,
     machineProcessors: processors.count,
+    processorLimit: processorLimit(),
     memoryBytes: process.memoryUsage.rss(),
     disk: disk?.sizeBytes
       ? {

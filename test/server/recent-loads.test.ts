@@ -1,9 +1,13 @@
 import assert from "node:assert/strict";
+import { mkdir, writeFile } from "node:fs/promises";
+import { dirname, join } from "node:path";
 import { test } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
+import { processorLimit } from "../../server/base/runtime/processors.ts";
 import { RecentLoads } from "../../server/routing/recent-loads.ts";
 import type { LoadByNode } from "../../server/routing/node-loads.ts";
 import { idleLoad } from "../support/loads.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 
 const [n1, n2] = [NodeId("n1"), NodeId("n2")];
 
@@ -56,4 +60,40 @@ test("a node that has restarted, is lost or was not asked for long has no known 
   state.isConnected = false;
   await pass(1000);
   assert.equal(await pass(10), null);
+});
+
+test("a node that uses all the time of its container is saturated on an idle machine", () => {
+  const useAt = (cores: number) => {
+    let nowMs = 0;
+    const own = () => {
+      const times = { uptimeMs: nowMs, loopBusyMs: nowMs / 8, machineIdleMs: 7 * nowMs };
+      return { ...idleLoad, ...times, processorMs: cores * nowMs, processorLimit: 0.5 };
+    };
+    const loads = new RecentLoads(n1, { own, all: () => Promise.resolve(new Map()) }, () => nowMs);
+    return [1000, 2000].map((ms) => ((nowMs = ms), loads.of(n1)))[1];
+  };
+  assert.deepEqual(useAt(0.5), { eventLoop: 1, idleProcessors: 0, leaderships: 0 });
+  assert.deepEqual(useAt(0.125), { eventLoop: 0.25, idleProcessors: 0.75, leaderships: 0 });
+});
+
+test("the limit of a container is the lowest one of its groups", async (context) => {
+  const v1 = "sys/fs/cgroup/cpu/cpu.cfs";
+  for (const [groups, files, limit] of [
+    ["0::/\n", { "sys/fs/cgroup/cpu.max": "max 100000\n" }, null],
+    ["0::/a/b\n", { "sys/fs/cgroup/a/cpu.max": "5 10\n", "sys/fs/cgroup/a/b/cpu.max": "9 3" }, 0.5],
+    [
+      "3:cpuset:/\n2:cpu,cpuacct:/docker/x\n",
+      { [`${v1}_quota_us`]: "150\n", [`${v1}_period_us`]: "100\n" },
+      1.5,
+    ],
+    ["1:cpu:/\n", { [`${v1}_quota_us`]: "-1\n", [`${v1}_period_us`]: "100\n" }, null],
+    ["", {}, null],
+  ] as const) {
+    const root = await temporaryDirectory(context);
+    for (const [path, text] of Object.entries({ ...files, "proc/self/cgroup": groups })) {
+      await mkdir(dirname(join(root, path)), { recursive: true });
+      await writeFile(join(root, path), text);
+    }
+    assert.equal(processorLimit(root), limit, groups);
+  }
 });

@@ -16,6 +16,8 @@ export interface NodeLoad {
   readonly machineIdleMs: number;
   /** Number of processors of the machine. */
   readonly machineProcessors: number;
+  /** The processors to which a container limits the node. Earlier releases do not say. */
+  readonly processorLimit?: number | null;
   readonly memoryBytes: number;
   /** Number of shards that the node leads. */
   readonly leaderships: number;
@@ -86,7 +88,9 @@ function isLoad(value: unknown): value is NodeLoad {
     return false;
   }
   const isDisk = disk === null || hasNumbers(disk, ["sizeBytes", "freeBytes"]);
-  return isDisk && hasNumbers(value, numbers) && isWork(reads) && isWork(writes);
+  const limit = value["processorLimit"] ?? 1;
+  const isLimit = isNumber(limit) && limit > 0;
+  return isDisk && isLimit && hasNumbers(value, numbers) && isWork(reads) && isWork(writes);
 }
 
 function isWork(value: unknown): value is WorkCount {

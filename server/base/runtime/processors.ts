@@ -1,11 +1,46 @@
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { cpus } from "node:os";
+import { join } from "node:path";
 
 /** The processors of this machine. */
 export interface Processors {
   readonly count: number;
   /** Idle time of all processors together since the machine started. Zero if it is not known. */
   readonly idleMs: number;
+}
+
+/** The files in which versions 2 and 1 of cgroups have the quota and the period. */
+const quotaFiles = [
+  { line: /^0::(.*)$/m, folder: "sys/fs/cgroup", names: ["cpu.max"] },
+  {
+    line: /^\d+:(?:.*,)?cpu(?:,.*)?:(.*)$/m,
+    folder: "sys/fs/cgroup/cpu",
+    names: ["cpu.cfs_quota_us", "cpu.cfs_period_us"],
+  },
+];
+
+function read(path: string): string {
+  try {
+    return existsSync(path) ? readFileSync(path, "utf8") : "";
+  } catch {
+    return "";
+  }
+}
+
+/** Returns the processors to which a container limits this process, such as 0.5, or null. */
+export function processorLimit(root = "/"): number | null {
+  const groups = read(join(root, "proc/self/cgroup"));
+  const limits = quotaFiles.flatMap(({ line, folder, names }) => {
+    // Each outer group limits, too. A container may see its own group as the outermost one.
+    const steps = line.exec(groups)?.[1]?.split("/") ?? [];
+    return steps.map((_, at) => {
+      const texts = names.map((name) => read(join(root, folder, ...steps.slice(0, at + 1), name)));
+      const [quota, period] = texts.join(" ").split(/\s+/);
+      return Number(quota) / Number(period);
+    });
+  });
+  const limit = Math.min(...limits.filter((each) => each > 0));
+  return Number.isFinite(limit) ? limit : null;
 }
 
 /** Linux counts the time of processors in hundredths of a second. */
