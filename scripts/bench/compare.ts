@@ -52,6 +52,11 @@ const rowsByName: Readonly<Record<string, (load: Load, options: BenchOptions) =>
     rounds,
     hasGateway: true,
   }),
+  one: (load, { rounds }) => ({
+    label: `writes of ${load.valueBytes} bytes, 1 in flight`,
+    load: { ...load, connections: 1 },
+    rounds,
+  }),
   put: (load, { rounds }) => ({
     label: "client library, 256 concurrent puts",
     load: { ...load, connections: 256 },

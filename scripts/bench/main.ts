@@ -12,6 +12,7 @@ import { isWorkload, type Workload } from "./load.ts";
 import type { BenchOptions } from "./options.ts";
 import { suites } from "./suites.ts";
 import { publish, type Report } from "./table.ts";
+import { values as valuesSuite } from "./values-suite.ts";
 import { hasWrk } from "./wrk.ts";
 import { endChild } from "../lib/end-child.ts";
 import { runProgram } from "../lib/program.ts";
@@ -22,13 +23,13 @@ const suiteLines = Object.entries(suites).map(
 );
 const usage = `npm run bench -- [--suite NAME] [options]
 
-Suites (the default is compare):
+Suites (by default, compare and then values):
 ${suiteLines.join("\n")}
 
 Options of the suites from compare to floor:
   --seconds N        length of each measurement             (8)
   --rounds N         repetitions of each measurement        (3)
-  --warmup N         seconds of load before measurements    (15)
+  --warmup N         seconds of load before measurements    (40)
   --connections L    for example 1,16,64,256                (1,16,64,256)
   --workloads L      write,read,mixed                       (write,read,mixed)
   --shards N         shards of the Flotilla cluster         (8)
@@ -39,10 +40,14 @@ Options of the suites from compare to floor:
 
 Options of compare and single. With --connections or --workloads, these suites measure every
 combination of the two lists instead of their usual rows.
-  --rows L           ${rowNames.join(",")}
+  --rows L           ${rowNames.join(",")}      (all but large)
   --large-seconds N  length of a measurement of 64 KiB      (60)
   --large-rounds N   repetitions of that measurement        (as --rounds)
   --no-gateway       do not measure etcd's JSON gateway
+
+Options of values:
+  --sizes L          sizes in bytes                         (256,1024,4096,12288,65536)
+  --value-seconds N  all rounds of a size from 4 KiB on     (120)
 
 Options of etcd. The line rates measures writes and reads per second. The others measure the
 processor time of all three nodes for one operation, with one round as the warm-up. For a quick
@@ -63,7 +68,7 @@ On Debian: apt-get install wrk etcd-server gcc libc6-dev libnghttp2-dev`;
 const options = {
   seconds: { type: "string", default: "8" },
   rounds: { type: "string", default: "3" },
-  warmup: { type: "string", default: "15" },
+  warmup: { type: "string", default: "40" },
   connections: { type: "string" },
   workloads: { type: "string" },
   shards: { type: "string", default: "8" },
@@ -74,6 +79,8 @@ const options = {
   rows: { type: "string" },
   "large-seconds": { type: "string", default: "60" },
   "large-rounds": { type: "string" },
+  sizes: { type: "string", default: "256,1024,4096,12288,65536" },
+  "value-seconds": { type: "string", default: "120" },
   "small-mb": { type: "string", default: "500" },
   "big-mb": { type: "string", default: "5000" },
   "away-mb": { type: "string", default: "200" },
@@ -84,7 +91,7 @@ const options = {
 } as const;
 
 async function main(): Promise<void> {
-  const { name, help, rest } = command();
+  const { name, isDefault, help, rest } = command();
   const suite = suites[name];
   if (help) {
     console.log(usage);
@@ -94,11 +101,14 @@ async function main(): Promise<void> {
     await runChild(suite.program, rest);
   } else {
     await runSuite(name, suite.run, rest);
+    if (isDefault) {
+      await runSuite("values", valuesSuite, rest);
+    }
   }
 }
 
 /** Reads the name of the suite from the command line. `rest` has the arguments after the name. */
-function command(): { readonly name: string; readonly help: boolean; readonly rest: string[] } {
+function command(): { name: string; isDefault: boolean; help: boolean; rest: string[] } {
   const { values, tokens } = parseArgs({
     strict: false,
     tokens: true,
@@ -109,7 +119,9 @@ function command(): { readonly name: string; readonly help: boolean; readonly re
   if (named?.kind === "option") {
     rest.splice(named.index, named.inlineValue === true ? 1 : 2);
   }
-  return { name: String(values.suite), help: values.help === true, rest };
+  const isDefault =
+    named === undefined && !["rows", "connections", "workloads"].some((it) => it in values);
+  return { name: String(values.suite), isDefault, help: values.help === true, rest };
 }
 
 /** Runs a program in its own process, so that the programs do not share a heap. */
@@ -161,6 +173,8 @@ function optionsOf(suite: string, values: Values, directory: string): BenchOptio
     rows: rowsOf(values),
     largeSeconds: number(values["large-seconds"]),
     largeRounds: number(values["large-rounds"] ?? values.rounds),
+    sizes: values.sizes.split(",").map(number),
+    valueSeconds: number(values["value-seconds"]),
     smallMb: number(values["small-mb"]),
     bigMb: number(values["big-mb"]),
     awayMb: number(values["away-mb"]),
@@ -179,7 +193,7 @@ function rowsOf(values: Values): readonly string[] | null {
     }
     return null;
   }
-  const rows = values.rows?.split(",") ?? rowNames;
+  const rows = values.rows?.split(",") ?? rowNames.filter((row) => row !== "large");
   const unknown = rows.find((row) => !rowNames.includes(row));
   if (unknown !== undefined) {
     throw new Error(`there is no row ${unknown}; rows: ${rowNames.join(", ")}`);

@@ -16,6 +16,9 @@ export interface BenchOptions {
   readonly withGateway: boolean;
   /** Names of the rows of `compare`. Null asks for all `workloads` with all `connections`. */
   readonly rows: readonly string[] | null;
+  /** The sizes that `values` measures, and the length of all rounds of a size from 4 KiB on. */
+  readonly sizes: readonly number[];
+  readonly valueSeconds: number;
   /** Duration and repetitions of the measurement of large values. */
   readonly largeSeconds: number;
   readonly largeRounds: number;

@@ -1,8 +1,10 @@
 import { join } from "node:path";
+import { hasEtcd } from "./etcd-cluster.ts";
 import { type Load, measure, type Sample, warmUp } from "./measure.ts";
 import type { BenchOptions } from "./options.ts";
 import { preload } from "./preload.ts";
-import { type Store, withFlotilla } from "./store.ts";
+import { SmallMachines } from "./small-machines.ts";
+import { type Store, withEtcd, withFlotilla } from "./store.ts";
 import { median, ms, rate, type Report } from "./table.ts";
 
 const connections = 64;
@@ -59,25 +61,36 @@ async function alternate(steps: readonly RunningStep[], options: BenchOptions): 
   return steps.map(({ label, writes, reads }) => ({ label, writes, reads }));
 }
 
-/**
- * Measures values of 64 B to 64 KiB in one cluster. Uses few keys, so that the largest values fit
- * on the disk.
- */
-export async function values(options: BenchOptions): Promise<Report> {
-  const keysOfEach = Math.min(options.keys, 2000);
-  const steps = await withFlotilla(options, async (store) => {
-    await warm(store, options, keysOfEach);
-    const done: Step[] = [];
-    for (const valueBytes of [64, 256, 4096, 65_536]) {
-      const prefix = `value-${valueBytes}-`;
-      const load = { ...loadOf(options), prefix, keys: keysOfEach, valueBytes };
-      await preload(store, { ...load, from: 1, to: load.keys });
-      const label = valueBytes < 1024 ? `${valueBytes} B` : `${valueBytes / 1024} KiB`;
-      done.push(await writesAndReads(store, load, { label, rounds: options.rounds }));
-    }
-    return done;
-  });
-  return reportOf("values", `Size of a value, ${connections} connections`, steps);
+/** The cores of a node in `scale`. Nine nodes and the load generator then fit into two cores. */
+const coresPerNode = 1 / 6;
+
+/** Measures clusters of several sizes, one after the other, whose nodes have equally small machines. */
+export async function scale(options: BenchOptions): Promise<Report> {
+  const machines = new SmallMachines(9, coresPerNode);
+  const steps: Step[] = [];
+  const run = (name: string) => async (store: Store) => {
+    const nodes = store.urls.length;
+    const load = { ...loadOf(options), connections: 21 * nodes, isBinary: true };
+    await preload(store, { ...load, from: 1, to: load.keys });
+    // On its small machine, a node would need minutes to compile its code.
+    await warmUp(store, load, name === "etcd" ? 2 : (options.warmupSeconds * nodes) / 3);
+    machines.take(store.pids());
+    await measure(store, load);
+    const label = `${name}, ${nodes} nodes`;
+    steps.push(await writesAndReads(store, load, { label, rounds: options.rounds }));
+  };
+  for (const nodes of [3, 6, 9]) {
+    const cluster = { directory: options.directory, nodes, shards: 2 * nodes };
+    await withFlotilla({ ...cluster, replicationFactor: 3 }, run("Flotilla"));
+  }
+  for (const nodes of options.withEtcd && hasEtcd() ? [3, 5] : []) {
+    await withEtcd({ directory: options.directory, nodes }, run("etcd"));
+  }
+  return reportOf(
+    "scale",
+    "Number of nodes, with a sixth of a core and 21 requests in flight for each",
+    steps,
+  );
 }
 
 /** Measures the same load with more and more keys in one cluster. */

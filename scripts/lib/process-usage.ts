@@ -18,6 +18,11 @@ export interface Usage {
 /** Linux counts processor time in units of 1/100 s. */
 const ticksPerSecond = 100;
 
+/** Returns the bytes that a process has sent to disks. */
+export function writtenBytesOf(pid: number): number {
+  return Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, "utf8"))?.[1]);
+}
+
 /** Reads the resources of a process from /proc. Throws if the process has ended. */
 export function usageOf(pid: number): Usage {
   const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
