@@ -86,6 +86,8 @@ export const featureLevels = {
   namespaces: 3,
   /** The leader of a namespace renews leases in its memory, without a log entry. */
   leader_renewals: 4,
+  /** A recovery also ends the locks of a shard that is closed for a restore. */
+  closed_revivals: 4,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

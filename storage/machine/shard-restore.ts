@@ -18,6 +18,7 @@ import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import type { Idempotency } from "../retries/idempotency.ts";
 import { type FoundKey, groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
+import type { ShardFeatures } from "../state/shard-features.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
 import { chunksOf } from "../commands/manifest.ts";
 import type { LargeTables } from "../large/large-tables.ts";
@@ -25,6 +26,7 @@ import type { LargeTables } from "../large/large-tables.ts";
 /** The parts of a shard's state machine that a restore uses. */
 export interface ShardRestoreOptions {
   readonly store: StateStore;
+  readonly features: ShardFeatures;
   readonly keys: KeyTable;
   readonly groups: TtlGroups;
   readonly large: LargeTables;
@@ -85,7 +87,8 @@ export class ShardRestore {
 
   /** Returns whether the shard must refuse a command, because it is closed to clients. */
   refuses({ type }: Command): boolean {
-    return this.#progress.stage !== "open" && !ownCommands.has(type);
+    const isRevival = type === "revive" && this.#options.features.has("closed_revivals");
+    return this.#progress.stage !== "open" && !ownCommands.has(type) && !isRevival;
   }
 
   stage({ attempt, stage, revision }: RestoreStageCommand): ResultOf<"restore_stage"> {

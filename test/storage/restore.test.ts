@@ -43,6 +43,24 @@ test("a closed shard refuses a write, and does not keep the refusal as its answe
   assert.equal(shard.machine.revision, 1, "a withdrawn restore raises no revision");
 });
 
+test("a recovery ends the locks of a closed shard, but not below level 4, like 0.2.0", async () => {
+  for (const [level, isFree] of [
+    [3, false],
+    [4, true],
+  ] as const) {
+    const shard = await ShardHarness.create();
+    const commands = [
+      make.acquire("l", "a"),
+      stage(1, "closed"),
+      { type: "revive" } as const,
+      stage(1, "open"),
+      make.acquire("l", "b"),
+    ];
+    const outcomes = shard.apply(commands.map((command) => ({ ...plain(command), level })));
+    assert.equal(outcomes.at(-1)?.result.type === "lock_held", isFree, `level ${level}`);
+  }
+});
+
 test("late and repeated commands of a restore change nothing", async () => {
   const shard = await ShardHarness.create();
   shard.run(stage(1, "loading"), load(1, [key("a")]), stage(2, "loading"));

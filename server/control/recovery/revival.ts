@@ -21,7 +21,8 @@ export function revivalCommands(shard: ShardId, recovery: Recovery, meta: Meta):
   if (shard === metaShard) {
     return [encodeMetaCommand({ type: "ban", recovery, ifEpoch: null })];
   }
-  const envelope = { level: featureLevels.recovery, request: null, idempotency: null };
+  const level = Math.max(featureLevels.recovery, meta.map?.featureLevel ?? 0);
+  const envelope = { level, request: null, idempotency: null };
   const commands: Command[] = [{ type: "revive" }, ...arcCommands(shard, meta)];
   return commands.map((command) => encodeCommandEnvelope({ ...envelope, command }));
 }

@@ -1,6 +1,8 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import { positionAt } from "../../../server/data/watch/positions.ts";
+import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
 import type { Part } from "../engine/part.ts";
 import type { Stage } from "../engine/stage.ts";
 import { bytes } from "../node/simulated-door.ts";
@@ -18,6 +20,8 @@ export function heldLocks(stage: Stage): Part {
   const held = new Set<string>();
   /** For each shard, the last position of any replica before a recovery. */
   const positions = new Map<ShardId, number>();
+  /** The shards that were closed for a restore at a level at which a recovery leaves their locks. */
+  const closed = new Set<ShardId>();
   let highest = 0;
   const lock = async (name: string): Promise<void> => {
     const request = acquire(name, "before", hourMs);
@@ -44,7 +48,7 @@ export function heldLocks(stage: Stage): Part {
     );
     const token = result?.type === "lock_held" ? result.token : null;
     // A lock that has moved may have been in a revived shard, or have left it in time.
-    const isOpen = generation.isOver && stage.hasMoved;
+    const isOpen = generation.isOver && (stage.hasMoved || closed.has(shard));
     check(
       isOpen || (token !== null) === isRevived,
       "only revived shards end locks",
@@ -63,6 +67,13 @@ export function heldLocks(stage: Stage): Part {
         () => Promise.all(wanted.filter((it) => !held.has(it)).map(lock)),
       ),
     look: () => {
+      for (const { shard, machine } of stage.nodes.flatMap((it) => [...it.multiRaft.replicas()])) {
+        const isClosed =
+          machine instanceof KvStateMachine && machine.restoreProgress.stage !== "open";
+        if (isClosed && !hasFeature(machine.featureLevel, "closed_revivals")) {
+          closed.add(shard);
+        }
+      }
       for (const { shard, machine } of generation.isOver
         ? []
         : stage.nodes.flatMap((it) => [...it.multiRaft.replicas()])) {
