@@ -74,6 +74,8 @@ export function checkEtcdHistory(
       },
     },
     numbered,
+    // Every renewal adds an expiry without an answer, which multiplies the orders.
+    5_000_000,
   );
   for (const [at, operation] of operations.entries()) {
     if (isStale(operation) && isTrueOfItsRevision(chronicle, operation)) {

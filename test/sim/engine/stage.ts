@@ -401,7 +401,8 @@ export class Stage {
 
   #onRevival(machine: Machine, replica: Replica): void {
     const { shard, raft } = replica;
-    const known = machine.process?.node.meta.map?.shards.map(({ id }) => id) ?? [];
+    // A node that has just started may not have applied the first map yet.
+    const known = machine.process?.node.meta.map?.shards.map(({ id }) => id) ?? null;
     const hasLoss = this.logs.revive(replica, this.time.now);
     this.count(
       "revived shards",
@@ -410,7 +411,7 @@ export class Stage {
     this.#ignoresOutcasts = true;
     this.#forget(shard);
     for (const id of shard === metaShard ? this.logs.shards : []) {
-      if (!known.includes(id)) {
+      if (known === null ? id > this.scenario.shards : !known.includes(id)) {
         this.#forgotten.add(id);
       }
     }
