@@ -115,8 +115,13 @@ export async function readRevisions(
 ): Promise<Revisions | null> {
   const events: NamespaceEvent[] = [];
   let from = { revision: first, sub: 0 };
+  let gathered: Page | null = null;
   for (let [pages, bytes] = [1, 0]; bytes < revisionBytesMax; pages++) {
     const page = await readPage(source, wanted, from, pages === 1 ? waitMs : 0);
+    // Neither a sweep nor a replica that trails takes away the revisions that are complete.
+    if (gathered !== null && (page.oldest > first || page.revision < gathered.revision)) {
+      return new Revisions(gathered, events, from.revision);
+    }
     from = page.next;
     events.push(...page.events);
     bytes += bytesOfEvents(page.events);
@@ -125,6 +130,7 @@ export async function readRevisions(
     if (page.oldest > first || (!gathers && (from.sub === 0 || from.revision > first))) {
       return new Revisions(page, events, Math.min(from.revision, until));
     }
+    gathered = from.revision > first ? page : null;
     await source.shard.pause();
   }
   return null;

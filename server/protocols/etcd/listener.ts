@@ -218,9 +218,11 @@ export class Listener {
     this.#handshakes.begin(connection, (stream, isHttp2) => {
       if (isHttp2) {
         const begin = (): void => this.#beginHttp2(connection, stream);
-        repairFirstCall(stream, callsMax, () =>
-          schedulerOf(budget).inSlice(connection.account, firstCallsMs, begin),
-        );
+        repairFirstCall(stream, callsMax, () => {
+          // The wait for a slice is not the client's fault.
+          connection.idleUntilMs += config.requestTimeoutMaxMs;
+          schedulerOf(budget).inSlice(connection.account, firstCallsMs, begin);
+        });
       } else {
         this.#ofSocket.set(stream, connection);
         this.#http1.emit("connection", stream);
