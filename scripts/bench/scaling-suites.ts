@@ -64,7 +64,7 @@ async function alternate(steps: readonly RunningStep[], options: BenchOptions): 
 /** The cores of a node in `scale`. Nine nodes and the load generator then fit into two cores. */
 const coresPerNode = 1 / 6;
 
-/** Measures clusters of several sizes, one after the other, whose nodes have equally small machines. */
+/** Measures clusters of several sizes, one after the other, on equally small machines. */
 export async function scale(options: BenchOptions): Promise<Report> {
   const machines = new SmallMachines(9, coresPerNode);
   const steps: Step[] = [];

@@ -54,7 +54,7 @@ export const userKeysTable = 1;
 /** Number of the state table with the times to live of these keys. */
 export const keyDeadlinesTable = 8;
 
-/** The table of the chunks of large values, the only other one with payloads. */
+/** The table of the chunks of large values. */
 export const chunksTable = 41;
 
 /** Number of the table with the versions of a namespace's keys. */

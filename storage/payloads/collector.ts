@@ -90,10 +90,7 @@ export class PayloadCollector {
   #dueCounts(nowMs: number, effort: Effort): readonly FileInfo[] {
     const infos = [...this.#options.table.infos.values()];
     const uncounted = infos.filter(({ isCounted }) => !isCounted);
-    const due =
-      effort === "forced"
-        ? infos
-        : uncounted.slice(0, effort === "normal" ? countsPerRound : Infinity);
+    const due = effort === "forced" ? infos : uncounted.slice(0, countsPerRound);
     if (due.length > 0 || nowMs < this.#nextCountMs) {
       return due;
     }

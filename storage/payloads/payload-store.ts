@@ -2,7 +2,7 @@ import type { Database, KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import { prefixRange, recordKind, statePrefixBytes } from "../disk/keys.ts";
-import { referencedFiles } from "./back-references.ts";
+import { liveRowsOf, referencedFiles } from "./back-references.ts";
 import { PayloadCollector, type Effort } from "./collector.ts";
 import { checkedRowsOf, unprovenRowsOf } from "./file-check.ts";
 import { countLive, FileTable } from "./file-table.ts";
@@ -113,7 +113,8 @@ export class PayloadStore {
    */
   async verify(file: number): Promise<PayloadDamage | null> {
     const name = this.#table.files.nameOf(file);
-    this.#table.suspects.delete(file);
+    // The damage that a reader has met may be in a row, which the quick check does not read.
+    const isSuspect = this.#table.suspects.delete(file);
     let why = `${name} is damaged or missing: values in it do not match their checksums`;
     const live = new Map<string, number>();
     // One range for each state is enough, because its whole replica is replaced.
@@ -124,8 +125,9 @@ export class PayloadStore {
       countLive(live, key, bytes);
       isCounted = false;
     });
+    const found = isSuspect ? liveRowsOf(inner, file) : unproven;
     try {
-      for await (const rows of checkedRowsOf(inner, this.#table, file, unproven)) {
+      for await (const rows of checkedRowsOf(inner, this.#table, file, found)) {
         for (const { key, pointer, isIntact, fault } of rows) {
           countLive(live, key, pointer.length);
           const state = key.subarray(0, statePrefixBytes);

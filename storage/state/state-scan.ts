@@ -2,7 +2,7 @@ import { openRecord } from "../disk/checksum.ts";
 import type { DatabaseIterator, DatabasePair, IterateOptions } from "../disk/database.ts";
 import { statePrefixBytes } from "../disk/keys.ts";
 import type { StateDigest } from "./digest.ts";
-import type { OverlayRow } from "./overlay.ts";
+import { lengthOfRow, type OverlayRow } from "./overlay.ts";
 
 /** One row of a state table. */
 export interface StateRow {
@@ -67,7 +67,7 @@ export class StateScan {
         const same = this.#overlay[this.#at];
         if (same?.id === id) {
           this.#at += 1;
-          this.#push(rows, same.key, same.record);
+          this.#pushChanged(rows, same);
           continue;
         }
       }
@@ -86,8 +86,14 @@ export class StateScan {
         return;
       }
       this.#at += 1;
-      this.#push(rows, row.key, row.record);
+      this.#pushChanged(rows, row);
     }
+  }
+
+  /** Does not join a large record that the caller ignores. */
+  #pushChanged(rows: StateRow[], row: OverlayRow): void {
+    const isIgnored = lengthOfRow(row) > 0 && this.#needsValue?.(row.key) === false;
+    this.#push(rows, row.key, isIgnored ? new Uint8Array(0) : row.record);
   }
 
   #push(rows: StateRow[], key: Uint8Array, record: Uint8Array | null): void {

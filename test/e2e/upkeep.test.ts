@@ -17,10 +17,11 @@ const MB = 1_000_000;
 const waitMs = 120_000;
 const scrubQuickly = ["--scrub-interval", "1s", "--scrub-bytes-per-second", "64MiB"];
 
+/** Writes values that are small enough to stay in LevelDB. */
 async function fill(client: Flotilla, prefix: string, count: number): Promise<void> {
-  for (let first = 0; first < count; first += 50) {
-    const keys = Array.from({ length: 50 }, (_, at) => `${prefix}${first + at}`);
-    await client.batch(keys.map((key) => ({ op: "put", key, value: randomBytes(10_000) })));
+  for (let first = 0; first < count; first += 100) {
+    const keys = Array.from({ length: 100 }, (_, at) => `${prefix}${first + at}`);
+    await client.batch(keys.map((key) => ({ op: "put", key, value: randomBytes(2000) })));
   }
 }
 
@@ -50,10 +51,10 @@ test("a single node", async (context) => {
   const data = join(directory, "n1");
   const client = new Flotilla({ endpoints: urls, timeout: "60s" });
   context.after(() => client.close());
-  await fill(client, "kept/", 100);
+  await fill(client, "kept/", 500);
 
   await context.test("frees the space of deleted keys on request", async () => {
-    await fill(client, "gone/", 1000);
+    await fill(client, "gone/", 5000);
     await client.deletePrefix("gone/");
     const [result] = await client.compact();
     assert.equal(result?.ok, true);
@@ -85,7 +86,7 @@ test("a single node", async (context) => {
       await writeFile(pipe, await readFile(table));
     }
     await cluster.ready(waitMs);
-    assert.equal((await client.get("kept/7"))?.value.length, 10_000);
+    assert.equal((await client.get("kept/7"))?.value.length, 2000);
   });
 
   await context.test("reports damage, keeps serving, and refuses to compact it", async () => {
@@ -106,12 +107,12 @@ test("a running node repairs damage that scrubbing finds", async (context) => {
   const { cluster, urls, directory, lines } = await startCluster(context, options);
   const client = new Flotilla({ endpoints: urls, timeout: "60s" });
   context.after(() => client.close());
-  await fill(client, "key/", 100);
+  await fill(client, "key/", 500);
   const url = urls[1] ?? "";
   const readAll = async () => {
     const answer = await fetch(`${url}/v1/kv?prefix=key/&limit=1000&consistency=stale`);
     const { items } = (await answer.json()) as { items: { value: string }[] };
-    return items.length === 100 ? items.map(({ value }) => value) : null;
+    return items.length === 500 ? items.map(({ value }) => value) : null;
   };
   const values = await eventually("all keys on n2", waitMs, readAll);
   assert.equal((await client.compact({ nodes: ["n2"] }))[0]?.ok, true);

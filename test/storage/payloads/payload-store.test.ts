@@ -154,6 +154,18 @@ test("a flipped bit in a small value is found at the start", async () => {
   assert.equal((await verifyAll(open())).length, 1);
 });
 
+test("a damaged head of a row is reported once the collector has met it", async () => {
+  const { inner, store } = await filled(8);
+  const stub = Buffer.from(inner.state.getSync(rowKey(0)) ?? empty);
+  stub.writeUInt8(9, stub.length - 5);
+  const batch = inner.state.batch();
+  batch.put(rowKey(0), stub);
+  await batch.write(true);
+  await writeRow(store, 1, null);
+  await store.collect();
+  assert.equal((await verifyAll(store)).length, 1);
+});
+
 test("the next process collects the garbage that it finds", async () => {
   const { disk, open, store } = await filled(40);
   for (let name = 0; name < 40; name += 2) {
