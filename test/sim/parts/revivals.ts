@@ -20,7 +20,6 @@ export function heldLocks(stage: Stage): Part {
   const held = new Set<string>();
   /** For each shard, the last position of any replica before a recovery. */
   const positions = new Map<ShardId, number>();
-  /** The shards that were closed for a restore at a level at which a recovery leaves their locks. */
   const closed = new Set<ShardId>();
   let highest = 0;
   const lock = async (name: string): Promise<void> => {
@@ -67,13 +66,7 @@ export function heldLocks(stage: Stage): Part {
         () => Promise.all(wanted.filter((it) => !held.has(it)).map(lock)),
       ),
     look: () => {
-      for (const { shard, machine } of stage.nodes.flatMap((it) => [...it.multiRaft.replicas()])) {
-        const isClosed =
-          machine instanceof KvStateMachine && machine.restoreProgress.stage !== "open";
-        if (isClosed && !hasFeature(machine.featureLevel, "closed_revivals")) {
-          closed.add(shard);
-        }
-      }
+      shardsThatKeepLocks(stage).forEach((shard) => closed.add(shard));
       for (const { shard, machine } of generation.isOver
         ? []
         : stage.nodes.flatMap((it) => [...it.multiRaft.replicas()])) {
@@ -87,6 +80,16 @@ export function heldLocks(stage: Stage): Part {
     stop: loops.stop,
     check: () => Promise.all([...held].map(checkLock)),
   };
+}
+
+/** Returns the shards that a restore has closed, if a recovery would not end their locks yet. */
+function shardsThatKeepLocks({ nodes }: Stage): ShardId[] {
+  return nodes
+    .flatMap((node) => [...node.multiRaft.replicas()].map(({ machine }) => machine))
+    .filter((machine) => machine instanceof KvStateMachine)
+    .filter(({ restoreProgress }) => restoreProgress.stage !== "open")
+    .filter(({ featureLevel }) => !hasFeature(featureLevel, "closed_revivals"))
+    .map(({ shard }) => shard);
 }
 
 /** Checks that a watch from before a recovery starts again. */
