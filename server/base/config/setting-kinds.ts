@@ -75,7 +75,11 @@ export function bytes(
   const min = sizeOf(row.min) ?? 0;
   const max = sizeOf(row.max) ?? 0;
   return {
-    ...described(row, "bytes", `a size from ${row.min} to ${row.max}, such as 4096 or 64KiB`),
+    ...described(
+      row,
+      "bytes",
+      `a size from ${row.min} to ${row.max}: a whole number of bytes, or with a unit as in 64KiB`,
+    ),
     defaultText: row.default,
     parse: (text) => within(sizeOf(text), min, max),
   };
