@@ -1,5 +1,5 @@
-import { globSync, statSync } from "node:fs";
 import { join } from "node:path";
+import { sizeOfFiles } from "../../server/telemetry/observation.ts";
 import { writtenBytesOf } from "../lib/process-usage.ts";
 import { hasEtcd } from "./etcd-cluster.ts";
 import { compileGrpcLoad } from "./grpc-load.ts";
@@ -83,18 +83,13 @@ async function sweep(stores: readonly Store[], options: BenchOptions): Promise<V
         const copyBytes = size * store.urls.length;
         const diskPerByte = (written() - writtenBefore) / (sample.requests * copyBytes);
         run.each.dataBytes = run.earlierBytes + keys * copyBytes;
-        const spacePerByte = sizeOf(join(options.directory, name)) / run.each.dataBytes;
+        const spacePerByte =
+          (await sizeOfFiles(join(options.directory, name))) / run.each.dataBytes;
         samples.push({ ...sample, store: name, diskPerByte, spacePerByte });
       }
     }
   }
   return samples;
-}
-
-/** Returns the space of the files in a directory. A file may vanish meanwhile. */
-function sizeOf(directory: string): number {
-  const paths = globSync(join(directory, "**"));
-  return 512 * sum(paths.map((path) => statSync(path, { throwIfNoEntry: false })?.blocks ?? 0));
 }
 
 function labelOf(bytes: number): string {
