@@ -10,6 +10,16 @@ let growth = growthMax;
 
 const earlyTurbofan = "--invocation-count-for-turbofan=500";
 
+/** Options that only Node 24 is known to have. */
+const flagsOfNode24 = [
+  // Shrinking the heap of an idle process discards optimized code. The next load would run at a
+  // fifth of the speed for two seconds.
+  "--no-memory-reducer-favors-memory",
+  // V8 frees young buffers when they reach twice this size. By default, they would first cause a
+  // full collection.
+  "--scavenger-max-new-space-capacity-mb=4",
+];
+
 /**
  * Returns the V8 options of a node for a major version of Node. V8 prints an error for an option
  * that it does not know. The gains were measured in alternating rounds on two cores.
@@ -35,12 +45,7 @@ export function engineFlags(nodeMajor: number): readonly string[] {
     // After a burst, V8 would allocate the objects of every request in the old generation, where
     // they keep younger objects alive. Gain: 12 % more writes.
     "--no-allocation-site-pretenuring",
-    // Shrinking the heap of an idle process discards optimized code. The next load would run at a
-    // fifth of the speed for two seconds. Only Node 24 has this option.
-    ...(nodeMajor === 24 ? ["--no-memory-reducer-favors-memory"] : []),
-    // V8 frees young buffers when they reach twice this size. By default, they would first cause a
-    // full collection. Only Node 24 is known to have this option.
-    ...(nodeMajor === 24 ? ["--scavenger-max-new-space-capacity-mb=4"] : []),
+    ...(nodeMajor === 24 ? flagsOfNode24 : []),
   ];
 }
 
