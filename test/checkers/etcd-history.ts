@@ -16,21 +16,21 @@ export type EtcdOutput = NamespaceRefusal | { readonly revision: number };
 /** A request and its outcome. `call` and `return` are milliseconds of one exact clock. */
 export type EtcdOperation = Operation<EtcdInput, EtcdOutput>;
 
-/** The end of a lease whose last grant or renewal is `after`. */
+/** The end of a lease that may end from `dueMs` on. */
 interface Expiry {
   readonly type: "expire";
   readonly id: bigint;
-  readonly after: number;
+  readonly dueMs: number;
 }
 
-/** An input, with the number of its operation. */
-type Numbered = readonly [number, EtcdInput | Expiry];
+/** An input, with the number of its operation and the time of its call. */
+type Numbered = readonly [at: number, input: EtcdInput | Expiry, callMs: number];
 
 /** The keys are not part of the state, because the chronicle has them for each revision. */
 interface State {
   readonly revision: number;
   readonly compacted: number;
-  /** The number of the operation that has last granted or renewed each lease. */
+  /** The time from which each lease may end. It does not depend on the order of renewals. */
   readonly leases: ReadonlyMap<bigint, number>;
 }
 
@@ -51,14 +51,18 @@ export function checkEtcdHistory(
 ): readonly string[] {
   const isStale = ({ input }: EtcdOperation) => input.type === "range" && input.isSerializable;
   const numbered = operations.flatMap((operation, at): Operation<Numbered, EtcdOutput>[] => {
-    const { input, call } = operation;
-    const own = isStale(operation) ? [] : [{ ...operation, input: [at, input] as const }];
-    if (input.type !== "grant" && input.type !== "renew") {
-      return own;
+    const { input, call, output } = operation;
+    // A lease need not end when it may, so a renewal without an answer explains nothing.
+    if (isStale(operation) || (input.type === "renew" && output === null)) {
+      return [];
     }
-    const expiry = [-1, { type: "expire", id: input.id, after: at }] as const;
+    const own = { ...operation, input: [at, input, call] as const };
+    if (input.type !== "grant" && input.type !== "renew") {
+      return [own];
+    }
     const dueMs = call + input.ttlSeconds * 1000;
-    return [...own, { call: dueMs, return: null, input: expiry, output: null }];
+    const expiry = [-1, { type: "expire", id: input.id, dueMs }, dueMs] as const;
+    return [own, { call: dueMs, return: null, input: expiry, output: null }];
   });
   const explained = new Set<number>();
   const verdict = checkLinearizable<State, Numbered, EtcdOutput>(
@@ -74,7 +78,7 @@ export function checkEtcdHistory(
       },
     },
     numbered,
-    // Every renewal adds an expiry without an answer, which multiplies the orders.
+    // Every lease may end without an answer, which multiplies the orders.
     5_000_000,
   );
   for (const [at, operation] of operations.entries()) {
@@ -109,7 +113,7 @@ function isTrueOfItsRevision(chronicle: Chronicle, { input, output }: EtcdOperat
     return true;
   }
   const state = { revision: output.revision, compacted: -1, leases: new Map() };
-  return step(chronicle, state, [-1, input], output).length > 0;
+  return step(chronicle, state, [-1, input, 0], output).length > 0;
 }
 
 function step(
@@ -133,13 +137,16 @@ function step(
   return fits ? [{ ...next, revision }] : [];
 }
 
-function effectOf(chronicle: Chronicle, state: State, [at, input]: Numbered): Effect {
+function effectOf(chronicle: Chronicle, state: State, [, input, callMs]: Numbered): Effect {
   const { revision, compacted, leases } = state;
   const keysOf = (id: bigint) => chronicle.keysAt(revision).filter(({ lease }) => lease === id);
-  const begin = (id: bigint, ttlSeconds: number): Effect => ({
-    outputs: [{ ttlSeconds }],
-    state: { ...state, leases: new Map(leases).set(id, at) },
-  });
+  const begin = (id: bigint, ttlSeconds: number): Effect => {
+    const dueMs = Math.max(leases.get(id) ?? 0, callMs + ttlSeconds * 1000);
+    return {
+      outputs: [{ ttlSeconds }],
+      state: { ...state, leases: new Map(leases).set(id, dueMs) },
+    };
+  };
   const end = (id: bigint): Effect => ({
     outputs: [{}],
     changes: keysOf(id).map((kv) => deletionOf(kv, revision + 1)),
@@ -161,7 +168,7 @@ function effectOf(chronicle: Chronicle, state: State, [at, input]: Numbered): Ef
     case "revoke":
       return leases.has(input.id) ? end(input.id) : { outputs: ["lease_not_found"] };
     case "expire":
-      return leases.get(input.id) === input.after ? end(input.id) : { outputs: [] };
+      return leases.get(input.id) === input.dueMs ? end(input.id) : { outputs: [] };
     case "lease":
       return {
         outputs: [{ exists: leases.has(input.id), keys: keysOf(input.id).map(({ key }) => key) }],

@@ -35,6 +35,23 @@ test("a history needs a cause for each change, and no lease ends early", () => {
   assert.ok(!isRight(stored, at(20, { type: "leases" }, { revision: 1, ids: [7n] })));
 });
 
+test("a renewal that is answered late does not shorten a lease", () => {
+  const lease = { id: 7n, ttlSeconds: 2 };
+  const put = { type: "put", key, value: key, lease: 7n, wantPrevious: false } as const;
+  const renewal = (ms: number) =>
+    at(ms, { type: "renew", ...lease }, { revision: 2, ttlSeconds: 2 });
+  const isRight = (endedMs: number) =>
+    checkEtcdHistory(chronicle, [
+      at(0, { type: "grant", ...lease }, { revision: 1, ttlSeconds: 2 }),
+      at(10, put, { type: "put", revision: 2, previous: null }),
+      { ...renewal(20), return: 1000 },
+      renewal(900),
+      at(endedMs, { type: "leases" }, { revision: 3, ids: [] }),
+    ]).length === 0;
+  assert.ok(isRight(3000));
+  assert.ok(!isRight(2100));
+});
+
 test("a watch may not lose, repeat or change an event, or end without a compaction", () => {
   const wants = { wantPrevious: true, wantsPuts: true, wantsDeletions: true, wantsProgress: false };
   const watch = { start: key, end: null, startRevision: 2, ...wants };
