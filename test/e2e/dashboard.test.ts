@@ -149,6 +149,8 @@ describe("the dashboard in a browser", { skip: reason ?? false }, () => {
     const [url = ""] = urls;
     for (const width of [1300, 375]) {
       const { page } = await open(url, width);
+      await page.locator(".ring g").first().waitFor({ state: "attached" });
+      await page.locator(".card.good").nth(4).waitFor();
       assert.equal(await page.locator(".ring g").count(), 64);
       assert.equal(await page.locator(".card.good").count(), 5);
       assert.equal(await hiddenWidthOf(page), 0, `the page fits into ${width} pixels`);

@@ -19,11 +19,12 @@ test("nodes log one line for each event that a person cares about", async (conte
     flags: ["--log-format=json"],
     onLine: (_id, line) => lines.push(JSON.parse(line) as Line),
   });
-  // Ignore lines about waiting for other nodes. They only appear if another node starts very
-  // slowly.
+  // These lines depend on the speed of the machine: a node may start slowly, and the leaderships
+  // may gather before the next step of the test.
+  const timed = /^(waiting for the other nodes|handing over shards)/;
   const linesOf = (id: string): readonly string[] =>
     lines
-      .filter(({ node, msg }) => node === id && !msg.startsWith("waiting for the other nodes"))
+      .filter(({ node, msg }) => node === id && !timed.test(msg))
       .map(({ level, msg }) => `${level}: ${msg}`);
   const logged = (id: string, message: string): Promise<true> =>
     eventually(`${id} logs "${message}"`, 30_000, () =>
