@@ -197,9 +197,13 @@ export class Founding {
   }
 }
 
+/** Each new connection asks for the proposed map, and decoding a large one takes 50 ms. */
+const decodedMaps = new WeakMap<Uint8Array, ReturnType<typeof decodeMap>>();
+
 /** Returns the map of a proposal, or null when this release cannot read it. */
 export function mapOf(proposal: FoundingProposal): ClusterMap | null {
-  const decoded = decodeMap(proposal.map);
+  const decoded = decodedMaps.get(proposal.map) ?? decodeMap(proposal.map);
+  decodedMaps.set(proposal.map, decoded);
   return decoded.type === "ok" ? decoded.map : null;
 }
 
