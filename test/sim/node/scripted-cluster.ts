@@ -24,6 +24,9 @@ const foundingMs = 10_000;
 const requestMs = 10_000;
 const beatMs = 5;
 
+/** The settings of all nodes, or of the node with each index. */
+type Settings = Partial<Config> | ((at: number) => Partial<Config>);
+
 /**
  * A simulated cluster without random faults. The test decides when something fails. The nodes are
  * called `n1`, `n2` and so on.
@@ -41,12 +44,12 @@ export class ScriptedCluster {
   /** Receives the description of each event of a machine. */
   onNote: (what: string) => void = () => {};
   readonly #random: Prng;
-  readonly #config: Partial<Config>;
+  readonly #config: (at: number) => Partial<Config>;
   readonly #large: LargeLimits | undefined;
   readonly loads = new Loads(this.time, () => this.machines);
   #failure: unknown = null;
 
-  private constructor(count: number, config: Partial<Config>, seed: number, large?: LargeLimits) {
+  private constructor(count: number, config: Settings, seed: number, large?: LargeLimits) {
     const { time } = this;
     const random = new Prng(seed);
     this.network = new Network({
@@ -56,11 +59,13 @@ export class ScriptedCluster {
       arrive: (at, run) => this.machines.find(({ place }) => place === at)?.arrive(run),
     });
     this.#random = random;
-    this.#config = config;
+    this.#config = typeof config === "function" ? config : () => config;
     this.#large = large;
     const ids = Array.from({ length: count }, (_, at) => NodeId(`n${at + 1}`));
     const initialCluster = new Map(ids.map((id) => [id, `${id}:7080`]));
-    this.machines = ids.map((id) => this.#machine(id, id, { initialCluster }));
+    this.machines = ids.map((id, at) =>
+      this.#machine(id, id, { ...this.#config(at), initialCluster }),
+    );
   }
 
   /**
@@ -96,7 +101,7 @@ export class ScriptedCluster {
     };
     const disk = new Disk({ nodeId: id, time, random: this.#random.fork(), writeMsMax: 1 });
     return new Machine({
-      config: defaultConfig({ ...this.#config, ...config, nodeId: id }),
+      config: defaultConfig({ ...this.#config(0), ...config, nodeId: id }),
       address: `${place}:7080`,
       place,
       time,
@@ -127,7 +132,7 @@ export class ScriptedCluster {
   /** Starts a cluster. Resolves when every replica knows its leader. */
   static async start(
     count: number,
-    config: Partial<Config>,
+    config: Settings,
     seed = 1,
     large?: LargeLimits,
   ): Promise<ScriptedCluster> {
