@@ -88,6 +88,12 @@ export const featureLevels = {
   leader_renewals: 4,
   /** A recovery also ends the locks of a shard that is closed for a restore. */
   closed_revivals: 4,
+  /** One revision names a state of all shards: they can close it, and list their keys as of it. */
+  closed_revisions: 4,
+  /** A log entry can have a stamp, which makes its shard store its changes in a feed. */
+  feed: 4,
+  /** A restore can stay open, and delete what it has loaded. */
+  standby: 4,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -25,7 +25,11 @@ export interface MultiRaftOptions {
    * Encodes the commands of one entry as its payload. `floor` is the largest revision that the node
    * knows.
    */
-  readonly encodePayload: (floor: Revision, commands: readonly Uint8Array[]) => Uint8Array;
+  readonly encodePayload: (
+    floor: Revision,
+    commands: readonly Uint8Array[],
+    shard: ShardId,
+  ) => Uint8Array;
   /** Returns monotonic time in milliseconds. */
   readonly clock: () => number;
   /** Returns the state of the disk. It changes rarely. */

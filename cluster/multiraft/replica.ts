@@ -29,7 +29,11 @@ export interface ReplicaOptions {
   readonly limits: MultiRaftLimits;
   readonly machine: StateMachine;
   readonly recovered: RecoveredShard;
-  readonly encodePayload: (floor: Revision, commands: readonly Uint8Array[]) => Uint8Array;
+  readonly encodePayload: (
+    floor: Revision,
+    commands: readonly Uint8Array[],
+    shard: ShardId,
+  ) => Uint8Array;
   /** Returns this replica's share of the node's limit for applied log entries. */
   readonly retainedBytes: () => number;
   /** Called while entries are applied, when the state has reached `comparison.wantedIndex`. */
@@ -202,7 +206,7 @@ export class Replica {
       return;
     }
     for (const group of this.proposals.takeGroups(share)) {
-      const payload = payloadSlabs.keep(this.#encodePayload(floor, group.commands));
+      const payload = payloadSlabs.keep(this.#encodePayload(floor, group.commands, this.shard));
       const result = this.raft.propose([payload]);
       if (result.type === "accepted") {
         this.proposals.wait(result.term, result.index, group.done);

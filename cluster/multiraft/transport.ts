@@ -300,9 +300,21 @@ export interface ForwardRequest {
    *   nodes of feature level 3 understand it.
    * - `recover`: a step of a recovery from a lost majority. The shard has no meaning. Only nodes of
    *   feature level 3 understand it.
+   * - `feed`: asks a replica for rows of its feed. Only nodes of feature level 4 understand it.
+   * - `archive`: asks for the state of continuous backup. Only such nodes understand it.
    */
   readonly kind:
-    "write" | "read" | "watch" | "trace" | "load" | "groups" | "choose" | "backup" | "recover";
+    | "write"
+    | "read"
+    | "watch"
+    | "trace"
+    | "load"
+    | "groups"
+    | "choose"
+    | "backup"
+    | "recover"
+    | "feed"
+    | "archive";
   readonly epoch: number;
   /** Remaining time in milliseconds. After it, nobody waits for the answer. */
   readonly timeoutMs: number;

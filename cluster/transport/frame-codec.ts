@@ -37,6 +37,8 @@ const requestKinds = [
   "choose",
   "backup",
   "recover",
+  "feed",
+  "archive",
 ] as const satisfies readonly ForwardRequest["kind"][];
 const responseStatuses = [
   "ok",

@@ -35,6 +35,11 @@ export async function explainMissing(
   }
   const list = `\`flotilla backups ${shellWord(target.name)}\` lists them.`;
   const hints = suggestions(inventory, show);
+  if (inventory.continuous?.periods.length) {
+    hints.push(
+      `Its continuous backup is newer: \`flotilla restore ${shellWord(target.name)} --at latest\`.`,
+    );
+  }
   return [`${refusal}, but its folders are. ${list}`, ...hints].join("\n");
 }
 

@@ -1,5 +1,7 @@
 import { basename } from "node:path";
 import { findBackup, type ListedBackup } from "./catalog.ts";
+import { chainIn } from "./chains.ts";
+import { type Base, type ChainSurvey, surveyChain } from "./timeline.ts";
 import { allKeysOf } from "./counts.ts";
 import { BackupError, damaged, hasCode } from "./failure.ts";
 import { type Manifest, storedBytesOf } from "./manifest.ts";
@@ -31,6 +33,26 @@ export interface Inventory {
    * because clients may have written a few keys into a cluster that had lost all.
    */
   readonly suggested: readonly string[];
+  /** Absent if the target has no continuous backup. */
+  readonly continuous?: {
+    /** The times in which any moment can be restored, oldest first. */
+    readonly periods: readonly {
+      cluster_id: string;
+      from: string;
+      until: string;
+      target: string;
+    }[];
+    /** The segments that are missing or unreadable, as far as that shows without reading all. */
+    readonly problems: readonly string[];
+  };
+}
+
+/** An inventory, with the manifests from which it is made. */
+export interface TargetSurvey {
+  readonly inventory: Inventory;
+  /** The complete backups. */
+  readonly bases: readonly Base[];
+  readonly chains: readonly ChainSurvey[];
 }
 
 /** Number of folders of a bucket that are read at the same time. */
@@ -38,15 +60,23 @@ const bucketWidth = 8;
 
 /** Lists the backups of all clusters in a target and in its folders. It needs no key. */
 export async function takeInventory(parent: Target, signal?: AbortSignal): Promise<Inventory> {
+  return (await surveyTarget(parent, signal)).inventory;
+}
+
+/** Like `takeInventory`, for those who want to restore a moment. */
+export async function surveyTarget(parent: Target, signal?: AbortSignal): Promise<TargetSurvey> {
   const listing = await parent.list(signal);
   const folders = (listing?.folders ?? []).filter((name) => name !== "lost+found");
-  const waiting = [parent, ...folders.map((name) => parent.below(name))];
-  const backups: InventoryItem[] = [];
+  const others = folders.filter((name) => chainIn(parent, name) === null);
+  const waiting = [parent, ...others.map((name) => parent.below(name))];
+  const [backups, bases] = [new Array<InventoryItem>(), new Array<Base>()];
   const work = async (): Promise<void> => {
     for (let next = waiting.pop(); next !== undefined; next = waiting.pop()) {
       const found = await findBackup(basename(next.name), next, signal);
       if (found !== null) {
-        backups.push(await itemOf(found, signal));
+        const item = await itemOf(found, signal);
+        backups.push(item);
+        bases.push(...(item.state === "complete" ? [found as Base] : []));
       }
     }
   };
@@ -54,7 +84,24 @@ export async function takeInventory(parent: Target, signal?: AbortSignal): Promi
   const width = parent.name.startsWith("s3://") ? bucketWidth : 1;
   await Promise.all(Array.from({ length: width }, work));
   backups.sort((a, b) => timeOf(a) - timeOf(b) || (a.target < b.target ? -1 : 1));
-  return { backups, suggested: suggestedOf(backups) };
+  const chains: ChainSurvey[] = [];
+  for (const chain of folders.flatMap((name) => chainIn(parent, name) ?? [])) {
+    chains.push(await surveyChain(chain, bases, signal));
+  }
+  const inventory = { backups, suggested: suggestedOf(backups) };
+  const continuous = chains.length > 0 && { continuous: continuousOf(chains) };
+  return { inventory: { ...inventory, ...continuous }, bases, chains };
+}
+
+function continuousOf(chains: readonly ChainSurvey[]): NonNullable<Inventory["continuous"]> {
+  const periods = chains
+    .flatMap(({ stretches }) => stretches)
+    .flatMap(({ chain, end, bases: [base] }) => {
+      const rest = { until: end.taken_at, target: chain.target.name };
+      return base ? { cluster_id: end.cluster_id, from: base.manifest.taken_at, ...rest } : [];
+    });
+  periods.sort((a, b) => Date.parse(a.from) - Date.parse(b.from));
+  return { periods, problems: chains.flatMap(({ problems }) => problems) };
 }
 
 async function itemOf(found: ListedBackup, signal?: AbortSignal): Promise<InventoryItem> {

@@ -5,8 +5,10 @@ import { BackupError, damaged } from "./failure.ts";
 
 /** The file that makes a backup complete. */
 export const manifestFile = "manifest.json";
-/** The version that this release writes. It reads all versions up to this one. */
+/** The version of a backup. */
 export const formatVersion = 1;
+/** The version of a segment of continuous backup, and the highest that this release reads. */
+export const segmentVersion = 2;
 /** Maximum size of a manifest. It has room for more than 20,000 data files. */
 export const manifestBytesMax = 4 * 1024 * 1024;
 
@@ -31,6 +33,11 @@ export interface Manifest {
   readonly taken_at: string;
   readonly feature_level: number;
   readonly revision: number;
+  /**
+   * A backup has all changes up to this revision, and a segment has those above it. Release 0.2.0
+   * neither writes nor reads it.
+   */
+  readonly lowest_revision?: number;
   /** Number of data shards. */
   readonly shards: number;
   readonly counts: RecordCounts;
@@ -88,11 +95,11 @@ export function decodeManifest(path: string, content: Buffer): Manifest {
       : new BackupError("foreign", `${path} is not the manifest of a Flotilla backup`);
   }
   const { version } = json;
-  if (typeof version === "number" && version > formatVersion) {
+  if (typeof version === "number" && version > segmentVersion) {
     throw new BackupError(
       "newer",
       `${path} has format version ${version}, but this release reads only versions up to ` +
-        `${formatVersion}. Use a newer release of Flotilla`,
+        `${segmentVersion}. Use a newer release of Flotilla`,
     );
   }
   if (!hasRightChecksum(content)) {
@@ -105,7 +112,8 @@ export function decodeManifest(path: string, content: Buffer): Manifest {
   if (wrong !== undefined) {
     throw damaged(path, `its property ${wrong[0]} is invalid`);
   }
-  const known = Object.fromEntries(Object.keys(checks).map((name) => [name, json[name]]));
+  const names = Object.keys(checks).filter((name) => name in json);
+  const known = Object.fromEntries(names.map((name) => [name, json[name]]));
   return { ...known, counts: sumOf(json["counts"] as Partial<RecordCounts>) } as never;
 }
 
@@ -184,12 +192,13 @@ const isEncryption = has({
 });
 
 const checks: Readonly<Record<keyof Manifest, Check>> = {
-  version: (value) => value === 1,
+  version: (value) => value === formatVersion || value === segmentVersion,
   backup_id: isLine,
   cluster_id: isLine,
   taken_at: (value) => isLine(value) && !Number.isNaN(Date.parse(value as string)),
   feature_level: isCount,
   revision: isCount,
+  lowest_revision: isCountOrAbsent,
   shards: isCount,
   counts: has({
     roles: isCount,

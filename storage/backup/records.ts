@@ -21,13 +21,20 @@ import {
   type NamespaceHead,
   type NamespaceItem,
 } from "./namespace-records.ts";
+import {
+  type ChangeRecord,
+  type DropRecord,
+  segmentForms,
+  type SegmentRecord,
+} from "./segment-records.ts";
 
 /**
  * One item of a backup. Records name no shard, so they fit a cluster with any number of shards.
  *
  * A stream has this order: `begin`, `access`, all roles, all users, then for each shard its TTL
  * groups, its keys in byte order and its kept answers, then the namespaces, and `end`. The key of a
- * large value follows its `upload` and all its chunks.
+ * large value follows its `upload` and all its chunks. In a segment, the users are followed by
+ * changes, `segment` and `end`.
  */
 export type BackupRecord =
   | BeginRecord
@@ -41,6 +48,9 @@ export type BackupRecord =
   | AnswerRecord
   | NamespaceHead
   | NamespaceItem
+  | ChangeRecord
+  | SegmentRecord
+  | DropRecord
   | EndRecord;
 
 /** Says which moment of which cluster the stream shows. */
@@ -189,6 +199,7 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
   upload: { code: 9, fields: uploadFields },
   chunk: { code: 10, fields: { key: bytes, id: uploadIdField, index: uint, bytes } },
   ...namespaceForms,
+  ...segmentForms,
 });
 
 /** Maximum size of an encoded record. It is far above the largest value. */
@@ -334,11 +345,16 @@ export class RecordReader {
         throw new CodecError("malformed", `the backup has ${found}, not ${record[wrong] ?? 0}`);
       }
     }
-    this.#large.add(record);
+    this.#large.add(record.type === "change" ? keyOfChange(record) : record);
     this.#namespaces.add(record);
     countRecord(this.#counts, record);
     return record;
   }
+}
+
+function keyOfChange({ change }: ChangeRecord) {
+  const large = change.type === "key" ? change.record?.large : undefined;
+  return { type: "key", key: change.key, large } as const;
 }
 
 /** Decodes a block of any whole records. Throws CodecError if it is something else. */

@@ -7,13 +7,15 @@ import { dataFileMark, packBlock, plainBytesMax } from "./data-file.ts";
 import { Cipher, cipherName, type BackupKey } from "./encryption.ts";
 import { BackupError, hasCode } from "./failure.ts";
 import {
+  type DataFile,
   encodeManifest,
   formatVersion,
-  manifestFile,
-  type DataFile,
   type Manifest,
+  manifestFile,
+  segmentVersion,
 } from "./manifest.ts";
 import { RecordReader, type BeginRecord } from "./records.ts";
+import type { SegmentRecord } from "./segment-records.ts";
 import { pathOf, type Target } from "./target.ts";
 
 /** Options of `writeBackup`. */
@@ -96,6 +98,7 @@ class BackupWriter {
   readonly #options: WriteOptions;
   readonly #cipher: Cipher | null;
   #begin: BeginRecord | null = null;
+  #segment: SegmentRecord | null = null;
   #end: EndRecord | null = null;
   #recordBytes = 0;
 
@@ -141,6 +144,8 @@ class BackupWriter {
           this.#options.onNamespace?.(record.name);
         } else if (record.type === "begin") {
           this.#begin = record;
+        } else if (record.type === "segment") {
+          this.#segment = record;
         } else if (record.type === "end") {
           this.#end = record;
         }
@@ -203,17 +208,26 @@ class BackupWriter {
     const [begin, end, cipher] = [this.#begin, this.#end, this.#cipher];
     assert(begin !== null && end !== null, "a complete stream has `begin` and `end`");
     return {
-      version: formatVersion,
-      backup_id: begin.backupId,
-      cluster_id: begin.clusterId,
-      taken_at: new Date(begin.takenAtMs).toISOString(),
-      feature_level: begin.featureLevel,
-      revision: begin.revision,
-      shards: begin.shards.filter(({ shard }) => shard !== 0).length,
-      counts: sumOf(end),
+      ...summaryOfStream(begin, this.#segment, end),
       record_bytes: this.#recordBytes,
       encryption: cipher && { cipher: cipherName, salt: cipher.salt, key_check: cipher.keyCheck },
       files,
     };
   }
+}
+
+/** Returns the part of a manifest that its records decide. */
+export function summaryOfStream(begin: BeginRecord, segment: SegmentRecord | null, end: EndRecord) {
+  const revisions = begin.shards.filter(({ shard }) => shard !== 0).map((it) => it.revision);
+  return {
+    version: segment === null ? formatVersion : segmentVersion,
+    backup_id: begin.backupId,
+    cluster_id: begin.clusterId,
+    taken_at: new Date(begin.takenAtMs).toISOString(),
+    feature_level: begin.featureLevel,
+    revision: begin.revision,
+    lowest_revision: segment?.afterRevision ?? Math.min(begin.revision, ...revisions),
+    shards: revisions.length,
+    counts: sumOf(end),
+  } satisfies Partial<Manifest>;
 }

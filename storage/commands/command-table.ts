@@ -2,6 +2,7 @@ import type { Feature } from "../../cluster/feature-level.ts";
 import * as field from "../codec/fields.ts";
 import { arcDescriptions } from "./arc-commands.ts";
 import { describeBatch } from "./batch-command.ts";
+import { closeDescriptions } from "./close-command.ts";
 import type { Command, CommandOf, Fence } from "./commands.ts";
 import {
   type DeadlineKind,
@@ -32,6 +33,7 @@ const table: Descriptions<Command> = {
   ...restoreDescriptions,
   ...recoveryDescriptions,
   ...timeDescriptions,
+  ...closeDescriptions,
 };
 
 /** The binary form of a command, in the log and between nodes. */

@@ -1,6 +1,7 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import type { ArcCommand, ArcResult, ArcResultTypes } from "./arc-commands.ts";
+import type { CloseCommand } from "./close-command.ts";
 import type {
   KeyCommand,
   KeyRecord,
@@ -33,6 +34,7 @@ export type Command =
   | ArcCommand
   | RestoreCommand
   | ReviveCommand
+  | CloseCommand
   | TimeCommand;
 
 /** The command with this type. */
@@ -45,7 +47,7 @@ type ResultTypes = KeyResultTypes &
   LargeResultTypes &
   ArcResultTypes &
   RestoreResultTypes &
-  Record<(ReviveCommand | TimeCommand)["type"], "done">;
+  Record<(ReviveCommand | CloseCommand | TimeCommand)["type"], "done">;
 
 interface KeyResultTypes {
   put: "put" | WriteRefusal;
@@ -197,5 +199,5 @@ export type CommandResult =
   | RestoreResult
   | StepResult
   | ArcResult
-  /** The result of acknowledge, revive and the commands in time-commands.ts. */
+  /** The result of acknowledge, revive, revision_close and the commands in time-commands.ts. */
   | { readonly type: "done" };

@@ -1,4 +1,5 @@
 import { Revision } from "../../cluster/types.ts";
+import { struct, uint } from "../codec/fields.ts";
 import {
   decodeWith,
   encodeWith,
@@ -21,20 +22,41 @@ export interface EntryPayload {
    * the payload.
    */
   readonly commands: readonly Uint8Array[];
+  /** Present if the leader wants the changes of this entry in the shard's feed. */
+  readonly stamp?: FeedStamp | undefined;
 }
 
-const version = 1;
+/** The time of a log entry, and the terms on which it removes old rows of the feed. */
+export interface FeedStamp {
+  /** The leader's time of day. */
+  readonly atMs: number;
+  /** The changes up to this revision may go when they are `keepMs` old. */
+  readonly archived: number;
+  readonly keepMs: number;
+  /** Size above which the oldest changes go in any case. */
+  readonly bytesMax: number;
+}
+
+const [version, stampedVersion] = [1, 2];
+const stampField = struct<FeedStamp>({ atMs: uint, archived: uint, keepMs: uint, bytesMax: uint });
 
 /**
  * Encodes all commands that a shard's leader proposes in one turn as one log entry. The format is
- * version u8, floor, and the list of encoded commands, each with its length.
+ * version u8, the stamp in version 2, floor, and the encoded commands, each with its length.
  */
-export function encodeEntryPayload(floor: Revision, commands: readonly Uint8Array[]): Uint8Array {
-  return encodeWith(writePayload, { floor, commands });
+export function encodeEntryPayload(
+  floor: Revision,
+  commands: readonly Uint8Array[],
+  stamp?: FeedStamp,
+): Uint8Array {
+  return encodeWith(writePayload, { floor, commands, stamp });
 }
 
 function writePayload(writer: ByteWriter, payload: EntryPayload): void {
-  writer.u8(version);
+  writer.u8(payload.stamp === undefined ? version : stampedVersion);
+  if (payload.stamp !== undefined) {
+    stampField.write(writer, payload.stamp);
+  }
   writer.varuint(payload.floor);
   writeList(writer, payload.commands, writeCommand);
 }
@@ -51,11 +73,12 @@ export function decodeEntryPayload(bytes: Uint8Array): EntryPayload {
 }
 
 function readPayload(reader: ByteReader): EntryPayload {
-  expectVersion(reader, version, "an entry");
-  return {
-    floor: Revision(reader.varuint()),
-    commands: readList(reader, 1, readCommand),
-  };
+  const stamp = reader.skips(stampedVersion) ? stampField.read(reader) : undefined;
+  if (stamp === undefined) {
+    expectVersion(reader, version, "an entry");
+  }
+  const payload = { floor: Revision(reader.varuint()), commands: readList(reader, 1, readCommand) };
+  return stamp === undefined ? payload : { ...payload, stamp };
 }
 
 function readCommand(reader: ByteReader): Uint8Array {

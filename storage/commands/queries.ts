@@ -48,6 +48,8 @@ export interface ScanQuery {
   readonly keysOnly: boolean;
   /** Asks for the TTL groups of the keys. Needs the feature `listed_groups`. */
   readonly withGroups?: true | undefined;
+  /** Reads the keys as of this closed revision. Needs the feature `closed_revisions`. */
+  readonly at?: Revision | undefined;
 }
 
 /**
@@ -119,6 +121,8 @@ export type QueryResult = AsOf &
         readonly isLocked: boolean;
       }
     | { readonly type: "moved" }
+    /** The replica cannot undo all changes after `ScanQuery.at`. The router throws instead. */
+    | { readonly type: "expired" }
     | ({ readonly type: "arcs" } & ArcsAnswer)
     | ({ readonly type: "restore_progress" } & RestoreProgress)
     | ({ readonly type: "holding" } & ArcHolding)

@@ -1,4 +1,4 @@
-import { LogIndex } from "../../cluster/types.ts";
+import { LogIndex, type Revision } from "../../cluster/types.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
@@ -17,11 +17,16 @@ const { bool, bytes, list, optional, uint } = field;
 const index = field.checked(uint, LogIndex);
 const scan = { start: bytes, end: optional(bytes), limit: uint, bytesMax: uint, keysOnly: bool };
 /** Returns a field that takes no bytes, because the code of the form implies its value. */
-const implied = (value: true | undefined): Field<true | undefined> =>
+const implied = <T>(value: T): Field<T> =>
   new Field(
     () => {},
     () => value,
   );
+const flag = new Field<true | undefined>(
+  (writer, value) => writer.bool(value === true),
+  (reader) => reader.bool() || undefined,
+);
+const now = implied<Revision | undefined>(undefined);
 
 /*
  * query  := version u8, type u8, fields
@@ -36,11 +41,16 @@ const queries = field.union<Query>("query", {
   // 2 was the code of a get_many without a limit.
   scan: {
     code: 3,
-    fields: { ...scan, withGroups: implied(undefined) },
+    fields: { ...scan, withGroups: implied<true | undefined>(undefined), at: now },
     later: {
       code: 8,
-      isNeeded: ({ withGroups }) => withGroups === true,
-      fields: { ...scan, withGroups: implied(true) },
+      isNeeded: ({ withGroups, at }) => withGroups === true || at !== undefined,
+      fields: { ...scan, withGroups: implied<true | undefined>(true), at: now },
+      later: {
+        code: 21,
+        isNeeded: ({ at }) => at !== undefined,
+        fields: { ...scan, withGroups: flag, at: field.revision as Field<Revision | undefined> },
+      },
     },
   },
   lock: { code: 4, fields: { lock: bytes } },
@@ -111,6 +121,7 @@ const results = field.union<Plain<QueryResult>>("answer", {
   restore_progress: { code: 20, fields: { ...asOf, ...progressFields } },
   holding: { code: 17, fields: { ...asOf, ...holdingFields } },
   moved: { code: 12, fields: asOf },
+  expired: { code: 21, fields: asOf },
   get: { code: 1, fields: { ...asOf, record: optional(liveRecord) } },
   scan: {
     code: 3,

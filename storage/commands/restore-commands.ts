@@ -111,9 +111,22 @@ export interface RestoreDiscardCommand {
   readonly keys: readonly Uint8Array[];
 }
 
+/**
+ * Deletes keys that this attempt has loaded, and then TTL groups. Returns `restore_staged`, whose
+ * `keys` is the number of both that it has handled; see `restoreReadBytesMax`.
+ */
+export interface RestoreDropCommand extends Omit<RestoreDiscardCommand, "type"> {
+  readonly type: "restore_drop";
+  readonly groups: readonly Uint8Array[];
+}
+
 /** The commands that restore a data shard. */
 export type RestoreCommand =
-  RestoreStageCommand | RestoreLoadCommand | RestoreUploadCommand | RestoreDiscardCommand;
+  | RestoreStageCommand
+  | RestoreLoadCommand
+  | RestoreUploadCommand
+  | RestoreDiscardCommand
+  | RestoreDropCommand;
 
 /** The types of the results that each of them can have. */
 export interface RestoreResultTypes {
@@ -121,6 +134,7 @@ export interface RestoreResultTypes {
   restore_load: "restored" | "restore_superseded" | "restoring" | "upload_lost";
   restore_upload: "restored" | "restore_superseded" | "restoring";
   restore_discard: "restore_staged" | "restore_superseded";
+  restore_drop: "restore_staged" | "restore_superseded" | "restoring";
 }
 
 /** The results of these commands, and the refusal that clients get during a restore. */
@@ -178,6 +192,22 @@ export interface RestoreMark {
   readonly revision: Revision;
   /** Random text that is new after each complete restore, and empty before the first. */
   readonly lineage: string;
+  /** Present if the restore follows a continuous backup. Needs the feature `standby`. */
+  readonly standby?: StandbyPlace | undefined;
+}
+
+/** The progress of a standby. */
+export interface StandbyPlace {
+  /** The target, as the follower has named it, and the folder of the chain in it. */
+  readonly target: string;
+  readonly chain: string;
+  /** The last segment that the cluster has completely. 0 until the first load is complete. */
+  readonly applied: number;
+  /** The last segment of which the cluster may have a part. */
+  readonly applying: number;
+  /** The moment of the segment `applied`, and the time of the follower's last request. */
+  readonly pointMs: number;
+  readonly seenMs: number;
 }
 
 /** Returns whether the cluster must refuse clients because of a restore. */
@@ -316,6 +346,15 @@ export const restoreDescriptions: Descriptions<RestoreCommand> = {
     feature: () => "restore",
     reads: () => restoreReadBytesMax,
   },
+  restore_drop: {
+    ...ofNodes,
+    code: 59,
+    fields: { attempt: uint, keys: list(bytes), groups: list(bytes) },
+    share: () => "heavy",
+    feature: () => "standby",
+    reads: ({ keys }, sizes) =>
+      keys.reduce((sum, key) => (sum < restoreReadBytesMax ? sum + sizes.ofKey(key) : sum), 0),
+  },
 };
 
 /** The forms of their results. */
@@ -329,8 +368,7 @@ export const restoreResultForms: field.Forms<RestoreResult> = {
   },
 };
 
-/** The binary form of a mark. */
-export const markField: field.Field<RestoreMark> = struct({
+const plainMark: field.Field<RestoreMark> = struct<Omit<RestoreMark, "standby">>({
   step: uint,
   phase: field.oneOf("phase of a restore", restorePhases, "unsupported_version"),
   backupId: text,
@@ -340,6 +378,26 @@ export const markField: field.Field<RestoreMark> = struct({
   revision,
   lineage: text,
 });
+
+const standbyField = struct<StandbyPlace>({
+  ...{ target: text, chain: text, applied: uint, applying: uint },
+  ...{ pointMs: uint, seenMs: uint },
+});
+
+/** The binary form of a mark. That of a standby begins with 0, which is the step of no mark. */
+export const markField: field.Field<RestoreMark> = new field.Field<RestoreMark>(
+  (writer, mark) => {
+    if (mark.standby !== undefined) {
+      writer.u8(0);
+      standbyField.write(writer, mark.standby);
+    }
+    plainMark.write(writer, mark);
+  },
+  (reader) => {
+    const standby = reader.skipsZero() && { standby: standbyField.read(reader) };
+    return { ...plainMark.read(reader), ...standby };
+  },
+);
 
 /** The binary form of `RestoreMarkCommand`. */
 export const markCommandFields: field.Fields<Omit<RestoreMarkCommand, "type">> = {

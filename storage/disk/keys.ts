@@ -60,6 +60,9 @@ export const chunksTable = 41;
 /** Number of the table with the versions of a namespace's keys. */
 export const namespaceChangesTable = 51;
 
+/** Number of the table with the recent changes of a shard. */
+export const feedTable = 60;
+
 /**
  * Length of `[kind][shard][generation]`, the start of every state key. Only this part of the key
  * differs between replicas.

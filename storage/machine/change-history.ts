@@ -43,6 +43,8 @@ interface Block {
   /** Offset for the next new entry. */
   end: number;
   lastIndex: number;
+  /** No change in this block or before it has a higher revision. */
+  revision: number;
   /** Large entries that a reader has decoded, by index. Other readers get the same objects. */
   decoded: Map<number, WeakRef<EntryChanges>> | null;
   /** The only entry of a block without a buffer, and its size. Null in other blocks. */
@@ -79,6 +81,10 @@ export class ChangeHistory {
   #bytes = 0;
   /** Changes up to and including this index are not available. */
   #goneIndex: LogIndex;
+  /** No change so far has a higher revision. */
+  #revision: number;
+  /** All changes with a higher revision are available. */
+  #goneRevision: number;
 
   /**
    * Creates an empty history.
@@ -87,11 +93,18 @@ export class ChangeHistory {
    *   because the shards of a node share this memory
    * @param index applied index at which the history begins
    * @param isWatched returns whether the node has watches
+   * @param revision revision of the shard at `index`
    */
-  constructor(bytesMax: () => number, index: LogIndex, isWatched = (): boolean => true) {
+  constructor(
+    bytesMax: () => number,
+    index: LogIndex,
+    isWatched = (): boolean => true,
+    revision = 0,
+  ) {
     this.#isWatched = isWatched;
     this.#bytesMax = bytesMax;
     this.#goneIndex = index;
+    this.#revision = this.#goneRevision = revision;
   }
 
   /** Index after which all changes are available. */
@@ -117,6 +130,11 @@ export class ChangeHistory {
     if (contentBytes > bytesMax) {
       this.reset(LogIndex(this.#blocks.at(-1)?.lastIndex ?? this.#goneIndex));
       this.#huge = changes;
+    }
+    for (const { revision } of events) {
+      this.#revision = Math.max(this.#revision, revision);
+    }
+    if (this.#huge !== null) {
       return;
     }
     const bytes = this.#keepWhole(changes, contentBytes) ?? this.#write(changes);
@@ -163,11 +181,18 @@ export class ChangeHistory {
     return index < this.#goneIndex ? null : this.#read(index);
   }
 
+  /** Like `since`, for the changes above a revision. The result may also have earlier ones. */
+  above(revision: number): Iterable<EntryChanges> | null {
+    const before = this.#blocks.findLast((block) => block.revision <= revision);
+    return revision < this.#goneRevision ? null : this.#read(LogIndex(before?.lastIndex ?? 0));
+  }
+
   /**
    * Empties the history. It begins again after `index`, for example because a snapshot with this
    * index has replaced the state.
    */
-  reset(index: LogIndex): void {
+  reset(index: LogIndex, revision = this.#revision): void {
+    this.#revision = this.#goneRevision = revision;
     this.#huge = null;
     this.#blocks = [];
     this.#fresh = [];
@@ -206,8 +231,8 @@ export class ChangeHistory {
       return null;
     }
     const whole = { changes, bytes };
-    const lastIndex = changes.index;
-    this.#blocks.push({ bytes: noBytes, start: 0, end: 0, lastIndex, decoded: null, whole });
+    const last = { lastIndex: changes.index, revision: this.#revision };
+    this.#blocks.push({ bytes: noBytes, start: 0, end: 0, ...last, decoded: null, whole });
     return bytes;
   }
 
@@ -223,6 +248,7 @@ export class ChangeHistory {
     block.bytes.set(body.view(), block.end + head.length);
     block.end += length;
     block.lastIndex = changes.index;
+    block.revision = this.#revision;
     return length;
   }
 
@@ -235,7 +261,15 @@ export class ChangeHistory {
     const size = Math.max(length, Math.min(blockBytesMax, Math.max(blockBytesMin, part)));
     const bytes = this.#spare?.length === size ? this.#spare : Buffer.allocUnsafeSlow(size);
     this.#spare = null;
-    const block = { bytes, start: 0, end: 0, lastIndex: 0, decoded: null, whole: null };
+    const block = {
+      bytes,
+      start: 0,
+      end: 0,
+      lastIndex: 0,
+      revision: 0,
+      decoded: null,
+      whole: null,
+    };
     this.#blocks.push(block);
     return block;
   }
@@ -249,6 +283,7 @@ export class ChangeHistory {
     this.#entries -= 1;
     this.#bytes -= length;
     this.#goneIndex = index;
+    this.#goneRevision = block.revision;
     block.start += length;
     if (block.start >= block.end) {
       this.#blocks.shift();

@@ -2,6 +2,7 @@ import type { ArcSteps } from "../arcs/steps.ts";
 import type { ShardArcs } from "../arcs/shard-arcs.ts";
 import { encodeCommandEnvelope } from "../commands/command-codec.ts";
 import type { Command } from "../commands/commands.ts";
+import type { StoredFeed } from "../feed/feed.ts";
 import type { Idempotency } from "../retries/idempotency.ts";
 import type { ShardFeatures } from "../state/shard-features.ts";
 import type { StateStore } from "../state/state-store.ts";
@@ -17,12 +18,16 @@ export interface DueParts {
   readonly idempotency: Idempotency;
   readonly arcs: ShardArcs;
   readonly arcSteps: ArcSteps;
+  readonly feed: StoredFeed;
 }
+
+/** A command that does nothing. Its envelope or its log entry has the effect. */
+const idle: Command = { type: "ttl_checkpoint", remaining: [] };
 
 /** Finds the commands that the leader of a data shard proposes by itself. */
 export class DueCommands {
   readonly #parts: DueParts;
-  readonly #options: Pick<KvStateMachineOptions, "clusterLevel" | "deadlines">;
+  readonly #options: Pick<KvStateMachineOptions, "clusterLevel" | "deadlines" | "stamp">;
   #levelOfferedMs = -Infinity;
 
   constructor(parts: DueParts, options: KvStateMachineOptions) {
@@ -32,8 +37,9 @@ export class DueCommands {
 
   /** Returns the encoded commands that are due now. Expirations fill what is left of `limit`. */
   take(limit: number): readonly Uint8Array[] {
-    const { store, features, deadlines, idempotency, arcs, arcSteps } = this.#parts;
-    const own = [idempotency.due(), arcSteps.due()].filter((command) => command !== null);
+    const { store, features, deadlines, idempotency, arcs, arcSteps, feed } = this.#parts;
+    const trim = feed.needsEntry(this.#options.stamp) ? idle : null;
+    const own = [idempotency.due(), arcSteps.due(), trim].filter((command) => command !== null);
     const first = [...this.#raise(), ...own.map((command) => encode(command, features.level))];
     const due = deadlines.due(limit - first.length, {
       expiration: (of) => expirationBytesOf(of, store),
@@ -55,7 +61,7 @@ export class DueCommands {
       return [];
     }
     this.#levelOfferedMs = nowMs;
-    return [encode({ type: "ttl_checkpoint", remaining: [] }, level)];
+    return [encode(idle, level)];
   }
 }
 

@@ -1,3 +1,4 @@
+import { Revision } from "../../cluster/types.ts";
 import type { ShardArcs } from "../arcs/shard-arcs.ts";
 import type { ArcSteps } from "../arcs/steps.ts";
 import type {
@@ -76,6 +77,7 @@ export function handlersOf(tables: Tables): Handlers {
     restore_load: (command) => restore.load(command),
     restore_upload: (command) => restore.upload(command),
     restore_discard: (command) => restore.discard(command),
+    restore_drop: (command) => restore.drop(command),
     expire: done((command) => {
       if (!ledger.postpones(command)) {
         end(command);
@@ -93,6 +95,11 @@ export function handlersOf(tables: Tables): Handlers {
       locks.ended.endAll(tables.nextRevision());
       // A lost entry may have told another shard that an attempt is aborted.
       ledger.raiseHorizon(store.revision);
+    }),
+    revision_close: done(({ revision }) => {
+      if (store.revision < revision) {
+        store.nextRevision(Revision(revision - 1));
+      }
     }),
     acknowledge: done((command) => idempotency.acknowledge(command)),
     time_passed: done((command) => idempotency.pass(command)),

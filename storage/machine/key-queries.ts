@@ -1,8 +1,9 @@
 import { unreachable } from "../../cluster/assert.ts";
+import { Revision } from "../../cluster/types.ts";
 import type { ShardArcs } from "../arcs/shard-arcs.ts";
 import { chunkKeyOf } from "../commands/large-commands.ts";
 import { fencesOf, keysOf, targetsOfCommand } from "../commands/command-table.ts";
-import { groupTtlMs, type TransactionCommand } from "../commands/commands.ts";
+import { groupTtlMs, type KeyRecord, type TransactionCommand } from "../commands/commands.ts";
 import { decodeStoredRecord, groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
 import { endOfPrefix, textOf } from "../disk/key-ranges.ts";
 import { decodeHolder, decodeStoredLock } from "./lock-row.ts";
@@ -32,6 +33,7 @@ import type { ShardRestore } from "./shard-restore.ts";
 import type { Transactions } from "./transactions.ts";
 import { withManifest } from "../commands/manifest.ts";
 import type { LargeTables } from "../large/large-tables.ts";
+import { earlierKeys } from "./earlier-keys.ts";
 
 /** The parts of a shard's state machine that queries use. */
 export interface KeyQueriesOptions {
@@ -195,17 +197,45 @@ export class KeyQueries {
     if (end !== null && Buffer.compare(start, end) >= 0) {
       return { type: "scan", items, more: false, ...asOf };
     }
+    const isClosed = asOf.revision >= (query.at ?? 0);
+    const earlier = isClosed ? earlierKeys(this.#options.history, query) : null;
+    if (earlier === null) {
+      return { type: "expired", ...asOf };
+    }
     let bytes = 0;
-    const more = await this.#eachRow({ table: stateTable.keys, start, end, limit }, (row) => {
-      const item = this.#item(row, query);
+    const add = (key: Uint8Array, record: StoredRecord): boolean => {
+      const item = this.#item(key, record, query);
       bytes += item.key.length + item.record.value.length + (item.group?.length ?? 0);
       const fits = items.length === 0 || (items.length < limit && bytes <= bytesMax);
       if (fits) {
         items.push(item);
       }
       return fits;
-    });
-    return { type: "scan", items, more, ...asOf };
+    };
+    /** Adds the earlier keys before `key`, and then that key as it was. Null: all that are left. */
+    const addUpTo = (row: StateRow | null): boolean => {
+      for (let next = earlier.at(-1); next !== undefined; next = earlier.at(-1)) {
+        const order = row === null ? -1 : Buffer.compare(next.key, row.key);
+        if (order > 0) {
+          break;
+        }
+        earlier.pop();
+        const fits =
+          next.record === null || add(next.key, this.#withPresentGroup(next.key, next.record));
+        if (!fits || order === 0) {
+          return fits;
+        }
+      }
+      return row === null || add(row.key, decodeStoredRecord(row.body));
+    };
+    const more = await this.#eachRow({ table: stateTable.keys, start, end, limit }, addUpTo);
+    return { type: "scan", items, more: more || !addUpTo(null), ...asOf };
+  }
+
+  /** The history does not name the TTL group of a record. */
+  #withPresentGroup(key: Uint8Array, record: KeyRecord): StoredRecord {
+    const group = record.ttlMs === groupTtlMs ? groupOf(this.#keys.find(key).record) : null;
+    return { ...record, deadlineRevision: group ?? Revision(0) };
   }
 
   async #listLocks({ prefix, start, limit }: LocksQuery): Promise<QueryResult> {
@@ -263,8 +293,7 @@ export class KeyQueries {
     }
   }
 
-  #item({ key, body }: StateRow, { keysOnly, withGroups }: ScanQuery): ScanItem {
-    const record = decodeStoredRecord(body);
+  #item(key: Uint8Array, record: StoredRecord, { keysOnly, withGroups }: ScanQuery): ScanItem {
     const live = this.#live(key, keysOnly ? { ...record, value: noBytes } : record);
     const id = withGroups === true ? groupOf(record) : null;
     const group = id === null ? null : this.#groups.nameOf(id);

@@ -23,6 +23,8 @@ import {
   withManifest,
   writeManifest,
 } from "../commands/manifest.ts";
+import type { FeedKey } from "../feed/changes.ts";
+import type { StoredFeed } from "../feed/feed.ts";
 import type { Uploads } from "../large/uploads.ts";
 
 /** The stored record of a key. */
@@ -53,6 +55,12 @@ export interface KeyChange extends MaybeLarge {
   readonly firstVersion?: number;
 }
 
+/** The feed of a shard, and the TTL group with an id, which the feed names. */
+export interface KeyFeed {
+  readonly feed: StoredFeed;
+  readonly groupWith: (id: Revision) => FeedKey["group"];
+}
+
 /**
  * The table of user keys. Keeps their deadlines and the uploads of their large values up to date,
  * and collects an event for each change, for watchers.
@@ -62,7 +70,10 @@ export class KeyTable {
   readonly #deadlines: Deadlines;
   readonly #uploads: Pick<Uploads, "replaced">;
   readonly #onGroupLeft: (group: Revision, key: Uint8Array) => void;
+  readonly #feed: KeyFeed;
   #events: ChangeEvent[] = [];
+  /** The home of the transaction whose operations run now. */
+  #home: ShardId | null = null;
 
   /**
    * Creates the table.
@@ -74,7 +85,9 @@ export class KeyTable {
     deadlines: Deadlines,
     uploads: Pick<Uploads, "replaced">,
     onGroupLeft: (group: Revision, key: Uint8Array) => void,
+    feed: KeyFeed,
   ) {
+    this.#feed = feed;
     this.#store = store;
     this.#deadlines = deadlines;
     this.#uploads = uploads;
@@ -98,7 +111,7 @@ export class KeyTable {
       this.#setDeadline(found.key, previous, record);
       this.#leaveGroup(found.key, previous, record);
     }
-    this.#events.push({ kind: "put", key: found.key, record, previous, revision });
+    this.#report({ kind: "put", key: found.key, record, previous, revision }, record);
     return record;
   }
 
@@ -108,6 +121,7 @@ export class KeyTable {
     this.#store.put(found.row, writeStoredRecord, record, record.value);
     this.#setDeadline(found.key, previous, record);
     this.#leaveGroup(found.key, previous, record);
+    this.#addToFeed({ kind: "touch", key: found.key, revision }, record);
   }
 
   delete(found: FoundKey, kind: "delete" | "expire", revision: Revision): void {
@@ -118,7 +132,24 @@ export class KeyTable {
       this.#removeDeadline(key);
     }
     this.#leaveGroup(key, previous, null);
-    this.#events.push({ kind, key, record: null, previous, revision });
+    this.#report({ kind, key, record: null, previous, revision }, null);
+  }
+
+  #report(event: ChangeEvent, record: StoredRecord | null): void {
+    this.#events.push(this.#home === null ? event : { ...event, home: this.#home });
+    this.#addToFeed(event, record);
+  }
+
+  #addToFeed(
+    { kind, key, revision }: Pick<FeedKey, "kind" | "key" | "revision">,
+    record: StoredRecord | null,
+  ): void {
+    const { feed, groupWith } = this.#feed;
+    if (feed.isOn) {
+      const id = groupOf(record);
+      const group = id === null ? null : groupWith(id);
+      feed.add({ type: "key", key, revision, kind, home: this.#home, group, record });
+    }
   }
 
   /**
@@ -149,9 +180,9 @@ export class KeyTable {
 
   /** Runs the operations of a transaction, and names its home shard in their events. */
   inTransaction<T>(home: ShardId, run: () => T): T {
-    const from = this.#events.length;
+    this.#home = home;
     const result = run();
-    this.#events.push(...this.#events.splice(from).map((event) => ({ ...event, home })));
+    this.#home = null;
     return result;
   }
 

@@ -1,4 +1,4 @@
-import type { FeatureLevel } from "../../cluster/feature-level.ts";
+import { type FeatureLevel, featureLevels } from "../../cluster/feature-level.ts";
 import type { SnapshotReader, StateMachine } from "../../cluster/multiraft/state-machine.ts";
 import type { Configuration, Entry, ShardId } from "../../cluster/types.ts";
 import { LogIndex, Revision } from "../../cluster/types.ts";
@@ -25,6 +25,7 @@ import { restoreDeadlines } from "./deadline-restore.ts";
 import { AppliedOutcome, asKept, asReplayed } from "../commands/outcome-codec.ts";
 import type { LiveRecord, Query, QueryResult } from "../commands/queries.ts";
 import type { RestoreProgress } from "../commands/restore-commands.ts";
+import type { StoredFeed } from "../feed/feed.ts";
 import { RowsAhead } from "../state/rows-ahead.ts";
 import type { FreeKey, Queues } from "./queues.ts";
 import { applyReadable } from "../state/shard-features.ts";
@@ -51,6 +52,8 @@ const none: readonly never[] = [];
 export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotReceiver> {
   readonly shard: ShardId;
   readonly history: ChangeHistory;
+  /** Only log entries may change it. */
+  readonly feed: StoredFeed;
   readonly storedBytes: StoredBytes;
   readonly ahead: RowsAhead;
   /** The open transactions. Only commands may change it. */
@@ -89,7 +92,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
    * background.
    */
   constructor(options: KvStateMachineOptions) {
-    const { database, rowCache, shard } = options;
+    const { database, rowCache, shard, historyBytes, isWatched } = options;
     this.shard = shard;
     this.#options = options;
     const store = new StateStore(database, shard, rowCache, options.filters);
@@ -97,10 +100,11 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     const tables = tablesOf(store, options, () => this.#floor);
     this.#tables = tables;
     this.large = tables.large;
+    this.feed = tables.feed;
     this.ledger = tables.ledger;
     this.storedBytes = new StoredBytes(store, tables.groups);
     this.ahead = new RowsAhead(store, this.view);
-    this.history = new ChangeHistory(options.historyBytes, store.position, options.isWatched);
+    this.history = new ChangeHistory(historyBytes, store.position, isWatched, store.revision);
     this.#queries = new KeyQueries({ ...tables, history: this.history });
     this.#due = new DueCommands(tables, options);
     this.#handlers = handlersOf({
@@ -129,6 +133,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   get revision(): Revision {
     return this.#state.revision;
+  }
+
+  /** No change at or below this revision is still to come. */
+  get closedRevision(): number {
+    const prepared = [...this.ledger.parts.values()].map(({ revision }) => revision);
+    return Math.min(this.revision, ...prepared);
   }
 
   get digest(): string {
@@ -189,6 +199,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     if (position > before + 1) {
       // A recovery has begun a new era, so watches must start again.
       this.history.reset(position);
+      this.feed.interrupt();
       this.#options.onReplaced?.(before);
     }
     const results =
@@ -201,6 +212,9 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     const events = this.#tables.keys.takeEvents();
     const hasChanges = events.length > 0 && !this.isLoading;
     const isAligned = this.ownership.lastMove !== lastMove && this.ownership.row.past.length === 0;
+    if (entry.type === "command") {
+      this.feed.end(!isAligned && !wasLoading && !this.isLoading);
+    }
     if (isAligned || (wasLoading && !this.isLoading)) {
       // Keys have come or gone without events, so watchers read the state anew. Clients could renew
       // nothing meanwhile, so the remaining times begin now.
@@ -229,6 +243,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       this.#tables.restore.reload();
       this.#tables.locks.reload();
       this.ledger.reload();
+      this.feed.reload();
       this.#tables.arcs.reload();
       this.#options.onUnlocked?.(null);
       this.#beginAnew(lastApplied);
@@ -238,7 +253,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   /** Forgets what this replica has derived from the changes up to `lastApplied`. */
   #beginAnew(lastApplied: LogIndex): void {
     this.#tables.queues.reload();
-    this.history.reset(this.position);
+    this.history.reset(this.position, this.revision);
     this.restartDeadlines();
     this.#options.onReplaced?.(lastApplied);
   }
@@ -338,8 +353,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   }
 
   #applyPayload(entry: Entry): readonly AppliedOutcome[] {
-    const { floor, commands } = decodeEntryPayload(entry.payload);
+    const { floor, commands, stamp } = decodeEntryPayload(entry.payload);
     this.#floor = floor;
+    this.feed.begin(stamp);
+    if (stamp !== undefined) {
+      this.#tables.features.raiseTo(featureLevels.feed);
+    }
     return commands.map((bytes) => this.#run(decodeCommandEnvelope(bytes), entry.index));
   }
 
@@ -417,6 +436,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     this.#tables.idempotency.flush();
     this.#tables.locks.flush();
     this.ledger.flush();
+    this.feed.flush();
     this.#tables.arcs.flush();
   }
 

@@ -2,6 +2,7 @@ import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { LogIndex, ShardId } from "../../cluster/types.ts";
 import type { PastMove } from "../commands/arc-commands.ts";
 import type { ChangeEvent } from "../commands/commands.ts";
+import type { FeedStamp } from "../commands/entry-payload.ts";
 import type { Database } from "../disk/database.ts";
 import type { DatabaseLogStore } from "../log/database-log-store.ts";
 import type { FilterPool } from "../state/known-rows.ts";
@@ -30,6 +31,8 @@ export interface KvStateMachineOptions {
   readonly isWatched?: () => boolean;
   /** Returns whether nothing may expire, because a restore keeps clients out of the cluster. */
   readonly isTimeStopped?: () => boolean;
+  /** Returns the stamp that this node would give a log entry now. */
+  readonly stamp?: () => FeedStamp | undefined;
   /** Returns the feature level of the newest cluster map on this node. */
   readonly clusterLevel: () => FeatureLevel;
   /** Called after a log entry that changed keys was applied. Must not throw. */

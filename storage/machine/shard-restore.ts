@@ -5,6 +5,7 @@ import type { Command, ResultOf } from "../commands/commands.ts";
 import {
   progressFields,
   type RestoreDiscardCommand,
+  type RestoreDropCommand,
   type RestoredKey,
   type RestoredTime,
   type RestoreLoadCommand,
@@ -47,6 +48,7 @@ const ownCommands: ReadonlySet<Command["type"]> = new Set([
   "restore_load",
   "restore_upload",
   "restore_discard",
+  "restore_drop",
   // Chunks change no key. The put that would make them visible is refused.
   "chunk_put",
   "upload_keep",
@@ -57,6 +59,13 @@ const ownCommands: ReadonlySet<Command["type"]> = new Set([
   "ttl_checkpoint",
   "expiry_clock",
   "time_passed",
+]);
+
+/** The commands that collect the large values which a standby has replaced. */
+const collection: ReadonlySet<Command["type"]> = new Set([
+  "upload_expire",
+  "chunk_delete",
+  "upload_forget",
 ]);
 
 /** Closes a data shard for a restore, stores the records of a backup, and opens the shard again. */
@@ -87,8 +96,13 @@ export class ShardRestore {
 
   /** Returns whether the shard must refuse a command, because it is closed to clients. */
   refuses({ type }: Command): boolean {
-    const isRevival = type === "revive" && this.#options.features.has("closed_revivals");
-    return this.#progress.stage !== "open" && !ownCommands.has(type) && !isRevival;
+    if (this.#progress.stage === "open" || ownCommands.has(type)) {
+      return false;
+    }
+    const { features } = this.#options;
+    return type === "revive"
+      ? !features.has("closed_revivals")
+      : !(collection.has(type) && features.has("standby"));
   }
 
   stage({ attempt, stage, revision }: RestoreStageCommand): ResultOf<"restore_stage"> {
@@ -162,6 +176,31 @@ export class ShardRestore {
       }
     }
     return { type: "restore_staged", keys: count };
+  }
+
+  drop(command: RestoreDropCommand): ResultOf<"restore_drop"> {
+    const { keys, groups, nextRevision } = this.#options;
+    const refusal = this.#refusalOf(command);
+    if (refusal !== null) {
+      return refusal;
+    }
+    let [handled, deleted, readBytes] = [0, 0, 0];
+    for (const [at, name] of [...command.keys, ...command.groups].entries()) {
+      if (readBytes >= restoreReadBytesMax) {
+        break;
+      }
+      const found = at < command.keys.length ? keys.find(name) : null;
+      if (found === null) {
+        groups.end({ type: "group_end", group: name });
+      } else if (found.record !== null) {
+        readBytes += found.record.value.length;
+        deleted += 1;
+        keys.delete(found, "delete", nextRevision());
+      }
+      handled += 1;
+    }
+    this.#put({ ...this.#progress, keys: Math.max(0, this.#progress.keys - deleted) });
+    return { type: "restore_staged", keys: handled };
   }
 
   #refusalOf(command: Pick<RestoreLoadCommand, "attempt">) {

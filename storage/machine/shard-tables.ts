@@ -1,6 +1,7 @@
 import type { Revision, ShardId } from "../../cluster/types.ts";
 import { ShardArcs } from "../arcs/shard-arcs.ts";
 import { ArcSteps } from "../arcs/steps.ts";
+import { StoredFeed } from "../feed/feed.ts";
 import { LargeTables } from "../large/large-tables.ts";
 import { Idempotency } from "../retries/idempotency.ts";
 import { RetryWindows } from "../retries/retry-windows.ts";
@@ -23,6 +24,7 @@ interface DataTables {
   readonly features: ShardFeatures;
   readonly deadlines: Deadlines;
   readonly keys: KeyTable;
+  readonly feed: StoredFeed;
   readonly large: LargeTables;
   readonly locks: LockTable;
   readonly groups: TtlGroups;
@@ -97,8 +99,12 @@ function dataTablesOf(
   const deadlines = new Deadlines(options.deadlines, store, features);
   const nextRevision = (): Revision => store.nextRevision(floor());
   const large: LargeTables = new LargeTables(store, (key) => keys.find(key).record?.large);
-  const keys = new KeyTable(store, deadlines, large.uploads, (id, key) => groups.left(id, key));
-  const groups: TtlGroups = new TtlGroups({ store, deadlines, keys, nextRevision });
+  const feed = new StoredFeed(store, () => store.revision);
+  const keys = new KeyTable(store, deadlines, large.uploads, (id, key) => groups.left(id, key), {
+    feed,
+    groupWith: (id) => groups.withId(id),
+  });
+  const groups: TtlGroups = new TtlGroups({ store, deadlines, keys, features, feed, nextRevision });
   const locks = new LockTable({
     store,
     deadlines,
@@ -113,6 +119,7 @@ function dataTablesOf(
     features,
     deadlines,
     keys,
+    feed,
     large,
     locks,
     groups,

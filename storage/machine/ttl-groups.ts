@@ -17,6 +17,9 @@ import {
 } from "../state/expiry-clock.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
 import { keyOfNumber } from "../disk/keys.ts";
+import type { FeedGroup, FeedKey } from "../feed/changes.ts";
+import type { StoredFeed } from "../feed/feed.ts";
+import type { ShardFeatures } from "../state/shard-features.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { DeadlineId, Deadlines } from "./deadlines.ts";
 import { groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
@@ -54,6 +57,8 @@ export interface TtlGroupsOptions {
   readonly store: StateStore;
   readonly deadlines: Deadlines;
   readonly keys: KeyTable;
+  readonly features: ShardFeatures;
+  readonly feed: StoredFeed;
   /** Returns a new revision for a change by the current command. */
   readonly nextRevision: () => Revision;
 }
@@ -90,6 +95,7 @@ export class TtlGroups {
     const time = { ttlMs, remainingMs: ttlMs, clockMs: null, deadlineRevision: revision };
     this.#put(found, { id, ...time, isEnding: false, keys });
     this.#options.deadlines.set(deadlineOf(name), ttlMs, revision);
+    this.#addToFeed(name, revision, time);
     if (group === null) {
       this.setName(id, name);
     }
@@ -177,6 +183,18 @@ export class TtlGroups {
     return groupNameIn(this.#options.store, id);
   }
 
+  /** Returns the group with this id as the feed names it, for a command of this log entry. */
+  withId(id: Revision): FeedKey["group"] {
+    const name = this.nameOf(id);
+    return name && { name, ttlMs: (this.#find(name).group ?? noGroup).ttlMs };
+  }
+
+  #addToFeed(key: Uint8Array, revision: Revision, time: FeedGroup["time"]): void {
+    if (this.#options.feed.isOn) {
+      this.#options.feed.add({ type: "group", key, revision, time });
+    }
+  }
+
   /** Returns the time to live of the group with this id, and its remaining milliseconds. */
   timeOf(id: Revision): { readonly ttlMs: number; readonly expiresInMs: number } {
     const { deadlines } = this.#options;
@@ -205,7 +223,9 @@ export class TtlGroups {
    * Its deadline has then passed, so the leader proposes the next command.
    */
   #sweep(found: FoundGroup, group: StoredGroup, kind: "delete" | "expire"): void {
-    const { keys, deadlines, nextRevision } = this.#options;
+    const { keys, deadlines, features, nextRevision } = this.#options;
+    // With one revision, no list shows a part of these deletions.
+    const revision = features.has("closed_revisions") ? nextRevision() : null;
     let left = group.keys;
     let bytes = 0;
     // Without these rows, `left` does nothing for the keys that are deleted here.
@@ -218,9 +238,13 @@ export class TtlGroups {
       left = left.without(key);
       const member = keys.find(key);
       bytes += member.record?.value.length ?? 0;
-      keys.delete(member, kind, nextRevision());
+      keys.delete(member, kind, revision ?? nextRevision());
     }
     const id = deadlineOf(found.name);
+    if (revision !== null) {
+      const time = left.count === 0 ? null : { ttlMs: group.ttlMs, remainingMs: 0 };
+      this.#addToFeed(found.name, revision, time);
+    }
     if (left.count === 0) {
       deadlines.remove(id);
       return;

@@ -66,6 +66,8 @@ function apply(
       return counters.isLoading ? null : "loading";
     case "load":
       return counters.isLoading ? load(tables, command) : "loading";
+    case "load_drop":
+      return counters.isLoading ? drop(tables, command) : "loading";
     case "load_end":
       return endLoad(tables, command);
     default:
@@ -113,6 +115,15 @@ function load(
     leases.keep(id, Math.max(min, Math.min(max, ttlSeconds)));
   }
   command.kvs.forEach((kv) => history.load(kv));
+  return null;
+}
+
+function drop({ history, leases }: NamespaceTables, { keys }: CommandOf<"load_drop">): null {
+  for (const lease of new Set(keys.map((key) => history.unload(key)))) {
+    if (lease !== 0n && history.countOfLease(lease) === 0) {
+      leases.end(lease);
+    }
+  }
   return null;
 }
 

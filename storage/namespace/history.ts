@@ -33,6 +33,8 @@ export const noValue: Uint8Array = new Uint8Array(0);
 /** The versions of all keys of a namespace. README.md describes the rows. */
 export class History {
   counters: Counters = { ...firstCounters };
+  /** Receives each change when its revision ends. */
+  onChange: (change: Change, revision: number) => void = () => {};
   readonly #store: StateStore;
   readonly #keys: KeyTree;
   /** The id of a lease, followed by one of its keys. */
@@ -167,6 +169,7 @@ export class History {
         const key = keyOfPosition({ revision, sub });
         const row = this.#store.absent(stateTable.namespaceChanges, key);
         this.#add(row, sub === changes.length - 1 ? { ...change, isLast: true } : change);
+        this.onChange(change, revision);
       });
     }
     return changes.length;
@@ -177,10 +180,28 @@ export class History {
     const row = this.#headRow(kv.key);
     if (row.record === null) {
       const at = { revision: kv.modRevision, sub: this.#keys.count("", null) };
+      // After `unload`, another key of this revision may have had the same number.
+      while (this.#changeRow(at).record !== null) {
+        at.sub += 1;
+      }
       this.#setHead(row, kv.key, null, { ...kv, ...at });
       this.#add(this.#changeRow(at), { ...kv, previous: null, isLast: true });
       this.counters.revision = Math.max(this.counters.revision, kv.modRevision);
     }
+  }
+
+  /** Removes a key that `load` has stored, if there is one. Returns its lease, or 0. */
+  unload(key: Uint8Array): bigint {
+    const head = this.head(key);
+    if (head !== null) {
+      this.forget(head);
+      this.#store.delete(this.#headRow(key));
+      this.#keys.remove(textOf(key));
+    }
+    if (head !== null && head.lease !== 0n) {
+      this.#leaseKeys.remove(textOf(bytesOfId(head.lease)) + textOf(key));
+    }
+    return head?.lease ?? 0n;
   }
 
   /** Continues at a much higher revision, and counts all earlier ones as compacted. */

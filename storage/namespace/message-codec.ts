@@ -152,6 +152,7 @@ const command = field.union<NamespaceCommand>("command of a namespace", {
     fields: { leases: list(struct(lease)), kvs: list(keyValue), quotaBytes: optional(uint) },
   },
   load_end: { code: 10, fields: { revision: uint } },
+  load_drop: { code: 11, fields: { keys: list(bytes) } },
 });
 
 /** A command as the log has it. */

@@ -31,6 +31,8 @@ export type NamespaceCommand =
       /** Null in a restore, which must bring back a namespace that was above its quota. */
       readonly quotaBytes: number | null;
     }
+  /** Removes loaded keys, and the leases that lose their last key. Needs the feature `standby`. */
+  | { readonly type: "load_drop"; readonly keys: readonly Uint8Array[] }
   | { readonly type: "load_end"; readonly revision: number };
 
 /** A command, with the id by which the shard recognises a retry. */

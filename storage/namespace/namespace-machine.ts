@@ -14,8 +14,9 @@ import type {
 } from "../../cluster/types.ts";
 import { CodecError, decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import { decodeCommandEnvelope } from "../commands/command-codec.ts";
-import { decodeEntryPayload } from "../commands/entry-payload.ts";
+import { decodeEntryPayload, type FeedStamp } from "../commands/entry-payload.ts";
 import type { Database } from "../disk/database.ts";
+import { StoredFeed } from "../feed/feed.ts";
 import type { DatabaseLogStore } from "../log/database-log-store.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
@@ -48,12 +49,17 @@ export interface NamespaceMachineOptions extends UpkeepOptions {
   readonly shard: ShardId;
   /** Returns whether no lease may end, because a restore keeps clients out of the cluster. */
   readonly isTimeStopped: () => boolean;
+  /** Returns the stamp that this node would give a log entry now. */
+  readonly stamp?: () => FeedStamp | undefined;
   /** Called when the revision has changed. Must not throw, and must not use the machine. */
   readonly onRevision: (revision: number) => void;
 }
 
 /** Distance by which a recovery raises the revision, so that no lost revision is used again. */
 export const revisionJump = 1_000_000_000;
+
+/** A command that does nothing, because no lease has this id. */
+const idle = { type: "renew", id: 0n } as const;
 
 /** The outcome of a command that this process has applied. */
 export class AppliedNamespaceOutcome implements AppliedResult {
@@ -71,6 +77,8 @@ export class AppliedNamespaceOutcome implements AppliedResult {
 
 /** State machine of a namespace: keys with their history, and leases. */
 export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, SnapshotReceiver> {
+  /** Only log entries may change it. */
+  readonly feed: StoredFeed;
   readonly #options: NamespaceMachineOptions;
   readonly #state: StateStore;
   readonly #tables: NamespaceTables;
@@ -90,6 +98,14 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     );
     const history = new History(this.#state);
     this.#tables = { history, leases: new Leases(this.#state, history, options.clock) };
+    this.feed = new StoredFeed(this.#state, () => this.ownRevision);
+    history.onChange = ({ key, createRevision, version, lease, value }, revision) => {
+      if (this.feed.isOn) {
+        const ttlSeconds = lease === 0n ? 0 : (this.#tables.leases.get(lease)?.ttlSeconds ?? 0);
+        const numbers = { revision, createRevision, version, ttlSeconds };
+        this.feed.add({ type: "version", key, ...numbers, lease, value });
+      }
+    };
     this.#windows = new RetryWindows(this.#state, stateLimits);
     this.#upkeep = new NamespaceUpkeep(this.#tables, options);
   }
@@ -137,9 +153,13 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     }
     const before = this.ownRevision;
     this.#hasNewCounters = true;
-    const results = applyReadable(this.#options.shard, entry.index, () =>
-      decodeEntryPayload(entry.payload).commands.map((bytes) => this.#run(bytes, entry)),
-    );
+    const wasLoading = this.#tables.history.counters.isLoading;
+    const results = applyReadable(this.#options.shard, entry.index, () => {
+      const { commands, stamp } = decodeEntryPayload(entry.payload);
+      this.feed.begin(stamp);
+      return commands.map((bytes) => this.#run(bytes, entry));
+    });
+    this.feed.end(!wasLoading && !this.#tables.history.counters.isLoading);
     if (this.ownRevision !== before) {
       this.#upkeep.sample();
       this.#options.onRevision(this.ownRevision);
@@ -168,6 +188,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       this.#tables.history.reload();
       this.#tables.leases.restart();
       this.#windows.reload();
+      this.feed.reload();
       this.#options.onRevision(this.ownRevision);
     }
   }
@@ -183,7 +204,8 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       leases.renewAll();
     }
     this.#wasTimeStopped = isStopped;
-    const commands = isStopped ? [] : this.#upkeep.due(limit, this.appliedIndex);
+    const due = isStopped ? [] : this.#upkeep.due(limit, this.appliedIndex);
+    const commands = due.length === 0 && this.feed.needsEntry(this.#options.stamp) ? [idle] : due;
     return commands.map((command) => encodeWith(envelopeField.write, { request: null, command }));
   }
 
@@ -257,6 +279,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
 
   #flush(): void {
     this.#windows.flush();
+    this.feed.flush();
     this.#tables.history.flush();
     if (this.#hasNewCounters) {
       this.#hasNewCounters = false;

@@ -10,6 +10,7 @@ import {
 import { textOf } from "../disk/key-ranges.ts";
 import {
   chunksTable,
+  feedTable,
   namespaceChangesTable,
   recordKind,
   statePrefixBytes,
@@ -34,6 +35,8 @@ import { WriteGate } from "./write-gate.ts";
 
 /** Number of recently used rows whose pointers are remembered. */
 const recentRowsMax = 32 * 1024;
+
+const tablesOfValues = new Set([userKeysTable, chunksTable, namespaceChangesTable, feedTable]);
 
 /** A row that the collector has read, with the bytes to which it points. */
 export interface CollectedRow extends LiveRow {
@@ -145,9 +148,7 @@ export class StatePayloads extends ResolvingDatabase {
     parts: readonly RecordPart[],
   ): readonly RecordPart[] {
     const table = key[0] === recordKind.state ? key[statePrefixBytes] : undefined;
-    const isOfUser =
-      table === userKeysTable || table === chunksTable || table === namespaceChangesTable;
-    if (value.length < this.partBytesMin || !isOfUser) {
+    if (value.length < this.partBytesMin || !tablesOfValues.has(table ?? 0)) {
       return noParts;
     }
     const [part] = parts;

@@ -231,9 +231,10 @@ export class StateStore {
     }
   }
 
-  /** Returns the cache for a row. One large value would push all other rows out of it. */
+  /** Returns the cache for a row. A large value or the feed would push all other rows out of it. */
   #cacheOf(key: Uint8Array): RowCache | null {
-    return key[statePrefixBytes] === chunksTable ? null : this.#cache;
+    const table = key[statePrefixBytes];
+    return table === chunksTable || table === stateTable.feed ? null : this.#cache;
   }
 
   #stored(key: Uint8Array): Uint8Array | null {
@@ -266,7 +267,7 @@ export class StateStore {
   }
 
   /**
-   * Writes a row. `write` encodes `value` as the content of the row.
+   * Writes a row. `write` encodes `value` as the content of the row. Returns its stored size.
    *
    * @param tail the last bytes of that content, in a buffer that never changes. If they are large
    *   and belong to a log entry, the row can point to the payload that the log has written.
@@ -276,7 +277,7 @@ export class StateStore {
     write: (writer: ByteWriter, value: T) => void,
     value: T,
     tail?: Uint8Array,
-  ): void {
+  ): number {
     rowWriter.clear();
     write(rowWriter, value);
     rowWriter.raw(sealSpace);
@@ -298,6 +299,7 @@ export class StateStore {
       const rest = rowSlabs.copy(record.subarray(0, at + sealBytes));
       this.#overlay.set(new SplitRow(row.id, key, rest, { at, bytes: tail }));
     }
+    return record.length;
   }
 
   /** Deletes the row, if it exists. */

@@ -1,5 +1,6 @@
 import {
   chunksTable,
+  feedTable,
   keyDeadlinesTable,
   namespaceChangesTable,
   userKeysTable,
@@ -97,6 +98,10 @@ export const stateTable = {
   namespaceLeaseKeys: 55,
   /** The first revision that a recovery has skipped -> the next one. */
   namespaceGaps: 56,
+  /** Number -> some changes of one log entry. */
+  feed: feedTable,
+  /** One row: the bounds of the feed. Absent while the shard has none. */
+  feedHead: 61,
 } as const;
 
 /** Key of the only row in a table with a single row. */

@@ -1,0 +1,219 @@
+import { Revision } from "../../../cluster/types.ts";
+import { textOf } from "../../disk/key-ranges.ts";
+import { countRecord, noRecords } from "../counts.ts";
+import { isNamespaceItem, type NamespaceHead } from "../namespace-records.ts";
+import type { Backup } from "../read.ts";
+import { type BackupRecord, blockBytes, type GroupRecord, RecordWriter } from "../records.ts";
+import type { SegmentNamespace } from "../segment-records.ts";
+import type { Segments } from "./open-segment.ts";
+import { type ChangedKeys, LastChanges } from "./last-changes.ts";
+import { batchesOf } from "./read-segments.ts";
+import { takenAtMs } from "../timeline.ts";
+
+/** The state that a fold shall give. */
+export interface FoldRequest {
+  readonly base: Backup;
+  /** They begin with the first one that the base needs, and reach the moment. */
+  readonly segments: Segments;
+  readonly atMs: number;
+  /** The highest revision that the cluster is known to have reached, even after the moment. */
+  readonly revision: number;
+  /** Whether the moment is the end of the last segment, whatever the times of the others say. */
+  readonly isWhole?: boolean;
+  readonly onSegment?: () => void;
+}
+
+/** A namespace at the moment, and its sources. */
+interface FoldedNamespace {
+  readonly head: NamespaceHead;
+  readonly shard: number;
+  readonly changes: ChangedKeys | undefined;
+  readonly isOfBase: boolean;
+}
+
+/**
+ * Yields an ordinary backup of a moment, as blocks of encoded records. For each key, its last
+ * change up to the moment wins, so it does no harm that the first segment overlaps the base.
+ */
+export async function* foldBackup(request: FoldRequest): AsyncGenerator<Uint8Array> {
+  const { base, segments, atMs, isWhole = false, onSegment } = request;
+  const terms = { atMs, baseRevision: base.manifest.revision, isWhole, onSegment };
+  const fold = new Fold(request, await LastChanges.find(segments, terms));
+  const [writer, counts] = [new RecordWriter(), { ...noRecords }];
+  for await (const records of fold.records()) {
+    for (const record of records) {
+      writer.add(record);
+      countRecord(counts, record);
+    }
+    if (writer.length >= blockBytes) {
+      yield writer.take();
+    }
+  }
+  writer.add({ type: "end", ...counts });
+  yield writer.take();
+}
+
+class Fold {
+  readonly #request: FoldRequest;
+  readonly #changes: LastChanges;
+  readonly #baseMs: number;
+  /** `begin`, `access`, the roles and the users of the base. */
+  readonly #head: BackupRecord[] = [];
+  readonly #groups = new Map<string, GroupRecord>();
+  readonly #namespaces = new Map<string, FoldedNamespace>();
+  /** For each namespace of the base, the number of its keys that no change replaces. */
+  readonly #unchanged = new Map<string, number>();
+
+  constructor(request: FoldRequest, changes: LastChanges) {
+    this.#request = request;
+    this.#changes = changes;
+    this.#baseMs = takenAtMs(request.base.manifest);
+  }
+
+  /** All groups come first, because the changed keys of any shard may need them. */
+  async *records(): AsyncGenerator<readonly BackupRecord[]> {
+    await this.#survey();
+    yield this.#headRecords();
+    yield [...this.#groups.values()];
+    let section: FoldedNamespace | "native" | undefined = "native";
+    for await (const records of batchesOf(this.#request.base)) {
+      let kept: BackupRecord[] = [];
+      for (const record of records) {
+        if (record.type === "namespace" || record.type === "end") {
+          yield kept;
+          yield* this.#changesOf(section);
+          const next = record.type === "namespace" ? this.#namespaces.get(record.name) : undefined;
+          section = next?.isOfBase === true ? next : undefined;
+          kept = section ? [this.#counted(section)] : [];
+        } else if (section !== undefined) {
+          kept.push(...this.#unlessChanged(record, section));
+        }
+      }
+      yield kept;
+    }
+    for (const namespace of [...this.#namespaces.values()].filter((it) => !it.isOfBase)) {
+      yield [this.#counted(namespace)];
+      yield* this.#changesOf(namespace);
+    }
+  }
+
+  /** Reads the base once for what must be known before its keys. */
+  async #survey(): Promise<void> {
+    const { groups, whole, later, created, keys } = this.#changes;
+    const listed = this.#isAfterBase ? (whole?.state.namespaces ?? []) : [];
+    const newborn = [...listed, ...later.filter(({ shard }) => keys.has(shard))].filter(
+      ({ shard }) => created.has(shard),
+    );
+    let section: FoldedNamespace | undefined;
+    for await (const records of batchesOf(this.#request.base)) {
+      for (const record of records) {
+        if (record.type === "group") {
+          const [name, time] = [
+            new Uint8Array(record.name),
+            this.#changes.timeLeft(record, this.#baseMs),
+          ];
+          this.#groups.set(textOf(name), { type: "group", name, ...time });
+        } else if (record.type === "namespace") {
+          section = this.#continued(record);
+        } else if (
+          record.type === "namespace_key" &&
+          section &&
+          !isChanged(section.changes, record.key)
+        ) {
+          this.#unchanged.set(section.head.name, (this.#unchanged.get(section.head.name) ?? 0) + 1);
+        } else if (["begin", "access", "role", "user"].includes(record.type)) {
+          this.#head.push(record);
+        }
+      }
+    }
+    for (const each of newborn) {
+      const changes = keys.get(each.shard);
+      const head = headOf(each, changes?.revision ?? 1);
+      this.#namespaces.set(each.name, { head, shard: each.shard, changes, isOfBase: false });
+    }
+    for (const [text, { name, revision, time }] of groups) {
+      if (time === null) {
+        this.#groups.delete(text);
+      } else if (revision > 0 || !this.#groups.has(text)) {
+        this.#groups.set(text, { type: "group", name, ...time });
+      }
+    }
+  }
+
+  /** Whether a whole segment is later than the base, and so knows better what exists. */
+  get #isAfterBase(): boolean {
+    return (this.#changes.whole?.manifest.revision ?? 0) > this.#request.base.manifest.revision;
+  }
+
+  /** Adds a namespace of the base, unless it has been deleted since. */
+  #continued(ofBase: NamespaceHead): FoldedNamespace | undefined {
+    const { whole, later, created, keys } = this.#changes;
+    const known = (this.#isAfterBase ? whole?.state.namespaces : later) ?? [];
+    const listed = known.find(({ name, shard }) => name === ofBase.name && !created.has(shard));
+    if (listed === undefined && this.#isAfterBase) {
+      return undefined;
+    }
+    const all = listed && keys.get(listed.shard);
+    // Changes that end before the base would turn only some of its keys back.
+    const changes = all && all.revision > ofBase.revision ? all : undefined;
+    const settings = this.#isAfterBase && listed ? listed : ofBase;
+    const head = headOf(settings, changes?.revision ?? ofBase.revision);
+    const namespace = { head, shard: listed?.shard ?? 0, changes, isOfBase: true };
+    this.#namespaces.set(ofBase.name, namespace);
+    return namespace;
+  }
+
+  #headRecords(): readonly BackupRecord[] {
+    const { atMs, revision } = this.#request;
+    const newer = this.#changes.whole;
+    const epoch = this.#head.find((record) => record.type === "access")?.epoch ?? 0;
+    const [, ...access] = newer && newer.state.accessEpoch > epoch ? newer.head : this.#head;
+    // The same moment gives the same id, so an interrupted restore can continue.
+    const begins = this.#head.filter((record) => record.type === "begin");
+    const moment = { takenAtMs: atMs, revision: Revision(revision) };
+    const id = new Date(atMs).toISOString();
+    return [
+      ...begins.map((it) => ({ ...it, ...moment, backupId: `${it.backupId}@${id}` })),
+      ...access,
+    ];
+  }
+
+  #counted({ head, changes, isOfBase }: FoldedNamespace): NamespaceHead {
+    const unchanged = isOfBase ? (this.#unchanged.get(head.name) ?? 0) : 0;
+    return { ...head, keys: unchanged + (changes?.count ?? 0) };
+  }
+
+  async *#changesOf(section: FoldedNamespace | "native" | undefined) {
+    if (section === "native" || section?.changes !== undefined) {
+      yield* this.#changes.recordsOf(section === "native" ? 0 : section.shard);
+    }
+  }
+
+  /** Returns a record of the base as it is at the moment, or nothing if the fold has another. */
+  #unlessChanged(record: BackupRecord, section: FoldedNamespace | "native"): BackupRecord[] {
+    const changes = section === "native" ? this.#changes.keys.get(0) : section.changes;
+    if (!("key" in record)) {
+      return record.type === "answer" || isNamespaceItem(record) ? [record] : [];
+    }
+    if (isChanged(changes, record.key)) {
+      return [];
+    }
+    if (record.type !== "key" || record.ttlMs === null) {
+      return [record];
+    }
+    const time = { ttlMs: record.ttlMs, remainingMs: record.remainingMs ?? record.ttlMs };
+    return [{ ...record, ...this.#changes.timeLeft(time, this.#baseMs) }];
+  }
+}
+
+function isChanged(changes: ChangedKeys | undefined, key: Uint8Array): boolean {
+  return (changes?.marks.get(key) ?? null) !== null;
+}
+
+/** Returns the first record of a namespace. */
+export function headOf(
+  { name, quotaBytes, historyMs, keys }: Omit<SegmentNamespace, "shard" | "isNew">,
+  revision: number,
+): NamespaceHead {
+  return { type: "namespace", name, quotaBytes, historyMs, revision, keys };
+}

@@ -1,0 +1,27 @@
+import { type Chain, checkPlace, namedError, segmentTarget } from "../chains.ts";
+import type { BackupKey } from "../encryption.ts";
+import { BackupError } from "../failure.ts";
+import { type Backup, readBackup } from "../read.ts";
+
+/** The segments of a chain from one number to another. */
+export interface Segments {
+  readonly first: number;
+  readonly last: number;
+  /** Throws a `BackupError` that names the segment if it is missing, damaged or out of place. */
+  open(number: number): Promise<Backup>;
+}
+
+/** Opens a segment like `Segments.open`. */
+export async function openSegment(
+  chain: Chain,
+  number: number,
+  options: { readonly key: BackupKey | null; readonly signal?: AbortSignal | undefined },
+): Promise<Backup> {
+  const segment = await readBackup(segmentTarget(chain, number), options).catch(
+    (error: unknown) => {
+      throw error instanceof BackupError ? namedError(chain, number, error) : error;
+    },
+  );
+  checkPlace(chain, number, segment.manifest);
+  return segment;
+}

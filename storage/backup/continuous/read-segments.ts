@@ -1,0 +1,111 @@
+import { damaged } from "../failure.ts";
+import type { Manifest } from "../manifest.ts";
+import type { Backup } from "../read.ts";
+import type { BackupRecord } from "../records.ts";
+import type { SegmentRecord } from "../segment-records.ts";
+import type { Segments } from "./open-segment.ts";
+
+/** A segment whose reading has begun. */
+export interface OpenSegment {
+  readonly number: number;
+  readonly manifest: Manifest;
+  /** Reads it from its start, at each call. */
+  records(): AsyncGenerator<readonly BackupRecord[]>;
+}
+
+/** Number of segments that are fetched ahead, and the size up to which they are fetched whole. */
+const aheadMax = 8;
+const wholeBytesMax = 512 * 1024;
+
+/** Opens these segments in order. Most are small, so it fetches some ahead. */
+export async function* readSegments(
+  segments: Pick<Segments, "open">,
+  numbers: Iterable<number>,
+): AsyncGenerator<OpenSegment> {
+  const ahead: Promise<OpenSegment>[] = [];
+  for (const number of numbers) {
+    const opening = fetchSegment(segments, number);
+    // A failure is thrown when the segment's turn comes.
+    opening.catch(() => {});
+    if (ahead.push(opening) > aheadMax) {
+      yield* ahead.splice(0, 1);
+    }
+  }
+  yield* ahead;
+}
+
+async function fetchSegment(
+  segments: Pick<Segments, "open">,
+  number: number,
+): Promise<OpenSegment> {
+  const segment = await segments.open(number);
+  const { manifest } = segment;
+  const kept: (readonly BackupRecord[])[] = [];
+  for await (const records of manifest.record_bytes <= wholeBytesMax ? batchesOf(segment) : []) {
+    kept.push(records);
+  }
+  return {
+    number,
+    manifest,
+    async *records() {
+      yield* kept.length > 0 ? kept : batchesOf(segment);
+    },
+  };
+}
+
+/** Yields the records of a backup or a segment, some at a time. */
+export async function* batchesOf(backup: Backup): AsyncGenerator<readonly BackupRecord[]> {
+  for await (const { records } of backup.batches()) {
+    yield records;
+  }
+}
+
+/** Yields the whole numbers from `first` to `last`. */
+export function* numbersOf({ first, last }: Pick<Segments, "first" | "last">): Generator<number> {
+  for (let number = first; number <= last; number++) {
+    yield number;
+  }
+}
+
+/** Throws unless a segment begins where the one before it has ended. */
+export function checkSuccessor(before: Manifest | null, manifest: Manifest): void {
+  const fits =
+    before?.cluster_id === manifest.cluster_id && before.revision === manifest.lowest_revision;
+  if (before !== null && !fits) {
+    throw damaged(`the segment ${manifest.backup_id}`, "it does not continue the one before it");
+  }
+}
+
+/** The records of a segment besides its changes. */
+export interface SegmentOutline {
+  readonly manifest: Manifest;
+  /** `begin`, `access`, the roles and the users. */
+  readonly head: readonly BackupRecord[];
+  readonly state: SegmentRecord;
+}
+
+const headTypes: ReadonlySet<string> = new Set(["begin", "access", "role", "user"]);
+
+/** Checks every byte of a segment, and returns its outline. `visit` sees each record. */
+export async function outlineOf(
+  manifest: Manifest,
+  batches: AsyncIterable<readonly BackupRecord[]>,
+  visit: (record: BackupRecord) => void = () => {},
+): Promise<SegmentOutline> {
+  const head: BackupRecord[] = [];
+  let state: SegmentRecord | null = null;
+  for await (const records of batches) {
+    for (const record of records) {
+      visit(record);
+      if (record.type === "segment") {
+        state = record;
+      } else if (headTypes.has(record.type)) {
+        head.push(record);
+      }
+    }
+  }
+  if (state === null) {
+    throw damaged(`the segment ${manifest.backup_id}`, "it lacks the record that describes it");
+  }
+  return { manifest, head, state };
+}

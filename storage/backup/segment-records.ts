@@ -1,0 +1,71 @@
+import * as field from "../codec/fields.ts";
+import { type FeedChange, feedChangeField } from "../feed/changes.ts";
+import { type NamedSettings, settingsFields } from "./namespace-records.ts";
+
+/** A change in a segment. That of a large value follows its `upload` and all its chunks. */
+export interface ChangeRecord {
+  readonly type: "change";
+  /** The shard of its namespace, or 0 for native keys and TTL groups. */
+  readonly namespace: number;
+  /** The time of day at which its leader proposed it. */
+  readonly atMs: number;
+  readonly change: FeedChange;
+}
+
+/** A namespace at the end of a segment. */
+export interface SegmentNamespace extends NamedSettings {
+  /** Tells it from an earlier namespace of the same name. */
+  readonly shard: number;
+  readonly revision: number;
+  readonly keys: number;
+  /** Whether it has been created since the previous segment, and so has all its changes here. */
+  readonly isNew: boolean;
+}
+
+/** Precedes the `end` of a segment. It has all that any node needs to write the next one. */
+export interface SegmentRecord {
+  readonly type: "segment";
+  /** The segment has the changes above this revision, up to that of its `begin`. */
+  readonly afterRevision: number;
+  /** The revision at which its chain has begun. */
+  readonly firstRevision: number;
+  /** The term of the cluster's latest recovery, or 0. */
+  readonly era: number;
+  readonly accessEpoch: number;
+  readonly lastMove: number;
+  /** The data shards that may still make changes, and the id of the next new one. */
+  readonly shards: readonly number[];
+  readonly nextShard: number;
+  /** The revision of the newest base, and the number of changes that the chain has had since. */
+  readonly baseRevision: number;
+  readonly changesSinceBase: number;
+  readonly namespaces: readonly SegmentNamespace[];
+}
+
+/** Asks a standby to delete a key or a TTL group. No file has such a record. */
+export interface DropRecord {
+  readonly type: "drop";
+  readonly isGroup: boolean;
+  readonly name: Uint8Array;
+}
+
+const { bool, bytes, list, struct, uint } = field;
+
+const namespace = struct<SegmentNamespace>({
+  ...settingsFields,
+  ...{ shard: uint, revision: uint, keys: uint, isNew: bool },
+});
+
+/** The binary forms of these records. */
+export const segmentForms: field.Forms<ChangeRecord | SegmentRecord | DropRecord> = {
+  change: { code: 14, fields: { namespace: uint, atMs: uint, change: feedChangeField } },
+  segment: {
+    code: 15,
+    fields: {
+      ...{ afterRevision: uint, firstRevision: uint, era: uint, accessEpoch: uint },
+      ...{ lastMove: uint, shards: list(uint), nextShard: uint },
+      ...{ baseRevision: uint, changesSinceBase: uint, namespaces: list(namespace) },
+    },
+  },
+  drop: { code: 16, fields: { isGroup: bool, name: bytes } },
+};

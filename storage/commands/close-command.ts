@@ -1,0 +1,22 @@
+import type { Revision } from "../../cluster/types.ts";
+import * as field from "../codec/fields.ts";
+import { type Descriptions, ofNodes } from "./description.ts";
+
+/**
+ * Raises the revision of a shard to `revision`. From then on, only the parts that it has prepared
+ * before can make a change at or below it. The result is `done`.
+ */
+export interface CloseCommand {
+  readonly type: "revision_close";
+  readonly revision: Revision;
+}
+
+/** The row of this command. */
+export const closeDescriptions: Descriptions<CloseCommand> = {
+  revision_close: {
+    ...ofNodes,
+    code: 58,
+    fields: { revision: field.floor },
+    feature: () => "closed_revisions",
+  },
+};
