@@ -121,6 +121,7 @@ export class Node {
       wallClock: Date.now,
       timers,
       bootstrapHash: parts.bootstrapHash,
+      archive: parts.archive,
       schedule: soon,
       random: Math.random,
       space: () => directory.space.state,
@@ -137,7 +138,7 @@ export class Node {
       ...(tracing === null ? {} : { tracer: tracing.tracer }),
     };
     this.#cluster = buildNode(options);
-    this.#backups = backupMonitorOf(this.#cluster, this.#cluster.backups, parts.backupStore);
+    this.#backups = backupMonitorOf(this.#cluster, parts.backupStore);
     this.#observation = this.#makeObservation();
     this.#examiner = this.#makeExaminer();
     this.#insight = this.#makeInsight();

@@ -11,9 +11,16 @@ export type ClusterBody = Readonly<{
   replication_factor?: number;
   recommendation?: Readonly<{ add: number; detail: string; command: string }> | null;
   restoring_backup_id?: string;
+  standby?: StandbyBody;
   nodes: readonly NodeBody[];
   shards: readonly ShardBody[];
 }>;
+
+/** The progress of a standby in that answer. */
+export type StandbyBody = Readonly<
+  Record<"target" | "chain" | "point_at", string> &
+    Record<"applied" | "applying" | "lag_ms" | "follower_silent_ms", number>
+>;
 
 /** A node in that answer. */
 export type NodeBody = Readonly<

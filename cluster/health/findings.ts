@@ -15,6 +15,8 @@ import {
   wait,
   type Words,
 } from "./advice.ts";
+import { backupRules } from "./backup-findings.ts";
+import { type Rule, when } from "./rule.ts";
 import { disagreements, sidesOf, type Situation } from "./situation.ts";
 import {
   copiesOf,
@@ -26,27 +28,10 @@ import {
 } from "./state.ts";
 import { shardNames, sizeText, timeText } from "./text.ts";
 
-/** A row of the table. */
-export interface Rule {
-  /**
-   * - `outage`: keys cannot be used or trusted. Its severity is `problem`.
-   * - `problem`: something is wrong now.
-   * - `notice`: the cluster is changing, or a part of it is not known.
-   * - `risk`: something can become wrong.
-   */
-  readonly level: "outage" | "problem" | "notice" | "risk";
-  /** The description for the docs. */
-  readonly meaning: string;
-  /** The alert in deploy/prometheus that fires if the finding lasts. */
-  readonly alert?: string;
-  readonly find: (situation: Situation) => readonly Words[];
-}
-
 const dayMs = 86_400_000;
 /** These limits equal those of the alerts in deploy/prometheus. */
 const freeShareMin = 0.2;
 const certificateMsMin = 14 * dayMs;
-const manualBackupMsMax = 2 * dayMs;
 /** Maximum number of entries by which a replica lags in normal operation. */
 const lagMax = 1000;
 
@@ -74,8 +59,8 @@ export const rules = {
     level: "outage",
     meaning: "A restore of the whole cluster has begun and has not ended",
     alert: "FlotillaRestoreIncomplete",
-    find: ({ state: { restoringBackupId: id } }) =>
-      when(id !== undefined, [
+    find: ({ state: { restoringBackupId: id, standby } }) =>
+      when(id !== undefined && standby === undefined, [
         `The restore of the backup ${id} is not complete, so no key can be used.`,
         "If it was interrupted, run `flotilla restore SOURCE` again with the same backup, or give up with `flotilla restore --abandon`.",
       ]),
@@ -417,50 +402,8 @@ export const rules = {
     find: ({ state: { recommendation: advice } }) =>
       advice ? [[advice.detail, `Run \`${advice.command}\`. Clients keep working meanwhile.`]] : [],
   },
-  backup_missing: {
-    level: "risk",
-    meaning: "There is no backup, the schedule is late, or a manual backup is two days old",
-    alert: "FlotillaBackupMissing",
-    find: (situation) => {
-      const { state, backups } = situation;
-      if (!supports(state, "backups")) {
-        return [["No backup yet.", `Until the upgrade ends, run ${save(situation)}.`]];
-      }
-      const { schedule = null, lastBackup = null, lastVerified = null } = backups ?? {};
-      const last = schedule === null ? lastBackup : lastVerified;
-      const name = schedule === null || lastBackup === null ? "backup" : "verified backup";
-      const ageMsMax = schedule === null ? manualBackupMsMax : 1.5 * schedule.intervalMs;
-      return when(backups !== null && (last?.ageMs ?? Infinity) > ageMsMax, [
-        `${last ? `The last ${name} is ${timeText(last.ageMs)} old` : `No ${name} yet`}${schedule?.waiting ? `, and scheduled backups wait: ${schedule.waiting}` : ""}.`,
-        schedule === null
-          ? `Run ${save(situation)}, or give the nodes --backup-target.`
-          : `The schedule ends this with its next backup. To have one now, run ${save(situation)}.`,
-      ]);
-    },
-  },
-  backup_failing: {
-    level: "risk",
-    meaning: "The last scheduled backup has failed, or old backups could not be deleted",
-    alert: "FlotillaBackupOverdue",
-    find: (situation) => {
-      const {
-        schedule,
-        lastFailure: last,
-        lastBackup,
-        failuresInRow = 0,
-      } = situation.backups ?? {};
-      const isOpen = last && (failuresInRow > 0 || last.ageMs < (lastBackup?.ageMs ?? 0));
-      return when(Boolean(schedule && isOpen), [
-        `The schedule of backups failed on ${last?.nodeId}: ${last?.reason}.`,
-        `Repair --backup-target. Until then, run ${save(situation)}.`,
-      ]);
-    },
-  },
+  ...backupRules,
 } as const satisfies Readonly<Record<string, Rule>>;
-
-function when(isTrue: boolean, words: Words): readonly Words[] {
-  return isTrue ? [words] : [];
-}
 
 /** Returns one finding for a whole list, unless it is empty. */
 function listed<T>(

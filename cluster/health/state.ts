@@ -1,4 +1,5 @@
 import { type Feature, featureLevels, newestFeatureLevel } from "../feature-level.ts";
+import type { StandbyBody } from "./cluster-body.ts";
 
 /** The state of a node, as all nodes together report it. */
 export interface ReportedNode {
@@ -84,6 +85,7 @@ export interface ClusterState {
   readonly replicationFactor?: number;
   /** The backup whose restore is not complete, if there is one. */
   readonly restoringBackupId?: string;
+  readonly standby?: StandbyBody;
   /** Empty if the nodes that answer do not know their cluster yet. */
   readonly nodes: readonly ReportedNode[];
   readonly shards: readonly ShardState[];
@@ -133,6 +135,12 @@ export interface BackupState {
     readonly reason: string;
   } | null;
   readonly failuresInRow: number;
+  /** `ageMs` is that of the newest moment that can be restored. */
+  readonly continuous?: {
+    readonly ageMs: number;
+    readonly intervalMs: number;
+    readonly waiting: string | null;
+  };
 }
 
 /** Everything from which the findings follow. */

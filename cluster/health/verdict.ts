@@ -1,4 +1,5 @@
-import { type Rule, rules } from "./findings.ts";
+import { rules } from "./findings.ts";
+import type { Rule } from "./rule.ts";
 import { situationOf } from "./situation.ts";
 import type { Evidence } from "./state.ts";
 
@@ -61,6 +62,12 @@ export function verdictOf(all: readonly Finding[]): Verdict {
     return { health: isOutage ? "bad" : "warning", isHealthy: false, summary, findings };
   }
   const isHealthy = findings.every(({ severity }) => severity === "risk");
+  if (findings.some(({ code }) => code === "standby")) {
+    const isSettled = findings.every(
+      ({ code, severity }) => severity === "risk" || code === "standby",
+    );
+    return { health: "good", isHealthy: isSettled, summary: "The cluster is a standby.", findings };
+  }
   const summary = isHealthy
     ? "All nodes and shards work."
     : "All keys can be used, but the cluster has not settled.";

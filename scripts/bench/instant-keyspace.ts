@@ -28,6 +28,7 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
       shardOf: () => ShardId(1),
       shardsOf: unused,
       queryShard: unused,
+      executeShard: unused,
     },
     coordinate: () => null,
     large: () => ({ upload: unused, stage: unused, check: unused, download: unused }),

@@ -1,4 +1,5 @@
-import { type Rule, rules } from "../../cluster/health/findings.ts";
+import { rules } from "../../cluster/health/findings.ts";
+import type { Rule } from "../../cluster/health/rule.ts";
 import { errorDefinitions } from "../../server/base/api/errors.ts";
 import { settingsTable } from "../../server/base/config/config.ts";
 import { flagOf, variableOf } from "../../server/base/config/setting-kinds.ts";

@@ -3,6 +3,7 @@ import { notStarted } from "../base/api/errors.ts";
 import type { ClusterService } from "../base/api/service.ts";
 import { pause } from "../base/runtime/timers.ts";
 import { Backups } from "../control/backup/backups.ts";
+import { Archiver } from "../control/backup/continuous/archiver.ts";
 import { Jobs } from "../control/jobs/jobs.ts";
 import { MajorityRecovery } from "../control/recovery/coordinator.ts";
 import { Restorer } from "../control/restore/restorer.ts";
@@ -23,6 +24,7 @@ interface Parts extends WholeCore, DataParts {
   readonly restorer: Restorer;
   readonly recovery: MajorityRecovery;
   readonly backups: Backups;
+  readonly archiver: Archiver;
   readonly member: Member;
   readonly healing: Healing;
 }
@@ -56,7 +58,11 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
   const core = buildCore(options);
   const { env, meta, router, signals, namespaceReplicas } = core;
   const member = new Member(core, options, core.addresses);
-  const data = buildData(core, options);
+  const archiver = new Archiver(core, {
+    storeOf: options.archive ?? null,
+    onArchived: (marks) => (core.replicas.stamps.archived = marks),
+  });
+  const data = buildData(core, options, archiver);
   const jobs = new Jobs(core, () => options.events.onRemoved());
   const namespaces = new NamespaceDirectory({
     ...env,
@@ -75,7 +81,8 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
   const backups = new Backups(core, options.isDiskExhausted ?? (() => false));
   const healing = new Healing(options, core);
   const requests = new RequestServer({ ...env, ...core, ...data, namespaces: namespaceReplicas });
-  const node = { ...core, ...data, member, jobs, namespaces, restorer, recovery, backups, healing };
+  const control = { member, jobs, restorer, recovery, backups, archiver, healing };
+  const node = { ...core, ...data, ...control, namespaces };
   signals.on("request", (from, request) => requests.onRequest(from, request));
   signals.on("tick", (elapsedTicks) => tick(node, options, elapsedTicks));
   return {
@@ -148,6 +155,7 @@ function tick(node: Parts, options: ClusterNodeOptions, elapsedTicks: number): v
   node.collector.tick();
   node.restorer.tick();
   node.backups.holder.tick();
+  node.archiver.tick();
   node.healing.check();
   home.payloads.tick(clock(), (space?.() ?? "ok") !== "ok");
   events.onTick(elapsedTicks);
@@ -173,6 +181,7 @@ async function stop(node: Parts): Promise<void> {
   node.namespaceReplicas.stop();
   node.finisher.stop();
   node.jobs.stop();
+  node.archiver.stop();
   node.collector.cleanup.stop();
   node.forwarder.stop();
   node.leaders.wakeAll();

@@ -1,6 +1,7 @@
 import { nextShardId } from "../../cluster/sharding/shard-changes.ts";
+import type { Archiver } from "../control/backup/continuous/archiver.ts";
 import { Keyspace } from "../data/keyspace/keyspace.ts";
-import { ChunkCollector } from "../data/large/collector.ts";
+import { ChunkCollector, type ChunkCollectorOptions } from "../data/large/collector.ts";
 import { type LargeLimits, largeLimits } from "../data/large/large-limits.ts";
 import { checkUploadRoom } from "../data/large/room.ts";
 import { Transfers } from "../data/large/transfers.ts";
@@ -36,11 +37,22 @@ const watchProgressMs = 5_000;
 const watchPollsPerWatcher = 8;
 
 /** Builds the keyspace, and the parts behind it. */
-export function buildData(core: WholeCore, options: ClusterNodeOptions): DataParts {
+export function buildData(
+  core: WholeCore,
+  options: ClusterNodeOptions,
+  archiver: Archiver,
+): DataParts {
   const { env, meta, router, multiRaft, majorities, leaders, loads } = core;
   const watches = watchesOf(core);
   const finisher = finisherOf(core);
-  const collector = collectorOf(core, options.largeLimits ?? largeLimits);
+  const collector = collectorOf(
+    core,
+    options.largeLimits ?? largeLimits,
+    (shard, sinceMs) =>
+      archiver.needsValueOf(sinceMs) &&
+      (options.space?.() ?? "ok") === "ok" &&
+      !majorities.isDiskLow(shard),
+  );
   const transactions = new TransactionCoordinator({
     ...env,
     router,
@@ -110,7 +122,11 @@ function finisherOf({ env, meta, router, replicas }: NodeCore): Finisher {
   });
 }
 
-function collectorOf({ env, router, replicas }: NodeCore, limits: LargeLimits): ChunkCollector {
+function collectorOf(
+  { env, router, replicas }: NodeCore,
+  limits: LargeLimits,
+  isNeeded: ChunkCollectorOptions["isNeeded"],
+): ChunkCollector {
   const { log, clock } = env;
   return new ChunkCollector({
     ...env,
@@ -118,6 +134,7 @@ function collectorOf({ env, router, replicas }: NodeCore, limits: LargeLimits): 
     shardOf: (key) => router.shardOf(key),
     cleanup: new UploadCleanup(router, (shard) => router.table.lastMoves.get(shard) ?? 0, clock),
     limits,
+    isNeeded,
     onError: (shard, error) => log.warn({ shard, error }, "collecting large values has failed"),
   });
 }

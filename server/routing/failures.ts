@@ -191,3 +191,9 @@ const refusalsOfLimits = new Set<ErrorCode>([
   "key_locked",
   "key_moving",
 ]);
+
+/** Returns the error for a list whose moment cannot be read any more. */
+export function snapshotExpired(why: string): ServiceError {
+  const next = "begin again without a cursor, or use `flotilla export --snapshot` for a long list";
+  return new ServiceError("snapshot_expired", `${why} since this list began; ${next}`);
+}

@@ -127,11 +127,11 @@ export class Forwarder {
 
 /**
  * Returns whether a request is in vain when its shard loses its leader or its majority. Any replica
- * can answer the poll of a watch, and a former leader can still send its part of a backup. A
- * recovery expects the loss.
+ * can answer the poll of a watch or a read of its feed, and a former leader can still send its part
+ * of a backup. A recovery expects the loss.
  */
 function needsLeader(kind: ForwardRequest["kind"]): boolean {
-  return kind !== "watch" && kind !== "backup" && kind !== "recover";
+  return kind !== "watch" && kind !== "feed" && kind !== "backup" && kind !== "recover";
 }
 
 const lostByTimeout: ForwardOutcome = { type: "lost", reason: "timeout" };

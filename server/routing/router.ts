@@ -21,7 +21,7 @@ import {
   retryAnywhere,
   spend,
 } from "./attempts.ts";
-import { diskFull, keyMoving, mayPassAlone, tooMuchQueued } from "./failures.ts";
+import { diskFull, keyMoving, mayPassAlone, snapshotExpired, tooMuchQueued } from "./failures.ts";
 import { encodeForwardedQuery } from "./forwarded-query.ts";
 import { decodeChoice } from "./free-keys.ts";
 import type { LocalRead, LocalReads } from "./local-reads.ts";
@@ -301,6 +301,9 @@ export class Router {
           local === null
             ? await this.#readAnywhere(routed, query, needed)
             : { value: local.value, shard, servedBy: nodeId, stalenessMs: local.stalenessMs };
+        if (served.value.type === "expired") {
+          throw snapshotExpired(`shard ${served.shard} has changed too much, or has restarted,`);
+        }
         const lead = this.#leadOf(served.shard, served.value.lastMove);
         if (fits(served.value, lead, needed)) {
           return this.#marked(served);

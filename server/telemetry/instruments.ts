@@ -1,3 +1,4 @@
+import { declareBackupHistory } from "./backup-instruments.ts";
 import { counts, diskSeconds, outageSeconds, requestSeconds, sizeBytes } from "./buckets.ts";
 import type { Declarations } from "./declarations.ts";
 import { declareTransactions } from "./transaction-instruments.ts";
@@ -419,25 +420,6 @@ function declareStorage(declare: Declarations) {
     diskSizeBytes: declare.plainGauge(
       "storage_disk_size_bytes",
       "Size of the file system of the data directory, or 0 if it reports none.",
-    ),
-  };
-}
-
-function declareBackupHistory(declare: Declarations) {
-  return {
-    backupAgeSeconds: declare.gauge(
-      "backup_age_seconds",
-      "Time since the start of the last scheduled backup, which is verified, and of a newer manual one, which need not be. Absent if there is none.",
-      ["kind"],
-    ),
-    backupBytes: declare.gauge("backup_size_bytes", "Size of these backups.", ["kind"]),
-    backupIntervalSeconds: declare.plainGauge(
-      "backup_interval_seconds",
-      "Interval of scheduled backups on this node. 0 if it takes none.",
-    ),
-    backupFailures: declare.plainGauge(
-      "backup_consecutive_failures",
-      "Scheduled backups that have failed since the last verified one.",
     ),
   };
 }

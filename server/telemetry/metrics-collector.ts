@@ -233,6 +233,8 @@ export function collectBackups(into: Instruments, status: BackupStatus): void {
   }
   into.backupIntervalSeconds.set((schedule?.intervalMs ?? 0) / 1000);
   into.backupFailures.set(failuresInRow);
+  into.backupPointAgeSeconds.set((status.continuous?.ageMs ?? 0) / 1000);
+  into.backupGaps.set(status.continuous?.gaps ?? 0);
 }
 
 function collectDisk(into: Instruments, disk: DiskSnapshot | null): void {

@@ -377,6 +377,24 @@ groups:
           summary: "A restore has not ended"
           description: "No key can be used until it ends or is abandoned."
           runbook: docs/runbook.md#flotillarestoreincomplete
+      - alert: FlotillaContinuousBackupBehind
+        expr: max by (job) (flotilla_health_findings{code="continuous_backup_behind"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Continuous backup does not advance"
+          description: "The latest changes cannot be restored. `flotilla status` names the reason."
+          runbook: docs/runbook.md#flotillacontinuousbackupbehind
+      - alert: FlotillaStandbyStalled
+        expr: max by (job) (flotilla_health_findings{code="standby_stalled"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Nothing keeps the standby up to date"
+          description: "Run `flotilla restore TARGET --follow` again, or read its output."
+          runbook: docs/runbook.md#flotillastandbystalled
       - alert: FlotillaNamespaceLoading
         expr: max by (job) (flotilla_health_findings{code="namespace_loading"}) > 0
         for: 1h

@@ -70,6 +70,40 @@ tests:
               summary: "A restore has not ended"
               description: "No key can be used until it ends or is abandoned."
               runbook: docs/runbook.md#flotillarestoreincomplete
+  - name: continuous_backup_behind fires on any node, after 5m
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="continuous_backup_behind"}
+        values: 0 1x10
+      - series: flotilla_health_findings{job="flotilla",instance="n2",code="continuous_backup_behind"}
+        values: 0x10
+    alert_rule_test:
+      - { eval_time: 5m, alertname: FlotillaContinuousBackupBehind }
+      - eval_time: 8m
+        alertname: FlotillaContinuousBackupBehind
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: warning }
+            exp_annotations:
+              summary: "Continuous backup does not advance"
+              description: "The latest changes cannot be restored. `flotilla status` names the reason."
+              runbook: docs/runbook.md#flotillacontinuousbackupbehind
+  - name: standby_stalled fires on any node, after 5m
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="standby_stalled"}
+        values: 0 1x10
+      - series: flotilla_health_findings{job="flotilla",instance="n2",code="standby_stalled"}
+        values: 0x10
+    alert_rule_test:
+      - { eval_time: 5m, alertname: FlotillaStandbyStalled }
+      - eval_time: 8m
+        alertname: FlotillaStandbyStalled
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: warning }
+            exp_annotations:
+              summary: "Nothing keeps the standby up to date"
+              description: "Run `flotilla restore TARGET --follow` again, or read its output."
+              runbook: docs/runbook.md#flotillastandbystalled
   - name: namespace_loading fires on any node, after 1h
     interval: 1m
     input_series:

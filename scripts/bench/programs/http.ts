@@ -63,6 +63,7 @@ async function ownHttp(): Promise<FastifyInstance> {
         load: unused,
         finish: unused,
         abandon: unused,
+        follow: unused,
         loadPrefix: unused,
         loadNamespace: unused,
       },

@@ -47,4 +47,34 @@ export interface BackupStatus {
   readonly failure: Aged<BackupFailure> | null;
   /** Number of attempts that have failed since the last verified scheduled backup. */
   readonly failuresInRow: number;
+  /** Null if this node lacks `--backup-continuous`. */
+  readonly continuous: ContinuousStatus | null;
+}
+
+/** The state of continuous backup, as the leader of the meta shard has last reported it. */
+export interface ContinuousStatus {
+  readonly days: number;
+  readonly intervalMs: number;
+  readonly isEncrypted: boolean;
+  /** Whether a restorable point is known. */
+  readonly hasPoint: boolean;
+  /** Age of the newest restorable point. Without one, the time since the start of this node. */
+  readonly ageMs: number;
+  /** Why that point does not advance, or null. */
+  readonly obstacle: string | null;
+  /** Number of gaps that this node has found since its start. */
+  readonly gaps: number;
+}
+
+/** The revisions up to which continuous backup has stored the changes. */
+export interface ArchiveMarks {
+  readonly revision: number;
+  readonly namespaces: readonly { readonly shard: number; readonly revision: number }[];
+}
+
+/** The part of continuous backup that other features need. */
+export interface ContinuousBackup {
+  status(): ContinuousStatus | null;
+  /** Returns whether this node waits for a backup, which the segments can continue. */
+  needsBase(): boolean;
 }

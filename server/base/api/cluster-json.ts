@@ -1,5 +1,10 @@
-import type { ClusterBody, NodeBody, ShardBody } from "../../../cluster/health/cluster-body.ts";
-import { isRestoring } from "../../../storage/commands/restore-commands.ts";
+import type {
+  ClusterBody,
+  NodeBody,
+  ShardBody,
+  StandbyBody,
+} from "../../../cluster/health/cluster-body.ts";
+import { isRestoring, type StandbyPlace } from "../../../storage/commands/restore-commands.ts";
 import { loadBoundsMs, type NodeLoad } from "./node-load.ts";
 import type { ClusterView, NodeView, ShardView } from "./service.ts";
 
@@ -21,7 +26,14 @@ export function jsonCluster(
       command: `flotilla shards add ${view.recommendation.add}`,
     },
     ...(isRestoring(mark) ? { restoring_backup_id: mark.backupId } : {}),
+    ...(isRestoring(mark) && mark.standby && { standby: jsonStandby(mark.standby) }),
   };
+}
+
+function jsonStandby({ pointMs, seenMs, ...place }: StandbyPlace): StandbyBody {
+  const ageOf = (atMs: number): number => Math.max(0, Date.now() - atMs);
+  const ages = { lag_ms: ageOf(pointMs), follower_silent_ms: ageOf(seenMs) };
+  return { ...place, point_at: new Date(pointMs).toISOString(), ...ages };
 }
 
 /** Returns the answer to GET /v1/nodes. */

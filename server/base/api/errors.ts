@@ -47,6 +47,7 @@ export const errorDefinitions = {
     retryable: false,
     applied: "yes",
   },
+  snapshot_expired: refusal(410, "The moment of this list can no longer be read"),
   precondition_failed: refusal(412, "The key does not meet the condition of the request"),
   lock_lost: refusal(412, "The lock is no longer held with this token"),
   value_too_large: refusal(413, "The value is too large for this node or for one answer"),

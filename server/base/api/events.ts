@@ -56,6 +56,8 @@ export type ClusterEventKind =
   | "backup_failed"
   /** A scheduled backup that this node has taken leaves out a namespace. */
   | "backup_lacks_namespace"
+  /** Continuous backup has lost changes, and begins anew. `detail` has the reason. */
+  | "backup_gap"
   /** A job cannot continue. `detail` says what is missing. */
   | "job_waiting"
   /** An operator has revived shards that had lost their majority. Writes may have been lost. */

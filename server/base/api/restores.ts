@@ -1,5 +1,9 @@
 import type { BackupRecord } from "../../../storage/backup/records.ts";
-import type { RestoreMark } from "../../../storage/commands/restore-commands.ts";
+import {
+  hasRecords,
+  type RestoreMark,
+  type StandbyPlace,
+} from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "./errors.ts";
 
 /** A request that begins or finishes the restore of a whole cluster. */
@@ -15,6 +19,11 @@ export interface RestoreRequest {
   readonly isDryRun: boolean;
   /** If given, `begin` refuses a backup that does not fit. */
   readonly size?: RestoreSize;
+}
+
+/** A request that records the progress of a standby, or without a place takes the standby over. */
+export interface StandbyRequest extends Pick<RestoreRequest, "run" | "outline"> {
+  readonly place: Omit<StandbyPlace, "pointMs" | "seenMs"> | null;
 }
 
 /** The room that one copy of a backup needs. */
@@ -85,6 +94,8 @@ export interface Restores<Context> {
   begin(request: RestoreRequest, context: Context): Promise<RestoreBegun>;
   /** Stores TTL groups, keys and kept answers. The groups of all keys must be among the records. */
   load(run: string, records: readonly BackupRecord[], context: Context): Promise<RestoreCounts>;
+  /** Keeps a restore open as a standby. Resolves to the new mark. */
+  follow(request: StandbyRequest, context: Context): Promise<RestoreMark>;
   /** Checks that all keys have arrived, adds users and roles, and opens the cluster. */
   finish(request: RestoreRequest, context: Context): Promise<void>;
   /**
@@ -100,6 +111,11 @@ export interface Restores<Context> {
 
 /** Returns the error for a request that arrives before a restore is complete. */
 export function restoreIncomplete(mark: RestoreMark | null = null): ServiceError {
+  if (hasRecords(mark) && mark.standby !== undefined) {
+    const detail =
+      "this cluster is a standby, and serves no keys until `flotilla promote` opens it";
+    return new ServiceError("restoring", detail);
+  }
   const backup = mark === null ? "a backup" : `the backup ${mark.backupId}`;
   const next =
     mark?.phase === "discarding"

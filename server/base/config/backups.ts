@@ -1,11 +1,13 @@
 import { resolve, sep } from "node:path";
 import { mistakeIn, parseTarget } from "../../../storage/backup/open-target.ts";
 import {
+  bytes,
   duration,
   flagOf,
   integer,
   optionalText,
   type SettingsTable,
+  toggle,
   type ValuesOf,
 } from "./setting-kinds.ts";
 
@@ -41,6 +43,32 @@ export const backupSettings = {
     allowed: "the path of a file",
     check: (written) => written.length > 0,
   }),
+  backupContinuous: toggle({
+    section,
+    help: "Also stores every change in the target, so that any second can be restored. Give it to all nodes",
+    default: false,
+  }),
+  backupContinuousDays: integer({
+    section,
+    help: "Retention of continuous backup: number of days in which any second can be restored",
+    default: 7,
+    min: 1,
+    max: 3650,
+  }),
+  backupSegmentInterval: duration({
+    section,
+    help: "Time between two segments of continuous backup. A loss of all nodes loses about so much",
+    default: "10s",
+    min: "100ms",
+    max: "1h",
+  }),
+  backupFeedBytes: bytes({
+    section,
+    help: "Disk space of a node for changes that wait for continuous backup. Beyond it, the backup gets a gap",
+    default: "1GiB",
+    min: "16KiB",
+    max: "1024GiB",
+  }),
   backupTimeout: duration({
     section,
     help: "Time limit for writing and verifying one backup",
@@ -66,6 +94,13 @@ export function backupRules(
   const mistake = mistakeIn(target);
   return [
     [mistake === null, `--backup-target ${mistake}`],
+    ...["backupContinuousDays", "backupSegmentInterval", "backupFeedBytes"].map(
+      (name) =>
+        [
+          settings.backupContinuous || !given.has(name),
+          `--${flagOf(name)} needs --backup-continuous`,
+        ] as const,
+    ),
     [
       parseTarget(target) !== null || !(resolve(target) + sep).startsWith(resolve(data) + sep),
       "--backup-target is inside the data directory, so the backups would be lost together with the data",

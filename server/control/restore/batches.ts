@@ -20,6 +20,7 @@ import type { RoutingTable } from "../../routing/router.ts";
 import { withManifest } from "../../../storage/commands/manifest.ts";
 import { restoredManifest, restoredPart } from "./large-loads.ts";
 import type { ChunkRecord, UploadRecord } from "../../../storage/backup/large-records.ts";
+import type { DropRecord } from "../../../storage/backup/segment-records.ts";
 
 /** The records for one command of a shard. */
 export interface RestoreBatch {
@@ -41,6 +42,8 @@ export class RestoreBatches {
   readonly byShard = new Map<ShardId, RestoreBatch[]>();
   /** The beginnings and chunks of large values. Each is a command of its own. */
   readonly parts: (UploadRecord | ChunkRecord)[] = [];
+  /** The keys and TTL groups that a standby deletes, by their shards. */
+  readonly drops = new Map<ShardId, DropRecord[]>();
   /** Number of keys whose TTL group is on another shard. They get the group's time as their own. */
   ungrouped = 0;
   readonly #table: RoutingTable;
@@ -79,6 +82,11 @@ export class RestoreBatches {
         this.parts.push(restoredPart(record, limits, attempt));
       } else if (record.type === "answer") {
         this.#addAnswer(record);
+      } else if (record.type === "drop" && attempt !== null) {
+        const shard = table.ring.shardOf(checkedKey(record.name, limits));
+        const drops = this.drops.get(shard) ?? [];
+        this.drops.set(shard, drops);
+        drops.push(record);
       } else {
         throw malformed(`a record of the type ${record.type} does not belong in this request`);
       }

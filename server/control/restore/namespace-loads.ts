@@ -7,6 +7,7 @@ import {
   wrongSize,
 } from "../../../storage/backup/namespace-records.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { DropRecord } from "../../../storage/backup/segment-records.ts";
 import { namespaceLimits } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { LoadStep } from "../../data/keyspace/namespace-service.ts";
@@ -15,6 +16,7 @@ import type { LoadStep } from "../../data/keyspace/namespace-service.ts";
 const numberMax = 2 ** 52;
 /** Limits of one command, which keep the time to apply it at some milliseconds. */
 const loadRecordsMax = 1000;
+const dropRecordsMax = 100;
 const loadBytesMax = 512 * 1024;
 
 /** Returns the first record of a namespace. Throws if the record is something else, or invalid. */
@@ -30,6 +32,14 @@ export function checkedHead(record: BackupRecord | undefined): NamespaceHead {
     throw malformed(`a namespace cannot have the revision ${record.revision}`);
   }
   return record;
+}
+
+/** Divides the keys that a standby deletes into commands. */
+export function dropStepsOf(drops: readonly DropRecord[]): LoadStep[] {
+  return Array.from({ length: Math.ceil(drops.length / dropRecordsMax) }, (_, at) => ({
+    type: "load_drop",
+    keys: drops.slice(at * dropRecordsMax, (at + 1) * dropRecordsMax).map(({ name }) => name),
+  }));
 }
 
 /** Divides leases and keys into commands. Throws if a namespace could not hold one of them. */

@@ -14,7 +14,7 @@ import type { NamespaceLoadRequest } from "../../base/api/restores.ts";
 import type { RequestContext } from "../../base/api/service.ts";
 import type { LoadStep } from "../../data/keyspace/namespace-service.ts";
 import { hasLoaded } from "./marks.ts";
-import { checkedHead, loadStepsOf } from "./namespace-loads.ts";
+import { checkedHead, dropStepsOf, loadStepsOf } from "./namespace-loads.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
 
 /** The work of one request of a restore or an import on namespaces. */
@@ -36,7 +36,9 @@ export class NamespaceWork {
     const found = await this.#find(head.name);
     // Only an import brings no settings, and only an import must fit into the quota.
     const quotaBytes = head.quotaBytes === 0 ? (found?.namespace.quotaBytes ?? null) : null;
-    const loads = loadStepsOf(head, records.slice(1), quotaBytes);
+    const drops = records.filter((record) => record.type === "drop");
+    const items = records.slice(1).filter(({ type }) => type !== "drop");
+    const loads = [...dropStepsOf(drops), ...loadStepsOf(head, items, quotaBytes)];
     if (step === "check" || step === "begin") {
       // A whole restore has checked the namespaces before, and continues its own loads.
       if (found !== undefined && run === null) {
@@ -165,7 +167,9 @@ export class NamespaceWork {
     const settings = quotaBytes > 0 ? { quotaBytes, historyMs } : {};
     const { id } = found?.namespace.isOpen === true ? found : await put(found ? {} : settings);
     await this.#load(head, id, { type: "load_begin" });
-    if (isWhole && found !== undefined) {
+    const isSame =
+      found?.namespace.quotaBytes === quotaBytes && found.namespace.historyMs === historyMs;
+    if (isWhole && found !== undefined && !isSame) {
       await put(settings);
     }
     return id;

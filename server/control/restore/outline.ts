@@ -34,7 +34,7 @@ const revisionMax = 2 ** 52;
 const administrator = "restore-admin";
 
 /** Returns the facts about a backup that the mark keeps. */
-export function summaryOf({ outline }: RestoreRequest, atMs: number) {
+export function summaryOf({ outline }: Pick<RestoreRequest, "outline">, atMs: number) {
   const [begin] = outline;
   const end = outline.at(-1);
   if (begin?.type !== "begin" || end?.type !== "end" || begin.revision > revisionMax) {
@@ -53,7 +53,7 @@ export function summaryOf({ outline }: RestoreRequest, atMs: number) {
   const revision = Revision(
     Math.max(begin.revision + revisionGap + ageMs * revisionsPerMs, nowMs * revisionsPerMs),
   );
-  return { backupId: begin.backupId, keys: end.keys, revision };
+  return { backupId: begin.backupId, keys: end.keys, revision, takenAtMs: begin.takenAtMs };
 }
 
 /**

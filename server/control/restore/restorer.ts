@@ -17,6 +17,7 @@ import {
   restoreIncomplete,
   type RestoreRequest,
   type Restores,
+  type StandbyRequest,
 } from "../../base/api/restores.ts";
 import type { RequestContext } from "../../base/api/service.ts";
 import type { Limits } from "../../data/keyspace/limits.ts";
@@ -30,6 +31,7 @@ import { RestoreBatches } from "./batches.ts";
 import { eventOf, lineageOf, Marks } from "./marks.ts";
 import { type NamespaceLoader, namespaceLoaderOf } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
+import { abandoned, attemptAfter, ownOf, refuseOtherRecords, standbyMark } from "./next-mark.ts";
 import { accessOf, summaryOf } from "./outline.ts";
 import { checkRoom } from "./room.ts";
 import { mustSettle, Settlement, type SettlementOptions } from "./settlement.ts";
@@ -259,7 +261,7 @@ export class Restorer implements Restores<RequestContext> {
 
   async load(run: string, records: readonly BackupRecord[], context: RequestContext) {
     const { router, limits } = this.#options;
-    const mark = await this.#continue(run);
+    const mark = await this.#continue(run, records);
     const loads = new RestoreBatches(records, router.table, limits, mark.attempt, () => true);
     return new ShardWork(router, context).load(loads, { attempt: mark.attempt, overwrites: false });
   }
@@ -277,10 +279,11 @@ export class Restorer implements Restores<RequestContext> {
       if (isRestoring(mark)) {
         throw restoreIncomplete(mark);
       }
+      refuseDrops(null, request.records);
     } else if (step === "end") {
       throw new ServiceError("bad_request", "the finish of a restore opens its namespaces");
     } else {
-      await this.#continue(run);
+      await this.#continue(run, request.records);
     }
     const shard = await this.#namespaces(context).step(request);
     if (step === "end" && head?.type === "namespace") {
@@ -291,18 +294,32 @@ export class Restorer implements Restores<RequestContext> {
   }
 
   /** Returns the mark, and shows that its attempt is alive. Throws unless `run` is loading. */
-  async #continue(run: string): Promise<RestoreMark> {
+  async #continue(run: string, records: readonly BackupRecord[]): Promise<RestoreMark> {
     const { clock } = this.#options;
     const isOwn = (mark: RestoreMark | null) => mark?.run === run && mark.phase === "loading";
     const mark = this.#settled(isOwn(this.mark) ? this.mark : await this.#marks.read());
     if (mark === null || !isOwn(mark)) {
       throw superseded();
     }
+    // This node may not know yet that the restore has become a standby.
+    const isBehind = mark.standby === undefined && records.some(({ type }) => type === "drop");
+    refuseDrops(isBehind ? await this.#marks.read() : mark, records);
     if (clock() - this.#beatAtMs >= beatMs) {
       this.#beatAtMs = clock();
       // The answer does not matter: if the mark has changed, another node has done the same.
       const next = { ...mark, step: mark.step + 1 };
       await this.#options.propose({ type: "restore", mark: next, access: null });
+    }
+    return mark;
+  }
+
+  async follow(request: StandbyRequest, context: RequestContext): Promise<RestoreMark> {
+    const { router, wallClock } = this.#options;
+    requireFeature(router, "standby", "a standby");
+    const terms = { era: this.settlement.era, atMs: wallClock() };
+    const mark = await this.#change((now) => standbyMark(now, request, terms));
+    if (request.place === null && mark.phase === "loading") {
+      await new ShardWork(router, context).stage(mark, "loading");
     }
     return mark;
   }
@@ -324,7 +341,8 @@ export class Restorer implements Restores<RequestContext> {
     const work = new ShardWork(router, context);
     if (mark.phase === "loading") {
       const keys = await work.stage(mark, "loading");
-      if (keys !== mark.keys) {
+      // No record says how many keys a standby should have.
+      if (keys !== mark.keys && mark.standby === undefined) {
         const detail = `the cluster has ${keys} of the backup's ${mark.keys} keys; run \`flotilla restore\` again`;
         throw new ServiceError("cluster_refuses", detail);
       }
@@ -336,9 +354,11 @@ export class Restorer implements Restores<RequestContext> {
     const lineage = lineageOf(mark);
     await this.#change((now) => {
       const own = ownOf(now, mark);
-      return own.phase === "done" ? own : { ...own, phase: "done", lineage };
+      return own.phase === "done"
+        ? own
+        : { ...own, phase: "done", lineage, ...(own.standby && { keys }) };
     }, restored);
-    if (keys < mark.keys) {
+    if (keys < mark.keys && mark.standby === undefined) {
       const detail = `the cluster is open, but a recovery has lost ${mark.keys - keys} keys of the backup: bring them back with \`flotilla restore --prefix "" --on-conflict skip\``;
       throw new ServiceError("cluster_refuses", detail);
     }
@@ -393,67 +413,9 @@ export class Restorer implements Restores<RequestContext> {
   }
 }
 
-/** Returns the mark with which a restore is abandoned. `found` is the mark that has stood still. */
-function abandoned(now: RestoreMark | null, found: RestoreMark | null): Omit<RestoreMark, "step"> {
-  if (now === null || now.phase === "done") {
-    throw new ServiceError("cluster_refuses", "no restore is in progress; nothing was changed");
-  }
-  if (now.phase === "opening") {
-    const detail = `all keys of the backup ${now.backupId} have arrived, and clients may have seen them: run \`flotilla restore\` again to complete it`;
-    throw new ServiceError("cluster_refuses", detail);
-  }
-  if (now.phase !== "checking" && now.phase !== "loading") {
-    return now;
-  }
-  if (now.step !== found?.step) {
-    throw new ServiceError("cluster_refuses", "the restore is still running; stop it first");
-  }
-  // Keys are deleted only after `checking` has proved that none of them is a client's.
-  const phase = now.phase === "loading" ? "discarding" : "withdrawing";
-  return { ...now, phase, run: "", attempt: now.attempt + 1 };
-}
-
-/** Returns the mark with which a run begins. `found` is the mark that the request has checked. */
-function attemptAfter(
-  now: RestoreMark | null,
-  found: RestoreMark | null,
-  summary: ReturnType<typeof summaryOf> & Pick<RestoreMark, "run">,
-  era: number,
-): Omit<RestoreMark, "step"> {
-  const { run } = summary;
-  const isOwn = isRestoring(now) && now.run === run && now.backupId === summary.backupId;
-  if (isOwn && now.phase !== "withdrawing") {
-    return now;
-  }
-  if (!isOwn && now?.step !== found?.step) {
-    const detail = "another restore is running; see `flotilla status`";
-    throw new ServiceError("cluster_refuses", detail);
-  }
-  // The other attempt may have begun to load while this request waited for its silence.
-  refuseOtherRecords(now, summary.backupId);
-  const phase = hasRecords(now) ? now.phase : "checking";
-  // The shards may know attempts that a recovered meta shard has forgotten.
-  const attempt = Math.max(now?.attempt ?? 0, era) + 1;
-  return { ...summary, phase, attempt, lineage: now?.lineage ?? "" };
-}
-
-/** Returns the present mark. Throws if it belongs to another attempt than `own`. */
-function ownOf(now: RestoreMark | null, own: RestoreMark): RestoreMark {
-  if (now?.attempt !== own.attempt) {
-    throw superseded();
-  }
-  return now;
-}
-
-/** Throws if the shards have records that a restore of this backup cannot continue. */
-function refuseOtherRecords(mark: RestoreMark | null, backupId: string): void {
-  if (mark?.phase === "discarding") {
-    const detail = `the restore of the backup ${mark.backupId} is half abandoned: run \`flotilla restore --abandon\` first`;
-    throw new ServiceError("cluster_refuses", detail);
-  }
-  if (hasRecords(mark) && mark.backupId !== backupId) {
-    const detail = `the cluster has a part of another backup, ${mark.backupId}: run \`flotilla restore\` with that backup, or delete that part with \`flotilla restore --abandon\``;
-    throw new ServiceError("cluster_refuses", detail);
+function refuseDrops(mark: RestoreMark | null, records: readonly BackupRecord[]): void {
+  if (mark?.standby === undefined && records.some(({ type }) => type === "drop")) {
+    throw new ServiceError("bad_request", "only a standby takes records of the type drop");
   }
 }
 

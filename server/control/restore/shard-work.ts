@@ -1,4 +1,5 @@
 import type { ShardId } from "../../../cluster/types.ts";
+import type { DropRecord } from "../../../storage/backup/segment-records.ts";
 import type { Command, CommandResult } from "../../../storage/commands/commands.ts";
 import type { Query, QueryResultOf } from "../../../storage/commands/queries.ts";
 import {
@@ -38,6 +39,8 @@ const shardsAtOnce = 16;
 const comparedBytesMax = 8 * 1024 * 1024 + restoreReadBytesMax;
 /** Limits of the keys that one command deletes. */
 const discardedMax = { limit: 1000, bytesMax: 256 * 1024 };
+/** Number of names that one command of a standby deletes. */
+const droppedMax = 250;
 /** Number of chunks after which a restore restarts the time of their upload. */
 const chunksPerKeep = 8;
 const noName = new Uint8Array(0);
@@ -99,12 +102,31 @@ export class ShardWork {
 
   /** Stores records. An `upload` record counts as a written key if its chunks are needed. */
   async load(loads: RestoreBatches, terms: Terms): Promise<RestoreCounts> {
+    await eachOf([...loads.drops], ([shard, drops]) =>
+      this.#drop(shard, drops, terms.attempt ?? 0),
+    );
     let needed = 0;
     for (const part of loads.parts) {
       needed += await this.#loadPart(part, terms);
     }
     const counts = await this.#loadKeys(loads, terms);
     return { ...counts, written: counts.written + needed };
+  }
+
+  async #drop(shard: ShardId, drops: readonly DropRecord[], attempt: number): Promise<void> {
+    let rest = drops.toSorted((a, b) => Number(a.isGroup) - Number(b.isGroup));
+    while (rest.length > 0) {
+      const some = rest.slice(0, droppedMax);
+      const names = (isGroup: boolean) =>
+        some.flatMap((it) => (it.isGroup === isGroup ? [it.name] : []));
+      const command = {
+        type: "restore_drop",
+        attempt,
+        keys: names(false),
+        groups: names(true),
+      } as const;
+      rest = rest.slice((await this.#execute(shard, command, "restore_staged")).keys);
+    }
   }
 
   /** Resolves to the number of uploads that are open for their chunks. */

@@ -228,6 +228,11 @@ export class Guard {
     this.admit(ruleOf(command), context);
   }
 
+  /** Throws if the client may not run a query. Call after `started`. */
+  checkQuery(query: Query, context: RequestContext): void {
+    this.admit(ruleOf(query), context);
+  }
+
   /** Runs a step of an upload. The audit log has only denied steps, and the put at the end. */
   async executeStep(
     command: LargeCommand,

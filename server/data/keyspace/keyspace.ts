@@ -40,9 +40,11 @@ import { OpenGrants } from "./open-grants.ts";
 import { type Executed, successOf } from "./results.ts";
 import { requireFeature } from "./shard-rules.ts";
 import type { LargeValues } from "./large-values.ts";
+import { type MomentRouter, Moments } from "./moments.ts";
 
 /** The parts of a node that the keyspace uses. */
 export interface KeyspaceOptions extends Omit<GuardOptions, "openGrants"> {
+  readonly router: GuardOptions["router"] & MomentRouter;
   readonly limits: Limits & AdmissionLimits;
   readonly budget: Budget;
   /** Builds the part that transfers large values. */
@@ -83,6 +85,7 @@ export class Keyspace {
   /** Checks and records the operations of namespaces. */
   readonly checks: Pick<Guard, "run" | "admit">;
   readonly #guard: Guard;
+  readonly #moments: Moments;
   readonly #clock: () => number;
   readonly #timers: Timers;
   readonly #restore: KeyspaceOptions["restore"];
@@ -96,6 +99,7 @@ export class Keyspace {
     this.checks = this.#guard;
     this.large = options.large(this.#guard);
     this.deletions = new DeletionLog({ onEvent: () => {}, ...options });
+    this.#moments = new Moments(options.router);
     this.#clock = options.clock;
     this.#timers = options.timers;
     this.#restore = options.restore;
@@ -174,6 +178,16 @@ export class Keyspace {
     const limit = Math.min(request.limit, this.limits.pageItemsMax);
     const bytesMax = Math.min(request.bytesMax, this.limits.pageBytesMax);
     return new Listing(this.#guard, { ...request, limit, bytesMax }, call);
+  }
+
+  /** Like `scan`, but all keys are as they were at one moment: that of the request, or now. */
+  async snapshot(request: ScanRequest, call: Call): Promise<Listing> {
+    const context = call.context();
+    await this.#guard.started(context);
+    requireFeature(this.#guard.map, "closed_revisions", "a list of one moment");
+    this.#guard.checkQuery({ ...request, type: "scan" }, context);
+    const moment = request.moment ?? (await this.#moments.now(request.prefix, context));
+    return this.scan({ ...request, moment }, call);
   }
 
   /** Runs independent operations; see `Batch`. */

@@ -3,6 +3,7 @@ import { endOfPrefix, keyAfter } from "../../../storage/disk/key-ranges.ts";
 import type { Call } from "./call.ts";
 import type { Guard } from "./guard.ts";
 import { MergedScan, type ScanRange } from "./merged-scan.ts";
+import type { ListMoment } from "./moments.ts";
 
 /** The keys to list: those that have the prefix and are in the range. */
 export interface ScanRequest extends ScanRange {
@@ -45,10 +46,13 @@ export class Listing {
   readonly #delimiter: Uint8Array | null;
   /** The key at which the next page starts. */
   position: Uint8Array;
+  /** The moment that the list shows, if it is a snapshot. */
+  readonly moment: ListMoment | undefined;
 
   constructor(guard: Guard, request: ScanRequest, call: Call) {
     const range = rangeOf(request.prefix, request.start, request.end);
     this.position = range.start;
+    this.moment = request.moment;
     this.#prefixLength = request.prefix.length;
     this.#delimiter = request.delimiter?.length === 0 ? null : request.delimiter;
     this.#call = call;

@@ -4,8 +4,10 @@ import type { ScanItem } from "../../../storage/commands/queries.ts";
 import { keyAfter } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { Consistency, HeldPart } from "../../base/api/service.ts";
+import { snapshotExpired } from "../../routing/failures.ts";
 import type { Call } from "./call.ts";
 import type { Guard } from "./guard.ts";
+import type { ListMoment } from "./moments.ts";
 
 /** The range of keys, and how to read it. */
 export interface ScanRange {
@@ -21,6 +23,8 @@ export interface ScanRange {
   readonly limit: number;
   readonly bytesMax: number;
   readonly consistency: Consistency;
+  /** If set, all chunks show this moment. The consistency must be linearizable. */
+  readonly moment?: ListMoment | undefined;
   /** If set, the scan leaves out the shards in `skipped`, and those that it cannot read. */
   readonly partial?: { readonly skipped: readonly number[] } | undefined;
 }
@@ -45,8 +49,8 @@ const chunkBytesMin = 64 * 1024;
 
 /**
  * Reads a range of keys from several shards in byte order. Reads each shard in chunks and merges
- * them. Each chunk has the requested consistency, but the whole result is not a snapshot of one
- * moment. When the ring changes, it drops its chunks and continues with the new shards.
+ * them. Each chunk has the requested consistency, but only a `moment` makes the whole result a
+ * snapshot. When the ring changes, it drops its chunks and continues with the new shards.
  */
 export class MergedScan {
   /** The shards whose keys a partial scan has left out, wholly or from some key on. */
@@ -140,6 +144,9 @@ export class MergedScan {
       });
       await this.#refillAll(parts);
     }
+    if (this.#lastMove !== (this.#range.moment?.lastMove ?? this.#lastMove)) {
+      throw snapshotExpired("keys have moved to another shard");
+    }
     return this.#parts;
   }
 
@@ -205,6 +212,7 @@ export class MergedScan {
         bytesMax: this.#chunkBytes,
         keysOnly,
         withGroups: hasGroups ? withGroups : undefined,
+        at: this.#range.moment?.revision,
       },
       consistency,
       { ...this.#call.step(), hold: part.held.hold },

@@ -123,6 +123,8 @@ export type LoadStep =
       /** Size above which the step is refused with `no_space`, or null. */
       readonly quotaBytes: number | null;
     }
+  /** Removes keys that were loaded, so that a standby can load their newer versions. */
+  | { readonly type: "load_drop"; readonly keys: readonly Uint8Array[] }
   /** Opens the namespace at this revision, or above its keys. All earlier ones are compacted. */
   | { readonly type: "load_end"; readonly revision: number };
 

@@ -18,6 +18,8 @@ export interface ChunkCollectorOptions {
   readonly shardOf: (routingKey: Uint8Array) => ShardId;
   readonly cleanup: UploadCleanup;
   readonly limits: LargeLimits;
+  /** Returns whether continuous backup still needs a value that was replaced before this time. */
+  readonly isNeeded: (shard: ShardId, sinceMs: number) => boolean;
   readonly work: Pick<WorkObserver, "onLarge"> | null;
   /** Called when the tables of a shard cannot be read, for example because its replica has left. */
   readonly onError: (shard: ShardId, error: unknown) => void;
@@ -111,7 +113,7 @@ export class ChunkCollector {
 
   /** Lets uploads expire that nobody has kept, and begins to delete garbage. */
   async #look(shard: ShardId, { uploads }: LargeTables, progress: Progress): Promise<void> {
-    const { shardOf, cleanup, limits, clock } = this.#options;
+    const { shardOf, cleanup, limits, isNeeded, clock } = this.#options;
     const { writes } = uploads;
     const all = await uploads.list(uploadsMax);
     const nowMs = clock();
@@ -124,7 +126,8 @@ export class ChunkCollector {
       const isSame = before?.stage === stage && before.renewals === renewals;
       const sinceMs = isSame ? before.sinceMs : nowMs;
       seen.set(id, { stage, renewals, sinceMs });
-      if (nowMs - sinceMs >= (stage === "open" ? limits.openMs : limits.retiredMs)) {
+      const isOver = nowMs - sinceMs >= (stage === "open" ? limits.openMs : limits.retiredMs);
+      if (isOver && (stage === "open" || !isNeeded(shard, sinceMs))) {
         expired.push(upload);
       }
     }

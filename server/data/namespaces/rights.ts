@@ -92,6 +92,7 @@ export class NamespaceRights {
         return this.rule(command.type, () => [["write", allKeys]]);
       case "load_begin":
       case "load":
+      case "load_drop":
       case "load_end":
         return this.rule("load", () => [["admin", allKeys]]);
     }

@@ -2,6 +2,7 @@ import { LogIndex } from "../../../cluster/types.ts";
 import type { Ownership } from "../../../storage/arcs/ownership.ts";
 import type { ChangeHistory } from "../../../storage/machine/change-history.ts";
 import type { ChangeEvent, LockParty } from "../../../storage/commands/commands.ts";
+import type { StoredFeed, FeedEntry } from "../../../storage/feed/feed.ts";
 import type { WatchFilter, WatchPosition } from "../../base/api/service.ts";
 import { matches } from "./filter.ts";
 import { indexNeeded, positionAt } from "./positions.ts";
@@ -9,6 +10,8 @@ import { indexNeeded, positionAt } from "./positions.ts";
 /** A replica of a data shard from which changes can be read. */
 export interface ChangeSource {
   readonly history: ChangeHistory;
+  /** Has older changes while continuous backup is on, but not their previous values. */
+  readonly feed: Pick<StoredFeed, "since" | "reaches">;
   /** Index of the last applied entry, as positions of watches count it. */
   readonly position: LogIndex;
   readonly ownership: Ownership;
@@ -56,6 +59,13 @@ export function chunkUpTo(chunk: ChangeChunk, index: number): ChangeChunk {
 
 /** Number of changes after which a read stops at the end of a log entry, even if none matches. */
 const examinedMax = 2048;
+/** Reading so many bytes of the feed counts like examining a change. */
+const storedBytesPerChange = 256;
+
+/** Returns whether a source has every change after a position, or will receive it. */
+export function knows(source: ChangeSource, { index }: WatchPosition, wanted: Wanted): boolean {
+  return source.history.goneIndex <= index || (!wanted.wantPrevious && source.feed.reaches(index));
+}
 
 /**
  * Returns the changes after a position that match a watch. It stops when it has found `bytesMax`
@@ -68,14 +78,16 @@ export function readChanges(
   wanted: Wanted,
   bytesMax: number,
 ): ChangeChunk | null {
-  const entries = source.history.since(LogIndex(after.index));
+  const from = LogIndex(after.index);
+  const entries: Iterable<Omit<FeedEntry, "bytes"> & Partial<FeedEntry>> | null =
+    source.history.since(from) ?? (wanted.wantPrevious ? null : source.feed.since(from));
   if (entries === null) {
     return null;
   }
   const changes: LoggedChange[] = [];
   let bytes = 0;
   let examined = 0;
-  for (const { index, events } of entries) {
+  for (const { index, events, bytes: storedBytes = 0 } of entries) {
     const first = index === after.index + 1 ? after.events : 0;
     for (let ordinal = first; ordinal < events.length; ordinal++) {
       const event = events[ordinal];
@@ -90,7 +102,7 @@ export function readChanges(
         return { changes, position: positionAfter(change) };
       }
     }
-    examined += events.length;
+    examined += events.length + storedBytes / storedBytesPerChange;
     if (examined >= examinedMax) {
       return { changes, position: positionAt(index) };
     }

@@ -7,6 +7,7 @@ import {
   type ChangeSource,
   chunkBytes,
   chunkUpTo,
+  knows,
   readChanges,
   uncountedBytesMax,
   type Wanted,
@@ -197,7 +198,7 @@ export class ShardFeed {
       this.dropChunk();
       return null;
     }
-    if (source !== null && knows(source, this.#position)) {
+    if (source !== null && knows(source, this.#position, this.#options.wanted)) {
       return this.#takeHere(source, last);
     }
     const fetched = this.#fetched && chunkUpTo(this.#fetched, last);
@@ -323,7 +324,7 @@ export class ShardFeed {
     const gone = new Set<NodeId>();
     for (let pauses = 0; !this.#isClosed && this.#position === after; pauses++) {
       const source = access.source(this.shard);
-      if (source !== null && knows(source, after)) {
+      if (source !== null && knows(source, after, this.#options.wanted)) {
         return;
       }
       const unasked = access.members(this.shard).filter((member) => !gone.has(member));
@@ -412,14 +413,6 @@ export class ShardFeed {
     this.#moves = lastMoveOf(moves) > lastMoveOf(this.#moves) ? moves : this.#moves;
     return { ...decoded, from: to };
   }
-}
-
-/**
- * Returns whether the history of the source begins at or before the position. The source then has
- * every later change, or will receive it.
- */
-function knows(source: ChangeSource, position: WatchPosition): boolean {
-  return source.history.goneIndex <= position.index;
 }
 
 /** Decodes an answer. Returns null if this release does not understand it. */

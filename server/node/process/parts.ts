@@ -13,6 +13,7 @@ import type { Log } from "../../base/runtime/log.ts";
 import { systemTimers as timers } from "../../base/runtime/timers.ts";
 import { Metrics } from "../../telemetry/metrics.ts";
 import { startTracing, type Tracing } from "../../base/tracing/tracing-start.ts";
+import type { ArchiverOptions } from "../../control/backup/continuous/archiver.ts";
 
 /** The parts that exist before the node itself. */
 export interface NodeParts {
@@ -23,6 +24,7 @@ export interface NodeParts {
   /** SHA-256 of the token of the first administrator, or null. */
   readonly bootstrapHash: string | null;
   readonly backupStore: BackupStore | null;
+  readonly archive: ArchiverOptions["storeOf"];
   readonly log: Log;
   readonly directory: DataDirectory;
   /** What has happened while the directory was opened. */
@@ -43,7 +45,7 @@ type GivenParts = Pick<
 export async function openParts(given: GivenParts, progress: CheckProgress): Promise<NodeParts> {
   const { config, log, version } = given;
   const bootstrapHash = await readBootstrapToken(config, log);
-  const backupStore = await openBackupStore(config);
+  const stores = await openBackupStores(config);
   const metrics = new Metrics();
   metrics.observeProcess();
   metrics.describeBuild(version, process.env["GIT_COMMIT"] ?? "unknown");
@@ -77,7 +79,7 @@ export async function openParts(given: GivenParts, progress: CheckProgress): Pro
     ...given,
     config: fitted,
     bootstrapHash,
-    backupStore,
+    ...stores,
     directory,
     events,
     metrics,
@@ -87,15 +89,20 @@ export async function openParts(given: GivenParts, progress: CheckProgress): Pro
 }
 
 /** Opens the target of scheduled backups. Without one, their code is not loaded. */
-async function openBackupStore({
+async function openBackupStores({
   backupTarget,
   backupKeyFile,
-}: Config): Promise<BackupStore | null> {
+}: Config): Promise<Pick<NodeParts, "backupStore" | "archive">> {
   if (backupTarget === null) {
-    return null;
+    return { backupStore: null, archive: null };
   }
   const { openStore } = await import("../../control/backup/schedule/target-store.ts");
-  return openStore(backupTarget, backupKeyFile);
+  const { archiveIn } = await import("../../control/backup/continuous/target-archive.ts");
+  const backupStore = await openStore(backupTarget, backupKeyFile);
+  return {
+    backupStore,
+    archive: (clusterId) => archiveIn(backupStore.parent, backupStore.key, clusterId),
+  };
 }
 
 /** Opens the audit log that the settings ask for. Rejects if its file cannot be written. */

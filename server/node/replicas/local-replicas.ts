@@ -6,7 +6,8 @@ import type {
 } from "../../../cluster/multiraft/options.ts";
 import type { StateMachine } from "../../../cluster/multiraft/state-machine.ts";
 import type { Transport } from "../../../cluster/multiraft/transport.ts";
-import { firstFeatureLevel } from "../../../cluster/feature-level.ts";
+import { firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
+import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { lastMoveOf } from "../../../cluster/sharding/shard-changes.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
@@ -29,6 +30,7 @@ import type { Config } from "../../base/config/config.ts";
 import type { Shortage } from "../../routing/failures.ts";
 import type { Replicas } from "../../routing/node-core.ts";
 import type { WatchHub } from "../../data/watch/hub.ts";
+import { FeedStamps } from "./feed-stamps.ts";
 
 /** The durable storage of the Raft groups. */
 export interface ReplicasHome {
@@ -57,6 +59,7 @@ export interface LocalReplicasOptions {
   /** Called when a transaction has unlocked names of a shard; see `KvStateMachineOptions`. */
   readonly onUnlocked?: (shard: ShardId, locks: readonly KeyLock[] | null) => void;
   readonly clock: () => number;
+  readonly wallClock: () => number;
   readonly schedule: (run: () => void) => void;
   readonly after: MultiRaftOptions["after"];
   readonly random: () => number;
@@ -84,6 +87,7 @@ const keyDeadlineShare = 0.9;
 export class LocalReplicas implements Replicas {
   readonly multiRaft: MultiRaft;
   readonly store: DatabaseLogStore;
+  readonly stamps: FeedStamps;
   readonly #options: LocalReplicasOptions;
   readonly #rowCache: RowCache;
   readonly #filters: FilterPool;
@@ -101,6 +105,7 @@ export class LocalReplicas implements Replicas {
       roomBytes: () => options.home.space?.longLogBytes ?? Infinity,
     });
     const { config, transport, events, clock, schedule, after, random, loadOf, space } = options;
+    this.stamps = this.#makeStamps();
     this.multiRaft = new MultiRaft({
       nodeId: config.nodeId,
       raft: {
@@ -122,7 +127,8 @@ export class LocalReplicas implements Replicas {
       longLog: this.store.longLog,
       openStateMachine: (shard) => this.#open(shard),
       transport,
-      encodePayload: encodeEntryPayload,
+      encodePayload: (floor, commands, shard) =>
+        encodeEntryPayload(floor, commands, this.stamps.of(shard)),
       clock,
       schedule,
       after,
@@ -134,6 +140,21 @@ export class LocalReplicas implements Replicas {
         options.isTraced?.() === true,
       space,
       events,
+    });
+  }
+
+  #makeStamps(): FeedStamps {
+    const sizeOf = ({ shard, machine }: Replica) => {
+      const hasFeed = machine instanceof KvStateMachine || machine instanceof NamespaceMachine;
+      return hasFeed && machine.feed.exists ? [[shard, machine.feed.head.bytes] as const] : [];
+    };
+    return new FeedStamps({
+      ...this.#options,
+      sizes: () => new Map([...this.multiRaft.replicas()].flatMap(sizeOf)),
+      isAllowed: () => hasFeature(this.#meta?.map?.featureLevel ?? firstFeatureLevel, "feed"),
+      isDiskLow: (shard) =>
+        this.#options.space() !== "ok" ||
+        this.multiRaft.isDiskLow(this.multiRaft.replica(shard)?.raft.configuration.voters ?? []),
     });
   }
 
@@ -244,6 +265,7 @@ export class LocalReplicas implements Replicas {
       historyMs: () =>
         this.#meta?.map?.shards.findLast(({ id }) => id === shard)?.namespace?.historyMs ?? 0,
       isTimeStopped: () => hasRecords(this.#meta?.restore ?? null),
+      stamp: () => this.stamps.of(shard),
       onRevision: (revision) => namespaces?.reached(shard, revision),
     });
   }
@@ -276,6 +298,7 @@ export class LocalReplicas implements Replicas {
       historyBytes: () => this.#historyBytes(shard),
       isWatched: () => hub.sinkCount > 0,
       isTimeStopped: () => hasRecords(this.#meta?.restore ?? null) || this.#isAstray(shard),
+      stamp: () => this.stamps.of(shard),
       clusterLevel: () => this.#meta?.map?.featureLevel ?? firstFeatureLevel,
       onChanges: (index, events) => hub.publish({ shard, index, events }),
       onReplaced: (index) => hub.replaced(shard, index),

@@ -10,6 +10,7 @@ import type { ClusterEvent } from "../../base/api/events.ts";
 import type { NodeLoad } from "../../base/api/node-load.ts";
 import type { WorkObserver } from "../../base/api/work-observer.ts";
 import type { Tracer } from "../../base/tracing/tracing.ts";
+import type { ArchiverOptions } from "../../control/backup/continuous/archiver.ts";
 import type { NodeEnv } from "../../routing/node-core.ts";
 import type { ReplicasHome } from "./local-replicas.ts";
 import type { LargeLimits } from "../../data/large/large-limits.ts";
@@ -58,6 +59,8 @@ export interface ClusterNodeOptions extends Omit<
   readonly events: ClusterNodeEvents;
   /** Receives measurements of the router and of reads. */
   readonly work?: WorkObserver;
+  /** Returns the target of continuous backup. Omitted or null without one. */
+  readonly archive?: ArchiverOptions["storeOf"];
   /** Replaces the sizes and times of large values, in simulations. */
   readonly largeLimits?: LargeLimits;
   /** Records spans. Undefined when tracing is off. */

@@ -100,6 +100,7 @@ export class Examiner {
       absentFounders: absentFounders(),
       backups: backupState(backups()),
     });
+    instruments.standbyLagSeconds.set((state.standby?.lag_ms ?? 0) / 1000);
     for (const [code, rule] of Object.entries(rules)) {
       const { length } = verdict.findings.filter((finding) => finding.code === code);
       instruments.healthFindings.set({ code, severity: severityOf(rule) }, length);
@@ -128,7 +129,10 @@ function activeJob({ id, kind, node, waiting, moves, ring }: Job): ActiveJob {
 }
 
 function backupState(status: BackupStatus): BackupState {
-  const { schedule, last, verified, failure, failuresInRow } = status;
+  const { schedule, last, verified, failure, failuresInRow, continuous } = status;
   const lastFailure = failure && { ...failure, nodeId: failure.node };
-  return { schedule, lastBackup: last, lastVerified: verified, lastFailure, failuresInRow };
+  return {
+    ...{ schedule, lastBackup: last, lastVerified: verified, lastFailure, failuresInRow },
+    ...(continuous && { continuous: { ...continuous, waiting: continuous.obstacle } }),
+  };
 }

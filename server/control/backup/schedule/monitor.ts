@@ -7,6 +7,7 @@ import type {
   Aged,
   BackupHistory,
   BackupStatus,
+  ContinuousBackup,
   KnownBackup,
   ReportedBackup,
 } from "../../../base/api/backups.ts";
@@ -27,11 +28,16 @@ export interface MonitorOptions
     LedgerWatchOptions,
     Pick<
       ScheduleOptions,
-      "incarnation" | "obstacle" | "take" | "log" | "restoredRevision" | "isWritten"
+      "incarnation" | "obstacle" | "take" | "log" | "restoredRevision" | "isWritten" | "continuous"
     > {
   readonly config: Pick<
     Config,
-    "nodeId" | "backupTarget" | "backupInterval" | "backupKeep" | "backupTimeout"
+    | "nodeId"
+    | "backupTarget"
+    | "backupInterval"
+    | "backupKeep"
+    | "backupTimeout"
+    | "backupContinuousDays"
   >;
   /** Null if this node takes no backups. */
   readonly store: BackupStore | null;
@@ -42,13 +48,14 @@ export interface MonitorOptions
 
 /** Returns the monitor of a node. With a store, it also takes the backups of the schedule. */
 export function backupMonitorOf(
-  { env, meta, replicas, leaderOf }: NodeCore,
-  backups: BackupSource,
+  node: NodeCore & { readonly backups: BackupSource; readonly archiver: ContinuousBackup },
   store: BackupStore | null,
 ): BackupMonitor {
+  const { env, meta, replicas, leaderOf, backups } = node;
   return new BackupMonitor({
     ...env,
     store,
+    continuous: node.archiver,
     incarnation: `${env.instanceId}/${env.incarnation}`,
     map: () => meta.map,
     ledger: () => meta.backups,
@@ -88,6 +95,7 @@ export class BackupMonitor implements BackupHistory {
         nodeId: config.nodeId,
         intervalMs: config.backupInterval,
         keep: config.backupKeep,
+        continuousMs: config.backupContinuousDays * 86_400_000,
         timeoutMs: config.backupTimeout,
         clusterId: () => map()?.clusterId ?? "",
         epoch: () => map()?.epoch ?? 0,
@@ -135,6 +143,7 @@ export class BackupMonitor implements BackupHistory {
       running: running && aged(running),
       failure: failure && aged(failure),
       failuresInRow,
+      continuous: this.#options.continuous.status(),
     };
   }
 

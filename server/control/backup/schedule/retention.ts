@@ -1,4 +1,5 @@
 import { recoveryJump } from "../../../../cluster/types.ts";
+import { clusterCharacters } from "../../../../storage/backup/chains.ts";
 import type { StoredBackup } from "./store.ts";
 
 /** More steps than a ledger makes between two recoveries. */
@@ -20,8 +21,6 @@ export function backupName(clusterId: string, number: number, atMs: number): str
   const time = new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, "");
   return `${time}-${clusterId.slice(0, clusterCharacters)}-${number}`;
 }
-
-const clusterCharacters = 12;
 
 /** Returns the number in the name of an attempt of this cluster. Null for every other name. */
 export function numberOf(name: string, clusterId: string): number | null {

@@ -6,6 +6,7 @@ import type {
   BackupLedger,
   RecordedBackup,
 } from "../../../../storage/commands/backup-ledger.ts";
+import type { ContinuousBackup } from "../../../base/api/backups.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { EarlyBackups, type EarlyBackupsOptions } from "./early-backups.ts";
 import { backupName, backupNumber, expired, numberOf } from "./retention.ts";
@@ -16,6 +17,9 @@ import { Task } from "./task.ts";
 export interface ScheduleOptions extends EarlyBackupsOptions {
   readonly intervalMs: number;
   readonly keep: number;
+  /** Continuous backup, which uses these backups as its bases, and its retention. */
+  readonly continuous: ContinuousBackup;
+  readonly continuousMs: number;
   readonly nodeId: NodeId;
   /** Differs for each start of this node. */
   readonly incarnation: string;
@@ -168,7 +172,7 @@ export class Schedule {
       const pauseMs = Math.min(retryMs.first * 2 ** (failuresInRow - 1), retryMs.max, intervalMs);
       return watch.ageMs(failure) >= pauseMs + (failure.node === nodeId ? courtesyMs : 0);
     }
-    if (scheduled === null) {
+    if (scheduled === null || this.#options.continuous.needsBase()) {
       return true;
     }
     const isPreferred = scheduled.node === nodeId;
@@ -236,11 +240,17 @@ export class Schedule {
   }
 
   async #deleteOld(newest: string, { failedNames }: BackupLedger, work: Work): Promise<void> {
-    const { store, keep, log } = this.#options;
+    const { store, keep, continuous, continuousMs, wallClock, log } = this.#options;
     const clusterId = this.#options.clusterId();
     const stored = await store.list((name) => numberOf(name, clusterId) !== null, work);
     const errors: unknown[] = [];
-    for (const name of expired(stored, { clusterId, newest, failedNames, keep })) {
+    const terms = {
+      sinceMs: wallClock() - continuousMs,
+      isContinued: continuous.status() !== null,
+    };
+    const bases = await store.expireChains(clusterId, terms, work);
+    const old = expired(stored, { clusterId, newest, failedNames, keep });
+    for (const name of old.filter((each) => !bases.includes(each))) {
       work.signal.throwIfAborted();
       // One backup that cannot be deleted must not keep all others.
       await store.delete(name, work).then(

@@ -10,6 +10,15 @@ export interface BackupStore {
   verify(name: string, work: Work): Promise<{ readonly bytes: number; readonly keys: number }>;
   /** Returns the backups whose names pass the test, complete or not. */
   list(isWanted: (name: string) => boolean, work: Work): Promise<readonly StoredBackup[]>;
+  /**
+   * Deletes the segments of continuous backup that no moment from `sinceMs` on needs. Resolves to
+   * the names of the backups that the other segments need.
+   */
+  expireChains(
+    clusterId: string,
+    terms: { readonly sinceMs: number; readonly isContinued: boolean },
+    work: Work,
+  ): Promise<readonly string[]>;
   /** Lists the backups of all clusters for people. Settles within some seconds. */
   inventory(): Promise<Inventory & { readonly target: string }>;
   /** Deletes the files of a backup. Does nothing if there are none. */

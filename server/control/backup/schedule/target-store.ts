@@ -1,7 +1,9 @@
 import { allKeysOf } from "../../../../storage/backup/counts.ts";
 import { resolve } from "node:path";
 import { deleteBackup, listBackups } from "../../../../storage/backup/catalog.ts";
-import { readKeyFile } from "../../../../storage/backup/encryption.ts";
+import { listChains } from "../../../../storage/backup/chains.ts";
+import { expireChain, surveyChain } from "../../../../storage/backup/timeline.ts";
+import { type BackupKey, readKeyFile } from "../../../../storage/backup/encryption.ts";
 import { type Inventory, takeInventory } from "../../../../storage/backup/inventory.ts";
 import { storedBytesOf } from "../../../../storage/backup/manifest.ts";
 import { openTarget, parseTarget } from "../../../../storage/backup/open-target.ts";
@@ -9,6 +11,7 @@ import { readBackup } from "../../../../storage/backup/read.ts";
 import type { Target } from "../../../../storage/backup/target.ts";
 import { writeBackup } from "../../../../storage/backup/write.ts";
 import { systemTimers } from "../../../base/runtime/timers.ts";
+import { numberOf } from "./retention.ts";
 import type { BackupStore, StoredBackup } from "./store.ts";
 
 /** The wait of a caller for an inventory, the time limit of its work, and the time it is reused. */
@@ -18,10 +21,15 @@ const inventoryMs = { wait: 8000, work: 120_000, reuse: 2000 };
  * Returns the store for a directory or an S3 address. Rejects if the address or the key file is
  * wrong. It does not touch the target, so an outage of the target cannot stop a node.
  */
-export async function openStore(text: string, keyFile: string | null): Promise<BackupStore> {
+export async function openStore(
+  text: string,
+  keyFile: string | null,
+): Promise<BackupStore & { readonly parent: Target; readonly key: BackupKey | null }> {
   const key = keyFile === null ? null : await readKeyFile(keyFile);
   const parent = await openTarget(parseTarget(text) === null ? resolve(text) : text);
   return {
+    parent,
+    key,
     targetOf: (name) => parent.below(name).name,
     async write(name, stream, { signal, onProgress }) {
       const namespaces: string[] = [];
@@ -53,6 +61,20 @@ export async function openStore(text: string, keyFile: string | null): Promise<B
         const { cluster_id: clusterId, counts, revision } = manifest;
         return { name, state: "complete", clusterId, keys: allKeysOf(counts), revision };
       });
+    },
+    async expireChains(clusterId, { sinceMs, isContinued }, work) {
+      const { signal } = work;
+      const chains = (await listChains(parent, signal)).filter((it) =>
+        clusterId.startsWith(it.cluster),
+      );
+      const isOwn = (name: string): boolean => numberOf(name, clusterId) !== null;
+      const backups = chains.length > 0 ? await listBackups(parent, signal, isOwn) : [];
+      const needed: string[] = [];
+      for (const chain of chains) {
+        const terms = { sinceMs, isLive: isContinued && chain === chains.at(-1) };
+        needed.push(...(await expireChain(await surveyChain(chain, backups, signal), terms, work)));
+      }
+      return needed;
     },
     inventory: sharedInventory(parent),
     delete: (name, { signal }) => deleteBackup(parent.below(name), signal),

@@ -1,10 +1,14 @@
 import type { IncomingMessage } from "node:http";
 import { ServiceError } from "../../../base/api/errors.ts";
+import { type ListMoment, momentOf } from "../../../data/keyspace/moments.ts";
 import { forwardedPrefix } from "./forwarded-prefix.ts";
 import { decodeBase64Url, splitTarget } from "./percent.ts";
 import { type Parameter, parameterNameOf, textParameter } from "./query.ts";
 
 const cursorVersion = 1;
+/** The cursor of a snapshot has the two numbers of its moment, each as a double, before its key. */
+const momentVersion = 2;
+const momentBytes = 17;
 
 /** Returns the query parameter `cursor`. */
 export function cursorParameter(): Parameter<string | null> {
@@ -17,8 +21,12 @@ export function cursorParameter(): Parameter<string | null> {
 }
 
 /** Returns the cursor of the page that begins with the key `position`. */
-export function writeCursor(position: Uint8Array): string {
-  return Buffer.concat([Buffer.from([cursorVersion]), position]).toString("base64url");
+export function writeCursor(position: Uint8Array, moment?: ListMoment): string {
+  const head = Buffer.alloc(moment ? momentBytes : 1, moment ? momentVersion : cursorVersion);
+  if (moment) {
+    head.writeDoubleBE(moment.lastMove, head.writeDoubleBE(moment.revision, 1));
+  }
+  return Buffer.concat([head, position]).toString("base64url");
 }
 
 /**
@@ -27,19 +35,29 @@ export function writeCursor(position: Uint8Array): string {
  */
 export function readCursor(cursor: string, start: Uint8Array, end: Uint8Array | null): Uint8Array {
   const bytes = decodeBase64Url(cursor);
-  const position = bytes?.subarray(1);
-  if (
-    position === undefined ||
-    bytes?.[0] !== cursorVersion ||
-    Buffer.compare(position, start) < 0 ||
-    (end !== null && Buffer.compare(position, end) > 0)
-  ) {
+  return checked(bytes?.[0] === cursorVersion ? bytes.subarray(1) : null, start, end);
+}
+
+/** Like `readCursor`, for a snapshot. */
+export function readMomentCursor(cursor: string, start: Uint8Array, end: Uint8Array | null) {
+  const bytes = Buffer.from(decodeBase64Url(cursor) ?? []);
+  const hasMoment = bytes[0] === momentVersion && bytes.length >= momentBytes;
+  const [revision, lastMove] = hasMoment
+    ? [bytes.readDoubleBE(1), bytes.readDoubleBE(9)]
+    : [-1, -1];
+  const isValid = [revision, lastMove].every((each) => Number.isSafeInteger(each) && each >= 0);
+  const position = checked(isValid ? bytes.subarray(momentBytes) : null, start, end);
+  return { start: position, moment: momentOf(revision, lastMove) };
+}
+
+function checked(key: Uint8Array | null, start: Uint8Array, end: Uint8Array | null): Uint8Array {
+  if (!key || Buffer.compare(key, start) < 0 || (end && Buffer.compare(key, end) > 0)) {
     throw new ServiceError(
       "bad_cursor",
       "the cursor does not belong to this query; begin again without a cursor",
     );
   }
-  return position;
+  return key;
 }
 
 /** Returns the `Link` header of a page, which leads to the next page of the same query. */

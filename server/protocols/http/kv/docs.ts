@@ -201,6 +201,7 @@ function scanDocs(read: ReturnType<typeof getForm>, range: ReturnType<typeof sca
         },
       },
       ...commonProblems,
+      410: problem("`snapshot_expired`: the moment of the list is too old; begin again."),
     },
   };
 }

@@ -5,16 +5,25 @@ import { metadataBytes, type ScanItem } from "../../../../storage/commands/queri
 import { guardedItem } from "../deprecated/large-values.ts";
 import { jsonGroup, jsonKey, jsonLiveRecord } from "../forms/json-values.ts";
 import { type Listed, type Listing, rangeOf } from "../../../data/keyspace/listing.ts";
-import { cursorParameter, nextLink, readCursor, writeCursor } from "../forms/cursor.ts";
+import {
+  cursorParameter,
+  nextLink,
+  readCursor,
+  readMomentCursor,
+  writeCursor,
+} from "../forms/cursor.ts";
 import { runWork } from "../../../base/runtime/long-work.ts";
 import { asServiceError } from "../kit/problems.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
+import type { Consistency } from "../../../base/api/service.ts";
 import {
   bytesParameter,
   listParameter,
   numberParameter,
+  type Parameter,
   queryForm,
   switchParameter,
+  wordParameter,
 } from "../forms/query.ts";
 import type { Exchange } from "../kit/exchange.ts";
 import { commonHeaders, sendJson } from "../kit/responses.ts";
@@ -25,6 +34,14 @@ export function scanForm(kit: RouteKit) {
   const { keyBytesMax, pageItemsDefault, pageItemsMax, pageBytesMax } = kit.config;
   return queryForm({
     ...readParameters(kit.config),
+    consistency: {
+      ...wordParameter(
+        "How fresh the answer must be, as for one key. With snapshot, all pages show one moment, and so never half a transaction. See docs/consistency.md.",
+        ["linearizable", "lease", "session", "stale", "snapshot"],
+        "linearizable",
+      ),
+      otherwise: null,
+    } as Parameter<Consistency["type"] | "snapshot" | null>,
     prefix: bytesParameter("Only keys that begin with these bytes.", keyBytesMax),
     start: bytesParameter("Only keys from this one on.", keyBytesMax),
     end: bytesParameter("Only keys before this one.", keyBytesMax),
@@ -75,22 +92,7 @@ export async function scan(
 ): Promise<void> {
   const wantsLines = request.headers.accept?.includes("application/x-ndjson") === true;
   const limit = form.limit ?? (wantsLines ? Infinity : kit.config.pageItemsDefault);
-  const { prefix, start, end } = rangeOf(form.prefix ?? new Uint8Array(0), form.start, form.end);
-  const listing = await kit.keyspace.scan(
-    {
-      prefix,
-      start: form.cursor === null ? start : readCursor(form.cursor, prefix, end),
-      end,
-      delimiter: form.delimiter,
-      keysOnly: form.keys_only,
-      withGroups: true,
-      limit,
-      bytesMax: form.max_bytes,
-      consistency: consistencyOf(form, request.headers),
-      partial: partialOf(form, wantsLines),
-    },
-    callOf(request, form.timeout),
-  );
+  const listing = await listingOf(kit, form, request, { limit, wantsLines });
   if (wantsLines) {
     // Read the first key before the status is sent, so that an error still gets its own status.
     await listing.hasMore();
@@ -120,7 +122,7 @@ export async function scan(
     }
   }
   const more = await listing.hasMore();
-  const cursor = more ? writeCursor(listing.position) : null;
+  const cursor = more ? writeCursor(listing.position, listing.moment) : null;
   const page = {
     items,
     ...(form.delimiter === null ? {} : { prefixes }),
@@ -130,6 +132,37 @@ export async function scan(
   };
   const links = cursor === null ? [] : [...nextLink(request.raw, cursor)];
   await runWork(bytes, () => sendJson(reply, request.exchange, 200, page, links));
+}
+
+function listingOf(
+  kit: RouteKit,
+  form: ScanForm,
+  request: FastifyRequest,
+  { limit, wantsLines }: { readonly limit: number; readonly wantsLines: boolean },
+): Promise<Listing> {
+  const { consistency, cursor } = form;
+  const { prefix, start, end } = rangeOf(form.prefix ?? new Uint8Array(0), form.start, form.end);
+  const call = callOf(request, form.timeout);
+  const range = {
+    prefix,
+    end,
+    delimiter: form.delimiter,
+    keysOnly: form.keys_only,
+    withGroups: true,
+    limit,
+    bytesMax: form.max_bytes,
+    partial: partialOf(form, wantsLines),
+  } as const;
+  if (consistency !== "snapshot") {
+    const from = cursor === null ? start : readCursor(cursor, prefix, end);
+    const level = consistencyOf({ ...form, consistency }, request.headers);
+    return kit.keyspace.scan({ ...range, start: from, consistency: level }, call);
+  }
+  if (form.partial) {
+    throw new ServiceError("bad_request", "a snapshot cannot be partial");
+  }
+  const place = cursor === null ? { start } : readMomentCursor(cursor, prefix, end);
+  return kit.keyspace.snapshot({ ...range, ...place, consistency: { type: "linearizable" } }, call);
 }
 
 /** Refuses the requests whose answer could not say that shards are missing. */

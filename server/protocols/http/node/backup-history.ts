@@ -46,7 +46,9 @@ export function backupHistoryRoutes(history: BackupHistory): Routes {
   };
 }
 
-function jsonStatus({ schedule, last, verified, running, failure, failuresInRow }: BackupStatus) {
+function jsonStatus(status: BackupStatus) {
+  const { schedule, last, verified, running, failure, failuresInRow, continuous } = status;
+  const nowMs = Date.now();
   const event = ({ node, atMs, ageMs }: { node: string; atMs: number; ageMs: number }) => ({
     node_id: node,
     at: new Date(atMs).toISOString(),
@@ -71,6 +73,17 @@ function jsonStatus({ schedule, last, verified, running, failure, failuresInRow 
     running: running && event(running),
     last_failure: failure && { ...event(failure), reason: failure.reason },
     failures_in_row: failuresInRow,
+    ...(continuous && {
+      continuous: {
+        days: continuous.days,
+        interval_ms: continuous.intervalMs,
+        encrypted: continuous.isEncrypted,
+        now: new Date(nowMs).toISOString(),
+        point_at: continuous.hasPoint ? new Date(nowMs - continuous.ageMs).toISOString() : null,
+        age_ms: Math.round(continuous.ageMs),
+        waiting: continuous.obstacle,
+      },
+    }),
   };
 }
 
@@ -87,6 +100,35 @@ const backupSchema = Type.Object({
   key_count: Type.Integer(),
 });
 const amount = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
+
+const continuousSchema = Type.Object(
+  {
+    days: Type.Integer({ description: "Its retention." }),
+    interval_ms: Type.Integer({ description: "Time between two segments." }),
+    encrypted: Type.Boolean(),
+    now: Type.String({ description: "The time of day on this node." }),
+    point_at: orNull("The newest moment whose state can be restored.", Type.String()),
+    age_ms: Type.Integer({ description: "Its age, or else the time since this node's start." }),
+    waiting: orNull("Why that moment does not advance.", Type.String()),
+  },
+  { description: "Continuous backup. Absent if this node lacks --backup-continuous." },
+);
+
+const periodsSchema = Type.Object(
+  {
+    periods: Type.Array(
+      Type.Object({
+        cluster_id: Type.String(),
+        from: Type.String(),
+        until: Type.String(),
+        target: Type.String({ description: "The folder of its segments." }),
+      }),
+      { description: "The times in which any moment can be restored, oldest first." },
+    ),
+    problems: Type.Array(Type.String(), { description: "Missing and unreadable segments." }),
+  },
+  { description: "Absent if the target has no continuous backup." },
+);
 
 const reportBody = Type.Object(
   {
@@ -126,6 +168,7 @@ const showDocs: RouteDocs = {
           Type.Object({ ...eventSchema, reason: Type.String() }),
         ),
         failures_in_row: Type.Integer({ description: "Failed attempts since the last success." }),
+        continuous: Type.Optional(continuousSchema),
       }),
     ),
   },
@@ -160,6 +203,7 @@ const listDocs: RouteDocs = {
           description:
             "The newest complete backup with keys, then the newest one with more than twice as many.",
         }),
+        continuous: Type.Optional(periodsSchema),
       }),
     ),
     503: problem("`backup_target_failed`: the target cannot be read, or is too slow."),

@@ -16,6 +16,19 @@ import { tokenRoutes } from "./token-routes.ts";
 import { withOldMembers } from "../deprecated/answers.ts";
 import { Type } from "../forms/schema.ts";
 
+const standbySchema = Type.Object(
+  {
+    target: Type.String(),
+    chain: Type.String({ description: "The folder of the segments in that target." }),
+    applied: Type.Integer({ description: "The last whole segment. 0 during the first load." }),
+    applying: Type.Integer({ description: "The last segment that has begun." }),
+    point_at: Type.String({ description: "The moment that the last whole segment shows." }),
+    lag_ms: Type.Integer({ description: "Its age. It also grows while the source is idle." }),
+    follower_silent_ms: Type.Integer({ description: "Time since `restore --follow` reported." }),
+  },
+  { description: "Present while the cluster is a standby." },
+);
+
 const tags = ["cluster"];
 const noForm = queryForm({});
 const ringForm = queryForm({ key64: key64Parameter() });
@@ -89,6 +102,7 @@ const clusterDocs: RouteDocs = {
         restoring_backup_id: Type.Optional(
           Type.String({ description: "Present while the restore of this backup is incomplete." }),
         ),
+        standby: Type.Optional(standbySchema),
         nodes: Type.Array(
           Type.Object({
             node_id: Type.String(),

@@ -36,6 +36,10 @@ function roomParameter(what: string) {
   return numberParameter({ description, otherwise: 0, min: 0, max: 10 ** 15 - 1 });
 }
 
+function segmentParameter(description: string) {
+  return numberParameter({ description, otherwise: 0, min: 0, max: 999_999_999 });
+}
+
 /** Returns the query parameters of the routes that restore. */
 export function restoreForms(config: Config) {
   const load = {
@@ -65,6 +69,19 @@ export function restoreForms(config: Config) {
     }),
     load: queryForm(load),
     finish: queryForm(finish),
+    standby: queryForm({
+      ...load,
+      target: textParameter({
+        description:
+          "The target that the standby follows. Without it, the request takes the standby over.",
+        allowed: "1 to 900 characters without control characters",
+        otherwise: null,
+        read: (text) => (/^\P{Cc}{1,900}$/u.test(text) ? text : undefined),
+      }),
+      chain: nameParameter("The folder of the chain in that target."),
+      applied: segmentParameter("The last segment that the cluster has completely, or 0."),
+      applying: segmentParameter("The last segment of which it may have a part."),
+    }),
     abandon: queryForm(commonParameters(config)),
     namespace: queryForm({
       ...load,
@@ -123,6 +140,32 @@ export function namespaceDocs(forms: ReturnType<typeof restoreForms>): RouteDocs
         "The step is done.",
         Type.Object({
           shard: Type.Optional(Type.Integer({ description: "The shard of the namespace." })),
+        }),
+      ),
+    },
+  };
+}
+
+/** Describes the route of a standby. */
+export function standbyDocs(forms: ReturnType<typeof restoreForms>): RouteDocs {
+  return {
+    tags,
+    id: "followRestore",
+    summary: "Record the progress of a standby, or take it over",
+    description:
+      "`flotilla restore --follow` and `flotilla promote` make these requests. With `target`, the restore of `run` becomes or stays a standby, and the body has the records `begin` and `end` of the segment `applied`. Only a standby takes records of the type `drop`. Without `target`, `run` replaces the present run at once. `standby` of GET /v1/cluster shows the progress.",
+    query: forms.standby,
+    required: ["run"],
+    example: { run: "7f3a9c" },
+    body: "",
+    responses: {
+      ...refused,
+      200: json(
+        "The progress after the request.",
+        Type.Object({
+          applied: Type.Integer(),
+          applying: Type.Integer(),
+          needs_records: Type.Boolean({ description: "False if only the finish is left." }),
         }),
       ),
     },

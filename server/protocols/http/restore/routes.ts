@@ -11,7 +11,7 @@ import { anyValueBytesMax } from "../../../data/keyspace/limits.ts";
 import { readBody } from "../forms/body-reader.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { callOf, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-import { namespaceDocs, restoreDocs, restoreForms } from "./docs.ts";
+import { namespaceDocs, restoreDocs, restoreForms, standbyDocs } from "./docs.ts";
 
 /** Room in a body besides the largest value. All users and roles of a cluster fit into it. */
 const recordsBytesMax = 4 * 1024 * 1024;
@@ -39,12 +39,7 @@ export const restoreRoutes: Routes = (app, kit) => {
     checkLargest(query.largest_key_bytes, kit.config.keyBytesMax, "key");
     checkLargest(query.largest_value_bytes, kit.config.valueBytesMax, "value");
     checkLargest(query.large_value_bytes, anyValueBytesMax(kit.keyspace.limits), "large value");
-    const size = {
-      diskBytes: query.disk_bytes,
-      deadlines: query.ttl_count,
-      deadlineKeyBytes: query.ttl_key_bytes,
-    };
-    const restore = { ...restoreOf(request, query), isDryRun: query.dry_run, size };
+    const restore = { ...restoreOf(request, query), isDryRun: query.dry_run, size: sizeOf(query) };
     const begun = await restores.begin(restore, await contextOf(request, query.timeout));
     const { needsRecords, keptUsers, keptRoles } = begun;
     return { needs_records: needsRecords, kept_users: keptUsers, kept_roles: keptRoles };
@@ -58,6 +53,17 @@ export const restoreRoutes: Routes = (app, kit) => {
     const query = forms.finish.parse(queryOf(request));
     await restores.finish(restoreOf(request, query), await contextOf(request, query.timeout));
     return { complete: true };
+  });
+  app.post("/v1/restores/standby", admin(standbyDocs(forms)), async (request) => {
+    const { timeout, run, target, chain, ...numbers } = forms.standby.parse(queryOf(request));
+    const place = target === null ? null : { target, chain: given(chain, "chain"), ...numbers };
+    const asked = { run: given(run, "run"), place, outline: recordsOf(request) };
+    const { standby, phase } = await restores.follow(asked, await contextOf(request, timeout));
+    return {
+      applied: standby?.applied,
+      applying: standby?.applying,
+      needs_records: phase === "loading",
+    };
   });
   app.post("/v1/restores/abandon", admin(docs.abandon), async (request) => {
     const { timeout } = forms.abandon.parse(queryOf(request));
@@ -81,6 +87,14 @@ export const restoreRoutes: Routes = (app, kit) => {
     return found === null ? {} : { shard: found };
   });
 };
+
+function sizeOf(query: ReturnType<ReturnType<typeof restoreForms>["begin"]["parse"]>) {
+  return {
+    diskBytes: query.disk_bytes,
+    deadlines: query.ttl_count,
+    deadlineKeyBytes: query.ttl_key_bytes,
+  };
+}
 
 function restoreOf(
   request: FastifyRequest,

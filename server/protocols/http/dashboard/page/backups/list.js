@@ -2,12 +2,14 @@ import { html, nothing } from "lit-html";
 import { getJson } from "../api.js";
 import { formatBytes, formatCount } from "../format.js";
 import { state } from "../state.js";
+import { periodsView } from "./periods.js";
 
 /**
  * @typedef {{ target: string, state: string, reason: string | null, taken_at: string | null,
  *   cluster_id: string | null, key_count: number | null, size_bytes: number | null,
  *   encrypted: boolean | null }} Stored
- * @typedef {{ target: string | null, backups: Stored[], suggested: string[] }} Inventory
+ * @typedef {{ target: string | null, backups: Stored[], suggested: string[],
+ *   continuous?: import("./periods.js").Continuous }} Inventory
  */
 
 /** Each reading costs requests to the target. */
@@ -53,7 +55,7 @@ export function backupsView(redraw) {
 }
 
 /** @param {Inventory} inventory */
-function content({ target, backups, suggested }) {
+function content({ target, backups, suggested, continuous }) {
   if (target === null) {
     return html`<p>
       This node takes no backups. Give the nodes <code>--backup-target</code>, or list another
@@ -63,7 +65,8 @@ function content({ target, backups, suggested }) {
   if (backups.length === 0) {
     return html`<p>There is no backup in <code>${target}</code> yet.</p>`;
   }
-  return html`<p>To restore one of these, run <code>flotilla restore</code> with its target.</p>
+  return html`${continuous ? periodsView(continuous) : nothing}
+    <p>To restore one of these, run <code>flotilla restore</code> with its target.</p>
     <div class="scroll" tabindex="0" role="group" aria-label="Backups">
       <table>
         <thead>

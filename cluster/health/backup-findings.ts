@@ -1,0 +1,89 @@
+import { save } from "./advice.ts";
+import { type Rule, when } from "./rule.ts";
+import { supports } from "./state.ts";
+import { timeText } from "./text.ts";
+
+/** This limit equals that of the alert in deploy/prometheus. */
+const manualBackupMsMax = 2 * 86_400_000;
+/** Number of intervals of continuous backup, and the time of a follower, without progress. */
+const missedSegmentsMax = 6;
+const silenceMsMax = 60_000;
+
+/** The findings about backups and standbys. */
+export const backupRules = {
+  backup_missing: {
+    level: "risk",
+    meaning: "There is no backup, the schedule is late, or a manual backup is two days old",
+    alert: "FlotillaBackupMissing",
+    find: (situation) => {
+      const { state, backups } = situation;
+      if (!supports(state, "backups")) {
+        return [["No backup yet.", `Until the upgrade ends, run ${save(situation)}.`]];
+      }
+      const { schedule = null, lastBackup = null, lastVerified = null } = backups ?? {};
+      const last = schedule === null ? lastBackup : lastVerified;
+      const name = schedule === null || lastBackup === null ? "backup" : "verified backup";
+      const ageMsMax = schedule === null ? manualBackupMsMax : 1.5 * schedule.intervalMs;
+      return when(
+        backups !== null && state.standby === undefined && (last?.ageMs ?? Infinity) > ageMsMax,
+        [
+          `${last ? `The last ${name} is ${timeText(last.ageMs)} old` : `No ${name} yet`}${schedule?.waiting ? `, and scheduled backups wait: ${schedule.waiting}` : ""}.`,
+          schedule === null
+            ? `Run ${save(situation)}, or give the nodes --backup-target.`
+            : `The schedule ends this with its next backup. To have one now, run ${save(situation)}.`,
+        ],
+      );
+    },
+  },
+  backup_failing: {
+    level: "risk",
+    meaning: "The last scheduled backup has failed, or old backups could not be deleted",
+    alert: "FlotillaBackupOverdue",
+    find: (situation) => {
+      const {
+        schedule,
+        lastFailure: last,
+        lastBackup,
+        failuresInRow = 0,
+      } = situation.backups ?? {};
+      const isOpen = last && (failuresInRow > 0 || last.ageMs < (lastBackup?.ageMs ?? 0));
+      return when(Boolean(schedule && isOpen), [
+        `The schedule of backups failed on ${last?.nodeId}: ${last?.reason}.`,
+        `Repair --backup-target. Until then, run ${save(situation)}.`,
+      ]);
+    },
+  },
+  continuous_backup_behind: {
+    level: "risk",
+    meaning: `Continuous backup has missed ${missedSegmentsMax} segments, or has a gap and no new base`,
+    alert: "FlotillaContinuousBackupBehind",
+    find: ({ backups, state }) => {
+      const { ageMs = 0, intervalMs = 0, waiting } = backups?.continuous ?? {};
+      return when(ageMs > missedSegmentsMax * intervalMs && state.restoringBackupId === undefined, [
+        `No moment of the last ${timeText(ageMs)} can be restored: ${waiting ?? "the target is slow"}.`,
+        "Repair --backup-target, or what the reason names. `flotilla backups` shows what can be restored.",
+      ]);
+    },
+  },
+  standby: {
+    level: "notice",
+    meaning: "The cluster is a standby, and serves no keys",
+    find: ({ state: { standby } }) =>
+      when(standby !== undefined, [
+        standby?.applied === 0
+          ? `This cluster is becoming a standby of ${standby.target}, and serves no keys.`
+          : `This cluster is a standby of ${standby?.target}, and serves no keys. It has the state of ${standby?.point_at}, ${timeText(standby?.lag_ms ?? 0)} ago.`,
+        "To open it, stop the other cluster and run `flotilla promote`.",
+      ]),
+  },
+  standby_stalled: {
+    level: "problem",
+    meaning: "Nothing has kept a standby up to date for a minute",
+    alert: "FlotillaStandbyStalled",
+    find: ({ state: { standby } }) =>
+      when((standby?.follower_silent_ms ?? 0) > silenceMsMax, [
+        `Nothing has kept this standby up to date for ${timeText(standby?.follower_silent_ms ?? 0)}.`,
+        "Run `flotilla restore TARGET --follow` again. If it runs, its output says what it waits for.",
+      ]),
+  },
+} as const satisfies Readonly<Record<string, Rule>>;

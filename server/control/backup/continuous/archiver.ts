@@ -1,0 +1,226 @@
+import { hasFeature } from "../../../../cluster/feature-level.ts";
+import { metaShard } from "../../../../cluster/types.ts";
+import * as field from "../../../../storage/codec/fields.ts";
+import type {
+  ArchiveMarks,
+  ContinuousBackup,
+  ContinuousStatus,
+} from "../../../base/api/backups.ts";
+import type { NodeCore } from "../../../routing/node-core.ts";
+import { bytesForm, formOf, type PeerCall } from "../../../routing/peer-calls.ts";
+import { Task } from "../schedule/task.ts";
+import { ChainHolder } from "./chain-holder.ts";
+import { FeedSource, Gap } from "./feed-reader.ts";
+import type { ArchiveStore } from "./store.ts";
+
+/** The surroundings of an `Archiver`. */
+export interface ArchiverOptions {
+  /** Null if this node has no target. */
+  readonly storeOf: ((clusterId: string) => ArchiveStore) | null;
+  readonly onArchived: (marks: ArchiveMarks) => void;
+}
+
+/** What the leader of the meta shard knows. An age is null if it knows no such moment. */
+interface ArchiveReport extends ArchiveMarks {
+  /** Age of the moment up to which the chain has all changes. */
+  readonly storedAgeMs: number | null;
+  /** The same for a chain with a base. */
+  readonly pointAgeMs: number | null;
+  readonly obstacle: string | null;
+}
+
+const { list, nullable, optional, struct, text, uint } = field;
+
+const reportCall: PeerCall<Uint8Array, ArchiveReport> = {
+  kind: "archive",
+  request: bytesForm,
+  answer: formOf(
+    struct<ArchiveReport>({
+      revision: uint,
+      namespaces: list(struct({ shard: uint, revision: uint })),
+      ...{ storedAgeMs: nullable, pointAgeMs: nullable, obstacle: optional(text) },
+    }),
+  ),
+};
+
+/** Interval at which the other nodes ask for the report, and the first pause after a failure. */
+const askMs = 1000;
+/** Each new chain costs a base, so gaps that follow each other cause growing pauses. */
+const gapPauseMsMax = 10 * 60_000;
+/** Time for which a replaced large value waits to be stored. */
+const holdMsMax = 3_600_000;
+
+/** Runs continuous backup on the leader of the meta shard, and follows it on the other nodes. */
+export class Archiver implements ContinuousBackup {
+  readonly #core: NodeCore;
+  readonly #options: ArchiverOptions;
+  readonly #feeds: FeedSource;
+  readonly #startedMs: number;
+  #holder: ChainHolder | null = null;
+  #round: Task<void> | null = null;
+  /** No round begins while one hangs, because a dead mount would use up the database's threads. */
+  #isBusy = false;
+  #dueMs = -Infinity;
+  #marks: ArchiveMarks = { revision: 0, namespaces: [] };
+  /** The moments of `ArchiveReport`, on this node's clock. */
+  #storedMs = -Infinity;
+  #pointMs = -Infinity;
+  #obstacle: string | null = null;
+  #failures = 0;
+  #gaps = { count: 0, pauseMs: 0, atMs: -Infinity };
+
+  constructor(core: NodeCore, options: ArchiverOptions) {
+    this.#core = core;
+    this.#options = options;
+    this.#feeds = new FeedSource(core);
+    this.#startedMs = core.env.clock();
+    core.peers.serve(reportCall, () => this.#report());
+  }
+
+  status(): ContinuousStatus | null {
+    const { config, clock } = this.#core.env;
+    const hasPoint = this.#pointMs > -Infinity;
+    const ageMs = clock() - (hasPoint ? this.#pointMs : this.#startedMs);
+    const { backupContinuousDays: days, backupSegmentInterval: intervalMs } = config;
+    const settings = { days, intervalMs, isEncrypted: config.backupKeyFile !== null };
+    const state = { hasPoint, ageMs, obstacle: this.#obstacle, gaps: this.#gaps.count };
+    return config.backupContinuous ? { ...settings, ...state } : null;
+  }
+
+  needsBase(): boolean {
+    return this.#holder?.needsBase ?? false;
+  }
+
+  /** Returns whether a segment may still need a large value that was replaced at this time. */
+  needsValueOf(replacedMs: number): boolean {
+    const { config, clock } = this.#core.env;
+    return (
+      config.backupContinuous && this.#storedMs < replacedMs && clock() - replacedMs < holdMsMax
+    );
+  }
+
+  /** Must be called with each tick. */
+  tick(): void {
+    const { env, meta } = this.#core;
+    const [{ map }, { storeOf }] = [meta, this.#options];
+    if (!env.config.backupContinuous || map === null || storeOf === null) {
+      return;
+    }
+    if (!hasFeature(map.featureLevel, "feed")) {
+      this.#obstacle = "it needs feature level 4: upgrade all nodes first";
+      return;
+    }
+    if (meta.isLedHere() !== (this.#holder !== null)) {
+      this.stop();
+      this.#holder = meta.isLedHere()
+        ? new ChainHolder(this.#core, this.#feeds, storeOf(map.clusterId))
+        : null;
+      this.#dueMs = -Infinity;
+    }
+    const result = this.#round?.poll(env.config.backupTimeout);
+    if (result?.type === "failed") {
+      this.#failed(result.reason);
+    }
+    this.#round = result ? null : this.#round;
+    if (env.clock() >= this.#dueMs && this.#holder === null) {
+      void this.#ask();
+    } else if (env.clock() >= this.#dueMs && this.#holder !== null && !this.#isBusy) {
+      this.#begin(this.#holder);
+    }
+  }
+
+  /** Gives up the segment that this node is writing. */
+  stop(): void {
+    this.#round?.cancel("this node no longer leads shard 0");
+    this.#round = null;
+  }
+
+  #begin(holder: ChainHolder): void {
+    const { clock, wallClock, config } = this.#core.env;
+    const startedMs = clock();
+    this.#dueMs = startedMs + config.backupSegmentInterval;
+    this.#isBusy = true;
+    this.#round = new Task(clock, async (work) => {
+      try {
+        await holder.advance(work);
+        this.#reached(holder, startedMs);
+        this.#failures = 0;
+        this.#obstacle = holder.base === null ? "a base is being taken" : null;
+        // A chain without a base restores nothing, so the next look for one comes soon.
+        this.#dueMs = holder.base === null ? Math.min(this.#dueMs, clock() + askMs) : this.#dueMs;
+      } catch (error) {
+        const ageMs = wallClock() - (holder.last?.takenAtMs ?? -Infinity);
+        this.#reached(holder, clock() - Math.abs(ageMs));
+        return error instanceof Gap ? this.#gap(error.message) : Promise.reject(error);
+      }
+    });
+    void this.#round.returned.then(() => (this.#isBusy = false));
+  }
+
+  #reached({ last, base }: ChainHolder, atMs: number): void {
+    if (last !== null) {
+      const marks = { revision: last.revision, namespaces: last.state.namespaces };
+      this.#learn(marks, atMs, base === null ? -Infinity : atMs);
+    }
+  }
+
+  #learn(marks: ArchiveMarks, storedMs: number, pointMs: number): void {
+    this.#options.onArchived((this.#marks = marks));
+    this.#storedMs = Math.max(this.#storedMs, storedMs);
+    this.#pointMs = Math.max(this.#pointMs, pointMs);
+  }
+
+  #failed(reason: string): void {
+    const { clock, config, log } = this.#core.env;
+    // An election or an arc move fails one round now and then.
+    log[++this.#failures === 3 ? "warn" : "debug"](
+      { reason },
+      "continuous backup does not advance",
+    );
+    const pauseMs = Math.min(config.backupSegmentInterval, (askMs / 4) * 2 ** this.#failures);
+    this.#dueMs = clock() + pauseMs;
+    this.#obstacle = reason;
+  }
+
+  #gap(reason: string): void {
+    const { clock, config, log, onEvent, nodeId } = this.#core.env;
+    const { count, pauseMs, atMs } = this.#gaps;
+    const intervalMs = config.backupSegmentInterval;
+    const isRepeated = clock() - atMs < 2 * pauseMs + 6 * intervalMs;
+    const nextMs = isRepeated ? Math.min(gapPauseMsMax, Math.max(intervalMs, 2 * pauseMs)) : 0;
+    this.#gaps = { count: count + 1, pauseMs: nextMs, atMs: clock() };
+    this.#dueMs = clock() + nextMs;
+    this.#obstacle = `it has a gap: ${reason}`;
+    log.warn({ reason }, "continuous backup has a gap, and begins anew with a base");
+    onEvent({ kind: "backup_gap", detail: `continuous backup has a gap: ${reason}`, nodeId });
+  }
+
+  #report(): ArchiveReport {
+    const { clock, config, nodeId } = this.#core.env;
+    const ageOf = (atMs: number) => (atMs > -Infinity ? Math.ceil(clock() - atMs) : null);
+    const obstacle = config.backupContinuous
+      ? this.#obstacle
+      : `${nodeId} leads shard 0, and lacks --backup-continuous`;
+    return {
+      ...this.#marks,
+      storedAgeMs: ageOf(this.#storedMs),
+      pointAgeMs: ageOf(this.#pointMs),
+      obstacle,
+    };
+  }
+
+  async #ask(): Promise<void> {
+    const { env, peers, leaderOf } = this.#core;
+    const [leader, askedMs] = [leaderOf(metaShard), env.clock()];
+    this.#dueMs = askedMs + Math.min(askMs, env.config.backupSegmentInterval);
+    const report =
+      leader && (await peers.ask(reportCall, leader, new Uint8Array(0), { timeoutMs: askMs }));
+    if (this.#holder === null) {
+      this.#obstacle = report ? report.obstacle : "the leader of shard 0 does not answer";
+    }
+    if (report) {
+      const { storedAgeMs, pointAgeMs } = report;
+      this.#learn(report, askedMs - (storedAgeMs ?? Infinity), askedMs - (pointAgeMs ?? Infinity));
+    }
+  }
+}

@@ -1,0 +1,171 @@
+import { Revision, type ShardId } from "../../../../cluster/types.ts";
+import { chainName, segmentId } from "../../../../storage/backup/chains.ts";
+import { noRecords } from "../../../../storage/backup/counts.ts";
+import { blockBytes, RecordWriter } from "../../../../storage/backup/records.ts";
+import type { SegmentRecord } from "../../../../storage/backup/segment-records.ts";
+import { chunkKeyOf } from "../../../../storage/commands/large-commands.ts";
+import { chunksOf, type LargeValue } from "../../../../storage/commands/manifest.ts";
+import { ownContext } from "../../../base/api/service.ts";
+import { pause } from "../../../base/runtime/timers.ts";
+import type { NodeCore } from "../../../routing/node-core.ts";
+import type { Work } from "../schedule/store.ts";
+import { type FeedSource, Gap } from "./feed-reader.ts";
+import type { ArchiveStore, SegmentPlace, StoredBase, StoredSegment } from "./store.ts";
+import { type ClusterSurvey, eachShard, revisionIn, stateOf } from "./survey.ts";
+
+/** The inputs of one segment. Without `last`, it begins a chain, and has no changes. */
+export interface SegmentPlan {
+  readonly place: SegmentPlace;
+  readonly last: StoredSegment | null;
+  readonly base: StoredBase | null;
+  readonly survey: ClusterSurvey;
+}
+
+const requestMs = 5000;
+const lookMs = 20;
+
+/** Writes one segment: closes a revision on all data shards, and copies the changes up to it. */
+export class SegmentWriter {
+  readonly #core: NodeCore;
+  readonly #feeds: FeedSource;
+  readonly #plan: SegmentPlan;
+  readonly #work: Work;
+  readonly #revision: Revision;
+  readonly #writer = new RecordWriter();
+  #changes = 0;
+
+  constructor(core: NodeCore, feeds: FeedSource, plan: SegmentPlan, work: Work) {
+    [this.#core, this.#feeds, this.#plan, this.#work] = [core, feeds, plan, work];
+    const revisions = plan.survey.shards.map(({ state }) => state.revision);
+    const known = [plan.last?.revision ?? 0, plan.base?.revision ?? 0];
+    this.#revision = Revision(Math.max(...revisions, ...known) + 1);
+  }
+
+  /** Rejects with a `Gap` if a change cannot be read any more. */
+  async write(store: ArchiveStore): Promise<StoredSegment> {
+    const { place, survey } = this.#plan;
+    await eachShard(survey.shards, ({ id, lastMove = 0 }) => this.#close(id, lastMove));
+    await store.append(place, this.#blocks(), this.#work);
+    return {
+      ...place,
+      revision: this.#revision,
+      takenAtMs: survey.takenAtMs,
+      state: this.#state(),
+    };
+  }
+
+  /** Resolves when the shard has made all its changes up to the revision. */
+  async #close(shard: ShardId, lastMove: number): Promise<void> {
+    const { env, router } = this.#core;
+    const [revision, { signal }] = [this.#revision, this.#work];
+    const context = ownContext(env.clock() + requestMs, { signal });
+    await router.executeShard(shard, { type: "revision_close", revision }, context);
+    for (;;) {
+      const state = await this.#feeds.stateOf(shard, signal);
+      // A shard that this map does not ask may have got keys, and may make changes below it.
+      if (state.lastMove !== lastMove) {
+        throw new Error(`keys of shard ${shard} are moving`);
+      }
+      if (state.closed >= revision) {
+        return;
+      }
+      if (env.clock() >= context.deadlineMs) {
+        throw new Error(`a transaction in shard ${shard} is not decided`);
+      }
+      await pause(env.timers, lookMs);
+    }
+  }
+
+  async *#blocks(): AsyncGenerator<Uint8Array> {
+    const { place, last, survey } = this.#plan;
+    const { map, access, takenAtMs } = survey;
+    const [{ clusterId, featureLevel }, revision, writer] = [map, this.#revision, this.#writer];
+    const backupId = segmentId(chainName(clusterId, place.chain), place.number);
+    writer.add({
+      type: "begin",
+      backupId,
+      clusterId,
+      takenAtMs,
+      featureLevel,
+      revision,
+      shards: [],
+    });
+    writer.add({ type: "access", isOn: access.isOn, epoch: access.epoch });
+    access.roles.forEach((role) => writer.add({ type: "role", role }));
+    access.users.forEach((user) => writer.add({ type: "user", user }));
+    if (last !== null) {
+      for (const { id } of survey.shards) {
+        yield* this.#copy(id, 0, [last.revision, revision]);
+      }
+      for (const { shard, revision: until } of survey.namespaces) {
+        yield* this.#copy(shard, shard, [revisionIn(last, shard), until]);
+      }
+    }
+    writer.add(this.#state());
+    writer.add({ type: "end", ...noRecords, roles: access.roles.size, users: access.users.size });
+    yield writer.take();
+  }
+
+  async *#copy(
+    shard: ShardId,
+    namespace: number,
+    [after, until]: readonly [number, number],
+  ): AsyncGenerator<Uint8Array> {
+    const writer = this.#writer;
+    for await (const rows of this.#feeds.rows(shard, after, this.#work.signal)) {
+      for (const { atMs, changes } of rows) {
+        for (const change of changes.filter(
+          ({ revision }) => revision > after && revision <= until,
+        )) {
+          if (change.type === "key" && change.record?.large !== undefined) {
+            yield* this.#chunks(change.key, change.record.large, change.record.contentType);
+          }
+          writer.add({ type: "change", namespace, atMs, change });
+          this.#changes += 1;
+        }
+      }
+      this.#work.onProgress();
+      if (writer.length >= blockBytes) {
+        yield writer.take();
+      }
+    }
+  }
+
+  async *#chunks(
+    key: Uint8Array,
+    large: LargeValue,
+    contentType: string,
+  ): AsyncGenerator<Uint8Array> {
+    const { env, router } = this.#core;
+    this.#writer.add({ type: "upload", key, large, contentType });
+    for (let index = 0; index < chunksOf(large); index++) {
+      const name = { type: "chunk", key, id: large.id, index } as const;
+      const context = ownContext(env.clock() + requestMs, { signal: this.#work.signal });
+      const { value } = await router.query(
+        chunkKeyOf(name),
+        name,
+        { type: "linearizable" },
+        context,
+      );
+      if (value.type !== "chunk" || value.bytes === null) {
+        throw new Gap("a large value has been collected or lost before it was stored");
+      }
+      this.#writer.add({ ...name, bytes: value.bytes });
+      yield this.#writer.take();
+    }
+  }
+
+  #state(): SegmentRecord {
+    const { last, base, survey } = this.#plan;
+    const baseRevision = base?.revision ?? 0;
+    const earlier = last?.state.baseRevision === baseRevision ? last.state.changesSinceBase : 0;
+    return {
+      type: "segment",
+      afterRevision: last?.revision ?? this.#revision,
+      firstRevision: last?.state.firstRevision ?? this.#revision,
+      baseRevision,
+      changesSinceBase: earlier + this.#changes,
+      ...stateOf(survey, last),
+    };
+  }
+}

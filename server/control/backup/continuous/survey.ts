@@ -1,0 +1,123 @@
+import type { ClusterMap, ShardRecord } from "../../../../cluster/sharding/cluster-map.ts";
+import { namespacesOf } from "../../../../cluster/sharding/namespace-changes.ts";
+import {
+  isDataShard,
+  isUnfilled,
+  nextShardId,
+} from "../../../../cluster/sharding/shard-changes.ts";
+import type { ShardId } from "../../../../cluster/types.ts";
+import type { AccessState } from "../../../../storage/access/access.ts";
+import type {
+  SegmentNamespace,
+  SegmentRecord,
+} from "../../../../storage/backup/segment-records.ts";
+import { Slots } from "../../../base/runtime/slots.ts";
+import type { NodeCore } from "../../../routing/node-core.ts";
+import { type FeedSource, type FeedState, Gap, gapIn } from "./feed-reader.ts";
+import type { StoredSegment } from "./store.ts";
+
+/** The cluster at the end of the next segment. */
+export interface ClusterSurvey {
+  readonly takenAtMs: number;
+  readonly map: ClusterMap;
+  readonly access: AccessState;
+  readonly era: number;
+  /** The data shards that have keys, or have had some. */
+  readonly shards: readonly (ShardRecord & { readonly state: FeedState })[];
+  /** The namespaces that serve clients. */
+  readonly namespaces: readonly (Omit<SegmentNamespace, "isNew"> &
+    FeedState & { shard: ShardId })[];
+}
+
+const shardsAtOnce = 16;
+
+/** Runs some work for each shard, for a few at a time. */
+export function eachShard<Shard, T>(
+  shards: readonly Shard[],
+  work: (shard: Shard) => Promise<T>,
+): Promise<T[]> {
+  const slots = new Slots(shardsAtOnce);
+  return Promise.all(shards.map((shard) => slots.run(() => work(shard))));
+}
+
+/** Asks all shards. The data shards come last; see storage/backup/continuous/README.md. */
+export async function surveyCluster(
+  { env, meta }: NodeCore,
+  feeds: FeedSource,
+  signal: AbortSignal,
+): Promise<ClusterSurvey> {
+  const { map, access } = meta;
+  if (map === null || access === null) {
+    throw new Error("this node is starting");
+  }
+  const [takenAtMs, era] = [Math.floor(env.wallClock()), meta.recovery?.term ?? 0];
+  const open = namespacesOf(map).filter(({ namespace }) => namespace.isOpen);
+  const all = await eachShard(open, async ({ id, namespace: { name, quotaBytes, historyMs } }) => {
+    return { ...(await feeds.stateOf(id, signal)), shard: id, name, quotaBytes, historyMs };
+  });
+  const filled = map.shards.filter((shard) => isDataShard(shard) && !isUnfilled(shard));
+  const shards = await eachShard(filled, async (shard) => {
+    return { ...shard, state: await feeds.stateOf(shard.id, signal) };
+  });
+  return { takenAtMs, map, access, era, shards, namespaces: all.filter((it) => !it.isLoading) };
+}
+
+/** Returns the part of a segment's state that describes the cluster. */
+export function stateOf(
+  { map, access, era, namespaces }: ClusterSurvey,
+  last: StoredSegment | null,
+) {
+  return {
+    era,
+    accessEpoch: access.epoch,
+    lastMove: Math.max(0, ...map.shards.map(({ lastMove = 0 }) => lastMove)),
+    shards: map.shards.filter((it) => isDataShard(it) && it.retired !== true).map(({ id }) => id),
+    nextShard: nextShardId(map),
+    namespaces: namespaces.map(({ name, quotaBytes, historyMs, shard, revision, keys }) => {
+      const isNew = last !== null && !last.state.namespaces.some((it) => it.shard === shard);
+      return { name, quotaBytes, historyMs, shard, revision, keys, isNew };
+    }),
+  } satisfies Partial<SegmentRecord>;
+}
+
+/** Returns the revision of a namespace after a segment. A new namespace begins at 1. */
+export function revisionIn({ state }: StoredSegment, shard: number): number {
+  return state.namespaces.find((each) => each.shard === shard)?.revision ?? 1;
+}
+
+/** Returns why no segment can follow `last`, or null. */
+export function gapAfter(last: StoredSegment, survey: ClusterSurvey): Gap | null {
+  const [before, now] = [last.state, stateOf(survey, last)];
+  if (now.era !== before.era) {
+    return new Gap("the cluster has been recovered from a lost majority");
+  }
+  const born = Array.from(
+    { length: now.nextShard - before.nextShard },
+    (_, at) => before.nextShard + at,
+  );
+  const ids = new Set<number>(survey.map.shards.map(({ id }) => id));
+  const deleted = [...before.shards, ...born].find((id) => !ids.has(id));
+  if (deleted !== undefined && now.lastMove !== before.lastMove) {
+    return new Gap(`shard ${deleted} has been deleted before its last changes were stored`);
+  }
+  const shard =
+    survey.shards.find(({ state }) => state.gone > last.revision)?.id ??
+    survey.namespaces.find((each) => each.gone > revisionIn(last, each.shard))?.shard;
+  return shard === undefined ? null : gapIn(shard);
+}
+
+/** Returns whether `last` still shows the present state, so that no segment is needed. */
+export function isUnchanged(last: StoredSegment, survey: ClusterSurvey): boolean {
+  const { state } = last;
+  const now = stateOf(survey, last);
+  const isQuiet = ({ newest, closed, revision }: FeedState): boolean =>
+    newest <= last.revision && closed === revision;
+  const textOf = ({ accessEpoch, lastMove, shards, namespaces }: typeof state | typeof now) =>
+    JSON.stringify([
+      accessEpoch,
+      lastMove,
+      shards,
+      namespaces.map((it) => [it.shard, it.revision, it.quotaBytes, it.historyMs]),
+    ]);
+  return survey.shards.every((shard) => isQuiet(shard.state)) && textOf(state) === textOf(now);
+}
