@@ -15,9 +15,8 @@ import type {
   ReadOptions,
   TransactionOptions,
 } from "./calls/options.ts";
-import { PageSize } from "./calls/page-size.ts";
 import { putValue } from "./calls/put.ts";
-import { consistencyQuery, isLocalRead, orNull, sessionHeaders } from "./calls/read.ts";
+import { orNull } from "./calls/read.ts";
 import {
   applyRecovery,
   planRecovery,
@@ -32,7 +31,7 @@ import { NamespaceAdmin } from "./calls/namespaces.ts";
 import { TerraformStates } from "./calls/terraform.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
 import { download, type Download, type DownloadOptions } from "./large/download.ts";
-import { getEntry, loadNewest } from "./large/load.ts";
+import { getEntry } from "./large/load.ts";
 import type { StreamedValue } from "./large/source.ts";
 import { acquire, elect, holder, type Lock, type LockHolder, type LockOptions } from "./lock.ts";
 import {
@@ -42,6 +41,7 @@ import {
   type Announcement,
   type GroupTtl,
 } from "./announce.ts";
+import { listEntries } from "./calls/list.ts";
 import { jobKey, take, work, type Job, type TakeOptions } from "./queue.ts";
 import { Mirror, type MirrorOptions } from "./mirror.ts";
 import type {
@@ -209,28 +209,7 @@ export class FlotillaClient implements AsyncDisposable {
 
   /** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
   async *list(given: ListOptions = {}): AsyncGenerator<Entry> {
-    const options = checkOptions("list", given);
-    const { prefix, keysOnly } = options;
-    const how = { headers: sessionHeaders(this.#caller, options), isLocal: isLocalRead(options) };
-    const size = new PageSize();
-    let cursor: string | undefined;
-    do {
-      const query = { prefix, keys_only: keysOnly, ...consistencyQuery(options), cursor };
-      const { body } = await size.read(cursor, (limit) => {
-        const path = wire.pathWith(wire.paths.range, { ...query, limit });
-        return this.#caller.call({ method: "GET", kind: "repeatable", path, ...how }, options);
-      });
-      const page = wire.parseDocument(body);
-      for (const item of wire.listOf(page["items"])) {
-        const listed = wire.entryOf(item);
-        const isWhole = listed.large === undefined || keysOnly === true;
-        const entry = isWhole ? listed : await loadNewest(this.#caller, listed, options);
-        if (entry !== null) {
-          yield entry;
-        }
-      }
-      cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
-    } while (cursor !== undefined);
+    yield* listEntries(this.#caller, checkOptions("list", given));
   }
 
   /**

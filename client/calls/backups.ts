@@ -40,6 +40,21 @@ export interface BackupStatus {
   readonly lastFailure: (BackupEvent & { readonly reason: string }) | null;
   /** Number of attempts that have failed since the last success of the schedule. */
   readonly failuresInRow: number;
+  /** Absent if the node that has answered lacks `--backup-continuous`. */
+  readonly continuous?: {
+    /** The newest moment whose state can be restored. Null before the first one. */
+    readonly pointAt: Date | null;
+    /** Its age, or else the time since the start of the node. */
+    readonly ageMs: number;
+    /** Why that moment does not advance, or null. */
+    readonly waiting: string | null;
+    /** The retention, and the time between two segments. */
+    readonly days: number;
+    readonly intervalMs: number;
+    readonly isEncrypted: boolean;
+    /** The time of day on that node. */
+    readonly now: Date;
+  };
 }
 
 /** A backup in the target of the schedule. Without a readable manifest, its figures are null. */
@@ -65,11 +80,23 @@ export interface StoredBackups {
   readonly backups: readonly StoredBackup[];
   /** The newest complete backup with keys, then the newest one with more than twice as many. */
   readonly suggested: readonly string[];
+  /** Absent if the target has no continuous backup. */
+  readonly continuous?: {
+    /** The times in which any moment can be restored, oldest first. */
+    readonly periods: readonly {
+      readonly clusterId: string;
+      readonly from: Date;
+      readonly until: Date;
+    }[];
+    /** The segments that are missing or unreadable. */
+    readonly problems: readonly string[];
+  };
 }
 
 /** Asks a node for the backups in its target. */
 export async function storedBackups(caller: Caller, options?: CallOptions): Promise<StoredBackups> {
-  const { target, backups, suggested } = await storedBackupsDocument(caller, options);
+  const { target, backups, suggested, continuous } = await storedBackupsDocument(caller, options);
+  const { periods, problems } = (continuous ?? {}) as Document;
   const numberOf = (value: unknown) => (typeof value === "number" ? value : null);
   return {
     target: text(target) || null,
@@ -84,6 +111,16 @@ export async function storedBackups(caller: Caller, options?: CallOptions): Prom
       isEncrypted: each["encrypted"] === null ? null : each["encrypted"] === true,
     })),
     suggested: Array.isArray(suggested) ? suggested.map(text) : [],
+    ...(Array.isArray(problems) && {
+      continuous: {
+        periods: listOf(periods).map((each) => ({
+          clusterId: text(each["cluster_id"]),
+          from: new Date(text(each["from"])),
+          until: new Date(text(each["until"])),
+        })),
+        problems: problems.map(text),
+      },
+    }),
   };
 }
 
@@ -112,6 +149,15 @@ export async function backupStatus(caller: Caller, options?: CallOptions): Promi
     const part = document[name];
     return typeof part === "object" && part !== null ? read(part as Document) : null;
   };
+  const continuous = member("continuous", (part) => ({
+    pointAt: part["point_at"] === null ? null : new Date(text(part["point_at"])),
+    ageMs: Number(part["age_ms"]),
+    waiting: text(part["waiting"]) || null,
+    days: Number(part["days"]),
+    intervalMs: Number(part["interval_ms"]),
+    isEncrypted: part["encrypted"] === true,
+    now: new Date(text(part["now"])),
+  }));
   return {
     schedule: member("schedule", (part) => ({
       target: text(part["target"]),
@@ -127,6 +173,7 @@ export async function backupStatus(caller: Caller, options?: CallOptions): Promi
       reason: text(part["reason"]),
     })),
     failuresInRow: Number(document["failures_in_row"]),
+    ...(continuous && { continuous }),
   };
 }
 

@@ -70,7 +70,12 @@ export type CasResult =
   | { readonly swapped: false };
 
 /** Keys to list. */
-export interface ListOptions extends ReadOptions {
+export interface ListOptions extends Omit<ReadOptions, "consistency"> {
+  /**
+   * As for other reads. With `snapshot`, all entries are as they were at one moment, so they never
+   * show half a transaction. A slow loop may then fail with the code `snapshot_expired`.
+   */
+  readonly consistency?: NonNullable<ReadOptions["consistency"]> | "snapshot";
   /** Lists keys that begin with this text. */
   readonly prefix?: string;
   /** Leaves out the values. */

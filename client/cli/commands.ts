@@ -3,7 +3,7 @@ import { namespaceCommands, shardCommands } from "./changes/commands.ts";
 import type { Input } from "./input.ts";
 import type { Connection } from "./settings.ts";
 import { terraformCommands } from "./terraform/commands.ts";
-import { importCommand } from "./transfer/commands.ts";
+import { exportCommand, importCommand } from "./transfer/commands.ts";
 
 /** One command, as `--help` shows it. */
 export interface CommandDescription {
@@ -83,6 +83,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
       "--limit <n>": "list at most this number of keys",
       "--stale": "accept an older list, which the nearest node can return at once",
       "--max-staleness <time>": "like --stale, but accept no list that is older than this",
+      "--snapshot": "show all keys as of one moment, so never half a transaction",
       ...largeOption,
     },
     examples: ["flotilla ls", "flotilla ls session/ -o table"],
@@ -122,18 +123,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     examples: ["flotilla watch session/ --initial --count 1"],
     load: async () => (await import("./watch.ts")).watch,
   },
-  {
-    usage: "export [prefix]",
-    formats: ["json", "raw"],
-    summary: "print keys with their values, one JSON document per line",
-    group: "Keys",
-    options: { "--stale": "include shards that have lost their majority; values may be older" },
-    examples: [
-      "flotilla export session/ > sessions.ndjson",
-      "flotilla export --stale > rest.ndjson",
-    ],
-    load: async () => (await import("./transfer/export.ts")).dump,
-  },
+  exportCommand,
   importCommand,
   {
     usage: "del [keys...]",

@@ -10,6 +10,7 @@ import {
   entryJson,
   formatOf,
   keyText,
+  note,
   print,
   printTable,
   report,
@@ -61,7 +62,7 @@ export async function cas(input: Input, { client }: Connection): Promise<void> {
 }
 
 /** Deletes keys, and says how many, also if it fails or is interrupted. */
-export async function del(input: Input, { client }: Connection): Promise<void> {
+export async function del(input: Input, { client, caller }: Connection): Promise<void> {
   const prefix = input.text("prefix");
   if ((prefix === undefined) === (input.rest.length === 0)) {
     throw new UsageError("give either the keys to delete, or --prefix");
@@ -89,6 +90,7 @@ export async function del(input: Input, { client }: Connection): Promise<void> {
       throw new Exit(exitCodes.error, "nothing was deleted");
     }
   }
+  const undo = prefix && (await (await import("./backup/undo.ts")).undoOfDeletion(caller, prefix));
   let count = 0;
   // Let the running request end, so that the count is exact. A second signal ends the process.
   const stop = new AbortController();
@@ -105,14 +107,18 @@ export async function del(input: Input, { client }: Connection): Promise<void> {
     await (prefix === undefined
       ? deleteKeys(client, keys, onDeleted)
       : client.deletePrefix(prefix, { onDeleted }));
+    const isSilent = prefix === undefined && !process.stderr.isTTY;
+    report(input, { deleted: count }, isSilent ? null : `${keysText(count)} deleted`);
   } catch (error) {
     const least = error instanceof OutcomeUnknownError ? "at least " : "";
     const sentence = `${least}${keysText(count)} deleted; repeat the command to delete the rest`;
     report(input, { deleted: count, complete: false }, sentence);
     throw error;
+  } finally {
+    if (undo && count > 0) {
+      note(undo);
+    }
   }
-  const isSilent = prefix === undefined && !process.stderr.isTTY;
-  report(input, { deleted: count }, isSilent ? null : `${keysText(count)} deleted`);
 }
 
 async function deleteKeys(
@@ -180,7 +186,12 @@ export async function incr(input: Input, { client }: Connection): Promise<void> 
 export async function ls(input: Input, { client, caller }: Connection): Promise<void> {
   const format = formatOf(input);
   const max = input.count("limit", Number.MAX_SAFE_INTEGER);
-  const options = readOptionsOf(input);
+  if (input.has("snapshot")) {
+    input.refuse(["stale", "maxStaleness"], "does not go with --snapshot");
+  }
+  const options = input.has("snapshot")
+    ? ({ consistency: "snapshot" } as const)
+    : readOptionsOf(input);
   const listing = client.list({
     prefix: input.args[0] ?? "",
     keysOnly: format === "raw",

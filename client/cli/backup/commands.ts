@@ -4,6 +4,14 @@ const keyFileOption = {
     "key of an encrypted backup (FLOTILLA_BACKUP_KEY_FILE); `openssl rand -hex 32` prints a new one",
 };
 
+const clusterOption = {
+  "--cluster <id>": "if the target has several clusters: the beginning of the id of one",
+};
+const tokenOptions = {
+  "--keep-tokens": "make the tokens in the backup valid, even those revoked since",
+  "--recover-administrator": "create an administrator, and print its token",
+};
+
 /** The commands for backups, as `--help` shows them; see `CommandDescription`. */
 export const backupCommands = [
   {
@@ -35,13 +43,17 @@ export const backupCommands = [
     summary: "restore a backup into an empty cluster, or bring some of its keys back",
     group: "Cluster",
     options: {
+      "--at <time>":
+        'restore a moment of continuous backup: "2026-03-03 10:41", 10:41, "15m ago" or latest',
       "--prefix <text>": "restore only the keys that begin with this text, while clients work",
       "--on-conflict <action>": "if such keys have changed: fail (the default), skip or overwrite",
+      "--exact": "with --prefix: overwrite changed keys, and delete those that did not exist then",
+      "--follow": "keep the cluster closed and up to date, as a standby; see promote",
+      ...clusterOption,
       "--namespace <name>": "restore only this namespace, while clients use the others",
       "--as <name>": "give that namespace another name",
       "--dry-run": "check the backup and the cluster, but change nothing",
-      "--keep-tokens": "make the tokens in the backup valid, even those revoked since",
-      "--recover-administrator": "create an administrator, and print its token",
+      ...tokenOptions,
       "--skip-size-check": "begin although a node seems to lack disk space or memory",
       "--allow-empty": "restore a backup without keys, although others beside it have keys",
       "--abandon":
@@ -50,5 +62,33 @@ export const backupCommands = [
     },
     examples: ["flotilla restore backups/monday --prefix settings/ --on-conflict skip"],
     load: async () => (await import("../restore/restore.ts")).restore,
+  },
+  {
+    usage: "promote [target]",
+    summary: "open a standby to clients, with the newest state of its target",
+    group: "Cluster",
+    options: {
+      ...tokenOptions,
+      "--allow-older": "open it although the target has a newer state after a gap",
+      ...keyFileOption,
+    },
+    examples: ["flotilla promote --keep-tokens"],
+    load: async () => (await import("../restore/standby.ts")).promote,
+  },
+  {
+    usage: "history <key>",
+    summary: "list the versions of a key in a continuous backup, with their times",
+    group: "Keys",
+    formats: ["table", "json"],
+    options: {
+      "--from <target>": "the target of the nodes: a directory or s3://bucket/path",
+      "--since <time>": "begin at the last backup before this time, which saves reading",
+      "--namespace <name>": "the key is in this namespace",
+      "--key64": "the key is given in base64url, for one that is not UTF-8",
+      ...clusterOption,
+      ...keyFileOption,
+    },
+    examples: ['flotilla history orders/17 --from backups --since "2h ago"'],
+    loadLocal: async () => (await import("./versions.ts")).history,
   },
 ] as const;

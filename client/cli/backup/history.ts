@@ -25,6 +25,13 @@ export function printBackups(backups: BackupStatus | null): void {
       print(`Last verified backup: ${when ?? "none yet"}`);
     }
   }
+  if (backups?.continuous) {
+    const { pointAt, ageMs, waiting } = backups.continuous;
+    const point = pointAt
+      ? `any moment up to ${timeText(ageMs)} ago can be restored`
+      : "no moment can be restored yet";
+    print(`Continuous backup: ${point}${waiting === null ? "" : `; ${waiting}`}`);
+  }
   if (running) {
     print(`${running.nodeId} has been taking a backup for ${timeText(running.ageMs)}.`);
   }

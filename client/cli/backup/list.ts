@@ -1,4 +1,5 @@
 import { basename } from "node:path";
+import { clusterCharacters } from "../../../storage/backup/chains.ts";
 import {
   contentHint,
   explainNoFolder,
@@ -13,13 +14,10 @@ import {
 import { storedBackupsDocument } from "../../calls/backups.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import { type Input, UsageError } from "../input.ts";
-import { formatOf, note, print, printJson, printTable, sizeText } from "../output.ts";
+import { formatOf, note, print, printJson, printTable, sizeText, timeText } from "../output.ts";
 import { commandFor, targetOf } from "./arguments.ts";
 
 type Listed = Inventory & { readonly target: string };
-
-/** The names of scheduled backups have as much of the cluster's id. */
-const clusterCharacters = 12;
 
 /** Lists the backups in a target, or in that of the cluster's schedule. */
 export async function backups(input: Input): Promise<void> {
@@ -33,7 +31,29 @@ export async function backups(input: Input): Promise<void> {
   const head = ["taken", "cluster", "keys", "size", "state", "folder"];
   await printTable(head, listed.backups.map(rowOf));
   const reasons = listed.backups.flatMap(({ reason }) => reason ?? []);
-  print(["", ...reasons, ...suggestions(listed, commandFor("restore"))].map(printable).join("\n"));
+  const { periods = [], problems = [] } = listed.continuous ?? {};
+  if (periods.length === 0) {
+    const lines = ["", ...reasons, ...problems, ...suggestions(listed, commandFor("restore"))];
+    return print(lines.map(printable).join("\n"));
+  }
+  print("");
+  await printTable(["from", "until", "cluster", "continuous backup"], timelineOf(periods));
+  const isEncrypted = listed.backups.some(({ encrypted }) => encrypted === true);
+  const command = `  ${commandFor("restore")(listed.target, isEncrypted)} --at latest`;
+  const advice = "This restores the newest moment, and --at TIME any other of these periods:";
+  print(["", ...reasons, ...problems, advice, command].map(printable).join("\n"));
+}
+
+/** Returns a row for each period, and for each gap between two periods of a cluster. */
+function timelineOf(periods: NonNullable<Inventory["continuous"]>["periods"]): string[][] {
+  return periods.flatMap(({ from, until, cluster_id: id }, at) => {
+    const before = periods.slice(0, at).findLast((each) => each.cluster_id === id)?.until ?? from;
+    const row = (start: string, end: string, what: string): string[] => {
+      const length = timeText(Date.parse(end) - Date.parse(start));
+      return [start, end, id.slice(0, clusterCharacters), `${what}, ${length}`];
+    };
+    return [...(before < from ? [row(before, from, "GAP")] : []), row(from, until, "any moment")];
+  });
 }
 
 async function readTarget(input: Input): Promise<Listed> {

@@ -1,12 +1,29 @@
-import { storedBytesOf } from "../../../storage/backup/manifest.ts";
+import { basename } from "node:path";
+import { type Chain, chainIn, listSegments } from "../../../storage/backup/chains.ts";
+import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
+import {
+  batchesOf,
+  checkSuccessor,
+  numbersOf,
+  outlineOf,
+} from "../../../storage/backup/continuous/read-segments.ts";
+import { BackupError } from "../../../storage/backup/failure.ts";
+import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.ts";
 import type { Input } from "../input.ts";
+import { report } from "../output.ts";
 import { startProgress } from "../progress.ts";
-import { openBackup } from "./arguments.ts";
-import { printSummary } from "./summary.ts";
+import { keyOf, openBackup, targetOf } from "./arguments.ts";
+import { counted, printSummary } from "./summary.ts";
 
 /** Checks every byte of a backup, and prints what it contains. */
 export async function verify(input: Input): Promise<void> {
   input.refuse(["key"], "is for TLS: give the key of a backup with --key-file");
+  const folder = await targetOf(input, "read");
+  const parent = folder.above();
+  const chain = parent && chainIn(parent, basename(folder.name));
+  if (chain !== null) {
+    return verifyChain(input, { ...chain, target: folder });
+  }
   const { target, backup } = await openBackup(input, "verify");
   const progress = startProgress("Verifying", storedBytesOf(backup.manifest));
   try {
@@ -20,4 +37,36 @@ export async function verify(input: Input): Promise<void> {
     progress.end();
   }
   printSummary(input, `${target.name} is a complete and intact backup`, target, backup.manifest);
+}
+
+/** Checks every segment of a chain, and names all that are missing, damaged or out of place. */
+async function verifyChain(input: Input, chain: Chain): Promise<void> {
+  const [key, numbers] = [await keyOf(input), await listSegments(chain)];
+  const [first = 1, last = 0] = [numbers[0], numbers.at(-1)];
+  const [problems, progress] = [new Array<string>(), startProgress("Verifying", last - first + 1)];
+  let [before, count]: [Manifest | null, number] = [null, 0];
+  for (const number of numbersOf({ first, last })) {
+    try {
+      const segment = await openSegment(chain, number, { key });
+      checkSuccessor(before, segment.manifest);
+      before = (await outlineOf(segment.manifest, batchesOf(segment))).manifest;
+      count += 1;
+    } catch (error) {
+      if (!(error instanceof BackupError) || error.code === "key" || error.code === "target") {
+        throw error;
+      }
+      // The last segment may be on its way.
+      problems.push(...(error.code === "missing" && number === last ? [] : [error.message]));
+      before = null;
+    }
+    progress.advance(1);
+  }
+  progress.end();
+  if (problems.length > 0 || count === 0) {
+    throw new Error(
+      [...problems, `${chain.target.name} has ${counted(count, "intact segment")}`].join("\n"),
+    );
+  }
+  const sentence = `${chain.target.name} has ${counted(count, "segment")}, which are intact and follow each other`;
+  report(input, { target: chain.target.name, segments: count }, sentence);
 }

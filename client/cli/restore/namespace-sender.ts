@@ -1,5 +1,6 @@
 import type { NamespaceHead, NamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import { blockOf, RecordWriter } from "../../../storage/backup/records.ts";
+import type { DropRecord } from "../../../storage/backup/segment-records.ts";
 import type { Caller } from "../../caller.ts";
 import { type Document, paths, pathWith } from "../../wire.ts";
 import { Divider, post } from "./requests.ts";
@@ -42,14 +43,14 @@ export class NamespaceSender {
     this.#shard = Number((await this.#post("begin", this.#head))["shard"]);
   }
 
-  async add(item: NamespaceItem): Promise<void> {
-    const bytes = item.type === "lease" ? 0 : item.key.length + item.value.length;
+  async add(item: NamespaceItem | DropRecord): Promise<void> {
+    const bytes = item.type === "namespace_key" ? item.key.length + item.value.length : 0;
     if (this.#records >= requestRecordsMax || this.#writer.length + bytes > requestBytesMax) {
       await this.flush();
     }
     this.#writer.add(item);
     this.#records += 1;
-    this.#keys += item.type === "lease" ? 0 : 1;
+    this.#keys += Number(item.type === "namespace_key");
   }
 
   /** Sends the records that wait. */

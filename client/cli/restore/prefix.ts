@@ -5,7 +5,9 @@ import { paths, pathWith } from "../../wire.ts";
 import { counted } from "../backup/summary.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
-import { report } from "../output.ts";
+import { formatOf, print, report } from "../output.ts";
+import type { Connection } from "../settings.ts";
+import { Difference } from "./exact.ts";
 import { type Counts, recordsOf, send } from "./sender.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 
@@ -60,6 +62,52 @@ export async function restorePrefix(
     input,
     { backup_id: id, taken_at: takenAt, ...counts, dry_run: isDryRun },
     `${isDryRun ? "Would restore" : "Restored"} ${counted(written, "key")} as of ${takenAt}; ${unchanged} unchanged, ${skipped} skipped.`,
+  );
+}
+
+/** Makes the keys with a prefix what they are in a backup, while clients work. */
+export async function restoreExactly(
+  input: Input,
+  { caller, client }: Connection,
+  backup: Backup,
+  prefix: string,
+): Promise<void> {
+  const { backup_id: id, taken_at: takenAt } = backup.manifest;
+  const facts = { backup_id: id, taken_at: takenAt, dry_run: input.has("dryRun") };
+  const difference = new Difference(client, backup, prefix);
+  await difference.read();
+  if (facts.dry_run) {
+    const { returning, changing, going, unchanged } = await difference.preview();
+    const counts = {
+      written_keys: returning.count + changing.count,
+      unchanged_keys: unchanged,
+      deleted_keys: going.count,
+    };
+    const samples = { returning: returning.json, changing: changing.json, going: going.json };
+    const lines = [...returning.lines("return"), ...changing.lines("change"), ...going.lines("go")];
+    lines.forEach((line) => formatOf(input) !== "json" && print(line));
+    const sentence = `As of ${takenAt}, ${counted(returning.count, "key")} would return, ${changing.count} would change and ${going.count} would go; ${unchanged} unchanged.`;
+    return report(
+      input,
+      { ...facts, ...counts, returning_keys: returning.count, ...samples },
+      sentence,
+    );
+  }
+  const path = pathWith(`${paths.restores}/prefix`, {
+    backup_id: id,
+    prefix,
+    on_conflict: "overwrite",
+  });
+  const pass = { title: "Restored", path, isWanted: wanted(Buffer.from(prefix)) };
+  const counts = await send(caller, backup, pass).catch(withAdvice);
+  const { deleted, kept } = await difference.deleteOthers().catch(withAdvice);
+  noteUngrouped(counts.ungrouped_keys);
+  const others =
+    kept > 0 ? ` Clients have changed ${counted(kept, "key")} meanwhile, which stay.` : "";
+  report(
+    input,
+    { ...facts, ...counts, conflicting_keys: kept, deleted_keys: deleted },
+    `Restored ${counted(counts.written_keys, "key")} as of ${takenAt}, and deleted ${deleted}; ${counts.unchanged_keys} unchanged.${others}`,
   );
 }
 

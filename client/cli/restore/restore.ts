@@ -1,12 +1,17 @@
+import { segmentVersion } from "../../../storage/backup/manifest.ts";
+import type { Backup } from "../../../storage/backup/read.ts";
+import type { Target } from "../../../storage/backup/target.ts";
 import type { Caller } from "../../caller.ts";
 import { askCluster } from "../../calls/cluster-view.ts";
-import { openBackup } from "../backup/arguments.ts";
+import { keyOf, openBackup, targetOf } from "../backup/arguments.ts";
 import { type Input, UsageError } from "../input.ts";
 import type { Connection } from "../settings.ts";
 import { abandonRestore } from "./abandon.ts";
 import { checkNotEmpty } from "./empty.ts";
 import { restoreNamespace } from "./namespaces.ts";
-import { conflictActions, restorePrefix, type Selection } from "./prefix.ts";
+import { findPoint, withPoint } from "./point.ts";
+import { conflictActions, restoreExactly, restorePrefix, type Selection } from "./prefix.ts";
+import { follow } from "./standby.ts";
 import { restoreWhole } from "./whole.ts";
 
 /** The feature level from which a cluster has the routes for a restore. */
@@ -15,16 +20,19 @@ const featureLevelMin = 3;
 /** The options that do not apply to the restore of one namespace. */
 const nativeOptions = [
   "prefix",
+  "exact",
   "onConflict",
   "keepTokens",
   "recoverAdministrator",
   "skipSizeCheck",
   "allowEmpty",
 ];
-const otherOptions = [...nativeOptions, "namespace", "as", "dryRun", "keyFile"];
+const singleOptions = [...nativeOptions, "namespace", "as", "dryRun", "at"];
+const otherOptions = [...singleOptions, "keyFile", "cluster", "follow"];
 
 /** Restores a backup into an empty cluster, or some keys or a namespace into any cluster. */
-export async function restore(input: Input, { caller }: Connection): Promise<void> {
+export async function restore(input: Input, connection: Connection): Promise<void> {
+  const { caller } = connection;
   if (input.has("abandon")) {
     const isAlone =
       input.args[0] === undefined && !otherOptions.some((name) => input.isTyped(name));
@@ -37,6 +45,14 @@ export async function restore(input: Input, { caller }: Connection): Promise<voi
   if (input.args[0] === undefined) {
     throw new UsageError("name the target that has the backup");
   }
+  if (input.has("follow")) {
+    input.refuse(["keepTokens", "recoverAdministrator"], "belongs to `flotilla promote`");
+    input.refuse(
+      singleOptions.filter((name) => name !== "skipSizeCheck"),
+      "does not apply to --follow",
+    );
+    return follow(input, caller);
+  }
   const namespace = input.text("namespace");
   if (namespace === undefined) {
     input.refuse(["as"], "needs --namespace");
@@ -44,24 +60,61 @@ export async function restore(input: Input, { caller }: Connection): Promise<voi
     input.refuse(nativeOptions, "does not apply to --namespace");
   }
   const selection = selectionOf(input);
-  const { target, backup } = await openBackup(input, "restore");
-  if (namespace === undefined && selection === null) {
-    await checkNotEmpty(input, target, backup.manifest);
-  }
-  // Checking a backup can take long. A wrong address or token should fail before that.
-  await checkRelease(caller);
-  if (namespace !== undefined) {
-    return restoreNamespace(input, caller, backup, namespace);
-  }
-  await (selection === null
-    ? restoreWhole(input, caller, backup)
-    : restorePrefix(input, caller, backup, selection));
+  const isWhole = namespace === undefined && selection === null;
+  await withSource(input, caller, isWhole, async (backup, target) => {
+    if (isWhole) {
+      await checkNotEmpty(input, target, backup.manifest);
+    }
+    // Checking a backup can take long. A wrong address or token should fail before that.
+    await checkRelease(caller);
+    if (namespace !== undefined) {
+      return restoreNamespace(input, caller, backup, namespace);
+    }
+    if (selection === null) {
+      return restoreWhole(input, caller, backup);
+    }
+    await (input.has("exact")
+      ? restoreExactly(input, connection, backup, selection.prefix)
+      : restorePrefix(input, caller, backup, selection));
+  });
 }
 
-async function checkRelease(caller: Caller): Promise<void> {
-  if ((await askCluster(caller)).feature_level < featureLevelMin) {
+/** Calls `use` with the backup that the arguments name, or with one of the moment of `--at`. */
+async function withSource(
+  input: Input,
+  caller: Caller,
+  isWhole: boolean,
+  use: (backup: Backup, target: Target) => Promise<void>,
+): Promise<void> {
+  const at = input.text("at");
+  if (at === undefined) {
+    input.refuse(["cluster"], "needs --at or --follow");
+    const { target, backup } = await openBackup(input, "restore");
+    if (backup.manifest.version === segmentVersion) {
+      throw new UsageError(
+        `${target.name} is a segment: name the target of the nodes, and add --at`,
+      );
+    }
+    return use(backup, target);
+  }
+  const [target, key, ownId] = [
+    await targetOf(input, "read"),
+    await keyOf(input),
+    await checkRelease(caller),
+  ];
+  // An empty cluster wants the data of another one, and a running cluster its own.
+  const prefers = (id: string): boolean => (id === ownId) !== isWhole;
+  const point = await findPoint(target, at, { given: input.text("cluster"), prefers });
+  await withPoint(point, key, (backup) => use(backup, point.base.target));
+}
+
+/** Resolves to the id of the cluster. */
+async function checkRelease(caller: Caller): Promise<string> {
+  const cluster = await askCluster(caller);
+  if (cluster.feature_level < featureLevelMin) {
     throw new Error("some nodes run a release that cannot restore; see docs/upgrade.md");
   }
+  return cluster.cluster_id;
 }
 
 function selectionOf(input: Input): Selection | null {
@@ -71,7 +124,11 @@ function selectionOf(input: Input): Selection | null {
     if (action !== undefined) {
       throw new UsageError("--on-conflict needs --prefix; a whole restore needs an empty cluster");
     }
+    input.refuse(["exact"], "needs --prefix");
     return null;
+  }
+  if (input.has("exact")) {
+    input.refuse(["onConflict"], "does not go with --exact, which overwrites");
   }
   if (input.has("keepTokens") || input.has("recoverAdministrator")) {
     throw new UsageError("--prefix restores no users, so it takes no options for their tokens");

@@ -50,7 +50,16 @@ export async function* recordsOf(
 }
 
 /** Sends the wanted records of a backup. No request is in flight when it resolves or rejects. */
-export async function send(caller: Caller, backup: Backup, pass: Pass): Promise<Counts> {
+export function send(caller: Caller, backup: Backup, pass: Pass): Promise<Counts> {
+  return sendRecords(caller, recordsOf(backup, pass.title), pass);
+}
+
+/** Like `send`, for any records in the order of a backup. */
+export async function sendRecords(
+  caller: Caller,
+  records: AsyncIterable<readonly BackupRecord[]>,
+  pass: Omit<Pass, "title">,
+): Promise<Counts> {
   const counts = { written_keys: 0, unchanged_keys: 0, conflicting_keys: 0, ungrouped_keys: 0 };
   const divider = new Divider(caller);
   const inFlight = new Set<Promise<unknown>>();
@@ -84,7 +93,6 @@ export async function send(caller: Caller, backup: Backup, pass: Pass): Promise<
     ask: (body) => post(caller, pass.path, body),
   };
   try {
-    const records = recordsOf(backup, pass.title);
     for await (const body of bodiesOf(records, pass.isWanted, new LargeSender(requests))) {
       await requests.start(body);
     }

@@ -2,7 +2,7 @@ import { hash, randomBytes } from "node:crypto";
 import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.ts";
 import { isNamespaceItem, type NamespaceHead } from "../../../storage/backup/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
-import { RecordWriter } from "../../../storage/backup/records.ts";
+import { decodeBlock, RecordWriter } from "../../../storage/backup/records.ts";
 import type { Caller } from "../../caller.ts";
 import { randomName } from "../../encoding.ts";
 import { FlotillaError } from "../../errors.ts";
@@ -19,60 +19,92 @@ import { recordsOf, send } from "./sender.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 
 const dataTypes: ReadonlySet<string> = new Set(["group", "key", "upload", "chunk", "answer"]);
-const repeat =
-  "Clients are refused until you run the same command again, or give up with `flotilla restore --abandon`.";
+
+/** A restore that has closed the cluster. */
+export interface Begun {
+  readonly run: string;
+  /** The records that the last request needs. */
+  readonly outline: Uint8Array;
+  readonly needsRecords: boolean;
+}
 
 /** Restores a whole backup into an empty cluster. */
 export async function restoreWhole(input: Input, caller: Caller, backup: Backup): Promise<void> {
   const { backup_id: id, taken_at: takenAt, counts } = backup.manifest;
-  const { outline, largest, times, hasTokens, heads, requestBytes } = await survey(backup);
+  const begun = await beginWhole(input, caller, backup);
+  const facts = { backup_id: id, taken_at: takenAt, ...counts, dry_run: input.has("dryRun") };
+  const namespaces = counts.namespaces > 0 ? `, ${namespacesText(counts)},` : "";
+  const what = `${counted(counts.keys, "key")}${namespaces} and ${counted(counts.users, "user")} as of ${takenAt}`;
+  if (facts.dry_run) {
+    return report(input, facts, `The backup ${id} can be restored, with ${what}.`);
+  }
+  const document = await withAdvice(input.text("at") === undefined ? null : takenAt, async () => {
+    const ungrouped = begun.needsRecords ? await loadWhole(caller, backup, begun.run) : 0;
+    const rest = await finishWhole(input, caller, begun);
+    noteUngrouped(ungrouped);
+    return { ...facts, ungrouped_keys: ungrouped, ...rest };
+  });
+  report(input, document, `Restored the backup ${id}, with ${what}.`);
+}
+
+/** Checks a backup and the cluster, and closes the cluster unless this is a dry run. */
+export async function beginWhole(input: Input, caller: Caller, backup: Backup): Promise<Begun> {
+  const { outline, largest, times, heads, requestBytes } = await survey(backup);
   await checkRequestSize(caller, requestBytes);
-  const isDryRun = input.has("dryRun");
-  const token = input.has("recoverAdministrator") && !isDryRun ? newToken() : null;
   const run = randomName();
-  const terms = {
+  // Only the last request decides about tokens. For a standby, that comes much later.
+  const terms = termsOf(
+    input,
     run,
-    keep_tokens: input.has("keepTokens"),
-    administrator_hash: input.has("recoverAdministrator") && hash("sha256", token ?? "", "hex"),
-  };
+    input.has("recoverAdministrator") || input.has("follow") ? "" : null,
+  );
   const room = input.has("skipSizeCheck")
     ? {}
     : { ...times, disk_bytes: diskBytesOf(backup.manifest) };
-  const path = pathWith(paths.restores, { ...terms, ...largest, ...room, dry_run: isDryRun });
-  const begun = await post(caller, path, outline);
+  const query = { ...terms, ...largest, ...room, dry_run: input.has("dryRun") };
+  const begun = await post(caller, pathWith(paths.restores, query), outline);
   noteKept(begun);
   await noteReplacedSettings(caller, heads);
-  const facts = { backup_id: id, taken_at: takenAt, ...counts, dry_run: isDryRun };
-  const namespaces = counts.namespaces > 0 ? `, ${namespacesText(counts)},` : "";
-  const what = `${counted(counts.keys, "key")}${namespaces} and ${counted(counts.users, "user")} as of ${takenAt}`;
-  if (isDryRun) {
-    return report(input, facts, `The backup ${id} can be restored, with ${what}.`);
-  }
-  let ungrouped = 0;
-  await withAdvice(async () => {
-    if (begun["needs_records"] === true) {
-      const sent = await send(caller, backup, {
-        title: "Restored",
-        path: pathWith(`${paths.restores}/records`, { run }),
-        isWanted: ({ type }) => dataTypes.has(type),
-      });
-      ungrouped = sent.ungrouped_keys;
-      if (counts.namespaces > 0) {
-        await sendNamespaces(backup, (head) => new NamespaceSender(caller, head, run));
-      }
-    }
-    if (token !== null) {
-      // Show the token before it is needed, so that no interruption can lock the operator out.
-      await showToken(input, token);
-    }
-    await post(caller, pathWith(`${paths.restores}/finish`, terms), outline);
+  return { run, outline, needsRecords: begun["needs_records"] === true };
+}
+
+/** Sends the keys and namespaces of a backup. Returns the number of keys that lost their group. */
+export async function loadWhole(caller: Caller, backup: Backup, run: string): Promise<number> {
+  const sent = await send(caller, backup, {
+    title: "Restored",
+    path: pathWith(`${paths.restores}/records`, { run }),
+    isWanted: ({ type }) => dataTypes.has(type),
   });
-  noteUngrouped(ungrouped);
-  if (hasTokens && !terms.keep_tokens) {
+  if (backup.manifest.counts.namespaces > 0) {
+    await sendNamespaces(backup, (head) => new NamespaceSender(caller, head, run));
+  }
+  return sent.ungrouped_keys;
+}
+
+/** Adds the users, and opens the cluster. Returns the token of a new administrator, if any. */
+export async function finishWhole(
+  input: Input,
+  caller: Caller,
+  { run, outline }: Omit<Begun, "needsRecords">,
+): Promise<{ token?: string }> {
+  const token = input.has("recoverAdministrator") ? newToken() : null;
+  if (token !== null) {
+    // Show the token before it is needed, so that no interruption can lock the operator out.
+    await showToken(input, token);
+  }
+  await post(caller, pathWith(`${paths.restores}/finish`, termsOf(input, run, token)), outline);
+  const hasTokens = decodeBlock(Buffer.from(outline)).some(
+    (it) => it.type === "user" && it.user.tokens.length > 0,
+  );
+  if (hasTokens && !input.has("keepTokens")) {
     note("The tokens in the backup are not valid: create new ones with `flotilla token create`.");
   }
-  const document = { ...facts, ungrouped_keys: ungrouped, ...(token === null ? {} : { token }) };
-  report(input, document, `Restored the backup ${id}, with ${what}.`);
+  return token === null ? {} : { token };
+}
+
+function termsOf(input: Input, run: string, token: string | null) {
+  const administrator = token !== null && hash("sha256", token, "hex");
+  return { run, keep_tokens: input.has("keepTokens"), administrator_hash: administrator };
 }
 
 /** Checks every byte of a backup. Returns what the cluster must know before it takes records. */
@@ -85,7 +117,6 @@ async function survey(backup: Backup) {
     times.ttl_key_bytes += name.length;
   };
   const request = new LargestRequest();
-  let hasTokens = false;
   const heads: NamespaceHead[] = [];
   for await (const records of recordsOf(backup, "Verified")) {
     for (const record of records) {
@@ -102,7 +133,6 @@ async function survey(backup: Backup) {
         largest.largest_key_bytes = Math.max(largest.largest_key_bytes, record.name.length);
         addTime(record.name);
       } else if (!dataTypes.has(record.type) && !isNamespaceItem(record)) {
-        hasTokens ||= record.type === "user" && record.user.tokens.length > 0;
         outline.add(record);
         if (record.type === "namespace") {
           heads.push(record);
@@ -110,7 +140,7 @@ async function survey(backup: Backup) {
       }
     }
   }
-  return { outline: outline.take(), largest, times, hasTokens, heads, requestBytes: request.bytes };
+  return { outline: outline.take(), largest, times, heads, requestBytes: request.bytes };
 }
 
 /** Disk space of a row that no compression removes: its checksum, revisions and LevelDB's data. */
@@ -149,14 +179,16 @@ function noteKept(begun: Document): void {
 }
 
 /** Runs the steps during which the cluster is closed. Their failure says how to go on. */
-async function withAdvice(steps: () => Promise<void>): Promise<void> {
+async function withAdvice<T>(moment: string | null, steps: () => Promise<T>): Promise<T> {
+  const same = moment === null ? "" : ` with --at ${moment}`;
+  const repeat = `Clients are refused until you run the same command again${same}, or give up with \`flotilla restore --abandon\`.`;
   const interrupted = (): void => {
     note(`\nflotilla: the restore was interrupted. ${repeat}`);
     process.kill(process.pid, "SIGINT");
   };
   process.once("SIGINT", interrupted);
   try {
-    await steps();
+    return await steps();
   } catch (error) {
     const { code, text } = describeFailure(error);
     if (error instanceof FlotillaError && error.code === "cluster_refuses") {

@@ -1,3 +1,17 @@
+/** The description of `flotilla export`. */
+export const exportCommand = {
+  usage: "export [prefix]",
+  formats: ["json", "raw"],
+  summary: "print keys with their values, one JSON document per line",
+  group: "Keys",
+  options: {
+    "--stale": "include shards that have lost their majority; values may be older",
+    "--snapshot": "export one moment, so never half a transaction; needs admin, and does not sort",
+  },
+  examples: ["flotilla export session/ > sessions.ndjson", "flotilla export --stale > rest.ndjson"],
+  load: async () => (await import("./export.ts")).dump,
+} as const;
+
 /** The description of `flotilla import`. */
 export const importCommand = {
   usage: "import [file]",

@@ -9,6 +9,7 @@ import { inBase64 } from "./large-values.ts";
 import { entryJson, note, write } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
+import type { ExportedKey } from "./backup-entries.ts";
 import { keysText, quoted, ttlMsMax } from "./items.ts";
 import { Salvage } from "./salvage.ts";
 
@@ -19,17 +20,20 @@ import { Salvage } from "./salvage.ts";
  */
 export async function dump(input: Input, { client, caller }: Connection): Promise<void> {
   const prefix = input.args[0] ?? "";
+  if (input.has("snapshot")) {
+    input.refuse(["stale"], "does not go with --snapshot");
+  }
   const salvage = input.has("stale") ? new Salvage(caller, prefix) : null;
   const progress = process.stdout.isTTY ? null : startProgress("Exporting", null);
   const file = new ExportFile();
   let count = 0;
   let lost = 0;
   try {
-    for await (const entry of salvage?.entries() ??
-      client.list({ prefix, consistency: "linearizable" })) {
+    for await (const key of keysOf(input, client, salvage)) {
+      const { entry } = key;
       try {
         let isWritten = false;
-        for await (const line of linesOf(caller, entry, salvage !== null)) {
+        for await (const line of linesOf(caller, key, salvage !== null)) {
           await file.add(line);
           progress?.set(count);
           isWritten = true;
@@ -63,6 +67,23 @@ export async function dump(input: Input, { client, caller }: Connection): Promis
     throw new Exit(code, `${text}\nThe export is incomplete: it has ${keysText(count)}.`);
   } finally {
     progress?.end();
+  }
+}
+
+async function* keysOf(
+  input: Input,
+  client: Connection["client"],
+  salvage: Salvage | null,
+): AsyncGenerator<ExportedKey> {
+  const prefix = input.args[0] ?? "";
+  if (input.has("snapshot")) {
+    // Unlike a list of one moment, a backup lasts as long as it is read.
+    const { keysOfBackup } = await import("./backup-entries.ts");
+    return yield* keysOfBackup(client.backup(), Buffer.from(prefix));
+  }
+  for await (const entry of salvage?.entries() ??
+    client.list({ prefix, consistency: "linearizable" })) {
+    yield { entry };
   }
 }
 
@@ -112,10 +133,13 @@ class ExportFile {
  * Yields the lines of a key. A large value follows in parts, as it is when its download begins.
  * These lines have no `value`, so an `import` that does not know them refuses them.
  */
-async function* linesOf(caller: Caller, entry: Entry, isStale: boolean): AsyncGenerator<object> {
-  if (entry.large === undefined) {
-    yield fieldsOf(entry);
-    return;
+async function* linesOf(
+  caller: Caller,
+  { entry, chunks }: ExportedKey,
+  isStale: boolean,
+): AsyncGenerator<object> {
+  if (entry.large === undefined || chunks !== undefined) {
+    return yield* withParts(entry, chunks ?? null);
   }
   const consistency = isStale ? "stale" : "linearizable";
   const value = await download(caller, entry.keyBytes, { consistency });
@@ -125,13 +149,22 @@ async function* linesOf(caller: Caller, entry: Entry, isStale: boolean): AsyncGe
   try {
     const large = { sizeBytes: value.sizeBytes, sha256: value.sha256 ?? "" };
     const ttlGroup = value.expiresInMs === null ? undefined : entry.ttlGroup;
-    const head = fieldsOf(new Entry({ ...value, value: new Uint8Array(), large, ttlGroup }));
-    yield head;
-    for await (const part of value.sizeBytes === 0 ? [] : inBase64(value)) {
-      yield { key: head["key"], key64: head["key64"], part };
-    }
+    yield* withParts(new Entry({ ...value, value: new Uint8Array(), large, ttlGroup }), value);
   } finally {
     value.cancel();
+  }
+}
+
+async function* withParts(
+  entry: Entry,
+  chunks: AsyncIterable<Uint8Array> | null,
+): AsyncGenerator<object> {
+  const head = fieldsOf(entry);
+  yield head;
+  for await (const part of chunks === null || entry.large?.sizeBytes === 0
+    ? []
+    : inBase64(chunks)) {
+    yield { key: head["key"], key64: head["key64"], part };
   }
 }
 

@@ -1,0 +1,71 @@
+import { UsageError } from "../input.ts";
+
+const unitsMs: Readonly<Record<string, number>> = {
+  s: 1000,
+  m: 60_000,
+  h: 3_600_000,
+  d: 86_400_000,
+};
+const dayMs = 86_400_000;
+const agoPattern = /^((?:\d{1,9} ?[smhd] ?)+) ?ago$/i;
+const timePattern =
+  /^(?:(\d{4}-\d\d-\d\d)[ T])?(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d{1,9}))?)? ?(Z|UTC|[+-]\d\d:?\d\d)?$/i;
+const forms = `"2026-03-03 10:41", 2026-03-03T10:41:00Z, 10:41, "15m ago" or latest`;
+
+/**
+ * Returns the moment that a text names. Without a zone, it is local time. Without a date, it is the
+ * last such time of day. Throws if the clocks have shown that time twice, or never.
+ */
+export function parseMoment(text: string, option: string, nowMs = Date.now()): number {
+  const ago = agoPattern.exec(text.trim())?.[1]?.toLowerCase();
+  if (ago !== undefined) {
+    const parts = [...ago.matchAll(/(\d+) ?(\w)/g)];
+    const ms = parts.reduce(
+      (sum, [, count, unit = ""]) => sum + Number(count) * (unitsMs[unit] ?? 0),
+      0,
+    );
+    return Math.max(0, nowMs - ms);
+  }
+  const [, date, hour, minute, second = "00", part = "", zone] =
+    timePattern.exec(text.trim()) ?? [];
+  const offsetOf = (atMs: number): number => (zone ? offsetIn(zone) : localOffsetMs(atMs));
+  const clock = `${hour?.padStart(2, "0")}:${minute}:${second}.${part.padEnd(3, "0").slice(0, 3)}Z`;
+  const shownNow = nowMs + offsetOf(nowMs);
+  const written = `${date ?? new Date(shownNow).toISOString().slice(0, 10)}T${clock}`;
+  const parsed = Date.parse(written);
+  // `Date.parse` takes February 30 for a day in March.
+  if (Number.isNaN(parsed) || new Date(parsed).toISOString() !== written) {
+    throw new UsageError(`${option} must be a time such as ${forms}, not ${JSON.stringify(text)}`);
+  }
+  const shown = date === undefined && parsed > shownNow ? parsed - dayMs : parsed;
+  const offsets = new Set([offsetOf(shown - dayMs), offsetOf(shown + dayMs)]);
+  const candidates = [...offsets].map((offset) => shown - offset);
+  const [moment, other] = candidates.filter((atMs) => atMs + offsetOf(atMs) === shown);
+  if (moment === undefined || other !== undefined) {
+    const why = moment === undefined ? "skipped" : "showed twice";
+    const choices = candidates.map((atMs) => new Date(atMs).toISOString()).sort();
+    throw new UsageError(
+      `the clocks in ${localZone()} ${why} the time ${text}: write ${choices.join(" or ")}`,
+    );
+  }
+  return moment;
+}
+
+function offsetIn(zone: string): number {
+  const [, sign = "+", hours = 0, minutes = 0] = /^([+-])(\d\d):?(\d\d)$/.exec(zone) ?? [];
+  return (sign === "-" ? -60_000 : 60_000) * (60 * Number(hours) + Number(minutes));
+}
+
+function localOffsetMs(atMs: number): number {
+  return -60_000 * new Date(atMs).getTimezoneOffset();
+}
+
+function localZone(): string {
+  return Intl.DateTimeFormat().resolvedOptions().timeZone ?? "UTC";
+}
+
+/** Returns a moment as local time with its zone, and as the text that `--at` takes anywhere. */
+export function momentText(atMs: number): string {
+  const local = new Date(atMs + localOffsetMs(atMs)).toISOString().slice(0, 19).replace("T", " ");
+  return `${local} ${localZone()} (${new Date(atMs).toISOString()})`;
+}

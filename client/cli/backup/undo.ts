@@ -1,0 +1,23 @@
+import { shellWord } from "../../../storage/backup/hints.ts";
+import type { Caller } from "../../caller.ts";
+import { sleep } from "../../time.ts";
+import { commandFor } from "./arguments.ts";
+import { readBackups } from "./history.ts";
+
+/** The clocks of two nodes may differ by this without putting a deletion before its moment. */
+const skewMs = 250;
+
+/**
+ * Returns the lines that say how to undo a deletion which begins after this call. Returns null
+ * without continuous backup, and if the client may not ask.
+ */
+export async function undoOfDeletion(caller: Caller, prefix: string): Promise<string | null> {
+  const { schedule, continuous } = (await readBackups(caller, { timeout: "2s" })) ?? {};
+  if (!schedule || !continuous?.pointAt) {
+    return null;
+  }
+  await sleep(skewMs, caller.closing);
+  const restore = commandFor("restore")(schedule.target, continuous.isEncrypted);
+  const command = `${restore} --at ${continuous.now.toISOString()} --prefix=${shellWord(prefix)} --exact`;
+  return `This undoes it, and all later changes with this prefix:\n  ${command}`;
+}

@@ -1,0 +1,120 @@
+import { hash } from "node:crypto";
+import { KeyMarks } from "../../../storage/backup/continuous/key-marks.ts";
+import type { Backup } from "../../../storage/backup/read.ts";
+import type { KeyBackupRecord } from "../../../storage/backup/records.ts";
+import { FlotillaError } from "../../errors.ts";
+import type { FlotillaClient } from "../../flotilla.ts";
+import type { Entry } from "../../values.ts";
+import { keyJson, keyText } from "../output.ts";
+import { entryOf } from "../transfer/backup-entries.ts";
+import { recordsOf } from "./sender.ts";
+
+/** The number of some keys, and the first of them. */
+export class KeySample {
+  count = 0;
+  readonly #keys: Uint8Array[] = [];
+
+  add(key: Uint8Array): void {
+    if (this.count++ < sampleMax) {
+      this.#keys.push(Uint8Array.from(key));
+    }
+  }
+
+  get json(): object[] {
+    return this.#keys.map(keyJson);
+  }
+
+  /** Returns a line for each of the first keys. */
+  lines(verb: string): string[] {
+    const more = this.count - this.#keys.length;
+    const names = this.#keys.map((key) => JSON.stringify(keyText(key)));
+    return [...names, ...(more > 0 ? [`and ${more} more`] : [])].map((each) => `${verb} ${each}`);
+  }
+}
+
+const sampleMax = 20;
+const deletionsMax = 100;
+/** Marks a key of the backup that the cluster has, too. Other marks are hashes of the content. */
+const present = -1;
+
+/** Compares the keys with a prefix in a backup with those in the cluster. */
+export class Difference {
+  readonly #marks = new KeyMarks();
+  readonly #client: FlotillaClient;
+  readonly #backup: Backup;
+  readonly #prefix: string;
+
+  constructor(client: FlotillaClient, backup: Backup, prefix: string) {
+    [this.#client, this.#backup, this.#prefix] = [client, backup, prefix];
+  }
+
+  /** Checks every byte of the backup, and notes its keys. Must be called first. */
+  async read(): Promise<void> {
+    for await (const record of this.#records("Verified")) {
+      this.#marks.raise(record.key, 0, markOf(entryOf(record, null)));
+    }
+  }
+
+  /** Returns the keys that a restore would bring back, overwrite and delete. */
+  async preview(): Promise<
+    Record<"returning" | "changing" | "going", KeySample> & { unchanged: number }
+  > {
+    const [returning, changing, going] = [new KeySample(), new KeySample(), new KeySample()];
+    let unchanged = 0;
+    for await (const entry of this.#client.list({ prefix: this.#prefix, largeBytesMax: 0 })) {
+      const mark = this.#marks.get(entry.keyBytes);
+      if (mark === markOf(entry)) {
+        unchanged += 1;
+      } else {
+        (mark === null ? going : changing).add(entry.keyBytes);
+      }
+      if (mark !== null) {
+        this.#marks.raise(entry.keyBytes, 0, present);
+      }
+    }
+    for await (const { key } of this.#records("Compared")) {
+      if (this.#marks.get(key) !== present) {
+        returning.add(key);
+      }
+    }
+    return { returning, changing, going, unchanged };
+  }
+
+  /** Deletes the keys that the backup lacks. Those that clients change meanwhile are kept. */
+  async deleteOthers(): Promise<{ deleted: number; kept: number }> {
+    const counts = { deleted: 0, kept: 0 };
+    const waiting: Entry[] = [];
+    const flush = async (): Promise<void> => {
+      const operations = waiting
+        .splice(0)
+        .map((it) => ({ op: "delete", key: it.keyBytes, ifRevision: it.revision }) as const);
+      for (const result of operations.length > 0 ? await this.#client.batch(operations) : []) {
+        if (result instanceof FlotillaError && result.code !== "precondition_failed") {
+          throw result;
+        }
+        counts[result instanceof FlotillaError ? "kept" : "deleted"] += 1;
+      }
+    };
+    for await (const entry of this.#client.list({ prefix: this.#prefix, keysOnly: true })) {
+      if (this.#marks.get(entry.keyBytes) === null && waiting.push(entry) >= deletionsMax) {
+        await flush();
+      }
+    }
+    await flush();
+    return counts;
+  }
+
+  async *#records(title: string): AsyncGenerator<KeyBackupRecord> {
+    const prefix = Buffer.from(this.#prefix);
+    for await (const records of recordsOf(this.#backup, title)) {
+      yield* records
+        .filter((record) => record.type === "key")
+        .filter(({ key }) => prefix.equals(key.subarray(0, prefix.length)));
+    }
+  }
+}
+
+function markOf(entry: Entry): number {
+  const content = entry.large?.sha256 ?? hash("sha256", entry.value);
+  return Number.parseInt(hash("sha256", `${entry.contentType} ${content}`).slice(0, 12), 16);
+}
