@@ -81,11 +81,12 @@ export const layers: Readonly<
     ["directory snapshot", "opens what log writes; sends one shard's part of it"],
     ["upkeep", "verifies and compacts the files of an open directory"],
     ["state", "rows of one shard, which a snapshot can replace"],
-    ["meta transactions retries large", "tables of the meta shard, and those beside the keys"],
+    ["meta transactions retries large feed", "tables of the meta shard, and those beside the keys"],
     ["arcs", "the keys that a shard owns, and their move to another shard"],
     ["machine", "what commands do to the state"],
     ["namespace", "the state machine of a namespace, which shares nothing with machine"],
     ["backup", "the state of all shards as records, and the files that hold them"],
+    ["backup/continuous", "folds a backup and the segments after it into the backup of a moment"],
   ],
   server: [
     [
@@ -106,6 +107,7 @@ export const layers: Readonly<
     ["telemetry/findings", "collects the evidence for findings from all nodes"],
     ["control/backup", "reads all shards as they are at one moment"],
     ["control/backup/schedule", "takes backups at an interval, and knows the last one"],
+    ["control/backup/continuous", "stores the changes of all shards every few seconds"],
     ["control/recovery/census", "asks which nodes have a complete replica of a shard"],
     ["control/jobs/arcs", "moves the keys of some arcs from one shard to another"],
     ["control/jobs/replicas", "the steps in which replicas move"],

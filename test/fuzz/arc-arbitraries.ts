@@ -7,6 +7,7 @@ import { afterTables, type RowPage, transferStages } from "../../storage/command
 import type { CommandEnvelope, CommandOutcome } from "../../storage/commands/commands.ts";
 import type { Query, QueryResult } from "../../storage/commands/queries.ts";
 import * as others from "../support/arbitraries.ts";
+import * as queries from "../support/query-arbitraries.ts";
 import * as large from "./large-arbitraries.ts";
 
 /* Adds arc moves and large values to the values of support/arbitraries.ts. */
@@ -112,7 +113,7 @@ export const anyOutcome = besides<CommandOutcome>(
 );
 
 export const anyQuery = besides<Query>(
-  others.anyQuery,
+  queries.anyQuery,
   large.anyLargeQuery,
   fc.record({
     type: is("arcs"),
@@ -129,7 +130,7 @@ export const anyQuery = besides<Query>(
 );
 
 export const anyQueryResult = besides<QueryResult>(
-  others.anyQueryResult,
+  queries.anyQueryResult,
   large.anyLargeQueryResult,
   fc.record({ type: is("moved"), ...asOf }),
   fc.record({

@@ -29,7 +29,7 @@ import {
   type WatchPoll,
 } from "../../server/data/watch/codec.ts";
 import { CodecError } from "../../storage/codec/wire-codec.ts";
-import { anyQuery } from "../support/arbitraries.ts";
+import { anyQuery } from "../support/query-arbitraries.ts";
 import {
   anyBytes,
   anyConfiguration,

@@ -79,11 +79,13 @@ export class World {
         backupTarget: "/b",
         backupInterval: this.#intervalMs,
         backupKeep: 3,
+        backupContinuousDays: 7,
         backupTimeout: 20 * 60_000,
       },
       incarnation: String(++this.#starts),
       store: this.#store(() => this.#alive.has(node), this.targets[at] ?? "/b"),
       restoredRevision: () => this.restoredRevision,
+      continuous: { status: () => null, needsBase: () => false },
       isWritten: () => this.keys > 0,
       take: () => Readable.from([]),
       map: () => ({ ...map, epoch: this.epoch, shards: this.shards }),
@@ -124,6 +126,7 @@ export class World {
       }
     };
     return {
+      expireChains: () => Promise.resolve([]),
       targetOf: (name) => `${target}/${name}`,
       inventory: () => Promise.reject(new Error("not used")),
       write: async (name, _stream, { signal, onProgress }) => {

@@ -7,6 +7,7 @@ import { run, type RunResult } from "./engine/run.ts";
 import { drawOddScenario, drawScenario, faultKinds, type Scenario } from "./node/scenario.ts";
 import { runSecondFaults } from "./node/second-faults.ts";
 import { Trace } from "./node/trace.ts";
+import { Archiving } from "./parts/archive.ts";
 import { owners } from "./parts/arcs.ts";
 import { Backups } from "./parts/backups.ts";
 import { Disaster, type Manner } from "./parts/disaster.ts";
@@ -18,12 +19,14 @@ import { access, copyFaults, laggard, loads, nemesis, randomHarms } from "./part
 import { reads, writers } from "./parts/reads.ts";
 import { prefixRestores, WholeRestore } from "./parts/restores.ts";
 import { heldLocks } from "./parts/revivals.ts";
+import { snapshotLists } from "./parts/snapshots.ts";
 import { type ProcedureName, StepFaults, stepsOf } from "./parts/step-faults.ts";
 import { Transactions } from "./parts/transactions.ts";
 import { watches } from "./parts/watches.ts";
 import { Violation } from "./violation.ts";
 
 const backups: PartMaker = (stage) => new Backups(stage);
+const archive: PartMaker = (stage) => new Archiving(stage);
 const namespaces: PartMaker = (stage) => new NamespaceWork(stage);
 const wholeRestore: PartMaker = (stage) => new WholeRestore(stage);
 const steps =
@@ -158,7 +161,13 @@ function all(seed: number, random: Prng): Plan {
     ...[hasTransactions && transactions(false), hasLarge && large(false)],
     ...[has(0.15) && namespaces, hasTenants && tenants, has(0.3) && watches],
   ];
-  return planOf(scenario, random, parts, { reshapesAtEnd: true });
+  // These have a generator of their own, so that the other parts of each seed stay as they are.
+  const own = new Prng(seed ^ 0xfeed);
+  const moments: Parts = [
+    own.chance(0.4 * density) && archive,
+    own.chance(0.2 * density) && snapshotLists,
+  ];
+  return planOf(scenario, random, [...parts, ...moments], { reshapesAtEnd: true });
 }
 
 const subjects = [
@@ -258,6 +267,27 @@ const presets = {
   all,
   node,
   resharding,
+  archive: (seed, random) => {
+    const scenario = calmScenario(seed, random, {
+      nodes: random.pick([3, 4]),
+      shards: random.between(2, 3),
+    });
+    const parts: Parts = [
+      ...[
+        steps("transactions", "arcs"),
+        random.chance(0.5) && randomHarms,
+        random.chance(0.6) && shards(3),
+      ],
+      ...[
+        keys,
+        transactions(false),
+        random.chance(0.3) && large(false),
+        random.chance(0.3) && namespaces,
+      ],
+      ...[random.chance(0.3) && tenants, random.chance(0.3) && watches, archive, snapshotLists],
+    ];
+    return planOf(scenario, random, parts);
+  },
   recovery: (seed, random) => {
     const nodes = random.pick([3, 5, 5]);
     const own = {

@@ -13,6 +13,7 @@ const worlds = {
   all: preset("all"),
   node: preset("node"),
   recovery: preset("recovery"),
+  archive: preset("archive"),
   large: preset("large"),
   namespaces: preset("namespaces"),
   resharding: preset("resharding"),

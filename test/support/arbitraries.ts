@@ -21,17 +21,17 @@ import type {
   TtlChange,
 } from "../../storage/commands/commands.ts";
 import type { LockView } from "../../storage/commands/lock-commands.ts";
-import type { LiveRecord, Query, QueryResult, ScanItem } from "../../storage/commands/queries.ts";
+import type { LiveRecord } from "../../storage/commands/queries.ts";
 
-/* Random values of the types in commands.ts and queries.ts of storage/commands/. */
+/* Random values of the types in storage/commands/commands.ts. */
 
-const bytes = fc.uint8Array({ maxLength: 40 });
+export const bytes = fc.uint8Array({ maxLength: 40 });
 const hashed = fc.uint8Array({ minLength: 16, maxLength: 16 });
-const counted = fc.oneof(
+export const counted = fc.oneof(
   fc.integer({ min: 0, max: 300 }),
   fc.maxSafeNat().map((n) => Math.min(n, Number.MAX_SAFE_INTEGER - 2)),
 );
-const revision: fc.Arbitrary<Revision> = counted.map((n) => Revision(Math.min(n, 2 ** 52)));
+export const revision: fc.Arbitrary<Revision> = counted.map((n) => Revision(Math.min(n, 2 ** 52)));
 const text = fc.string({ unit: "grapheme", maxLength: 60 });
 const contentType = fc.oneof(fc.constantFrom("", "text/plain", "application/json"), text);
 
@@ -150,7 +150,7 @@ const metadataFields = {
 };
 const metadata: fc.Arbitrary<KeyMetadata> = fc.record(metadataFields);
 const record: fc.Arbitrary<KeyRecord> = fc.record({ ...metadataFields, value: bytes });
-const liveRecord: fc.Arbitrary<LiveRecord> = fc.record({
+export const liveRecord: fc.Arbitrary<LiveRecord> = fc.record({
   ...metadataFields,
   value: bytes,
   expiresInMs: fc.option(counted),
@@ -161,7 +161,7 @@ const party: fc.Arbitrary<LockParty> = fc.record({
   ttlMs: counted,
   token: revision,
 });
-const lock: fc.Arbitrary<LockView> = fc.record({
+export const lock: fc.Arbitrary<LockView> = fc.record({
   holder: fc.option(party),
   waiters: fc.array(party, { maxLength: 3 }),
 });
@@ -194,7 +194,7 @@ const refusal = fc.oneof(
   fc.record({ type: fc.constantFrom("no_group", "group_full", "not_a_number") }),
 );
 
-const transaction = fc.record({
+export const transaction = fc.record({
   type: fc.constant("transaction" as const),
   compares: fc.array(compare, { maxLength: 4 }),
   success: fc.array(operation, { maxLength: 4 }),
@@ -202,14 +202,14 @@ const transaction = fc.record({
 });
 const shard = fc.nat(300).map(ShardId);
 const attempt = fc.record({ id: text, stamp: revision, home: shard });
-const few = <T>(item: fc.Arbitrary<T>) => fc.array(item, { maxLength: 3 });
+export const few = <T>(item: fc.Arbitrary<T>) => fc.array(item, { maxLength: 3 });
 const results = few(operationResult);
 const trial = fc.record({
   refusal: fc.option(fc.record({ at: counted, result: refusal })),
   results,
   bytes: counted,
 });
-const verdict = fc.record({
+export const verdict = fc.record({
   revision,
   holds: few(fc.option(fc.boolean())),
   success: trial,
@@ -267,6 +267,13 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
     attempt: fc.nat(),
     stage: fc.constantFrom("closed" as const, "loading" as const, "open" as const),
     revision,
+  }),
+  fc.record({ type: fc.constant("revision_close" as const), revision }),
+  fc.record({
+    type: fc.constant("restore_drop" as const),
+    attempt: fc.nat(),
+    keys: fc.array(bytes),
+    groups: fc.array(bytes),
   }),
   fc.record({
     type: fc.constant("restore_discard" as const),
@@ -430,70 +437,3 @@ export const anyOutcome: fc.Arbitrary<CommandOutcome> = fc.record({
   replayed: fc.boolean(),
   isAbridged: fc.boolean(),
 });
-
-export const anyQuery: fc.Arbitrary<Query> = fc.oneof(
-  fc.record({ type: fc.constant("txn_judge"), part: transaction }),
-  fc.record({
-    type: fc.constant("txn_recheck"),
-    part: transaction,
-    marks: few(counted),
-    since: counted.map(LogIndex),
-  }),
-  fc.record({ type: fc.constant("get" as const), key: bytes }),
-  fc.record({
-    type: fc.constant("get_many" as const),
-    keys: fc.array(bytes, { maxLength: 5 }),
-    bytesMax: counted,
-  }),
-  fc.record({
-    type: fc.constant("scan" as const),
-    start: bytes,
-    end: fc.option(bytes),
-    limit: counted,
-    bytesMax: counted,
-    keysOnly: fc.boolean(),
-    withGroups: fc.constantFrom(true as const, undefined),
-  }),
-  fc.record({ type: fc.constant("lock" as const), lock: bytes }),
-  fc.record({
-    type: fc.constant("locks" as const),
-    prefix: bytes,
-    start: fc.option(bytes),
-    limit: counted,
-  }),
-);
-
-const asOf = { revision, appliedIndex: counted.map(LogIndex) };
-const item: fc.Arbitrary<ScanItem> = fc.record(
-  { key: bytes, record: liveRecord, group: bytes },
-  { requiredKeys: ["key", "record"] },
-);
-
-export const anyQueryResult: fc.Arbitrary<QueryResult> = fc.oneof(
-  fc.record({
-    type: fc.constant("txn_judge"),
-    ...asOf,
-    verdict,
-    marks: few(counted),
-    isLocked: fc.boolean(),
-  }),
-  fc.record({ type: fc.constant("txn_recheck"), ...asOf, isUnchanged: fc.boolean() }),
-  fc.record({ type: fc.constant("get" as const), ...asOf, record: fc.option(liveRecord) }),
-  fc.record({
-    type: fc.constant("get_many" as const),
-    ...asOf,
-    records: fc.array(fc.option(liveRecord), { maxLength: 4 }),
-  }),
-  fc.record({
-    type: fc.constant("scan" as const),
-    ...asOf,
-    items: fc.array(item, { maxLength: 4 }),
-    more: fc.boolean(),
-  }),
-  fc.record({ type: fc.constant("lock" as const), ...asOf, lock }),
-  fc.record({
-    type: fc.constant("locks" as const),
-    ...asOf,
-    locks: fc.array(fc.record({ name: bytes, lock }), { maxLength: 3 }),
-  }),
-);

@@ -13,7 +13,7 @@ export const workloads = [
 /** The features whose pairs `--coverage` counts. */
 export const features = [
   ...workloads,
-  ...(["joins", "drains", "shards", "factor", "readers", "backups"] as const),
+  ...(["joins", "drains", "shards", "factor", "readers", "backups", "archive"] as const),
   ...(["restore", "prefix", "recovery", "upgrade"] as const),
   ...(["crashes", "partitions", "full disks", "damage"] as const),
 ] as const;

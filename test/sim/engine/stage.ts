@@ -1,3 +1,4 @@
+import assert from "node:assert/strict";
 import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import type { StateDifference } from "../../../cluster/multiraft/state-comparison.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
@@ -63,6 +64,8 @@ export class Stage {
   /** Returns the token of all clients, or null if they need none. */
   token: () => string | null = () => null;
   onGeneration: () => void = () => {};
+  /** Returns the target of continuous backup for a process. */
+  archive: MachineEvents["archive"];
   /** Whether a part relies on all disks, so that no fault may destroy data. */
   needsAllData = false;
   /** Whether an arc move has begun. */
@@ -78,6 +81,7 @@ export class Stage {
   /** Shards that a revived map does not know. Their replicas are not observed. */
   readonly #forgotten = new Set<ShardId>();
   #ignoresOutcasts = false;
+  #settings: Partial<Config> = {};
 
   constructor(plan: Plan, trace: Trace) {
     const [{ scenario }, { time, machines, doubles }] = [plan, this];
@@ -147,6 +151,12 @@ export class Stage {
     }
   }
 
+  /** Gives settings to all machines, also to later ones. Call it before they start. */
+  configureAll(settings: Partial<Config>): void {
+    this.#settings = settings;
+    this.machines.forEach((machine) => machine.configure(settings));
+  }
+
   /** Adds a machine. Does not start it. */
   addMachine(id: NodeId, config: Partial<Config>): Machine {
     const { scenario, time, network, loads, plan } = this;
@@ -161,7 +171,7 @@ export class Stage {
     });
     const machine = new Machine({
       ...{ time, network, disk, random, loads, drift: scenario.drift, largeLimits: plan.limits },
-      config: configOf(scenario, id, config),
+      config: configOf(scenario, id, { ...this.#settings, ...config }),
       address: `${id}:7080`,
       bootstrapHash: bootstrapHashOf(scenario),
       events: this.machineEvents(),
@@ -350,6 +360,7 @@ export class Stage {
   machineEvents(): MachineEvents {
     return {
       note: this.note,
+      archive: (machine, timers) => (this.archive ?? assert.fail("no target"))(machine, timers),
       onStarted: (machine) => this.#onStarted(machine),
       onUncaught: (node, error) => this.fail(error, `no-uncaught-exception at ${node}`),
       onFatal: (node, error) => {

@@ -7,6 +7,8 @@ import { AuditLog } from "../../../server/base/access/audit-log.ts";
 import { buildNode, type ClusterNode } from "../../../server/node/cluster-node.ts";
 import type { Config } from "../../../server/base/config/config.ts";
 import type { Log } from "../../../server/base/runtime/log.ts";
+import type { Timers } from "../../../server/base/runtime/timers.ts";
+import type { ArchiveStore } from "../../../server/control/backup/continuous/store.ts";
 import type { ShardChanges } from "../../../server/data/watch/hub.ts";
 import type { Prng } from "../../support/prng.ts";
 import { MemoryTransport } from "../../support/memory-transport.ts";
@@ -42,6 +44,8 @@ export interface MachineOptions {
 
 /** Events that a machine reports to the simulation. */
 export interface MachineEvents {
+  /** Returns the target of continuous backup for a process with that setting. */
+  readonly archive?: (machine: Machine, timers: Timers) => ArchiveStore;
   readonly note: (what: string) => void;
   /** Called when a process exists, before it runs. */
   readonly onStarted?: (machine: Machine) => void;
@@ -168,7 +172,7 @@ export class Machine {
     this.#starts += 1;
     this.agreedLevel = Math.max(this.agreedLevel, this.featureLevel);
     events.note(`${this.place} starts with level ${this.featureLevel}`);
-    const loop = this.#newLoop();
+    const [loop, { archive }] = [this.#newLoop(), events];
     const home = disk.open(loop);
     const transport: MemoryTransport = new MemoryTransport({
       network: this.#options.network.memory,
@@ -201,6 +205,7 @@ export class Machine {
       addresses: () => ({ peer: this.#options.address, http: this.#options.address }),
       stalenessMs: (replica): number => node.multiRaft.freshness.ageMs(replica),
       largeLimits: this.#options.largeLimits ?? largeLimits,
+      archive: archive === undefined ? null : () => archive(this, loop),
       load: () => this.#options.loads.measure(this.id),
       events: {
         onFatal: (error) => events.onFatal(this.id, error),

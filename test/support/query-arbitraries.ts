@@ -1,0 +1,84 @@
+import fc from "fast-check";
+import { LogIndex } from "../../cluster/types.ts";
+import type { Query, QueryResult, ScanItem } from "../../storage/commands/queries.ts";
+import {
+  bytes,
+  counted,
+  few,
+  liveRecord,
+  lock,
+  revision,
+  transaction,
+  verdict,
+} from "./arbitraries.ts";
+
+/* Random values of the types in storage/commands/queries.ts. */
+
+export const anyQuery: fc.Arbitrary<Query> = fc.oneof(
+  fc.record({ type: fc.constant("txn_judge"), part: transaction }),
+  fc.record({
+    type: fc.constant("txn_recheck"),
+    part: transaction,
+    marks: few(counted),
+    since: counted.map(LogIndex),
+  }),
+  fc.record({ type: fc.constant("get" as const), key: bytes }),
+  fc.record({
+    type: fc.constant("get_many" as const),
+    keys: fc.array(bytes, { maxLength: 5 }),
+    bytesMax: counted,
+  }),
+  fc.record({
+    type: fc.constant("scan" as const),
+    start: bytes,
+    end: fc.option(bytes),
+    limit: counted,
+    bytesMax: counted,
+    keysOnly: fc.boolean(),
+    withGroups: fc.constantFrom(true as const, undefined),
+    at: fc.option(revision, { nil: undefined }),
+  }),
+  fc.record({ type: fc.constant("lock" as const), lock: bytes }),
+  fc.record({
+    type: fc.constant("locks" as const),
+    prefix: bytes,
+    start: fc.option(bytes),
+    limit: counted,
+  }),
+);
+
+const asOf = { revision, appliedIndex: counted.map(LogIndex) };
+const item: fc.Arbitrary<ScanItem> = fc.record(
+  { key: bytes, record: liveRecord, group: bytes },
+  { requiredKeys: ["key", "record"] },
+);
+
+export const anyQueryResult: fc.Arbitrary<QueryResult> = fc.oneof(
+  fc.record({
+    type: fc.constant("txn_judge"),
+    ...asOf,
+    verdict,
+    marks: few(counted),
+    isLocked: fc.boolean(),
+  }),
+  fc.record({ type: fc.constant("txn_recheck"), ...asOf, isUnchanged: fc.boolean() }),
+  fc.record({ type: fc.constant("expired"), ...asOf }),
+  fc.record({ type: fc.constant("get" as const), ...asOf, record: fc.option(liveRecord) }),
+  fc.record({
+    type: fc.constant("get_many" as const),
+    ...asOf,
+    records: fc.array(fc.option(liveRecord), { maxLength: 4 }),
+  }),
+  fc.record({
+    type: fc.constant("scan" as const),
+    ...asOf,
+    items: fc.array(item, { maxLength: 4 }),
+    more: fc.boolean(),
+  }),
+  fc.record({ type: fc.constant("lock" as const), ...asOf, lock }),
+  fc.record({
+    type: fc.constant("locks" as const),
+    ...asOf,
+    locks: fc.array(fc.record({ name: bytes, lock }), { maxLength: 3 }),
+  }),
+);
