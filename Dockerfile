@@ -13,11 +13,17 @@ RUN npm ci --ignore-scripts --no-audit --no-fund
 COPY . .
 RUN node scripts/build.mjs
 
-# What the program needs at run time, and no more.
+# What the program needs at run time, and no more: it loads no types, no maps of the dependencies'
+# sources, and of LevelDB only the binaries for Linux.
 FROM ${NODE_IMAGE} AS dependencies
 WORKDIR /src
 COPY package.json package-lock.json ./
-RUN npm ci --omit=dev --ignore-scripts --no-audit --no-fund
+RUN npm ci --omit=dev --ignore-scripts --no-audit --no-fund \
+    && cd node_modules \
+    && find . -type f \( -name '*.d.ts' -o -name '*.d.[cm]ts' -o -name '*.map' \) -delete \
+    && rm -r classic-level/deps classic-level/prebuilds/android-* \
+        classic-level/prebuilds/darwin-* classic-level/prebuilds/win32-* \
+    && find . -type d -empty -delete
 
 # The memory allocator. The base must be Debian or a descendant of it.
 FROM ${NODE_IMAGE} AS allocator
@@ -37,7 +43,7 @@ ENV NODE_ENV=production \
     FLOTILLA_HTTP_HOST=0.0.0.0
 RUN install -d -o node -g node /var/lib/flotilla /var/backups/flotilla
 WORKDIR /opt/flotilla
-COPY package.json ./
+COPY package.json LICENSE ./
 COPY --from=dependencies /src/node_modules node_modules
 COPY --from=build /src/dist dist
 COPY client/cli/flotilla.mjs client/cli/

@@ -16,7 +16,9 @@ const isInstalled =
   statSync(marker).mtimeMs >= statSync(lock).mtimeMs;
 if (!isInstalled) {
   console.error("Installing dependencies (npm ci) ...");
-  const result = spawnSync("npm", ["ci", "--no-audit", "--no-fund", "--loglevel=error"], {
+  // A clone takes its Node.js and the libraries of its web pages from the development dependencies.
+  const options = ["--include=dev", "--no-audit", "--no-fund", "--loglevel=error"];
+  const result = spawnSync("npm", ["ci", ...options], {
     cwd: root,
     stdio: ["ignore", 2, 2],
   });

@@ -4,6 +4,7 @@ import { extname } from "node:path";
 import { gzipSync } from "node:zlib";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { ServiceError } from "../../../base/api/errors.ts";
+import { browserLibraries, libraryFile } from "../kit/browser-libraries.ts";
 import { addPage, type Routes } from "../kit/route-kit.ts";
 
 const types: Readonly<Record<string, string>> = {
@@ -101,19 +102,13 @@ function readAssets(): ReadonlyMap<string, Asset> {
       add(name.replaceAll("\\", "/"), pageFile(name));
     }
   }
-  // `resolve` returns the file for Node.js. The files for browsers are next to it.
-  const lit = new URL("../", import.meta.resolve("lit-html"));
-  for (const name of litFiles) {
-    add(`lib/lit-html/${name}`, readFileSync(new URL(name, lit)));
+  for (const name of browserLibraries["lit-html"]) {
+    add(`lib/lit-html/${name}`, readFileSync(libraryFile("lit-html", name)));
   }
-  const uplot = new URL("./", import.meta.resolve("uplot"));
-  add("lib/uplot.js", readFileSync(new URL("uPlot.esm.js", uplot)));
-  add("lib/uplot.css", readFileSync(new URL("uPlot.min.css", uplot)));
+  add("lib/uplot.js", readFileSync(libraryFile("uplot", "dist/uPlot.esm.js")));
+  add("lib/uplot.css", readFileSync(libraryFile("uplot", "dist/uPlot.min.css")));
   return assets;
 }
-
-/** The parts of lit-html that the page uses. */
-const litFiles = ["lit-html.js", "directive.js", "directive-helpers.js", "directives/repeat.js"];
 
 function pageFile(name: string): Buffer {
   return readFileSync(new URL(`./page/${name}`, import.meta.url));

@@ -1,20 +1,18 @@
 import { randomBytes } from "node:crypto";
 import { readFile } from "node:fs/promises";
-import { createRequire } from "node:module";
 import { forwardedPrefix } from "../forms/forwarded-prefix.ts";
+import { libraryFile } from "../kit/browser-libraries.ts";
 import { addPage, type Routes } from "../kit/route-kit.ts";
 import type { OpenApiObject } from "./openapi-schemas.ts";
 import { oldDocumentPaths } from "../deprecated/openapi.ts";
-
-const require = createRequire(import.meta.url);
 
 /** Everybody may read the reference, because it shows nothing of the cluster. */
 const config = { access: "public" } as const;
 
 /** Files of the viewer, with the paths at which the page loads them. */
 const viewerFiles = [
-  ["/docs/viewer.js", "swagger-ui-dist/swagger-ui-bundle.js", "text/javascript; charset=utf-8"],
-  ["/docs/viewer.css", "swagger-ui-dist/swagger-ui.css", "text/css; charset=utf-8"],
+  ["/docs/viewer.js", "static/swagger-ui-bundle.js", "text/javascript; charset=utf-8"],
+  ["/docs/viewer.css", "static/swagger-ui.css", "text/css; charset=utf-8"],
 ] as const;
 
 /**
@@ -49,7 +47,7 @@ export function referenceRoutes(describe: () => OpenApiObject): Routes {
       // All answers share one copy. A read that has failed is repeated for the next request.
       let reading: Promise<Buffer> | null = null;
       app.get(url, { config }, async (_request, reply) => {
-        reading ??= readFile(require.resolve(file)).catch((error: unknown) => {
+        reading ??= readFile(libraryFile("@fastify/swagger-ui", file)).catch((error: unknown) => {
           reading = null;
           throw error;
         });
