@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Flotilla } from "../client/index.ts";
+import manifest from "../package.json" with { type: "json" };
 import { busiestLeader, clusterSeenBy } from "./support/cluster-view.ts";
 import { startCluster } from "./support/cluster.ts";
 
@@ -20,4 +21,11 @@ test("three real nodes keep every write when their leader is killed", async (con
       assert.equal(await answer.text(), key, url);
     }
   }
+
+  await context.test("and show the version of the package", async () => {
+    const read = async (path: string) => (await fetch(`${urls[0]}${path}`)).text();
+    assert.equal(JSON.parse(await read("/v1/cluster")).flotilla_version, manifest.version);
+    const metric = `flotilla_build_info{version="${manifest.version}"`;
+    assert.ok((await read("/metrics")).includes(metric), metric);
+  });
 });

@@ -133,6 +133,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
     access,
     gate,
     connections,
+    version: options.version,
     advertisedAddress: options.advertisedAddress,
     heartbeats: new StreamHeartbeats(config.watchHeartbeatMs),
   };

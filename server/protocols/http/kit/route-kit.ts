@@ -97,6 +97,8 @@ export interface RouteKit {
   readonly service: ClusterService;
   readonly config: Config;
   readonly log: Log;
+  /** The release of Flotilla that the node runs. */
+  readonly version: string;
   readonly access: AccessControl;
   /** Checks the access rules of routes. */
   readonly gate: Gate;

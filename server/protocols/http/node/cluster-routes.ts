@@ -60,9 +60,9 @@ export const clusterRoutes: Routes = (app, kit) => {
   tokenRoutes(app, kit);
   app.get("/v1/cluster", { config: { access: "user", docs: clusterDocs } }, (request) => {
     noForm.parse(splitTarget(request.raw.url ?? "").query);
-    const { service } = kit;
+    const { service, version } = kit;
     const document = jsonCluster(service.cluster(), service.restores.mark);
-    return withOldMembers(request, "/v1/cluster", document);
+    return withOldMembers(request, "/v1/cluster", { ...document, flotilla_version: version });
   });
   app.get("/v1/nodes", { config: { access: "metrics", docs: nodesDocs } }, async (request) => {
     noForm.parse(splitTarget(request.raw.url ?? "").query);
@@ -87,6 +87,7 @@ const clusterDocs: RouteDocs = {
       Type.Object({
         cluster_id: Type.String(),
         node_id: Type.String({ description: "The node that answers." }),
+        flotilla_version: Type.String({ description: "The release that this node runs." }),
         epoch: epochSchema,
         feature_level: Type.Integer({
           description: "Feature level that every node supports; see docs/upgrade.md.",
