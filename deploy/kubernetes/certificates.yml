@@ -3,10 +3,17 @@
 # it must contain the names and URIs of all nodes. Before you add nodes, add their names and URIs
 # here. Replace `default` if you use another namespace. If you have an authority, use only the last
 # document of this file, and set its issuer.
+#
+# scripts/manifests.ts generates this file from deploy/helm/flotilla.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata: { name: flotilla-self-signed }
 spec: { selfSigned: {} }
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata: { name: flotilla }
+spec: { ca: { secretName: flotilla-authority } }
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -20,11 +27,6 @@ spec:
   issuerRef: { name: flotilla-self-signed }
 ---
 apiVersion: cert-manager.io/v1
-kind: Issuer
-metadata: { name: flotilla }
-spec: { ca: { secretName: flotilla-authority } }
----
-apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata: { name: flotilla-tls }
 spec:
@@ -32,7 +34,7 @@ spec:
   duration: 2160h
   privateKey: { algorithm: ECDSA, rotationPolicy: Always }
   usages: [digital signature, server auth, client auth]
-  issuerRef: { name: flotilla }
+  issuerRef: { "name": "flotilla" }
   # Names under which clients and nodes reach the cluster.
   dnsNames:
     - localhost

@@ -7,6 +7,8 @@
 #   kubectl exec flotilla-0 -- flotilla status
 #
 # Clients use https://flotilla:8080. docs/security.md explains users, roles and renewal.
+#
+# scripts/manifests.ts generates this file from deploy/helm/flotilla.
 apiVersion: v1
 kind: Service
 metadata:
@@ -33,7 +35,6 @@ spec:
     - { name: http, port: 8080, targetPort: http }
     - { name: peers, port: 7080, targetPort: peers }
 ---
-# Only nodes may call the peer port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -45,6 +46,7 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports: [{ port: http }]
+    # Only nodes may call the peer port.
     - ports: [{ port: peers }]
       from:
         - podSelector:
@@ -75,7 +77,7 @@ spec:
   # one node after another, would never get past the first node.
   podManagementPolicy: Parallel
   # With `Parallel`, a rolling update can delete a working pod while another one is down, whatever
-  # the disruption budget says. After a change, replace the pods with restart.sh.
+  # the disruption budget says. So the chart's hook or restart.sh replaces the pods.
   updateStrategy: { type: OnDelete }
   minReadySeconds: 5
   # Keep the data of a node when its pod is deleted, because it contains acknowledged writes.
@@ -116,11 +118,16 @@ spec:
             matchLabels: { app.kubernetes.io/name: flotilla }
       containers:
         - name: flotilla
-          image: flotilla:local
+          image: "flotilla:local"
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
           ports:
             - { name: http, containerPort: 8080 }
             - { name: peers, containerPort: 7080 }
-          # If this secret exists, its variables turn on scheduled backups; see deploy/README.md.
+          # The variables of this secret are for scheduled backups; see docs/kubernetes.md.
           envFrom:
             - secretRef: { name: flotilla-backups, optional: true }
           env:
@@ -133,8 +140,8 @@ spec:
                 { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             - name: FLOTILLA_HTTP_ADVERTISE
               value: $(FLOTILLA_NODE_ID).flotilla-peers:8080
-            # Additional host names that clients may use: those of the service `flotilla`. If you
-            # use an ingress, add its host names.
+            # Additional host names that clients may use: those of the service. If you use an
+            # ingress, add its host names.
             - name: NAMESPACE
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
             - name: FLOTILLA_HTTP_ALLOWED_HOSTS
@@ -158,6 +165,8 @@ spec:
             # These nodes create the cluster. Pods with higher numbers join it.
             - name: FLOTILLA_INITIAL_CLUSTER
               value: flotilla-0=flotilla-0.flotilla-peers:7080,flotilla-1=flotilla-1.flotilla-peers:7080,flotilla-2=flotilla-2.flotilla-peers:7080
+            - name: FLOTILLA_MEMORY_BUDGET
+              valueFrom: { resourceFieldRef: { resource: limits.memory, divisor: "1" } }
           # A node answers /livez while it checks its data, so this limit does not depend on the
           # size of the volume. The node is not ready until the check has ended.
           startupProbe:
@@ -182,19 +191,15 @@ spec:
             # Clients still send requests during this time.
             preStop: { sleep: { seconds: 3 } }
           resources:
-            requests: { cpu: 500m, memory: 512Mi }
+            requests: { "cpu": "500m", "memory": "512Mi" }
             limits: { memory: 1Gi }
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/flotilla }
             - { name: keys, mountPath: /run/flotilla/keys, readOnly: true }
             - { name: tls, mountPath: /run/flotilla/tls, readOnly: true }
             - { name: tmp, mountPath: /tmp }
       volumes:
-        # Pods wait until both secrets exist.
+        # Pods wait until the secrets exist.
         - name: keys
           secret: { secretName: flotilla, defaultMode: 0440 }
         - name: tls

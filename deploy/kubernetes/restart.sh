@@ -50,13 +50,23 @@ if [ -z "$all" ]; then
   echo "The namespace $namespace has no pods of Flotilla" >&2
   exit 1
 fi
-# Pods that are not ready come first, because the change may be their repair.
-{
-  echo "$all" | grep -v ' True$' || true
-  echo "$all" | grep ' True$' || true
-} | while read -r name id _; do
-  echo "Replacing $name"
-  repeat "$name cannot be evicted" evict "$name"
-  repeat "$name has not become ready; see: kubectl logs $name" is_replaced "$name" "$id"
+
+# Evicts the pods in the lines $1, and then waits until all of them are ready again.
+replace() {
+  echo "$1" | while read -r name _; do
+    echo "Replacing $name"
+    repeat "$name cannot be evicted" evict "$name"
+  done
+  echo "$1" | while read -r name id _; do
+    repeat "$name has not become ready; see: kubectl logs $name" is_replaced "$name" "$id"
+  done
+}
+
+# Pods that are not ready come first, because the change may be their repair. They are replaced
+# together, because none of them becomes ready without a majority.
+down=$(echo "$all" | grep -v ' True$' || true)
+[ -z "$down" ] || replace "$down"
+echo "$all" | { grep ' True$' || true; } | while read -r pod; do
+  replace "$pod"
 done
 echo "All pods are replaced"

@@ -5,11 +5,14 @@
 #   kubectl exec flotilla-0 -- flotilla user put prometheus monitoring
 #   kubectl create secret generic flotilla-monitoring \
 #     --from-literal token="$(kubectl exec flotilla-0 -- flotilla token create prometheus)"
+#
+# scripts/manifests.ts generates this file from deploy/helm/flotilla.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: flotilla
-  labels: { app.kubernetes.io/name: flotilla }
+  labels:
+    app.kubernetes.io/name: flotilla
 spec:
   # Select the headless service, because it also contains the nodes that are not ready.
   selector:

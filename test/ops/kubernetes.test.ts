@@ -160,7 +160,10 @@ test("a node starts with the command and the variables of its pod in another con
             env: {
               name: string;
               value?: string;
-              valueFrom?: { fieldRef: { fieldPath: string } };
+              valueFrom?: {
+                fieldRef?: { fieldPath: string };
+                resourceFieldRef?: { resource: string };
+              };
             }[];
           }[];
         };
@@ -177,10 +180,12 @@ test("a node starts with the command and the variables of its pod in another con
     "metadata.name": "flotilla-0",
     "metadata.namespace": "default",
     "metadata.labels['topology.kubernetes.io/zone']": "",
+    "limits.memory": "1073741824",
   };
   const environment: Record<string, string> = { FLOTILLA_HTTP_HOST: "0.0.0.0" };
   for (const { name, value, valueFrom } of container.env) {
-    const written = value ?? fields[valueFrom?.fieldRef.fieldPath ?? ""];
+    const field = valueFrom?.fieldRef?.fieldPath ?? valueFrom?.resourceFieldRef?.resource;
+    const written = value ?? fields[field ?? ""];
     assert.ok(written !== undefined, `${name} has no value`);
     environment[name] = written.replaceAll(/\$\((\w+)\)/g, (_, other: string) => {
       assert.ok(environment[other] !== undefined, `${name} needs ${other}, which must come before`);

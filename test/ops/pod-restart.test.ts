@@ -8,12 +8,15 @@ import { temporaryDirectory } from "../support/temporary.ts";
 const folder = join(import.meta.dirname, "../../deploy/kubernetes");
 
 /**
- * Stands in for kubectl. Each pod is a file with its id and readiness. The first eviction is
- * refused, as by a disruption budget. An evicted pod returns with the readiness in `RETURNS`.
+ * Stands in for kubectl. Each pod is a file with its id, and `True` if its node runs. As in a real
+ * cluster, a pod is ready only while a majority runs. The first eviction is refused, as by a
+ * disruption budget. `RETURNS` says whether the node of an evicted pod runs afterwards.
  */
 const kubectl = `#!/bin/sh
 case $1 in
-  get) for pod in flotilla-*; do echo "$pod $(cat "$pod")"; done ;;
+  get)
+    [ "$(grep -l True flotilla-* | wc -l)" -ge 2 ] && ready=True || ready=False
+    for pod in flotilla-*; do echo "$pod $(cat "$pod")"; done | sed "s/True/$ready/" ;;
   create)
     pod=$(basename "$(dirname "$3")")
     grep -q "Eviction.*$pod" || exit 2
@@ -50,4 +53,9 @@ test("restart.sh evicts no second pod while the first is not ready", async (t) =
   const { status, stderr, evicted } = await restart(t, ["True", "True", "True"], "False");
   assert.deepEqual([status, evicted], [1, ["flotilla-0"]]);
   assert.match(stderr, /flotilla-0 has not become ready/);
+});
+
+test("restart.sh repairs pods that are all down, although none becomes ready alone", async (t) => {
+  const { status, evicted } = await restart(t, ["False", "False", "False"], "True");
+  assert.deepEqual([status, evicted], [0, ["flotilla-0", "flotilla-1", "flotilla-2"]]);
 });

@@ -1,0 +1,8 @@
+apiVersion: v2
+name: flotilla
+description: A replicated key-value store
+type: application
+version: 0.3.0
+appVersion: "0.3.0"
+# The pods use the action `sleep` before they stop.
+kubeVersion: ">=1.30.0-0"

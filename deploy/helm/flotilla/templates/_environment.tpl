@@ -1,0 +1,78 @@
+{{/* The variables of a node in the set `set`. They do not depend on the number of nodes. */}}
+{{- define "flotilla.environment" -}}
+{{- $values := .root.Values -}}
+{{- $name := include "flotilla.name" .root -}}
+- name: FLOTILLA_NODE_ID
+  valueFrom: { fieldRef: { fieldPath: metadata.name } }
+{{- if not (hasKey $values.settings "FLOTILLA_ZONE") }}
+# Kubernetes 1.35 and later copy this label from the machine to its pods. Without it,
+# all nodes are in the same zone.
+- name: FLOTILLA_ZONE
+  valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+{{- end }}
+- name: FLOTILLA_HTTP_ADVERTISE
+  value: $(FLOTILLA_NODE_ID).{{ .set.name }}-peers:8080
+# Additional host names that clients may use: those of the service. If you use an
+# ingress, add its host names.
+- name: NAMESPACE
+  valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+- name: FLOTILLA_HTTP_ALLOWED_HOSTS
+  value: {{ .set.name }},{{ .set.name }}.$(NAMESPACE),.svc,.{{ $values.clusterDomain }}{{ range $values.tls.extraNames }},{{ . }}{{ end }}
+# All addresses of the pod, whether they are IPv6 or IPv4.
+- name: FLOTILLA_HTTP_HOST
+  value: "::"
+- name: FLOTILLA_PEER_HOST
+  value: "::"
+- name: FLOTILLA_TLS_DIR
+  value: /run/flotilla/tls
+- name: FLOTILLA_BOOTSTRAP_TOKEN_FILE
+  value: /run/flotilla/keys/token
+# For the command `flotilla` in this container.
+- name: FLOTILLA_CA
+  value: /run/flotilla/tls/ca.crt
+- name: FLOTILLA_TOKEN
+  value: "@/run/flotilla/keys/token"
+- name: FLOTILLA_PEER_ADVERTISE
+  value: $(FLOTILLA_NODE_ID).{{ .set.name }}-peers:7080
+{{- if .set.isReader }}
+- name: FLOTILLA_ROLE
+  value: reader
+- name: FLOTILLA_JOIN
+  value: {{ range $at := until 3 }}{{ if $at }},{{ end }}{{ $name }}-{{ $at }}.{{ $name }}-peers:7080{{ end }}
+{{- else }}
+# These nodes create the cluster. Pods with higher numbers join it.
+- name: FLOTILLA_INITIAL_CLUSTER
+  value: {{ range $at := until 3 }}{{ if $at }},{{ end }}{{ $name }}-{{ $at }}={{ $name }}-{{ $at }}.{{ $name }}-peers:7080{{ end }}
+{{- end }}
+- name: FLOTILLA_MEMORY_BUDGET
+  valueFrom: { resourceFieldRef: { resource: limits.memory, divisor: "1" } }
+{{- with $values.etcd.ports }}
+- name: FLOTILLA_ETCD_LISTEN
+  value: "{{ range $at, $each := . }}{{ if $at }},{{ end }}{{ $each.namespace }}={{ $each.port }}{{ end }}"
+{{- end }}
+{{- with $values.backups }}
+{{- if .target }}
+- name: FLOTILLA_BACKUP_TARGET
+  value: {{ .target | quote }}
+- name: FLOTILLA_BACKUP_INTERVAL
+  value: {{ .interval | quote }}
+- name: FLOTILLA_BACKUP_KEEP
+  value: {{ .keep | quote }}
+{{- end }}
+{{- if .keySecret }}
+- name: FLOTILLA_BACKUP_KEY_FILE
+  value: /run/flotilla/backup/backup-key
+{{- end }}
+{{- if .continuous }}
+- name: FLOTILLA_BACKUP_CONTINUOUS
+  value: "true"
+- name: FLOTILLA_BACKUP_CONTINUOUS_DAYS
+  value: {{ .continuousDays | quote }}
+{{- end }}
+{{- end }}
+{{- range $variable, $value := $values.settings }}
+- name: {{ $variable }}
+  {{- /* Helm reads numbers as floats, and would print a large one with an exponent. */}}
+  value: {{ ternary (int64 $value) $value (kindIs "float64" $value) | quote }}
+{{- end }}
+{{- end -}}

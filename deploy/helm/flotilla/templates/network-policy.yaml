@@ -1,0 +1,34 @@
+{{- if .Values.networkPolicy.enabled }}
+{{- $name := include "flotilla.name" . }}
+{{- $sets := (include "flotilla.sets" . | fromJson).sets }}
+{{- range $sets }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ .name }}
+  labels: { app.kubernetes.io/name: {{ .name }} }
+spec:
+  podSelector:
+    matchLabels: { app.kubernetes.io/name: {{ .name }} }
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{ port: http }{{ range $.Values.etcd.ports }}, { port: etcd-{{ .port }} }{{ end }}]
+      {{- with $.Values.networkPolicy.clients }}
+      from:
+        - podSelector:
+            matchExpressions:
+              - key: app.kubernetes.io/name
+                operator: In
+                values: [{{ $name }}, {{ $name }}-reader, {{ $name }}-hook]
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    # Only nodes may call the peer port.
+    - ports: [{ port: peers }]
+      from:
+        {{- range $sets }}
+        - podSelector:
+            matchLabels: { app.kubernetes.io/name: {{ .name }} }
+        {{- end }}
+{{- end }}
+{{- end }}

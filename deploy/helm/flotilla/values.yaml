@@ -1,0 +1,98 @@
+# docs/kubernetes.md explains these values. Values that the schema does not know are refused.
+
+# Number of nodes that vote, from 3 to 32. Lowering it first moves the data off the highest nodes.
+nodes: 3
+
+image:
+  repository: flotilla
+  # Default: the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of secrets for a private registry.
+  pullSecrets: []
+
+# The volume of each node. Kubernetes refuses to change these two values after the installation.
+storage:
+  size: 10Gi
+  # Default: the default class of the cluster.
+  className: ""
+
+# The memory limit of each node's container, which is also its --memory-budget.
+memory: 1Gi
+requests: { cpu: 500m, memory: 512Mi }
+
+tls:
+  # chart:        the chart creates an authority, and each pod gets a certificate at its start.
+  # cert-manager: cert-manager issues and renews one certificate for all pods.
+  # secret:       you provide that certificate in `existingSecret`.
+  source: chart
+  # A secret with tls.crt, tls.key and ca.crt. Default: NAME-tls.
+  existingSecret: ""
+  # An issuer of cert-manager, such as { name: company, kind: ClusterIssuer }. Default: a new one.
+  issuerRef: {}
+  # Further host names under which clients reach the nodes, such as that of an ingress.
+  extraNames: []
+
+token:
+  # A secret whose entry `token` is the first administrator's token. Default: a random token.
+  existingSecret: ""
+  # A secret whose entry `token` lets the chart remove nodes. Default: the first token, which is
+  # valid only until another administrator has one.
+  adminSecret: ""
+
+backups:
+  # Turns scheduled backups on: s3://bucket/path, or a folder below /var/backups/flotilla.
+  target: ""
+  interval: 24h
+  keep: 7
+  # Also stores every change, so that any second of the last `continuousDays` can be restored.
+  continuous: false
+  continuousDays: 7
+  # A ReadWriteMany claim, which all pods mount at /var/backups/flotilla.
+  existingClaim: ""
+  # A secret with variables such as AWS_ACCESS_KEY_ID. Default: NAME-backups, if it exists.
+  environmentSecret: ""
+  # A secret whose entry `backup-key` encrypts the backups.
+  keySecret: ""
+
+# Nodes that receive every shard and never vote. Clients reach them at the service NAME-reader.
+readers:
+  count: 0
+  nodeSelector: {}
+  tolerations: []
+
+etcd:
+  # Ports for clients of etcd, such as [{ namespace: default, port: 2379 }].
+  ports: []
+
+monitoring:
+  # Creates a ServiceMonitor for the Prometheus operator.
+  enabled: false
+  interval: 15s
+  labels: {}
+  # A secret whose entry `token` has the permission `metrics`. Default: NAME-monitoring.
+  existingSecret: ""
+
+networkPolicy:
+  # Only nodes may call the peer port.
+  enabled: true
+  # Who may call the ports for clients, as in `from` of a NetworkPolicy. Default: everybody.
+  clients: []
+
+disruptionBudget:
+  # Lets evictions take only one node at a time.
+  enabled: true
+
+rollout:
+  # Replaces pods and removes nodes during `helm upgrade`. Without it, both are your task.
+  enabled: true
+  # Time limit for the start of one pod, and for the removal of one node.
+  stepSeconds: 600
+
+# Further variables of docs/configuration.md, such as { FLOTILLA_LOG_FORMAT: json }.
+settings: {}
+
+clusterDomain: cluster.local
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}

@@ -1,0 +1,23 @@
+# Turns on every part of the chart that needs no other software.
+nodes: 5
+image: { pullSecrets: [registry] }
+storage: { size: 20Gi, className: fast }
+memory: 2Gi
+tls: { extraNames: [store.example.com] }
+token: { adminSecret: administrator }
+backups:
+  target: /var/backups/flotilla/scheduled
+  continuous: true
+  existingClaim: backups
+  environmentSecret: bucket
+  keySecret: backup-key
+readers:
+  count: 2
+  nodeSelector: { topology.kubernetes.io/zone: far }
+  tolerations: [{ key: far, operator: Exists }]
+etcd: { ports: [{ namespace: default, port: 2379 }, { namespace: other, port: 2479 }] }
+networkPolicy: { clients: [{ podSelector: { matchLabels: { app: shop } } }] }
+settings: { FLOTILLA_LOG_FORMAT: json, FLOTILLA_LOG_DISK_BYTES: 2000000000, FLOTILLA_ZONE: near }
+nodeSelector: { disk: fast }
+tolerations: [{ key: store, operator: Exists }]
+podAnnotations: { team: shop }

@@ -1,0 +1,143 @@
+import assert from "node:assert/strict";
+import { readFile, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { test } from "node:test";
+import { parseAllDocuments } from "yaml";
+import { plainManifests } from "../../scripts/manifests.ts";
+import { readConfig } from "../../server/base/config/config.ts";
+import { ApiServer } from "../ecosystem/support/api-server.ts";
+import { pathOf, Programs, waitMs, whyMissing } from "../ecosystem/support/programs.ts";
+import { startEtcd } from "../ecosystem/support/servers.ts";
+import { runWell } from "../ops/support/run.ts";
+import { root } from "../tiers.ts";
+import { previousCommit } from "./images.ts";
+import { chart, Release } from "./release.ts";
+
+/** The fields of rendered objects that the tests read. */
+interface Rendered {
+  readonly kind: string;
+  readonly metadata: { readonly name: string };
+  readonly spec: { readonly template: { readonly spec: PodSpec } };
+}
+
+interface PodSpec {
+  readonly containers: readonly { readonly env: readonly { name: string; value?: string }[] }[];
+}
+
+const helmPath = pathOf("kubernetes-helm", "helm");
+const skip = whyMissing("kubernetes-helm", "helm");
+const skipServer =
+  skip ||
+  whyMissing("etcd") ||
+  whyMissing("kubernetes-server", "kube-apiserver") ||
+  whyMissing("kubernetes-client", "kubectl");
+const allValues = `--values=${join(import.meta.dirname, "all-values.yaml")}`;
+
+/** Runs a command of Helm that needs no cluster. */
+function helm(...args: string[]): Promise<string> {
+  return runWell(helmPath, [...args, "--kube-version=1.34.0"], { timeoutMs: waitMs });
+}
+
+async function render(kind: string, ...flags: string[]): Promise<readonly Rendered[]> {
+  return parseAllDocuments(await helm("template", "flotilla", chart, ...flags))
+    .map((document) => document.toJS() as Rendered)
+    .filter((object) => object.kind === kind);
+}
+
+test("helm lint accepts the chart", { skip }, async () => {
+  await helm("lint", "--strict", chart);
+  await helm("lint", "--strict", chart, allValues, "--set=monitoring.enabled=true");
+});
+
+test("the plain manifests are those that scripts/manifests.ts generates", { skip }, async () => {
+  for (const [path, text] of await plainManifests(helmPath)) {
+    assert.equal(await readFile(path, "utf8"), text, `run scripts/manifests.ts for ${path}`);
+  }
+});
+
+test("values that cannot work are refused", { skip }, async () => {
+  const cases = [
+    ["nodes=2", /nodes/],
+    ["node=5", /node/],
+    ["memory=1G", /memory/],
+    ["backups.continuous=true", /need backups.target/],
+    ["backups.target=/var/backups/flotilla", /needs backups.existingClaim/],
+    ["tls.existingSecret=own", /needs tls.source=secret/],
+  ] as const;
+  for (const [value, message] of cases) {
+    await assert.rejects(render("", `--set=${value}`), ({ message: text }: Error) =>
+      message.test(text.replace(/.*? ended with/, "")),
+    );
+  }
+});
+
+test("voters and readers accept their variables", { skip }, async () => {
+  const sets = await render("StatefulSet", allValues);
+  assert.equal(sets.length, 2);
+  for (const { metadata, spec } of sets) {
+    const environment: Record<string, string> = {
+      FLOTILLA_NODE_ID: `${metadata.name}-0`,
+      NAMESPACE: "default",
+    };
+    for (const { name, value } of spec.template.spec.containers[0]?.env ?? []) {
+      if (value !== undefined) {
+        environment[name] = value.replaceAll(/\$\((\w+)\)/g, (_, at) => environment[at] ?? "?");
+      }
+    }
+    assert.equal(environment["FLOTILLA_BACKUP_CONTINUOUS"], "true");
+    const reading = readConfig([], environment, "1.2.3");
+    assert.equal(reading.type, "config", JSON.stringify(reading));
+  }
+});
+
+test("another number of nodes restarts no pod", { skip }, async () => {
+  const [three] = await render("StatefulSet");
+  const [five] = await render("StatefulSet", "--set=nodes=5,readers.count=1");
+  assert.deepEqual(five?.spec.template, three?.spec.template ?? assert.fail());
+});
+
+test("a real kube-apiserver", { skip: skipServer }, async (t) => {
+  const programs = await Programs.open(t);
+  const api = await ApiServer.start(programs, [await startEtcd(programs)], []);
+  await writeFile(join(programs.directory, "kubeconfig"), api.kubeconfig);
+  const releaseIn = async (name: string): Promise<Release> => {
+    const labels = { "pod-security.kubernetes.io/warn": "restricted" };
+    await api.must("POST", "/api/v1/namespaces", { metadata: { name, labels } });
+    return new Release(programs, "flotilla", name);
+  };
+  const apply = async (release: Release, text: string): Promise<void> => {
+    await writeFile(join(programs.directory, "objects.yml"), text);
+    await release.kubectl("apply", "--warnings-as-errors", "--filename=objects.yml");
+  };
+
+  await t.test("accepts all objects without a warning, and their pods as restricted", async () => {
+    const release = await releaseIn("all");
+    const text = await helm("template", "shop", chart, "--namespace=all", allValues);
+    await apply(release, text);
+    await assert.rejects(apply(release, text.replace("minReadySeconds", "minReady")), /minReady/);
+  });
+
+  await t.test("keeps the token and the authority in an upgrade", async () => {
+    const release = await releaseIn("secrets");
+    const secrets = (): Promise<string> =>
+      release.kubectl("get", "secrets", "flotilla", "flotilla-ca", "--output=jsonpath={..data}");
+    await release.helm("--no-hooks");
+    const first = await secrets();
+    await release.helm("--no-hooks", "--set=nodes=5");
+    assert.match(first, /token.*ca\.key/);
+    assert.equal(await secrets(), first);
+  });
+
+  await t.test("changes the objects of 0.2.0 in place, with kubectl and with Helm", async () => {
+    const release = await releaseIn("previous");
+    const path = "deploy/kubernetes/flotilla.yml";
+    const ids = (): Promise<string> =>
+      release.kubectl("get", "statefulsets,services,pdb,netpol", "--output=jsonpath={..uid}");
+    await apply(release, await release.run("git", "-C", root, "show", `${previousCommit}:${path}`));
+    const before = await ids();
+    await apply(release, await readFile(join(root, path), "utf8"));
+    const values = "--set=tls.source=secret,token.existingSecret=flotilla";
+    await release.helm("--no-hooks", "--take-ownership", "--force-conflicts", values);
+    assert.equal(await ids(), before);
+  });
+});
