@@ -89,6 +89,7 @@ export class Authority {
   /** Issues a TLS certificate for a server or a client, with a new key. */
   async issue({ names, nodes, days, user }: Subject): Promise<Issued> {
     const keys = await newKeys();
+    const keyId = this.#parsed.getExtension(SubjectKeyIdentifierExtension)?.keyId;
     const uris = nodes.map((node) => ({ type: "url" as const, value: nodeUri(node) }));
     const created = await X509CertificateGenerator.create({
       subject: [{ CN: [user ?? nodes[0]?.id ?? names[0] ?? "client"] }],
@@ -110,7 +111,10 @@ export class Authority {
             ]
           : [new ExtendedKeyUsageExtension([ExtendedKeyUsage.clientAuth])]),
         await SubjectKeyIdentifierExtension.create(keys.publicKey),
-        await AuthorityKeyIdentifierExtension.create(this.#parsed),
+        // Other programs derive the id of an authority's key in other ways.
+        keyId === undefined
+          ? await AuthorityKeyIdentifierExtension.create(this.#parsed)
+          : new AuthorityKeyIdentifierExtension(keyId),
       ],
     });
     return { certificate: pem(created), key: await pemOfKey(keys.privateKey) };

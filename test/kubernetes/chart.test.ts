@@ -1,8 +1,10 @@
 import assert from "node:assert/strict";
+import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { parseAllDocuments } from "yaml";
+import { Authority } from "../../scripts/lib/authority.ts";
 import { plainManifests } from "../../scripts/manifests.ts";
 import { readConfig } from "../../server/base/config/config.ts";
 import { ApiServer } from "../ecosystem/support/api-server.ts";
@@ -17,6 +19,7 @@ import { chart, Release } from "./release.ts";
 interface Rendered {
   readonly kind: string;
   readonly metadata: { readonly name: string };
+  readonly data: Readonly<Record<string, string>>;
   readonly spec: { readonly template: { readonly spec: PodSpec } };
 }
 
@@ -88,6 +91,15 @@ test("voters and readers accept their variables", { skip }, async () => {
     const reading = readConfig([], environment, "1.2.3");
     assert.equal(reading.type, "config", JSON.stringify(reading));
   }
+});
+
+test("the chart's authority can issue the certificate of a pod", { skip }, async () => {
+  const { data } = (await render("Secret")).find((each) => "ca.key" in each.data) ?? assert.fail();
+  const key = createPrivateKey(atob(data["ca.key"] ?? "")).export({ type: "pkcs8", format: "pem" });
+  const authority = await Authority.open({ certificate: atob(data["ca.crt"] ?? ""), key });
+  const { certificate } = await authority.issue({ names: ["flotilla"], nodes: [], days: 1 });
+  const issuer = new X509Certificate(authority.certificate);
+  assert.ok(new X509Certificate(certificate).checkIssued(issuer));
 });
 
 test("another number of nodes restarts no pod", { skip }, async () => {
