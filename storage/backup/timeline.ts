@@ -127,9 +127,9 @@ export async function expireChain(
   const pivot = oldest?.bases.findLast(({ manifest }) => takenAtMs(manifest) <= sinceMs);
   const first =
     oldest && pivot ? await firstSegmentAfter(oldest, pivot.manifest, work.signal) : null;
-  // Without a readable segment, a chain that grows is only beginning.
-  const before =
-    first ?? (oldest === stretches[0] && (oldest || isLive) ? 0 : oldest?.first) ?? Infinity;
+  // Without a readable segment, a chain is only beginning, or its age is unknown.
+  const mustStay = oldest || isLive || numbers.length > 1;
+  const before = first ?? (oldest === stretches[0] && mustStay ? 0 : oldest?.first) ?? Infinity;
   for (const number of numbers.filter((each) => each < before)) {
     await deleteBackup(segmentTarget(chain, number), work.signal);
     work.onProgress();

@@ -9,7 +9,7 @@ const unitsMs: Readonly<Record<string, number>> = {
 const dayMs = 86_400_000;
 const agoPattern = /^((?:\d{1,9} ?[smhd] ?)+) ?ago$/i;
 const timePattern =
-  /^(?:(\d{4}-\d\d-\d\d)[ T])?(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d{1,9}))?)? ?(Z|UTC|[+-]\d\d:?\d\d)?$/i;
+  /^(?:(\d{4}-\d\d-\d\d)[ T])?(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d{1,9}))?)? ?(Z|UTC|[+-][01]\d:?[0-5]\d)?$/i;
 const forms = `"2026-03-03 10:41", 2026-03-03T10:41:00Z, 10:41, "15m ago" or latest`;
 
 /**

@@ -41,6 +41,31 @@ export function newestOf(points: readonly Point[], { prefers }: ClusterChoice): 
   return points.findLast(({ base }) => prefers(base.manifest.cluster_id)) ?? points.at(-1);
 }
 
+/** Like `newestOf`, but throws if another cluster that fits as well has run at the same time. */
+export function latestOf(points: readonly Point[], choice: ClusterChoice): Point | undefined {
+  const idOf = (point?: Point) => point?.base.manifest.cluster_id ?? "";
+  const newest = newestOf(points, choice);
+  const id = idOf(newest);
+  const own = points.filter((it) => idOf(it) === id);
+  const sinceMs = Math.min(
+    ...own.map((it) => takenAtMs((it.stretch?.bases[0] ?? it.base).manifest)),
+  );
+  const rivals = points.filter(
+    (it) => it.atMs >= sinceMs && choice.prefers(idOf(it)) === choice.prefers(id),
+  );
+  refuseSeveral(rivals);
+  return newest;
+}
+
+function refuseSeveral(points: readonly Point[]): void {
+  const ids = [...new Set(points.map(({ base }) => base.manifest.cluster_id))];
+  if (ids.length > 1) {
+    throw new UsageError(
+      `the target has that moment of several clusters: add --cluster with one of ${ids.join(", ")}`,
+    );
+  }
+}
+
 /** Returns the way to restore a moment, or null. Throws if several clusters have one. */
 export function pointAt(survey: TargetSurvey, atMs: number, choice: ClusterChoice): Point | null {
   const all = bordersOf(survey, choice).flatMap((border): Point[] => {
@@ -53,12 +78,7 @@ export function pointAt(survey: TargetSurvey, atMs: number, choice: ClusterChoic
   });
   const preferred = all.filter(({ base }) => choice.prefers(base.manifest.cluster_id));
   const points = preferred.length > 0 ? preferred : all;
-  const ids = [...new Set(points.map(({ base }) => base.manifest.cluster_id))];
-  if (ids.length > 1) {
-    throw new UsageError(
-      `the target has that moment of several clusters: add --cluster with one of ${ids.join(", ")}`,
-    );
-  }
+  refuseSeveral(points);
   return points.find(({ stretch }) => stretch === null) ?? points.at(-1) ?? null;
 }
 

@@ -9,11 +9,11 @@ const skewMs = 250;
 
 /**
  * Returns the lines that say how to undo a deletion which begins after this call. Returns null
- * without continuous backup, and if the client may not ask.
+ * unless continuous backup works, and if the client may not ask.
  */
 export async function undoOfDeletion(caller: Caller, prefix: string): Promise<string | null> {
   const { schedule, continuous } = (await readBackups(caller, { timeout: "2s" })) ?? {};
-  if (!schedule || !continuous?.pointAt) {
+  if (!schedule || !continuous?.pointAt || continuous.waiting !== null) {
     return null;
   }
   await sleep(skewMs, caller.closing);

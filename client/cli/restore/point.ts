@@ -17,6 +17,7 @@ import { momentText, parseMoment } from "../backup/moment.ts";
 import {
   bordersOf,
   type ClusterChoice,
+  latestOf,
   newestOf,
   noPoint,
   type Point,
@@ -49,8 +50,9 @@ export async function findPoint(
       const whose = choice.given === undefined ? "" : ` of the cluster ${choice.given}`;
       throw new Exit(exitCodes.notFound, `${target.name} has no complete backup${whose}`);
     }
-    const point = atMs === null ? newest : pointAt(survey, atMs, choice);
-    if (point !== null) {
+    const point =
+      atMs === null ? latestOf(bordersOf(survey, choice), choice) : pointAt(survey, atMs, choice);
+    if (point) {
       noteProblems(atMs === null ? survey : null);
       note(
         `Restoring the cluster ${point.base.manifest.cluster_id} as of ${momentText(point.atMs)}.`,

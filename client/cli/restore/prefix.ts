@@ -74,6 +74,15 @@ export async function restoreExactly(
 ): Promise<void> {
   const { backup_id: id, taken_at: takenAt } = backup.manifest;
   const facts = { backup_id: id, taken_at: takenAt, dry_run: input.has("dryRun") };
+  const isWanted = wanted(Buffer.from(prefix));
+  // A wrong prefix or moment must not delete all keys.
+  if ((await countOf(backup, isWanted)) === 0) {
+    const why = `no key began with "${prefix}" at ${takenAt}, so nothing was changed`;
+    throw new Exit(
+      exitCodes.notFound,
+      `${why}. \`flotilla del --prefix\` deletes the present ones.`,
+    );
+  }
   const difference = new Difference(client, backup, prefix);
   await difference.read();
   if (facts.dry_run) {
@@ -98,7 +107,7 @@ export async function restoreExactly(
     prefix,
     on_conflict: "overwrite",
   });
-  const pass = { title: "Restored", path, isWanted: wanted(Buffer.from(prefix)) };
+  const pass = { title: "Restored", path, isWanted };
   const counts = await send(caller, backup, pass).catch(withAdvice);
   const { deleted, kept } = await difference.deleteOthers().catch(withAdvice);
   noteUngrouped(counts.ungrouped_keys);

@@ -105,6 +105,12 @@ async function withSource(
   // An empty cluster wants the data of another one, and a running cluster its own.
   const prefers = (id: string): boolean => (id === ownId) !== isWhole;
   const point = await findPoint(target, at, { given: input.text("cluster"), prefers });
+  const { cluster_id: id } = point.base.manifest;
+  if (input.has("exact") && id !== ownId && !input.has("cluster")) {
+    throw new UsageError(
+      `that is another cluster than this one: add --cluster ${id} if you mean it`,
+    );
+  }
   await withPoint(point, key, (backup) => use(backup, point.base.target));
 }
 
@@ -129,6 +135,9 @@ function selectionOf(input: Input): Selection | null {
   }
   if (input.has("exact")) {
     input.refuse(["onConflict"], "does not go with --exact, which overwrites");
+    if (prefix === "") {
+      throw new UsageError("--exact needs a prefix that is not empty");
+    }
   }
   if (input.has("keepTokens") || input.has("recoverAdministrator")) {
     throw new UsageError("--prefix restores no users, so it takes no options for their tokens");

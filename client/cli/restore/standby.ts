@@ -20,7 +20,7 @@ import { after, sleep } from "../../time.ts";
 import { paths, pathWith } from "../../wire.ts";
 import { keyOf, targetOf } from "../backup/arguments.ts";
 import { momentText } from "../backup/moment.ts";
-import { bordersOf, type ClusterChoice, newestOf, type Point } from "../backup/points.ts";
+import { bordersOf, type ClusterChoice, latestOf, type Point } from "../backup/points.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { formatOf, note, print, report, timeText } from "../output.ts";
@@ -50,16 +50,17 @@ const segmentsAtOnce = 100;
 export async function follow(input: Input, caller: Caller): Promise<void> {
   const ends = { input, caller, target: await targetOf(input, "read"), key: await keyOf(input) };
   let [chain, follower] = await attach(ends, false);
+  let [mustSearch, mustLoad] = [false, false];
   for (let [looks, complaint] = [0, ""]; ; await sleep(lookMs, caller.closing)) {
     try {
-      looks = (await catchUp(input, chain, follower)) ? 0 : looks + 1;
-      if (
-        looks % looksPerSearch === looksPerSearch - 1 &&
-        (await isOvertaken(ends, chain, follower))
-      ) {
+      mustLoad ||= mustSearch && (await isOvertaken(ends, chain, follower));
+      if (mustLoad) {
         note("The continuous backup has a gap, so the standby is loaded anew.");
         [chain, follower] = await attach(ends, true);
+        mustLoad = false;
       }
+      looks = (await catchUp(input, chain, follower)) ? 0 : looks + 1;
+      mustSearch = looks % looksPerSearch === looksPerSearch - 1;
       await follower.report();
       complaint = "";
     } catch (error) {
@@ -80,13 +81,7 @@ export async function follow(input: Input, caller: Caller): Promise<void> {
         note(`Trying again: ${(complaint = text)}`);
       }
       // A segment that stays damaged is overtaken by the next base.
-      if (
-        error instanceof BackupError &&
-        error.code !== "target" &&
-        (await isOvertaken(ends, chain, follower))
-      ) {
-        [chain, follower] = await attach(ends, true);
-      }
+      mustSearch = error instanceof BackupError && error.code !== "target";
     }
   }
 }
@@ -119,7 +114,7 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
     });
     if (!input.has("allowOlder") && (await isOvertaken(ends, chain, follower))) {
       throw new Error(
-        `the standby has the state of ${momentText(follower.pointMs)}, but the target has a newer one after a gap. Run \`flotilla restore TARGET --follow\` until it has that, or add --allow-older.`,
+        `the standby has the state of ${momentText(follower.pointMs)}, but the target has a newer one after a gap. Run \`flotilla restore TARGET --follow\` again until it has that, or add --allow-older.`,
       );
     }
     await follower.report();
@@ -252,7 +247,7 @@ async function isOvertaken(ends: Ends, chain: Chain, follower: Follower): Promis
 
 async function newestPoint({ target }: Ends, choice: ClusterChoice): Promise<Point | undefined> {
   const points = bordersOf(await surveyTarget(target), choice);
-  return newestOf(
+  return latestOf(
     points.filter(({ stretch }) => stretch !== null),
     choice,
   );

@@ -67,12 +67,14 @@ export class LastChanges {
   /** Reads and checks the segments as far as the moment needs them. */
   static async find(segments: Segments, terms: FoldTerms): Promise<LastChanges> {
     const found = new LastChanges(segments, terms);
-    let before = null;
+    let before: OpenSegment | null = null;
     for await (const segment of readSegments(segments, numbersOf(segments))) {
       const { manifest } = segment;
-      checkSuccessor(before, manifest);
-      await found.#add(segment);
-      before = manifest;
+      checkSuccessor(before?.manifest ?? null, manifest);
+      if (before !== null) {
+        await found.#add(before, await found.#ceilingOf(before, segment));
+      }
+      before = segment;
       terms.onSegment?.();
       if (
         !terms.isWhole &&
@@ -82,10 +84,25 @@ export class LastChanges {
         break;
       }
     }
+    if (before !== null) {
+      await found.#add(before, Infinity);
+    }
     return found;
   }
 
-  async #add(segment: OpenSegment): Promise<void> {
+  /**
+   * Returns the highest revision of native keys that counts in a segment. A segment has the time at
+   * which the shards were asked, so the last one before the moment may have changes after it.
+   */
+  async #ceilingOf(segment: OpenSegment, next: OpenSegment): Promise<number> {
+    if (this.#terms.isWhole || takenAtMs(next.manifest) <= this.#terms.atMs) {
+      return Infinity;
+    }
+    const bounds = [await this.#boundsIn(segment), await this.#boundsIn(next)];
+    return Math.max(...bounds.map((each) => each.get(0) ?? 0));
+  }
+
+  async #add(segment: OpenSegment, ceiling: number): Promise<void> {
     const { manifest, number } = segment;
     const { atMs, baseRevision } = this.#terms;
     const isAfterBase = manifest.revision > baseRevision;
@@ -100,7 +117,7 @@ export class LastChanges {
       const ordinal = this.#count++;
       // Before the base, the name of a namespace may have belonged to another one.
       if (
-        (namespace === 0 || isAfterBase) &&
+        (namespace === 0 ? change.revision <= ceiling : isAfterBase) &&
         (!bounds || change.revision <= (bounds.get(namespace) ?? 0))
       ) {
         this.#take(record, ordinal)?.segments.set(number, first);

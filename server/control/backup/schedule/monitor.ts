@@ -37,6 +37,7 @@ export interface MonitorOptions
     | "backupInterval"
     | "backupKeep"
     | "backupTimeout"
+    | "backupContinuous"
     | "backupContinuousDays"
   >;
   /** Null if this node takes no backups. */
@@ -95,7 +96,8 @@ export class BackupMonitor implements BackupHistory {
         nodeId: config.nodeId,
         intervalMs: config.backupInterval,
         keep: config.backupKeep,
-        continuousMs: config.backupContinuousDays * 86_400_000,
+        // A node without the setting does not know the retention, so it keeps all segments.
+        continuousMs: config.backupContinuous ? config.backupContinuousDays * 86_400_000 : Infinity,
         timeoutMs: config.backupTimeout,
         clusterId: () => map()?.clusterId ?? "",
         epoch: () => map()?.epoch ?? 0,

@@ -1,0 +1,91 @@
+import assert from "node:assert/strict";
+import { readdir, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { test, type TestContext } from "node:test";
+import { findPoint, withPoint } from "../../client/cli/restore/point.ts";
+import { Revision } from "../../cluster/types.ts";
+import { chainName, segmentId } from "../../storage/backup/chains.ts";
+import { noRecords } from "../../storage/backup/counts.ts";
+import { DirectoryTarget } from "../../storage/backup/directory-target.ts";
+import { surveyTarget } from "../../storage/backup/inventory.ts";
+import { type BackupRecord, blockOf } from "../../storage/backup/records.ts";
+import { expireChain } from "../../storage/backup/timeline.ts";
+import { writeBackup } from "../../storage/backup/write.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+
+const anyCluster = { given: undefined, prefers: () => true };
+const work = { signal: new AbortController().signal, onProgress: () => {} };
+
+/** Writes an empty base, and a segment each second. It has a put for each time in its list. */
+async function writeChain(
+  folder: string,
+  clusterId: string,
+  times: readonly (readonly number[])[],
+) {
+  const [target, chain] = [new DirectoryTarget(folder), chainName(clusterId, 1)];
+  const write = (path: string, backupId: string, at: number, records: BackupRecord[]) => {
+    const head = { backupId, clusterId, takenAtMs: 1000 * at, revision: Revision(10 * at) };
+    const begin = { type: "begin", ...head, featureLevel: 4, shards: [] } as const;
+    const access = { type: "access", isOn: false, epoch: 0 } as const;
+    const all = [begin, access, ...records, { type: "end", ...noRecords } as const];
+    return writeBackup(new DirectoryTarget(join(folder, path)), all.map(blockOf));
+  };
+  await write(`base-${clusterId}`, "base", 1, []);
+  for (const [at, own] of [[], ...times].entries()) {
+    const changes = own.map((atMs, place): BackupRecord => {
+      const [key, revision] = [Buffer.from(`${atMs}`), Revision(10 * at + 1 + place)];
+      const revisions = { createRevision: revision, modRevision: revision, version: 1 };
+      const record = { value: key, contentType: "", ttlMs: null, ...revisions };
+      const change = { key, revision, kind: "put", home: null, group: null, record } as const;
+      return { type: "change", namespace: 0, atMs, change: { type: "key", ...change } };
+    });
+    changes.push({
+      ...{ type: "segment", afterRevision: Math.max(10, 10 * at), firstRevision: 10, era: 0 },
+      ...{ accessEpoch: 0, lastMove: 0, shards: [1], nextShard: 2, namespaces: [] },
+      ...{ baseRevision: 10, changesSinceBase: 0 },
+    });
+    await write(`${chain}/00000000${at + 1}`, segmentId(chain, at + 1), at + 1, changes);
+  }
+  return { target, segments: join(folder, chain) };
+}
+
+async function keysAt(context: TestContext, times: number[][], atMs: number): Promise<string[]> {
+  const { target } = await writeChain(await temporaryDirectory(context), "a", times);
+  const point = await findPoint(target, new Date(atMs).toISOString(), anyCluster);
+  const batches = await withPoint(point, null, (backup) => Array.fromAsync(backup.batches()));
+  const records = batches.flatMap((batch) => batch.records);
+  return records.flatMap((it) => (it.type === "key" ? Buffer.from(it.key).toString() : []));
+}
+
+test("a moment lacks the later changes of a segment whose shards answered late", async (context) => {
+  assert.deepEqual(await keysAt(context, [[1900, 2600], [2700]], 2300), ["1900"]);
+});
+
+test("a moment has all revisions below one that it has, whatever their clocks say", async (context) => {
+  assert.deepEqual(await keysAt(context, [[2600], [2200, 2700]], 2300), ["2600", "2200"]);
+});
+
+test("`latest` does not choose between clusters that have run at the same time", async (context) => {
+  const folder = await temporaryDirectory(context);
+  await writeChain(folder, "a", [[1500]]);
+  const { target } = await writeChain(folder, "b", [[1500], [2500]]);
+  await assert.rejects(findPoint(target, "latest", anyCluster), /add --cluster/);
+  assert.equal((await findPoint(target, "latest", { ...anyCluster, given: "a" })).atMs, 2000);
+});
+
+test("retention deletes only a chain that has ended and is known to be old", async (context) => {
+  const left = async (sinceMs: number, isLive: boolean, isReadable = true) => {
+    const folder = await temporaryDirectory(context);
+    const { target, segments } = await writeChain(folder, "a", [[1500], [2500]]);
+    for (const name of isReadable ? [] : await readdir(segments)) {
+      await writeFile(join(segments, name, "manifest.json"), "{");
+    }
+    const [chain = assert.fail()] = (await surveyTarget(target)).chains;
+    const bases = await expireChain(chain, { sinceMs, isLive }, work);
+    return [(await readdir(segments).catch(() => [])).length, ...bases];
+  };
+  assert.deepEqual(await left(2500, false), [2, "base-a"]);
+  assert.deepEqual(await left(9000, true), [2, "base-a"]);
+  assert.deepEqual(await left(9000, false), [0]);
+  assert.deepEqual(await left(9000, false, false), [3]);
+});

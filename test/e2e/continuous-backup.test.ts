@@ -1,0 +1,249 @@
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { cp, mkdtemp, readdir, rename, rm, truncate, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test, type TestContext } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
+import { Etcd3 } from "etcd3";
+import { Flotilla } from "../../client/index.ts";
+import { flotillaWith } from "../backup/shell.ts";
+import { freePorts, startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { root } from "../tiers.ts";
+
+const patienceMs = 60_000;
+/** With `FLOTILLA_UNDO_KEYS=10000`, this is the figure of the manual. */
+const keyCount = Number(process.env["FLOTILLA_UNDO_KEYS"] ?? 300);
+const large = randomBytes(3 * 2 ** 20);
+
+/** Starts a cluster of one node, with a client and a client of its namespace `shop`. */
+async function startNode(context: TestContext, shards: number, flags: readonly string[] = []) {
+  const port = await freePorts(1);
+  const options = { nodes: 1, shards, replicationFactor: 1, flags, etcdBasePorts: { shop: port } };
+  const { cluster, urls } = await startCluster(context, options);
+  const client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  const etcd = new Etcd3({ hosts: `127.0.0.1:${port}` });
+  context.after(() => (etcd.close(), client.close()));
+  return { cluster, client, etcd, url: urls.join(), endpoints: `--endpoints=${urls.join()}` };
+}
+
+async function startSource(context: TestContext) {
+  const folder = await mkdtemp(join(tmpdir(), "flotilla-archive-"));
+  const [target, keyFile] = [join(folder, "backups"), join(folder, "key")];
+  await writeFile(keyFile, randomBytes(32).toString("hex"));
+  const flags = [`--backup-target=${target}`, `--backup-key-file=${keyFile}`];
+  flags.push("--backup-continuous", "--backup-segment-interval=200ms", "--backup-feed-bytes=4MiB");
+  const node = await startNode(context, 3, flags);
+  // After the node has stopped, which would write into it.
+  context.after(() => rm(folder, { recursive: true, force: true }));
+  const env = { FLOTILLA_BACKUP_KEY_FILE: keyFile, TZ: "Europe/Berlin" };
+  const run = flotillaWith(folder, env);
+  const flotilla = async (expected: number, ...words: string[]) => {
+    const { code, stdout, stderr } = await run(...words);
+    assert.equal(code, expected, `${words.join(" ")}\n${stdout}${stderr}`);
+    return stdout + stderr;
+  };
+  /** Waits until the present state is in the target. Returns a moment that has this state. */
+  const archived = async () => {
+    const at = new Date(Date.now() + 5);
+    await eventually("a newer point", patienceMs, async () => {
+      const { continuous } = await node.client.backupStatus();
+      return continuous?.pointAt && continuous.pointAt > at ? true : null;
+    });
+    return at.toISOString();
+  };
+  const chains = async () => (await readdir(target)).filter((name) => name.startsWith("changes-"));
+  await archived();
+  return { ...node, folder, target, env, flotilla, archived, chains };
+}
+
+async function contentOf(client: Flotilla, prefix = "") {
+  const entries = await Array.fromAsync(client.list({ prefix, consistency: "snapshot" }));
+  return entries.filter(({ key }) => key !== "film").map((it) => `${it.key}=${it.text()}`);
+}
+
+async function filmOf(url: string) {
+  return Buffer.from(await (await fetch(`${url}/v1/kv/film`)).arrayBuffer());
+}
+
+test("With continuous backup,", async (context) => {
+  const source = await startSource(context);
+  const { client, etcd, target, flotilla, archived, endpoints } = source;
+  await client.namespaces.create("shop");
+  await etcd.put("price").value("1");
+  await client.put("film", large);
+  await client.put("session", "alive", { ttl: "1h" });
+  await client.touch("session", "9h");
+  for (let first = 0; first < keyCount; first += 100) {
+    await Promise.all(Array.from({ length: 100 }, (_, at) => client.put(`a/${first + at}`, "old")));
+  }
+  await client.put("a/7", "newer");
+  const [before, content] = [await archived(), await contentOf(client)];
+
+  await context.test("the command that a deletion prints brings back its keys", async () => {
+    const kept = await contentOf(client, "a/");
+    const said = await flotilla(0, endpoints, "del", "--prefix", "a/", "--yes");
+    const undo = /flotilla (restore .*--exact)/.exec(said)?.[1] ?? assert.fail(said);
+    await Promise.all([client.put("a/1", "later"), client.put("a/new", "1"), client.put("b", "1")]);
+    const words = [endpoints, ...undo.replaceAll("'", "").split(" ")];
+    const plain = words.filter((word, at) => ![word, words[at - 1]].includes("--key-file"));
+    assert.match(await flotilla(0, ...plain, "--dry-run"), /Europe\/Berlin/);
+    assert.deepEqual(await contentOf(client, "a/"), ["a/1=later", "a/new=1"]);
+    await flotilla(0, ...plain);
+    assert.deepEqual(await contentOf(client, "a/"), kept);
+    assert.equal((await client.get("b"))?.text(), "1");
+  });
+
+  await context.test("an undo that would only delete is refused", async () => {
+    const words = [endpoints, "restore", target, "--at", before, "--exact", "--prefix"];
+    assert.match(await flotilla(3, ...words, "b"), /no key began with "b"/);
+    await flotilla(2, ...words, "");
+    assert.equal((await client.get("b"))?.text(), "1");
+  });
+
+  await context.test("the history of a key has all its versions", async () => {
+    await archived();
+    const lines = await flotilla(0, "history", "a/7", "--from", target, "--output=json");
+    const versions = lines.trim().split("\n");
+    const changes = versions.map((line) => (JSON.parse(line) as { change: string }).change);
+    assert.deepEqual(changes, ["put", "put", "delete", "put"]);
+  });
+
+  await context.test("a cluster of another shape gets an earlier moment", async (inner) => {
+    await Promise.all([client.put("film", "cut"), etcd.put("price").value("2")]);
+    await archived();
+    const copy = await startNode(inner, 2);
+    const refusal = await flotilla(3, copy.endpoints, "restore", target, "--at", "2d ago");
+    assert.match(refusal, /nearest/);
+    await flotilla(0, copy.endpoints, "restore", target, "--at", before);
+    assert.deepEqual(await contentOf(copy.client), content);
+    assert.ok(large.equals(await filmOf(copy.url)));
+    assert.ok(((await copy.client.get("session"))?.expiresInMs ?? 0) > 8 * 3_600_000);
+    assert.equal(await copy.etcd.get("price").string(), "1");
+  });
+
+  await context.test("damage is named, and earlier moments still restore", async () => {
+    const [chain = ""] = await source.chains();
+    const [other = "", last = ""] = (await readdir(join(target, chain))).slice(-2);
+    const damages = {
+      missing: (at: string) => rm(join(at, other), { recursive: true }),
+      foreign: (at: string) => cp(join(at, last), join(at, other), { recursive: true }),
+      cut: async (at: string) => {
+        const file = (await readdir(join(at, other))).find((name) => !name.startsWith("manifest"));
+        await truncate(join(at, other, file ?? ""), 10);
+      },
+    };
+    for (const [name, damage] of Object.entries(damages)) {
+      const copy = join(source.folder, name);
+      await cp(target, copy, { recursive: true });
+      await damage(join(copy, chain));
+      assert.match(await flotilla(1, "verify", join(copy, chain)), new RegExp(other), name);
+      const words = ["restore", copy, "--at", before, "--prefix", "a/", "--exact", "--dry-run"];
+      await flotilla(0, endpoints, ...words);
+    }
+  });
+
+  await context.test("an idle cluster stores nothing", async () => {
+    await archived();
+    const stored = () => readdir(target, { recursive: true });
+    const applied = async () =>
+      (await (await fetch(`${source.url}/metrics`)).text()).match(/^.*_commit_index\{.*/gm);
+    const isQuiet = async () => {
+      const first = JSON.stringify([await stored(), (await applied()) ?? assert.fail()]);
+      await delay(1500);
+      return first === JSON.stringify([await stored(), await applied()]) || null;
+    };
+    await eventually("seven intervals without an entry or a file", 30_000, isQuiet);
+  });
+
+  await context.test("a watch resumes after the restart of all nodes", async () => {
+    const watch = client.watch({ prefix: "w/" });
+    const { position } = (await watch.next()).value as { position: string };
+    await watch.return(null);
+    await client.put("w/1", "missed");
+    await delay(1500);
+    await source.cluster.stop("n1");
+    await source.cluster.restart("n1");
+    await source.cluster.ready(patienceMs);
+    for await (const event of client.watch({ prefix: "w/", after: position })) {
+      if (event.type !== "synced") {
+        assert.equal(event.type === "put" && event.entry.text(), "missed");
+        break;
+      }
+    }
+  });
+
+  await context.test("a namespace of an earlier moment comes back beside itself", async () => {
+    const words = ["restore", target, "--at", before, "--namespace", "shop", "--as", "old-shop"];
+    await flotilla(0, endpoints, ...words);
+    const names = (await client.namespaces.list()).map(({ name }) => name);
+    assert.deepEqual(names.sort(), ["old-shop", "shop"]);
+  });
+});
+
+test("a standby follows through restarts and a gap, and is promoted", async (context) => {
+  const [source, standby] = await Promise.all([startSource(context), startNode(context, 2)]);
+  const { client, target, flotilla, archived } = source;
+  const follow = () => {
+    const words = ["client/cli/flotilla.mjs", standby.endpoints, "restore", target, "--follow"];
+    const env = { ...source.env, FLOTILLA_CONTEXTS: join(source.folder, "contexts.json") };
+    const child = spawn(process.execPath, [...words, "--output=json"], { cwd: root, env });
+    context.after(() => child.kill("SIGKILL"));
+    let said = "";
+    [child.stdout, child.stderr].forEach((it) => it.on("data", (text) => (said += String(text))));
+    const catchesUp = async () => {
+      const at = new Date().toISOString();
+      await client.put("mark", at);
+      await eventually("the standby catches up", patienceMs, async () => {
+        const newest = [...said.matchAll(/"point_at":"(.*?)"/g)].at(-1)?.[1] ?? "";
+        return newest > at ? true : Promise.reject(new Error(said));
+      });
+    };
+    return { catchesUp, kill: () => (child.kill("SIGKILL"), once(child, "exit")) };
+  };
+  await client.namespaces.create("shop");
+  await Promise.all([client.put("gone", "1"), source.etcd.put("gone").value("1")]);
+  await archived();
+  const first = follow();
+  await first.catchesUp();
+  assert.equal((await fetch(`${standby.url}/v1/kv/gone`)).status, 503);
+  assert.match(await (await fetch(`${standby.url}/metrics`)).text(), /^flotilla_standby_lag_s/m);
+
+  // The target is gone until the feed has overflowed.
+  await rename(target, `${target}.away`);
+  await writeFile(target, "");
+  for (let at = 0; at < 1000; at += 20) {
+    await Promise.all(Array.from({ length: 20 }, () => client.put("filler", randomBytes(16_000))));
+  }
+  await rm(target);
+  await rename(`${target}.away`, target);
+  await client.put("filler", "last");
+  await archived();
+  assert.equal((await source.chains()).length, 2);
+  assert.match(await flotilla(0, "backups", target), /GAP/);
+  await first.catchesUp();
+
+  await Promise.all([first.kill(), standby.cluster.kill("n1")]);
+  await Promise.all([client.delete("gone"), source.etcd.delete().key("gone")]);
+  await Promise.all([client.put("film", large), source.etcd.put("price").value("1")]);
+  await standby.cluster.restart("n1");
+  await eventually("the node listens", patienceMs, async () =>
+    (await fetch(`${standby.url}/v1/cluster`)).ok ? true : null,
+  );
+  const second = follow();
+  await second.catchesUp();
+  await second.kill();
+  await client.put("last", "word");
+  const [content] = [await contentOf(client), await archived()];
+  await source.cluster.kill("n1");
+
+  await flotilla(0, standby.endpoints, "promote");
+  assert.deepEqual(await contentOf(standby.client), content);
+  assert.ok(large.equals(await filmOf(standby.url)));
+  assert.deepEqual(await standby.etcd.getAll().strings(), { price: "1" });
+  await standby.client.put("written", "here");
+  assert.match(await flotilla(1, standby.endpoints, "promote"), /no standby/);
+});
