@@ -57,7 +57,8 @@ export const suites: Readonly<Record<string, Suite>> = {
     program: "readers.ts",
   },
   backup: {
-    about: "backup and export under load, restore and import [--keys N --shards N --rate N]",
+    about:
+      "backups, exports and continuous backup [--only whole,archive,fold --keys N --seconds N]",
     program: "backup.ts",
   },
   large: {

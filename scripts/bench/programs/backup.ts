@@ -8,6 +8,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { usageOf } from "../../lib/process-usage.ts";
+import { measureArchive, measureFolds } from "../continuous.ts";
 import { prefixOfEachShard, SteadyClients } from "../steady-clients.ts";
 import { type Store, withFlotilla } from "../store.ts";
 import { ms } from "../table.ts";
@@ -30,6 +31,9 @@ const { values } = parseArgs({
     clients: { type: "string", default: "64" },
     rate: { type: "string", default: "2000" },
     calm: { type: "string", default: "10" },
+    only: { type: "string", default: "whole,archive,fold" },
+    seconds: { type: "string", default: "30" },
+    changes: { type: "string", default: "3600000" },
   },
 });
 
@@ -44,7 +48,27 @@ const [target, exported] = [join(directory, "backup"), join(directory, "keys.ndj
 /** Rows are computed at the end, because that would stall the clients. */
 const rows: (() => string)[] = [];
 
+const sizes = {
+  directory,
+  shards,
+  seconds: Number(values.seconds),
+  changes: Number(values.changes),
+};
+const parts = { whole: measureWhole, archive: measureArchive, fold: measureFolds };
+
 try {
+  for (const name of values.only.split(",")) {
+    const [, part] = Object.entries(parts).find(([each]) => each === name) ?? [];
+    if (part === undefined) {
+      throw new Error(`--only takes some of ${Object.keys(parts).join()}`);
+    }
+    await part(sizes);
+  }
+} finally {
+  await rm(directory, { recursive: true, force: true });
+}
+
+async function measureWhole(): Promise<void> {
   const [importMs, backupMs, exportMs] = await inCluster(save);
   const restoreMs = await inCluster((store) => step("restore", store, null, ["restore", target]));
   console.log(
@@ -56,8 +80,6 @@ try {
   console.log(`${"| --- ".repeat(9)}|\n${rows.map((row) => row()).join("\n")}\n`);
   console.log(`backup is ${(exportMs / backupMs).toFixed(1)} times as fast as export`);
   console.log(`restore is ${(importMs / restoreMs).toFixed(1)} times as fast as import`);
-} finally {
-  await rm(directory, { recursive: true, force: true });
 }
 
 function inCluster<T>(use: (store: Store) => Promise<T>): Promise<T> {
