@@ -3,7 +3,7 @@ import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-lev
 import { type LargeLimits, largeLimits } from "../../server/data/large/large-limits.ts";
 import { Prng } from "../support/prng.ts";
 import type { PartMaker, Plan } from "./engine/part.ts";
-import { run, type RunResult } from "./engine/run.ts";
+import { run, type RunResult, totalsOf } from "./engine/run.ts";
 import { drawOddScenario, drawScenario, faultKinds, type Scenario } from "./node/scenario.ts";
 import { runSecondFaults } from "./node/second-faults.ts";
 import { Trace } from "./node/trace.ts";
@@ -20,13 +20,16 @@ import { reads, writers } from "./parts/reads.ts";
 import { prefixRestores, WholeRestore } from "./parts/restores.ts";
 import { heldLocks } from "./parts/revivals.ts";
 import { snapshotLists } from "./parts/snapshots.ts";
+import { type Legacy, Standby } from "./parts/standby.ts";
 import { type ProcedureName, StepFaults, stepsOf } from "./parts/step-faults.ts";
 import { Transactions } from "./parts/transactions.ts";
 import { watches } from "./parts/watches.ts";
 import { Violation } from "./violation.ts";
 
 const backups: PartMaker = (stage) => new Backups(stage);
-const archive: PartMaker = (stage) => new Archiving(stage);
+/** The archives that runs have left, by their plans. */
+const legacies = new WeakMap<Plan, Legacy>();
+const archive: PartMaker = (stage) => new Archiving(stage, (it) => legacies.set(stage.plan, it));
 const namespaces: PartMaker = (stage) => new NamespaceWork(stage);
 const wholeRestore: PartMaker = (stage) => new WholeRestore(stage);
 const steps =
@@ -348,9 +351,30 @@ export async function runSeed(
   isOdd = false,
   onLine: (line: string) => void = () => {},
 ): Promise<RunResult> {
-  const result = await run(presets[name](seed, new Prng(seed ^ 0xa11), isOdd), onLine);
+  const plan = presets[name](seed, new Prng(seed ^ 0xa11), isOdd);
+  const result = await run(plan, onLine);
+  const legacy = legacies.get(plan);
+  if (legacy !== undefined && result.failure === null) {
+    return withStandby(result, plan, legacy, onLine);
+  }
   const hasSecond = name === "node" && !isOdd && result.failure === null;
   return hasSecond ? withSecondFaults(result, onLine) : result;
+}
+
+/** Runs a standby of another shape on the archive of a run, and adds its outcome to that run's. */
+async function withStandby(
+  result: RunResult,
+  { limits }: Plan,
+  legacy: Legacy,
+  onLine: (line: string) => void,
+): Promise<RunResult> {
+  const random = new Prng(result.seed ^ 0x57a);
+  const scenario = calmScenario(result.seed, random, { faultMs: 1000 });
+  const standby: PartMaker = (stage) => new Standby(stage, legacy);
+  const parts = [steps("restores"), randomHarms, standby];
+  const { counts, traceHash, failure, tail } = await run({ scenario, limits, parts }, onLine);
+  const sums = Object.fromEntries(totalsOf([result, { ...result, counts }]));
+  return { ...result, counts: sums, traceHash: `${result.traceHash} ${traceHash}`, failure, tail };
 }
 
 /** Runs the second cluster of a seed of `node`, and adds its outcome to that of the first. */

@@ -11,10 +11,12 @@ import { essenceOf, keep, type Kept, MemoryArchive, type Weather } from "../node
 import { text } from "../node/simulated-door.ts";
 import { check } from "../violation.ts";
 import { Loops } from "./loops.ts";
+import type { Legacy } from "./standby.ts";
 
 /** Runs continuous backup to a target with faults, and compares its moments with the chronicle. */
 export class Archiving implements Part {
   readonly #stage: Stage;
+  readonly #onLegacy: (legacy: Legacy) => void;
   readonly #random: Prng;
   readonly #loops: Loops;
   readonly #archive = new MemoryArchive();
@@ -23,8 +25,8 @@ export class Archiving implements Part {
   #downUntilMs = 0;
   #seen: Kept | undefined;
 
-  constructor(stage: Stage) {
-    this.#stage = stage;
+  constructor(stage: Stage, onLegacy: (legacy: Legacy) => void) {
+    [this.#stage, this.#onLegacy] = [stage, onLegacy];
     const random = (this.#random = stage.random.fork());
     this.#loops = new Loops(stage, random);
     stage.configureAll({
@@ -84,6 +86,19 @@ export class Archiving implements Part {
         const atMs = Math.max(fromMs, nearMs);
         this.#checkMoment(chain, base, atMs, await this.#archive.fold(chain, base, atMs));
       }
+    }
+  }
+
+  /** Hands on the longest chain that has a base, if a standby would have something to follow. */
+  async last(): Promise<void> {
+    const chains = [...this.#archive.chains.values()].sort((a, b) => b.length - a.length);
+    const chain = chains.find((each) => this.#archive.basesOf(each).length > 0)?.slice(0, 40) ?? [];
+    const [base] = this.#archive.basesOf(chain);
+    const first =
+      1 + chain.findIndex((it) => it.manifest.revision >= (base?.manifest.revision ?? 0));
+    if (base !== undefined && first > 0 && first < chain.length) {
+      const start = await this.#archive.fold(chain.slice(0, first), base);
+      this.#onLegacy({ chain, first, start, end: await this.#archive.fold(chain, base) });
     }
   }
 
