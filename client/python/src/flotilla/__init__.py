@@ -1,0 +1,47 @@
+"""Client for Flotilla, a replicated key-value store: `Client` blocks, `AsyncClient` does not."""
+
+from ._async_client import AsyncClient, AsyncDownload, AsyncJob, AsyncLock
+from ._client import Client, Download, Job, Lock
+from ._core.errors import (
+    ConditionFailedError,
+    FlotillaError,
+    LockedError,
+    LockLostError,
+    NotDoneError,
+    NotFoundError,
+    OutcomeUnknownError,
+    QueueEmptyError,
+)
+from ._core.operations import Append, Compare, Delete, Get, Increment, Operation, Put, TxnResult
+from ._core.values import Entry, Event, Holder, Written
+
+__all__ = [
+    "Append",
+    "AsyncClient",
+    "AsyncDownload",
+    "AsyncJob",
+    "AsyncLock",
+    "Client",
+    "Compare",
+    "ConditionFailedError",
+    "Delete",
+    "Download",
+    "Entry",
+    "Event",
+    "FlotillaError",
+    "Get",
+    "Holder",
+    "Increment",
+    "Job",
+    "Lock",
+    "LockLostError",
+    "LockedError",
+    "NotDoneError",
+    "NotFoundError",
+    "Operation",
+    "OutcomeUnknownError",
+    "Put",
+    "QueueEmptyError",
+    "TxnResult",
+    "Written",
+]

@@ -1,0 +1,222 @@
+"""Chooses nodes, repeats requests, and knows what is certain after a failure."""
+
+import json
+import random
+import uuid
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from time import monotonic
+from urllib.parse import quote
+
+from .errors import Miss
+from .steps import Answer, Plan, Send, Sleep, Upload
+from .values import Document, Duration, duration_text, key_bytes, seconds
+
+#: Seconds of silence after which the next node is asked. They double with each round.
+SILENCE_MIN = 3.0
+_SILENCE_MAX = 10.0
+_PAUSE_MAX = 0.5
+_UPGRADE_SECONDS = 2.0
+_SENDINGS_MAX = 3
+
+#: All attempts of a write with one idempotency key get these answers, so they settle earlier ones.
+FINAL = ("not_found", "precondition_failed", "lock_lost", "not_a_number")
+# These come from the shard. Another node would not do better.
+_SHARD_CODES = ("no_leader", "key_locked", "key_moving")
+
+
+class Cluster:
+    """The addresses of the nodes, and which of them is in use. Threads may share it."""
+
+    def __init__(self, urls: Sequence[str], timeout: Duration):
+        self.urls = tuple(urls)
+        self.current = random.randrange(len(urls))
+        self._timeout = timeout
+        self.timeout(None)
+
+    def timeout(self, given: Duration | None) -> float:
+        result = seconds(self._timeout if given is None else given)
+        if not 0 < result < float("inf"):
+            raise ValueError("a timeout must be finite and above 0")
+        return result
+
+
+@dataclass(frozen=True)
+class Request:
+    """A request without the address of a node."""
+
+    method: str
+    path: str
+    query: Mapping[str, str | bytes | int | None] = field(default_factory=dict)
+    headers: Mapping[str, str] = field(default_factory=dict)
+    body: bytes | Upload | Document | None = None
+    idempotency_key: str | None = None
+    #: Whether a lost answer leaves the outcome unknown.
+    changes: bool = False
+    #: Codes that also settle the earlier attempts.
+    final: Collection[str] = ()
+    #: Seconds for which the node may hold the request. They are added to the time limits.
+    wait: float = 0
+    silence: float = SILENCE_MIN
+    urgent: bool = False
+
+    def once(self, idempotency_key: str | None) -> "Request":
+        """Returns this request as a write that is applied once, however often it is sent."""
+        name = idempotency_key or str(uuid.uuid4())
+        return replace(self, idempotency_key=name, changes=True, final=FINAL)
+
+
+class Attempts:
+    """The attempts of one call: the node for the next one, the pause before it, and the end."""
+
+    def __init__(self, cluster: Cluster, timeout: float, wait: float = 0):
+        self._cluster = cluster
+        self._at = cluster.current
+        self.restart(timeout, wait)
+
+    def restart(self, timeout: float, wait: float = 0) -> None:
+        """Begins the time limit again, after progress."""
+        self.deadline = monotonic() + wait + timeout
+        # An attempt without time for its answer would turn "not done" into "unknown".
+        self._last_start = self.deadline - min(0.5, timeout / 4)
+        self._failures = self._misfits = 0
+        self._upgrade_end: float | None = None
+        self._best: Miss | None = None
+
+    @property
+    def url(self) -> str:
+        return self._cluster.urls[self._at]
+
+    def silence(self, first: float, wait: float = 0) -> float:
+        """Returns the seconds for which the next node may be silent, beyond `wait`."""
+        rounds = min(self._failures // len(self._cluster.urls), 8)
+        left = self.deadline - monotonic() - wait
+        return max(0.01, min(first * (1 << rounds), _SILENCE_MAX, left))
+
+    def failed(self, miss: Miss) -> Plan[Miss | None]:
+        """Turns to the next node. Returns the failure to report if the call must end instead."""
+        count, now = len(self._cluster.urls), monotonic()
+        if not miss.retryable:
+            return miss
+        # The explanation of a node tells more than a refused connection.
+        if self._best is None or miss.problem or not self._best.problem:
+            self._best = miss
+        following = (self._at + 1) % count
+        if self._cluster.current == self._at and miss.code not in _SHARD_CODES:
+            self._cluster.current = following
+        self._at = following
+        self._failures += 1
+        self._misfits = self._misfits + 1 if miss.code == "tls" else 0
+        if miss.code == "upgrade_pending":
+            self._upgrade_end = self._upgrade_end or now + _UPGRADE_SECONDS
+        if self._misfits >= count or now >= (self._upgrade_end or float("inf")):
+            return replace(miss, retryable=False)
+        pause = 0.0
+        if self._failures % count == 0:
+            growing = min(0.02 * 2 ** min(self._failures // count, 8), _PAUSE_MAX)
+            pause = max(growing * random.uniform(0.5, 1), miss.retry_after * random.uniform(1, 1.2))
+        if now + pause >= self._last_start:
+            return self._best
+        if pause > 0:
+            yield Sleep(pause)
+        return None
+
+
+def call(cluster: Cluster, request: Request, timeout: Duration | None = None) -> Plan[Answer]:
+    """Asks one node after another. Returns a successful answer, or raises a `FlotillaError`."""
+    limit = cluster.timeout(timeout)
+    attempts = Attempts(cluster, limit, request.wait)
+    wait_end = monotonic() + request.wait
+    headers, body = _encode(request)
+    upload = None if body is None or isinstance(body, bytes) else body
+    unknown, sendings = False, 0
+    while True:
+        query = dict(request.query)
+        wait = max(0.0, wait_end - monotonic())
+        silence, deadline = attempts.silence(request.silence, wait), attempts.deadline
+        if upload is None:
+            # The node gives up first, so that it can still say that nothing was done.
+            query["timeout"] = duration_text(silence - min(0.5, silence / 4))
+        else:
+            silence, deadline = limit, float("inf")
+        if wait > 0:
+            query["wait"] = duration_text(wait)
+        url = attempts.url + target(request.path, query.items())
+        urgent = request.urgent or upload is not None
+        outcome = yield Send(
+            request.method, url, headers, body, wait + silence, deadline, urgent=urgent
+        )
+        miss = miss_of(outcome) or _unless_from_node(outcome, request)
+        if miss is None:
+            answer: Answer = outcome
+            answer.follows_loss = unknown
+            return answer
+        # A node stores nothing before it has the last byte.
+        unknown |= request.changes and miss.unknown and (upload is None or upload.is_complete)
+        if upload is not None and upload.has_begun:
+            sendings += 1
+            attempts.restart(limit)
+        last = yield from attempts.failed(miss)
+        if upload is not None and (not upload.can_repeat or sendings >= _SENDINGS_MAX):
+            last = last or miss
+        if last is not None:
+            raise last.error(unknown and last.code not in request.final, request.idempotency_key)
+
+
+def target(path: str, query: Collection[tuple[str, str | bytes | int | None]]) -> str:
+    """Returns a path with those parameters that are not None."""
+    pairs = [
+        f"{name}={value if isinstance(value, int) else quote(key_bytes(value), safe='')}"
+        for name, value in query
+        if value is not None
+    ]
+    return f"{path}?{'&'.join(pairs)}"
+
+
+def miss_of(outcome: Answer | Miss) -> Miss | None:
+    """Returns None for a successful answer."""
+    if isinstance(outcome, Miss):
+        return outcome
+    status = outcome.status
+    if status < 300:
+        return None
+    problem = _document(outcome) or {}
+    if isinstance(problem.get("code"), str) and "applied" in problem:
+        return Miss.of_problem(problem)
+    # A proxy has answered. Its 502 or 503 does not show whether a node has got the request.
+    unknown = status >= 500 and status not in (501, 505)
+    after = outcome.headers.get("retry-after", "")
+    return Miss(
+        "bad_answer",
+        f"the answer has the status {status} and no explanation",
+        unknown,
+        retryable=(unknown and status != 507) or status == 429,
+        retry_after=int(after) if after.isdecimal() else 0,
+    )
+
+
+def _unless_from_node(answer: Answer, request: Request) -> Miss | None:
+    is_value = request.method == "GET" and "flotilla-revision" in answer.headers
+    if is_value or answer.headers.get("content-type", "").startswith("application/json"):
+        return None
+    return Miss("bad_answer", "the answer does not come from a node of Flotilla", unknown=True)
+
+
+def _document(answer: Answer) -> Document | None:
+    try:
+        return answer.json()
+    except ValueError:
+        return None
+
+
+def _encode(request: Request) -> tuple[Mapping[str, str], bytes | Upload | None]:
+    headers, body = dict(request.headers), request.body
+    if request.idempotency_key is not None:
+        headers["idempotency-key"] = request.idempotency_key
+    for name, text in headers.items():
+        if not (text.isascii() and text.isprintable() and text == text.strip()):
+            raise ValueError(f"{text!r} cannot be sent as {name}")
+    if isinstance(body, Mapping):
+        headers["content-type"] = "application/json"
+        return headers, json.dumps(body, ensure_ascii=False, separators=(",", ":")).encode()
+    return headers, body

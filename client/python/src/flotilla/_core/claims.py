@@ -1,0 +1,251 @@
+"""Locks and queues. A job that was taken is a lock with the name of its key."""
+
+import itertools
+import time
+import uuid
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from time import monotonic
+
+from . import keys
+from .calls import Cluster, Request, call
+from .errors import FlotillaError, LockedError, LockLostError, QueueEmptyError
+from .operations import Delete, Operation
+from .several import txn
+from .steps import Plan, Sleep
+from .values import (
+    Document,
+    Duration,
+    Entry,
+    Holder,
+    Key,
+    Value,
+    duration_text,
+    entry_of,
+    key64,
+    key_of,
+    key_text,
+    seconds,
+    value_json,
+    value_of,
+)
+
+#: A longer wait takes several requests, so that a frozen node is noticed.
+_WAIT_MAX = 10.0
+_LEAVE_SECONDS = 2.0
+#: The part of its time to live for which a claim is trusted. The rest is for stopping the work.
+_TRUSTED = 0.9
+
+_job_numbers = itertools.count()
+
+
+@dataclass
+class Claim:
+    """The state of a lock that this program has acquired."""
+
+    name: str
+    owner: str
+    token: int
+    ttl: float
+    #: When the last request that has started the time to live was sent.
+    renewed: float
+    entry: Entry | None = None
+    loss: str | None = None
+    is_finishing: bool = False
+    is_over: bool = False
+
+    @property
+    def remaining(self) -> float:
+        if self.is_over or self.loss is not None:
+            return 0
+        return max(0, self.renewed + _TRUSTED * self.ttl - monotonic())
+
+    def check(self) -> None:
+        if self.remaining == 0:
+            reason = self.loss or ("it has ended" if self.is_over else "it was not renewed in time")
+            raise LockLostError(f"the lock {self.name!r} is lost: {reason}", "lock_lost")
+
+
+class Held:
+    """What the locks and jobs of both clients have in common."""
+
+    def __init__(self, claim: Claim):
+        self._claim = claim
+        self.name = claim.name
+        self.owner = claim.owner
+        #: The fencing token. It grows with each new holder.
+        self.token = claim.token
+
+    @property
+    def is_held(self) -> bool:
+        """Whether nobody else can have the lock now. It asks the clock, and no node."""
+        return self._claim.remaining > 0
+
+    def check(self) -> None:
+        """Raises `LockLostError` unless the lock is held."""
+        self._claim.check()
+
+
+def acquire(
+    cluster: Cluster,
+    name: Key,
+    *,
+    ttl: Duration = 10,
+    wait: Duration = 60,
+    owner: str | None = None,
+    value: Value | None = None,
+) -> Plan[Claim]:
+    """Holds a lock during a `with` block, and renews it. Raises `LockedError` after `wait`.
+
+    The end of the block raises `LockLostError` if the lock was lost. `owner` must be unique.
+    """
+    owner = owner or f"python-{uuid.uuid4()}"
+    body = {"owner": owner, "ttl": duration_text(ttl), **value_json(value or "")}
+
+    def ask(is_last: bool) -> Request:
+        # `stay` keeps the place in the queue until the next request.
+        query = {"key64": key64(name), "stay": None if is_last else "true"}
+        return Request("POST", "/v1/locks", query, body=body)
+
+    try:
+        return (yield from _obtain(cluster, ask, seconds(ttl), seconds(wait)))
+    except FlotillaError as error:
+        # A place in the queue may remain, or a lock whose answer was lost.
+        if error.retryable or isinstance(error, LockedError):
+            yield from _leave(cluster, key_text(name), owner, None)
+        raise
+
+
+def take(cluster: Cluster, prefix: Key, *, ttl: Duration = 10, wait: Duration = 60) -> Plan[Claim]:
+    """Holds the first free job during a `with` block. Raises `QueueEmptyError` after `wait`.
+
+    The end of the block finishes the job. An exception gives it back to the queue.
+    """
+    query = {"key64": key64(prefix), "ttl": duration_text(ttl), "owner": f"python-{uuid.uuid4()}"}
+    request = Request("POST", "/v1/queues", query)
+    return (yield from _obtain(cluster, lambda _: request, seconds(ttl), seconds(wait)))
+
+
+def _obtain(
+    cluster: Cluster, ask: Callable[[bool], Request], ttl: float, wait: float
+) -> Plan[Claim]:
+    end = monotonic() + wait
+    # The first request does not wait, so that a wrong address fails within the usual time.
+    has_answered, busy = False, ("locked", "queue_empty")
+    while True:
+        sent = monotonic()
+        left = max(0.0, end - sent)
+        step = min(left, _WAIT_MAX) if has_answered else 0
+        is_last = step == left
+        request = replace(ask(is_last), wait=step, changes=True, final=busy, urgent=True)
+        try:
+            claim = _claim_of((yield from call(cluster, request)).json(), ttl, sent)
+            # After a wait, the client does not know when the time to live has begun.
+            if monotonic() - sent > ttl / 3:
+                yield from _renew(cluster, claim, cluster.timeout(None))
+            return claim
+        except FlotillaError as error:
+            is_busy = isinstance(error, LockedError | QueueEmptyError | LockLostError)
+            if is_last or not (is_busy or (has_answered and error.retryable)):
+                raise
+            has_answered = True
+        if monotonic() - sent < step / 2:
+            yield Sleep(0.1)  # A node at its limit of waiting requests answers at once.
+
+
+def _claim_of(document: Document, ttl: float, sent: float) -> Claim:
+    name = key_of(document)
+    entry = entry_of(name, document["record"]) if "record" in document else None
+    return Claim(name, document["owner"], int(document["token"]), ttl, sent, entry)
+
+
+def _renew(cluster: Cluster, claim: Claim, timeout: float) -> Plan[None]:
+    sent = monotonic()
+    body = {"owner": claim.owner, "ttl": duration_text(claim.ttl), "token": str(claim.token)}
+    request = Request("PUT", "/v1/locks", {"key64": key64(claim.name)}, body=body, urgent=True)
+    # A silent node must not use up the time that the claim has left.
+    yield from call(cluster, replace(request, silence=max(0.25, claim.ttl / 10)), timeout)
+    claim.renewed = sent
+
+
+def keep(cluster: Cluster, claim: Claim) -> Plan[bool]:
+    """Renews a claim after each third of its time, until it ends. Returns whether it is lost."""
+    reason = "it was not renewed in time"
+    while claim.remaining > 0:
+        yield Sleep(min(claim.remaining, max(0.02, claim.renewed + claim.ttl / 3 - monotonic())))
+        if (remaining := claim.remaining) == 0:
+            break
+        try:
+            yield from _renew(cluster, claim, remaining)
+        except FlotillaError as error:
+            reason = str(error)
+            # A renewal also fails if it arrives just after the job was finished.
+            if error.code in ("lock_lost", "closed") and not claim.is_finishing:
+                break
+    if not claim.is_over:
+        claim.loss = reason
+    return not claim.is_over
+
+
+def release(cluster: Cluster, claim: Claim, *, check: bool) -> Plan[None]:
+    """Ends a claim. With `check`, raises if it was lost before."""
+    if claim.is_over:
+        return
+    if claim.remaining == 0:
+        claim.loss = claim.loss or "it was not renewed in time"
+    claim.is_over = True
+    refusal = yield from _leave(cluster, claim.name, claim.owner, claim.token)
+    claim.loss = claim.loss or refusal
+    if check and claim.loss is not None:
+        claim.check()
+
+
+def _leave(cluster: Cluster, name: str, owner: str, token: int | None) -> Plan[str | None]:
+    """Returns the reason if the lock was not ours. After other failures, it expires by itself."""
+    query: Document = {"key64": key64(name), "owner": owner, "token": token}
+    request = Request("DELETE", "/v1/locks", query, changes=True, silence=0.5, urgent=True)
+    try:
+        yield from call(cluster, request, _LEAVE_SECONDS)
+    except FlotillaError as error:
+        return str(error) if isinstance(error, LockLostError) else None
+    return None
+
+
+def finish(cluster: Cluster, claim: Claim, writes: Iterable[Operation] = ()) -> Plan[None]:
+    """Deletes a job, and applies `writes` in the same step, unless the job is no longer ours."""
+    claim.is_finishing = True
+    try:
+        if operations := list(writes):
+            yield from txn(cluster, [Delete(claim.name), *operations], fence=claim)
+        else:
+            query: Document = {"key64": key64(claim.name), "token": claim.token}
+            yield from call(cluster, Request("DELETE", "/v1/queues", query, urgent=True).once(None))
+        claim.is_over = True
+    finally:
+        claim.is_finishing = False
+
+
+def holder(cluster: Cluster, name: Key, *, timeout: Duration | None = None) -> Plan[Holder | None]:
+    """Returns who holds a lock, or None if it is free."""
+    answer = yield from call(cluster, Request("GET", "/v1/locks", {"key64": key64(name)}), timeout)
+    found = answer.json()["holder"]
+    return Holder(found["owner"], int(found["token"]), value_of(found) or b"") if found else None
+
+
+def enqueue(
+    cluster: Cluster,
+    prefix: str,
+    value: Value,
+    *,
+    content_type: str | None = None,
+    timeout: Duration | None = None,
+) -> Plan[str]:
+    """Adds a job, and returns its key. The key begins with the time, so it sorts after others."""
+    number = next(_job_numbers) % 1_000_000
+    key = f"{prefix}{time.time_ns() // 1_000_000:015d}-{number:06d}-{uuid.uuid4().hex[:8]}"
+    try:
+        yield from keys.put(cluster, key, value, content_type=content_type, timeout=timeout)
+    except FlotillaError as error:
+        error.add_note(f"The key of the job is {key!r}.")
+        raise
+    return key

@@ -1,0 +1,209 @@
+"""Calls for single keys, for lists, and for times to live."""
+
+import hashlib
+
+from .calls import Cluster, Request, call
+from .errors import FlotillaError, NotDoneError, NotFoundError, OutcomeUnknownError
+from .steps import Emit, Flow, Plan
+from .values import (
+    Consistency,
+    Duration,
+    Entry,
+    Fence,
+    Key,
+    Ttl,
+    Value,
+    Written,
+    duration_text,
+    entry_of,
+    entry_of_headers,
+    key64,
+    key_of,
+    ttl_text,
+    type_of,
+    value_bytes,
+    write_headers,
+    written_of,
+)
+
+
+def get(
+    cluster: Cluster,
+    key: Key,
+    *,
+    consistency: Consistency | None = None,
+    timeout: Duration | None = None,
+) -> Plan[Entry | None]:
+    """Returns the entry, or None if there is no such key. Use `download` above 64 MiB."""
+    request = Request("GET", "/v1/kv", {"key64": key64(key), "consistency": consistency})
+    try:
+        answer = yield from call(cluster, request, timeout)
+    except NotFoundError:
+        return None
+    entry = entry_of_headers(key, answer.headers, answer.body)
+    if entry.sha256 is not None and entry.sha256 != hashlib.sha256(answer.body).hexdigest():
+        raise NotDoneError("the value does not have its SHA-256", "digest_mismatch")
+    return entry
+
+
+def put(
+    cluster: Cluster,
+    key: Key,
+    value: Value,
+    *,
+    ttl: Ttl | None = None,
+    content_type: str | None = None,
+    if_revision: int | None = None,
+    fence: Fence | None = None,
+    idempotency_key: str | None = None,
+    timeout: Duration | None = None,
+) -> Plan[Written]:
+    """Stores a value. With `if_revision=0`, the key must not exist."""
+    query = {"key64": key64(key), "ttl": ttl_text(ttl)}
+    headers = {"content-type": type_of(value, content_type), **write_headers(if_revision, fence)}
+    request = Request("PUT", "/v1/kv", query, headers, value_bytes(value))
+    answer = yield from call(cluster, request.once(idempotency_key), timeout)
+    return written_of(answer.json())
+
+
+def delete(
+    cluster: Cluster,
+    key: Key,
+    *,
+    if_revision: int | None = None,
+    fence: Fence | None = None,
+    idempotency_key: str | None = None,
+    timeout: Duration | None = None,
+) -> Plan[bool]:
+    """Deletes a key, and returns whether it has existed."""
+    request = Request("DELETE", "/v1/kv", {"key64": key64(key)}, write_headers(if_revision, fence))
+    answer = yield from call(cluster, request.once(idempotency_key), timeout)
+    return bool(answer.json()["deleted"])
+
+
+def increment(
+    cluster: Cluster,
+    key: Key,
+    by: int = 1,
+    *,
+    ttl: Ttl | None = None,
+    fence: Fence | None = None,
+    idempotency_key: str | None = None,
+    timeout: Duration | None = None,
+) -> Plan[int]:
+    """Adds to a counter, and returns its new value. A missing key counts as 0."""
+    query = {"key64": key64(key), "op": "increment", "by": f"{by:d}", "ttl": ttl_text(ttl)}
+    request = Request("POST", "/v1/kv", query, write_headers(None, fence))
+    answer = yield from call(cluster, request.once(idempotency_key), timeout)
+    return int(answer.json()["value"])
+
+
+def append(
+    cluster: Cluster,
+    key: Key,
+    value: Value,
+    *,
+    ttl: Ttl | None = None,
+    fence: Fence | None = None,
+    idempotency_key: str | None = None,
+    timeout: Duration | None = None,
+) -> Plan[Written]:
+    """Adds bytes to the end of a value."""
+    query = {"key64": key64(key), "op": "append", "ttl": ttl_text(ttl)}
+    request = Request("POST", "/v1/kv", query, write_headers(None, fence), value_bytes(value))
+    answer = yield from call(cluster, request.once(idempotency_key), timeout)
+    return written_of(answer.json())
+
+
+def touch(
+    cluster: Cluster,
+    key: Key,
+    ttl: Ttl,
+    *,
+    fence: Fence | None = None,
+    idempotency_key: str | None = None,
+    timeout: Duration | None = None,
+) -> Plan[bool]:
+    """Starts the time to live of a key again, and returns whether the key exists."""
+    query = {"key64": key64(key), "op": "touch", "ttl": ttl_text(ttl)}
+    request = Request("POST", "/v1/kv", query, write_headers(None, fence))
+    try:
+        yield from call(cluster, request.once(idempotency_key), timeout)
+    except NotFoundError:
+        return False
+    return True
+
+
+def renew_group(
+    cluster: Cluster, name: Key, ttl: Duration, *, timeout: Duration | None = None
+) -> Plan[bool]:
+    """Creates or renews a TTL group. Returns True if it may be new: write its keys again then."""
+    query = {"key64": key64(name), "ttl": duration_text(ttl)}
+    answer = yield from call(
+        cluster, Request("PUT", "/v1/ttl-groups", query, changes=True), timeout
+    )
+    return bool(answer.json()["created"]) or answer.follows_loss
+
+
+def delete_group(cluster: Cluster, name: Key, *, timeout: Duration | None = None) -> Plan[None]:
+    """Deletes a TTL group with all its keys."""
+    request = Request("DELETE", "/v1/ttl-groups", {"key64": key64(name)}, changes=True)
+    yield from call(cluster, request, timeout)
+
+
+def scan(
+    cluster: Cluster,
+    prefix: str = "",
+    *,
+    start: str | None = None,
+    end: str | None = None,
+    keys_only: bool = False,
+    page_size: int | None = None,
+    consistency: Consistency | None = None,
+    timeout: Duration | None = None,
+) -> Flow[Entry]:
+    """Yields entries in byte order, from `start` to before `end`. `timeout` is for each page."""
+    query: dict[str, str | int | None] = {
+        "prefix": prefix or None,
+        "start": start,
+        "end": end,
+        "keys_only": "true" if keys_only else None,
+        "limit": page_size,
+        "consistency": consistency,
+    }
+    while True:
+        page = (yield from call(cluster, Request("GET", "/v1/kv", query), timeout)).json()
+        for item in page["items"]:
+            yield Emit(entry_of(key_of(item), item))
+        if not page["more"]:
+            return
+        query["cursor"] = page["next_cursor"]
+
+
+def delete_prefix(
+    cluster: Cluster,
+    prefix: str,
+    *,
+    page_size: int | None = None,
+    fence: Fence | None = None,
+    timeout: Duration | None = None,
+) -> Plan[None]:
+    """Deletes all keys with a prefix, page by page. `timeout` is for each page."""
+    cursor, has_begun = None, False
+    while True:
+        query: dict[str, str | int | None] = {
+            "prefix": prefix,
+            "limit": page_size,
+            "cursor": cursor,
+        }
+        request = Request("DELETE", "/v1/kv", query, write_headers(None, fence), changes=True)
+        try:
+            page = (yield from call(cluster, request, timeout)).json()
+        except FlotillaError as error:
+            if not has_begun:
+                raise
+            message = f"only some keys are deleted: {error}"
+            raise OutcomeUnknownError(message, error.code, error.problem) from error
+        if not page["more"]:
+            return
+        cursor, has_begun = page.get("next_cursor"), True

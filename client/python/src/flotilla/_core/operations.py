@@ -1,0 +1,141 @@
+"""The operations and comparisons of batches and transactions, and their results."""
+
+from dataclasses import KW_ONLY, dataclass
+from typing import Literal, TypeAlias
+
+from .errors import OutcomeUnknownError
+from .values import (
+    Document,
+    Entry,
+    Key,
+    Ttl,
+    Value,
+    Written,
+    entry_of,
+    key64,
+    key_text,
+    ttl_text,
+    type_of,
+    value_json,
+    written_of,
+)
+
+
+@dataclass(frozen=True)
+class Get:
+    """Its result is an `Entry`, or None."""
+
+    key: Key
+
+
+@dataclass(frozen=True)
+class Put:
+    """Its result is a `Written`. With `if_revision=0`, the key must not exist."""
+
+    key: Key
+    value: Value
+    _: KW_ONLY
+    ttl: Ttl | None = None
+    content_type: str | None = None
+    if_revision: int | None = None
+
+
+@dataclass(frozen=True)
+class Delete:
+    """Its result is whether the key has existed."""
+
+    key: Key
+    _: KW_ONLY
+    if_revision: int | None = None
+
+
+@dataclass(frozen=True)
+class Increment:
+    """Its result is the new number."""
+
+    key: Key
+    by: int = 1
+    _: KW_ONLY
+    ttl: Ttl | None = None
+
+
+@dataclass(frozen=True)
+class Append:
+    """Its result is a `Written`."""
+
+    key: Key
+    value: Value
+    _: KW_ONLY
+    ttl: Ttl | None = None
+
+
+@dataclass(frozen=True)
+class Compare:
+    """A condition of a transaction, such as `Compare("stock", "number", ">=", 3)`."""
+
+    key: Key
+    target: Literal["exists", "value", "number", "revision", "create_revision", "version"]
+    op: Literal["=", "!=", "<", "<=", ">", ">="]
+    value: Value | int
+
+
+Operation: TypeAlias = Get | Put | Delete | Increment | Append
+Result: TypeAlias = Entry | Written | bool | int | None
+
+
+@dataclass(frozen=True)
+class TxnResult:
+    """The answer to a transaction. `results` belong to the list of operations that has run."""
+
+    succeeded: bool
+    revision: int
+    results: list[Result]
+
+
+def operation_json(operation: Operation) -> Document:
+    if not isinstance(operation, Operation):
+        raise TypeError(f"{operation!r} is not an operation")
+    json: dict[str, object] = {"key64": key64(operation.key)}
+    match operation:
+        case Get():
+            json["op"] = "get"
+        case Delete():
+            json["op"] = "delete"
+        case Increment():
+            json.update(op="increment", by=f"{operation.by:d}")
+        case Append():
+            json.update(value_json(operation.value), op="append")
+        case Put():
+            content_type = type_of(operation.value, operation.content_type)
+            json.update(value_json(operation.value), op="put", content_type=content_type)
+    if isinstance(operation, Put | Increment | Append) and operation.ttl is not None:
+        json["ttl"] = ttl_text(operation.ttl)
+    if isinstance(operation, Put | Delete) and operation.if_revision is not None:
+        revision = operation.if_revision
+        json.update({"if_match": f"{revision:d}"} if revision else {"if_none_match": "*"})
+    return json
+
+
+def compare_json(compare: Compare) -> Document:
+    json, value = {"key64": key64(compare.key), "target": compare.target}, compare.value
+    if isinstance(value, int):
+        member: Document = {"value": value if isinstance(value, bool) else str(value)}
+    else:
+        member = value_json(value)
+    return {**json, "op": compare.op, **member}
+
+
+def result_of(operation: Operation, document: Document) -> Result:
+    match operation:
+        case Get():
+            if document.get("record_omitted"):
+                message = "the request was applied, but a value was lost with its first answer"
+                raise OutcomeUnknownError(message, "answer_lost", document)
+            record = document.get("record")
+            return None if record is None else entry_of(key_text(operation.key), record)
+        case Delete():
+            return bool(document["deleted"])
+        case Increment():
+            return int(document["value"])
+        case Put() | Append():
+            return written_of(document)

@@ -1,0 +1,141 @@
+"""Calls for several keys: batches and transactions."""
+
+import random
+from collections.abc import Callable, Iterable
+from time import monotonic
+
+from .calls import FINAL, Cluster, Request, call
+from .errors import FlotillaError, Miss, NotDoneError, OutcomeUnknownError
+from .operations import (
+    Compare,
+    Get,
+    Operation,
+    Result,
+    TxnResult,
+    compare_json,
+    operation_json,
+    result_of,
+)
+from .steps import Plan, Sleep
+from .values import Document, Duration, Entry, Fence, Key, write_headers
+
+_BATCH_ROUNDS_MAX = 5
+
+
+def batch(
+    cluster: Cluster,
+    operations: Iterable[Operation],
+    *,
+    fence: Fence | None = None,
+    idempotency_key: str | None = None,
+    timeout: Duration | None = None,
+) -> Plan[list[Result | FlotillaError]]:
+    """Runs independent operations. One that fails has its exception in place of its result."""
+    given = list(operations)
+    if not given:
+        return []
+    request = _post("/v1/batch", {"operations": [operation_json(each) for each in given]}, fence)
+    if not all(isinstance(each, Get) for each in given):
+        request = request.once(idempotency_key)
+    left = cluster.timeout(timeout)
+    deadline = monotonic() + left
+    results: list[Document] = []
+    misses: dict[int, Miss] = {}
+    uncertain: set[int] = set()
+    # A node that gets the same request again applies only what has not succeeded yet.
+    for rounds in range(1, _BATCH_ROUNDS_MAX + 1):
+        try:
+            answer = yield from call(cluster, request, left)
+        except FlotillaError as error:
+            if not results:
+                raise
+            if isinstance(error, OutcomeUnknownError):
+                uncertain.update(misses)
+            break
+        results = answer.json()["results"]
+        misses = {at: Miss.of_problem(each) for at, each in enumerate(results) if "code" in each}
+        uncertain.update(at for at, miss in misses.items() if miss.unknown or answer.follows_loss)
+        pause = 0.05 * rounds
+        left = deadline - monotonic() - pause
+        if left < 0.5 or not any(miss.retryable for miss in misses.values()):
+            break
+        yield Sleep(pause)
+
+    def outcome(at: int, operation: Operation) -> Result | FlotillaError:
+        miss = misses.get(at)
+        if miss is None:
+            return result_of(operation, results[at])
+        if isinstance(operation, Get):
+            return None if miss.code == "not_found" else miss.error(False)
+        return miss.error(at in uncertain and miss.code not in FINAL, request.idempotency_key)
+
+    return [outcome(at, each) for at, each in enumerate(given)]
+
+
+def txn(
+    cluster: Cluster,
+    success: Iterable[Operation],
+    *,
+    compare: Iterable[Compare] = (),
+    failure: Iterable[Operation] = (),
+    fence: Fence | None = None,
+    idempotency_key: str | None = None,
+    timeout: Duration | None = None,
+) -> Plan[TxnResult]:
+    """Runs `success` if all comparisons hold, and otherwise `failure`, in one atomic step."""
+    then, otherwise = list(success), list(failure)
+    body = {
+        "compare": [compare_json(each) for each in compare],
+        "success": [operation_json(each) for each in then],
+        "failure": [operation_json(each) for each in otherwise],
+    }
+    request = _post("/v1/txn", body, fence)
+    # With an idempotency key, even a read would need an entry in the log.
+    if not all(isinstance(each, Get) for each in then + otherwise):
+        request = request.once(idempotency_key)
+    document = (yield from call(cluster, request, timeout)).json()
+    ran = zip(then if document["succeeded"] else otherwise, document["results"], strict=True)
+    results = [result_of(operation, result) for operation, result in ran]
+    return TxnResult(document["succeeded"], int(document["revision"]), results)
+
+
+def update(
+    cluster: Cluster,
+    keys: Iterable[Key],
+    decide: Callable[..., Iterable[Operation]],
+    *,
+    fence: Fence | None = None,
+    timeout: Duration | None = None,
+) -> Plan[TxnResult]:
+    """Reads keys at one moment, and applies the operations that `decide` returns for them.
+
+    `decide` gets an `Entry` or None for each key. It runs again if one of them has changed.
+    """
+    if isinstance(keys, str | bytes):
+        raise TypeError("update takes a list of keys")
+    reads = [Get(key) for key in keys]
+    deadline = monotonic() + cluster.timeout(timeout)
+    pause = 0.005
+    while monotonic() < deadline:
+        entries = (yield from txn(cluster, reads, timeout=timeout)).results
+        unchanged = [
+            Compare(read.key, "revision", "=", entry.revision if isinstance(entry, Entry) else 0)
+            for read, entry in zip(reads, entries, strict=True)
+        ]
+        writes = decide(*entries)
+        try:
+            result = yield from txn(
+                cluster, writes, compare=unchanged, fence=fence, timeout=timeout
+            )
+        except OutcomeUnknownError as error:
+            error.idempotency_key = None  # Another call would read again, and be another request.
+            raise
+        if result.succeeded:
+            return result
+        pause = min(pause * 3, 1, max(0, deadline - monotonic()) / 4)
+        yield Sleep(random.uniform(0, pause))
+    raise NotDoneError("others have changed the keys in every attempt", "conflict")
+
+
+def _post(path: str, body: Document, fence: Fence | None) -> Request:
+    return Request("POST", path, {}, write_headers(None, fence), body)

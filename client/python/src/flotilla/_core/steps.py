@@ -1,0 +1,89 @@
+"""What the core asks of a driver.
+
+Each call is a generator, a plan. It yields steps, and a driver carries them out, blocking or with
+asyncio, and sends back their results. So every rule exists once for both clients.
+"""
+
+import json
+from collections.abc import Generator, Mapping
+from dataclasses import dataclass
+from typing import Any, Generic, Protocol, TypeAlias, TypeVar
+
+from .errors import Miss
+from .values import Document
+
+T_co = TypeVar("T_co", covariant=True)
+T = TypeVar("T")
+
+
+class Upload(Protocol):
+    """A body that the driver reads piece by piece. It describes the latest attempt."""
+
+    has_begun: bool
+    is_complete: bool
+
+    @property
+    def can_repeat(self) -> bool: ...
+    @property
+    def sha256(self) -> str: ...
+
+
+@dataclass(frozen=True)
+class Send:
+    """Sends a request. The result is an `Answer` with any status, or a `Miss`."""
+
+    method: str
+    url: str
+    headers: Mapping[str, str]
+    body: bytes | Upload | None
+    #: Seconds for which the node may be silent.
+    silence: float
+    #: The end of the call on the monotonic clock.
+    deadline: float
+    #: Leaves the body of a successful answer to `Read`, and closes the plan's earlier stream.
+    stream: bool = False
+    #: Passes the calls that wait for their turn in the client.
+    urgent: bool = False
+
+
+@dataclass(frozen=True)
+class Read:
+    """Reads the stream. The result is bytes, a `Miss` at its end, or None after `seconds`."""
+
+    seconds: float
+
+
+@dataclass(frozen=True)
+class Sleep:
+    seconds: float
+
+
+@dataclass(frozen=True)
+class Emit(Generic[T_co]):
+    """Hands an item to the loop of the program."""
+
+    item: T_co
+
+
+@dataclass
+class Answer:
+    status: int
+    #: The names are in lower case.
+    headers: Mapping[str, str]
+    body: bytes
+    #: Whether an earlier attempt of the call may have been applied.
+    follows_loss: bool = False
+
+    def json(self) -> Document:
+        document = json.loads(self.body)
+        if not isinstance(document, dict):
+            raise ValueError("the answer is not a JSON object")
+        return document
+
+
+Step: TypeAlias = Send | Read | Sleep
+Outcome: TypeAlias = Answer | Miss | bytes | None
+#: A call with one result.
+Plan: TypeAlias = Generator[Step, Any, T]
+#: A call with many results.
+Flow: TypeAlias = Generator[Step | Emit[T], Any, None]

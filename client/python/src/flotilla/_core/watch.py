@@ -1,0 +1,161 @@
+"""Watches, which continue on another node after the last event that has arrived."""
+
+import json
+from collections.abc import Generator, Iterable
+from dataclasses import replace
+from time import monotonic
+from typing import Any
+
+from .calls import SILENCE_MIN, Attempts, Cluster, miss_of, target
+from .errors import Miss
+from .steps import Emit, Flow, Plan, Read, Send, Step
+from .values import Duration, Event, Key, entry_of, key64, key_of, seconds
+
+#: Nodes send something every 15 seconds.
+_SILENCE_MAX = 30.0
+_CHECK_SECONDS = 2.0
+#: A value of 8 MiB can take six times as much in JSON.
+_EVENT_BYTES_MAX = 64 << 20
+
+
+class EventParser:
+    """Splits server-sent events. An event counts only when its empty line has arrived."""
+
+    def __init__(self) -> None:
+        self._rest = bytearray()
+
+    @property
+    def is_overfull(self) -> bool:
+        return len(self._rest) > _EVENT_BYTES_MAX
+
+    def feed(self, chunk: bytes) -> list[dict[str, str]]:
+        searched = max(0, len(self._rest) - 1)
+        self._rest += chunk.replace(b"\r", b"")
+        end = self._rest.rfind(b"\n\n", searched)
+        if end < 0:
+            return []
+        blocks = self._rest[:end].decode().split("\n\n")
+        del self._rest[: end + 2]
+        fields = ([line.partition(":") for line in block.split("\n")] for block in blocks)
+        events = ({name: text.removeprefix(" ") for name, _, text in each} for each in fields)
+        return [event for event in events if "event" in event]
+
+
+def watch(
+    cluster: Cluster,
+    *,
+    prefix: str | Iterable[str] = (),
+    key: Key | Iterable[Key] = (),
+    initial: bool = False,
+    after: str | None = None,
+    idle: Duration | None = None,
+    outage: Duration = 300,
+) -> Flow[Event | None]:
+    """Reports each change of the keys once. Without `prefix` and `key`, it watches all keys.
+
+    `initial` reports the current state first. `after` continues at the `position` of an event.
+    The iteration ends after `idle` without an event, and raises if no node works for `outage`.
+    """
+    prefixes = [prefix] if isinstance(prefix, str) else prefix
+    keys = [key] if isinstance(key, str | bytes) else key
+    query = [("prefix", each) for each in prefixes] + [("key64", key64(each)) for each in keys]
+    idle_seconds = float("inf") if idle is None else seconds(idle)
+    return _Watch(cluster, query, initial, after, idle_seconds, seconds(outage)).run()
+
+
+class _Watch:
+    """Emits None as soon as no later change can be missed, and then the events."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        query: list[tuple[str, str]],
+        initial: bool,
+        position: str | None,
+        idle: float,
+        outage: float,
+    ):
+        self._query, self._initial, self._position = query, initial, position
+        self._idle, self._outage = idle, outage
+        self._attempts = Attempts(cluster, cluster.timeout(None))
+        self._has_begun = False
+
+    def run(self) -> Flow[Event | None]:
+        while True:
+            query: list[tuple[str, str | None]] = [*self._query, ("after", self._position)]
+            if self._initial and self._position is None:
+                query.append(("initial", "true"))
+            url = self._attempts.url + target("/v1/watch", query)
+            silence = self._attempts.silence(SILENCE_MIN)
+            outcome = yield Send("GET", url, {}, None, silence, monotonic() + silence, stream=True)
+            miss = miss_of(outcome) or (yield from self._receive())
+            if miss is None:
+                return
+            if last := (yield from self._attempts.failed(miss)):
+                raise last.error(False)
+
+    def _receive(self) -> Generator[Step | Emit[Event | None], Any, Miss | None]:
+        """Follows one connection. Returns why it has ended, or None if the watch was idle."""
+        if self._initial or self._position is not None:
+            yield from self._begin()
+        parser = EventParser()
+        heard = reported = monotonic()
+        while not parser.is_overfull:
+            chunk = yield Read(min(_CHECK_SECONDS, max(0.01, reported + self._idle - monotonic())))
+            if isinstance(chunk, Miss):
+                return chunk
+            if chunk is None:
+                if miss := (yield from self._check(heard)):
+                    return miss
+                if self._has_begun and monotonic() - reported >= self._idle:
+                    return None
+                continue
+            for fields in parser.feed(chunk):
+                if fields["event"] == "error":
+                    miss = Miss.of_problem(json.loads(fields["data"]))
+                    # The token has expired. The next connection reads the current one.
+                    return replace(miss, retryable=miss.retryable or miss.code == "unauthenticated")
+                self._position = fields.get("id") or self._position
+                yield from self._begin()
+                if event := _event_of(fields, self._position or ""):
+                    yield Emit(event)
+                    reported = monotonic()
+                self._attempts.restart(self._outage)
+            heard = monotonic()
+        return Miss("bad_answer", "an event of the watch is too large", retryable=False)
+
+    def _begin(self) -> Flow[None]:
+        if not self._has_begun:
+            self._has_begun = True
+            yield Emit(None)
+            self._attempts.restart(self._outage)
+
+    def _check(self, heard: float) -> Plan[Miss | None]:
+        """Tells a quiet watch from a node that is frozen, or cut off from the others."""
+        url = self._attempts.url
+        if monotonic() - heard > _SILENCE_MAX:
+            return Miss("timeout", f"the watch on {url} is silent")
+        deadline = monotonic() + _CHECK_SECONDS
+        outcome = yield Send(
+            "GET", f"{url}/readyz", {}, None, _CHECK_SECONDS, deadline, urgent=True
+        )
+        if isinstance(outcome, Miss):
+            return outcome
+        # A proxy may refuse this path although the node works.
+        if outcome.status >= 500:
+            return Miss("unreachable", f"{url} is not ready")
+        if self._has_begun:
+            self._attempts.restart(self._outage)
+        return None
+
+
+def _event_of(fields: dict[str, str], position: str) -> Event | None:
+    kind: Any = fields["event"]
+    if kind in ("synced", "reset"):
+        return Event(kind, position)
+    if kind not in ("put", "delete", "expire"):
+        return None
+    data = json.loads(fields["data"])
+    key = key_of(data)
+    entry = entry_of(key, data) if kind == "put" else None
+    return Event(kind, position, key, int(data["revision"]), entry, data.get("transaction_id"))

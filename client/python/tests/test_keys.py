@@ -1,0 +1,119 @@
+"""Keys, lists, batches and transactions."""
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+
+import flotilla
+from flotilla import Append, Compare, Delete, Get, Increment, Put
+
+
+@pytest.mark.parametrize("name", ["a/../b", "ü +%&?#=", b"\xff\x00"])
+def test_any_key_and_value_come_back(client, key, name):
+    name = key + name if isinstance(name, str) else key.encode() + name
+    written = client.put(name, bytes(range(256)), content_type="image/png")
+    [listed] = client.list(key)
+    assert listed == client.get(name) == client.get(listed.key, consistency="lease")
+    assert (listed.value, listed.content_type) == (bytes(range(256)), "image/png")
+    assert (listed.revision, listed.version, written.created) == (written.revision, 1, True)
+    with client.lock(name) as lock:
+        assert client.delete(name, fence=lock)
+    assert client.get(name) is None
+    assert not client.delete(name)
+
+
+def test_a_failed_condition_changes_nothing(client, key):
+    revision = client.put(key, "", if_revision=0).revision
+    for wrong in 0, revision + 1:
+        with pytest.raises(flotilla.ConditionFailedError):
+            client.put(key, "new", if_revision=wrong)
+    with pytest.raises(flotilla.ConditionFailedError):
+        client.delete(key, if_revision=revision + 1)
+    assert client.get(key).value == b""
+
+
+def test_counters_have_any_size(client, key):
+    assert client.increment(key, -(10**30)) == -(10**30)
+    client.append(key, "x")
+    with pytest.raises(flotilla.NotDoneError) as raised:
+        client.increment(key)
+    assert raised.value.code == "not_a_number"
+
+
+def test_a_key_expires(client, key):
+    with client.watch(key=key, idle=30) as events:
+        client.put(key, "x", ttl=timedelta(hours=1))
+        assert timedelta(minutes=58) < client.get(key).expires_in <= timedelta(minutes=61)
+        assert client.touch(key, 0.05)
+        assert [next(events).kind, next(events).kind] == ["put", "expire"]
+    assert not client.touch(key, 1)
+
+
+def test_a_list_and_a_deletion_have_all_pages(client, key):
+    names = [f"{key}{number}" for number in range(7)]
+    client.batch(Put(name, "x") for name in names)
+    assert [entry.key for entry in client.list(key, page_size=2)] == names
+    part = list(client.list(start=names[2], end=names[4], keys_only=True))
+    assert [entry.key for entry in part] == names[2:4]
+    with pytest.raises(flotilla.NotDoneError, match="not loaded"):
+        _ = part[0].value
+    client.delete_prefix(key, page_size=2)
+    assert list(client.list(key)) == []
+
+
+def test_a_batch_has_a_result_or_an_error_for_each_operation(client, key):
+    client.put(key, "x")
+    refused, missing, number, appended, deleted = client.batch(
+        [
+            Put(key, "y", if_revision=0),
+            Get(key + "a"),
+            Increment(key + "b", 4),
+            Append(key + "c", b"\xff"),
+            Delete(key + "d"),
+        ]
+    )
+    assert isinstance(refused, flotilla.ConditionFailedError)
+    assert (missing, number, appended.created, deleted) == (None, 4, True, False)
+
+
+def test_a_transaction_runs_one_of_its_lists(client, key):
+    client.put(key, b"\xff")
+    holding = [Compare(key, "exists", "=", True), Compare(key, "value", "=", b"\xff")]
+    assert client.txn([Increment(key + "n")], compare=holding).results == [1]
+    result = client.txn(
+        [Delete(key)], compare=[Compare(key, "version", ">", 1)], failure=[Get(key)]
+    )
+    assert (result.succeeded, result.results[0].value) == (False, b"\xff")
+
+
+def test_update_decides_again_after_a_conflict(client, key):
+    seen = []
+
+    def decide(entry):
+        seen.append(entry and entry.text)
+        if entry is None:
+            with flotilla.Client() as rival:
+                rival.put(key, "rival")
+        return [Append(key, "!")]
+
+    client.update([key], decide)
+    assert (seen, client.get(key).text) == ([None, "rival"], "rival!")
+
+
+def test_wrong_arguments_raise_the_usual_errors(client, key):
+    with pytest.raises(TypeError, match="str or bytes"):
+        client.put(key, 5)
+    with pytest.raises(ValueError, match="duration"):
+        client.put(key, "x", ttl=-1)
+    with pytest.raises(ValueError, match="content-type"):
+        client.put(key, "x", content_type="a\r\nb: c")
+    assert client.get(key) is None
+
+
+def test_many_tasks_share_a_client(key):
+    async def count():
+        async with flotilla.AsyncClient(timeout=60) as client:
+            return await asyncio.gather(*(client.increment(key) for _ in range(50)))
+
+    assert sorted(asyncio.run(count())) == list(range(1, 51))

@@ -1,0 +1,119 @@
+"""Lost answers, refused connections, and what the client reports about them."""
+
+import math
+import pickle
+import re
+
+import pytest
+from support import begin_at, urls
+
+import flotilla
+from flotilla import Increment
+
+
+def answer(status: int, body: str = "", kind: str = "text/html") -> bytes:
+    head = f"HTTP/1.1 {status} X\r\ncontent-type: {kind}\r\ncontent-length: {len(body)}\r\n"
+    return f"{head}connection: close\r\n\r\n{body}".encode()
+
+
+def problem(status: int, code: str, applied: str, retryable: str) -> bytes:
+    body = f'{{"code":"{code}","applied":"{applied}","retryable":{retryable}}}'
+    return answer(status, body, "application/problem+json")
+
+
+def test_a_write_whose_answers_are_lost_is_applied_once(connect, proxy, key):
+    client = connect(proxy.url, timeout=30)
+    proxy.lose(2)
+    assert client.increment(key) == 1
+    names = re.findall(rb"idempotency-key: (\S+)", b"".join(proxy.requests))
+    assert len(names) >= 3
+    assert len(set(names)) == 1
+    proxy.lose(1)
+    assert client.batch([Increment(key), Increment(key + "b")]) == [2, 1]
+    proxy.lose(1)
+    assert client.txn([Increment(key)]).results == [3]
+
+
+def test_an_unknown_outcome_can_be_settled_with_its_key(connect, proxy, client, key):
+    proxy.lose(math.inf)
+    with pytest.raises(flotilla.OutcomeUnknownError) as raised:
+        connect(proxy.url).increment(key, timeout=0.3)
+    error = pickle.loads(pickle.dumps(raised.value))
+    assert client.increment(key, idempotency_key=error.idempotency_key) == 1
+    assert client.get(key).text == "1"
+
+
+def test_a_refused_write_and_a_lost_read_are_not_done(connect, proxy, refusing, key):
+    with pytest.raises(flotilla.NotDoneError, match=refusing):
+        connect(refusing).put(key, "x", timeout=0.1)
+    proxy.lose(math.inf)
+    with pytest.raises(flotilla.NotDoneError):
+        connect(proxy.url).get(key, timeout=0.1)
+
+
+def test_a_failed_condition_settles_a_lost_answer(connect, proxy, key):
+    proxy.lose(1)
+    with pytest.raises(flotilla.ConditionFailedError):
+        connect(proxy.url).put(key, "x", if_revision=7)
+
+
+def test_a_refusal_does_not_hide_a_lost_answer(connect, proxy, key):
+    answers = iter([None, problem(403, "forbidden", "no", "false")])
+    proxy.change = lambda _: next(answers, None)
+    with pytest.raises(flotilla.OutcomeUnknownError, match="forbidden"):
+        connect(proxy.url).put(key, "x")
+
+
+@pytest.mark.parametrize(
+    ("first", "expected"),
+    [
+        (problem(503, "no_leader", "no", "true"), None),
+        (problem(504, "outcome_unknown", "unknown", "true"), None),
+        (answer(502), None),
+        (answer(200, "<html>"), None),
+        (problem(500, "internal", "unknown", "false"), flotilla.OutcomeUnknownError),
+        (problem(507, "disk_full", "no", "true"), flotilla.NotDoneError),
+        (answer(413), flotilla.NotDoneError),
+    ],
+    ids=["503", "504", "proxy 502", "foreign 200", "500", "507", "proxy 413"],
+)
+def test_an_answer_is_repeated_or_reported(proxy, key, first, expected):
+    answers = iter([first])
+    proxy.change = lambda piece: next(answers, piece)
+    with flotilla.Client(proxy.url) as client:
+        if expected is None:
+            assert client.increment(key) == 1
+        else:
+            with pytest.raises(expected):
+                client.increment(key)
+
+
+def test_a_batch_repeats_operations_that_may_succeed_later(proxy, key):
+    body = '{"results":[{"code":"outcome_unknown","applied":"unknown","retryable":true}]}'
+    answers = iter([answer(200, body, "application/json")])
+    proxy.change = lambda piece: next(answers, piece)
+    with flotilla.Client(proxy.url) as client:
+        assert client.batch([Increment(key)]) == [1]
+        later = body.replace('"unknown"', '"no"').replace("outcome_unknown", "no_leader")
+        answers = iter([answer(200, body, "application/json")])
+        proxy.change = lambda _: next(answers, answer(200, later, "application/json"))
+        [result] = client.batch([Increment(key)])
+        assert isinstance(result, flotilla.OutcomeUnknownError)
+
+
+def test_a_call_passes_a_dead_and_a_frozen_node(refusing, silent, key):
+    with begin_at(flotilla.Client([refusing, silent, urls()[0]], timeout=30), 0) as client:
+        assert client.increment(key) == 1
+        # With less time than a silent node takes, this works only on the node that has answered.
+        assert client.increment(key, timeout=2.9) == 2
+
+
+def test_a_silent_node_leaves_the_outcome_unknown(connect, silent, key):
+    with pytest.raises(flotilla.OutcomeUnknownError, match="in time"):
+        connect(silent).put(key, "x", timeout=0.2)
+
+
+def test_a_closed_client_sends_nothing(client, key):
+    client.close()
+    with pytest.raises(flotilla.NotDoneError, match="closed"):
+        client.put(key, "x")

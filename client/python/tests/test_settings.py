@@ -1,0 +1,94 @@
+"""Addresses, tokens and TLS files, against a node that demands TLS and a token."""
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+from support import urls
+
+import flotilla
+
+
+@pytest.fixture
+def secure():
+    return json.loads(os.environ["TEST_SECURE"])
+
+
+def save(context):
+    file = {"current": "saved", "contexts": {"saved": context}}
+    Path(os.environ["FLOTILLA_CONTEXTS"]).write_text(json.dumps(file))
+
+
+def code_of(client):
+    with pytest.raises(flotilla.NotDoneError) as raised:
+        client.put("key", "x")
+    return raised.value.code
+
+
+def test_the_variables_of_the_command_count(connect, secure, monkeypatch, key):
+    for name, value in secure.items():
+        monkeypatch.setenv(f"FLOTILLA_{name.upper()}", value)
+    client = connect()
+    with client.watch(key=key, idle=30) as events:
+        client.put(key, "x")
+        assert next(events).key == key
+    assert code_of(connect(token="wrong")) == "unauthenticated"
+
+
+def test_the_context_that_the_command_has_saved_counts(connect, monkeypatch, key):
+    monkeypatch.setenv("FLOTILLA_CONTEXTS", os.environ["TEST_CONTEXTS"])
+    monkeypatch.delenv("FLOTILLA_ENDPOINTS")
+    assert connect().increment(key) == 1
+
+
+def test_other_addresses_get_the_saved_token_only_on_request(connect, proxy, refusing, key):
+    save({"endpoints": refusing, "token": "secret"})
+    connect(proxy.url).get(key)
+    assert b"secret" not in b"".join(proxy.requests)
+    connect(proxy.url, context="saved").get(key)
+    assert b"Bearer secret" in b"".join(proxy.requests)
+
+
+def test_a_token_file_is_read_for_each_request(connect, secure, tmp_path, key):
+    file = tmp_path / "token"
+    file.write_text("outdated\n")
+    client = connect(secure["endpoints"], ca=secure["ca"], token=f"@{file}")
+    assert code_of(client) == "unauthenticated"
+    file.write_text(Path(secure["token"][1:]).read_text() + "\n")
+    assert client.increment(key) == 1
+    file.write_text("two\nlines")
+    assert code_of(client) == "no_token"
+    file.unlink()
+    assert code_of(client) == "no_token"
+
+
+def test_an_unknown_authority_fails_without_retries(connect, secure):
+    with pytest.raises(flotilla.NotDoneError, match="certificate") as raised:
+        connect(f"https://{secure['endpoints']}").put("key", "x")
+    assert (raised.value.code, raised.value.retryable) == ("tls", False)
+
+
+def test_without_an_address_the_client_uses_the_port_of_this_machine(monkeypatch, key):
+    monkeypatch.delenv("FLOTILLA_ENDPOINTS")
+    monkeypatch.setenv("FLOTILLA_HTTP_PORT", urls()[0].rpartition(":")[2])
+    with flotilla.Client() as client:
+        assert client.increment(key) == 1
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({"endpoints": []}, "at least one"),
+        ({"endpoints": "node:port"}, "not the address"),
+        ({"endpoints": "ftp://node"}, "has the form"),
+        ({"endpoints": "http://node", "ca": "ca.crt"}, "https://"),
+        ({"endpoints": "node", "ca": "missing.crt"}, "missing.crt"),
+        ({"endpoints": "https://node", "cert": "own.crt"}, "only together"),
+        ({"context": "missing"}, "no context missing"),
+        ({"timeout": 0}, "above 0"),
+    ],
+)
+def test_wrong_settings_are_refused_at_once(arguments, message):
+    with pytest.raises(ValueError, match=message):
+        flotilla.Client(**arguments)

@@ -1,0 +1,84 @@
+"""Watches."""
+
+import itertools
+import threading
+
+import pytest
+from support import begin_at, urls
+
+import flotilla
+from flotilla._core.watch import EventParser
+
+
+def summary(events, count):
+    return [(each.kind, each.entry and each.entry.text) for each in itertools.islice(events, count)]
+
+
+def test_a_watch_begins_with_the_state_or_at_a_position(client, key):
+    client.put(key + "a", "1")
+    with client.watch(prefix=key, initial=True, idle=30) as events:
+        assert summary(events, 1) == [("put", "1")]
+        synced = next(events)
+    client.put(key + "a", "2")
+    client.delete(key + "a")
+    with client.watch(prefix=[key], after=synced.position, idle=30) as events:
+        assert [synced.kind, *summary(events, 2)] == ["synced", ("put", "2"), ("delete", None)]
+
+
+def test_an_idle_watch_ends(client, key):
+    client.put(key, "before")
+    with client.watch(key=key, idle=0.05) as events:
+        assert list(events) == []
+
+
+def test_an_event_that_is_cut_off_comes_once(connect, client, proxy, key):
+    with connect(proxy.url).watch(key=key, idle=30) as events:
+        proxy.lose(1)
+        for value in "123":
+            client.put(key, value)
+        assert summary(events, 3) == [("put", "1"), ("put", "2"), ("put", "3")]
+    assert b"".join(proxy.requests).count(b"/v1/watch") == 2
+
+
+def test_a_watch_leaves_a_node_that_has_frozen(proxy, key):
+    with (
+        begin_at(flotilla.Client([proxy.url, urls()[1]]), 0) as client,
+        flotilla.Client() as writer,
+        client.watch(key=key, idle=20) as events,
+    ):
+        proxy.change = lambda _: b""
+        writer.put(key, "1")
+        assert summary(events, 1) == [("put", "1")]
+
+
+def test_a_quiet_watch_keeps_its_connection(proxy, key):
+    # The head of the answer has only one second.
+    with flotilla.Client(proxy.url, timeout=1) as client, client.watch(key=key, idle=1.2) as events:
+        assert list(events) == []
+    assert b"".join(proxy.requests).count(b"/v1/watch") == 1
+
+
+def test_a_watch_gives_up(connect, proxy, refusing, key):
+    with pytest.raises(flotilla.NotDoneError), connect(refusing, timeout=0.1).watch():
+        pass
+    with connect(proxy.url).watch(key=key, outage=0.1) as events:
+        proxy.close()
+        with pytest.raises(flotilla.NotDoneError, match="cannot be reached"):
+            next(events)
+
+
+def test_the_end_of_the_block_ends_the_thread(key):
+    with flotilla.Client() as client:
+        before = set(threading.enumerate())
+        with client.watch(key=key):
+            [reader] = set(threading.enumerate()) - before
+        reader.join(5)
+        assert not reader.is_alive()
+
+
+def test_events_may_be_split_anywhere():
+    stream = "retry: 1\n\n: beat\n\nevent: put\r\nid: 1\r\ndata: ü: x\r\n\r\nevent: cut\n".encode()
+    for at in range(len(stream)):
+        parser = EventParser()
+        events = parser.feed(stream[:at]) + parser.feed(stream[at:])
+        assert events == [{"event": "put", "id": "1", "data": "ü: x"}]
