@@ -8,7 +8,7 @@ home=${XDG_CACHE_HOME:-${HOME:-/var}/.cache}/flotilla/ecosystem
 declare -A programs=(
   [etcd]=etcd [opentofu]=tofu [kubernetes-server]=kube-apiserver [kubernetes-client]=kubectl
   [terraform]=terraform [vault]=vault [traefik]=traefik
-  [kubernetes-helm]=helm [coredns]=coredns
+  [actionlint]=actionlint [kubernetes-helm]=helm [coredns]=coredns
 )
 
 fail() {

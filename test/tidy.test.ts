@@ -34,6 +34,7 @@ const ignoredFolders = new Set([
   "coverage",
   "dist",
   "node_modules",
+  "release-files",
 ]);
 
 const textFile =

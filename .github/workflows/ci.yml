@@ -1,0 +1,92 @@
+# Tests every change. For a tag such as v0.3.0, also builds the release and publishes it.
+# CONTRIBUTING.md names the settings that the repository needs.
+name: CI
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # .ci/run needs Debian and root. Its tests mount disks and start a container engine, whose files
+    # must be on a volume.
+    container:
+      image: node:24-bookworm
+      options: --privileged --init
+      volumes: [/tmp]
+    steps:
+      # The tests of upgrades run earlier commits.
+      - uses: actions/checkout@v5
+        with: { fetch-depth: 0, persist-credentials: false }
+      - uses: mamba-org/setup-micromamba@v2
+        with: { micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none }
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run
+
+  build:
+    if: github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with: { fetch-depth: 0, persist-credentials: false }
+      - uses: actions/setup-node@v5
+        with: { node-version: 24 }
+      - uses: mamba-org/setup-micromamba@v2
+        with: { init-shell: none }
+      - run: npm run release -- --tag "$GITHUB_REF_NAME" --out "$RUNNER_TEMP/release"
+      - uses: actions/upload-artifact@v4
+        with: { name: release, path: "${{ runner.temp }}/release", if-no-files-found: error }
+
+  publish:
+    needs: [test, build]
+    runs-on: ubuntu-24.04
+    environment: release
+    permissions:
+      contents: write
+      packages: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+      GH_REPO: ${{ github.repository }}
+    steps:
+      - uses: actions/download-artifact@v5
+        with: { name: release }
+      - run: sha256sum --check SHA256SUMS
+      - name: Push the image and the chart
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          registry=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}
+          docker load --input "flotilla-image-$version.tar.gz"
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          docker tag "flotilla:$version" "$registry/flotilla:$version"
+          docker push "$registry/flotilla:$version"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          helm push "flotilla-chart-$version.tgz" "oci://$registry/charts"
+      - name: Create the release
+        run: gh release create "$GITHUB_REF_NAME" ./* --verify-tag --notes "See CHANGELOG.md."
+
+  publish-packages:
+    if: vars.PUBLISH_PACKAGES == 'true'
+    needs: publish
+    runs-on: ubuntu-24.04
+    environment: release
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with: { name: release }
+      - uses: actions/setup-node@v5
+        with: { node-version: 24 }
+      - name: Publish to npm
+        run: |
+          npm publish "./flotilla-${GITHUB_REF_NAME#v}.tgz"
+          npm publish "./flotilla-client-${GITHUB_REF_NAME#v}.tgz"
+      - run: mkdir dist && mv ./*.whl dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
