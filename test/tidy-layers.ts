@@ -61,6 +61,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
     "storage/backup/",
   ],
   "scripts/": ["client/", "cluster/", "proto/", "server/", "storage/"],
+  "deploy/helm/flotilla/hooks/": [],
   "test/": [""],
 };
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Answer, Api } from "../../deploy/helm/flotilla/hooks/api.ts";
 import { roll } from "../../deploy/helm/flotilla/hooks/roll.ts";
-import { shrink } from "../../deploy/helm/flotilla/hooks/shrink.ts";
+import { drain, retire } from "../../deploy/helm/flotilla/hooks/shrink.ts";
 import type { Pace } from "../../deploy/helm/flotilla/hooks/steps.ts";
 
 const set = { name: "flotilla", count: 3 };
@@ -74,45 +74,75 @@ test("a roll stops after the first pod if that does not start", async () => {
   assert.equal(evictions.length, 1);
 });
 
-/** Shrinks five nodes to three. `remove` answers the requests for removals. */
-function shrinkOf(members: Set<string>, remove: (id: string, isDry: boolean) => Answer) {
-  const deleted: string[] = [];
-  const kubernetes: Api = async (method, path) => {
-    if (method === "DELETE") {
-      deleted.push(path.replace(/.*\//, ""));
-    }
-    return json({ spec: { replicas: 5 } });
+/** Five nodes. `answer` replaces the answers to drains and removals, which then have no effect. */
+function fiveNodes() {
+  const ids = [0, 1, 2, 3, 4].map((at) => `flotilla-${at}`);
+  const states = new Map(ids.map((id) => [id, "active"]));
+  const claims = new Map<string, object>(ids.map((id) => [id, { metadata: {} }]));
+  const idIn = (path: string): string => /flotilla-\d+/.exec(path)?.[0] ?? "";
+  const world = {
+    states,
+    claims,
+    hasPods: true,
+    movesReplicas: true,
+    answer: null as Answer | null,
   };
-  const flotilla: Api = async (method, path) =>
-    method === "GET"
-      ? json({ nodes: [...members].map((id) => ({ node_id: id })) })
-      : remove(/flotilla-\d/.exec(path)?.[0] ?? "", path.includes("dry_run"));
-  return { done: shrink({ kubernetes, flotilla }, "test", set, paceOf()), deleted };
+  const kubernetes: Api = async (method, path, body) => {
+    const [id, isClaim] = [idIn(path), path.includes("claims")];
+    if (method === "PATCH") {
+      claims.set(id, body ?? {});
+    } else if (method === "DELETE") {
+      claims.delete(id);
+    }
+    const exists = isClaim ? claims.has(id) : id === "" || world.hasPods;
+    return json(claims.get(id) ?? { spec: { replicas: 5 } }, exists ? 200 : 404);
+  };
+  const flotilla: Api = async (method, path) => {
+    if (method === "GET") {
+      const voters = ids.filter((id) => states.get(id) === "active" || !world.movesReplicas);
+      const nodes = [...states].map(([id, state]) => ({ node_id: id, state }));
+      return json({ nodes, shards: [{ voters, learners: [] }] });
+    }
+    if (world.answer === null && method === "DELETE") {
+      states.delete(idIn(path));
+    } else if (world.answer === null && !path.includes("dry_run")) {
+      states.set(idIn(path), "draining");
+    }
+    return world.answer ?? json({ waiting: null });
+  };
+  return { world, servers: { kubernetes, flotilla, namespace: "test" } };
 }
 
-function nodes(count: number): Set<string> {
-  return new Set(Array.from({ length: count }, (_, at) => `flotilla-${at}`));
-}
+test("nodes are drained first, and removed with their claims only when their pods are gone", async () => {
+  const { world, servers } = fiveNodes();
+  await drain(servers, set, paceOf());
+  await assert.rejects(retire(servers, set, paceOf()), /the end of the pod flotilla-4/);
+  assert.equal([...world.states.values()].join(), "active,active,active,draining,draining");
+  world.hasPods = false;
+  await retire(servers, set, paceOf());
+  const kept = ["flotilla-0", "flotilla-1", "flotilla-2"];
+  assert.deepEqual([[...world.states.keys()], [...world.claims.keys()]], [kept, kept]);
+});
 
-test("shrinking removes the highest nodes and their claims, also after an interruption", async () => {
-  for (const members of [nodes(5), nodes(4)]) {
-    const { done, deleted } = shrinkOf(members, (id, isDry) =>
-      json({ isRemoved: !isDry && members.delete(id) }),
-    );
-    await done;
-    assert.deepEqual([members, deleted], [nodes(3), ["data-flotilla-3", "data-flotilla-4"]]);
+test("a drain that fails ends the upgrade, and its node keeps its claim", async () => {
+  const cases = [
+    [{ movesReplicas: false }, /Gave up waiting for the replicas of flotilla-4/],
+    [{ answer: json({ waiting: "no other node" }) }, /cannot be drained now: no other node/],
+    [{ answer: json({}, 403) }, /--set token\.adminSecret=/],
+  ] as const;
+  for (const [fault, message] of cases) {
+    const { world, servers } = fiveNodes();
+    Object.assign(world, fault, { hasPods: false });
+    await assert.rejects(drain(servers, set, paceOf()), message);
+    await retire(servers, set, paceOf());
+    assert.deepEqual([world.states.size, world.claims.size], [5, 5]);
   }
 });
 
-test("shrinking deletes no claim of a node that is still a member", async () => {
-  const cases = [
-    [json({ waiting: null }), /Gave up waiting for the removal of flotilla-4/],
-    [json({ waiting: "no other node" }), /flotilla-4 cannot be removed now: no other node/],
-    [json({}, 403), /--set token\.adminSecret=/],
-  ] as const;
-  for (const [answer, message] of cases) {
-    const { done, deleted } = shrinkOf(nodes(5), () => answer);
-    await assert.rejects(done, message);
-    assert.deepEqual(deleted, []);
-  }
+test("a claim stays as long as its node is a member", async () => {
+  const { world, servers } = fiveNodes();
+  await drain(servers, set, paceOf());
+  Object.assign(world, { hasPods: false, answer: json({}) });
+  await assert.rejects(retire(servers, set, paceOf()), /the removal of flotilla-4/);
+  assert.equal(world.claims.size, 5);
 });

@@ -2,6 +2,7 @@ import type { IncomingMessage } from "node:http";
 import { request } from "node:https";
 import { text } from "node:stream/consumers";
 
+/** The answer to an HTTP request. */
 export interface Answer {
   readonly status: number;
   readonly body: string;
@@ -24,10 +25,11 @@ const requestMs = 30_000;
 /** Returns an API that asks for its token before each request, because tokens are renewed. */
 export function httpsApi(url: string, ca: () => string, token: () => string): Api {
   return async (method, path, body) => {
+    const type = method === "PATCH" ? "application/merge-patch+json" : "application/json";
     const headers = {
       authorization: `Bearer ${token().trim()}`,
       accept: "application/json",
-      ...(body === undefined ? {} : { "content-type": "application/json" }),
+      ...(body === undefined ? {} : { "content-type": type }),
     };
     const signal = AbortSignal.timeout(requestMs);
     const options = { method, headers, ca: ca(), agent: false, signal };

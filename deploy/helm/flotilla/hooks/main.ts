@@ -1,11 +1,11 @@
-// The program of the chart's jobs: main.ts shrink|roll STEP_SECONDS VOTERS=COUNT READERS=COUNT.
+// The program of the chart's jobs: main.ts drain|roll STEP_SECONDS VOTERS=COUNT READERS=COUNT.
 // It needs only Node.js, so it runs in the image of any release.
 import { readFileSync } from "node:fs";
 import { isIPv6 } from "node:net";
 import { setTimeout as delay } from "node:timers/promises";
 import { type Api, httpsApi, type WantedSet } from "./api.ts";
 import { roll } from "./roll.ts";
-import { shrink } from "./shrink.ts";
+import { drain, retire } from "./shrink.ts";
 import type { Pace } from "./steps.ts";
 
 const account = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -32,12 +32,19 @@ async function main(): Promise<void> {
   const kubernetes = apiAt(`https://${isIPv6(host) ? `[${host}]` : host}:${port}`, account);
   const flotilla = apiAt(`https://${sets[0]?.name}:8080`, "/run/flotilla/access");
   const namespace = readFileSync(`${account}/namespace`, "utf8");
-  for (const set of sets) {
-    if (task === "shrink") {
-      await shrink({ kubernetes, flotilla }, namespace, set, pace);
-    } else if (set.count > 0) {
-      await roll(kubernetes, namespace, set, pace);
+  const servers = { kubernetes, flotilla, namespace };
+  if (task === "drain") {
+    for (const set of sets) {
+      await drain(servers, set, pace);
     }
+    return;
+  }
+  // The roll comes first, because a removal needs a cluster that works.
+  for (const set of sets.filter(({ count }) => count > 0)) {
+    await roll(kubernetes, namespace, set, pace);
+  }
+  for (const set of sets) {
+    await retire(servers, set, pace);
   }
 }
 

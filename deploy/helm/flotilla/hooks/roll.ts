@@ -29,8 +29,8 @@ interface Pod {
 
 /**
  * Replaces the outdated pods of a set, and resolves when all are ready. A pod that is ready stops
- * only while all others are ready. Pods that are not ready are replaced together, because the change
- * may be their repair, and none of them becomes ready without a majority.
+ * only while all others are ready. Pods that are not ready are replaced together, because the
+ * change may be their repair, and none of them becomes ready without a majority.
  */
 export function roll(api: Api, namespace: string, set: WantedSet, pace: Pace): Promise<void> {
   const pods = `/api/v1/namespaces/${namespace}/pods`;

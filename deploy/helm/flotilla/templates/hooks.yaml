@@ -1,17 +1,21 @@
 {{- /*
-Two jobs run the programs in hooks/: `shrink` before a change, and `roll` after it. Their account is
-a hook, too, so it exists only while they run. `shrink` uses the new image, so an image that does
+Two jobs run the programs in hooks/: `drain` before a change, and `roll` after it. Their account is
+a hook, too, so it exists only while they run. `drain` uses the new image, so an image that does
 not start ends the upgrade before anything has changed.
 */ -}}
 {{- if .Values.rollout.enabled }}
 {{- $name := include "flotilla.name" . }}
 {{- $reader := printf "%s-reader" $name }}
-{{- $phases := dict "shrink" "pre-install,pre-upgrade,pre-rollback" "roll" "post-install,post-upgrade,post-rollback" }}
+{{- $phases := dict "drain" "pre-install,pre-upgrade,pre-rollback" "roll" "post-install,post-upgrade,post-rollback" }}
 {{- $pods := list }}
+{{- $surplus := list }}
 {{- $claims := list }}
 {{- range $set, $count := dict $name .Values.nodes $reader .Values.readers.count }}
 {{- range until (int $count) }}{{ $pods = append $pods (printf "%s-%d" $set .) }}{{ end }}
-{{- range untilStep (int $count) 32 1 }}{{ $claims = append $claims (printf "data-%s-%d" $set .) }}{{ end }}
+{{- range untilStep (int $count) 32 1 }}
+{{- $surplus = append $surplus (printf "%s-%d" $set .) }}
+{{- $claims = append $claims (printf "data-%s-%d" $set .) }}
+{{- end }}
 {{- end }}
 {{- range $task, $phase := $phases }}
 {{- $hook := printf "%s-%s" $name $task }}
@@ -28,10 +32,11 @@ metadata: {{ $metadata }}
 rules:
   - { apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ $name }}, {{ $reader }}] }
   {{- if eq $task "roll" }}
-  - { apiGroups: [""], resources: [pods], verbs: [get], resourceNames: {{ toJson $pods }} }
+  - { apiGroups: [""], resources: [pods], verbs: [get], resourceNames: {{ concat $pods $surplus | toJson }} }
   - { apiGroups: [""], resources: [pods/eviction], verbs: [create], resourceNames: {{ toJson $pods }} }
-  {{- else if $claims }}
-  - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [delete], resourceNames: {{ toJson $claims }} }
+  {{- end }}
+  {{- if $claims }}
+  - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [{{ ternary "get, delete" "patch" (eq $task "roll") }}], resourceNames: {{ toJson $claims }} }
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -81,13 +86,10 @@ spec:
             limits: { memory: 256Mi }
           volumeMounts:
             - { name: hooks, mountPath: /run/flotilla/hooks, readOnly: true }
-            {{- if eq $task "shrink" }}
             - { name: access, mountPath: /run/flotilla/access, readOnly: true }
-            {{- end }}
       volumes:
         - name: hooks
           configMap: { name: {{ $hook }} }
-        {{- if eq $task "shrink" }}
         # Before the installation, these secrets do not exist, and are not needed.
         - name: access
           projected:
@@ -101,6 +103,5 @@ spec:
                   name: {{ include "flotilla.tlsSecret" $ }}
                   items: [{ key: ca.crt, path: ca.crt }]
                   optional: true
-        {{- end }}
 {{- end }}
 {{- end }}
