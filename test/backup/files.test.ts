@@ -110,7 +110,7 @@ test("a newer, a foreign and an invalid manifest are refused", async (context) =
   const changed = (change: Partial<Manifest>) => encodeManifest({ ...manifest, ...change }, null);
   const outside = manifest.files.map((file) => ({ ...file, name: "../elsewhere" }));
   const cases = [
-    [changed({ version: 2 }), "newer", /has format version 2/],
+    [changed({ version: 3 }), "newer", /has format version 3/],
     ['{"name": "web app"}', "foreign", /not the manifest of a Flotilla backup/],
     ["<html>", "foreign", /not the manifest of a Flotilla backup/],
     [changed({ files: outside }), "damaged", /property files is invalid/],

@@ -343,7 +343,26 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     "healthy backup_missing backup_failing",
     /No verified backup yet/,
   ],
+  "an archive that has missed five segments": [archive(59_000), "healthy"],
+  "an archive that has missed six": [
+    archive(61_000),
+    "healthy continuous_backup_behind",
+    /is full/,
+  ],
+  "a standby": [standby(1000), "healthy standby", /standby of \/b.*flotilla promote/],
+  "a standby without a follower": [standby(61_000), "warning standby_stalled standby", /--follow/],
 };
+
+function archive(ageMs: number) {
+  const continuous = { ageMs, intervalMs: 10_000, waiting: "the target is full" };
+  return { backups: { ...scheduled, lastVerified: { ageMs: 1500 }, continuous } };
+}
+
+function standby(silentMs: number) {
+  const place = { target: "/b", chain: "c", applied: 3, applying: 3, point_at: "noon", lag_ms: 1 };
+  const body = { ...place, follower_silent_ms: silentMs };
+  return { cluster: () => ({ restoring_backup_id: "b", standby: body }) };
+}
 
 for (const [name, [scene, expected, said, unsaid]] of Object.entries(cases)) {
   test(`${name} gives ${expected}`, () => {

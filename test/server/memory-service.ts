@@ -103,6 +103,7 @@ export class MemoryService implements ClusterService {
     finish: noRestore,
     abandon: noRestore,
     loadPrefix: noRestore,
+    follow: noRestore,
     loadNamespace: noRestore,
   };
   readonly map: ClusterMap;

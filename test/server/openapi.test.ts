@@ -60,7 +60,7 @@ describe("the API's description", () => {
         "GET /v1/recovery/plan",
         "POST /v1/recovery/plans/{id}/apply",
         "GET /v1/watch",
-        ...["", "/records", "/finish", "/abandon", "/prefix", "/namespace"].map(
+        ...["", "/records", "/finish", "/abandon", "/prefix", "/standby", "/namespace"].map(
           (step) => `POST /v1/restores${step}`,
         ),
         ...some.flatMap((method) => [`${method} /v1/locks/{key}`, `${method} /v1/locks`]),
