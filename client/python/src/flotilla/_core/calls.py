@@ -79,7 +79,7 @@ class Attempts:
         self.deadline = monotonic() + wait + timeout
         # An attempt without time for its answer would turn "not done" into "unknown".
         self._last_start = self.deadline - min(0.5, timeout / 4)
-        self._failures = self._misfits = 0
+        self._failures = self._misfits = self._unanswered = 0
         self._upgrade_end: float | None = None
         self._best: Miss | None = None
 
@@ -89,9 +89,10 @@ class Attempts:
 
     def silence(self, first: float, wait: float = 0) -> float:
         """Returns the seconds for which the next node may be silent, beyond `wait`."""
-        rounds = min(self._failures // len(self._cluster.urls), 8)
+        # A short limit grows with each attempt, because the cluster may only be slow.
+        steps = self._unanswered // (1 if first < SILENCE_MIN else len(self._cluster.urls))
         left = self.deadline - monotonic() - wait
-        return max(0.01, min(first * (1 << rounds), _SILENCE_MAX, left))
+        return max(0.01, min(first * (1 << min(steps, 8)), _SILENCE_MAX, left))
 
     def failed(self, miss: Miss) -> Plan[Miss | None]:
         """Turns to the next node. Returns the failure to report if the call must end instead."""
@@ -106,6 +107,7 @@ class Attempts:
             self._cluster.current = following
         self._at = following
         self._failures += 1
+        self._unanswered += miss.unknown or miss.code in ("timeout", *_SHARD_CODES)
         self._misfits = self._misfits + 1 if miss.code == "tls" else 0
         if miss.code == "upgrade_pending":
             self._upgrade_end = self._upgrade_end or now + _UPGRADE_SECONDS

@@ -112,7 +112,7 @@ def acquire(
     except FlotillaError as error:
         # A place in the queue may remain, or a lock whose answer was lost.
         if error.retryable or isinstance(error, LockedError):
-            yield from _leave(cluster, key_text(name), owner, None)
+            yield from _leave(cluster, key_text(name), owner, None, _LEAVE_SECONDS)
         raise
 
 
@@ -193,19 +193,23 @@ def release(cluster: Cluster, claim: Claim, *, check: bool) -> Plan[None]:
         return
     if claim.remaining == 0:
         claim.loss = claim.loss or "it was not renewed in time"
+    # After its remaining time, the lock is free without a release.
+    timeout = min(cluster.timeout(None), max(claim.remaining, _LEAVE_SECONDS))
     claim.is_over = True
-    refusal = yield from _leave(cluster, claim.name, claim.owner, claim.token)
+    refusal = yield from _leave(cluster, claim.name, claim.owner, claim.token, timeout)
     claim.loss = claim.loss or refusal
     if check and claim.loss is not None:
         claim.check()
 
 
-def _leave(cluster: Cluster, name: str, owner: str, token: int | None) -> Plan[str | None]:
+def _leave(
+    cluster: Cluster, name: str, owner: str, token: int | None, timeout: float
+) -> Plan[str | None]:
     """Returns the reason if the lock was not ours. After other failures, it expires by itself."""
     query: Document = {"key64": key64(name), "owner": owner, "token": token}
-    request = Request("DELETE", "/v1/locks", query, changes=True, silence=0.5, urgent=True)
+    request = Request("DELETE", "/v1/locks", query, changes=True, silence=1, urgent=True)
     try:
-        yield from call(cluster, request, _LEAVE_SECONDS)
+        yield from call(cluster, request, timeout)
     except FlotillaError as error:
         return str(error) if isinstance(error, LockLostError) else None
     return None

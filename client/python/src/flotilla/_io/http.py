@@ -87,7 +87,7 @@ def miss_of(step: Send, error: Exception) -> Miss:
         if isinstance(cause, ssl.SSLError) and cause.errno == ssl.SSL_ERROR_SSL:
             return Miss("tls", f"TLS with {node} has failed: {cause}")
         cause = cause.__cause__ or cause.__context__
-    return Miss("unreachable", f"{node} cannot be reached: {error or repr(error)}", unknown)
+    return Miss("unreachable", f"{node} cannot be reached: {error!r}", unknown)
 
 
 def source_miss(error: SourceError) -> Miss:
