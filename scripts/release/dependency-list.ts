@@ -34,8 +34,8 @@ export async function writeDependencyList({ source, out, version }: Release): Pr
 }
 
 /**
- * Returns the list without the packages that only a clone has. `npm sbom --omit=dev` cannot do this:
- * it also omits the packages that both the server and a development tool need.
+ * Returns the list without the packages that only a clone has. `npm sbom --omit=dev` cannot do
+ * this: it also omits the packages that both the server and a development tool need.
  */
 function shippedPart(all: Bill): Bill {
   const components = all.components.flatMap((component) => {

@@ -3,8 +3,8 @@
  * dependencies: the build copies the listed files to dist/libraries, and leaves out the rest.
  */
 export const browserLibraries = {
-  // It has the files of Swagger UI. So has swagger-ui-dist, but a dependency of that package reports
-  // each installation to a third party.
+  // It has the files of Swagger UI. So has swagger-ui-dist, but a dependency of that package
+  // reports each installation to a third party.
   "@fastify/swagger-ui": ["static/swagger-ui-bundle.js", "static/swagger-ui.css"],
   "lit-html": ["lit-html.js", "directive.js", "directive-helpers.js", "directives/repeat.js"],
   uplot: ["dist/uPlot.esm.js", "dist/uPlot.min.css"],
