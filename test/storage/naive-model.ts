@@ -89,15 +89,15 @@ export class NaiveModel {
     return { type: "group_kept", created: known === undefined, ttlMs };
   }
 
-  /** Deletes a group and its keys. Each deletion has a revision of its own. */
+  /** Deletes a group and its keys. All deletions share one revision. */
   #endGroup(name: string, next: number): Seen {
     const group = this.#groups.get(name);
     const members = [...this.keys].filter(([, value]) => value.group === group);
     for (const [key] of group === undefined ? [] : members) {
       this.keys.delete(key);
-      this.revision = Math.max(this.revision + 1, next);
     }
     const deleted = this.#groups.delete(name);
+    this.revision = deleted ? next : this.revision;
     return { type: "delete", deleted, revision: this.revision, previous: null };
   }
 
