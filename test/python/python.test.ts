@@ -7,7 +7,8 @@ import { once } from "node:events";
 import { cp, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { join } from "node:path";
+import { homedir } from "node:os";
+import { delimiter, join } from "node:path";
 import { test, type TestContext } from "node:test";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { run, runWell } from "../ops/support/run.ts";
@@ -24,11 +25,15 @@ const waiting = ["tests/test_claims.py", "tests/test_watch.py"];
 /** This file runs last and alone. */
 const killing = "tests/test_with_kills.py";
 
+const cacheHome = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
+// The tools of scripts/install-python.sh come first, but only for this test.
+process.env["PATH"] = [join(cacheHome, "flotilla/python/bin"), process.env["PATH"]].join(delimiter);
+
 const modules = ["flit_core", "httpx", "mypy", "pip", "pytest"];
 const probe = `import importlib.util as u; assert all(map(u.find_spec, ${JSON.stringify(modules)}))`;
 const withoutPython =
   (spawnSync("python3", ["-c", probe]).status !== 0 || spawnSync("ruff", ["-V"]).status !== 0) &&
-  "needs Python and its tools: PATH=$(scripts/install-python.sh):$PATH";
+  "run scripts/install-python.sh";
 
 /** Runs a program in a folder. Fails with its whole output, and otherwise returns stdout. */
 async function check(cwd: string, [program = "", ...args]: readonly string[]): Promise<string> {
