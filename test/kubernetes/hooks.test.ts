@@ -101,7 +101,10 @@ function fiveNodes() {
     if (method === "GET") {
       const voters = ids.filter((id) => states.get(id) === "active" || !world.movesReplicas);
       const nodes = [...states].map(([id, state]) => ({ node_id: id, state }));
-      return json({ nodes, shards: [{ voters, learners: [] }] });
+      return json({
+        nodes,
+        shards: [{ voters, learners: ids.filter((id) => !voters.includes(id)) }],
+      });
     }
     if (world.answer === null && method === "DELETE") {
       states.delete(idIn(path));

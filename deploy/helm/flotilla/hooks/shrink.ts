@@ -10,7 +10,7 @@ export interface Servers {
 
 interface Cluster {
   readonly nodes: readonly { readonly node_id: string; readonly state: string }[];
-  readonly shards: readonly { readonly voters: string[]; readonly learners: string[] }[];
+  readonly shards: readonly { readonly voters: readonly string[] }[];
 }
 
 interface Claim {
@@ -71,7 +71,8 @@ export async function retire(servers: Servers, set: WantedSet, pace: Pace): Prom
 async function drainStep(flotilla: Api, id: string): Promise<Step> {
   const { nodes, shards } = await clusterOf(flotilla);
   const state = nodes.find((node) => node.node_id === id)?.state;
-  const holds = shards.some(({ voters, learners }) => [...voters, ...learners].includes(id));
+  // Learners do not count: every member follows the cluster map as one.
+  const holds = shards.some(({ voters }) => voters.includes(id));
   if (!holds && state !== "active") {
     return "done";
   }
