@@ -17,6 +17,7 @@ export const tags = {
 };
 
 const baseImage = "node:24-bookworm-slim";
+const docker = existsSync("/usr/bin/docker") ? "/usr/bin/docker" : "docker";
 const options = { cwd: root, timeoutMs: 900_000 };
 
 /** Builds all images into `images.tar` in a directory. Without `commit`, uses the working tree. */
@@ -31,26 +32,32 @@ export async function buildImages(directory: string, commit: string | null): Pro
     await mkdir(pause);
     const holdsPod = `FROM ${baseImage}\nUSER 65535\nENTRYPOINT ["sleep", "infinity"]\n`;
     await writeFile(join(pause, "Dockerfile"), holdsPod);
-    const contexts = new Map([
-      [`flotilla:${tags.pause}`, pause],
-      [`flotilla:${tags.previous}`, await unpack(previousCommit, join(directory, "previous"))],
-      [`flotilla:${tags.current}`, commit ? await unpack(commit, join(directory, "new")) : root],
-    ]);
-    const docker = existsSync("/usr/bin/docker") ? "/usr/bin/docker" : "docker";
-    for (const [image, context] of contexts) {
-      console.log(`Building ${image}`);
-      await runWell(docker, ["build", "--network=host", `--tag=${image}`, context], options);
-    }
-    const output = `--output=${join(directory, "images.tar")}`;
-    await runWell(docker, ["save", output, ...contexts.keys()], options);
+    const images = [
+      await buildFolder(tags.pause, pause),
+      await buildCommit(tags.previous, previousCommit),
+      await (commit === null ? buildFolder(tags.current, root) : buildCommit(tags.current, commit)),
+    ];
+    await runWell(
+      docker,
+      ["save", `--output=${join(directory, "images.tar")}`, ...images],
+      options,
+    );
   } finally {
     await leaveEngine();
   }
 }
 
-async function unpack(commit: string, folder: string): Promise<string> {
-  await mkdir(folder);
-  await runWell("git", ["archive", `--output=${folder}.tar`, commit], options);
-  await runWell("tar", ["-xf", `${folder}.tar`, "-C", folder], options);
-  return folder;
+async function buildFolder(tag: string, folder: string): Promise<string> {
+  const image = `flotilla:${tag}`;
+  console.log(`Building ${image}`);
+  await runWell(docker, ["build", "--network=host", `--tag=${image}`, folder], options);
+  return image;
+}
+
+async function buildCommit(tag: string, commit: string): Promise<string> {
+  const image = `flotilla:${tag}`;
+  console.log(`Building ${image} from ${commit}`);
+  const script = 'set -o pipefail; git archive "$1" | "$0" build --network=host --tag="$2" -';
+  await runWell("bash", ["-c", script, docker, commit, image], options);
+  return image;
 }

@@ -80,13 +80,18 @@ export class Release {
     return `--selector=app.kubernetes.io/name=${this.name}`;
   }
 
-  /** Waits until there are exactly `count` pods, all of them ready, and the cluster is healthy. */
-  async untilHealthy(count: number): Promise<void> {
+  /** Waits until there are exactly `count` pods, all of them ready. */
+  async untilReady(count: number): Promise<void> {
     await eventually(`${count} ready pods`, 180_000, async () => {
       await this.kubectl("wait", "pods", this.selector, "--for=condition=Ready", "--timeout=5s");
       const pods = await this.pods();
       return pods.length === count && pods.every((pod) => pod.isReady) ? true : null;
     });
+  }
+
+  /** Also waits until every shard has all its replicas. The command of 0.2.0 cannot do that. */
+  async untilHealthy(count: number): Promise<void> {
+    await this.untilReady(count);
     await this.flotilla("status", "--wait=healthy", "--timeout=3m");
   }
 

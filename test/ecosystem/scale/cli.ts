@@ -10,7 +10,7 @@ import { runProgram } from "../../../scripts/lib/program.ts";
 import { pathOf, Programs, whyMissing } from "../support/programs.ts";
 import { ControlPlane } from "./control-plane.ts";
 
-const usage = `npm run test:kubernetes -- [options]
+const usage = `npm run test:kubernetes -- scale [options]
 
 Fills a control plane of Kubernetes and restarts kube-apiserver, first on Flotilla and then on etcd.
 

@@ -36,23 +36,28 @@ export class ApiServer {
   #flags: readonly string[] = [];
   #started: Started | undefined;
 
-  private constructor(programs: Programs, port: number) {
+  private constructor(programs: Programs, host: string, port: number) {
     this.#programs = programs;
-    this.#url = `https://127.0.0.1:${port}`;
+    this.#url = `https://${host}:${port}`;
   }
 
   /** Starts a server that keeps its objects at `endpoints`, and waits until it is ready. */
-  static async start(programs: Programs, endpoints: readonly string[], flags: readonly string[]) {
+  static async start(
+    programs: Programs,
+    endpoints: readonly string[],
+    flags: readonly string[],
+    host = "127.0.0.1",
+  ) {
     const port = await freePorts(1);
-    const server = new ApiServer(programs, port);
+    const server = new ApiServer(programs, host, port);
     const file = (name: string) => join(programs.directory, name);
     const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
     await writeFile(file("accounts.key"), privateKey.export({ type: "pkcs1", format: "pem" }));
     await writeFile(file("tokens.csv"), `${server.#token},admin,1,system:masters\n`);
     server.#flags = [
       `--etcd-servers=${endpoints.map((endpoint) => `http://${endpoint}`).join(",")}`,
-      "--bind-address=127.0.0.1",
-      "--advertise-address=127.0.0.1",
+      `--bind-address=${host}`,
+      `--advertise-address=${host}`,
       `--secure-port=${port}`,
       "--endpoint-reconciler-type=none",
       "--cert-dir=.",

@@ -1,0 +1,135 @@
+import { mkdir, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { ApiServer } from "../ecosystem/support/api-server.ts";
+import { pathOf, type Programs, waitMs } from "../ecosystem/support/programs.ts";
+import { startEtcd } from "../ecosystem/support/servers.ts";
+import { runWell } from "../ops/support/run.ts";
+import { tags } from "./images.ts";
+
+/** Where Debian has the plugins for the networks of pods. */
+export const cniFolder = "/usr/lib/cni";
+
+/** The address of the bridge that isolate.sh has created. */
+const address = "10.244.0.1";
+const podNetwork = "10.244.0.0/24";
+const volumeCount = 16;
+
+/** Starts a Kubernetes of one machine with the images of an archive. Only for isolate.sh. */
+export async function startKubernetes(
+  programs: Programs,
+  images: string,
+  cgroup: string,
+): Promise<ApiServer> {
+  const flags = [
+    "--endpoint-reconciler-type=lease",
+    "--kubelet-preferred-address-types=InternalIP",
+  ];
+  const api = await ApiServer.start(programs, [await startEtcd(programs)], flags, address);
+  await writeFile(join(programs.directory, "kubeconfig"), api.kubeconfig);
+  await startContainerd(programs, images);
+  await startKubelet(programs, cgroup);
+  await startControllers(programs);
+  await createVolumes(programs, api);
+  await programs.until("a machine that takes pods", async () => {
+    const template = "{.status.conditions[?(@.type=='Ready')].status}{.spec.taints}";
+    await api.must("GET", "/api/v1/namespaces/default/serviceaccounts/default");
+    return (await api.kubectl("get", "node/machine", `--output=jsonpath=${template}`)) === "True";
+  });
+  return api;
+}
+
+async function startContainerd(programs: Programs, images: string): Promise<void> {
+  const { directory } = programs;
+  const ipam = { type: "host-local", subnet: podNetwork, routes: [{ dst: "0.0.0.0/0" }] };
+  const bridge = { type: "bridge", bridge: "pods", isGateway: true, hairpinMode: true, ipam };
+  await mkdir(join(directory, "cni"));
+  await writeFile(
+    join(directory, "cni/pods.conflist"),
+    JSON.stringify({ cniVersion: "0.4.0", name: "pods", plugins: [bridge] }),
+  );
+  await writeFile(
+    join(directory, "containerd.toml"),
+    `version = 2
+root = "${directory}/containerd"
+disabled_plugins = ["io.containerd.internal.v1.opt"]
+[plugins."io.containerd.grpc.v1.cri"]
+sandbox_image = "flotilla:${tags.pause}"
+restrict_oom_score_adj = true
+cni = { bin_dir = "${cniFolder}", conf_dir = "${directory}/cni" }
+`,
+  );
+  programs.start("containerd", ["--config=containerd.toml", "--log-level=warn"]);
+  const ctr = (...args: string[]): Promise<string> =>
+    runWell("ctr", ["--namespace=k8s.io", ...args], { timeoutMs: waitMs });
+  await programs.until("the start of containerd", async () => (await ctr("version")) !== "");
+  await ctr("images", "import", images);
+}
+
+async function startKubelet(programs: Programs, cgroup: string): Promise<void> {
+  const config = {
+    apiVersion: "kubelet.config.k8s.io/v1beta1",
+    kind: "KubeletConfiguration",
+    address,
+    authentication: { anonymous: { enabled: true }, webhook: { enabled: false } },
+    authorization: { mode: "AlwaysAllow" },
+    cgroupRoot: cgroup,
+    clusterDNS: [address],
+    clusterDomain: "cluster.local",
+    resolvConf: "",
+    failSwapOn: false,
+    failCgroupV1: false,
+    oomScoreAdj: 0,
+    volumePluginDir: "/var/lib/kubelet/volume-plugins",
+    // A full disk must not make the kubelet evict pods, or delete images that it cannot pull again.
+    evictionHard: { "memory.available": "100Mi" },
+    imageGCHighThresholdPercent: 100,
+  };
+  await writeFile(join(programs.directory, "kubelet.json"), JSON.stringify(config));
+  programs.start(pathOf("kubernetes-server", "kubelet"), [
+    "--config=kubelet.json",
+    "--kubeconfig=kubeconfig",
+    `--node-ip=${address}`,
+  ]);
+}
+
+async function startControllers(programs: Programs): Promise<void> {
+  const common = ["--kubeconfig=kubeconfig", "--secure-port=0", "--leader-elect=false"];
+  programs.start(pathOf("kubernetes-server", "kube-scheduler"), common);
+  programs.start(pathOf("kubernetes-server", "kube-controller-manager"), [
+    ...common,
+    "--service-account-private-key-file=accounts.key",
+    "--root-ca-file=apiserver.crt",
+    "--flex-volume-plugin-dir=volumes",
+  ]);
+  programs.start(pathOf("kubernetes-server", "kube-proxy"), [
+    "--kubeconfig=kubeconfig",
+    `--cluster-cidr=${podNetwork}`,
+    // The limit of tracked connections belongs to the whole machine.
+    "--conntrack-max-per-core=0",
+    "--oom-score-adj=0",
+  ]);
+  await writeFile(
+    join(programs.directory, "Corefile"),
+    `.:53 {\n bind ${address}\n kubernetes cluster.local {\n  kubeconfig kubeconfig own\n }\n}\n`,
+  );
+  programs.start(pathOf("coredns"), ["-conf", "Corefile"]);
+}
+
+/** Creates local volumes for nodes, and one of the class `shared` that many pods can mount. */
+async function createVolumes(programs: Programs, api: ApiServer): Promise<void> {
+  const here = { key: "kubernetes.io/hostname", operator: "In", values: ["machine"] };
+  for (let at = 0; at <= volumeCount; at += 1) {
+    const path = join(programs.directory, `volume-${at}`);
+    await mkdir(path);
+    await api.must("POST", "/api/v1/persistentvolumes", {
+      metadata: { name: `volume-${at}` },
+      spec: {
+        capacity: { storage: "10Gi" },
+        accessModes: [at === 0 ? "ReadWriteMany" : "ReadWriteOnce"],
+        storageClassName: at === 0 ? "shared" : "",
+        local: { path },
+        nodeAffinity: { required: { nodeSelectorTerms: [{ matchExpressions: [here] }] } },
+      },
+    });
+  }
+}
