@@ -112,6 +112,11 @@ export class Standby implements Part {
     await this.#ask(({ restorer }, context) => restorer.begin(requestOf(run, outline), context));
     const follower = await this.#followerAt(run, { applied: first, applying: first });
     await follower.report(false);
+    // If this load is abandoned, its keys are deleted with events.
+    const { chronicle, time } = this.#stage;
+    for (const record of start.filter((it) => it.type === "key")) {
+      chronicle.assume(text(record.key), record, null, time.now);
+    }
     await loadWhole(this.#caller, keep(start), run);
     await follower.report();
     return follower;
