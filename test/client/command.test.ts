@@ -41,12 +41,18 @@ test("The command", async (context) => {
   const state = { method: "POST", body: '{"version": 4, "serial": 1}' };
   await fetch(`${urls[0]}/v1/terraform/team-a/network`, state);
 
+  // This cluster has no continuous backup. e2e/continuous-backup.test.ts runs these two with one.
+  const refusals = new Map([
+    ["promote [target]", /this cluster is no standby/],
+    ["history <key>", /has no continuous backup/],
+  ]);
   for (const { usage, examples } of commands) {
     await context.test(`${usage} does what its help shows`, async () => {
       assert.ok(examples.length > 0);
       for (const line of examples) {
         const { code, stderr } = await run(line);
-        assert.equal(code, 0, `${line}\n${stderr}`);
+        assert.equal(code === 0, !refusals.has(usage), `${line}\n${stderr}`);
+        assert.match(stderr, refusals.get(usage) ?? /^/);
       }
     });
   }

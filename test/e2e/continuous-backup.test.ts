@@ -106,7 +106,8 @@ test("With continuous backup,", async (context) => {
 
   await context.test("the history of a key has all its versions", async () => {
     await archived();
-    const lines = await flotilla(0, "history", "a/7", "--from", target, "--output=json");
+    const words = ["history", "a/7", "--from", "backups", "--since", "2h ago", "--output=json"];
+    const lines = await flotilla(0, ...words);
     const versions = lines.trim().split("\n");
     const changes = versions.map((line) => (JSON.parse(line) as { change: string }).change);
     assert.deepEqual(changes, ["put", "put", "delete", "put"]);
@@ -240,7 +241,7 @@ test("a standby follows through restarts and a gap, and is promoted", async (con
   const [content] = [await contentOf(client), await archived()];
   await source.cluster.kill("n1");
 
-  await flotilla(0, standby.endpoints, "promote");
+  await flotilla(0, standby.endpoints, "promote", "--keep-tokens");
   assert.deepEqual(await contentOf(standby.client), content);
   assert.ok(large.equals(await filmOf(standby.url)));
   assert.deepEqual(await standby.etcd.getAll().strings(), { price: "1" });

@@ -108,6 +108,7 @@ test("In a script, the command", async (context) => {
     await expect(`flotilla user delete u -e ${await lossy()}`, 0, /it is gone/);
     const failing = await startScriptedNode(
       context,
+      answers(200, { schedule: null }),
       answers(200, { items: [{ key: "a" }, { key: "b" }] }),
       answers(200, { results: [{ deleted: true }, { code: "forbidden", applied: "no" }] }),
     );
