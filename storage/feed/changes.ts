@@ -1,7 +1,7 @@
 import type { Revision, ShardId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { ByteReader, type ByteWriter, expectVersion } from "../codec/wire-codec.ts";
-import type { ChangeEvent, KeyRecord } from "../commands/commands.ts";
+import type { ChangeEvent, KeyRecord } from "../commands/key-commands.ts";
 import { optionalRecord } from "../commands/record-codec.ts";
 import type { RestoredTime } from "../commands/restore-commands.ts";
 

@@ -1,4 +1,4 @@
-import { groupTtlMs } from "../../commands/commands.ts";
+import { groupTtlMs } from "../../commands/key-commands.ts";
 import { withManifest } from "../../commands/manifest.ts";
 import type { RestoredTime } from "../../commands/restore-commands.ts";
 import { textOf } from "../../disk/key-ranges.ts";
