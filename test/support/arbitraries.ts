@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { firstFeatureLevel, hasFeature, newestFeatureLevel } from "../../cluster/feature-level.ts";
-import { LogIndex, Revision, ShardId } from "../../cluster/types.ts";
+import { Revision, ShardId } from "../../cluster/types.ts";
 import type {
   AppendCommand,
   Command,

@@ -107,7 +107,9 @@ export class Standby implements Part {
 
   async #load(run: string, hasBegun: boolean): Promise<Follower> {
     const { first, start } = this.#legacy;
-    while (hasBegun && !(await this.#ask(({ restorer }, context) => restorer.abandon(context))));
+    for (let isEmpty = !hasBegun; !isEmpty;) {
+      isEmpty = await this.#ask(({ restorer }, context) => restorer.abandon(context));
+    }
     const outline = start.filter(({ type }) => outlineTypes.has(type));
     await this.#ask(({ restorer }, context) => restorer.begin(requestOf(run, outline), context));
     const follower = await this.#followerAt(run, { applied: first, applying: first });
