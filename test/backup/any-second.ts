@@ -89,6 +89,7 @@ async function live(context: TestContext, env: Record<string, string>) {
       writes.push({ key, beganMs, ackedMs: await write(key).then(Date.now, () => Infinity) });
     }
   };
+  let untilMs = 0;
   const kill = async () => {
     for (let round = 0; Date.now() < fromMs + loadMs - 30_000; round++) {
       await delay(20_000);
@@ -97,6 +98,10 @@ async function live(context: TestContext, env: Record<string, string>) {
       await cluster.restart(`n${1 + (round % 3)}`);
       await (round === 1 && client.cluster.addShards(1));
     }
+    // The clients are still writing.
+    await delay(fromMs + loadMs - 1000 - Date.now());
+    untilMs = Date.now();
+    await Promise.all(cluster.nodes.map(({ id }) => cluster.kill(id)));
   };
   const totals = new Set<number>();
   await Promise.all([
@@ -106,10 +111,9 @@ async function live(context: TestContext, env: Record<string, string>) {
     repeat("audit", 500, async (key) => totals.add(await totalOf(client)) && client.put(key, "")),
     kill(),
   ]);
-  await Promise.all(cluster.nodes.map(({ id }) => cluster.kill(id)));
   etcd.close();
   assert.deepEqual([...totals], [100 * accounts.length]);
-  return { writes, fromMs, untilMs: Date.now() };
+  return { writes, fromMs, untilMs };
 }
 
 test("any second can be restored from S3", { skip: withoutSeaweed }, async (context) => {

@@ -64,6 +64,7 @@ test("transfers between accounts in 8 shards keep the total through kills, pause
     done.push(name);
   }
   await until(bank, "a comparison has declined a transfer", () => bank.counts.declined > 0);
+  await until(bank, "lists in pages have shown the total", () => bank.counts.lists >= 3);
   await bank.close();
 
   assert.ok(bank.counts.interrupted > 0, "no fault has hit a request");

@@ -9,6 +9,7 @@ export const accounts = Array.from({ length: 100 }, (_, at) => `account/${at}`);
 const firstBalance = 100;
 const tellers = 32;
 const auditors = 2;
+const listers = 1;
 /** Longer than the deadline of a request, so that only a paused node exceeds it. */
 const patienceMs = 15_000;
 
@@ -29,6 +30,12 @@ interface Teller {
   readonly random: Prng;
 }
 
+interface Page {
+  readonly items: readonly { readonly key: string; readonly value: string }[];
+  readonly more: boolean;
+  readonly next_cursor: string;
+}
+
 /** Clients that transfer money between accounts, and others that read all accounts at once. */
 export class Bank {
   /** `interrupted` counts requests without a known outcome, also those that were then repeated. */
@@ -41,6 +48,7 @@ export class Bank {
     replayed: 0,
     audits: 0,
     refusedAudits: 0,
+    lists: 0,
   };
   readonly #client: Client;
   readonly #outcomes = new Map<Transfer, Outcome>();
@@ -64,11 +72,15 @@ export class Bank {
     const success = accounts.map((key) => ({ op: "put", key, value: String(firstBalance) }));
     const request = { method: "POST", headers: { "idempotency-key": "open" }, json: { success } };
     const { shards } = bodyOf(await this.#client.sendUntilAnswered(0, "/v1/txn", request));
-    const clients = Array.from({ length: tellers + auditors }, async (_, id) => {
+    const clients = Array.from({ length: tellers + auditors + listers }, async (_, id) => {
       const teller = { node: id, random: random.fork() };
       try {
         for (let count = 0; !this.#isClosing; count += 1) {
-          await (id < tellers ? this.#transfer(teller, `${id}-${count}`) : this.#audit(teller));
+          if (id < tellers) {
+            await this.#transfer(teller, `${id}-${count}`);
+          } else {
+            await (id < tellers + auditors ? this.#audit(teller) : this.#list(teller));
+          }
         }
       } catch (error) {
         this.#failure ??= error instanceof Error ? error : new Error(String(error));
@@ -115,13 +127,9 @@ export class Bank {
     for (let cursor: string | null = ""; cursor !== null;) {
       const path = `/v1/kv?prefix=receipt/&limit=1000${cursor}`;
       const answer = await this.#client.sendUntilAnswered(0, path, {});
-      const page = JSON.parse(answer.text) as {
-        readonly items: readonly { readonly key: string; readonly value: string }[];
-        readonly more: boolean;
-        readonly next_cursor: string;
-      };
+      const page = JSON.parse(answer.text) as Page;
       page.items.forEach(({ key, value }) => receipts.set(key, Number(value)));
-      cursor = page.more ? `&cursor=${encodeURIComponent(page.next_cursor)}` : null;
+      cursor = cursorOf(page);
     }
     return receipts;
   }
@@ -140,6 +148,25 @@ export class Bank {
       this.counts.audits += 1;
       await delay(100);
     }
+  }
+
+  /** Lists the accounts as of one moment, with each page through another node. */
+  async #list(teller: Teller): Promise<void> {
+    let total = 0;
+    for (let cursor: string | null = ""; cursor !== null;) {
+      await delay(50);
+      const path = `/v1/kv?prefix=account/&limit=30&consistency=snapshot${cursor}`;
+      const signal = AbortSignal.any([this.#abandoned.signal, AbortSignal.timeout(patienceMs)]);
+      const answer = await this.#client.send(teller.node++, path, { signal }).catch(() => null);
+      if (answer === null || [410, 503, 504].includes(answer.status)) {
+        return;
+      }
+      const page = JSON.parse(answer.text) as Page;
+      total += page.items.reduce((sum, { value }) => sum + Number(value), 0);
+      cursor = cursorOf(page);
+    }
+    assert.equal(total, accounts.length * firstBalance, "the total of a list");
+    this.counts.lists += 1;
   }
 
   async #transfer(teller: Teller, id: string): Promise<void> {
@@ -214,6 +241,10 @@ export class Bank {
     this.counts.interrupted += 1;
     return "unknown";
   }
+}
+
+function cursorOf(page: Page): string | null {
+  return page.more ? `&cursor=${encodeURIComponent(page.next_cursor)}` : null;
 }
 
 /** Returns a transaction that transfers the amount if the payer has it. */

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
+import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { groupKeysMax } from "../../storage/machine/ttl-groups.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 
@@ -35,6 +36,15 @@ describe("A TTL group", () => {
     );
     assert.deepEqual(harness.run(make.put("a", "1", { ttlMs })), { type: "no_group" });
     assert.deepEqual(harness.run(keep(5000)), { type: "group_kept", created: true, ttlMs: 5000 });
+  });
+
+  it("ends at one revision, so that no moment has a part of its keys", async () => {
+    const harness = await withGroup();
+    harness.clusterLevel = newestFeatureLevel;
+    harness.lead(100);
+    harness.run({ type: "group_end", group });
+    const [first, second] = harness.changes.at(-1)?.events ?? [];
+    assert.equal(first?.revision, second?.revision ?? assert.fail());
   });
 
   it("loses a key that gets another time to live, and keeps a key that is written with ttl=keep", async () => {

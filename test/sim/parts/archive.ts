@@ -86,6 +86,7 @@ export class Archiving implements Part {
         const atMs = Math.max(fromMs, nearMs);
         this.#checkMoment(chain, base, atMs, await this.#archive.fold(chain, base, atMs));
       }
+      await (bases[0] && this.#checkCuts(chain, bases[0]));
     }
   }
 
@@ -163,6 +164,17 @@ export class Archiving implements Part {
     );
     this.#stage.count("checked", "folds");
     return null;
+  }
+
+  /** The end of each segment must have exactly the changes up to its revision, also late ones. */
+  async #checkCuts(chain: readonly Kept[], base: Kept): Promise<void> {
+    for (const [at, { manifest }] of chain.entries()) {
+      if (manifest.revision > base.manifest.revision) {
+        const part = chain.slice(0, at + 1);
+        this.#checkMoment(part, base, Infinity, await this.#archive.fold(part, base));
+        this.#stage.count("checked", "cuts");
+      }
+    }
   }
 
   /** The keys must be those of one revision, which is not before any change up to the moment. */
