@@ -28,7 +28,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with: { micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none }
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - run: FLOTILLA_TEST_INSTALLS=all .ci/run
 
   build:
     if: github.ref_type == 'tag'

@@ -4,7 +4,14 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { runWell } from "../ops/support/run.ts";
 import { startServer } from "../server/support.ts";
-import { emptyProject, nodeOfVersion, npm, root, timeoutMs } from "../support/packages.ts";
+import {
+  emptyProject,
+  nodeOfVersion,
+  npm,
+  root,
+  timeoutMs,
+  triesAll,
+} from "../support/packages.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { examplesOf, moduleOf } from "./examples.ts";
 
@@ -47,7 +54,7 @@ test("The package with the client alone", async (context) => {
   assert.ok(versions.length > 0, "the README names versions of Node.js");
   const recipes = text.slice(text.indexOf("## Recipes"));
   assert.doesNotMatch(recipes, /^```ts/m, "recipes must run without a compiler");
-  for (const version of versions) {
+  for (const version of triesAll ? versions : versions.slice(0, 1)) {
     await context.test(`runs the examples of its README on Node.js ${version}`, async () => {
       await runExamples(project, await nodeOfVersion(Number(version), folder));
     });

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
-import { cp, mkdir, readFile, writeFile } from "node:fs/promises";
+import { cp, readFile, symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
@@ -10,14 +10,18 @@ import { run, runWell } from "../ops/support/run.ts";
 import { isReady } from "../support/cluster-view.ts";
 import { freePorts } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
-import { emptyProject, nodeOfVersion, npm, root, shellWith } from "../support/packages.ts";
+import {
+  emptyProject,
+  nodeOfVersion,
+  npm,
+  root,
+  shellWith,
+  triesAll,
+} from "../support/packages.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 const timeoutMs = 120_000;
 const npmScripts = /npm (start|run|ci)\b/;
-
-/** By default, each source and each place is tried once. This also tries the other two pairs. */
-const triesAll = process.env["FLOTILLA_TEST_INSTALLS"] === "all";
 
 /** An installed command, and the shell in which a user types it. */
 interface Installation {
@@ -29,30 +33,26 @@ interface Installation {
 test("Flotilla works outside of its repository", { timeout: 1_500_000 }, async (context) => {
   const folder = await temporaryDirectory(context);
   const clone = await commitWorkingFiles(join(folder, "clone"));
-  const tarball = join(clone, (await npm(clone, "pack", "--silent")).trim());
-  const sources = { "a tarball": tarball, "a git URL": `git+${pathToFileURL(clone).href}` };
-  for (const [at, [what, source]] of Object.entries(sources).entries()) {
-    const inProject = async (inner: TestContext): Promise<void> => {
-      const cwd = await emptyProject(join(folder, `project-${at}`));
-      await npm(cwd, "install", source);
-      const local = { command: join(cwd, "node_modules/.bin/flotilla"), cwd, env: shellWith() };
-      const url = await tryEverything(inner, local);
-      await tryImport(local, url);
-      if (source === tarball) {
-        await tryOldNode({ ...local, env: shellWith(await nodeOfVersion(20, folder)) }, url);
-      }
-    };
-    const globally = async (inner: TestContext): Promise<void> => {
+  const sources = { "a git URL": `git+${pathToFileURL(clone).href}` };
+  const tarball = triesAll && {
+    "a tarball": join(clone, (await npm(clone, "pack", "-s")).trim()),
+  };
+  for (const [at, [what, source]] of Object.entries({ ...sources, ...tarball }).entries()) {
+    await context.test(`from ${what}, globally`, async (inner) => {
       const [cwd, prefix] = [join(folder, `home-${at}`), join(folder, `prefix-${at}`)];
-      await mkdir(cwd);
-      await npm(cwd, "install", "--global", "--prefix", prefix, source);
-      await tryEverything(inner, { command: join(prefix, "bin/flotilla"), cwd, env: shellWith() });
-    };
-    if (triesAll || source === tarball) {
-      await context.test(`from ${what}, in a project`, inProject);
-    }
-    if (triesAll || source !== tarball) {
-      await context.test(`from ${what}, globally`, globally);
+      await npm(await emptyProject(cwd), "install", "--global", "--prefix", prefix, source);
+      const global = { command: join(prefix, "bin/flotilla"), cwd, env: shellWith() };
+      const url = await tryEverything(inner, global);
+      await symlink(join(prefix, "lib/node_modules"), join(cwd, "node_modules"));
+      await tryOldNode({ ...global, env: shellWith(await nodeOfVersion(20, folder)) }, url);
+    });
+    if (triesAll) {
+      await context.test(`from ${what}, in a project`, async (inner) => {
+        const cwd = await emptyProject(join(folder, `project-${at}`));
+        await npm(cwd, "install", source);
+        const local = { command: join(cwd, "node_modules/.bin/flotilla"), cwd, env: shellWith() };
+        await tryImport(local, await tryEverything(inner, local));
+      });
     }
   }
 });

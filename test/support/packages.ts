@@ -8,6 +8,9 @@ export const root = fileURLToPath(new URL("../..", import.meta.url));
 /** Time limit of one program. An installation from a git URL compiles the whole package. */
 export const timeoutMs = 600_000;
 
+/** Whether to try every way of installing, and every version of Node.js. */
+export const triesAll = process.env["FLOTILLA_TEST_INSTALLS"] === "all";
+
 /** Variables by which npm, the test runner and the user's settings would reach into a test. */
 const inherited =
   /^(npm_(command|lifecycle_.*|package_.*|config_(loglevel|.*prefix))|INIT_CWD|NODE_(TEST_.*|COMPILE_CACHE)|FLOTILLA_.*)$/;
