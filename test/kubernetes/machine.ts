@@ -94,7 +94,11 @@ async function startKubelet(programs: Programs, cgroup: string): Promise<void> {
 
 async function startControllers(programs: Programs): Promise<void> {
   const common = ["--kubeconfig=kubeconfig", "--secure-port=0", "--leader-elect=false"];
-  programs.start(pathOf("kubernetes-server", "kube-scheduler"), common);
+  programs.start(pathOf("kubernetes-server", "kube-scheduler"), [
+    ...common,
+    // The scheduler can miss that a claim has been bound, and would look again after five minutes.
+    "--pod-max-in-unschedulable-pods-duration=5s",
+  ]);
   programs.start(pathOf("kubernetes-server", "kube-controller-manager"), [
     ...common,
     "--service-account-private-key-file=accounts.key",
