@@ -96,10 +96,14 @@ async function live(context: TestContext, env: Record<string, string>) {
       await cluster.kill(`n${1 + (round % 3)}`);
       await delay(2000);
       await cluster.restart(`n${1 + (round % 3)}`);
+      // A second kill before that would end the majority, and with it the segments.
+      await cluster.ready(120_000);
+      const { continuous } = await client.backupStatus();
+      context.diagnostic(`the newest point after a restart: ${JSON.stringify(continuous)}`);
       await (round === 1 && client.cluster.addShards(1));
     }
     // The clients are still writing.
-    await delay(fromMs + loadMs - 1000 - Date.now());
+    await delay(Math.max(0, fromMs + loadMs - 1000 - Date.now()));
     untilMs = Date.now();
     await Promise.all(cluster.nodes.map(({ id }) => cluster.kill(id)));
   };
@@ -138,7 +142,9 @@ test("any second can be restored from S3", { skip: withoutSeaweed }, async (cont
       const found = new Set([...native, ...(await etcd.getAll().keys())]);
       assert.equal(await totalOf(client), 100 * accounts.length);
       const lostMs = Math.min(...writes.filter((it) => !found.has(it.key)).map((it) => it.ackedMs));
-      assert.ok(lostMs >= (atMs === null ? untilMs - 20_000 : atMs - 2000), `lost: ${lostMs}`);
+      const ageMs = (atMs ?? untilMs) - lostMs;
+      inner.diagnostic(`the oldest missing write is ${ageMs} ms older`);
+      assert.ok(ageMs <= (atMs === null ? 20_000 : 2000));
       const early = writes.filter(
         (it) => found.has(it.key) && it.beganMs > (atMs ?? untilMs) + 2000,
       );
@@ -147,7 +153,6 @@ test("any second can be restored from S3", { skip: withoutSeaweed }, async (cont
         const file = await (await fetch(`${urls.join()}/v1/kv/${key}`)).arrayBuffer();
         assert.ok(Buffer.alloc(fileBytes, key).equals(Buffer.from(file)), key);
       }
-      inner.diagnostic(`the oldest missing write is ${(atMs ?? untilMs) - lostMs} ms older`);
     });
   }
 });
