@@ -96,12 +96,8 @@ export class FreeKeys {
       const deadlineMs = Math.max(...served.map((taker) => taker.deadlineMs));
       try {
         const lastMove = this.#options.machine(shard)?.ownership.lastMove ?? 0;
-        const keys = await this.#search(shard, prefix, served.length, deadlineMs);
-        const isValid =
-          keys !== null && this.#options.machine(shard)?.ownership.lastMove === lastMove;
-        served.forEach(({ choose }, at) =>
-          choose(isValid ? { key: keys[at] ?? null, lastMove } : null),
-        );
+        const keys = await this.#search(shard, prefix, served.length, { deadlineMs, lastMove });
+        served.forEach(({ choose }, at) => choose(keys && { key: keys[at] ?? null, lastMove }));
       } catch (error) {
         served.forEach(({ fail }) => fail(error));
       }
@@ -109,12 +105,15 @@ export class FreeKeys {
     this.#takers.delete(name);
   }
 
-  /** Reserves the next free keys. Resolves to null if no quorum confirms that this node leads. */
+  /**
+   * Reserves the next free keys. Resolves to null if no quorum confirms that this node leads, or if
+   * another arc move than `lastMove` has changed the shard.
+   */
   async #search(
     shard: ShardId,
     prefix: Uint8Array,
     limit: number,
-    deadlineMs: number,
+    { deadlineMs, lastMove }: { readonly deadlineMs: number; readonly lastMove: number },
   ): Promise<readonly Uint8Array[] | null> {
     const { localReads, machine, clock } = this.#options;
     try {
@@ -126,14 +125,17 @@ export class FreeKeys {
       if (isCurrent && from !== null && writers.length > 0) {
         isCurrent = await localReads.outwait(from, writers, deadlineMs);
       }
-      // A former leader must reserve nothing: it would skip these keys if it soon leads again.
-      if (!isCurrent || from === null || !this.#options.leads(shard)) {
+      if (!isCurrent || from === null) {
         return null;
       }
       this.#forgetOld();
       const nameOf = ({ key, revision }: FreeKey): string => `${shard} ${revision} ${textOf(key)}`;
       const isOpen = (key: FreeKey): boolean => !this.#reserved.has(nameOf(key));
       const free = await this.#searches.run(() => from.freeKeys(prefix, limit, isOpen));
+      // A search whose result is not used must reserve nothing: the next one would skip these keys.
+      if (!this.#options.leads(shard) || machine(shard)?.ownership.lastMove !== lastMove) {
+        return null;
+      }
       free.forEach((key) => this.#reserved.set(nameOf(key), clock() + reservedMs));
       return free.map(({ key }) => key);
     } catch (error) {

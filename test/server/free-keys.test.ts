@@ -88,6 +88,22 @@ test("a node that loses its leadership during a choice reserves no key", async (
   assert.equal(await choose(), "q/1");
 });
 
+test("a search that an arc move or an election overtakes reserves no key", async () => {
+  for (const isMove of [true, false]) {
+    const { harness, state, choose } = await leader();
+    const { machine } = harness;
+    const search = machine.freeKeys.bind(machine);
+    machine.freeKeys = (...terms) => {
+      Object.defineProperty(machine.ownership, "lastMove", { value: Number(isMove) });
+      state.leads = isMove;
+      return search(...terms);
+    };
+    assert.equal(await choose(), "not the leader");
+    [machine.freeKeys, state.leads] = [search, true];
+    assert.equal(await choose(), "q/1");
+  }
+});
+
 test("a later search has the latest deadline of its own takers", async () => {
   const { machine } = await ShardHarness.create();
   const deadlines: number[] = [];
