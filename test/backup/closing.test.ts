@@ -1,0 +1,45 @@
+// The rules by which a segment closes a revision. Random runs seldom meet these moments.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Revision } from "../../cluster/types.ts";
+import { SegmentWriter } from "../../server/control/backup/continuous/segment-writer.ts";
+import { surveyCluster } from "../../server/control/backup/continuous/survey.ts";
+import { make, ShardHarness } from "../support/shard-harness.ts";
+
+const { signal } = new AbortController();
+
+/** Surveys a cluster whose map has these shards, and whose replicas have seen `lastMove`. */
+async function surveyed(shards: readonly object[], lastMove = 0) {
+  const core = {
+    env: { clock: () => 0, wallClock: () => 0 },
+    meta: { map: { shards }, access: {} },
+    router: { executeShard: async () => {} },
+  } as never;
+  const feeds = { stateOf: async () => ({ revision: 5, closed: 6, lastMove }) } as never;
+  return { core, feeds, survey: await surveyCluster(core, feeds, signal) };
+}
+
+test("a closed revision stays closed after a restart", async () => {
+  const harness = await ShardHarness.create();
+  harness.run(make.put("a", "1"), { type: "revision_close", revision: Revision(500) });
+  await harness.persist();
+  await harness.restart();
+  harness.run(make.put("b", "2"));
+  assert.equal(harness.changes.at(-1)?.events[0]?.revision, 501);
+});
+
+test("a segment asks a shard that has given away its keys", async () => {
+  const { survey } = await surveyed([
+    { id: 1, tokens: [], retired: true },
+    { id: 2, tokens: [1] },
+  ]);
+  assert.equal(survey.shards.map(({ id }) => id).join(), "1,2");
+});
+
+test("no segment is written by a map that misses an arc move", async () => {
+  const { core, feeds, survey } = await surveyed([{ id: 1, tokens: [1], lastMove: 3 }], 4);
+  const plan = { place: { chain: 1, number: 1 }, last: null, base: null, survey };
+  const writer = new SegmentWriter(core, feeds, plan, { signal, onProgress: () => {} });
+  const store = { append: () => assert.fail("a segment is written") } as never;
+  await assert.rejects(writer.write(store), /keys of shard 1 are moving/);
+});
