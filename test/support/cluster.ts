@@ -23,12 +23,6 @@ export interface DirectoryHooks {
   readonly cleanUp?: (directory: string) => Promise<void>;
 }
 
-/**
- * Most nodes of tests end before optimized code has paid for its compilation, which would nearly
- * double their processor time. The nodes of chaos, soak and hostile runs keep the compiler.
- */
-const shortLife = "--no-turbofan";
-
 const linesMax = 400;
 /**
  * Maximum time until a new cluster is ready. This usually takes a second, but much longer if the
@@ -83,7 +77,6 @@ export async function startProcesses(
       }
     },
     ...options,
-    nodeFlagsOf: (id) => [shortLife, ...(options.nodeFlagsOf?.(id) ?? [])],
   });
   context.after(async () => {
     await end(cluster);
