@@ -12,8 +12,8 @@ const everything = { type: "prefix", prefix: bytes("") } as const;
 /** Writes 20 keys with continuous backup on, and keeps the id that a watcher has after each. */
 async function watchedCluster(backupFeedBytes: number) {
   const cluster = await start(3, { shards: 1, backupContinuous: true, backupFeedBytes });
-  const hasFeed = () => hasFeature(cluster.node("n1").meta.map!.featureLevel, "closed_revisions");
-  await cluster.until(hasFeed, moveMs);
+  const { meta } = cluster.node("n1");
+  await cluster.until(() => meta.map !== null && hasFeature(meta.map.featureLevel, "feed"), moveMs);
   const [writes, watcher] = [new NumberedWrites(cluster), new CountingWatcher(cluster, everything)];
   watcher.connect("n1");
   await cluster.until(() => watcher.isSynced, moveMs);
