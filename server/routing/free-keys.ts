@@ -125,7 +125,7 @@ export class FreeKeys {
       if (isCurrent && from !== null && writers.length > 0) {
         isCurrent = await localReads.outwait(from, writers, deadlineMs);
       }
-      if (!isCurrent || from === null) {
+      if (!isCurrent || from === null || !this.#options.leads(shard)) {
         return null;
       }
       this.#forgetOld();
