@@ -16,7 +16,7 @@ import type { Turn } from "./workload.ts";
 import { generateTurns } from "./workload.ts";
 
 /** Number of cases per database, damage and kind of file. `CORRUPTION_RUNS=50` runs more. */
-const runs = Number(process.env["CORRUPTION_RUNS"] ?? 1);
+const runs = Number(process.env["CORRUPTION_RUNS"] ?? 2);
 
 const n1 = NodeId("n1");
 

@@ -25,7 +25,7 @@ const samples: readonly (readonly [PresetName, number, readonly RegExp[]])[] = [
   ["transactions", 5, [/ killed$/, /^late/, /^twice/, /^transactions: ok/]],
   ["large", 5, [/ killed$/, /^late/, /^twice/, /^large: ok/]],
   ["resharding", 6, [/ killed$/, /^late/, /^twice/, /checked: moves/]],
-  ["archive", 3, [/checked: cuts/, /checked: folds/, /checked: snapshots/]],
+  ["archive", 3, [/checked: moments/, /checked: cuts/, /checked: folds/, /checked: snapshots/]],
   ["namespaces", 4, [/without a replica$/, /txn: ok$/, /compact: ok$/, /watchers: events$/]],
 ];
 

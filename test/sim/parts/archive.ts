@@ -85,6 +85,7 @@ export class Archiving implements Part {
           this.#random.pick(times.filter((ms) => ms >= fromMs)) - this.#random.between(0, 200);
         const atMs = Math.max(fromMs, nearMs);
         this.#checkMoment(chain, base, atMs, await this.#archive.fold(chain, base, atMs));
+        this.#stage.count("checked", "moments");
       }
       await (bases[0] && this.#checkCuts(chain, bases[0]));
     }
@@ -209,7 +210,7 @@ export class Archiving implements Part {
       ) {
         const key = wrongKey();
         if (key === undefined) {
-          return this.#stage.count("checked", "moments");
+          return;
         }
         objection ??= `at ${atMs}, ${key} is ${found.get(key)}, not ${model.get(key)} as of ${lowest}`;
       }
