@@ -1,8 +1,10 @@
 // Nodes of tests load this file with --import.
 import { subscribe } from "node:diagnostics_channel";
-import { promises, statSync } from "node:fs";
+import { existsSync, promises, statSync } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import type { Socket } from "node:net";
+import { setTimeout as delay } from "node:timers/promises";
+import { MovePeer } from "../../server/control/jobs/arcs/move-peer.ts";
 
 const flag = (name: string): string =>
   process.argv.find((each) => each.startsWith(`--${name}=`))?.slice(name.length + 3) ?? "";
@@ -36,3 +38,12 @@ const statfs = () => {
 };
 Object.assign(promises, { statfs });
 syncBuiltinESMExports();
+
+// No arc move copies rows while the file `hold` lies beside the node's directory.
+const { read } = MovePeer.prototype;
+MovePeer.prototype.read = async function (wanted, from) {
+  while (wanted === "copy" && existsSync(`${flag("data")}/../hold`)) {
+    await delay(50);
+  }
+  return read.call(this, wanted, from);
+};

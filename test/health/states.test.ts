@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { stat, truncate, writeFile } from "node:fs/promises";
+import { rm, stat, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { after, before, describe, test, type TestContext } from "node:test";
 import { type Browser, chromium } from "playwright-core";
@@ -171,12 +171,14 @@ const everyday: Record<string, State> = {
     },
   },
   "a running shard job": {
-    enter: (stage) => stage.send("POST", "/v1/shards", 202, '{"add":60}'),
-    ...{ codes: "job_running", exitCode: 0, advice: /add_shards.*`flotilla (jobs (\d+))`/ },
-    async follow(stage, follow = "", id) {
-      // The job is so large that it outlasts the comparison, and its rest would take too long.
-      await stage.send("DELETE", `/v1/jobs/${id}`, 202);
-      assert.match((await stage.run(follow)).error, /cancelled/);
+    async enter(stage) {
+      await writeFile(join(stage.started.directory, "hold"), "");
+      await stage.send("POST", "/v1/shards", 202, '{"add":1}');
+    },
+    ...{ codes: "job_running", exitCode: 0, advice: /add_shards.*`flotilla (jobs \d+)`/ },
+    async follow(stage, follow = "") {
+      await rm(join(stage.started.directory, "hold"));
+      assert.match((await stage.run(follow)).error, /is done/);
     },
   },
 };
