@@ -11,6 +11,7 @@ import { parseArgs } from "node:util";
 import { runProgram } from "../scripts/lib/program.ts";
 import { cacheFolder } from "../server/base/runtime/compile-cache.ts";
 import { run as runCommand } from "./ops/support/run.ts";
+import { lateOptimizing } from "./support/late-optimizing.ts";
 import { groupsOf, root, type Stage, stagesOf, type Tier } from "./tiers.ts";
 
 /** Time limit of a test that has none of its own. It is generous, because machines can be busy. */
@@ -46,7 +47,7 @@ export async function runStage(
     files: groupsOf(files).map((group, at) => programOf(group, join(folder.path, `${at}.mjs`))),
     concurrency,
     cwd: root,
-    execArgv: [`--test-timeout=${testMs}`, `--import=${fileLimit.href}`],
+    execArgv: [lateOptimizing, `--test-timeout=${testMs}`, `--import=${fileLimit.href}`],
     signal: stop.signal,
   });
   let hasFailed = false;

@@ -17,6 +17,20 @@ test("this version of Node accepts every V8 option of a node without a message",
   assert.deepEqual({ status, stdout, stderr }, { status: 0, stdout: "", stderr: "" });
 });
 
+test("an option on the command line of Node.js keeps its value", () => {
+  // The tag is a hash of V8's options.
+  const program = `
+    import { cachedDataVersionTag } from "node:v8";
+    import { tuneEngine } from ${JSON.stringify(engine)};
+    tuneEngine();
+    console.log(cachedDataVersionTag());`;
+  const tagWith = (...flags: string[]) =>
+    execFileSync(process.execPath, [...flags, "--input-type=module", "--eval", program]).toString();
+  const usual = tagWith();
+  assert.equal(tagWith("--invocation-count-for-turbofan=500"), usual);
+  assert.notEqual(tagWith("--invocation-count-for-turbofan=20000"), usual);
+});
+
 /**
  * Options that `node --v8-options` lists in Node 22, 24 and 26. Look at the oldest and the newest
  * supported version before you add one.

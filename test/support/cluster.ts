@@ -5,6 +5,7 @@ import type { TestContext } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { freePorts } from "../../scripts/lib/free-ports.ts";
 import { LocalCluster, type LocalClusterOptions } from "../../scripts/lib/local-cluster.ts";
+import { lateOptimizing } from "./late-optimizing.ts";
 
 export { freePorts };
 
@@ -77,6 +78,7 @@ export async function startProcesses(
       }
     },
     ...options,
+    nodeFlagsOf: (id) => [lateOptimizing, ...(options.nodeFlagsOf?.(id) ?? [])],
   });
   context.after(async () => {
     await end(cluster);

@@ -75,11 +75,17 @@ const builtins = "assert cluster crypto dns http http2 https perf_hooks worker_t
  */
 export function tuneEngine(): void {
   builtins.split(" ").forEach((name) => process.getBuiltinModule(name));
-  engineFlags(Number.parseInt(process.versions.node, 10)).forEach((flag) =>
-    setFlagsFromString(flag),
-  );
+  engineFlags(Number.parseInt(process.versions.node, 10)).forEach(setUnlessGiven);
   process.env["UV_THREADPOOL_SIZE"] ??= threads;
   lowerBackgroundPriority();
+}
+
+/** Sets an option of V8, unless the command line of Node.js has chosen its value. */
+function setUnlessGiven(flag: string): void {
+  const nameOf = (option: string): string => option.replace(/^--(no-)?|=.*$/g, "");
+  if (!process.execArgv.map(nameOf).includes(nameOf(flag))) {
+    setFlagsFromString(flag);
+  }
 }
 
 /** V8 options for `warmUpQuickly`. */
@@ -99,8 +105,8 @@ const warmUpMs = 60_000;
  * Afterwards, TurboFan optimizes early again. Maglev stays on, because it may still have jobs.
  */
 export function warmUpQuickly(timers: Timers): void {
-  warmUpFlags.forEach((flag) => setFlagsFromString(flag));
-  timers.after(warmUpMs, () => setFlagsFromString(earlyTurbofan));
+  warmUpFlags.forEach(setUnlessGiven);
+  timers.after(warmUpMs, () => setUnlessGiven(earlyTurbofan));
 }
 
 /**
