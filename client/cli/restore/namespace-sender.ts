@@ -78,6 +78,6 @@ export class NamespaceSender {
 }
 
 /** Returns the advice for a load of a single namespace that has begun and failed. */
-export function unfinishedAdvice(name: string): string {
-  return `The namespace ${name} is incomplete, and refuses clients. Delete it with \`flotilla namespace delete ${name}\`, and run the same command again.`;
+export function unfinishedAdvice(name: string, again = "run the same command again"): string {
+  return `The namespace ${name} is incomplete, and refuses clients. Delete it with \`flotilla namespace delete ${name}\`, and ${again}.`;
 }

@@ -12,6 +12,7 @@ import { report } from "../output.ts";
 import { NamespaceSender, unfinishedAdvice } from "./namespace-sender.ts";
 import { noteKeptSettings } from "./namespace-settings.ts";
 import { recordsOf } from "./sender.ts";
+import { explainingSignals, sameCommand } from "./unfinished.ts";
 
 /** Begins and fills each namespace of a backup for which `senderOf` returns a sender. */
 export async function sendNamespaces(
@@ -48,14 +49,15 @@ export async function restoreNamespace(
   const sender = new NamespaceSender(caller, { ...head, name });
   await sender.check();
   if (!isDryRun) {
-    try {
+    const advice = unfinishedAdvice(name, sameCommand(input, backup));
+    await explainingSignals(advice, async () => {
       await sendNamespaces(backup, (each) => (each.name === original ? sender : null));
       revision = restoredRevision(head.revision, Date.now());
       await sender.end(revision);
-    } catch (error) {
+    }).catch((error: unknown) => {
       const { code, text } = describeFailure(error);
-      throw sender.hasBegun ? new Exit(code, `${text}\n${unfinishedAdvice(name)}`) : error;
-    }
+      throw sender.hasBegun ? new Exit(code, `${text}\n${advice}`) : error;
+    });
   }
   await noteKeptSettings(caller, { ...head, name });
   report(

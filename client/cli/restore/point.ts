@@ -27,11 +27,11 @@ import {
 import { Exit, exitCodes } from "../failure.ts";
 import { note } from "../output.ts";
 import { startProgress } from "../progress.ts";
+import { restoreSignals } from "./unfinished.ts";
 
 /** A moment of this age may still be on its way to the target. The command waits so long for it. */
 const recentMs = 30_000;
 const lookMs = 1000;
-const signals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
 /** Returns the point that the text of `--at` names, and says what it has understood. */
 export async function findPoint(
@@ -104,7 +104,7 @@ export async function withPoint<T>(
       process.kill(process.pid, signal);
     }
   };
-  signals.forEach((signal) => process.once(signal, onSignal));
+  restoreSignals.forEach((signal) => process.once(signal, onSignal));
   try {
     const [folded, own] = [
       new DirectoryTarget(folder),
@@ -124,7 +124,7 @@ export async function withPoint<T>(
       .finally(() => progress.end());
     return await use(await readBackup(folded, { key: own }));
   } finally {
-    signals.forEach((signal) => process.off(signal, onSignal));
+    restoreSignals.forEach((signal) => process.off(signal, onSignal));
     remove();
   }
 }

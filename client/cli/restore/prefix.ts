@@ -9,6 +9,7 @@ import { formatOf, print, report } from "../output.ts";
 import type { Connection } from "../settings.ts";
 import { Difference } from "./exact.ts";
 import { type Counts, recordsOf, send } from "./sender.ts";
+import { explainingSignals, sameCommand } from "./unfinished.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 
 /** The choices of `--on-conflict`. */
@@ -51,8 +52,8 @@ export async function restorePrefix(
   }
   if (counts === null || !isDryRun) {
     const path = route({ on_conflict: onConflict === "overwrite" ? onConflict : "skip" });
-    counts = await send(caller, backup, { title: "Restored", path, isWanted: isWritten }).catch(
-      withAdvice,
+    counts = await withAdvice(input, backup, () =>
+      send(caller, backup, { title: "Restored", path, isWanted: isWritten }),
     );
     refuseConflicts(counts, onConflict, "Clients wrote them meanwhile; the others are restored.");
   }
@@ -108,8 +109,8 @@ export async function restoreExactly(
     on_conflict: "overwrite",
   });
   const pass = { title: "Restored", path, isWanted };
-  const counts = await send(caller, backup, pass).catch(withAdvice);
-  const { deleted, kept } = await difference.deleteOthers().catch(withAdvice);
+  const counts = await withAdvice(input, backup, () => send(caller, backup, pass));
+  const { deleted, kept } = await withAdvice(input, backup, () => difference.deleteOthers());
   noteUngrouped(counts.ungrouped_keys);
   const others =
     kept > 0 ? ` Clients have changed ${counted(kept, "key")} meanwhile, which stay.` : "";
@@ -145,7 +146,11 @@ function refuseConflicts(counts: Counts, onConflict: Selection["onConflict"], st
   }
 }
 
-function withAdvice(error: unknown): never {
-  const { code, text } = describeFailure(error);
-  throw new Exit(code, `${text}\nSome keys may be restored. Run the same command again.`);
+/** Runs a step that writes keys. Its failure says how to go on. */
+function withAdvice<T>(input: Input, backup: Backup, step: () => Promise<T>): Promise<T> {
+  const advice = `Some keys may be restored. For the rest, ${sameCommand(input, backup)}.`;
+  return explainingSignals(advice, step).catch((error: unknown) => {
+    const { code, text } = describeFailure(error);
+    throw new Exit(code, `${text}\n${advice}`);
+  });
 }

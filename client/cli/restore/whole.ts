@@ -16,6 +16,7 @@ import { noteReplacedSettings } from "./namespace-settings.ts";
 import { sendNamespaces } from "./namespaces.ts";
 import { checkRequestSize, LargestRequest, post } from "./requests.ts";
 import { recordsOf, send } from "./sender.ts";
+import { explainingSignals, sameCommand } from "./unfinished.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 
 const dataTypes: ReadonlySet<string> = new Set(["group", "key", "upload", "chunk", "answer"]);
@@ -38,7 +39,7 @@ export async function restoreWhole(input: Input, caller: Caller, backup: Backup)
   if (facts.dry_run) {
     return report(input, facts, `The backup ${id} can be restored, with ${what}.`);
   }
-  const document = await withAdvice(input.text("at") === undefined ? null : takenAt, async () => {
+  const document = await withAdvice(sameCommand(input, backup), async () => {
     const ungrouped = begun.needsRecords ? await loadWhole(caller, backup, begun.run) : 0;
     const rest = await finishWhole(input, caller, begun);
     noteUngrouped(ungrouped);
@@ -179,16 +180,10 @@ function noteKept(begun: Document): void {
 }
 
 /** Runs the steps during which the cluster is closed. Their failure says how to go on. */
-async function withAdvice<T>(moment: string | null, steps: () => Promise<T>): Promise<T> {
-  const same = moment === null ? "" : ` with --at ${moment}`;
-  const repeat = `Clients are refused until you run the same command again${same}, or give up with \`flotilla restore --abandon\`.`;
-  const interrupted = (): void => {
-    note(`\nflotilla: the restore was interrupted. ${repeat}`);
-    process.kill(process.pid, "SIGINT");
-  };
-  process.once("SIGINT", interrupted);
+async function withAdvice<T>(again: string, steps: () => Promise<T>): Promise<T> {
+  const repeat = `Clients are refused until you ${again}, or give up with \`flotilla restore --abandon\`.`;
   try {
-    return await steps();
+    return await explainingSignals(repeat, steps);
   } catch (error) {
     const { code, text } = describeFailure(error);
     if (error instanceof FlotillaError && error.code === "cluster_refuses") {
@@ -200,7 +195,5 @@ async function withAdvice<T>(moment: string | null, steps: () => Promise<T>): Pr
       ? "The restore may be complete, and have turned access control on: see `flotilla status`."
       : repeat;
     throw new Exit(code, `${text}\n${advice}`);
-  } finally {
-    process.off("SIGINT", interrupted);
   }
 }
