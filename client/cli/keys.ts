@@ -90,7 +90,8 @@ export async function del(input: Input, { client, caller }: Connection): Promise
       throw new Exit(exitCodes.error, "nothing was deleted");
     }
   }
-  const undo = prefix && (await (await import("./backup/undo.ts")).undoOfDeletion(caller, prefix));
+  const undo =
+    prefix && (await (await import("./backup/undo.ts")).undoOfDeletion(input, caller, prefix));
   let count = 0;
   // Let the running request end, so that the count is exact. A second signal ends the process.
   const stop = new AbortController();

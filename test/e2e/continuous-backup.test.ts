@@ -85,10 +85,11 @@ test("With continuous backup,", async (context) => {
 
   await context.test("the command that a deletion prints brings back its keys", async () => {
     const kept = await contentOf(client, "a/");
-    const said = await flotilla(0, endpoints, "del", "--prefix", "a/", "--yes");
-    const undo = /flotilla (restore .*--exact)/.exec(said)?.[1] ?? assert.fail(said);
+    const said = await flotilla(0, endpoints, "--token=secret", "del", "--prefix", "a/", "--yes");
+    const undo = /flotilla (restore .*) --token=TOKEN$/m.exec(said)?.[1] ?? assert.fail(said);
     await Promise.all([client.put("a/1", "later"), client.put("a/new", "1"), client.put("b", "1")]);
-    const words = [endpoints, ...undo.replaceAll("'", "").split(" ")];
+    const words = undo.replaceAll("'", "").split(" ");
+    assert.ok(words.includes(endpoints), undo);
     const plain = words.filter((word, at) => ![word, words[at - 1]].includes("--key-file"));
     assert.match(await flotilla(0, ...plain, "--dry-run"), /Europe\/Berlin/);
     assert.deepEqual(await contentOf(client, "a/"), ["a/1=later", "a/new=1"]);

@@ -1,6 +1,8 @@
 import { shellWord } from "../../../storage/backup/hints.ts";
 import type { Caller } from "../../caller.ts";
 import { sleep } from "../../time.ts";
+import { contextMembers } from "../documents/context-file.ts";
+import type { Input } from "../input.ts";
 import { commandFor } from "./arguments.ts";
 import { readBackups } from "./history.ts";
 
@@ -11,7 +13,11 @@ const skewMs = 250;
  * Returns the lines that say how to undo a deletion which begins after this call. Returns null
  * unless continuous backup works, and if the client may not ask.
  */
-export async function undoOfDeletion(caller: Caller, prefix: string): Promise<string | null> {
+export async function undoOfDeletion(
+  input: Input,
+  caller: Caller,
+  prefix: string,
+): Promise<string | null> {
   const { schedule, continuous } = (await readBackups(caller, { timeout: "2s" })) ?? {};
   if (!schedule || !continuous?.pointAt || continuous.waiting !== null) {
     return null;
@@ -19,5 +25,16 @@ export async function undoOfDeletion(caller: Caller, prefix: string): Promise<st
   await sleep(skewMs, caller.closing);
   const restore = commandFor("restore")(schedule.target, continuous.isEncrypted);
   const command = `${restore} --at ${continuous.now.toISOString()} --prefix=${shellWord(prefix)} --exact`;
-  return `This undoes it, and all later changes with this prefix:\n  ${command}`;
+  return `This undoes it, and all later changes with this prefix:\n  ${[command, ...connectionWords(input)].join(" ")}`;
+}
+
+/** Returns the typed options that choose the cluster. A token stays out of terminals and logs. */
+function connectionWords(input: Input): string[] {
+  return ["context", ...contextMembers]
+    .filter((name) => input.isTyped(name))
+    .map((name) => {
+      const value = input.text(name) ?? "";
+      const isSecret = name === "token" && !value.startsWith("@");
+      return `--${name}=${isSecret ? "TOKEN" : shellWord(value)}`;
+    });
 }
