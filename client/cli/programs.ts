@@ -52,7 +52,7 @@ export function startsNode(words: readonly string[]): boolean {
 export async function become(program: string, args: readonly string[]): Promise<void> {
   if (Number.parseInt(process.versions.node, 10) < nodeVersionMin) {
     const text =
-      `this command needs Node.js ${nodeVersionMin} or newer, and this is ${process.version}. ` +
+      `this command needs Node.js ${nodeVersionMin}.18 or newer, and this is ${process.version}. ` +
       "Upgrade Node.js, or put this before the command: npx --package node@24 --";
     throw new Exit(exitCodes.error, text);
   }

@@ -22,16 +22,11 @@ test("a moment is local time, unless it has a zone", () => {
 });
 
 test("a time that names no moment, or two, is refused", () => {
-  for (const text of [
-    "",
-    "noon",
-    "2026-03-03",
-    "2026-02-30 10:00",
-    "25:00",
-    "15 ago",
-    "10:41+99:99",
-  ]) {
+  for (const text of ["", "noon", "2026-03-03", "15 ago", "10:41+99:99"]) {
     assert.throws(() => parsed(text), /must be a time such as/, text);
+  }
+  for (const text of ["2026-02-30 10:00", "25:00"]) {
+    assert.throws(() => parsed(text), /does not exist/, text);
   }
   assert.throws(() => parsed("2026-03-29 02:30"), /skipped/);
   assert.throws(() => parsed("2025-10-26 02:30"), /twice.*T00:30:00.000Z or .*T01:30:00.000Z/);

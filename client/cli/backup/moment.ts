@@ -33,9 +33,12 @@ export function parseMoment(text: string, option: string, nowMs = Date.now()): n
   const shownNow = nowMs + offsetOf(nowMs);
   const written = `${date ?? new Date(shownNow).toISOString().slice(0, 10)}T${clock}`;
   const parsed = Date.parse(written);
+  if (hour === undefined) {
+    throw new UsageError(`${option} must be a time such as ${forms}, not ${JSON.stringify(text)}`);
+  }
   // `Date.parse` takes February 30 for a day in March.
   if (Number.isNaN(parsed) || new Date(parsed).toISOString() !== written) {
-    throw new UsageError(`${option} must be a time such as ${forms}, not ${JSON.stringify(text)}`);
+    throw new UsageError(`${option} names a day or a time of day that does not exist: ${text}`);
   }
   const shown = date === undefined && parsed > shownNow ? parsed - dayMs : parsed;
   const offsets = new Set([offsetOf(shown - dayMs), offsetOf(shown + dayMs)]);
