@@ -50,6 +50,7 @@ test("an interrupted restore says what it has left, and its advice helps", async
 
   await context.test("a whole cluster", async () => {
     await client.delete("a/1");
+    assert.match(await interrupt("restore backups/b", /restores\?/, "SIGINT"), /If the cluster is/);
     const said = await interrupt("restore backups/b", /restores\/records/, "SIGTERM");
     assert.match(said, /interrupted\. Clients are refused until you run the same command again,/);
     await flotilla("restore backups/b");
@@ -64,8 +65,9 @@ test("an interrupted restore says what it has left, and its advice helps", async
       await client.delete("a/1");
       const said = await interrupt(`restore backups --at latest ${options}`, /on_conflict/, signal);
       const [, moment] =
-        /interrupted\. Some keys may be restored.* again with --at (\S+Z)\./.exec(said) ??
-        assert.fail(said);
+        /interrupted\. Some keys may be restored.* again, with (\S+Z) as its value of --at/.exec(
+          said,
+        ) ?? assert.fail(said);
       await flotilla(`restore backups --at ${moment} ${options}`);
       assert.equal((await client.get("a/1"))?.text(), "old");
     });
@@ -73,6 +75,7 @@ test("an interrupted restore says what it has left, and its advice helps", async
 
   await context.test("a namespace", async () => {
     const line = "restore backups/b --namespace shop --as copy";
+    assert.match(await interrupt(line, /step=begin/, "SIGINT"), /If the namespace copy refuses/);
     const said = await interrupt(line, /step=end/, "SIGHUP");
     const [, deletion] =
       /interrupted.*`flotilla (namespace delete copy)`/.exec(said) ?? assert.fail(said);

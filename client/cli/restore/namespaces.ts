@@ -49,12 +49,17 @@ export async function restoreNamespace(
   const sender = new NamespaceSender(caller, { ...head, name });
   await sender.check();
   if (!isDryRun) {
-    const advice = unfinishedAdvice(name, sameCommand(input, backup));
-    await explainingSignals(advice, async () => {
-      await sendNamespaces(backup, (each) => (each.name === original ? sender : null));
-      revision = restoredRevision(head.revision, Date.now());
-      await sender.end(revision);
-    }).catch((error: unknown) => {
+    const again = sameCommand(input, backup);
+    const advice = unfinishedAdvice(name, again);
+    const unsure = `If the namespace ${name} refuses clients now, delete it. Then ${again}.`;
+    await explainingSignals(
+      () => (sender.hasBegun ? advice : unsure),
+      async () => {
+        await sendNamespaces(backup, (each) => (each.name === original ? sender : null));
+        revision = restoredRevision(head.revision, Date.now());
+        await sender.end(revision);
+      },
+    ).catch((error: unknown) => {
       const { code, text } = describeFailure(error);
       throw sender.hasBegun ? new Exit(code, `${text}\n${advice}`) : error;
     });

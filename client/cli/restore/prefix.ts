@@ -149,7 +149,7 @@ function refuseConflicts(counts: Counts, onConflict: Selection["onConflict"], st
 /** Runs a step that writes keys. Its failure says how to go on. */
 function withAdvice<T>(input: Input, backup: Backup, step: () => Promise<T>): Promise<T> {
   const advice = `Some keys may be restored. For the rest, ${sameCommand(input, backup)}.`;
-  return explainingSignals(advice, step).catch((error: unknown) => {
+  return explainingSignals(() => advice, step).catch((error: unknown) => {
     const { code, text } = describeFailure(error);
     throw new Exit(code, `${text}\n${advice}`);
   });

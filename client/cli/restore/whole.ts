@@ -63,10 +63,18 @@ export async function beginWhole(input: Input, caller: Caller, backup: Backup): 
     ? {}
     : { ...times, disk_bytes: diskBytesOf(backup.manifest) };
   const query = { ...terms, ...largest, ...room, dry_run: input.has("dryRun") };
-  const begun = await post(caller, pathWith(paths.restores, query), outline);
-  noteKept(begun);
-  await noteReplacedSettings(caller, heads);
-  return { run, outline, needsRecords: begun["needs_records"] === true };
+  const advice = query.dry_run
+    ? "Nothing was changed."
+    : `If the cluster is closed now, ${sameCommand(input, backup)}.`;
+  return explainingSignals(
+    () => advice,
+    async () => {
+      const begun = await post(caller, pathWith(paths.restores, query), outline);
+      noteKept(begun);
+      await noteReplacedSettings(caller, heads);
+      return { run, outline, needsRecords: begun["needs_records"] === true };
+    },
+  );
 }
 
 /** Sends the keys and namespaces of a backup. Returns the number of keys that lost their group. */
@@ -183,7 +191,7 @@ function noteKept(begun: Document): void {
 async function withAdvice<T>(again: string, steps: () => Promise<T>): Promise<T> {
   const repeat = `Clients are refused until you ${again}, or give up with \`flotilla restore --abandon\`.`;
   try {
-    return await explainingSignals(repeat, steps);
+    return await explainingSignals(() => repeat, steps);
   } catch (error) {
     const { code, text } = describeFailure(error);
     if (error instanceof FlotillaError && error.code === "cluster_refuses") {
