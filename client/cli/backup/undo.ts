@@ -18,7 +18,8 @@ export async function undoOfDeletion(
   caller: Caller,
   prefix: string,
 ): Promise<string | null> {
-  const { schedule, continuous } = (await readBackups(caller, { timeout: "2s" })) ?? {};
+  const timeout = input.duration("timeout") ?? "2s";
+  const { schedule, continuous } = (await readBackups(caller, { timeout })) ?? {};
   if (!schedule || !continuous?.pointAt || continuous.waiting !== null) {
     return null;
   }
