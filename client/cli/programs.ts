@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 import { commonOptions } from "./commands.ts";
 import { Exit, exitCodes } from "./failure.ts";
 
-/** Oldest major version of Node.js that can run a node of the cluster. */
+/** Oldest major version of Node.js that can run a node. It is supported from 22.18 on. */
 const nodeVersionMin = 22;
 
 /** In a clone of the repository, the programs run from their sources. */

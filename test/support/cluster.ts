@@ -24,6 +24,8 @@ export interface DirectoryHooks {
   readonly cleanUp?: (directory: string) => Promise<void>;
 }
 
+/** Only `test/run.ts` sets this option, so a file that runs alone measures a usual node. */
+const inheritedFlags = process.execArgv.filter((flag) => flag === lateOptimizing);
 const linesMax = 400;
 /**
  * Maximum time until a new cluster is ready. This usually takes a second, but much longer if the
@@ -78,7 +80,7 @@ export async function startProcesses(
       }
     },
     ...options,
-    nodeFlagsOf: (id) => [lateOptimizing, ...(options.nodeFlagsOf?.(id) ?? [])],
+    nodeFlagsOf: (id) => [...inheritedFlags, ...(options.nodeFlagsOf?.(id) ?? [])],
   });
   context.after(async () => {
     await end(cluster);

@@ -127,7 +127,7 @@ export function fitHeapInto(budgetBytes: number): void {
   const wanted = heapGrowth(heapBytes + bufferBytes, budgetBytes);
   if (wanted !== growth) {
     growth = wanted;
-    setFlagsFromString(`--heap-growing-percent=${growth}`);
+    setUnlessGiven(`--heap-growing-percent=${growth}`);
   }
 }
 
