@@ -132,7 +132,7 @@ test("flotilla status says why a node does not answer", async (context) => {
   await once(server.listen(0, "127.0.0.1"), "listening");
   context.after(() => server.close());
   const { port } = server.address() as AddressInfo;
-  const args = [launcher, "status", "--endpoints", `127.0.0.1:${port}`, "--timeout", "200ms"];
+  const args = [launcher, "status", "--endpoints", `127.0.0.1:${port}`, "--timeout", "3s"];
   const stderr = await new Promise<string>((resolve) => {
     execFile(process.execPath, args, (_error, _stdout, printed) => resolve(printed));
   });

@@ -2,7 +2,17 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { cp, mkdtemp, readdir, rename, rm, truncate, writeFile } from "node:fs/promises";
+import {
+  cp,
+  mkdir,
+  mkdtemp,
+  readdir,
+  rename,
+  rm,
+  symlink,
+  truncate,
+  writeFile,
+} from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
@@ -32,7 +42,13 @@ async function startNode(context: TestContext, shards: number, flags: readonly s
 
 async function startSource(context: TestContext) {
   const folder = await mkdtemp(join(tmpdir(), "flotilla-archive-"));
-  const [target, keyFile] = [join(folder, "backups"), join(folder, "key")];
+  const [target, keyFile] = [join(folder, "mount/backups"), join(folder, "key")];
+  /** Replaces the folder that has the target, in one step. */
+  const mount = async (name: string) => {
+    await symlink(name, join(folder, "next"));
+    await rename(join(folder, "next"), join(folder, "mount"));
+  };
+  await mkdir(join(folder, "disk")).then(() => mount("disk"));
   await writeFile(keyFile, randomBytes(32).toString("hex"));
   const flags = [`--backup-target=${target}`, `--backup-key-file=${keyFile}`];
   flags.push("--backup-continuous", "--backup-segment-interval=200ms", "--backup-feed-bytes=4MiB");
@@ -57,7 +73,7 @@ async function startSource(context: TestContext) {
   };
   const chains = async () => (await readdir(target)).filter((name) => name.startsWith("changes-"));
   await archived();
-  return { ...node, folder, target, env, flotilla, archived, chains };
+  return { ...node, folder, target, env, flotilla, archived, chains, mount };
 }
 
 async function contentOf(client: Flotilla, prefix = "") {
@@ -107,7 +123,15 @@ test("With continuous backup,", async (context) => {
 
   await context.test("the history of a key has all its versions", async () => {
     await archived();
-    const words = ["history", "a/7", "--from", "backups", "--since", "2h ago", "--output=json"];
+    const words = [
+      "history",
+      "a/7",
+      "--from",
+      "disk/backups",
+      "--since",
+      "2h ago",
+      "--output=json",
+    ];
     const lines = await flotilla(0, ...words);
     const versions = lines.trim().split("\n");
     const changes = versions.map((line) => (JSON.parse(line) as { change: string }).change);
@@ -215,13 +239,11 @@ test("a standby follows through restarts and a gap, and is promoted", async (con
   assert.match(await (await fetch(`${standby.url}/metrics`)).text(), /^flotilla_standby_lag_s/m);
 
   // The target is gone until the feed has overflowed.
-  await rename(target, `${target}.away`);
-  await writeFile(target, "");
+  await source.mount("key");
   for (let at = 0; at < 1000; at += 20) {
     await Promise.all(Array.from({ length: 20 }, () => client.put("filler", randomBytes(16_000))));
   }
-  await rm(target);
-  await rename(`${target}.away`, target);
+  await source.mount("disk");
   await client.put("filler", "last");
   await archived();
   assert.equal((await source.chains()).length, 2);

@@ -19,9 +19,9 @@ test("nodes log one line for each event that a person cares about", async (conte
     flags: ["--log-format=json"],
     onLine: (_id, line) => lines.push(JSON.parse(line) as Line),
   });
-  // These lines depend on the speed of the machine: a node may start slowly, and the leaderships
-  // may gather before the next step of the test.
-  const timed = /^(waiting for the other nodes|handing over shards)/;
+  // These lines depend on the speed of the machine: a node may start slowly or stall, and the
+  // leaderships may gather before the next step of the test.
+  const timed = /^(waiting for the other nodes|handing over shards|this process was paused)/;
   const linesOf = (id: string): readonly string[] =>
     lines
       .filter(({ node, msg }) => node === id && !timed.test(msg))

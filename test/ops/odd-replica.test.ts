@@ -62,7 +62,9 @@ test("A replica with a wrong state is found, reported by all nodes, and repaired
     const { text } = await client.get(2, kept, "?consistency=stale");
     return text === what ? text : null;
   };
-  await eventually("n3 has applied the write", 10_000, () => atLast("right"));
+  await eventually("n3 has applied both writes", 10_000, async () =>
+    (await client.get(2, lost, "?consistency=stale")).text === "1" ? atLast("right") : null,
+  );
   assert.deepEqual(await Promise.all(urls.map((each) => mismatchesAt(each, shard))), [0, 0, 0]);
 
   await cluster.stop("n3");

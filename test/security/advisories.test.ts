@@ -199,7 +199,7 @@ test("Mistakes of other systems", { timeout: 300_000 }, async (context) => {
         restricted: () => cluster.setGrants("restricted", { "app/": "read" }),
       };
       for (const [user, end] of Object.entries(endings)) {
-        const ttl = user === "expiring" ? "3s" : undefined;
+        const ttl = user === "expiring" ? "8s" : undefined;
         const id = await cluster.addUser(user, { "app/": "read,watch" }, ttl);
         const url = `${cluster.running.urls[1]}/v1/watch?prefix=app/`;
         const signal = AbortSignal.timeout(waitMs);

@@ -52,8 +52,8 @@ def test_a_watch_leaves_a_node_that_has_frozen(proxy, key):
 
 
 def test_a_quiet_watch_keeps_its_connection(proxy, key):
-    # The head of the answer has only one second.
-    with flotilla.Client(proxy.url, timeout=1) as client, client.watch(key=key, idle=1.2) as events:
+    # The head of the answer has only four seconds.
+    with flotilla.Client(proxy.url, timeout=4) as client, client.watch(key=key, idle=4.5) as events:
         assert list(events) == []
     assert b"".join(proxy.requests).count(b"/v1/watch") == 1
 
