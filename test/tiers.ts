@@ -25,6 +25,7 @@ const longest = [
   "e2e/install",
   "health/states",
   "sim/node/node-sim",
+  "sim/node/watched-moves",
   "client/package",
   "e2e/upgrade",
   "backup/s3",
