@@ -1,5 +1,6 @@
 import { Flotilla, OutcomeUnknownError } from "../../client/index.ts";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
+import { startMaxMs } from "../support/cluster.ts";
 
 /** The result of a run in which nodes were killed. */
 export interface KillReport {
@@ -42,7 +43,7 @@ export async function runKills(
       await cluster.kill(id);
       await run.progress(10 * callers);
       await cluster.restart(id);
-      await cluster.ready(30_000, [id]);
+      await cluster.ready(startMaxMs, [id]);
     }
   } finally {
     run.stop();

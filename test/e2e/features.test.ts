@@ -3,7 +3,7 @@ import { test } from "node:test";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { Client, documentOf, pathOf, type Answer, type Request } from "../support/client.ts";
 import { readEvents, type SseEvent } from "../support/sse.ts";
-import { startCluster } from "../support/cluster.ts";
+import { startCluster, startMaxMs } from "../support/cluster.ts";
 
 /** Enough keys to cover several shards. */
 const manyKeys = Array.from({ length: 40 }, (_, at) => `many/${at}`);
@@ -348,7 +348,7 @@ async function idempotency(client: Client, cluster: LocalCluster): Promise<void>
   const ids = cluster.nodes.map(({ id }) => id);
   await Promise.all(ids.filter((id) => id !== leader).map((id) => cluster.kill(id)));
   await Promise.all(ids.map((id) => cluster.restart(id)));
-  await cluster.ready(30_000);
+  await cluster.ready(startMaxMs);
   for (const node of [0, 1, 2]) {
     await replay(node, "after all nodes were killed");
     assert.equal((await client.get(node, "{i}count")).text, "5");

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { spaceLimits } from "../../storage/directory/disk-space.ts";
 import { Client, documentOf } from "../support/client.ts";
-import { startCluster } from "../support/cluster.ts";
+import { startCluster, startMaxMs } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { onSmallDisk, whyNoSmallDisk } from "../support/small-disk.ts";
 
@@ -65,7 +65,7 @@ test("a node whose disk is filled by writes keeps its promises and recovers", as
   const filler = join(directory, "filler");
   await writeFile(filler, Buffer.alloc(bavail * bsize));
   await cluster.restart("n1");
-  await cluster.ready(30_000);
+  await cluster.ready(startMaxMs);
   await checkAll(stored);
   assert.equal((await client.put(0, "key-0", valueOf(0))).status, 507, "the disk is still full");
 

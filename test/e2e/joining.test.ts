@@ -98,7 +98,7 @@ test("three nodes grow to five under load without a failed request", async (cont
     peerBasePort: await freePorts(5),
   });
   const [url = ""] = urls;
-  const writers = new Writers({
+  await using writers = new Writers({
     writers: Number(process.env["CLIENTS"] ?? 8),
     keyOf: (writer, count) => `writer-${writer}-${count % 3000}`,
     urls: () => urls,

@@ -1,13 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { startCluster } from "../support/cluster.ts";
+import { startCluster, startMaxMs } from "../support/cluster.ts";
 import { Writers } from "../support/writers.ts";
 
 test("kill -9 of each node in turn under load loses no acknowledged write", async (context) => {
   const { cluster, lines } = await startCluster(context);
   let down = "";
-  const writers = new Writers({
+  await using writers = new Writers({
     writers: 4,
     // Write each key only once, because a later write would hide the loss of an earlier write.
     keyOf: (writer, count) => `writer-${writer}-${count}`,
@@ -25,7 +25,7 @@ test("kill -9 of each node in turn under load loses no acknowledged write", asyn
       `${id} killed: 200 writes later after ${Math.round(performance.now() - killedMs)} ms`,
     );
     await cluster.restart(id);
-    await cluster.ready(30_000, [id]);
+    await cluster.ready(startMaxMs, [id]);
     down = "";
   }
   await writers.stop();

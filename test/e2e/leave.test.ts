@@ -53,7 +53,7 @@ test("under load, a node of five is removed without a failed request, and a kill
   const [first] = cluster.nodes;
   const url = first?.url ?? assert.fail();
   const gone = new Set<string>();
-  const writers = new Writers({
+  await using writers = new Writers({
     writers: 8,
     keyOf: (writer, count) => `writer-${writer}-${count}`,
     urls: () => cluster.nodes.filter((node) => !gone.has(node.id)).map((node) => node.url),

@@ -7,7 +7,7 @@ import { fileURLToPath } from "node:url";
 import { checkLocks } from "../checkers/locks.ts";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { contend, monotonicMs, type ContenderOptions, type LockEvent } from "./lock-contender.ts";
-import { startCluster } from "../support/cluster.ts";
+import { startCluster, startMaxMs } from "../support/cluster.ts";
 import { ResumingWatcher } from "../support/watchers.ts";
 
 /** Duration of the test. Use `LOCK_SECONDS=60` for a long run. */
@@ -164,7 +164,7 @@ async function killLeaders(cluster: LocalCluster, url: string): Promise<readonly
       await cluster.kill(leader);
       await delay(1000);
       await cluster.restart(leader);
-      await cluster.ready(30_000);
+      await cluster.ready(startMaxMs);
     }
     await delay(4 * ttlMs);
   }

@@ -1,10 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { busiestLeader, clusterSeenBy } from "../support/cluster-view.ts";
-import { startCluster } from "../support/cluster.ts";
+import { startCluster, startMaxMs } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
-
-const startMaxMs = 120_000;
 
 /** A line of a node's log. */
 interface Line {

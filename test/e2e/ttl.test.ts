@@ -4,7 +4,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { checkMortals, type Look } from "../checkers/ttl.ts";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { busiestLeader, clusterSeenBy } from "../support/cluster-view.ts";
-import { startCluster } from "../support/cluster.ts";
+import { startCluster, startMaxMs } from "../support/cluster.ts";
 
 /** Number of keys. Use `FLOTILLA_TTL_KEYS=10000` for a long run. */
 const keyCount = Number(process.env["FLOTILLA_TTL_KEYS"] ?? 2000);
@@ -255,7 +255,7 @@ async function allShardsLed(alive: () => readonly string[]): Promise<void> {
 
 async function restart(cluster: LocalCluster, id: string): Promise<void> {
   await cluster.restart(id);
-  await cluster.ready(30_000, [id]);
+  await cluster.ready(startMaxMs, [id]);
 }
 
 /**

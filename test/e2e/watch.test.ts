@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { EventSource } from "eventsource";
 import { checkWatchStreams } from "../checkers/watch-streams.ts";
-import { startCluster } from "../support/cluster.ts";
+import { startCluster, startMaxMs } from "../support/cluster.ts";
 import { ChangeWriters, ResumingWatcher } from "../support/watchers.ts";
 
 /** Duration of the kills and restarts. Use `WATCH_SECONDS=60` for a long run. */
@@ -40,7 +40,7 @@ test("50 watchers receive every change once, in order, while nodes are killed an
     await cluster.kill(id);
     await delay(1000);
     await cluster.restart(id);
-    await cluster.ready(30_000, [id]);
+    await cluster.ready(startMaxMs, [id]);
     down = "";
     await delay(Math.max(0, Math.min(betweenKillsMs, endMs - performance.now())));
   }
@@ -89,7 +89,7 @@ test("an EventSource reconnects and resumes after its node was killed and restar
     }
     if (at === 40) {
       await cluster.restart("n1");
-      await cluster.ready(30_000, ["n1"]);
+      await cluster.ready(startMaxMs, ["n1"]);
     }
     await put(`${urls[1 + (at % 2)]}/v1/kv/es-${at % 5}`, String(at));
     written.push(String(at));

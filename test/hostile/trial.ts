@@ -10,7 +10,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { endChild } from "../../scripts/lib/end-child.ts";
 import { LocalCluster, type LocalNode } from "../../scripts/lib/local-cluster.ts";
-import { freePorts } from "../support/cluster.ts";
+import { freePorts, startMaxMs } from "../support/cluster.ts";
 import { type Experience, HonestClient } from "./honest-client.ts";
 import type { HostileCase } from "./hostile-case.ts";
 import { MemoryGuard } from "./memory-guard.ts";
@@ -79,7 +79,7 @@ export async function runTrial(
   });
   try {
     await cluster.start();
-    await cluster.ready(30_000);
+    await cluster.ready(startMaxMs);
     // Otherwise the first call to the port for etcd would create it, which takes an election.
     const namespace = await fetch(`${cluster.nodes[0]?.url}/v1/namespaces/default`, {
       method: "PUT",

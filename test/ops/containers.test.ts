@@ -118,7 +118,7 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
   async function killBusiest(): Promise<number> {
     const { id: victim } = busiestLeader(await clusterSeenBy(cluster.url("n1")));
     const survivors = cluster.ids.filter((id) => id !== victim);
-    const writers = writersOf(
+    await using writers = writersOf(
       keys.values(),
       survivors.map((id) => cluster.url(id)),
     );
@@ -166,7 +166,7 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
   test("a disconnected node reports it, the others continue, and the node reconnects by itself", async () => {
     const { id: victim } = busiestLeader(await clusterSeenBy(cluster.url("n1")));
     const others = cluster.ids.filter((id) => id !== victim);
-    const writers = writersOf(
+    await using writers = writersOf(
       keys.values(),
       others.map((id) => cluster.url(id)),
     );
@@ -196,7 +196,7 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
   });
 
   test("two nodes join and one is drained while clients write, and no write fails", async () => {
-    const writers = writersOf(
+    await using writers = writersOf(
       keys.values(),
       cluster.ids.map((id) => cluster.url(id)),
     );
@@ -229,7 +229,7 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
   });
 
   test("a rolling restart of all nodes fails no request", async () => {
-    const writers = writersOf(
+    await using writers = writersOf(
       keys.values(),
       cluster.ids.map((id) => cluster.url(id)),
     );

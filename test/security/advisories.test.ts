@@ -12,6 +12,7 @@ import { promisify } from "node:util";
 import { openAuthority } from "../../scripts/lib/certificate-folders.ts";
 import { readConfig } from "../../server/base/config/config.ts";
 import { documentOf, type Answer } from "../support/client.ts";
+import { startMaxMs } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { readEvents } from "../support/sse.ts";
 import { startGrpc, tlsCredentials } from "../transport/grpc-harness.ts";
@@ -273,9 +274,9 @@ test("Mistakes of other systems", { timeout: 300_000 }, async (context) => {
       await running.cluster.kill("n3");
       await rm(join(running.directory, "n3"), { recursive: true });
       await running.cluster.restart("n3");
-      await running.cluster.ready(waitMs, ["n3"]);
+      await running.cluster.ready(startMaxMs, ["n3"]);
       await running.cluster.restart("n2");
-      await running.cluster.ready(waitMs, ["n2"]);
+      await running.cluster.ready(startMaxMs, ["n2"]);
       for (const node of [1, 2]) {
         const path = "/v1/kv/app%2F%7Bt%7Db?consistency=stale";
         assert.equal((await send("app", path, { node })).status, 200);

@@ -10,7 +10,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { openAuthority } from "../../scripts/lib/certificate-folders.ts";
 import { newCertificates, type TestCertificates } from "../support/certificates.ts";
-import { startCluster, type TestCluster } from "../support/cluster.ts";
+import { startCluster, startMaxMs, type TestCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { SteadyRequests } from "./steady-requests.ts";
 
@@ -142,7 +142,7 @@ test("Nodes with TLS", { timeout: 180_000 }, async (context) => {
     // After its restart, n3 trusts only the new authority. It can connect to the other nodes only
     // if their certificates come from the new authority.
     await running.cluster.restart("n3");
-    await running.cluster.ready(waitMs);
+    await running.cluster.ready(startMaxMs);
     assert.equal(handshake(first.http, next.ca).code, 0);
     assert.notEqual(handshake(first.http, ca).code, 0);
   });

@@ -28,10 +28,10 @@ export interface DirectoryHooks {
 const inheritedFlags = process.execArgv.filter((flag) => flag === lateOptimizing);
 const linesMax = 400;
 /**
- * Maximum time until a new cluster is ready. This usually takes a second, but much longer if the
+ * Maximum time until a node is ready. This usually takes a few seconds, but much longer if the
  * machine runs other tests at the same time.
  */
-const startMaxMs = 120_000;
+export const startMaxMs = 120_000;
 /**
  * Time after which the nodes of a finished test are killed. Nodes that stop together can wait ten
  * seconds for a successor. Most stop sooner, and only then do they save their compiled code.

@@ -70,6 +70,11 @@ export class Writers {
     await Promise.all(this.#running);
   }
 
+  /** Writers that outlive a failed test would keep its process busy until its time limit. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+
   /**
    * Reads all keys through one node. Returns a description of each key whose value is missing or
    * older than the last acknowledged value.
