@@ -210,26 +210,34 @@ test("With continuous backup,", async (context) => {
   });
 });
 
+/** Starts the command that keeps a standby up to date. */
+function startFollower(
+  context: TestContext,
+  source: Awaited<ReturnType<typeof startSource>>,
+  endpoints: string,
+) {
+  const words = ["client/cli/flotilla.mjs", endpoints, "restore", source.target, "--follow"];
+  const env = { ...source.env, FLOTILLA_CONTEXTS: join(source.folder, "contexts.json") };
+  const child = spawn(process.execPath, [...words, "--output=json"], { cwd: root, env });
+  context.after(() => child.kill("SIGKILL"));
+  let said = "";
+  [child.stdout, child.stderr].forEach((it) => it.on("data", (text) => (said += String(text))));
+  const catchesUp = async () => {
+    const at = new Date().toISOString();
+    await source.client.put("mark", at);
+    await eventually("the standby catches up", patienceMs, async () => {
+      const newest = [...said.matchAll(/"point_at":"(.*?)"/g)].at(-1)?.[1] ?? "";
+      return newest > at ? true : Promise.reject(new Error(said));
+    });
+  };
+  const ended = once(child, "close").then(() => said);
+  return { catchesUp, ended, kill: () => (child.kill("SIGKILL"), ended) };
+}
+
 test("a standby follows through restarts and a gap, and is promoted", async (context) => {
   const [source, standby] = await Promise.all([startSource(context), startNode(context, 2)]);
   const { client, target, flotilla, archived } = source;
-  const follow = () => {
-    const words = ["client/cli/flotilla.mjs", standby.endpoints, "restore", target, "--follow"];
-    const env = { ...source.env, FLOTILLA_CONTEXTS: join(source.folder, "contexts.json") };
-    const child = spawn(process.execPath, [...words, "--output=json"], { cwd: root, env });
-    context.after(() => child.kill("SIGKILL"));
-    let said = "";
-    [child.stdout, child.stderr].forEach((it) => it.on("data", (text) => (said += String(text))));
-    const catchesUp = async () => {
-      const at = new Date().toISOString();
-      await client.put("mark", at);
-      await eventually("the standby catches up", patienceMs, async () => {
-        const newest = [...said.matchAll(/"point_at":"(.*?)"/g)].at(-1)?.[1] ?? "";
-        return newest > at ? true : Promise.reject(new Error(said));
-      });
-    };
-    return { catchesUp, kill: () => (child.kill("SIGKILL"), once(child, "exit")) };
-  };
+  const follow = () => startFollower(context, source, standby.endpoints);
   await client.namespaces.create("shop");
   await Promise.all([client.put("gone", "1"), source.etcd.put("gone").value("1")]);
   await archived();
@@ -270,4 +278,18 @@ test("a standby follows through restarts and a gap, and is promoted", async (con
   assert.deepEqual(await standby.etcd.getAll().strings(), { price: "1" });
   await standby.client.put("written", "here");
   assert.match(await flotilla(1, standby.endpoints, "promote"), /no standby/);
+});
+
+test("a refused promotion says that it has ended the follower", async (context) => {
+  const [source, standby] = await Promise.all([startSource(context), startNode(context, 1)]);
+  const { flotilla, endpoints } = source;
+  await flotilla(0, endpoints, "user", "put", "ann", "admin");
+  const [token] = /flt_\S+/.exec(await flotilla(0, endpoints, "token", "create", "ann")) ?? [];
+  await using client = new Flotilla({ endpoints: source.url, token, timeout: "60s" });
+  const follower = startFollower(context, { ...source, client }, standby.endpoints);
+  await follower.catchesUp();
+  const refusal = await flotilla(1, standby.endpoints, "promote");
+  assert.match(refusal, /--keep-tokens.*\nNothing follows the standby now/);
+  assert.match(await follower.ended, /`flotilla promote` or another follower has taken/);
+  await flotilla(0, standby.endpoints, "promote", "--keep-tokens");
 });

@@ -68,7 +68,7 @@ export async function follow(input: Input, caller: Caller): Promise<void> {
       if (hasCode(error, "cluster_refuses")) {
         throw new Exit(
           code,
-          `${text}\nThe standby may have been promoted, or another command follows it.`,
+          `${text}\nPerhaps \`flotilla promote\` or another follower has taken the standby over.`,
         );
       }
       if (
@@ -100,7 +100,17 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
       ? await openTarget(standby.target, note)
       : await targetOf(input, "read");
   const ends = { input, caller, target, key: await keyOf(input) };
-  const { chain, follower, run, needsRecords } = await takeOver(ends, standby);
+  await openStandby(ends, await takeOver(ends, standby)).catch((error: unknown) => {
+    const { code, text } = describeFailure(error);
+    const again = "Unless `flotilla status` shows it open, run `promote` or `--follow` again.";
+    throw new Exit(code, `${text}\nNothing follows the standby now. ${again}`);
+  });
+}
+
+/** Completes a promotion that has ended the follower. */
+async function openStandby(ends: Ends, taken: Awaited<ReturnType<typeof takeOver>>): Promise<void> {
+  const { input, caller } = ends;
+  const { chain, follower, run, needsRecords } = taken;
   if (needsRecords) {
     await catchUp(null, chain, follower).catch((error: unknown) => {
       if (
