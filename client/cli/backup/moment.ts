@@ -28,14 +28,14 @@ export function parseMoment(text: string, option: string, nowMs = Date.now()): n
   }
   const [, date, hour, minute, second = "00", part = "", zone] =
     timePattern.exec(text.trim()) ?? [];
-  const offsetOf = (atMs: number): number => (zone ? offsetIn(zone) : localOffsetMs(atMs));
-  const clock = `${hour?.padStart(2, "0")}:${minute}:${second}.${part.padEnd(3, "0").slice(0, 3)}Z`;
-  const shownNow = nowMs + offsetOf(nowMs);
-  const written = `${date ?? new Date(shownNow).toISOString().slice(0, 10)}T${clock}`;
-  const parsed = Date.parse(written);
   if (hour === undefined) {
     throw new UsageError(`${option} must be a time such as ${forms}, not ${JSON.stringify(text)}`);
   }
+  const offsetOf = (atMs: number): number => (zone ? offsetIn(zone) : localOffsetMs(atMs));
+  const clock = `${hour.padStart(2, "0")}:${minute}:${second}.${part.padEnd(3, "0").slice(0, 3)}Z`;
+  const shownNow = nowMs + offsetOf(nowMs);
+  const written = `${date ?? new Date(shownNow).toISOString().slice(0, 10)}T${clock}`;
+  const parsed = Date.parse(written);
   // `Date.parse` takes February 30 for a day in March.
   if (Number.isNaN(parsed) || new Date(parsed).toISOString() !== written) {
     throw new UsageError(`${option} names a day or a time of day that does not exist: ${text}`);
