@@ -2,7 +2,8 @@ import type { Caller } from "../../caller.ts";
 import { hasEnded } from "../../calls/cluster-jobs.ts";
 import { sleep } from "../../time.ts";
 import { jobPath, parseDocument } from "../../wire.ts";
-import { describeFailure, Exit, exitCodes } from "../failure.ts";
+import { advised, explainingSignals } from "../advice.ts";
+import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { formatOf, note, print, printJson, report } from "../output.ts";
 import { startProgress } from "../progress.ts";
@@ -64,21 +65,9 @@ async function withAdvice(open: ReadonlySet<Job>, work: () => Promise<unknown>):
       ? "A job may have started, and continues without this command: see `flotilla jobs`."
       : `Job ${id} continues without this command. \`flotilla jobs ${id}\` follows it, and \`flotilla cancel ${id}\` cancels it.`;
   };
-  const stopListening = (): void => endSignals.forEach((each) => process.off(each, interrupted));
-  const interrupted = (signal: NodeJS.Signals): void => {
-    note(`\n${advice()}`);
-    stopListening();
-    process.kill(process.pid, signal);
-  };
-  endSignals.forEach((each) => process.on(each, interrupted));
-  try {
-    await work();
-  } catch (error) {
-    const { code, text } = describeFailure(error);
-    throw open.size === 0 ? error : new Exit(code, `${text}\n${advice()}`);
-  } finally {
-    stopListening();
-  }
+  await explainingSignals(endSignals, advice, work).catch((error: unknown) => {
+    throw open.size === 0 ? error : advised(error, advice());
+  });
 }
 
 async function showProgress(input: Input, caller: Caller, first: Job): Promise<Job> {

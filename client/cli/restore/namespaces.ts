@@ -5,14 +5,15 @@ import {
 } from "../../../storage/backup/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import type { Caller } from "../../caller.ts";
+import { advised } from "../advice.ts";
 import { counted } from "../backup/summary.ts";
-import { describeFailure, Exit, exitCodes } from "../failure.ts";
+import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { report } from "../output.ts";
 import { NamespaceSender, unfinishedAdvice } from "./namespace-sender.ts";
 import { noteKeptSettings } from "./namespace-settings.ts";
 import { recordsOf } from "./sender.ts";
-import { explainingSignals, sameCommand } from "./unfinished.ts";
+import { explainingInterruption, sameCommand } from "./unfinished.ts";
 
 /** Begins and fills each namespace of a backup for which `senderOf` returns a sender. */
 export async function sendNamespaces(
@@ -52,7 +53,7 @@ export async function restoreNamespace(
     const again = sameCommand(input, backup);
     const advice = unfinishedAdvice(name, again);
     const unsure = `If the namespace ${name} refuses clients now, delete it. Then ${again}.`;
-    await explainingSignals(
+    await explainingInterruption(
       () => (sender.hasBegun ? advice : unsure),
       async () => {
         await sendNamespaces(backup, (each) => (each.name === original ? sender : null));
@@ -60,8 +61,7 @@ export async function restoreNamespace(
         await sender.end(revision);
       },
     ).catch((error: unknown) => {
-      const { code, text } = describeFailure(error);
-      throw sender.hasBegun ? new Exit(code, `${text}\n${advice}`) : error;
+      throw sender.hasBegun ? advised(error, advice) : error;
     });
   }
   await noteKeptSettings(caller, { ...head, name });

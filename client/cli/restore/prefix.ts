@@ -2,14 +2,15 @@ import type { Backup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { Caller } from "../../caller.ts";
 import { paths, pathWith } from "../../wire.ts";
+import { advised } from "../advice.ts";
 import { counted } from "../backup/summary.ts";
-import { describeFailure, Exit, exitCodes } from "../failure.ts";
+import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { formatOf, print, report } from "../output.ts";
 import type { Connection } from "../settings.ts";
 import { Difference } from "./exact.ts";
 import { type Counts, recordsOf, send } from "./sender.ts";
-import { explainingSignals, sameCommand } from "./unfinished.ts";
+import { explainingInterruption, sameCommand } from "./unfinished.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 
 /** The choices of `--on-conflict`. */
@@ -149,8 +150,7 @@ function refuseConflicts(counts: Counts, onConflict: Selection["onConflict"], st
 /** Runs a step that writes keys. Its failure says how to go on. */
 function withAdvice<T>(input: Input, backup: Backup, step: () => Promise<T>): Promise<T> {
   const advice = `Some keys may be restored. For the rest, ${sameCommand(input, backup)}.`;
-  return explainingSignals(() => advice, step).catch((error: unknown) => {
-    const { code, text } = describeFailure(error);
-    throw new Exit(code, `${text}\n${advice}`);
+  return explainingInterruption(() => advice, step).catch((error: unknown) => {
+    throw advised(error, advice);
   });
 }

@@ -18,6 +18,7 @@ import { randomName } from "../../encoding.ts";
 import { hasCode } from "../../errors.ts";
 import { after, sleep } from "../../time.ts";
 import { paths, pathWith } from "../../wire.ts";
+import { advised } from "../advice.ts";
 import { keyOf, targetOf } from "../backup/arguments.ts";
 import { momentText } from "../backup/moment.ts";
 import { bordersOf, type ClusterChoice, latestOf, type Point } from "../backup/points.ts";
@@ -66,9 +67,9 @@ export async function follow(input: Input, caller: Caller): Promise<void> {
     } catch (error) {
       const { code, text } = describeFailure(error);
       if (hasCode(error, "cluster_refuses")) {
-        throw new Exit(
-          code,
-          `${text}\nPerhaps \`flotilla promote\` or another follower has taken the standby over.`,
+        throw advised(
+          error,
+          "Perhaps `flotilla promote` or another follower has taken the standby over.",
         );
       }
       if (
@@ -101,9 +102,8 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
       : await targetOf(input, "read");
   const ends = { input, caller, target, key: await keyOf(input) };
   await openStandby(ends, await takeOver(ends, standby)).catch((error: unknown) => {
-    const { code, text } = describeFailure(error);
     const again = "Unless `flotilla status` shows it open, run `promote` or `--follow` again.";
-    throw new Exit(code, `${text}\nNothing follows the standby now. ${again}`);
+    throw advised(error, `Nothing follows the standby now. ${again}`);
   });
 }
 

@@ -1,6 +1,6 @@
 import type { Backup } from "../../../storage/backup/read.ts";
+import { explainingSignals } from "../advice.ts";
 import type { Input } from "../input.ts";
-import { note } from "../output.ts";
 
 /** The signals that end a restore. */
 export const restoreSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
@@ -13,18 +13,10 @@ export function sameCommand(input: Input, { manifest }: Backup): string {
 }
 
 /** Runs steps that change the cluster. A signal prints the advice, and then ends the process. */
-export async function explainingSignals<T>(
+export function explainingInterruption<T>(
   advice: () => string,
   steps: () => Promise<T>,
 ): Promise<T> {
-  const onSignal = (signal: NodeJS.Signals): void => {
-    note(`\nflotilla: the restore was interrupted. ${advice()}`);
-    process.kill(process.pid, signal);
-  };
-  restoreSignals.forEach((signal) => process.once(signal, onSignal));
-  try {
-    return await steps();
-  } finally {
-    restoreSignals.forEach((signal) => process.off(signal, onSignal));
-  }
+  const text = (): string => `flotilla: the restore was interrupted. ${advice()}`;
+  return explainingSignals(restoreSignals, text, steps);
 }

@@ -7,8 +7,8 @@ import type { Caller } from "../../caller.ts";
 import { randomName } from "../../encoding.ts";
 import { FlotillaError } from "../../errors.ts";
 import { type Document, paths, pathWith } from "../../wire.ts";
+import { advised } from "../advice.ts";
 import { counted, namespacesText } from "../backup/summary.ts";
-import { describeFailure, Exit } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { finishOutput, formatOf, note, print, report } from "../output.ts";
 import { NamespaceSender } from "./namespace-sender.ts";
@@ -16,7 +16,7 @@ import { noteReplacedSettings } from "./namespace-settings.ts";
 import { sendNamespaces } from "./namespaces.ts";
 import { checkRequestSize, LargestRequest, post } from "./requests.ts";
 import { recordsOf, send } from "./sender.ts";
-import { explainingSignals, sameCommand } from "./unfinished.ts";
+import { explainingInterruption, sameCommand } from "./unfinished.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 
 const dataTypes: ReadonlySet<string> = new Set(["group", "key", "upload", "chunk", "answer"]);
@@ -66,7 +66,7 @@ export async function beginWhole(input: Input, caller: Caller, backup: Backup): 
   const advice = query.dry_run
     ? "Nothing was changed."
     : `If the cluster is closed now, ${sameCommand(input, backup)}.`;
-  return explainingSignals(
+  return explainingInterruption(
     () => advice,
     async () => {
       const begun = await post(caller, pathWith(paths.restores, query), outline);
@@ -191,9 +191,8 @@ function noteKept(begun: Document): void {
 async function withAdvice<T>(again: string, steps: () => Promise<T>): Promise<T> {
   const repeat = `Clients are refused until you ${again}, or give up with \`flotilla restore --abandon\`.`;
   try {
-    return await explainingSignals(() => repeat, steps);
+    return await explainingInterruption(() => repeat, steps);
   } catch (error) {
-    const { code, text } = describeFailure(error);
     if (error instanceof FlotillaError && error.code === "cluster_refuses") {
       throw error;
     }
@@ -202,6 +201,6 @@ async function withAdvice<T>(again: string, steps: () => Promise<T>): Promise<T>
     const advice = mayBeDone
       ? "The restore may be complete, and have turned access control on: see `flotilla status`."
       : repeat;
-    throw new Exit(code, `${text}\n${advice}`);
+    throw advised(error, advice);
   }
 }
