@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type AddressInfo, connect as connectPlainly, createServer, type Socket } from "node:net";
 import { describe, test } from "node:test";
+import { setImmediate as nextIteration } from "node:timers/promises";
 import { connect as connectWithTls, createServer as createTlsServer } from "node:tls";
 import { type LiveCertificate, parseCertificate } from "../../cluster/transport/certificate.ts";
 import { Authority } from "../../scripts/lib/authority.ts";
@@ -85,9 +86,11 @@ function connectionTests(isSecure: boolean): void {
     const server = await startServer({}, { certificate: await certificate });
     const { port } = await server.listen();
     let most = 0;
+    // How many requests begin in one round depends on the processor, so the first ones are held.
+    const full = Promise.withResolvers<void>();
     server.service.intercept = async () => {
       most = Math.max(most, server.keyspace.callLimits.load.requests);
-      await new Promise(setImmediate);
+      await (most < 16 ? full.promise : nextIteration().then(full.resolve));
     };
     const socket = connect(port);
     const paths = Array.from({ length: 100 }, (_, at) => `/v1/kv/missing-${at}`);
@@ -163,7 +166,7 @@ function connectionTests(isSecure: boolean): void {
         });
         const heldUntil = async (isReached: (bytes: number) => boolean): Promise<void> => {
           while (!isReached(server.keyspace.callLimits.load.heldBytes) && !t.signal.aborted) {
-            await new Promise(setImmediate);
+            await nextIteration();
           }
         };
         server.service.intercept = () => blocked.promise;
@@ -191,7 +194,7 @@ function connectionTests(isSecure: boolean): void {
     socket.write(get("/v1/kv/large").repeat(16));
     assert.equal(await cut.promise, "stalled");
     while (server.keyspace.callLimits.load.heldBytes > 0) {
-      await new Promise(setImmediate);
+      await nextIteration();
     }
     socket.destroy();
     await server.close();
