@@ -114,19 +114,32 @@ test("a removed replica serves no reads", async () => {
   assert.equal(readsOf(leaver).hosts(shard), false);
 });
 
-test("a router stops asking a node that has left the shard's group", async () => {
-  const lone = await LoneGroups.open(ShardId(9), votersOf(n1));
+/** Returns the nodes of a write's first three attempts. Each answers that it does not lead. */
+async function nodesAsked(lone: LoneGroups, leaders: LeaderTable): Promise<string[]> {
   const asked: string[] = [];
-  const leaders = new LeaderTable(systemTimers, clock);
+  const stop = new AbortController();
   const forwarder = forwarderTo((to, { id }) => {
     asked.push(to);
-    setImmediate(() => forwarder.onResponse({ id, status: "not_leader", ...noAnswer }));
+    setImmediate(() => {
+      forwarder.onResponse({ id, status: "not_leader", ...noAnswer });
+      if (asked.length === 3) {
+        stop.abort();
+      }
+    });
   });
   const router = routerOf(lone, leaders, forwarder);
-  leaders.report(shard, n2, 1);
-  await assert.rejects(router.execute(Buffer.from("k"), make.put("k", "v"), contextOf(400), null), {
+  const context = { ...contextOf(60_000), signal: stop.signal };
+  await assert.rejects(router.execute(Buffer.from("k"), make.put("k", "v"), context, null), {
     code: "no_leader",
   });
+  return asked;
+}
+
+test("a router stops asking a node that has left the shard's group", async () => {
+  const lone = await LoneGroups.open(ShardId(9), votersOf(n1));
+  const leaders = new LeaderTable(systemTimers, clock);
+  leaders.report(shard, n2, 1);
+  const asked = await nodesAsked(lone, leaders);
   assert.equal(asked[0], n2);
   assert.ok(asked.includes(n3), asked.join());
 });
@@ -143,16 +156,7 @@ test("a router asks the leader that its replica follows when its table has none"
     ...nothing,
   });
   await lone.settle();
-  const asked: string[] = [];
-  const forwarder = forwarderTo((to, { id }) => {
-    asked.push(to);
-    setImmediate(() => forwarder.onResponse({ id, status: "not_leader", ...noAnswer }));
-  });
-  const router = routerOf(lone, new LeaderTable(systemTimers, clock), forwarder);
-  await assert.rejects(router.execute(Buffer.from("k"), make.put("k", "v"), contextOf(100), null), {
-    code: "no_leader",
-  });
-  assert.deepEqual([...new Set(asked)], [n2]);
+  assert.deepEqual(await nodesAsked(lone, new LeaderTable(systemTimers, clock)), [n2, n2, n2]);
 });
 
 test("a write that was forwarded has an unknown outcome, even if this node is overloaded afterwards", async () => {
