@@ -4,7 +4,7 @@ import { connect, createServer, type Server, type TLSSocket } from "node:tls";
 import type { ServerUnaryCall } from "@grpc/grpc-js";
 import { certifiedNodes, type LiveCertificate } from "./certificate.ts";
 import { ProofError, type ProofRoute } from "./proof.ts";
-import { take } from "./socket-messages.ts";
+import { peek } from "./socket-messages.ts";
 
 /** A gRPC call, from which the certificate of the other node can be read. */
 interface CertifiedCall {
@@ -44,7 +44,7 @@ export async function secureAsDialler(
   { to }: Pick<ProofRoute, "to">,
   { certificate, isRequired }: TlsPolicy,
 ): Promise<Socket> {
-  if (!isRequired && (await firstByte(socket, diallerPatienceMs)) !== null) {
+  if (!isRequired && (await peek(socket, 1, diallerPatienceMs)) !== null) {
     return socket;
   }
   const { promise, resolve, reject } = Promise.withResolvers<Socket>();
@@ -161,7 +161,7 @@ export class TlsAcceptor {
    */
   async accept(socket: Socket): Promise<Socket> {
     const { certificate, isRequired } = this.#policy;
-    if (!isRequired && (await firstByte(socket, acceptorPatienceMs)) !== handshakeByte) {
+    if (!isRequired && (await peek(socket, 1, acceptorPatienceMs))?.[0] !== handshakeByte) {
       return socket;
     }
     const address = addressOf(socket);
@@ -182,19 +182,6 @@ export class TlsAcceptor {
       this.#waiting.delete(address);
     }
   }
-}
-
-/** Returns the first byte that arrives, and leaves it to the next reader. Null if none arrives. */
-async function firstByte(socket: Socket, patienceMs: number): Promise<number | null> {
-  const patience = new AbortController();
-  // After a stall, timers run before sockets are read. A byte that has arrived must still count.
-  const timer = setTimeout(() => setImmediate(() => patience.abort()), patienceMs);
-  const start = await take(socket, 1, patience.signal).catch(() => null);
-  clearTimeout(timer);
-  if (start !== null) {
-    socket.unshift(start);
-  }
-  return start?.[0] ?? null;
 }
 
 function addressOf({ remoteAddress, remotePort }: Socket): string {

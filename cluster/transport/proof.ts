@@ -1,7 +1,7 @@
 import { randomBytes } from "node:crypto";
 import type { Socket } from "node:net";
 import { type ClusterSecret, nonceBytes, proofBytes, type Proven } from "./cluster-secret.ts";
-import { message, receive, send, take } from "./socket-messages.ts";
+import { message, peek, receive, send, take } from "./socket-messages.ts";
 
 /**
  * First bytes that each end sends if it wants a proof. HTTP/2 begins with different bytes, and with
@@ -112,7 +112,7 @@ export async function proveAsAcceptor(
   };
   if (isRequired) {
     ask();
-  } else if (!(await isGreeted(socket))) {
+  } else if (!(await peek(socket, greeting.length, optionalProofMs))?.equals(greeting)) {
     return;
   }
   if (!(await take(socket, greeting.length)).equals(greeting)) {
@@ -133,20 +133,6 @@ export async function proveAsAcceptor(
   }
   const proofs = secret.prove({ ...proven, role: "acceptor" });
   await send(socket, message(Buffer.of(verdicts.accepted), ...proofs));
-}
-
-/**
- * Checks whether the dialler starts a proof. Leaves the received bytes to the next reader of the
- * socket.
- */
-async function isGreeted(socket: Socket): Promise<boolean> {
-  const start = await take(socket, greeting.length, AbortSignal.timeout(optionalProofMs)).catch(
-    () => null,
-  );
-  if (start !== null) {
-    socket.unshift(start);
-  }
-  return start?.equals(greeting) ?? false;
 }
 
 /**

@@ -1,6 +1,7 @@
 import type { Socket } from "node:net";
 
 const messageBytesMax = 255;
+const peekStepMs = 50;
 
 /**
  * Runs `talk`, which exchanges messages on a socket. Closes the socket if `talk` takes longer than
@@ -45,6 +46,33 @@ export function send(socket: Socket, bytes: Uint8Array): Promise<void> {
 export async function receive(socket: Socket): Promise<Buffer> {
   const [length = 0] = await take(socket, 1);
   return length === 0 ? Buffer.alloc(0) : take(socket, length);
+}
+
+/**
+ * Returns the next `length` bytes, and leaves them to the next reader. Null if they do not arrive
+ * within `patienceMs`. A stall of any length counts as one step of the wait, because the other node
+ * may have stalled, too.
+ */
+export async function peek(
+  socket: Socket,
+  length: number,
+  patienceMs: number,
+): Promise<Buffer | null> {
+  const patience = new AbortController();
+  let waitedMs = 0;
+  const timer = setInterval(() => {
+    waitedMs += peekStepMs;
+    if (waitedMs >= patienceMs) {
+      // After a stall, timers run before sockets are read. Bytes that have arrived must count.
+      setImmediate(() => patience.abort());
+    }
+  }, peekStepMs);
+  const start = await take(socket, length, patience.signal).catch(() => null);
+  clearInterval(timer);
+  if (start !== null) {
+    socket.unshift(start);
+  }
+  return start;
 }
 
 /**

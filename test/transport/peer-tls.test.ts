@@ -1,11 +1,13 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { connect as connectSocket, createServer, type AddressInfo } from "node:net";
+import { connect as connectSocket, createServer, type AddressInfo, type Socket } from "node:net";
 import { test, type TestContext } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import { connect as connectWithTls } from "node:tls";
 import type { PeerCredentials } from "../../cluster/transport/credentials.ts";
 import { peerCredentials } from "../../cluster/transport/credentials.ts";
-import { TlsAcceptor } from "../../cluster/transport/peer-tls.ts";
+import { secureAsDialler, TlsAcceptor } from "../../cluster/transport/peer-tls.ts";
+import { greeting, proveAsAcceptor } from "../../cluster/transport/proof.ts";
 import { numberedFrame } from "../support/frames.ts";
 import { newAuthority, secretCredentials, startGrpc, tlsCredentials } from "./grpc-harness.ts";
 import { assertTalking, connect, type TestNode } from "./harness.ts";
@@ -60,7 +62,8 @@ for (const [moment, first, second] of neighbours) {
   });
 }
 
-test("an acceptor that stalls still notices a handshake that has arrived meanwhile", async (t) => {
+/** Returns the two ends of a new connection. */
+async function socketPair(t: TestContext): Promise<{ dialler: Socket; socket: Socket }> {
   const server = createServer().listen(0, "127.0.0.1");
   t.after(() => server.close());
   await once(server, "listening");
@@ -68,12 +71,38 @@ test("an acceptor that stalls still notices a handshake that has arrived meanwhi
   t.after(() => dialler.destroy());
   const [[socket]] = await Promise.all([once(server, "connection"), once(dialler, "connect")]);
   t.after(() => socket.destroy());
+  return { dialler, socket };
+}
 
+const stall = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+
+test("an acceptor that stalls still notices a handshake that has arrived meanwhile", async (t) => {
+  const { dialler, socket } = await socketPair(t);
   assert.ok(introducedOne.tlsPolicy);
   const accepted = new TlsAcceptor(introducedOne.tlsPolicy).accept(socket);
   dialler.end(Buffer.from([22]));
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
+  stall(100);
   await assert.rejects(accepted, "the broken handshake was taken for a plain connection");
+});
+
+test("an acceptor that stalls still notices a proof that has begun meanwhile", async (t) => {
+  const { dialler, socket } = await socketPair(t);
+  const { secretPolicy } = secretCredentials(["a"], false);
+  assert.ok(secretPolicy);
+  const accepted = proveAsAcceptor(socket, "n2", secretPolicy);
+  dialler.end(greeting);
+  stall(100);
+  await assert.rejects(accepted, "the broken proof was taken for a connection without one");
+});
+
+test("a dialler that stalls together with the acceptor still waits for it", async (t) => {
+  const { dialler, socket } = await socketPair(t);
+  assert.ok(introducedOne.tlsPolicy);
+  const dialled = secureAsDialler(dialler, { to: "n2" }, introducedOne.tlsPolicy);
+  stall(300);
+  await delay(20);
+  socket.write("unencrypted");
+  assert.equal(await dialled, dialler);
 });
 
 test("with TLS, the traffic between nodes is not readable", async (t) => {
