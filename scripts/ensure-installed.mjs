@@ -2,11 +2,12 @@
 // and `npm test` work in a fresh clone. This file is plain JavaScript, because it must also run on
 // older versions of Node.js.
 import { spawnSync } from "node:child_process";
-import { existsSync, statSync } from "node:fs";
+import { existsSync, lstatSync, statSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 const lock = new URL("../package-lock.json", import.meta.url);
+const modules = new URL("../node_modules", import.meta.url);
 const marker = new URL("../node_modules/.package-lock.json", import.meta.url);
 const nodeBinary = new URL("../node_modules/.bin/node", import.meta.url);
 
@@ -15,6 +16,12 @@ const isInstalled =
   existsSync(nodeBinary) &&
   statSync(marker).mtimeMs >= statSync(lock).mtimeMs;
 if (!isInstalled) {
+  if (existsSync(modules) && lstatSync(modules).isSymbolicLink()) {
+    console.error(
+      "The dependencies may be out of date, but node_modules is a link, and npm ci would empty its target. Remove the link, or run npm ci in the project that it leads to.",
+    );
+    process.exit(1);
+  }
   console.error("Installing dependencies (npm ci) ...");
   // A clone takes its Node.js and the libraries of its web pages from the development dependencies.
   const options = ["--include=dev", "--no-audit", "--no-fund", "--loglevel=error"];

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
+import { cp, mkdir, readdir, symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -96,4 +97,19 @@ test("a signal to npm stops the nodes", async (context) => {
   await once(run.child, "exit");
   // This command stops the nodes if they still run.
   assert.deepEqual(await finish([data, "quit"]), [1, `no cluster runs with ${data}`]);
+});
+
+test("the installation before a start does not empty a linked node_modules", async (context) => {
+  const folder = await temporaryDirectory(context);
+  const installer = "scripts/ensure-installed.mjs";
+  await cp(join(root, installer), join(folder, installer));
+  await writeFile(join(folder, "package.json"), "{}");
+  await writeFile(join(folder, "package-lock.json"), '{"lockfileVersion":3,"packages":{}}');
+  await mkdir(join(folder, "shared/library"), { recursive: true });
+  await symlink(join(folder, "shared"), join(folder, "node_modules"));
+  const run = start([], [process.execPath, join(folder, installer)]);
+  await once(run.child, "close");
+  assert.deepEqual(await readdir(join(folder, "shared")), ["library"]);
+  assert.equal(run.child.exitCode, 1);
+  assert.match(run.output, /node_modules is a link/);
 });
