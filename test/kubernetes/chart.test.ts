@@ -66,12 +66,27 @@ test("values that cannot work are refused", { skip }, async () => {
     ["backups.continuous=true", /need backups.target/],
     ["backups.target=/var/backups/flotilla", /needs backups.existingClaim/],
     ["tls.existingSecret=own", /needs tls.source=secret/],
+    ["memory=256Mi", /lower requests.memory/],
+    ["image.repository=example.test:5000/flotilla:0.3.0", /image.tag/],
+    ["settings.FLOTILLA_HTTP_ALLOWED_HOSTS=a.test", /chart decides FLOTILLA_HTTP_ALLOWED_HOSTS/],
+    ["settings.FLOTILLA_HTTP_PORT=9000", /chart decides FLOTILLA_HTTP_PORT/],
+    [
+      [0, 1].map((at) => `etcd.ports[${at}].namespace=n${at},etcd.ports[${at}].port=2379`).join(),
+      /twice/,
+    ],
   ] as const;
   for (const [value, message] of cases) {
     await assert.rejects(render("", `--set=${value}`), ({ message: text }: Error) =>
       message.test(text.replace(/.*? ended with/, "")),
     );
   }
+  await assert.rejects(helm("template", "my.shop", chart), /must begin with a letter/);
+});
+
+test("cert-manager gets an IP address as such", { skip }, async () => {
+  const values = "--set=tls.source=cert-manager,tls.extraNames={10.0.0.1,a.test}";
+  const text = JSON.stringify((await render("Certificate", values)).at(-1));
+  assert.match(text, /"dnsNames":\[[^\]]*-peers","a.test"\],"ipAddresses":\["10.0.0.1"\]/);
 });
 
 test("voters and readers accept their variables", { skip }, async () => {

@@ -19,6 +19,7 @@ storage:
 
 # The memory limit of each node's container, which is also its --memory-budget.
 memory: 1Gi
+# What each container reserves. `requests.memory` must not exceed `memory`.
 requests: { cpu: 500m, memory: 512Mi }
 
 tls:
@@ -30,7 +31,8 @@ tls:
   existingSecret: ""
   # An issuer of cert-manager, such as { name: company, kind: ClusterIssuer }. Default: a new one.
   issuerRef: {}
-  # Further host names under which clients reach the nodes, such as that of an ingress.
+  # Further host names or IPv4 addresses under which clients reach the nodes, as of an ingress.
+  # The nodes also accept them in the header Host.
   extraNames: []
 
 token:
@@ -89,7 +91,8 @@ rollout:
   # Time limit for the start of one pod, and for the removal of one node.
   stepSeconds: 600
 
-# Further variables of docs/configuration.md, such as { FLOTILLA_LOG_FORMAT: json }.
+# Further variables of docs/configuration.md, such as { FLOTILLA_LOG_FORMAT: json }. Those that
+# the chart decides are refused: ports, folders, addresses, and what the values above set.
 settings: {}
 
 clusterDomain: cluster.local

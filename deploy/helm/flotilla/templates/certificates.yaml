@@ -45,9 +45,17 @@ spec:
     - {{ $set.name }}-{{ . }}.{{ $set.name }}-peers
     {{- end }}
     {{- end }}
+    {{- $addresses := list }}
     {{- range .Values.tls.extraNames }}
+    {{- if regexMatch "^[0-9.]+$" . }}
+    {{- $addresses = append $addresses . }}
+    {{- else }}
     - {{ . | quote }}
     {{- end }}
+    {{- end }}
+  {{- with $addresses }}
+  ipAddresses: {{ toJson . }}
+  {{- end }}
   # Nodes accept a connection from another node only if the certificate contains the URI of that
   # node.
   uris:

@@ -2,6 +2,33 @@
 {{- if gt (len (include "flotilla.name" .)) 45 }}
 {{- fail "The name of the release is too long for the names of its pods: use at most 36 characters" }}
 {{- end }}
+{{- if not (regexMatch "^[a-z][-a-z0-9]*$" .Release.Name) }}
+{{- fail "The name of the release must begin with a letter and have no dot, as that of a service" }}
+{{- end }}
+{{- if regexMatch ":[^/]*$" .Values.image.repository }}
+{{- fail "image.repository must not have a tag: put that into image.tag" }}
+{{- end }}
+{{- $mebibytes := list }}
+{{- range list .Values.requests.memory .Values.memory }}
+{{- $mebibytes = append $mebibytes (mul (regexReplaceAll "[MG]i$" . "" | atoi) (ternary 1024 1 (hasSuffix "Gi" .))) }}
+{{- end }}
+{{- if gt (first $mebibytes) (last $mebibytes) }}
+{{- fail "A pod cannot request more than its limit: raise memory, or lower requests.memory" }}
+{{- end }}
+{{- $ports := list }}
+{{- range .Values.etcd.ports }}
+{{- if has .port $ports }}
+{{- fail (printf "etcd.ports has the port %v twice" .port) }}
+{{- end }}
+{{- $ports = append $ports .port }}
+{{- end }}
+{{- $voter := include "flotilla.environment" (dict "root" . "set" (first (include "flotilla.sets" . | fromJson).sets)) }}
+{{- $fixed := list "FLOTILLA_HTTP_PORT" "FLOTILLA_PEER_PORT" "FLOTILLA_DATA" "FLOTILLA_ROLE" "FLOTILLA_JOIN" }}
+{{- range keys .Values.settings }}
+{{- if or (has . $fixed) (gt (len (regexFindAll (printf "- name: %s\n" .) $voter -1)) 1) }}
+{{- fail (printf "The chart decides %s: remove it from settings, and see values.yaml" .) }}
+{{- end }}
+{{- end }}
 {{- with .Values.backups }}
 {{- if and (or .continuous .keySecret) (not .target) }}
 {{- fail "backups.continuous and backups.keySecret need backups.target" }}
