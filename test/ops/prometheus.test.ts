@@ -99,12 +99,12 @@ test(
       );
     });
     context.diagnostic(`${queries.length} queries of the dashboards return data`);
-    const missing: string[] = [];
+    // Some metrics get their first value from work in the background, such as the first backup.
     for (const { name } of new Metrics().definitions.filter((each) => !rare.includes(each.name))) {
-      const found = await prometheus.query(`{__name__=~"${name}(_count)?"}`);
-      missing.push(...(found.length === 0 ? [name] : []));
+      await eventually(`a value of ${name}`, 60_000, async () =>
+        (await prometheus.query(`{__name__=~"${name}(_count)?"}`)).length > 0 ? true : null,
+      );
     }
-    assert.deepEqual(missing, [], "metrics without a value");
     // Idle shards have fewer metrics, so the writers stop only now.
     await writers.stop();
     assert.deepEqual(await prometheus.query(alert), []);
