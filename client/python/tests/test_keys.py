@@ -84,7 +84,7 @@ def test_a_transaction_runs_one_of_its_lists(client, key):
     result = client.txn(
         [Delete(key)], compare=[Compare(key, "version", ">", 1)], failure=[Get(key)]
     )
-    assert (result.succeeded, result.results[0].value) == (False, b"\xff")
+    assert (result.succeeded, bool(result), result.results[0].value) == (False, False, b"\xff")
 
 
 def test_update_decides_again_after_a_conflict(client, key):
@@ -102,6 +102,12 @@ def test_update_decides_again_after_a_conflict(client, key):
 
 
 def test_wrong_arguments_raise_the_usual_errors(client, key):
+    with pytest.raises(TypeError, match="a duration is"):
+        client.get(key, timeout="5s")
+    with pytest.raises(ValueError, match="finite"):
+        client.put(key, "x", ttl=float("inf"))
+    with pytest.raises(ValueError, match="consistency"):
+        client.get(key, consistency="session")
     with pytest.raises(TypeError, match="str or bytes"):
         client.put(key, 5)
     with pytest.raises(ValueError, match="duration"):

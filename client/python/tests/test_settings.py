@@ -1,7 +1,12 @@
 """Addresses, tokens and TLS files, against a node that demands TLS and a token."""
 
+import asyncio
+import contextlib
 import json
 import os
+import socket
+import ssl
+import threading
 from pathlib import Path
 
 import pytest
@@ -67,6 +72,46 @@ def test_an_unknown_authority_fails_without_retries(connect, secure):
     with pytest.raises(flotilla.NotDoneError, match="certificate") as raised:
         connect(f"https://{secure['endpoints']}").put("key", "x")
     assert (raised.value.code, raised.value.retryable) == ("tls", False)
+
+
+def test_a_missing_certificate_of_the_client_fails_without_retries(connect, secure):
+    folder = Path(secure["ca"]).with_name("n1")
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=secure["ca"])
+    tls.load_cert_chain(folder / "tls.crt", folder / "tls.key")
+    tls.verify_mode = ssl.CERT_REQUIRED
+
+    def refuse():
+        # The copy keeps the connection open, so that no reset overtakes the alert.
+        with listener.accept()[0] as connection, contextlib.suppress(OSError):
+            with contextlib.suppress(ssl.SSLError):
+                tls.wrap_socket(connection.dup(), server_side=True)
+            while connection.recv(1 << 16):
+                pass
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=refuse, daemon=True).start()
+        assert code_of(connect(f"127.0.0.1:{listener.getsockname()[1]}", ca=secure["ca"])) == "tls"
+
+
+def test_a_client_without_tls_gets_a_hint(connect, secure):
+    with pytest.raises(flotilla.FlotillaError, match="if it uses TLS"):
+        connect(secure["endpoints"], timeout=4).get("key")
+
+
+def test_a_cancelled_handshake_closes_its_socket(secure):
+    async def main():
+        accepted = asyncio.Queue()
+        server = await asyncio.start_server(lambda *ends: accepted.put_nowait(ends), "127.0.0.1")
+        address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        async with server, flotilla.AsyncClient(address, ca=secure["ca"]) as client:
+            call = asyncio.create_task(client.get("key"))
+            reader, writer = await accepted.get()
+            with contextlib.closing(writer):
+                await reader.read(1)
+                call.cancel()
+                await asyncio.wait_for(reader.read(), 20)
+
+    asyncio.run(main())
 
 
 def test_without_an_address_the_client_uses_the_port_of_this_machine(monkeypatch, key):

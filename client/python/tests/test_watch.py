@@ -1,5 +1,6 @@
 """Watches."""
 
+import asyncio
 import itertools
 import threading
 
@@ -23,6 +24,36 @@ def test_a_watch_begins_with_the_state_or_at_a_position(client, key):
     client.delete(key + "a")
     with client.watch(prefix=[key], after=synced.position, idle=30) as events:
         assert [synced.kind, *summary(events, 2)] == ["synced", ("put", "2"), ("delete", None)]
+
+
+def test_a_prefix_may_be_bytes(client, key):
+    with client.watch(prefix=key.encode(), idle=10) as events:
+        assert client.enqueue(key.encode(), "1").startswith(key)
+        assert summary(events, 1) == [("put", "1")]
+
+
+def test_an_empty_list_does_not_watch_all_keys(client):
+    with pytest.raises(ValueError, match="empty"), client.watch(key=[]):
+        pass
+
+
+def test_a_watch_and_a_list_continue_after_a_cancelled_wait(key):
+    async def interrupted(items):
+        waiting = asyncio.ensure_future(anext(items))
+        await asyncio.sleep(0)
+        assert waiting.cancel()
+        await asyncio.wait([waiting])
+        return items
+
+    async def main():
+        async with flotilla.AsyncClient(timeout=30) as client, client.watch(key=key) as events:
+            await interrupted(events)
+            await client.put(key, "1")
+            assert (await anext(events)).entry.text == "1"
+            assert [each.text async for each in await interrupted(client.list(key))] == ["1"]
+            await interrupted(events)
+
+    asyncio.run(main())
 
 
 def test_an_idle_watch_ends(client, key):

@@ -238,7 +238,7 @@ def holder(cluster: Cluster, name: Key, *, timeout: Duration | None = None) -> P
 
 def enqueue(
     cluster: Cluster,
-    prefix: str,
+    prefix: Key,
     value: Value,
     *,
     content_type: str | None = None,
@@ -246,7 +246,8 @@ def enqueue(
 ) -> Plan[str]:
     """Adds a job, and returns its key. The key begins with the time, so it sorts after others."""
     number = next(_job_numbers) % 1_000_000
-    key = f"{prefix}{time.time_ns() // 1_000_000:015d}-{number:06d}-{uuid.uuid4().hex[:8]}"
+    name = f"{time.time_ns() // 1_000_000:015d}-{number:06d}-{uuid.uuid4().hex[:8]}"
+    key = key_text(prefix) + name
     try:
         yield from keys.put(cluster, key, value, content_type=content_type, timeout=timeout)
     except FlotillaError as error:

@@ -14,6 +14,7 @@ from .values import (
     Ttl,
     Value,
     Written,
+    consistency_text,
     duration_text,
     entry_of,
     entry_of_headers,
@@ -35,9 +36,9 @@ def get(
     timeout: Duration | None = None,
 ) -> Plan[Entry | None]:
     """Returns the entry, or None if there is no such key. Use `download` above 64 MiB."""
-    request = Request("GET", "/v1/kv", {"key64": key64(key), "consistency": consistency})
+    query = {"key64": key64(key), "consistency": consistency_text(consistency)}
     try:
-        answer = yield from call(cluster, request, timeout)
+        answer = yield from call(cluster, Request("GET", "/v1/kv", query), timeout)
     except NotFoundError:
         return None
     entry = entry_of_headers(key, answer.headers, answer.body)
@@ -169,7 +170,7 @@ def scan(
         "end": end,
         "keys_only": "true" if keys_only else None,
         "limit": page_size,
-        "consistency": consistency,
+        "consistency": consistency_text(consistency),
     }
     while True:
         page = (yield from call(cluster, Request("GET", "/v1/kv", query), timeout)).json()

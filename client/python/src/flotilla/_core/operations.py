@@ -91,6 +91,9 @@ class TxnResult:
     revision: int
     results: list[Result]
 
+    def __bool__(self) -> bool:
+        return self.succeeded
+
 
 def operation_json(operation: Operation) -> Document:
     if not isinstance(operation, Operation):

@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, Literal, Protocol, TypeAlias
+from typing import Any, Literal, Protocol, TypeAlias, get_args
 from urllib.parse import quote
 
 from .errors import NotDoneError
@@ -99,13 +99,24 @@ class Holder:
 
 def seconds(duration: Duration) -> float:
     result = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if not isinstance(result, int | float):
+        raise TypeError(f"a duration is a timedelta or a number of seconds, not {duration!r}")
     if not result >= 0:
         raise ValueError(f"a duration must be 0 or more, not {duration!r}")
     return result
 
 
 def duration_text(duration: Duration) -> str:
-    return f"{math.ceil(round(seconds(duration) * 1000, 3))}ms"
+    if math.isinf(result := seconds(duration)):
+        raise ValueError("this duration must be finite")
+    return f"{math.ceil(round(result * 1000, 3))}ms"
+
+
+def consistency_text(consistency: Consistency | None) -> str | None:
+    # A node would also take `session`, but this client sends no token of a session.
+    if consistency is not None and consistency not in get_args(Consistency):
+        raise ValueError(f"the consistency is linearizable, lease or stale, not {consistency!r}")
+    return consistency
 
 
 def ttl_text(ttl: Ttl | None) -> str | None:

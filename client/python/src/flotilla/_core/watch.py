@@ -9,7 +9,7 @@ from typing import Any
 from .calls import SILENCE_MIN, Attempts, Cluster, miss_of, target
 from .errors import Miss
 from .steps import Emit, Flow, Plan, Read, Send, Step
-from .values import Duration, Event, Key, entry_of, key64, key_of, seconds
+from .values import Duration, Event, Key, entry_of, key64, key_of, key_text, seconds
 
 #: Nodes send something every 15 seconds.
 _SILENCE_MAX = 30.0
@@ -44,8 +44,8 @@ class EventParser:
 def watch(
     cluster: Cluster,
     *,
-    prefix: str | Iterable[str] = (),
-    key: Key | Iterable[Key] = (),
+    prefix: Key | Iterable[Key] | None = None,
+    key: Key | Iterable[Key] | None = None,
     initial: bool = False,
     after: str | None = None,
     idle: Duration | None = None,
@@ -56,11 +56,16 @@ def watch(
     `initial` reports the current state first. `after` continues at the `position` of an event.
     The iteration ends after `idle` without an event, and raises if no node works for `outage`.
     """
-    prefixes = [prefix] if isinstance(prefix, str) else prefix
-    keys = [key] if isinstance(key, str | bytes) else key
-    query = [("prefix", each) for each in prefixes] + [("key64", key64(each)) for each in keys]
+    query = [("prefix", key_text(each)) for each in _several(prefix)]
+    query += [("key64", key64(each)) for each in _several(key)]
+    if not query and (prefix, key) != (None, None):
+        raise ValueError("the list of keys or prefixes is empty; omit it to watch all keys")
     idle_seconds = float("inf") if idle is None else seconds(idle)
     return _Watch(cluster, query, initial, after, idle_seconds, seconds(outage)).run()
+
+
+def _several(given: Key | Iterable[Key] | None) -> Iterable[Key]:
+    return [given] if isinstance(given, str | bytes) else given or ()
 
 
 class _Watch:

@@ -2,9 +2,9 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from time import monotonic
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import httpx
 
@@ -50,6 +50,53 @@ class _Stream:
         await self._response.aclose()
 
 
+class Items(AsyncIterator[T]):
+    """The items of a flow. Each step is a task, so a cancelled wait neither ends nor skips it."""
+
+    def __init__(
+        self, flow: Flow[T], perform: Callable[[Step, list[_Stream]], Coroutine[Any, Any, Outcome]]
+    ):
+        self._flow, self._perform = flow, perform
+        self._streams: list[_Stream] = []
+        self._step: asyncio.Task[Outcome] | None = None
+        self._turn = asyncio.Lock()
+
+    async def __anext__(self) -> T:
+        async with self._turn:
+            while True:
+                outcome = await asyncio.shield(self._step) if self._step else None
+                self._step = None
+                try:
+                    step = self._flow.send(outcome)
+                except StopIteration:
+                    raise StopAsyncIteration from None
+                if isinstance(step, Emit):
+                    return step.item
+                self._step = asyncio.create_task(self._perform(step, self._streams))
+
+    async def aclose(self) -> None:
+        self._flow.close()
+        step, self._step = self._step, None
+        if step is not None:
+            step.cancel()
+            await asyncio.wait([step], timeout=1)
+        while self._streams:
+            await self._streams.pop().close()
+
+
+def _closer() -> Callable[[str, dict[str, Any]], Awaitable[None]]:
+    """Returns a `trace` that closes the socket of a cancelled handshake, as httpcore does not."""
+    opened = []
+
+    async def trace(event: str, details: dict[str, Any]) -> None:
+        if event == "connection.connect_tcp.complete":
+            opened.append(details["return_value"])
+        elif event == "connection.start_tls.failed":
+            await opened.pop().aclose()
+
+    return trace
+
+
 class AsyncDriver:
     def __init__(self, settings: Settings):
         self._settings = settings
@@ -71,23 +118,8 @@ class AsyncDriver:
                 return result
             outcome = await self._perform(step, [])
 
-    async def iterate(self, flow: Flow[T]) -> AsyncGenerator[T, None]:
-        outcome: Outcome = None
-        streams: list[_Stream] = []
-        try:
-            while True:
-                try:
-                    step = flow.send(outcome)
-                except StopIteration:
-                    return
-                if isinstance(step, Emit):
-                    outcome = None
-                    yield step.item
-                else:
-                    outcome = await self._perform(step, streams)
-        finally:
-            for stream in streams:
-                await stream.close()
+    def iterate(self, flow: Flow[T]) -> Items[T]:
+        return Items(flow, self._perform)
 
     async def _perform(self, step: Step, streams: list[_Stream]) -> Outcome:
         if isinstance(step, Sleep):
@@ -120,6 +152,8 @@ class AsyncDriver:
         request = http.request_of(step, self._settings, is_async=True)
         if isinstance(request, Miss):
             return request
+        if request.url.scheme == "https":
+            request.extensions["trace"] = _closer()
         response = await self._transport.handle_async_request(request)
         if http.is_stream(step, request, response):
             streams.append(_Stream(step, response))

@@ -1,5 +1,6 @@
 """What both drivers know about httpx: how to build a request, and what its errors mean."""
 
+import re
 import ssl
 from time import monotonic
 from typing import Any
@@ -18,6 +19,9 @@ CONNECTIONS = 32
 _CONNECT_SECONDS = 3.0
 #: The core gives up on a silent stream earlier.
 _STREAM_SECONDS = 60.0
+
+#: With TLS 1.3, the client hears only after its request that its certificate was refused.
+_REFUSAL = re.compile("_ALERT_.*(CERTIFICATE|UNKNOWN_CA)")
 
 NETWORK_ERRORS = (httpx.HTTPError, OSError)
 CLOSED = Miss("closed", "the client is closed", retryable=False)
@@ -83,11 +87,14 @@ def miss_of(step: Send, error: Exception) -> Miss:
     if isinstance(error, httpx.TimeoutException):
         return Miss("timeout", f"{node} has not answered in time", unknown)
     cause: BaseException | None = error
-    while cause is not None and not unknown:
-        if isinstance(cause, ssl.SSLError) and cause.errno == ssl.SSL_ERROR_SSL:
+    while cause is not None:
+        is_tls = isinstance(cause, ssl.SSLError) and cause.errno == ssl.SSL_ERROR_SSL
+        if is_tls and (not unknown or _REFUSAL.search(str(cause))):
             return Miss("tls", f"TLS with {node} has failed: {cause}")
         cause = cause.__cause__ or cause.__context__
-    return Miss("unreachable", f"{node} cannot be reached: {error!r}", unknown)
+    is_plain = unknown and node.startswith("http:")
+    hint = "; if it uses TLS, give `ca` or an address with https://" if is_plain else ""
+    return Miss("unreachable", f"{node} cannot be reached: {error!r}{hint}", unknown)
 
 
 def source_miss(error: SourceError) -> Miss:
