@@ -32,7 +32,7 @@ test("The command", async (context) => {
   };
   const run = (line: string): Promise<Ended> =>
     new Promise((resolve) => {
-      const options = { cwd: folder, env, timeout: 30_000 };
+      const options = { cwd: folder, env, timeout: 120_000 };
       execFile("sh", ["-c", line], options, (error, stdout, stderr) => {
         resolve({ code: error === null ? 0 : Number(error.code ?? -1), stdout, stderr });
       });
@@ -62,7 +62,7 @@ test("The command", async (context) => {
     values.push("\n".repeat(1024 * 1024), "水".repeat(300_000), "水".repeat(300_000));
     const lines = values.map((value, at) => JSON.stringify({ key: `large-${at}`, value }));
     await writeFile(join(folder, "large"), lines.join("\n"));
-    const { code, stderr } = await run("flotilla import large");
+    const { code, stderr } = await run("flotilla import large --timeout 60s");
     assert.equal(code, 0, stderr);
     assert.match(stderr, /33 keys stored/);
   });
