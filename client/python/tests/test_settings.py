@@ -9,10 +9,13 @@ import ssl
 import threading
 from pathlib import Path
 
+import httpx
 import pytest
-from support import urls
+from support import PATIENCE, urls
 
 import flotilla
+from flotilla._core.steps import Send
+from flotilla._io.http import miss_of
 
 
 @pytest.fixture
@@ -93,9 +96,17 @@ def test_a_missing_certificate_of_the_client_fails_without_retries(connect, secu
         assert code_of(connect(f"127.0.0.1:{listener.getsockname()[1]}", ca=secure["ca"])) == "tls"
 
 
-def test_a_client_without_tls_gets_a_hint(connect, secure):
-    with pytest.raises(flotilla.FlotillaError, match="if it uses TLS"):
-        connect(secure["endpoints"], timeout=4).get("key")
+def test_a_request_without_tls_gets_a_hint(secure):
+    step = Send("GET", f"http://{secure['endpoints']}/v1/kv", {}, None, PATIENCE, 0)
+    with pytest.raises(httpx.HTTPError) as raised:
+        httpx.get(step.url, timeout=PATIENCE, verify=False, trust_env=False)
+    assert "if it uses TLS" in miss_of(step, raised.value).message
+
+
+def test_an_alert_that_the_program_is_handling_does_not_settle_a_lost_answer():
+    lost = httpx.ReadError("reset")
+    lost.__context__ = ssl.SSLError(ssl.SSL_ERROR_SSL, "[SSL: TLSV1_ALERT_UNKNOWN_CA]")
+    assert miss_of(Send("PUT", "https://node/v1/kv", {}, None, 1, 0), lost).unknown
 
 
 def test_a_cancelled_handshake_closes_its_socket(secure):
@@ -109,7 +120,7 @@ def test_a_cancelled_handshake_closes_its_socket(secure):
             with contextlib.closing(writer):
                 await reader.read(1)
                 call.cancel()
-                await asyncio.wait_for(reader.read(), 20)
+                await asyncio.wait_for(reader.read(), PATIENCE)
 
     asyncio.run(main())
 

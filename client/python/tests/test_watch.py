@@ -37,14 +37,15 @@ def test_an_empty_list_does_not_watch_all_keys(client):
         pass
 
 
-def test_a_watch_and_a_list_continue_after_a_cancelled_wait(key):
-    async def interrupted(items):
-        waiting = asyncio.ensure_future(anext(items))
-        await asyncio.sleep(0)
-        assert waiting.cancel()
-        await asyncio.wait([waiting])
-        return items
+async def interrupted(items):
+    waiting = asyncio.ensure_future(anext(items))
+    await asyncio.sleep(0)
+    assert waiting.cancel()
+    await asyncio.wait([waiting])
+    return items
 
+
+def test_a_watch_and_a_list_continue_after_a_cancelled_wait(key):
     async def main():
         async with flotilla.AsyncClient(timeout=30) as client, client.watch(key=key) as events:
             await interrupted(events)
@@ -52,6 +53,32 @@ def test_a_watch_and_a_list_continue_after_a_cancelled_wait(key):
             assert (await anext(events)).entry.text == "1"
             assert [each.text async for each in await interrupted(client.list(key))] == ["1"]
             await interrupted(events)
+
+    asyncio.run(main())
+
+
+def test_a_watch_is_not_idle_if_an_event_arrives_after_a_cancelled_wait(key):
+    async def main():
+        async with (
+            flotilla.AsyncClient(timeout=30) as client,
+            client.watch(key=key, idle=0.01) as events,
+        ):
+            await interrupted(events)
+            await asyncio.sleep(0.1)
+            await client.put(key, "1")
+            while b"put" not in b"".join(events._streams[0]._pieces._queue):  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+            assert (await anext(events)).entry.text == "1"
+
+    asyncio.run(main())
+
+
+def test_the_end_of_the_block_ends_the_loop_of_another_task(key):
+    async def main():
+        async with flotilla.AsyncClient(timeout=30) as client, client.watch(key=key) as events:
+            waiting = asyncio.ensure_future(anext(events, "ended"))
+            await asyncio.sleep(0)
+        assert await waiting == "ended"
 
     asyncio.run(main())
 

@@ -110,9 +110,10 @@ class _Watch:
             if isinstance(chunk, Miss):
                 return chunk
             if chunk is None:
+                is_idle = self._has_begun and monotonic() - reported >= self._idle
                 if miss := (yield from self._check(heard)):
                     return miss
-                if self._has_begun and monotonic() - reported >= self._idle:
+                if is_idle:
                     return None
                 continue
             for fields in parser.feed(chunk):

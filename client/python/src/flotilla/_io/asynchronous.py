@@ -44,6 +44,9 @@ class _Stream:
                 return await self._pieces.get()
         return None
 
+    def poll(self) -> bytes | Miss | None:
+        return None if self._pieces.empty() else self._pieces.get_nowait()
+
     async def close(self) -> None:
         self._task.cancel()
         await asyncio.wait([self._task], timeout=1)
@@ -58,28 +61,35 @@ class Items(AsyncIterator[T]):
     ):
         self._flow, self._perform = flow, perform
         self._streams: list[_Stream] = []
-        self._step: asyncio.Task[Outcome] | None = None
+        self._running: tuple[Step, asyncio.Task[Outcome]] | None = None
         self._turn = asyncio.Lock()
 
     async def __anext__(self) -> T:
         async with self._turn:
             while True:
-                outcome = await asyncio.shield(self._step) if self._step else None
-                self._step = None
+                outcome = await self._outcome(*self._running) if self._running else None
+                self._running = None
                 try:
                     step = self._flow.send(outcome)
                 except StopIteration:
                     raise StopAsyncIteration from None
                 if isinstance(step, Emit):
                     return step.item
-                self._step = asyncio.create_task(self._perform(step, self._streams))
+                self._running = step, asyncio.create_task(self._perform(step, self._streams))
+
+    async def _outcome(self, step: Step, task: asyncio.Task[Outcome]) -> Outcome:
+        await asyncio.wait([task])
+        if self._running is None:
+            return None  # Another task has closed the flow.
+        # After a cancelled wait, the read may have given up long ago.
+        return task.result() or (self._streams[0].poll() if isinstance(step, Read) else None)
 
     async def aclose(self) -> None:
         self._flow.close()
-        step, self._step = self._step, None
-        if step is not None:
-            step.cancel()
-            await asyncio.wait([step], timeout=1)
+        if self._running is not None:
+            (_, task), self._running = self._running, None
+            task.cancel()
+            await asyncio.wait([task], timeout=1)
         while self._streams:
             await self._streams.pop().close()
 

@@ -21,7 +21,7 @@ _CONNECT_SECONDS = 3.0
 _STREAM_SECONDS = 60.0
 
 #: With TLS 1.3, the client hears only after its request that its certificate was refused.
-_REFUSAL = re.compile("_ALERT_.*(CERTIFICATE|UNKNOWN_CA)")
+_REFUSAL = re.compile(r"\[SSL: \w+_ALERT_\w*(CERTIFICATE|UNKNOWN_CA)")
 
 NETWORK_ERRORS = (httpx.HTTPError, OSError)
 CLOSED = Miss("closed", "the client is closed", retryable=False)
@@ -84,15 +84,16 @@ def answer_of(response: httpx.Response, pieces: list[bytes]) -> Answer:
 def miss_of(step: Send, error: Exception) -> Miss:
     node = _node(step)
     unknown = not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
+    if _REFUSAL.match(str(error)):
+        return Miss("tls", f"TLS with {node} has failed: {error}")
     if isinstance(error, httpx.TimeoutException):
         return Miss("timeout", f"{node} has not answered in time", unknown)
     cause: BaseException | None = error
-    while cause is not None:
-        is_tls = isinstance(cause, ssl.SSLError) and cause.errno == ssl.SSL_ERROR_SSL
-        if is_tls and (not unknown or _REFUSAL.search(str(cause))):
+    while cause is not None and not unknown:
+        if isinstance(cause, ssl.SSLError) and cause.errno == ssl.SSL_ERROR_SSL:
             return Miss("tls", f"TLS with {node} has failed: {cause}")
         cause = cause.__cause__ or cause.__context__
-    is_plain = unknown and node.startswith("http:")
+    is_plain = node.startswith("http:") and "without sending a response" in str(error)
     hint = "; if it uses TLS, give `ca` or an address with https://" if is_plain else ""
     return Miss("unreachable", f"{node} cannot be reached: {error!r}{hint}", unknown)
 
