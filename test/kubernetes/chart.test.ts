@@ -83,6 +83,20 @@ test("values that cannot work are refused", { skip }, async () => {
   await assert.rejects(helm("template", "my.shop", chart), /must begin with a letter/);
 });
 
+test(
+  "a lower memory budget, another host and a request in bytes are accepted",
+  { skip },
+  async () => {
+    const settings = "settings.FLOTILLA_MEMORY_BUDGET=700MiB,settings.FLOTILLA_HTTP_HOST=0.0.0.0";
+    const [set] = await render("StatefulSet", `--set-string=${settings},requests.memory=536870912`);
+    const variables = set?.spec.template.spec.containers[0]?.env ?? [];
+    assert.deepEqual(
+      variables.filter(({ name }) => /_(BUDGET|HOST)$/.test(name)).map(({ value }) => value),
+      ["::", "0.0.0.0", "700MiB"],
+    );
+  },
+);
+
 test("cert-manager gets an IP address as such", { skip }, async () => {
   const values = "--set=tls.source=cert-manager,tls.extraNames={10.0.0.1,a.test}";
   const text = JSON.stringify((await render("Certificate", values)).at(-1));

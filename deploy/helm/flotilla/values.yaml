@@ -31,8 +31,8 @@ tls:
   existingSecret: ""
   # An issuer of cert-manager, such as { name: company, kind: ClusterIssuer }. Default: a new one.
   issuerRef: {}
-  # Further host names or IPv4 addresses under which clients reach the nodes, as of an ingress.
-  # The nodes also accept them in the header Host.
+  # Further host names or IPv4 addresses under which clients reach the nodes, such as those of an
+  # ingress. The nodes also accept them in the header Host.
   extraNames: []
 
 token:
@@ -92,7 +92,7 @@ rollout:
   stepSeconds: 600
 
 # Further variables of docs/configuration.md, such as { FLOTILLA_LOG_FORMAT: json }. Those that
-# the chart decides are refused: ports, folders, addresses, and what the values above set.
+# the chart sets are refused, except the zone, the memory budget and the hosts to listen on.
 settings: {}
 
 clusterDomain: cluster.local

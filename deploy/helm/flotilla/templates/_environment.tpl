@@ -19,10 +19,12 @@
 - name: FLOTILLA_HTTP_ALLOWED_HOSTS
   value: {{ .set.name }},{{ .set.name }}.$(NAMESPACE),.svc,.{{ $values.clusterDomain }}{{ range $values.tls.extraNames }},{{ . }}{{ end }}
 # All addresses of the pod, whether they are IPv6 or IPv4.
-- name: FLOTILLA_HTTP_HOST
+{{- range list "FLOTILLA_HTTP_HOST" "FLOTILLA_PEER_HOST" }}
+{{- if not (hasKey $values.settings .) }}
+- name: {{ . }}
   value: "::"
-- name: FLOTILLA_PEER_HOST
-  value: "::"
+{{- end }}
+{{- end }}
 - name: FLOTILLA_TLS_DIR
   value: /run/flotilla/tls
 - name: FLOTILLA_BOOTSTRAP_TOKEN_FILE
@@ -44,8 +46,10 @@
 - name: FLOTILLA_INITIAL_CLUSTER
   value: {{ range $at := until 3 }}{{ if $at }},{{ end }}{{ $name }}-{{ $at }}={{ $name }}-{{ $at }}.{{ $name }}-peers:7080{{ end }}
 {{- end }}
+{{- if not (hasKey $values.settings "FLOTILLA_MEMORY_BUDGET") }}
 - name: FLOTILLA_MEMORY_BUDGET
   valueFrom: { resourceFieldRef: { resource: limits.memory, divisor: "1" } }
+{{- end }}
 {{- with $values.etcd.ports }}
 - name: FLOTILLA_ETCD_LISTEN
   value: "{{ range $at, $each := . }}{{ if $at }},{{ end }}{{ $each.namespace }}={{ $each.port }}{{ end }}"

@@ -3,7 +3,7 @@
 {{- fail "The name of the release is too long for the names of its pods: use at most 36 characters" }}
 {{- end }}
 {{- if not (regexMatch "^[a-z][-a-z0-9]*$" .Release.Name) }}
-{{- fail "The name of the release must begin with a letter and have no dot, as that of a service" }}
+{{- fail "The name of the release must begin with a letter and have no dot, like the name of a service" }}
 {{- end }}
 {{- if regexMatch ":[^/]*$" .Values.image.repository }}
 {{- fail "image.repository must not have a tag: put that into image.tag" }}
@@ -12,7 +12,7 @@
 {{- range list .Values.requests.memory .Values.memory }}
 {{- $mebibytes = append $mebibytes (mul (regexReplaceAll "[MG]i$" . "" | atoi) (ternary 1024 1 (hasSuffix "Gi" .))) }}
 {{- end }}
-{{- if gt (first $mebibytes) (last $mebibytes) }}
+{{- if and (regexMatch "^[0-9]+[MG]i$" .Values.requests.memory) (gt (first $mebibytes) (last $mebibytes)) }}
 {{- fail "A pod cannot request more than its limit: raise memory, or lower requests.memory" }}
 {{- end }}
 {{- $ports := list }}
@@ -23,7 +23,7 @@
 {{- $ports = append $ports .port }}
 {{- end }}
 {{- $voter := include "flotilla.environment" (dict "root" . "set" (first (include "flotilla.sets" . | fromJson).sets)) }}
-{{- $fixed := list "FLOTILLA_HTTP_PORT" "FLOTILLA_PEER_PORT" "FLOTILLA_DATA" "FLOTILLA_ROLE" "FLOTILLA_JOIN" }}
+{{- $fixed := list "FLOTILLA_HTTP_PORT" "FLOTILLA_PEER_PORT" "FLOTILLA_DATA" "FLOTILLA_ROLE" "FLOTILLA_JOIN" "FLOTILLA_ETCD_LISTEN" "FLOTILLA_BACKUP_TARGET" }}
 {{- range keys .Values.settings }}
 {{- if or (has . $fixed) (gt (len (regexFindAll (printf "- name: %s\n" .) $voter -1)) 1) }}
 {{- fail (printf "The chart decides %s: remove it from settings, and see values.yaml" .) }}
