@@ -50,8 +50,8 @@ export async function receive(socket: Socket): Promise<Buffer> {
 
 /**
  * Returns the next `length` bytes, and leaves them to the next reader. Null if they do not arrive
- * within `patienceMs`. A stall of any length counts as one step of the wait, because the other node
- * may have stalled, too.
+ * within `patienceMs`. A stall counts as one step of the wait, because the other node may have
+ * stalled, too.
  */
 export async function peek(
   socket: Socket,
