@@ -17,11 +17,11 @@ const timerFiles: Readonly<Record<string, string>> = {
   "cluster/transport/dial.ts": "a connection attempt that takes too long",
   "cluster/transport/peer-finder.ts": "a lookup of a host name that takes too long",
   "cluster/transport/peer-link.ts": "the pause before the next attempt; evidence that comes late",
-  "cluster/transport/peer-tls.ts": "a caller that begins no handshake",
   "cluster/transport/probe.ts": "a port that neither answers nor refuses",
   "cluster/transport/peer-stream.ts": "a stream that does not end by itself",
   "cluster/transport/snapshot-stream.ts": "a snapshot that has stalled",
-  "cluster/transport/socket-messages.ts": "a caller that does not prove itself in time",
+  "cluster/transport/socket-messages.ts":
+    "a caller that is silent, or does not prove itself in time",
   "storage/directory/file-witness.ts": "many turns are noted with one write",
   "server/base/runtime/timers.ts": "the timers that a server hands to whoever has deadlines",
 };
