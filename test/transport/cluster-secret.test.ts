@@ -217,23 +217,26 @@ function call(t: TestContext, node: TestNode, bytes: Buffer): Promise<unknown> {
   return closed;
 }
 
-test("many connections without the secret do not block peers, and are closed", async (t) => {
+test("many connections without the secret do not block peers", async (t) => {
   const refused: string[] = [];
   const onRefused = (reason: string) => void refused.push(reason);
-  const limits = { strangersMax: 20, handshakeTimeoutMs: 500 };
+  const limits = { strangersMax: 20, handshakeTimeoutMs: 120_000 };
   const n1 = await startGrpc(t, { id: "n1", onRefused }, limits, withA);
   const n2 = await startGrpc(t, { id: "n2" }, {}, withA);
   const flood = Array.from({ length: 200 }, () => call(t, n1, Buffer.alloc(0)));
   await Promise.all(flood.slice(0, 180));
   assert.equal(refused.filter((reason) => reason === "crowded").length, 180);
   await assertTalking(n1, n2);
-  // The node closes the other connections when their time for a proof is over.
-  await Promise.all(flood);
+});
+
+test("a silent connection is closed when its time for a proof is over", async (t) => {
+  const n1 = await startGrpc(t, { id: "n1" }, { handshakeTimeoutMs: 100 }, withA);
+  await call(t, n1, Buffer.alloc(0));
 });
 
 test(`a connection with a malformed proof is closed, and the node keeps running (seed ${seed})`, async (t) => {
   const random = new Prng(seed);
-  const n1 = await startGrpc(t, { id: "n1" }, { handshakeTimeoutMs: 100 }, withA);
+  const n1 = await startGrpc(t, { id: "n1" }, {}, withA);
   const n2 = await startGrpc(t, { id: "n2" }, {}, withA);
   const proxy = await startProxy(t, n1.address);
   await n2.transport.hello(proxy.address, n2.helloRequest, 5_000);

@@ -70,7 +70,7 @@ test("malformed bytes end the stream, and both nodes report the reason", async (
 });
 
 test("a stream whose dialler does not confirm is closed and never counts", async (t) => {
-  const n1 = await startGrpc(t, { id: "n1" }, { handshakeTimeoutMs: 100 });
+  const n1 = await startGrpc(t, { id: "n1" });
   const n2 = await startGrpc(t, { id: "n2" });
   n1.transport.setPeers([{ id: n2.id, address: "127.0.0.1:1" }]);
   const call = await openRaw(t, n1, n2, false);

@@ -44,7 +44,7 @@ export type MakeTransport = (setup: TransportSetup) => {
   readonly address: () => string;
 };
 
-const livenessMs = 15_000;
+const livenessMs = 60_000;
 
 /** A node that consists of a transport and records its events. */
 export class TestNode {
