@@ -164,6 +164,8 @@ const protocolRules: readonly Rule[] = [
 /** Faults that may pass, or after which the server may have got the request. */
 function networkRules(settings: ConnectionSettings): readonly Rule[] {
   const address = "Check the address, and that the server runs.";
+  // A plain port ends a handshake in order or with a reset, depending on how much it has read.
+  const noTls = "If the port has no TLS, write http:// in place of https://.";
   const certificate =
     settings.certificateSetting === undefined
       ? ""
@@ -177,7 +179,7 @@ function networkRules(settings: ConnectionSettings): readonly Rule[] {
     [
       /before secure TLS connection/,
       "the server has closed the connection during the TLS handshake",
-      "If the port has no TLS, write http:// in place of https://.",
+      noTls,
     ],
     [
       /alert internal error/,
@@ -189,7 +191,7 @@ function networkRules(settings: ConnectionSettings): readonly Rule[] {
       /ECONNRESET|EPIPE|UND_ERR_SOCKET/,
       "the server has closed the connection",
       /^https:/i.test(settings.url)
-        ? `Its log may have the cause.${certificate}`
+        ? `Its log may have the cause.${certificate} ${noTls}`
         : "If the port expects TLS, write https:// in place of http://.",
     ],
   ];

@@ -17,6 +17,7 @@ const tls = ({ cert, key }: Made, more: https.ServerOptions = {}) =>
   https.createServer({ cert, key, ...more }, (_, response) => response.end());
 const raw = (answer: string) =>
   net.createServer((socket) => socket.once("data", () => socket.end(answer, "latin1")));
+const resetting = net.createServer((socket) => socket.once("data", () => socket.resetAndDestroy()));
 const asking = { requestCert: true, ca: issuer.cert };
 const old = { minVersion: "TLSv1", maxVersion: "TLSv1.1" } as const;
 const plain = { protocol: "http:" };
@@ -39,6 +40,7 @@ const cases: [cause: RegExp, isPermanent: boolean, net.Server, https.RequestOpti
   [/expects TLS/, true, raw("\x15\x03\x01\x00\x02\x02\x46"), plain],
   [/closed the connection. If the port expects TLS/, false, tls(good), plain],
   [/during the TLS handshake. If the port has no TLS/, false, raw("")],
+  [/closed the connection.*If the port has no TLS/, false, resetting],
   [/not HTTP/, false, raw("SSH-2.0-OpenSSH\r\n"), plain],
 ];
 
