@@ -59,9 +59,9 @@ test("after a start without its mount at factor 1, the messages lead back to all
   await cluster.restart("n3");
   const advice = /^n3 .*does not admit this empty.*stop n3, check --data and the mount/;
   await logged(lines, advice);
-  const broken = await statusWith(run, /data of a majority is gone/);
+  // The command reads the table and the findings one after the other.
+  const broken = await statusWith(run, /data of a majority is gone[^]*^n3 +no data/m);
   assert.match(broken.stdout, /without its mount, start it with its own directory/);
-  assert.match(broken.stdout, /^n3 +no data/m);
   assert.equal(broken.code, 5);
   const salvage = await answered(run, "flotilla export --stale > rest.ndjson");
   assert.equal(salvage.code, 5);
