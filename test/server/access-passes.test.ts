@@ -112,10 +112,13 @@ describe("an open request ends when its client loses the right to it", () => {
 
   test("a watch, when the token expires", async (context) => {
     const { access, url } = await start(context);
+    context.mock.timers.enable({ apis: ["Date"], now: Date.now() });
     access.grant("bob", [["", "read", "watch"]], Date.now() + 2_000);
     const headers = { authorization: `Bearer ${access.tokenOf("bob")}` };
     const events: SseEvent[] = [];
     for await (const event of readEvents(`${url}/v1/watch`, headers, AbortSignal.timeout(30_000))) {
+      // The token expires only after the watch has begun.
+      context.mock.timers.tick(2_001);
       events.push(event);
     }
     assert.match(events.at(-1)?.data ?? "", /"code":"unauthenticated"/);

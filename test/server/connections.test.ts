@@ -29,8 +29,8 @@ function get(path: string): string {
 async function readToEnd(socket: Socket): Promise<string> {
   let answer = "";
   socket.setEncoding("latin1").on("data", (text: string) => (answer += text));
-  socket.on("error", () => {});
-  await once(socket, "close");
+  // A server that closes with unread bytes resets the connection, and `once` would reject then.
+  await new Promise((resolve) => socket.on("error", () => {}).once("close", resolve));
   return answer;
 }
 
@@ -180,13 +180,19 @@ function connectionTests(isSecure: boolean): void {
     );
   }
 
-  test("a client that does not read its answers is disconnected", async () => {
+  test("a client that does not read its answers is disconnected", async (t) => {
+    // A faster clock takes the place of short limits, which would also apply to the TLS handshake.
+    const { isStalled } = Connection.prototype;
+    t.mock.method(
+      Connection.prototype,
+      "isStalled",
+      function (this: Connection, nowMs: number, timeoutMs: number) {
+        return isStalled.call(this, 100 * nowMs, timeoutMs);
+      },
+    );
     const cut = Promise.withResolvers<string>();
     const observer = observing(cut.resolve);
-    const server = await startServer(
-      { headersTimeoutMs: 500, bodyTimeoutMs: 1000 },
-      { certificate: await certificate, observer },
-    );
+    const server = await startServer({}, { certificate: await certificate, observer });
     const { port } = await server.listen();
     await server.request({ method: "PUT", url: "/v1/kv/large", payload: Buffer.alloc(MiB) });
     const socket = connect(port).on("error", () => {});
@@ -229,7 +235,7 @@ function connectionTests(isSecure: boolean): void {
       server.app.fastify.server.on("connection", () => ++count === 2 && accepted.resolve());
       // With TLS, the second connection never begins its handshake.
       const sockets = [connect(port), connectPlainly(port, "127.0.0.1")] as const;
-      const closed = Promise.all(sockets.map((socket) => once(socket.resume(), "close")));
+      const closed = Promise.all(sockets.map(readToEnd));
       await Promise.all([
         accepted.promise,
         once(sockets[0], isSecure ? "secureConnect" : "connect"),

@@ -63,11 +63,16 @@ const malformed: readonly [what: string, bytes: string | Buffer, status: number]
 describe("malformed HTTP", () => {
   let server: TestServer;
   let port = 0;
+  /** A server with short time limits, only for the requests that exceed them. */
+  let impatient: TestServer;
+  let impatientPort = 0;
   before(async () => {
-    server = await startServer({ headersTimeoutMs: 300, bodyTimeoutMs: 600 });
+    server = await startServer();
     ({ port } = await server.listen());
+    impatient = await startServer({ headersTimeoutMs: 300, bodyTimeoutMs: 600 });
+    ({ port: impatientPort } = await impatient.listen());
   });
-  after(() => server.close());
+  after(() => Promise.all([server.close(), impatient.close()]));
 
   for (const [what, bytes, status] of malformed) {
     test(`${what} is ${status}, and the connection ends`, async () => {
@@ -88,16 +93,16 @@ describe("malformed HTTP", () => {
     ["chunks that stop", `${head}Transfer-Encoding: chunked\r\n\r\n5\r\nhe`],
   ] as const) {
     test(`${what} is cut with 408`, async () => {
-      const answer = await exchange(port, bytes);
+      const answer = await exchange(impatientPort, bytes);
       assert.match(answer, /^HTTP\/1\.1 408 /);
       assert.match(answer, /"code":"request_timeout"/);
-      assert.equal(server.keyspace.callLimits.load.requests, 0);
+      assert.equal(impatient.keyspace.callLimits.load.requests, 0);
     });
   }
 
   // Without the limit of the server, Node.js would close the connection after a minute.
   test("a silent connection is closed", { timeout: 20_000 }, async () => {
-    const answer = await exchange(port, "");
+    const answer = await exchange(impatientPort, "");
     assert.match(answer, /^(HTTP\/1\.1 408 .*)?$/s);
   });
 
@@ -155,7 +160,7 @@ describe("a request that is followed by malformed bytes", () => {
       onAnswer: () => {},
       onCut: () => {},
     };
-    server = await startServer({ headersTimeoutMs: 300, bodyTimeoutMs: 600 }, { observer });
+    server = await startServer({}, { observer });
     ({ port } = await server.listen());
   });
   after(() => server.close());
@@ -186,7 +191,7 @@ describe("a request that is followed by malformed bytes", () => {
     ["a body that does not come", `${next}Content-Length: 9\r\n\r\n`, 408],
     ["a chunk that is no number", `${next}Transfer-Encoding: chunked\r\n\r\nzz\r\n`, 400],
   ] as const) {
-    test(`gets its own answer if it has begun: ${what}`, async () => {
+    test(`gets its own answer if it has begun: ${what}`, async (context) => {
       const begun = Promise.withResolvers<void>();
       const released = Promise.withResolvers<void>();
       refused = Promise.withResolvers();
@@ -199,6 +204,13 @@ describe("a request that is followed by malformed bytes", () => {
       socket.write(`${head}Content-Length: 1\r\n\r\nv`);
       await begun.promise;
       socket.write(bytes);
+      if (status === 408) {
+        // The limits are short only now, so that the first request need not meet them.
+        const http = server.app.fastify.server;
+        const { headersTimeout, requestTimeout } = http;
+        context.after(() => Object.assign(http, { headersTimeout, requestTimeout }));
+        Object.assign(http, { headersTimeout: 300, requestTimeout: 600 });
+      }
       await refused.promise;
       server.service.intercept = () => {};
       released.resolve();

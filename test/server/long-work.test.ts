@@ -18,8 +18,8 @@ test("long work leaves half of the time to everything else", async () => {
     return performance.now() - begunMs;
   });
   const [, , , last = 0] = await Promise.all(ends);
-  // Timers can be a millisecond early.
-  assert.ok(last >= 4 * 20 + 3 * 19, `${last} ms`);
+  // Timers can be 2 ms early, because Node rounds down both their start and their delay.
+  assert.ok(last >= 4 * 20 + 3 * 18, `${last} ms`);
 });
 
 test("short work runs at once", () => {
