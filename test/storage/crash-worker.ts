@@ -1,4 +1,5 @@
 import { writeSync } from "node:fs";
+import { flushCompileCache } from "node:module";
 import { NodeId } from "../../cluster/types.ts";
 import type { Database, DatabaseBatch } from "../../storage/disk/database.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
@@ -23,6 +24,9 @@ export interface CrashOrder {
   /** Whether most entries and values go to payload files, which are collected all the time. */
   readonly hasPayloads?: boolean;
 }
+
+// A killed process does not save its compiled code, so the next one would compile it all again.
+flushCompileCache();
 
 const order: CrashOrder = JSON.parse(process.argv[2] ?? "{}");
 const random = new Prng(order.seed ^ order.hit);
