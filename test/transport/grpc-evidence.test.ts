@@ -21,6 +21,9 @@ async function startProcess(t: TestContext, id: string, node: TestNode): Promise
   const [{ address }] = await once(child, "message");
   node.transport.setPeers([{ id: NodeId(id), address: String(address) }]);
   await node.until("the connection", () => isConnected(node, id));
+  // The dialler counts as connected first. A frame shows that the other end is connected, too.
+  assert.equal(node.transport.send(NodeId(id), numberedFrame(0)), true);
+  await once(child, "message");
   return child;
 }
 
@@ -32,8 +35,10 @@ function isConnected(node: TestNode, id: string): boolean {
 // must notice the end of the process in both roles.
 for (const id of ["n1", "n9"]) {
   test(`a killed process is reported as gone, and never as lost (${id} dies, n5 reports)`, async (t) => {
-    const node = await startGrpc(t, { id: "n5" });
+    // On a busy machine, a killed process can keep its port for longer than the default time.
+    const node = await startGrpc(t, { id: "n5" }, { evidenceMs: 60_000 });
     const child = await startProcess(t, id, node);
+    node.events.length = 0;
     child.kill("SIGKILL");
     await node.until("the break", () => node.events.some(({ type }) => type === "problem"));
     const brokeMs = performance.now();

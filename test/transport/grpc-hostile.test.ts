@@ -100,7 +100,8 @@ test("malformed bytes on the port, and silent connections, do not disturb other 
   for (const payload of payloads) {
     const socket = connectSocket(port, "127.0.0.1");
     socket.on("error", () => {});
-    const closed = once(socket, "close");
+    // The node may reset the connection, and `once` would reject then.
+    const closed = new Promise((resolve) => socket.on("close", resolve));
     socket.write(payload);
     socket.resume();
     socket.end();

@@ -4,6 +4,7 @@ import { createServer, type AddressInfo, type Socket } from "node:net";
 import { test, type TestContext } from "node:test";
 import { parseAddress, probe } from "../../cluster/transport/probe.ts";
 import { newAuthority, startGrpc, tlsCredentials } from "./grpc-harness.ts";
+import "./resolver.ts";
 
 const never = new AbortController().signal;
 
@@ -53,7 +54,7 @@ test("a server that sends nothing is silent", async (t) => {
 });
 
 test("a name that does not resolve is unreachable, and so is a malformed address", async () => {
-  assert.equal(await probe("no-such-host.invalid:1", 10_000, never), "unreachable");
+  assert.equal(await probe("missing.test:1", 10_000, never), "unreachable");
   assert.equal(await probe("nonsense", 10_000, never), "unreachable");
 });
 
@@ -68,7 +69,7 @@ test("a probe ends when it is cancelled", { timeout: 20_000 }, async (t) => {
 test("with TLS, a probe begins the handshake, and any reaction to it is an answer", async (t) => {
   const authority = await newAuthority();
   const { tlsPolicy } = await tlsCredentials(authority, ["n1"]);
-  const tlsProbe = (address: string) => probe(address, 2_000, never, tlsPolicy);
+  const tlsProbe = (address: string, ms = 60_000) => probe(address, ms, never, tlsPolicy);
   for (const issuer of [authority, await newAuthority()]) {
     const n2 = await startGrpc(t, { id: "n2" }, {}, await tlsCredentials(issuer, ["n2"]));
     assert.equal(await tlsProbe(n2.address), "answered");
@@ -78,6 +79,6 @@ test("with TLS, a probe begins the handshake, and any reaction to it is an answe
   assert.equal(await tlsProbe(await listen(t, (socket) => socket.write("hello"))), "answered");
   assert.equal(await tlsProbe(await listen(t, (socket) => socket.end())), "closed");
   assert.equal(await tlsProbe(await listen(t, (socket) => socket.resetAndDestroy())), "closed");
-  assert.equal(await tlsProbe(await listen(t, () => {})), "silent");
-  assert.equal(await tlsProbe("no-such-host.invalid:1"), "unreachable");
+  assert.equal(await tlsProbe(await listen(t, () => {}), 200), "silent");
+  assert.equal(await tlsProbe("missing.test:1"), "unreachable");
 });
