@@ -2,15 +2,14 @@ import { rules } from "../../cluster/health/findings.ts";
 import type { Rule } from "../../cluster/health/rule.ts";
 import { errorDefinitions } from "../../server/base/api/errors.ts";
 import { settingsTable } from "../../server/base/config/config.ts";
-import { flagOf, variableOf } from "../../server/base/config/setting-kinds.ts";
+import { flagOf, sectionsOf, variableOf } from "../../server/base/config/setting-kinds.ts";
 import { Metrics } from "../../server/telemetry/metrics.ts";
 
 const columnsMax = 100;
 
 /** Returns all settings as Markdown, grouped by section. */
 export function settingsMarkdown(): string {
-  const sections = Map.groupBy(Object.entries(settingsTable), ([, { section }]) => section);
-  return [...sections]
+  return [...sectionsOf(settingsTable)]
     .map(([section, settings]) => {
       const items = settings.map(([name, { defaultText, unit, help }]) => {
         const standard = defaultText === "" ? "" : ` Default: ${codeOrText(defaultText)}.`;

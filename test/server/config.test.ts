@@ -172,6 +172,11 @@ test("a flag that is given twice is an error", () => {
   assert.match(errorsOf(["--shards=1", "--shards=2"])[0] ?? "", /given twice/);
 });
 
+test("help has each heading once", () => {
+  const headings = printOf(["--help"]).match(/^\S.*:$/gm) ?? assert.fail("no headings");
+  assert.deepEqual(headings, [...new Set(headings)]);
+});
+
 test("help names every flag, print-config every value and its source", () => {
   assert.match(printOf(["--help"]), /--initial-cluster .*\n/);
   const shown = printOf(["--print-config", "--shards=9"], { FLOTILLA_TICK_MS: "20" });

@@ -20,7 +20,7 @@ export const etcdSettings = {
     isRepeatable: true,
   },
   etcdRequestBytesMax: bytes({
-    section: "Limits",
+    section: "Limits of requests",
     help: "Maximum size of a request of a client of etcd",
     default: "1536KiB",
     min: "16KiB",

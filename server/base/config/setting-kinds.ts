@@ -178,18 +178,23 @@ function within(value: number | null, min: number, max: number): Parsed<number> 
   return value === null || value < min || value > max ? null : { value };
 }
 
-/** Returns the part of `--help` that lists the settings, grouped by section. */
+/** Returns the settings with their names, grouped by section. */
+export function sectionsOf(
+  table: SettingsTable,
+): ReadonlyMap<string, readonly [string, SettingsTable[string]][]> {
+  return Map.groupBy(Object.entries(table), ([, { section }]) => section);
+}
+
+/** Returns the part of `--help` that lists the settings. */
 export function helpText(table: SettingsTable): string {
   const lines: string[] = [];
-  let section = "";
-  for (const [name, row] of Object.entries(table)) {
-    if (row.section !== section) {
-      section = row.section;
-      lines.push("", `${section}:`);
+  for (const [section, rows] of sectionsOf(table)) {
+    lines.push("", `${section}:`);
+    for (const [name, row] of rows) {
+      const unit = row.unit === "" ? "" : `, ${row.unit}`;
+      const standard = row.defaultText === "" ? "none" : row.defaultText;
+      lines.push(`  --${flagOf(name).padEnd(30)} ${row.help} (${standard}${unit})`);
     }
-    const unit = row.unit === "" ? "" : `, ${row.unit}`;
-    const standard = row.defaultText === "" ? "none" : row.defaultText;
-    lines.push(`  --${flagOf(name).padEnd(30)} ${row.help} (${standard}${unit})`);
   }
   return lines.join("\n");
 }
