@@ -93,7 +93,7 @@ function isPassed(next: Heard, positions: Map<ShardId, number>, rest: readonly H
   const at = positions.get(next.shard) ?? 0;
   const isOld = next.index <= at;
   // Move the position only after the last change of an entry.
-  if (!isOld && rest[0]?.index !== next.index) {
+  if (!isOld && (rest[0]?.shard !== next.shard || rest[0].index !== next.index)) {
     positions.set(next.shard, next.index);
   }
   return isOld;
