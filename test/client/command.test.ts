@@ -10,6 +10,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { commands } from "../../client/cli/commands.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
 
 const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 
@@ -46,11 +47,25 @@ test("The command", async (context) => {
     ["promote [target]", /this cluster is no standby/],
     ["history <key>", /has no continuous backup/],
   ]);
-  for (const { usage, examples } of commands) {
+  // Three seconds after `undrain`, replicas return to n2, so `can-stop` and `transfer` come first.
+  const undrain = commands.filter(({ usage }) => usage === "undrain <node>");
+  const ordered = commands
+    .filter((each) => !undrain.includes(each))
+    .flatMap((each) => (each.usage === "remove <node>" ? [...undrain, each] : [each]));
+  assert.equal(ordered.length, commands.length);
+  // The exit codes of these commands also report a node that is silent for a moment.
+  const verdicts = ["status", "can-stop <node...>"];
+  const runUntilGood = (line: string) =>
+    eventually(`the success of ${line}`, 60_000, async () => {
+      const ended = await run(line);
+      assert.equal(ended.code, 0, ended.stdout + ended.stderr);
+      return ended;
+    });
+  for (const { usage, examples } of ordered) {
     await context.test(`${usage} does what its help shows`, async () => {
       assert.ok(examples.length > 0);
       for (const line of examples) {
-        const { code, stderr } = await run(line);
+        const { code, stderr } = await (verdicts.includes(usage) ? runUntilGood(line) : run(line));
         assert.equal(code === 0, !refusals.has(usage), `${line}\n${stderr}`);
         assert.match(stderr, refusals.get(usage) ?? /^/);
       }
