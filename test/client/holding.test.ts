@@ -149,21 +149,17 @@ describe("No process of a command outlives its lock", { skip, concurrency: 2 }, 
 });
 
 describe("The command", { skip, concurrency: 2 }, () => {
-  test("lock does not report success if the lock was lost unnoticed", async (context) => {
-    const { server, client, start, touch } = await setUp(context);
-    const { ended } = start("lock L --ttl 1h", "until [ -f end ]; do sleep 0.05; done");
-    await until("the lock is held", async () => (await client.holder("L")) !== null);
-    server.service.advance(2 * 3_600_000);
-    touch("end");
-    assert.deepEqual(await ended, [4, null]);
-  });
-
   for (const signal of ["SIGINT", "SIGKILL"] as const) {
     test(`lock leaves the queue after ${signal}`, async (context) => {
-      const { client, start, waiters } = await setUp(context);
+      const { server, client, start, waiters } = await setUp(context);
       await using _held = await client.lock("L", { ttl: "1h" });
+      // A first request may take a place without waiting. No connection then ends with the command.
+      let isWaiting = false;
+      server.app.fastify.server.on("request", ({ url = "" }) => {
+        isWaiting ||= /wait=[1-9]/.test(url);
+      });
       const { child, ended } = start("lock L --ttl 1h", "true");
-      await until("the command waits", async () => (await waiters()) === 1);
+      await until("the command waits", async () => isWaiting && (await waiters()) === 1);
       child.kill(signal);
       assert.deepEqual(await ended, [null, signal]);
       await until("the queue is empty", async () => (await waiters()) === 0);
@@ -174,7 +170,8 @@ describe("The command", { skip, concurrency: 2 }, () => {
   test("lock lets a program use the terminal", { skip: !hasScript }, async (context) => {
     const { launch, children, touch, read } = await setUp(context);
     const script = `trap 'echo caught > log' INT; read a < /dev/tty; echo $a > log; ${stubborn}`;
-    const quoted = `'${script.replaceAll("'", "'\\''")}'`;
+    // The loop of the script ends with the status of its last `sleep`, which Ctrl-C may have ended.
+    const quoted = `'${script.replaceAll("'", "'\\''")}; exit 0'`;
     const line = `exec ${process.execPath} ${launcher} lock L --grace 200ms -- sh -c ${quoted}`;
     const { child, ended } = launch("script", ["-qec", line, "/dev/null"]);
     child.stdin.write("typed\n");
@@ -231,6 +228,18 @@ describe("The command", { skip, concurrency: 2 }, () => {
     touch("end");
     assert.deepEqual(await second.ended, [0, null]);
     assert.match(second.output.stderr, /\n1 job done\n$/);
+  });
+
+  // This test must be the last one. The command waits only a second for the holder of the lock,
+  // and the start of another test's server can block this process for longer.
+  test("lock does not report success if the lock was lost unnoticed", async (context) => {
+    const { server, start, read, touch } = await setUp(context);
+    const script = "echo run > log; until [ -f end ]; do sleep 0.05; done";
+    const { ended } = start("lock L --ttl 1h", script);
+    await until("the command runs", () => read("log") !== "");
+    server.service.advance(2 * 3_600_000);
+    touch("end");
+    assert.deepEqual(await ended, [4, null]);
   });
 });
 

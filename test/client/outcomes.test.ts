@@ -20,7 +20,9 @@ async function putWith(context: TestContext, ...script: readonly Step[]) {
   const node = await startScriptedNode(context, ...script);
   const client = new Flotilla({ endpoints: node.url });
   context.after(() => client.close());
-  const result = await client.put("a", "1", { timeout: "2s" }).catch((error: unknown) => error);
+  // Only a call that must run into its time limit gets a short one.
+  const timeout = [noLeader, isSilent].some((step) => step === script.at(-1)) ? "2s" : "1m";
+  const result = await client.put("a", "1", { timeout }).catch((error: unknown) => error);
   return { result, keys: node.keys, client, node };
 }
 

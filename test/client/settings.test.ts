@@ -15,6 +15,8 @@ test("the command finds a node of the local cluster although others are down", a
     (server) => `127.0.0.1:${(server.address() as AddressInfo).port}`,
   );
   down.close();
+  // A probe has 300 ms, which a busy machine can miss.
+  context.mock.timers.enable({ apis: ["setTimeout"] });
   assert.equal(await firstOpen([first, second]), second);
   assert.equal(await firstOpen([first]), null);
 });
