@@ -23,8 +23,8 @@ export interface KillReport {
 const prefix = "counter/";
 
 /**
- * Lets concurrent callers increment counters through one client, while `kills` nodes are killed and
- * restarted in turn. A watch follows all changes.
+ * Lets concurrent callers increment counters through one client, while `kills` nodes are killed in
+ * turn. Each is restarted before the next kill. A watch follows all changes.
  */
 export async function runKills(
   cluster: LocalCluster,
@@ -42,8 +42,10 @@ export async function runKills(
       await run.progress(10 * callers);
       await cluster.kill(id);
       await run.progress(10 * callers);
-      await cluster.restart(id);
-      await cluster.ready(startMaxMs, [id]);
+      if (kill < kills - 1) {
+        await cluster.restart(id);
+        await cluster.ready(startMaxMs, [id]);
+      }
     }
   } finally {
     run.stop();

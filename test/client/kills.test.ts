@@ -5,6 +5,7 @@ import { FlotillaClient } from "../../client/flotilla.ts";
 import { NodeTransport } from "../../client/node-transport.ts";
 import type { HttpAnswer, HttpRequest } from "../../client/transport.ts";
 import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
 import { runKills } from "./kill-run.ts";
 
 /** `KILLS=10 node --test test/client/kills.test.ts` kills more nodes than the default. */
@@ -20,7 +21,11 @@ test("With a cluster of three nodes,", { timeout }, async (context) => {
     const [first] = cluster.nodes;
     const caller = new Caller(transport, { endpoints: first?.url ?? "" });
     await using client = new FlotillaClient(caller);
-    await caller.endpoints.learn();
+    // Each request of `learn` has one attempt of a second.
+    await eventually("the discovery of all nodes", 60_000, async () => {
+      await caller.endpoints.learn();
+      return caller.endpoints.urls.length === cluster.nodes.length || null;
+    });
     for (let key = 0; key < 50; key++) {
       await client.put(`key-${key}`, key);
     }
@@ -51,13 +56,13 @@ test("With a cluster of three nodes,", { timeout }, async (context) => {
   );
 });
 
-/** Records for each write the node that received the request, and the node that served it. */
+/** Records for each successful write the node that received it, and the node that served it. */
 class RecordingTransport extends NodeTransport {
   readonly writes: { readonly url: string; readonly servedBy: string | null }[] = [];
 
   override async send(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer> {
     const answer = await super.send(request, signal);
-    if (request.method === "PUT") {
+    if (request.method === "PUT" && answer.status < 300) {
       const { origin } = new URL(request.url);
       this.writes.push({ url: origin, servedBy: answer.header("flotilla-served-by") });
     }
