@@ -5,10 +5,17 @@ import { readdirSync, readFileSync } from "node:fs";
 import { describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
 import { startServer } from "../server/support.ts";
 
 const root = new URL("../../", import.meta.url);
 const commandMaxMs = 60_000;
+/** Commands that show what one node knows now. It may lack the last change, or a new leader. */
+const viewsOfOneNode = [
+  /^curl .*consistency=stale/,
+  /^curl '?localhost:\d+\/v1\/(users\/\w+$|backups$|nodes\/can-stop|cluster\/ring\/)/,
+  /^npx flotilla user show /,
+];
 
 /** A command on a page, and the output that the page shows for it. */
 interface Example {
@@ -87,10 +94,17 @@ async function follow(page: string, urls: readonly string[]): Promise<void> {
     const here = command
       .replaceAll(/\b\d{2,}\b/g, (shown) => printed.get(shown) ?? shown)
       // The pages use the ports of `npm start`.
-      .replaceAll(/localhost:808([123])/g, (_, node: string) => addresses[Number(node) - 1] ?? "");
+      .replaceAll(/localhost:808([123])/g, (_, node: string) => addresses[Number(node) - 1] ?? "")
+      // npx costs far more than the command. It stays where it must pass on a `--`.
+      .replace(/npx flotilla(?!.* -- )/, "client/cli/flotilla.mjs");
     const expected = patternOf(output);
-    const actual = await run(here, expected, addresses.join());
-    assert.match(actual, expected, `${page}: ${command}`);
+    const check = async (): Promise<string> => {
+      const text = await run(here, expected, addresses.join());
+      assert.match(text, expected, `${page}: ${command}\n${text}`);
+      return text;
+    };
+    const mayLag = viewsOfOneNode.some((view) => view.test(command));
+    const actual = await (mayLag ? eventually("the output", 10_000, check) : check());
     const numbers = output.split("…").flatMap((part) => part.match(/\d+/g) ?? []);
     const [, ...found] = expected.exec(actual) ?? [];
     numbers.forEach((shown, at) => printed.set(shown, found[at] ?? shown));
