@@ -32,7 +32,8 @@ async function newToken(admin: string, url: string, user: string) {
   return JSON.parse(text) as { readonly id: string; readonly token: string };
 }
 
-async function startSecured(context: TestContext, flags: string[] = []) {
+async function startSecured(context: TestContext) {
+  const flags: string[] = [];
   const started = await startCluster(context, {
     flags,
     prepare: async (directory) => {
@@ -48,11 +49,22 @@ async function startSecured(context: TestContext, flags: string[] = []) {
   }
   await must(firstToken, `${url}/v1/users/root`, "PUT", { roles: ["admin"] });
   const root = await newToken(firstToken, url, "root");
-  return { ...started, url, root: root.token };
+  return { ...started, flags, url, root: root.token };
 }
 
-test("all tokens are replaced under load, and no request fails", async (context) => {
-  const { urls, url, root } = await startSecured(context);
+type Secured = Awaited<ReturnType<typeof startSecured>>;
+
+test("With access control,", async (context) => {
+  const secured = await startSecured(context);
+  await context.test("all tokens are replaced under load, and no request fails", (inner) =>
+    replaceTokens(inner, secured),
+  );
+  await context.test("users survive a restart, and a lost administrator is replaced", () =>
+    recoverAdministrator(secured),
+  );
+});
+
+async function replaceTokens(context: TestContext, { urls, url, root }: Secured): Promise<void> {
   // Every node accepts the new administrator's token at once, and no longer accepts the first
   // token.
   for (const each of urls) {
@@ -69,6 +81,7 @@ test("all tokens are replaced under load, and no request fails", async (context)
   const failures: string[] = [];
   const counts = new Map<string, number>();
   let isOver = false;
+  context.after(() => void (isOver = true));
   const write = async (user: string, writer: number): Promise<void> => {
     const name = `${user}/${writer}`;
     for (let count = 1; !isOver; count++) {
@@ -111,11 +124,10 @@ test("all tokens are replaced under load, and no request fails", async (context)
   const sum = [...counts.values()].reduce((total, count) => total + count, 0);
   context.diagnostic(`9 tokens replaced during ${sum} writes, ${failures.length} of them failed`);
   assert.deepEqual(failures, []);
-});
+}
 
-test("users survive a restart, and a lost administrator is replaced", async (context) => {
-  const flags: string[] = [];
-  const { cluster, directory, lines, urls, url, root } = await startSecured(context, flags);
+async function recoverAdministrator(secured: Secured): Promise<void> {
+  const { cluster, directory, flags, lines, urls, url, root } = secured;
   await cluster.stopAll();
   flags.push("--recover-administrator");
   await cluster.restart("n1");
@@ -139,4 +151,4 @@ test("users survive a restart, and a lost administrator is replaced", async (con
   for (const secret of [firstToken, root, next.token]) {
     assert.ok(!shown.includes(secret), "no log contains a token");
   }
-});
+}
