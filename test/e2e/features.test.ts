@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { Client, documentOf, pathOf, type Answer, type Request } from "../support/client.ts";
+import { eventually } from "../support/eventually.ts";
 import { readEvents, type SseEvent } from "../support/sse.ts";
 import { startCluster, startMaxMs } from "../support/cluster.ts";
 
@@ -337,10 +338,12 @@ async function idempotency(client: Client, cluster: LocalCluster): Promise<void>
   });
   assert.deepEqual([mismatch.status, documentOf(mismatch)["code"]], [422, "idempotency_mismatch"]);
 
-  const where = await client.send(0, `/v1/cluster/ring/${encodeURIComponent("{i}")}`);
-  const leader = String(documentOf(where)["leader"]);
+  const leader = await eventually("n1 knows the leader", 30_000, async () => {
+    const where = await client.send(0, `/v1/cluster/ring/${encodeURIComponent("{i}")}`);
+    return documentOf(where)["leader"] as string | null;
+  });
   const at = cluster.nodes.findIndex(({ id }) => id === leader);
-  assert.notEqual(at, -1, where.text);
+  assert.notEqual(at, -1, leader);
   await cluster.kill(leader);
   await replay(at + 1, "after the leader was killed");
   await replay(at + 2, "after the leader was killed");

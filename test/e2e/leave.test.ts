@@ -7,6 +7,7 @@ import { Writers } from "../support/writers.ts";
 interface JobView {
   readonly job_id: number;
   readonly kind: string;
+  readonly node_id: string | null;
   readonly state: string;
   readonly waiting: string | null;
   readonly moves: readonly { readonly state: string }[];
@@ -74,7 +75,11 @@ test("under load, a node of five is removed without a failed request, and a kill
 
   gone.add("n4");
   await cluster.kill("n4");
-  const replaced = await ended(url, ({ kind }) => kind === "replace");
+  // A node that was slow to connect at the start may have left a cancelled job of the same kind.
+  const replaced = await ended(
+    url,
+    (job) => job.kind === "replace" && job.node_id === "n4" && job.job_id > removal.job_id,
+  );
   assert.equal(replaced.state, "done");
   await writers.stop();
   context.diagnostic(

@@ -19,7 +19,8 @@ test("nodes log one line for each event that a person cares about", async (conte
   });
   // These lines depend on the speed of the machine: a node may start slowly or stall, and the
   // leaderships may gather before the next step of the test.
-  const timed = /^(waiting for the other nodes|handing over shards|this process was paused)/;
+  const timed =
+    /^(waiting for the other nodes|handing over shards|this process was paused|still no connection)/;
   const linesOf = (id: string): readonly string[] =>
     lines
       .filter(({ node, msg }) => node === id && !timed.test(msg))
@@ -29,6 +30,7 @@ test("nodes log one line for each event that a person cares about", async (conte
       Promise.resolve(linesOf(id).some((line) => line.includes(message)) || null),
     );
   for (const { id } of cluster.nodes) {
+    await logged(id, "node started");
     assert.deepEqual(linesOf(id), ["info: founding the cluster", "info: node started"]);
   }
 
