@@ -276,6 +276,11 @@ export class Caller {
       }
       this.onRetry?.(failure);
       await sleep(pauseMs, signal ?? closing);
+      // In a busy program, the pause can last much longer.
+      if (now() >= lastStartMs(0)) {
+        throwIfEnded();
+        throw errorOf(failure);
+      }
     }
   }
 

@@ -2,7 +2,9 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
 import { describe, test, type TestContext } from "node:test";
+import { Caller } from "../../client/caller.ts";
 import { Flotilla, NotDoneError, OutcomeUnknownError } from "../../client/index.ts";
+import { NodeTransport } from "../../client/node-transport.ts";
 import { eventually } from "../support/eventually.ts";
 import {
   answers,
@@ -39,6 +41,19 @@ describe("A write", () => {
     const { result } = await putWith(context, noLeader);
     assert.ok(result instanceof NotDoneError);
     assert.equal(result.code, "no_leader");
+  });
+
+  test("is not repeated if the program has stalled until the end of the call", async (context) => {
+    const node = await startScriptedNode(context, noLeader, isSilent);
+    const caller = new Caller(new NodeTransport(), { endpoints: node.url, timeout: "1m" });
+    context.after(() => caller.close());
+    caller.onRetry = () => {
+      const laterMs = performance.now() + 60_000;
+      context.mock.method(performance, "now", () => laterMs);
+    };
+    const write = caller.call({ method: "PUT", path: "/v1/kv/a", kind: "write" });
+    await assert.rejects(write, { code: "no_leader", applied: "no" });
+    assert.equal(node.keys.length, 1);
   });
 
   test("has an unknown outcome when one attempt may have arrived, even if later attempts are refused", async (context) => {
