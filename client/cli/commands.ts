@@ -16,7 +16,7 @@ export interface CommandDescription {
   readonly options?: Readonly<Record<string, string>>;
   /** The values that `-o` may have, if the command does not have all formats. */
   readonly formats?: readonly string[];
-  /** Shell commands that a test executes, in the order of this list. */
+  /** Shell commands that a test executes, one after another on one cluster. */
   readonly examples: readonly string[];
   /** Loads the module of the command, and returns the function that runs the command. */
   readonly load: () => Promise<(input: Input, connection: Connection) => Promise<void>>;
