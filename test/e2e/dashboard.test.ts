@@ -87,6 +87,8 @@ describe("the dashboard in a browser", { skip: reason ?? false }, () => {
       await page.keyboard.press("Enter");
       await page.getByText("Saved.").waitFor();
       assert.equal(await (await fetch(`${url}/v1/kv/typed`)).text(), "by hand");
+      // The page also says "There are no such keys." while it reads the list.
+      await page.getByRole("button", { name: "typed" }).waitFor();
       await tabTo(page, "Delete");
       await page.keyboard.press("Enter");
       await page.getByText("This cannot be undone.").waitFor();

@@ -30,6 +30,11 @@ test("no write under an older token is accepted while holders are paused and lea
   await watcher.begun;
   const fight = new Fight(context, urls);
   const killsMs = await killLeaders(cluster, urls[0] ?? "");
+  // Chance decides who gets the lock, so the clients that are paused may not have had it yet.
+  const deadline = performance.now() + 60_000;
+  while (fight.refusedAfterPause === 0 && performance.now() < deadline) {
+    await delay(50);
+  }
   await fight.stop();
   await settled(watcher, fight);
   await watcher.stop();

@@ -80,8 +80,10 @@ test("npm start says how to kill a node, and takes commands from another termina
     1,
     `port ${http} is in use: stop the program that uses it, or choose other ports with --base-port`,
   ]);
+  // The cluster can end before the command does.
+  const closed = once(run.child, "close");
   assert.deepEqual(await finish([data, "quit"]), [0, "stopping"]);
-  await once(run.child, "close");
+  await closed;
   assert.equal(run.child.exitCode, 0);
 });
 

@@ -79,7 +79,12 @@ test("a single node", async (context) => {
       const put = await fetch(`${url}/v1/kv/a`, { method: "PUT", body: randomBytes(500_000) });
       assert.equal(put.headers.get("retry-after"), "1");
       assert.partialDeepStrictEqual(await put.json(), { code: "starting", applied: "no" });
-      await assert.rejects(client.put("a", "b", { timeout: "3s" }), NotDoneError);
+      // If the time limit passes before an answer arrives, the outcome is rightly unknown.
+      await eventually("a write that is known to be not done", waitMs, async () => {
+        const refusal = { name: NotDoneError.name, code: "starting" };
+        await assert.rejects(client.put("a", "b", { timeout: "1s" }), refusal);
+        return true;
+      });
     } finally {
       await using pipe = await open(table, "w");
       await rename(join(directory, "table"), table);
