@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { test, type TestContext } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { EventSource } from "eventsource";
 import { checkWatchStreams } from "../checkers/watch-streams.ts";
-import { startCluster, startMaxMs } from "../support/cluster.ts";
+import { startCluster, startMaxMs, type TestCluster } from "../support/cluster.ts";
 import { ChangeWriters, ResumingWatcher } from "../support/watchers.ts";
 
 /** Duration of the kills and restarts. Use `WATCH_SECONDS=60` for a long run. */
@@ -18,8 +18,19 @@ const livenessMs = 60_000;
 const letters = [..."abcd"];
 const keys = letters.flatMap((a) => letters.flatMap((b) => letters.map((c) => `${a}${b}${c}`)));
 
-test("50 watchers receive every change once, in order, while nodes are killed and restarted", async (context) => {
-  const { cluster, lines } = await startCluster(context);
+test("watches of three nodes", async (context) => {
+  const started = await startCluster(context);
+  await context.test(
+    "an EventSource reconnects and resumes after its node was killed and restarted",
+    (own) => eventSourceResumes(own, started),
+  );
+  await context.test(
+    "50 watchers receive every change once, in order, while nodes are killed and restarted",
+    (own) => watchersResume(own, started),
+  );
+});
+
+async function watchersResume(context: TestContext, { cluster, lines }: TestCluster) {
   let down = "";
   const urls = (): readonly string[] =>
     cluster.nodes.filter(({ id }) => id !== down).map(({ url }) => url);
@@ -67,10 +78,9 @@ test("50 watchers receive every change once, in order, while nodes are killed an
     `a watch was reset because a node lacked old changes\n${lines.slice(-40).join("\n")}`,
   );
   assert.ok(connections > watchers.length, "no watcher was ever disconnected");
-});
+}
 
-test("an EventSource reconnects and resumes after its node was killed and restarted", async (context) => {
-  const { cluster, urls } = await startCluster(context);
+async function eventSourceResumes(context: TestContext, { cluster, urls }: TestCluster) {
   const source = new EventSource(`${urls[0]}/v1/watch?prefix=es-&initial=true`);
   context.after(() => source.close());
   const told: string[] = [];
@@ -107,7 +117,7 @@ test("an EventSource reconnects and resumes after its node was killed and restar
     const ofKey = values.filter((value) => Number(value) % 5 === key);
     assert.deepEqual(ofKey, [...ofKey].sort(byNumber));
   }
-});
+}
 
 test("a node reports changes of shards without a local replica, whichever of their members dies", async (context) => {
   const { cluster } = await startCluster(context, { nodes: 5, replicationFactor: 3 });
