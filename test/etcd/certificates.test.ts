@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
+import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
-import { readFile, writeFile } from "node:fs/promises";
+import { readFile, rename, writeFile } from "node:fs/promises";
 import { connect } from "node:http2";
 import { request } from "node:https";
 import { join } from "node:path";
@@ -24,7 +25,13 @@ test("a connection to an etcd port does not outlive what was checked for it", as
     shards: 1,
     certificates: out,
     etcdBasePorts: { default: await freePorts(1) },
-    flags: [`--bootstrap-token-file=${out}/token`, "--memory-budget=512MiB"],
+    flags: [
+      `--bootstrap-token-file=${out}/token`,
+      "--memory-budget=512MiB",
+      // This also limits a handshake, and 800 of them can take this process half a minute.
+      "--body-timeout-ms=90000",
+      "--request-timeout-ms=60000",
+    ],
   });
   const url = (cluster.nodes[0]?.etcd["default"] ?? "").replace("127.0.0.1", "localhost");
   const ca = await readFile(join(out, "ca.crt"));
@@ -54,8 +61,23 @@ test("a connection to an etcd port does not outlive what was checked for it", as
     const stream = openCall(session, "Watch/Watch");
     stream.write(frameOf("WatchRequest", { create_request: { key: Buffer.from(key) } }));
     const end = endOf(stream);
-    await once(stream, "data");
+    assert.equal(await Promise.race([once(stream, "data").then(() => "begun"), end]), "begun");
     return { end };
+  };
+  /** Begins a watch with a brief certificate, or with a longer one if that expires too early. */
+  const watchBriefly = async () => {
+    for (let seconds = 3; ; seconds *= 2) {
+      const brief = await issue(seconds);
+      const session = open(brief);
+      const sentAway = new Promise((resolve) => session.once("goaway", resolve));
+      try {
+        return { brief, sentAway, ...(await watch(session, "a")) };
+      } catch (error) {
+        if (Date.now() < Date.parse(new X509Certificate(brief.cert).validTo)) {
+          throw error;
+        }
+      }
+    }
   };
   const lasting = await issue(3600);
   assert.equal(await callOnce(open(lasting), "KV/Put", put), "0 OK");
@@ -83,12 +105,9 @@ test("a connection to an etcd port does not outlive what was checked for it", as
   });
 
   await step("a client is sent away when its certificate expires, until it renews it", async () => {
-    const brief = await issue(3);
-    const session = open(brief);
-    const sentAway = once(session, "goaway");
-    const { end } = await watch(session, "a");
+    const { brief, sentAway, end } = await watchBriefly();
     assert.match(await end, /^14 .*certificate has expired/);
-    assert.equal((await sentAway)[0], 0);
+    assert.equal(await sentAway, 0);
 
     const stale = open(brief);
     const sentAwayAgain = once(stale, "goaway");
@@ -107,7 +126,9 @@ test("a connection to an etcd port does not outlive what was checked for it", as
     const other = join(out, "other");
     await writeCertificates({ names: [], cluster: "test", days: 1, out: other, nodes: [] });
     const { end } = await watch(open(lasting), "a");
-    await writeFile(join(out, "n1", "ca.crt"), await readFile(join(other, "ca.crt")));
+    // In one step, so that the node cannot read an empty file.
+    await writeFile(join(out, "next.crt"), await readFile(join(other, "ca.crt")));
+    await rename(join(out, "next.crt"), join(out, "n1", "ca.crt"));
     assert.match(await end, /^14 .*authorities/);
     assert.match(await callOnce(open(lasting), "KV/Put", put), /user name is empty/);
     assert.equal(await callOnce(open(await issue(3600, other)), "KV/Put", put), "0 OK");
