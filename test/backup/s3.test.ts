@@ -16,6 +16,7 @@ import { readKeyFile } from "../../storage/backup/encryption.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { verifyBackup } from "../../storage/backup/read.ts";
 import { createS3Client } from "../../storage/backup/s3-client.ts";
+import { S3Target } from "../../storage/backup/s3-target.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
@@ -53,8 +54,10 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
   const client = await createS3Client();
   const put = (Key: string) => client.send(new PutObjectCommand({ Bucket, Key, Body: "x" }));
   await eventually("a bucket", 120_000, () => client.send(new CreateBucketCommand({ Bucket })));
+  // A client has a quota of retries, which this wait must not take from the tests.
+  const early = await openTarget(`s3://${Bucket}/flotilla/first`);
+  await eventually("a volume", 120_000, () => writeBackup(early, sampleStream(1)));
   const root = await openTarget(`s3://${Bucket}/flotilla`);
-  await eventually("a volume", 120_000, () => writeBackup(root.below("first"), sampleStream(1)));
   const count = (pattern: RegExp) => gateway.requests.filter((line) => pattern.test(line)).length;
   context.beforeEach(() => {
     configure(folder, variables);
@@ -168,17 +171,22 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
   await context.test("of several writers, one succeeds", () => raceWriters(root.below("race")));
 
   await context.test("a backup is found on the second page of a listing", async () => {
-    for (let at = 0; at < 1000; at += 20) {
-      await Promise.all(Array.from({ length: 20 }, (_, more) => put(`many/a${at + more}`)));
-    }
-    const parent = await openTarget(`s3://${Bucket}/many/`);
+    const MaxKeys = 10;
+    await Promise.all(Array.from({ length: MaxKeys }, (_, at) => put(`many/a${at}`)));
+    // The usual page has 1,000 objects, which take long to store.
+    const paging = await createS3Client();
+    paging.middlewareStack.add(
+      (next) => (call) => next({ ...call, input: Object.assign({ MaxKeys }, call.input) }),
+      { step: "initialize" },
+    );
+    const parent = new S3Target(paging, Bucket, "many/");
     await writeBackup(parent.below("z"), sampleStream(1));
     assert.deepEqual(
       (await listBackups(parent)).map(({ name }) => name),
       ["z"],
     );
     assert.equal(count(/continuation-token/), 1);
-    assert.equal((await parent.list())?.files.length, 1000);
+    assert.equal((await parent.list())?.files.length, MaxKeys);
   });
 
   await context.test("a wrong bucket, address or credential is named", async () => {
