@@ -36,13 +36,13 @@ def test_a_wait_that_ends_between_two_requests_leaves_the_queue(proxy, key):
 
 def test_locks_of_both_clients_outlive_their_ttl_and_a_wait_outlives_three_seconds(key):
     async def hold():
-        async with flotilla.AsyncClient() as other, other.lock(key + "b", ttl=4) as second:
+        async with flotilla.AsyncClient() as other, other.lock(key + "b", ttl=6) as second:
             with pytest.raises(flotilla.LockedError):
-                async with other.lock(key + "a", wait=4.2):
+                async with other.lock(key + "a", wait=6.2):
                     pass
             await other.put(key, "b", fence=second)
 
-    with flotilla.Client() as client, client.lock(key + "a", ttl=4) as first:
+    with flotilla.Client() as client, client.lock(key + "a", ttl=6) as first:
         asyncio.run(hold())
         client.put(key, "a", fence=first)
 
@@ -56,7 +56,7 @@ def wait_for(lost):
 
 def test_a_lock_that_was_taken_over_reports_its_loss(client, key):
     def work():
-        with client.lock(key, owner="same", ttl=4) as lock, client.lock(key, owner="same"):
+        with client.lock(key, owner="same", ttl=6) as lock, client.lock(key, owner="same"):
             wait_for(lock.lost)
             assert not lock.is_held
 

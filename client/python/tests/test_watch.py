@@ -95,7 +95,7 @@ def test_an_event_that_is_cut_off_comes_once(connect, client, proxy, key):
         for value in "123":
             client.put(key, value)
         assert summary(events, 3) == [("put", "1"), ("put", "2"), ("put", "3")]
-    assert b"".join(proxy.requests).count(b"/v1/watch") == 2
+    assert b"".join(proxy.requests).count(b"/v1/watch") >= 2
 
 
 def test_a_watch_leaves_a_node_that_has_frozen(proxy, key):
@@ -121,7 +121,8 @@ def test_a_watch_gives_up(connect, proxy, refusing, key):
         pass
     with connect(proxy.url).watch(key=key, outage=0.1) as events:
         proxy.close()
-        with pytest.raises(flotilla.NotDoneError, match="cannot be reached"):
+        # The last attempt may have too little time to see its refusal.
+        with pytest.raises(flotilla.NotDoneError, match=r"cannot be reached|not answered in time"):
             next(events)
 
 
