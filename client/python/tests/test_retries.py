@@ -3,12 +3,16 @@
 import math
 import pickle
 import re
+import time
 
 import pytest
 from support import begin_at, urls
 
 import flotilla
 from flotilla import Increment
+from flotilla._core import calls
+from flotilla._core.errors import Miss
+from flotilla._core.steps import Send, Sleep
 
 
 def answer(status: int, body: str = "", kind: str = "text/html") -> bytes:
@@ -111,6 +115,17 @@ def test_a_call_passes_a_dead_and_a_frozen_node(refusing, silent, key):
 def test_a_silent_node_leaves_the_outcome_unknown(connect, silent, key):
     with pytest.raises(flotilla.OutcomeUnknownError, match="in time"):
         connect(silent).put(key, "x", timeout=0.2)
+
+
+def test_a_call_ends_if_the_program_has_stalled_in_a_pause(monkeypatch):
+    plan = calls.call(
+        calls.Cluster(["http://node"], 60), calls.Request("PUT", "/v1/kv/a").once(None)
+    )
+    assert isinstance(next(plan), Send)
+    assert isinstance(plan.send(Miss("unreachable", "refused")), Sleep)
+    monkeypatch.setattr(calls, "monotonic", lambda: time.monotonic() + 60)
+    with pytest.raises(flotilla.NotDoneError, match="refused"):
+        next(plan)
 
 
 def test_a_closed_client_sends_nothing(client, key):

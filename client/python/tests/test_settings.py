@@ -100,7 +100,9 @@ def test_a_request_without_tls_gets_a_hint(secure):
     step = Send("GET", f"http://{secure['endpoints']}/v1/kv", {}, None, PATIENCE, 0)
     with pytest.raises(httpx.HTTPError) as raised:
         httpx.get(step.url, timeout=PATIENCE, verify=False, trust_env=False)
-    assert "if it uses TLS" in miss_of(step, raised.value).message
+    # The port resets the connection if it has not read the whole request.
+    for error in (raised.value, httpx.ReadError("reset"), httpx.WriteError("broken pipe")):
+        assert "if it uses TLS" in miss_of(step, error).message
 
 
 def test_an_alert_that_the_program_is_handling_does_not_settle_a_lost_answer():

@@ -121,7 +121,8 @@ class Attempts:
             return self._best
         if pause > 0:
             yield Sleep(pause)
-        return None
+        # In a busy program, the pause can last much longer.
+        return self._best if monotonic() >= self._last_start else None
 
 
 def call(cluster: Cluster, request: Request, timeout: Duration | None = None) -> Plan[Answer]:
