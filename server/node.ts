@@ -5,7 +5,7 @@ import { GrpcTransport } from "../cluster/transport/grpc-transport.ts";
 import type { NodeId, ShardId } from "../cluster/types.ts";
 import type { DataDirectory } from "../storage/directory/data-directory.ts";
 import { buildNode, type ClusterNode, clusterServiceOf } from "./node/cluster-node.ts";
-import type { ClusterNodeEvents, ClusterNodeOptions } from "./node/replicas/node-options.ts";
+import type { ClusterNodeEvents } from "./node/replicas/node-options.ts";
 import type { AuditLog } from "./base/access/audit-log.ts";
 import { type BackupMonitor, backupMonitorOf } from "./control/backup/schedule/monitor.ts";
 import type { Config } from "./base/config/config.ts";
@@ -98,6 +98,7 @@ export class Node {
     });
     this.#upkeep = new DiskUpkeep(parts, {
       map: () => this.#cluster.meta.newestMap,
+      replicas: () => this.#cluster.multiRaft.replicas(),
       longLog: () => this.#cluster.replicas.store.longLog,
       canStop: () => this.#cluster.jobs.requests.canStop([config.nodeId]),
     });
@@ -111,7 +112,7 @@ export class Node {
       this.#leaderChanged(shard, leader, leaderlessMs),
     );
     this.#transport = this.#makeTransport(parts.credentials);
-    const options: ClusterNodeOptions = {
+    this.#cluster = buildNode({
       config,
       home: directory,
       transport: this.#transport,
@@ -136,8 +137,7 @@ export class Node {
       events: this.#events(),
       work: new WorkMetrics(metrics, this.#hotKeys),
       ...(tracing === null ? {} : { tracer: tracing.tracer }),
-    };
-    this.#cluster = buildNode(options);
+    });
     this.#backups = backupMonitorOf(this.#cluster, parts.backupStore);
     this.#observation = this.#makeObservation();
     this.#examiner = this.#makeExaminer();

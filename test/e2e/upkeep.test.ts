@@ -44,6 +44,21 @@ function metric(url: string, name: string): Promise<number> {
   });
 }
 
+test("a compaction frees the space of keys whose deletion is only in the log", async (context) => {
+  // With long ticks, the state is written long after the log.
+  const options = { nodes: 1, shards: 4, replicationFactor: 1, flags: ["--tick-ms", "500"] };
+  const { urls, directory } = await startCluster(context, options);
+  await using client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  const compactedBytes = async () => {
+    assert.equal((await client.compact())[0]?.ok, true);
+    return sizeOfFiles(join(directory, "n1", "store"));
+  };
+  await fill(client, "gone/", 1000);
+  assert.ok((await compactedBytes()) > MB);
+  await client.deletePrefix("gone/");
+  assert.ok((await compactedBytes()) < MB / 5);
+});
+
 test("a single node", async (context) => {
   const options = { nodes: 1, shards: 2, replicationFactor: 1, flags: scrubQuickly };
   const { cluster, urls, directory, lines } = await startCluster(context, options);

@@ -1,3 +1,4 @@
+import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { knownPeers } from "../../../storage/directory/data-directory.ts";
 import { savePeers } from "../../../storage/directory/peers-file.ts";
@@ -12,6 +13,7 @@ import {
 } from "../../../storage/upkeep/scrub.ts";
 import type { StopAnswer } from "../../base/api/operations.ts";
 import { SpaceWatch } from "../../base/runtime/space-watch.ts";
+import { delay } from "../../base/runtime/timers.ts";
 import { sizeOfFiles } from "../../telemetry/observation.ts";
 import { Compactions } from "./compactions.ts";
 import type { NodeParts } from "./parts.ts";
@@ -20,6 +22,7 @@ import { Scrubber } from "./scrubber.ts";
 /** The view of the cluster that the upkeep needs. */
 export interface UpkeepCluster {
   readonly map: () => ClusterMap | null;
+  readonly replicas: () => Iterable<Replica>;
   readonly longLog: () => Pick<DatabaseLongLog, "position" | "release" | "idle">;
   /** Asks whether all shards keep a majority without this node. */
   readonly canStop: () => Promise<StopAnswer>;
@@ -27,6 +30,8 @@ export interface UpkeepCluster {
 
 /** Interval at which the places of deleted data are saved, so that a crash loses few of them. */
 const saveMs = 5000;
+/** Longest wait of a compaction for applied state, which is written within a few dozen ticks. */
+const stateTicksMax = 200;
 
 /**
  * The background work on a data directory: watching the free space, compacting, scrubbing, and
@@ -119,10 +124,24 @@ export class DiskUpkeep {
 
   /** Deletes the old turns first, because they keep the payload files to which they point. */
   async #collect(): Promise<void> {
+    await this.#untilStateIsWritten();
     const longLog = this.#cluster.longLog();
     longLog.release(longLog.position);
     await longLog.idle();
     await this.#parts.directory.payloads.collect();
+  }
+
+  /** Waits until the tables have the deletions that were applied before the call. */
+  async #untilStateIsWritten(): Promise<void> {
+    const goals = [...this.#cluster.replicas()].map((replica) => ({
+      replica,
+      index: replica.machine.appliedIndex,
+    }));
+    const isBehind = (): boolean =>
+      goals.some(({ replica, index }) => !replica.isStopped && replica.state.durableIndex < index);
+    for (let ticks = 0; ticks < stateTicksMax && isBehind(); ticks++) {
+      await delay(this.#parts.config.tickMs, this.#stopping.signal);
+    }
   }
 
   async #saveHints(): Promise<void> {
