@@ -75,6 +75,18 @@ describe("the dashboard in a browser", { skip: reason ?? false }, () => {
       }
     });
 
+    await context.test("the list of keys is not called empty before it is read", async () => {
+      const { page } = await open(url);
+      const answer = Promise.withResolvers<void>();
+      await page.route(/\/v1\/kv\?/, (route) => answer.promise.then(() => route.continue()));
+      await page.goto(`${url}/#/keys`);
+      const section = page.getByRole("region", { name: "Keys", exact: true });
+      assert.match(await section.innerText(), /Asking the node/);
+      answer.resolve();
+      await page.getByText("There are no such keys.").waitFor();
+      await page.context().close();
+    });
+
     await context.test("the keyboard alone creates and deletes a key", async () => {
       const { page } = await open(`${url}/#/keys`);
       await tabTo(page, "New key");
@@ -87,8 +99,6 @@ describe("the dashboard in a browser", { skip: reason ?? false }, () => {
       await page.keyboard.press("Enter");
       await page.getByText("Saved.").waitFor();
       assert.equal(await (await fetch(`${url}/v1/kv/typed`)).text(), "by hand");
-      // The page also says "There are no such keys." while it reads the list.
-      await page.getByRole("button", { name: "typed" }).waitFor();
       await tabTo(page, "Delete");
       await page.keyboard.press("Enter");
       await page.getByText("This cannot be undone.").waitFor();

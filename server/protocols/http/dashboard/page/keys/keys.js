@@ -10,12 +10,11 @@ import { state } from "../state.js";
  *
  * @typedef {KeyName & { revision: string, content_type: string,
  *   expires_in_ms: number | null }} ListedKey
+ * @typedef {{ prefix: string, items: ListedKey[], cursor: string | null,
+ *   complaint: string, isRead: boolean }} KeyList
  */
 
-/**
- * @type {{ prefix: string, items: ListedKey[], cursor: string | null,
- *   complaint: string } | null}
- */
+/** @type {KeyList | null} */
 let list = null;
 
 /**
@@ -24,12 +23,9 @@ let list = null;
  * @param {() => void} redraw
  */
 export function keysView(redraw) {
-  if (list === null) {
-    const prefix = firstPrefix(state.access, "read");
-    list = { prefix, items: [], cursor: null, complaint: "" };
-    void read(redraw);
-  }
-  const { prefix, items, cursor, complaint } = list;
+  const shown = (list ??= begin(firstPrefix(state.access, "read"), redraw));
+  const { prefix, items, cursor, complaint, isRead } = shown;
+  const emptyText = isRead ? "There are no such keys." : "Asking the node …";
   return html`<div class="keys">
     <section aria-labelledby="keys-title">
       <h2 id="keys-title">Keys</h2>
@@ -38,8 +34,7 @@ export function keysView(redraw) {
         @submit=${(/** @type {SubmitEvent} */ event) => {
           event.preventDefault();
           const data = new FormData(/** @type {HTMLFormElement} */ (event.target));
-          list = { prefix: String(data.get("prefix")), items: [], cursor: null, complaint: "" };
-          void read(redraw);
+          list = begin(String(data.get("prefix")), redraw);
         }}
       >
         <label for="prefix">Begin with</label>
@@ -56,7 +51,7 @@ export function keysView(redraw) {
         </div>
       </form>
       ${complaint === "" ? nothing : html`<p class="bad" role="alert">${complaint}</p>`}
-      ${items.length === 0 && complaint === "" ? html`<p>There are no such keys.</p>` : nothing}
+      ${items.length === 0 && complaint === "" ? html`<p>${emptyText}</p>` : nothing}
       <ul class="list" aria-label="Keys">
         ${repeat(items, nameOf, (item) => {
           const isOpen = opened()?.name === nameOf(item);
@@ -75,13 +70,12 @@ export function keysView(redraw) {
       ${
         cursor === null
           ? nothing
-          : html`<button class="quiet" @click=${() => read(redraw)}>More</button>`
+          : html`<button class="quiet" @click=${() => read(shown, redraw)}>More</button>`
       }
     </section>
     <section aria-label="Key">
       ${keyEditor(redraw, () => {
-        list = { prefix, items: [], cursor: null, complaint: "" };
-        void read(redraw);
+        list = begin(prefix, redraw);
       })}
     </section>
   </div>`;
@@ -93,15 +87,25 @@ function nameOf({ key, key64 }) {
 }
 
 /**
- * Reads the next page of the list.
+ * Returns a new list, and begins to read it.
  *
+ * @param {string} prefix
+ * @param {() => void} redraw
+ * @returns {KeyList}
+ */
+function begin(prefix, redraw) {
+  const target = { prefix, items: [], cursor: null, complaint: "", isRead: false };
+  void read(target, redraw);
+  return target;
+}
+
+/**
+ * Reads the next page of a list.
+ *
+ * @param {KeyList} target
  * @param {() => void} redraw
  */
-async function read(redraw) {
-  const target = list;
-  if (target === null) {
-    return;
-  }
+async function read(target, redraw) {
   const query = new URLSearchParams({ keys_only: "1", limit: "100", prefix: target.prefix });
   if (target.cursor !== null) {
     query.set("cursor", target.cursor);
@@ -111,6 +115,7 @@ async function read(redraw) {
     const page = await getJson(`/v1/kv?${query}`);
     target.items.push(...page.items);
     target.cursor = page.next_cursor ?? null;
+    target.isRead = true;
   } catch (error) {
     target.complaint = error instanceof Error ? error.message : String(error);
   }
