@@ -25,7 +25,12 @@ test("a cluster that is being founded names the node for which it waits", async 
     }
   });
   const [status, waited, shards] = await Promise.all([
-    run("status"),
+    // A founder also waits for a node that has stalled for a second.
+    eventually("a look while n1 and n2 answer each other", 60_000, async () => {
+      const output = await run("status");
+      assert.doesNotMatch(output, /waits for n[12]/);
+      return output;
+    }),
     run("status", "--wait", "healthy", "--timeout", "3s"),
     run("shards"),
   ]);

@@ -3,6 +3,7 @@ import { execFile } from "node:child_process";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import type { Page } from "playwright-core";
 import type { Finding } from "../../cluster/health/verdict.ts";
 import type { LocalClusterOptions } from "../../scripts/lib/local-cluster.ts";
@@ -23,6 +24,7 @@ export class Stage {
   }
 
   static async open(context: TestContext, page: Page, options: Partial<LocalClusterOptions> = {}) {
+    context.after(() => page.close());
     const started = await startCluster(context, {
       ...{ shards: 4, basePort: await freePorts(6), peerBasePort: await freePorts(6) },
       nodeFlagsOf: () => [`--import=${new URL("faults.ts", import.meta.url).href}`],
@@ -93,7 +95,12 @@ export class Stage {
   until(codes: string, id = "n1"): Promise<Finding[]> {
     return eventually(`${id} finds "${codes}"`, patienceMs, async () => {
       const { findings } = await this.get<{ findings: Finding[] }>("/v1/health", id);
-      assert.equal(findings.map(({ code }) => code).join(" "), codes, JSON.stringify(findings));
+      const found = findings.map(({ code }) => code).join(" ");
+      if (found !== codes) {
+        // A node repeats its verdict for a while, so more requests would only cost processor time.
+        await delay(150);
+      }
+      assert.equal(found, codes, JSON.stringify(findings));
       return findings;
     });
   }
@@ -104,14 +111,24 @@ export class Stage {
     if (!this.page.url().startsWith(this.node(judge).url)) {
       await this.page.goto(this.node(judge).url);
     }
-    return eventually("all show the same findings", patienceMs, async () => {
+    await this.#hidePage(false);
+    const agreed = await eventually("all show the same findings", patienceMs, async () => {
       const findings = await this.until(codes, judge);
-      const [status, doctor, metrics] = await Promise.all([
-        this.run("status"),
-        this.run("doctor -o json"),
-        fetch(`${this.node(judge).url}/metrics`).then((answer) => answer.text()),
-      ]);
       const expected = findings.map(lineOf);
+      await eventually("the dashboard", 3000, async () => {
+        assert.deepEqual((await this.page.evaluate<string[][]>(shown)).map(plain), expected);
+        const isGood = findings.every(({ severity }) => severity === "risk");
+        const colour = isGood ? "good" : exitCode === 5 ? "bad" : "warn";
+        assert.equal(await this.page.locator(`.verdict.${colour}`).count(), 1);
+      });
+      const metrics = await (await fetch(`${this.node(judge).url}/metrics`)).text();
+      const counted = [...metrics.matchAll(/^flotilla_health_findings\{code="(\w+)".* (\d+)$/gm)];
+      const repeated = counted.flatMap(([, code, count]) =>
+        Array<unknown>(Number(count)).fill(code),
+      );
+      assert.equal(repeated.join(" "), codes);
+      // The commands come last, because they cost most to repeat.
+      const [status, doctor] = await Promise.all([this.run("status"), this.run("doctor -o json")]);
       const printed = [...status.out.matchAll(/^(\w+): (.*) \[(\w+)\]\n {2}Next: (.*)$/gm)].map(
         ([, severity = "", detail, code, next]) => [code, severity.toLowerCase(), detail, next],
       );
@@ -119,19 +136,17 @@ export class Stage {
       assert.equal(status.code, exitCode);
       const listed = (JSON.parse(doctor.out) as { findings: Finding[] }).findings;
       assert.deepEqual(listed.map(lineOf), expected);
-      const counted = [...metrics.matchAll(/^flotilla_health_findings\{code="(\w+)".* (\d+)$/gm)];
-      const repeated = counted.flatMap(([, code, count]) =>
-        Array<unknown>(Number(count)).fill(code),
-      );
-      assert.equal(repeated.join(" "), codes);
-      await eventually("the dashboard", 3000, async () => {
-        assert.deepEqual((await this.page.evaluate<string[][]>(shown)).map(plain), expected);
-        const isGood = findings.every(({ severity }) => severity === "risk");
-        const colour = isGood ? "good" : exitCode === 5 ? "bad" : "warn";
-        assert.equal(await this.page.locator(`.verdict.${colour}`).count(), 1);
-      });
       return findings;
     });
+    await this.#hidePage(true);
+    return agreed;
+  }
+
+  /** A hidden dashboard does not read and draw every second, which saves much processor time. */
+  async #hidePage(value: boolean): Promise<void> {
+    await this.page.evaluate(
+      `void Object.defineProperty(document, "hidden", { value: ${value}, configurable: true })`,
+    );
   }
 
   /** Waits for an event of n1 and for a line of its log. */

@@ -53,11 +53,16 @@ async function free(stage: Stage, needs = ""): Promise<void> {
   }
 }
 
-async function recover(stage: Stage): Promise<void> {
+/** A leader can append entries for a moment after it has lost its majority, which ends a plan. */
+async function recover(stage: Stage, plans = 3): Promise<void> {
   const [, apply = ""] = await eventually("a plan", patienceMs, async () =>
     /flotilla (recover apply \w+)$/m.exec(await stage.do("recover plan")),
   );
-  await stage.do(apply);
+  const { code, error } = await stage.run(`${apply} --timeout 2m`);
+  if (plans > 1 && error.includes("the cluster has changed since plan")) {
+    return recover(stage, plans - 1);
+  }
+  assert.equal(code, 0, error);
 }
 
 /** Asserts that a node has every write of the leaders at the moment when it becomes ready. */
@@ -95,10 +100,15 @@ const everyday: Record<string, State> = {
     enter: ({ cluster }) => cluster.kill("n3"),
     ...{ codes: oneAway, exitCode: 1, advice: /Start or resume (n3)/ },
     async follow(stage, id = "") {
-      const [gate, top] = await Promise.all([
-        stage.run("status --wait healthy --timeout 600ms"),
-        stage.do("top --interval 1ms --count 1"),
-      ]);
+      // While one of the two other nodes stalls, the commands rightly report an outage.
+      const [gate, top] = await eventually("a look without an outage", patienceMs, async () => {
+        const looks = await Promise.all([
+          stage.run("status --wait healthy --timeout 600ms"),
+          stage.do("top --interval 1ms --count 1"),
+        ]);
+        assert.doesNotMatch(looks[0].out + looks[1], /keys are affected/);
+        return looks;
+      });
       assert.deepEqual([gate.code, /not healthy after/.test(gate.error)], [1, true]);
       assert.match(top, /n3 is not reachable.*\[node_unreachable\].*\[replicas_missing\]/s);
       await untilReady(stage, id, () => restart(stage, id));
@@ -133,7 +143,12 @@ const everyday: Record<string, State> = {
     enter: (stage) => stage.send("POST", "/v1/nodes/n3/drain", 202),
     ...{ codes: "job_waiting", exitCode: 0, advice: /`flotilla (cancel \d+)`/ },
     async follow(stage, cancel = "") {
-      assert.equal((await stage.run("status --wait healthy --timeout 1ms")).code, 1);
+      const gate = await eventually("a look without an election", patienceMs, async () => {
+        const look = await stage.run("status --wait healthy --timeout 1ms");
+        assert.doesNotMatch(look.out, /keys are affected/);
+        return look;
+      });
+      assert.equal(gate.code, 1, gate.out + gate.error);
       await stage.run(cancel);
     },
   },
@@ -167,7 +182,8 @@ const everyday: Record<string, State> = {
     async follow(stage, id, lower = "") {
       await stage.do(lower);
       const events = await stage.reports(new RegExp(`node_left.*${id}`), /^n1 .*has left/);
-      assert.doesNotMatch(events, new RegExp(`lost ${id}`));
+      // The events begin before the removal, when a stall of the node counted as a loss.
+      assert.doesNotMatch(events, new RegExp(`lost ${id}: its process has ended`));
     },
   },
   "a running shard job": {
@@ -258,12 +274,21 @@ describe(
       });
     });
     after(() => browser.close());
+    // The browser draws without a graphics processor, so pixels and animations are expensive.
+    const newPage = () =>
+      browser.newPage({ viewport: { width: 480, height: 320 }, reducedMotion: "reduce" });
 
     for (const [title, states] of Object.entries({ everyday, disasters })) {
       test(title, async (context) => {
-        const stage = await Stage.open(context, await browser.newPage());
-        await visit(stage, firstBackup);
-        await stage.compare("", 0);
+        const stage = await Stage.open(context, await newPage());
+        if (states === everyday) {
+          await visit(stage, firstBackup);
+          await stage.compare("", 0);
+        } else {
+          await stage.until(firstBackup.codes);
+          await stage.do("backup ./backup");
+          await stage.until("");
+        }
         // STATES=pattern runs only some states.
         const chosen = Object.entries(states).filter(([name]) =>
           name.match(process.env["STATES"] ?? ""),
@@ -276,7 +301,6 @@ describe(
             isSound = true;
           });
         }
-        await stage.page.close();
       });
     }
 
@@ -288,7 +312,7 @@ describe(
       }
       const upgraded = new Set<string>();
       const mainFileOf = (id: string) => (upgraded.has(id) ? null : main);
-      const stage = await Stage.open(context, await browser.newPage(), { nodes, mainFileOf });
+      const stage = await Stage.open(context, await newPage(), { nodes, mainFileOf });
       const upgrade = (id: string) => upgraded.add(id) && stage.cluster.restart(id);
       return { stage, upgrade };
     }
@@ -309,7 +333,9 @@ describe(
         });
         await upgrade("n1");
         await stage.compare("upgrade_unfinished backup_missing", 0);
-        assert.deepEqual((await client.cluster.health()).unreported, ["n2", "n3"]);
+        await eventually("both old nodes are up without a report", patienceMs, async () =>
+          assert.deepEqual((await client.cluster.health()).unreported, ["n2", "n3"]),
+        );
         await Promise.all([upgrade("n2"), upgrade("n3")]);
         await stage.until("backup_missing");
       }
