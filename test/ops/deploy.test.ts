@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { parse } from "yaml";
@@ -134,7 +134,7 @@ test("a metric that does not exist would be found", async () => {
 
 test("every alert has a description, a link to the runbook, and a unit test in which it fires", () => {
   const runbook = read("docs/runbook.md");
-  const tests = ["alerts", "findings"]
+  const tests = ["alerts", "slow_alerts", "findings"]
     .map((name) => read(`deploy/prometheus/rules/${name}_test.yml`))
     .join();
   for (const { alert, annotations, labels } of rules.filter((rule) => rule.alert !== undefined)) {
@@ -158,7 +158,7 @@ test("promtool accepts the rules and their unit tests", async (context) => {
   }
   for (const args of [
     ["check", "rules", "recording.yml", "alerts.yml"],
-    ["test", "rules", "alerts_test.yml", "findings_test.yml", "long_outages_test.yml"],
+    ["test", "rules", ...readdirSync(rulesFolder).filter((name) => name.endsWith("_test.yml"))],
   ]) {
     const result = spawnSync("promtool", args, {
       cwd: fileURLToPath(rulesFolder),
