@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
 import { test, type TestContext } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { startCluster } from "../support/cluster.ts";
@@ -6,7 +7,6 @@ import { clusterSeenBy, keyOfEachShard } from "../support/cluster-view.ts";
 import { OtlpReceiver, type ReceivedSpan } from "./support/otlp-receiver.ts";
 import { eventually } from "../support/eventually.ts";
 
-const traceId = "0af7651916cd43dd8448eb211c80319c";
 const callerSpanId = "b7ad6b7169203331";
 
 /** Returns the node and the name of a span, such as `n1 raft.apply`. */
@@ -26,23 +26,32 @@ async function startTraced(context: TestContext, options = {}) {
 }
 
 test("one trace of one PUT through a follower shows every node that took part", async (context) => {
-  const { cluster, receiver } = await startTraced(context);
-  const [first] = cluster.nodes;
-  assert.ok(first !== undefined);
-  const keys = await keyOfEachShard(first.url);
-  const led = (await clusterSeenBy(first.url)).shards.find(
-    ({ shard, leader }) => shard !== 0 && leader !== null,
-  );
-  assert.ok(led !== undefined, "some shard has a leader");
-  const leader = String(led.leader);
-  const [entry, other] = cluster.nodes.filter(({ id }) => id !== leader);
-  assert.ok(entry !== undefined && other !== undefined);
-
-  const response = await fetch(`${entry.url}/v1/kv/${keys.get(led.shard)}`, {
-    method: "PUT",
-    body: "followed",
-    headers: { traceparent: `00-${traceId}-${callerSpanId}-01` },
+  const { cluster, receiver } = await startTraced(context, { shards: 1 });
+  const shardAt = async (url = "") =>
+    (await clusterSeenBy(url)).shards.find(({ shard }) => shard !== 0);
+  /** Returns the leader and the term of the data shard, if all nodes agree about them. */
+  const leadership = async () => {
+    const views = await Promise.all(cluster.nodes.map(({ url }) => shardAt(url)));
+    const all = views.map((view) => ({ leader: view?.leader, term: view?.local?.term }));
+    all.forEach((each) => assert.deepEqual(each, all[0]));
+    return all[0];
+  };
+  // Leaderships move after a start. A request that meets a move has other spans.
+  const put = await eventually("a write within one term", 60_000, async () => {
+    const before = await leadership();
+    const leader = before?.leader ?? assert.fail("no leader");
+    const [entry, other] = cluster.nodes.filter(({ id }) => id !== leader);
+    assert.ok(entry !== undefined && other !== undefined);
+    const traceId = randomBytes(16).toString("hex");
+    const response = await fetch(`${entry.url}/v1/kv/${traceId}`, {
+      method: "PUT",
+      body: "followed",
+      headers: { traceparent: `00-${traceId}-${callerSpanId}-01` },
+    });
+    assert.deepEqual(await leadership(), before);
+    return { leader, entry, other, traceId, response };
   });
+  const { leader, entry, other, traceId, response } = put;
   assert.equal(response.status, 201);
 
   const expected = [
@@ -77,7 +86,7 @@ test("one trace of one PUT through a follower shows every node that took part", 
     assert.equal(span.statusCode, 0, named(span));
   }
 
-  const untraced = await fetch(`${entry.url}/v1/kv/${keys.get(led.shard)}`, {
+  const untraced = await fetch(`${entry.url}/v1/kv/${traceId}`, {
     method: "PUT",
     body: "not followed",
     headers: { traceparent: `00-${"1".repeat(32)}-${callerSpanId}-00` },
@@ -98,6 +107,7 @@ test("a transaction over three shards is one trace and one operation", async (co
     (await scrape()).includes(`flotilla_feature_level ${newestFeatureLevel}`) ? true : null,
   );
   const keys = await keyOfEachShard(url);
+  const traceId = "0af7651916cd43dd8448eb211c80319c";
   const response = await fetch(`${url}/v1/txn?timeout=30s`, {
     method: "POST",
     body: JSON.stringify({ success: [...keys.values()].map((key) => ({ op: "increment", key })) }),
