@@ -335,6 +335,7 @@ async function greeting(cluster: ProtectedCluster, cert: string, key: string): P
   // The node may close the connection in several ways. What matters is what it has sent.
   socket.on("error", () => {});
   socket.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\xff\xff\xff\xff\xff\xff", "latin1");
-  await once(socket, "close");
+  // `once` would reject at a reset.
+  await new Promise((resolve) => socket.once("close", resolve));
   return received;
 }

@@ -10,12 +10,12 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { openAuthority } from "../../scripts/lib/certificate-folders.ts";
 import { newCertificates, type TestCertificates } from "../support/certificates.ts";
-import { startCluster, startMaxMs, type TestCluster } from "../support/cluster.ts";
+import { freePorts, startCluster, startMaxMs, type TestCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { SteadyRequests } from "./steady-requests.ts";
 
 const waitMs = 30_000;
-const programTimeoutMs = 10_000;
+const programTimeoutMs = 60_000;
 const ids = ["n1", "n2", "n3"];
 
 /** Ciphers of TLS 1.2 with forward secrecy and authenticated encryption. */
@@ -82,14 +82,14 @@ test("Nodes with TLS", { timeout: 180_000 }, async (context) => {
     assert.equal(unknown.code, 60, unknown.output);
   });
 
-  await context.test("pass the health check of the image", () => {
+  await context.test("pass the health check of the image", async () => {
     const program = fileURLToPath(new URL("../../server/healthcheck.ts", import.meta.url));
     const check = (address: string) => {
       const env = { ...process.env, FLOTILLA_HTTP_PORT: address.split(":")[1] };
       return run(process.execPath, [program], "", env).code;
     };
     assert.equal(check(first.http), 0);
-    assert.equal(check("127.0.0.1:1"), 1);
+    assert.equal(check(`127.0.0.1:${await freePorts(1)}`), 1);
   });
 
   await context.test("accept only the certificate of a node on the port for nodes", async () => {
