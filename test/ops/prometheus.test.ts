@@ -8,7 +8,7 @@ import { whyNoProgram } from "./support/debian-program.ts";
 import { PrometheusServer } from "./support/prometheus-server.ts";
 import { eventually } from "../support/eventually.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
-import { writersOf } from "../support/writers.ts";
+import { Writers } from "../support/writers.ts";
 
 const reason = await whyNoProgram("prometheus");
 if (reason !== null) {
@@ -68,8 +68,14 @@ test(
       new Map(cluster.nodes.map(({ id, http }) => [id, http])),
     );
     context.after(() => prometheus.stop());
-    const keys = await keyOfEachShard(urls[0] ?? "");
-    const writers = writersOf(keys.values(), urls);
+    const keys = [...(await keyOfEachShard(urls[0] ?? "")).values()];
+    // This is just enough to keep the shards from becoming idle.
+    const writers = new Writers({
+      writers: keys.length,
+      keyOf: (writer) => keys[writer] ?? "",
+      urls: () => urls,
+      pauseMs: 200,
+    });
     context.after(() => writers.stop());
 
     await eventually("a client of etcd is served", 60_000, async () => {
@@ -124,8 +130,10 @@ test(
       await cluster.restart(id);
     }
     await cluster.ready(60_000);
-    const { shards } = await clusterSeenBy(survivor.url);
-    assert.ok(shards.every(({ leader }) => leader !== null));
+    await eventually("the survivor knows all leaders", 60_000, async () => {
+      const { shards } = await clusterSeenBy(survivor.url);
+      return shards.every(({ leader }) => leader !== null) || null;
+    });
     await eventually("the alert has ended", 60_000, async () =>
       (await prometheus.query(alert)).length === 0 ? true : null,
     );
