@@ -209,15 +209,14 @@ export class Caller {
    * the most informative of all attempts.
    */
   async call(request: ApiRequest, options: WriteOptions = {}): Promise<ApiAnswer> {
-    const { waitMs = 0, attemptMs = attemptMsMin } = request;
-    const { deadlineMs, lastStartMs } = timesOf(waitMs, options.timeout ?? this.#timeout);
+    const timeout = options.timeout ?? this.#timeout;
+    const { deadlineMs, lastStartMs } = timesOf(request.waitMs ?? 0, timeout);
     const isWrite = request.kind === "write";
-    const idempotencyKey = isWrite
-      ? (options.idempotencyKey ?? request.name ?? randomName())
-      : null;
+    const idempotencyKey = isWrite ? nameOf(request, options) : null;
     const closing = request.isCleanUp === true ? new AbortController().signal : this.closing;
     const signal = options.signal ?? undefined;
     const rounds = new Rounds(this.endpoints);
+    const choose = () => this.endpoints.choose(request.key ?? null, rounds.tried, request.isLocal);
     let mayCombine = this.#combines && request.mayCombine === true;
     let hasKey = false;
     let isUnknown = false;
@@ -234,28 +233,24 @@ export class Caller {
       }
     };
     for (let attempt = 0; ;) {
-      const place = await this.#gates.enter(
-        () => this.endpoints.choose(request.key ?? null, rounds.tried, request.isLocal),
-        {
-          kind: kindOf(request, attempt),
-          bytes: request.body?.length ?? 0,
-          isAlone: !mayCombine,
-          lastStartMs,
-          signals: signal === undefined ? [closing] : [signal, closing],
-        },
-      );
+      const place = await this.#gates.enter(choose, {
+        kind: kindOf(request, attempt),
+        bytes: request.body?.length ?? 0,
+        isAlone: !mayCombine,
+        lastStartMs,
+        signals: signal === undefined ? [closing] : [signal, closing],
+      });
       if (place === null) {
         throwIfEnded();
         throw errorOf(failure ?? unsent);
       }
       hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
-      const limitMs = Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs;
       const outcome = await this.#attempt(place, request, {
         signal,
         closing,
         mayCombine,
         idempotencyKey: hasKey ? idempotencyKey : null,
-        deadlineMs: Math.min(deadlineMs, now() + limitMs),
+        deadlineMs: Math.min(deadlineMs, now() + limitMsOf(request, attempt)),
       });
       if (outcome === null) {
         mayCombine = false;
@@ -464,6 +459,14 @@ function timesOf(waitMs: number, timeout: Duration) {
   const lastStartMs = (answerMs: number): number =>
     deadlineMs - Math.min(Math.max(answerMsMin, 2 * answerMs), answerShareMax * timeoutMs);
   return { deadlineMs, lastStartMs };
+}
+
+function nameOf({ name }: ApiRequest, { idempotencyKey }: WriteOptions): string {
+  return idempotencyKey ?? name ?? randomName();
+}
+
+function limitMsOf({ waitMs = 0, attemptMs = attemptMsMin }: ApiRequest, attempt: number): number {
+  return Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs;
 }
 
 function kindOf({ isUrgent = false, waitMs = 0 }: ApiRequest, attempt: number): Applicant["kind"] {
