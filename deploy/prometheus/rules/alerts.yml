@@ -1,6 +1,6 @@
 # Critical alerts mean that the cluster cannot serve a part of the requests. Warnings mean that this
-# may happen soon. docs/runbook.md says what to do about each alert. alerts_test.yml has unit
-# tests.
+# may happen soon. docs/runbook.md says what to do about each alert. The files *_test.yml have
+# unit tests.
 groups:
   - name: flotilla-alerts
     rules:
