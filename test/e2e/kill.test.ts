@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { startCluster, startMaxMs } from "../support/cluster.ts";
+import { startCluster } from "../support/cluster.ts";
 import { Writers } from "../support/writers.ts";
 
 test("kill -9 of each node in turn under load loses no acknowledged write", async (context) => {
@@ -24,8 +24,7 @@ test("kill -9 of each node in turn under load loses no acknowledged write", asyn
     context.diagnostic(
       `${id} killed: 200 writes later after ${Math.round(performance.now() - killedMs)} ms`,
     );
-    await cluster.restart(id);
-    await cluster.ready(startMaxMs, [id]);
+    await writers.restarts.start(cluster, id);
     down = "";
   }
   await writers.stop();

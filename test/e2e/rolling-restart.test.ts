@@ -6,9 +6,11 @@ import { get, type IncomingMessage } from "node:http";
 import { join } from "node:path";
 import { json } from "node:stream/consumers";
 import { test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import { probe } from "../../cluster/transport/probe.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { Restarts } from "../support/writers.ts";
 
 /** Returns whether fetch failed because no process accepts connections at the address. */
 function isRefused(error: unknown): boolean {
@@ -35,6 +37,7 @@ test("rolling restarts under load fail no request of a client that retries once 
   const secretFile = join(directory, "cluster.secret");
   await writeFile(secretFile, randomBytes(32).toString("hex"));
   const failures: string[] = [];
+  const restarts = new Restarts();
   let answered = 0;
   let isOver = false;
   context.after(() => {
@@ -71,6 +74,7 @@ test("rolling restarts under load fail no request of a client that retries once 
         const cause = error instanceof Error ? String(error.cause) : "";
         failures.push(`${String(error)} ${cause}`);
       }
+      await delay(restarts.pauseMs);
     }
   }
 
@@ -79,8 +83,7 @@ test("rolling restarts under load fail no request of a client that retries once 
     flags.splice(0, 2, `--cluster-secret-file=${secretFile}`, `--peer-insecure=${!isRequired}`);
     for (const { id } of cluster.nodes) {
       await cluster.stop(id);
-      await cluster.restart(id);
-      await cluster.ready(120_000, [id]);
+      await restarts.start(cluster, id);
     }
   }
   isOver = true;

@@ -40,8 +40,7 @@ test("a cluster of the previous release is upgraded node by node while clients w
     const isHeld = release !== "new" && mainFile === null;
     flags.splice(0, 1, ...(isHeld ? [`--feature-level=${featureLevel}`] : []));
     await cluster.stop(id);
-    await cluster.restart(id);
-    await cluster.ready(120_000, [id]);
+    await writers.restarts.start(cluster, id);
     await transactThroughEach(urls, keys, count);
     count += urls.length;
   }
@@ -82,8 +81,7 @@ test("a cluster of 0.1.0 is upgraded node by node while clients write, and then 
       assert.equal(documentOf(refused)["code"], "cross_shard", refused.text);
     }
     await cluster.stop(id);
-    await cluster.restart(id);
-    await cluster.ready(120_000, [id]);
+    await writers.restarts.start(cluster, id);
   }
   await eventually("every node has the new feature level", 30_000, async () => {
     const views = await Promise.all(urls.map(clusterSeenBy));

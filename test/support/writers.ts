@@ -1,5 +1,7 @@
 import { setTimeout as delay } from "node:timers/promises";
+import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { Client, pathOf } from "./client.ts";
+import { eventually } from "./eventually.ts";
 
 export interface WritersOptions {
   readonly writers: number;
@@ -16,12 +18,32 @@ export interface WritersOptions {
 const writeTimeoutMs = 15_000;
 
 /**
+ * Restarts nodes beside clients, and tells these clients to slow down while a node loads its code.
+ * Their full load would prove nothing in that time, and make it several times longer.
+ */
+export class Restarts {
+  /** The least pause between two requests of a client. */
+  pauseMs = 0;
+
+  /** Starts a node that is down. Resolves when it is ready. */
+  async start(cluster: LocalCluster, id: string): Promise<void> {
+    const { url } = cluster.nodes.find((node) => node.id === id) ?? {};
+    this.pauseMs = 200;
+    await cluster.restart(id);
+    await eventually(`${id} listens`, 120_000, async () => (await fetch(`${url}/livez`)).text());
+    this.pauseMs = 0;
+    await cluster.ready(120_000, [id]);
+  }
+}
+
+/**
  * Clients that write the values 1, 2, 3, ... through all nodes in turn. They record which values
  * were acknowledged, and when.
  */
 export class Writers {
   /** Descriptions of the writes that were not acknowledged. */
   readonly failures: string[] = [];
+  readonly restarts = new Restarts();
   readonly #options: WritersOptions;
   /** Last acknowledged value of each key. */
   readonly #acknowledged = new Map<string, number>();
@@ -107,7 +129,7 @@ export class Writers {
       } else {
         this.failures.push(`${key} = ${count}: ${complaint}`);
       }
-      await delay(pauseMs);
+      await delay(Math.max(pauseMs, this.restarts.pauseMs));
     }
   }
 
