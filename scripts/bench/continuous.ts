@@ -6,9 +6,9 @@ import { fileURLToPath } from "node:url";
 import { usageOf } from "../lib/process-usage.ts";
 import { writeArchive } from "./folding.ts";
 import { type Load, measure } from "./measure.ts";
-import { prefixOfEachShard, SteadyClients } from "./steady-clients.ts";
 import { type Store, withFlotilla } from "./store.ts";
 import { median, ms, rate } from "./table.ts";
+import { runWrk } from "./wrk.ts";
 
 /** The sizes of the measurements of continuous backup. */
 export interface ContinuousOptions {
@@ -49,7 +49,7 @@ export async function measureArchive(options: ContinuousOptions): Promise<void> 
     const full = median(pairs.map(([, archived]) => archived));
     console.log(`with the archive: ${rate(full)}, ${(100 * share).toFixed(0)} % of the plain rate`);
     await withFlotilla({ directory: join(directory, "standby"), shards }, (standby) =>
-      measureStandby(source, standby, target, { ...options, perSecond: full / 2 }),
+      measureStandby(source, standby, target, load, full / 2),
     );
   });
 }
@@ -58,7 +58,8 @@ async function measureStandby(
   source: Store,
   standby: Store,
   target: string,
-  { shards, seconds, perSecond }: ContinuousOptions & { readonly perSecond: number },
+  load: Load,
+  perSecond: number,
 ): Promise<void> {
   const follower = start(standby, "restore", target, "--follow", "--output=json");
   const points: number[] = [];
@@ -69,20 +70,19 @@ async function measureStandby(
   });
   await once(follower.stdout, "data");
   const startMs = Date.now();
-  // Half of the requests of these clients are reads.
-  const clients = new SteadyClients({
-    ...{ clients: 64, rate: 2 * perSecond, keysOfEach: 1000, valueBytes: 256 },
-    prefixes: await prefixOfEachShard(source.urls[0] ?? "", shards),
-    urls: () => source.urls,
-  });
-  const from = performance.now();
   let lagMs = 0;
-  while (Date.now() < startMs + 3000 * seconds) {
-    await delay(100);
+  const sampler = setInterval(() => {
     lagMs = Math.max(lagMs, Date.now() - Math.max(startMs, points.at(-1) ?? 0));
+  }, 100);
+  // wrk has no limit of its rate, so it writes in bursts, with pauses that keep the average.
+  const burst = { ...load, seconds: 2, dialect: source.dialect, urls: source.urls };
+  let written = 0;
+  while (Date.now() < startMs + 6000 * load.seconds) {
+    written += (await runWrk(burst)).requestsPerSecond * burst.seconds;
+    await delay(Math.max(0, startMs + (1000 * written) / perSecond - Date.now()));
   }
-  const writes = clients.between(from, performance.now()).requests / 2 / (3 * seconds);
-  await clients.stop();
+  const writes = (1000 * written) / (Date.now() - startMs);
+  clearInterval(sampler);
   follower.kill();
   const { tookMs } = await run(standby, "promote");
   console.log(
