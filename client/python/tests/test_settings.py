@@ -7,6 +7,7 @@ import os
 import socket
 import ssl
 import threading
+from dataclasses import replace
 from pathlib import Path
 
 import httpx
@@ -103,6 +104,7 @@ def test_a_request_without_tls_gets_a_hint(secure):
     # The port resets the connection if it has not read the whole request.
     for error in (raised.value, httpx.ReadError("reset"), httpx.WriteError("broken pipe")):
         assert "if it uses TLS" in miss_of(step, error).message
+    assert "TLS" not in miss_of(replace(step, stream=True), httpx.ReadError("reset")).message
 
 
 def test_an_alert_that_the_program_is_handling_does_not_settle_a_lost_answer():

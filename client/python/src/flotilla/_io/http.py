@@ -93,7 +93,7 @@ def miss_of(step: Send, error: Exception) -> Miss:
         if isinstance(cause, ssl.SSLError) and cause.errno == ssl.SSL_ERROR_SSL:
             return Miss("tls", f"TLS with {node} has failed: {cause}")
         cause = cause.__cause__ or cause.__context__
-    is_reset = isinstance(error, httpx.ReadError | httpx.WriteError)
+    is_reset = isinstance(error, httpx.ReadError | httpx.WriteError) and not step.stream
     is_plain = node.startswith("http:") and (is_reset or "without sending a response" in str(error))
     hint = "; if it uses TLS, give `ca` or an address with https://" if is_plain else ""
     return Miss("unreachable", f"{node} cannot be reached: {error!r}{hint}", unknown)
