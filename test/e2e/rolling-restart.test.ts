@@ -6,7 +6,6 @@ import { get, type IncomingMessage } from "node:http";
 import { join } from "node:path";
 import { json } from "node:stream/consumers";
 import { test } from "node:test";
-import { setTimeout as delay } from "node:timers/promises";
 import { probe } from "../../cluster/transport/probe.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
@@ -74,7 +73,7 @@ test("rolling restarts under load fail no request of a client that retries once 
         const cause = error instanceof Error ? String(error.cause) : "";
         failures.push(`${String(error)} ${cause}`);
       }
-      await delay(restarts.pauseMs);
+      await restarts.pause(0);
     }
   }
 

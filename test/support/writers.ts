@@ -19,19 +19,27 @@ const writeTimeoutMs = 15_000;
 
 /**
  * Restarts nodes beside clients, and tells these clients to slow down while a node loads its code.
- * Their full load would prove nothing in that time, and make it several times longer.
+ * The node gets no request in that time, and their full load would delay its start.
  */
 export class Restarts {
-  /** The least pause between two requests of a client. */
-  pauseMs = 0;
+  /** Resolves when the node that is starting listens. Null while no node loads its code. */
+  #listening: Promise<unknown> | null = null;
+
+  /** Waits between two requests of a client: for `pauseMs`, or longer while a node loads. */
+  async pause(pauseMs: number): Promise<void> {
+    await delay(pauseMs);
+    if (this.#listening !== null) {
+      await Promise.race([delay(200), this.#listening.catch(() => {})]);
+    }
+  }
 
   /** Starts a node that is down. Resolves when it is ready. */
   async start(cluster: LocalCluster, id: string): Promise<void> {
     const { url } = cluster.nodes.find((node) => node.id === id) ?? {};
-    this.pauseMs = 200;
     await cluster.restart(id);
-    await eventually(`${id} listens`, 120_000, async () => (await fetch(`${url}/livez`)).text());
-    this.pauseMs = 0;
+    const ask = async () => (await fetch(`${url}/livez`)).text();
+    this.#listening = eventually(`${id} listens`, 120_000, ask);
+    await this.#listening.finally(() => (this.#listening = null));
     await cluster.ready(120_000, [id]);
   }
 }
@@ -129,7 +137,7 @@ export class Writers {
       } else {
         this.failures.push(`${key} = ${count}: ${complaint}`);
       }
-      await delay(Math.max(pauseMs, this.restarts.pauseMs));
+      await this.restarts.pause(pauseMs);
     }
   }
 
