@@ -173,10 +173,11 @@ describe("watching over HTTP", () => {
   test("the id of any event resumes after it", async () => {
     const reader = await Reader.open(`${base}/v1/watch`);
     await watched(1);
-    const events: Event[] = [];
-    // One at a time: memory-watch.ts takes waiting changes with the same index for one entry.
     for (const key of ["a", "b", "c", "d", "e"]) {
       await put(key, "x");
+    }
+    const events: Event[] = [];
+    for (let at = 0; at < 5; at++) {
       events.push(await reader.next());
     }
     reader.response.destroy();

@@ -36,7 +36,7 @@ function isConnected(node: TestNode, id: string): boolean {
 for (const id of ["n1", "n9"]) {
   test(`a killed process is reported as gone, and never as lost (${id} dies, n5 reports)`, async (t) => {
     // On a busy machine, a killed process can keep its port for longer than the default time.
-    const node = await startGrpc(t, { id: "n5" }, { evidenceMs: 60_000 });
+    const node = await startGrpc(t, { id: "n5" }, { evidenceMs: 10_000 });
     const child = await startProcess(t, id, node);
     node.events.length = 0;
     child.kill("SIGKILL");

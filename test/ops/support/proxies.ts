@@ -20,7 +20,7 @@ export function whyNoProxy(name: ProxyName): Promise<string | null> {
   return whyNoProgram(`/usr/sbin/${name}`, name, ["-v"]);
 }
 
-/** Returns the configuration in deploy/proxies, with the given ports of three nodes. */
+/** Returns the configuration in deploy/proxies, with patient checks of the given three ports. */
 export async function shippedConfig(name: ProxyName, ports: readonly number[]): Promise<string> {
   const file = name === "nginx" ? "nginx.conf" : "haproxy.cfg";
   const text = await readFile(new URL(`../../../deploy/proxies/${file}`, import.meta.url), "utf8");
