@@ -8,8 +8,7 @@ import { grpcPieces } from "../../server/protocols/etcd/grpc-wire.ts";
 import { kvMessage } from "../../server/protocols/etcd/key-answers.ts";
 import { schema } from "../../server/protocols/etcd/messages.ts";
 import { grpcLists } from "../../server/protocols/etcd/pieces/grpc-pieces.ts";
-import { untilReadable } from "../ecosystem/support/servers.ts";
-import { freePorts, startCluster } from "../support/cluster.ts";
+import { startFlotilla } from "../ecosystem/support/servers.ts";
 import { eventually } from "../support/eventually.ts";
 
 const count = 800;
@@ -70,18 +69,10 @@ async function post(endpoint: string, method: string, message: object) {
 }
 
 test("answers beyond a client's memory limit arrive with the default budget", async (t) => {
-  const port = await freePorts(2);
+  // Some answers stay unread for as long as two deletions and a sweep take.
+  const flags = ["--body-timeout-ms=300000", "--request-timeout-ms=60000"];
   // One of the two nodes has no replica.
-  const { cluster } = await startCluster(t, {
-    nodes: 2,
-    shards: 1,
-    replicationFactor: 1,
-    etcdBasePorts: { default: port },
-    // Some answers stay unread for as long as two deletions and a sweep take.
-    flags: ["--body-timeout-ms=300000", "--request-timeout-ms=60000"],
-  });
-  const endpoints = [port, port + 1].map((each) => `127.0.0.1:${each}`);
-  await Promise.all(endpoints.map(untilReadable));
+  const { cluster, endpoints } = await startFlotilla(t, 2, 1, flags);
   const options = { settings: { initialWindowSize: 1 << 20 } };
   const sessions = endpoints.map((endpoint) => connect(`http://${endpoint}`, options));
   t.after(() => sessions.forEach((session) => session.on("error", () => {}).destroy()));

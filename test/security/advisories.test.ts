@@ -15,6 +15,7 @@ import { documentOf, type Answer } from "../support/client.ts";
 import { startMaxMs } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { readEvents } from "../support/sse.ts";
+import { untilClosed } from "../support/sockets.ts";
 import { startGrpc, tlsCredentials } from "../transport/grpc-harness.ts";
 import { ProtectedCluster } from "./protected-cluster.ts";
 
@@ -333,9 +334,7 @@ async function greeting(cluster: ProtectedCluster, cert: string, key: string): P
   let received = "";
   socket.on("data", (bytes: Buffer) => (received += bytes.toString("latin1")));
   // The node may close the connection in several ways. What matters is what it has sent.
-  socket.on("error", () => {});
   socket.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\xff\xff\xff\xff\xff\xff", "latin1");
-  // `once` would reject at a reset.
-  await new Promise((resolve) => socket.once("close", resolve));
+  await untilClosed(socket);
   return received;
 }

@@ -13,6 +13,7 @@ import { FairScheduler } from "../../server/protocols/shared/fair-scheduler.ts";
 import type { RequestObserver } from "../../server/telemetry/request-observer.ts";
 import { eventually } from "../support/eventually.ts";
 import { wakes } from "../support/settled.ts";
+import { untilClosed } from "../support/sockets.ts";
 import { startServer } from "./support.ts";
 
 const MiB = 1024 * 1024;
@@ -29,8 +30,7 @@ function get(path: string): string {
 async function readToEnd(socket: Socket): Promise<string> {
   let answer = "";
   socket.setEncoding("latin1").on("data", (text: string) => (answer += text));
-  // A server that closes with unread bytes resets the connection, and `once` would reject then.
-  await new Promise((resolve) => socket.on("error", () => {}).once("close", resolve));
+  await untilClosed(socket);
   return answer;
 }
 

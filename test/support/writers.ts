@@ -1,6 +1,7 @@
 import { setTimeout as delay } from "node:timers/promises";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { Client, pathOf } from "./client.ts";
+import { startMaxMs } from "./cluster.ts";
 import { eventually } from "./eventually.ts";
 
 export interface WritersOptions {
@@ -38,9 +39,9 @@ export class Restarts {
     const { url } = cluster.nodes.find((node) => node.id === id) ?? {};
     await cluster.restart(id);
     const ask = async () => (await fetch(`${url}/livez`)).text();
-    this.#listening = eventually(`${id} listens`, 120_000, ask);
+    this.#listening = eventually(`${id} listens`, startMaxMs, ask);
     await this.#listening.finally(() => (this.#listening = null));
-    await cluster.ready(120_000, [id]);
+    await cluster.ready(startMaxMs, [id]);
   }
 }
 

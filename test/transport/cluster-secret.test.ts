@@ -7,6 +7,7 @@ import { peerCredentials, type PeerCredentials } from "../../cluster/transport/c
 import { NodeId } from "../../cluster/types.ts";
 import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
+import { untilClosed } from "../support/sockets.ts";
 import { secretCredentials, startGrpc } from "./grpc-harness.ts";
 import { assertTalking, type TestNode } from "./harness.ts";
 import { startProxy } from "./proxy.ts";
@@ -211,10 +212,8 @@ test("a proof that is relayed to another node, or back to its sender, is refused
 function call(t: TestContext, node: TestNode, bytes: Buffer): Promise<unknown> {
   const socket = connectSocket(Number(node.address.split(":")[1]), "127.0.0.1");
   t.after(() => socket.destroy());
-  const closed = new Promise((resolve) => socket.on("close", resolve));
-  socket.on("error", () => {}).resume();
-  socket.write(bytes);
-  return closed;
+  socket.resume().write(bytes);
+  return untilClosed(socket);
 }
 
 test("many connections without the secret do not block peers", async (t) => {

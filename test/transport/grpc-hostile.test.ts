@@ -11,6 +11,7 @@ import { defaultLimits } from "../../cluster/transport/limits.ts";
 import { peerMethods } from "../../cluster/transport/peer-proto.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { fullFrame, largeFrame, numberedFrame } from "../support/frames.ts";
+import { untilClosed } from "../support/sockets.ts";
 import { startGrpc } from "./grpc-harness.ts";
 import { connect, type TestNode } from "./harness.ts";
 
@@ -99,9 +100,7 @@ test("malformed bytes on the port, and silent connections, do not disturb other 
   ];
   for (const payload of payloads) {
     const socket = connectSocket(port, "127.0.0.1");
-    socket.on("error", () => {});
-    // The node may reset the connection, and `once` would reject then.
-    const closed = new Promise((resolve) => socket.on("close", resolve));
+    const closed = untilClosed(socket);
     socket.write(payload);
     socket.resume();
     socket.end();

@@ -9,6 +9,7 @@ import { peerCredentials } from "../../cluster/transport/credentials.ts";
 import { secureAsDialler, TlsAcceptor } from "../../cluster/transport/peer-tls.ts";
 import { greeting, proveAsAcceptor } from "../../cluster/transport/proof.ts";
 import { numberedFrame } from "../support/frames.ts";
+import { untilClosed } from "../support/sockets.ts";
 import { newAuthority, secretCredentials, startGrpc, tlsCredentials } from "./grpc-harness.ts";
 import { assertTalking, connect, type TestNode } from "./harness.ts";
 import { startProxy } from "./proxy.ts";
@@ -148,9 +149,6 @@ for (const [who, credentials, reason] of strangers) {
   });
 }
 
-/** Waits for the end of a connection. Unlike `once`, also accepts a reset. */
-const closed = (socket: Socket) => new Promise((resolve) => socket.on("close", resolve));
-
 test("malformed bytes inside TLS end only their own connection", async (t) => {
   const [n1, n2] = await startPair(t, one, other);
   await connect(n1, n2);
@@ -167,11 +165,11 @@ test("malformed bytes inside TLS end only their own connection", async (t) => {
     socket.on("error", () => {}).resume();
     await once(socket, "secureConnect");
     socket.write(bytes, "latin1");
-    await closed(socket);
+    await untilClosed(socket);
   }
   const plain = connectSocket(port, "127.0.0.1").on("error", () => {});
   plain.resume().write("GET / HTTP/1.1\r\n\r\n");
-  await closed(plain);
+  await untilClosed(plain);
   assert.equal(n2.transport.send(n1.id, numberedFrame(1)), true);
   await n1.until("the frame", () => n1.frames().length === 1);
   assert.equal(n1.count("lost", n2) + n1.count("gone", n2), 0);

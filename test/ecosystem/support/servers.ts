@@ -18,12 +18,14 @@ export async function startFlotilla(
   context: TestContext,
   nodes: number,
   replicationFactor = nodes,
+  flags: readonly string[] = [],
 ): Promise<Served> {
   const etcdBasePort = await freePorts(nodes);
   const options = {
     nodes,
     shards: 1,
     replicationFactor,
+    flags,
     etcdBasePorts: { default: etcdBasePort },
   };
   const { cluster } = await startCluster(context, options);
