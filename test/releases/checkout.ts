@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
-import { execFile, spawn } from "node:child_process";
+import { execFile, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
-import { join } from "node:path";
+import { homedir } from "node:os";
+import { delimiter, join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
 import type * as Errors from "../../server/base/api/errors.ts";
@@ -12,9 +13,24 @@ import type * as Commands from "../../client/cli/commands.ts";
 import type * as Failure from "../../client/cli/failure.ts";
 import { freePorts } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { addChart } from "./chart-surface.ts";
 import { addClient } from "./client-surface.ts";
+import { etcdPortOffset } from "./directory.ts";
 import { addRoutes, type OpenApi } from "./http-surface.ts";
 import { add, type Surface } from "./surface.ts";
+
+const cacheHome = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
+const pythonEnv = {
+  ...process.env,
+  PATH: [join(cacheHome, "flotilla/python/bin"), process.env["PATH"]].join(delimiter),
+};
+
+/** Returns why the client for Python cannot be loaded on this machine, or false if it can. */
+export function whyNoPython(): string | false {
+  const probe = "from typing import Self; import httpx";
+  const { status } = spawnSync("python3", ["-c", probe], { env: pythonEnv });
+  return status !== 0 && "run scripts/install-python.sh";
+}
 
 /** A folder with the sources and dependencies of a release, or of the current version. */
 export class Checkout {
@@ -25,13 +41,20 @@ export class Checkout {
   }
 
   /** Starts a single node, calls `use` when it is ready, and then stops it. */
-  async run<Result>(data: string, use: (url: string) => Promise<Result>): Promise<Result> {
-    const port = await freePorts(2);
+  async run<Result>(
+    data: string,
+    use: (url: string) => Promise<Result>,
+    moreFlags: readonly string[] = [],
+  ): Promise<Result> {
+    const port = await freePorts(3);
+    const hasEtcd = existsSync(join(this.root, "docs/etcd.md"));
     const flags = [
       `--data=${data}`,
       `--http-port=${port}`,
       `--peer-port=${port + 1}`,
       "--shards=2",
+      ...(hasEtcd ? [`--etcd-listen=shop=${port + etcdPortOffset}`] : []),
+      ...moreFlags,
     ];
     const main = join(this.root, "server/main.ts");
     const child = spawn(process.execPath, [main, "--log-level=error", ...flags], {
@@ -64,6 +87,22 @@ export class Checkout {
       await this.#addCommands(surface);
       const entry = (name: string): string => join(this.root, "client", name);
       await addClient(surface, { client: entry("index.ts"), browser: entry("browser.ts") });
+    }
+    const chart = join(this.root, "deploy/helm/flotilla");
+    if (existsSync(chart)) {
+      await addChart(surface, chart);
+    }
+    return surface;
+  }
+
+  /** Returns the surface of the client for Python. It needs Python; see `whyNoPython`. */
+  async pythonSurface(): Promise<Surface> {
+    const script = join(import.meta.dirname, "python-surface.py");
+    const env = { ...pythonEnv, PYTHONPATH: join(this.root, "client/python/src") };
+    const { stdout } = await promisify(execFile)("python3", ["-B", script], { env });
+    const surface: Surface = new Map();
+    for (const [place, member, type] of JSON.parse(stdout) as [string, string, string[]][]) {
+      add(surface, place, member, ...type);
     }
     return surface;
   }

@@ -1,15 +1,19 @@
 import assert from "node:assert/strict";
+import { eventually } from "../support/eventually.ts";
 import { send, type Request } from "./directory.ts";
 
 /** A request that finds stored data, with the status that it must get. */
 export type Probe = readonly [status: number, ...request: Request];
 
-type Write = (...request: Request) => Promise<Readonly<Record<string, string>>>;
+/** Sends a request, and resolves to the body of its answer. */
+export type Write = (...request: Request) => Promise<Readonly<Record<string, string>>>;
 
 /** One kind of stored data. A release that stores a new kind adds one. */
 interface Content {
   /** A route that a release must have for this kind. */
   readonly route: string;
+  /** Whether the node makes a continuous backup while it stores this kind. */
+  readonly isContinuous?: true;
   /** Stores the data, and returns the requests that find it. */
   readonly store: (write: Write) => Promise<readonly Probe[]>;
 }
@@ -20,6 +24,11 @@ export const contents: readonly Content[] = [
   { route: "POST /v1/txn", store: keptAnswers },
   { route: "PUT /v1/ttl-groups/{}", store: ttlGroups },
   { route: "POST /v1/queues/{}", store: queues },
+  { route: "PUT /v1/namespaces/{}", store: namespaces },
+  { route: "POST /v1/restores", store: payloads },
+  { route: "GET /v1/terraform-versions/{}", store: terraformVersions },
+  // Last, so that the feeds are as continuous backup has left them.
+  { route: "GET /v1/backups/stored", isContinuous: true, store: feeds },
 ];
 
 /** Returns a function that sends a request with the headers `identity`, and throws if it fails. */
@@ -109,6 +118,71 @@ async function queues(write: Write): Promise<readonly Probe[]> {
     [200, `DELETE /v1/queues/{q}1?token=${token}`],
     [200, "GET /v1/kv?prefix={q}"],
   ];
+}
+
+/** Returns a key and its value for the JSON form of etcd's API. */
+export function etcdPair(key: string, value: string): object {
+  return { key: btoa(key), value: btoa(value) };
+}
+
+async function namespaces(write: Write): Promise<readonly Probe[]> {
+  await write("PUT /v1/namespaces/shop", { quota_bytes: 2 ** 24, history_seconds: 0 });
+  await write("POST /v3/lease/grant", { ID: "7", TTL: "86400" });
+  await write("POST /v3/kv/put", etcdPair("price", "1"));
+  await write("POST /v3/kv/put", etcdPair("deleted", "in the history"));
+  await write("POST /v3/kv/put", etcdPair("price", "2"));
+  await write("POST /v3/kv/deleterange", { key: btoa("deleted") });
+  await write("POST /v3/kv/put", { ...etcdPair("leased", "payload ".repeat(256)), lease: "7" });
+  const all = { key: "AA==", range_end: "AA==" };
+  return [
+    [200, "GET /v1/namespaces"],
+    [200, "POST /v3/kv/range", all],
+    [200, "POST /v3/kv/range", { ...all, revision: "3" }],
+    [200, "POST /v3/lease/revoke", { ID: "7" }],
+    [200, "POST /v3/kv/range", all],
+  ];
+}
+
+/** Stores a value that goes to a payload file, and a large value. */
+async function payloads(write: Write): Promise<readonly Probe[]> {
+  await write("PUT /v1/kv/p/payload", "payload ".repeat(256));
+  await write("PUT /v1/kv/p/large", "large value".repeat(100_000));
+  // Each range has the border between two chunks.
+  const ranges = [1, 3, 4].map((chunk) => `bytes=${chunk * 2 ** 18 - 8}-${chunk * 2 ** 18 + 8}`);
+  return [
+    [200, "GET /v1/kv?prefix=p/"],
+    ...ranges.map((range): Probe => [206, "GET /v1/kv/p/large", null, { range }]),
+  ];
+}
+
+async function terraformVersions(write: Write): Promise<readonly Probe[]> {
+  await write("POST /v1/terraform/net", { version: 4, serial: 1 });
+  await write("POST /v1/terraform/net", { version: 4, serial: 2 });
+  return [
+    [200, "GET /v1/terraform-versions/net"],
+    [200, "GET /v1/terraform/net"],
+    [200, "GET /v1/kv/terraform/{net}/state/versions/0000000001"],
+  ];
+}
+
+/** Leaves stamped entries in the logs, changes in the feeds, and a chain in the meta shard. */
+async function feeds(write: Write): Promise<readonly Probe[]> {
+  await untilArchived(write);
+  await write("PUT /v1/kv/f/archived", "in a segment");
+  await untilArchived(write);
+  await write("PUT /v1/kv/f/waiting", "in the feed");
+  await write("DELETE /v1/kv/f/archived");
+  return [[200, "GET /v1/kv?prefix=f/"]];
+}
+
+/** Waits until continuous backup has stored the present state. Returns a moment that has it. */
+export async function untilArchived(write: Write): Promise<string> {
+  const at = new Date(Date.now() + 5);
+  await eventually("the backup has a later moment", 120_000, async () => {
+    const { continuous } = await write("GET /v1/backups");
+    return new Date(Object(continuous).point_at) > at || null;
+  });
+  return at.toISOString();
 }
 
 /**

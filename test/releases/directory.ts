@@ -28,10 +28,16 @@ export interface RecordedProbe {
   readonly isAfterWrite: boolean;
 }
 
+/** Distance from the HTTP port of a node of `Checkout` to the port of its namespace `shop`. */
+export const etcdPortOffset = 2;
+
+/** Sends a request to a node. Paths below `/v3/` go to its port for etcd. */
 export async function send(url: string, [line, body = null, headers]: Request): Promise<Answer> {
   const [method = "", path = ""] = line.split(" ");
   const isJson = typeof body === "object" && body !== null;
-  const answer = await fetch(url + path, {
+  const isEtcd = path.startsWith("/v3/");
+  const port = Number(new URL(url).port) + (isEtcd ? etcdPortOffset : 0);
+  const answer = await fetch(url.replace(/\d+$/, String(port)) + path, {
     method,
     headers: { ...(isJson ? { "content-type": "application/json" } : {}), ...headers },
     body: isJson ? JSON.stringify(body) : body,

@@ -1,6 +1,7 @@
 import { add, type Surface } from "./surface.ts";
 
-interface Schema {
+/** The parts of a JSON schema that say what a value may be. */
+export interface Schema {
   $ref?: string;
   type?: string | string[];
   nullable?: boolean;
@@ -108,7 +109,8 @@ function wordsOf(schema: Schema): unknown[] {
   return schema.const === undefined ? (schema.enum ?? []) : [schema.const];
 }
 
-function typeOf(schema: Schema): string[] {
+/** Returns the alternatives that a schema allows, without those of its members. */
+export function typeOf(schema: Schema): string[] {
   const { minimum, maximum } = schema;
   const words = wordsOf(schema);
   if (words.length > 0) {

@@ -1,8 +1,10 @@
 import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { format, resolveConfig } from "prettier";
+import { recordBackup } from "./backup.ts";
 import { Checkout } from "./checkout.ts";
 import { contents, users, writerTo, type Probe } from "./contents.ts";
 import {
@@ -17,9 +19,12 @@ import { formatSurface, type Surface } from "./surface.ts";
 /** Lets a release write a data directory, open it again, and answer the probes. */
 async function recordDirectory(
   checkout: Checkout,
-  data: string,
+  folder: string,
   surface: Surface,
 ): Promise<RecordedDirectory> {
+  const data = join(folder, "data");
+  const continuous = [`--backup-target=${join(folder, "backups")}`, "--backup-continuous"];
+  continuous.push("--backup-segment-interval=1s");
   const has = (route: string): boolean => surface.has(`${route} request`);
   const lists: (readonly Probe[])[] = [];
   const access = has("GET /v1/users")
@@ -27,8 +32,9 @@ async function recordDirectory(
     : { probes: [], administrator: {} };
   const { administrator } = access;
   // Each start moves the earlier data from LevelDB's log to its tables, so that both have some.
-  for (const { store } of contents.filter(({ route }) => has(route))) {
-    lists.push(await checkout.run(data, (url) => store(writerTo(url, administrator))));
+  for (const { store, isContinuous } of contents.filter(({ route }) => has(route))) {
+    const flags = isContinuous ? continuous : [];
+    lists.push(await checkout.run(data, (url) => store(writerTo(url, administrator)), flags));
   }
   lists.push(access.probes);
   const files = await pack(data);
@@ -52,9 +58,11 @@ async function answer(
     const request: Request = [line, payload, { ...identity, ...headers }];
     const { status: actual, body } = await send(url, request);
     assert.equal(actual, status, `${line}: ${JSON.stringify(body)}`);
-    isAfterWrite ||= !line.startsWith("GET") && !("idempotency-key" in headers);
-    // Only the code of an error is stable.
-    const stable = status < 400 ? body : { code: Object(body).code };
+    isAfterWrite ||= !/^GET|\/range$/.test(line) && !("idempotency-key" in headers);
+    // Only the code of an error is stable, and only the revision in a header of etcd.
+    const { code, header } = Object(body);
+    const kept = header ? { ...Object(body), header: { revision: header.revision } } : body;
+    const stable = status < 400 ? kept : { code };
     probes.push({ request, answer: { status, body: stable }, isAfterWrite });
   }
   return probes;
@@ -67,17 +75,25 @@ if (name === undefined || !/^\w[\w.-]*$/.test(name)) {
 }
 
 const checkout = new Checkout(resolve(root));
-const data = await mkdtemp(join(tmpdir(), "flotilla-release-"));
+const folder = await mkdtemp(join(tmpdir(), "flotilla-release-"));
 const stem = join(import.meta.dirname, "recorded", name);
+
+async function writeJson(filepath: string, value: object): Promise<void> {
+  const options = { ...(await resolveConfig(filepath)), filepath };
+  await writeFile(filepath, await format(JSON.stringify(value), options));
+}
+
 try {
-  const surface = await checkout.run(data, (url) => checkout.surface(url));
-  const directory = JSON.stringify(await recordDirectory(checkout, data, surface));
-  const filepath = `${stem}.directory.json`;
+  const surface = await checkout.run(join(folder, "data"), (url) => checkout.surface(url));
   await writeFile(`${stem}.surface.txt`, formatSurface(surface));
-  await writeFile(
-    filepath,
-    await format(directory, { ...(await resolveConfig(filepath)), filepath }),
-  );
+  await writeJson(`${stem}.directory.json`, await recordDirectory(checkout, folder, surface));
+  if (existsSync(join(checkout.root, "client/python"))) {
+    await writeFile(`${stem}.python.txt`, formatSurface(await checkout.pythonSurface()));
+  }
+  if (surface.get("settings")?.has("--backup-continuous") === true) {
+    const empty = await mkdtemp(join(folder, "backup-"));
+    await writeJson(`${stem}.backup.json`, await recordBackup(checkout, empty));
+  }
 } finally {
-  await rm(data, { recursive: true, force: true });
+  await rm(folder, { recursive: true, force: true });
 }

@@ -3,10 +3,11 @@ import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { temporaryDirectory } from "../support/temporary.ts";
-import { Checkout } from "./checkout.ts";
+import { Checkout, whyNoPython } from "./checkout.ts";
 import { breaks, formatSurface, parseSurface } from "./surface.ts";
 
 const recorded = join(import.meta.dirname, "recorded");
+const checkout = new Checkout(join(import.meta.dirname, "../.."));
 
 /** Differences between 200dab47 and 5aaf3e4c that remain. This list must not grow. */
 const accepted = [
@@ -23,7 +24,6 @@ const accepted = [
 ];
 
 test("the surface of every release is still there", { timeout: 240_000 }, async (context) => {
-  const checkout = new Checkout(join(import.meta.dirname, "../.."));
   const current = await checkout.run(await temporaryDirectory(context), (url) =>
     checkout.surface(url),
   );
@@ -34,6 +34,16 @@ test("the surface of every release is still there", { timeout: 240_000 }, async 
     const isAccepted = (line: string): boolean =>
       file.startsWith("200dab47") && accepted.some((each) => each.test(line));
     const found = breaks(released, current).filter((line) => !isAccepted(line));
+    assert.deepEqual(found, [], `changes since ${file}:\n${found.join("\n")}`);
+  }
+});
+
+test("the surface of every client for Python is still there", { skip: whyNoPython() }, async () => {
+  const current = await checkout.pythonSurface();
+  const files = (await readdir(recorded)).filter((name) => name.endsWith(".python.txt"));
+  assert.ok(files.length > 0);
+  for (const file of files) {
+    const found = breaks(parseSurface(await readFile(join(recorded, file), "utf8")), current);
     assert.deepEqual(found, [], `changes since ${file}:\n${found.join("\n")}`);
   }
 });
