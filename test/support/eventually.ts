@@ -1,8 +1,12 @@
+import { AssertionError } from "node:assert";
 import { setTimeout as delay } from "node:timers/promises";
 
 /**
- * Calls `ask` repeatedly until its result is not null. Rejects after `timeoutMs` with an error that
- * contains `what`. Use this function only if no event tells when the condition is met.
+ * Waits for the state that `what` names: calls `ask` until its result is not null, and rejects
+ * after `timeoutMs`. Use this function only if no event tells when the state is reached.
+ *
+ * A failed assertion in `ask` rejects at once, so that no check is repeated until it passes. Other
+ * errors, such as a refused connection, mean that the state is not there yet.
  */
 export async function eventually<T>(
   what: string,
@@ -18,6 +22,9 @@ export async function eventually<T>(
         return answer;
       }
     } catch (error) {
+      if (error instanceof AssertionError) {
+        throw error;
+      }
       lastError = `: ${String(error)}`;
     }
     await delay(50);
