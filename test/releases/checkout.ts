@@ -13,6 +13,7 @@ import type * as Commands from "../../client/cli/commands.ts";
 import type * as Failure from "../../client/cli/failure.ts";
 import { freePorts } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { addChart } from "./chart-surface.ts";
 import { addClient } from "./client-surface.ts";
 import { etcdPortOffset } from "./directory.ts";
@@ -63,7 +64,7 @@ export class Checkout {
     const exited = once(child, "exit");
     const url = `http://127.0.0.1:${port}`;
     try {
-      await eventually("the node is ready", 120_000, async () => {
+      await eventually("the node is ready", limits.settleMs, async () => {
         const answer = await fetch(`${url}/readyz`).catch(() => null);
         return child.exitCode !== null || answer?.ok === true ? true : null;
       });

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { send, type Request } from "./directory.ts";
 
 /** A request that finds stored data, with the status that it must get. */
@@ -178,7 +179,7 @@ async function feeds(write: Write): Promise<readonly Probe[]> {
 /** Waits until continuous backup has stored the present state. Returns a moment that has it. */
 export async function untilArchived(write: Write): Promise<string> {
   const at = new Date(Date.now() + 5);
-  await eventually("the backup has a later moment", 120_000, async () => {
+  await eventually("the backup has a later moment", limits.settleMs, async () => {
     const { continuous } = await write("GET /v1/backups");
     return new Date(Object(continuous).point_at) > at || null;
   });

@@ -11,9 +11,10 @@ import { Budget } from "../../server/base/budget/budget.ts";
 import { defaultConfig, readConfig } from "../../server/base/config/config.ts";
 import { deprecationWarnings } from "../../server/base/config/deprecated.ts";
 import { startServer, type TestServer } from "../server/support.ts";
+import { limits } from "../support/limits.ts";
 import { readEvents } from "../support/sse.ts";
 
-const limit = { timeout: 120_000 };
+const limit = { timeout: limits.jobMs };
 
 describe("a program of release 200dab47", limit, () => {
   let server: TestServer;
@@ -35,7 +36,7 @@ describe("a program of release 200dab47", limit, () => {
     assert.equal((await json("POST /v1/txn", { success })).results[0].previous.value, "3");
     await send("PUT /v1/kv/p", "4");
     const { url } = await server.listen();
-    const signal = AbortSignal.timeout(60_000);
+    const signal = AbortSignal.timeout(limits.stepMs);
     const previous = [];
     for await (const { event, data } of readEvents(`${url}/v1/watch?key=p&prev`, {}, signal)) {
       if (event === "delete") {

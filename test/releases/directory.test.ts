@@ -3,6 +3,7 @@ import { readdirSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { Checkout } from "./checkout.ts";
 import { send, unpack, type RecordedDirectory } from "./directory.ts";
@@ -38,7 +39,7 @@ for (const file of readdirSync(recorded).filter((name) => name.endsWith(".surfac
   const release = file.replace(".surface.txt", "");
   test(
     `a node finds everything in a data directory of ${release}`,
-    { timeout: 240_000 },
+    { timeout: limits.jobMs },
     async (context) => {
       const text = await readFile(join(recorded, `${release}.directory.json`), "utf8");
       const { files, probes } = JSON.parse(text) as RecordedDirectory;

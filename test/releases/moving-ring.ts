@@ -6,6 +6,7 @@ import { Flotilla } from "../../client/index.ts";
 import { olderRelease, unpackRelease } from "../e2e/previous-release.ts";
 import { run } from "../ops/support/run.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 const keys = Array.from({ length: 24 }, (_, at) => `count/${at}`);
@@ -21,7 +22,7 @@ export async function startPreviousClient(context: TestContext, urls: readonly s
   }
   const entry = pathToFileURL(join(folder, "client/index.ts")).href;
   const release = (await import(entry)) as { Flotilla: typeof Flotilla };
-  const options = { endpoints: urls, timeout: "60s" } as const;
+  const options = { endpoints: urls, timeout: `${limits.settleMs}ms` } as const;
   const [old, current] = [new release.Flotilla(options), new Flotilla(options)];
   context.after(() => Promise.all([old.close(), current.close()]));
 
@@ -37,7 +38,7 @@ export async function startPreviousClient(context: TestContext, urls: readonly s
   })();
   let rounds = 0;
   const hasSeenAll = () =>
-    eventually("the watch has the last round", 60_000, async () => {
+    eventually("the watch has the last round", limits.settleMs, async () => {
       return keys.every((key) => seen.get(key)?.at(-1) === String(rounds)) || null;
     });
   await hasSeenAll();
@@ -82,8 +83,8 @@ async function countTo(count: number, client: Flotilla, lister: Flotilla): Promi
 
 async function command(folder: string, urls: readonly string[], ...words: string[]) {
   const main = join(folder, "client/cli/main.ts");
-  const args = [main, ...words, "--endpoints", urls.join(), "--timeout", "60s"];
-  const { code, stdout, stderr } = await run(process.execPath, args, { timeoutMs: 120_000 });
+  const args = [main, ...words, "--endpoints", urls.join(), `--timeout=${limits.settleMs}ms`];
+  const { code, stdout, stderr } = await run(process.execPath, args, { timeoutMs: limits.jobMs });
   assert.equal(code, 0, `${words.join(" ")}: ${stderr}`);
   return stdout;
 }

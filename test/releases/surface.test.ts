@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { Checkout, whyNoPython } from "./checkout.ts";
 import { breaks, formatSurface, parseSurface } from "./surface.ts";
@@ -23,7 +24,7 @@ const accepted = [
   /^GET \/v1\/locks answer 200: body.(key|key64|holder|waiters) is gone$/,
 ];
 
-test("the surface of every release is still there", { timeout: 240_000 }, async (context) => {
+test("the surface of every release is still there", { timeout: limits.jobMs }, async (context) => {
   const current = await checkout.run(await temporaryDirectory(context), (url) =>
     checkout.surface(url),
   );
@@ -48,7 +49,7 @@ test("the surface of every client for Python is still there", { skip: whyNoPytho
   }
 });
 
-test("removals and changes of types are breaks, additions are not", { timeout: 10_000 }, () => {
+test("removals and changes of types are breaks, additions are not", () => {
   const cases = [
     ["metrics", "a: counter | {shard}", "b: counter", "a is gone"],
     ["metrics", "a: counter | {shard}", "a: counter", "a was counter | {shard}, is counter"],

@@ -9,12 +9,12 @@ import { temporaryDirectory } from "../support/temporary.ts";
 import { LoneGroups } from "./lone-groups.ts";
 
 /**
- * All files of a data directory that was written by commit 200dab4, the previous release. Their
+ * All files of a data directory that was written by commit 200dab4, the first release. Their
  * contents are in base64.
  */
 const fixture = join(import.meta.dirname, "previous-directory.json");
 
-test("a data directory of the previous release is opened with all its keys", async (context) => {
+test("a data directory of the first release is opened with all its keys", async (context) => {
   const path = await temporaryDirectory(context);
   const files = JSON.parse(await readFile(fixture, "utf8")) as Readonly<Record<string, string>>;
   for (const [name, content] of Object.entries(files)) {
