@@ -1,13 +1,23 @@
 import { symlink } from "node:fs/promises";
 import { join } from "node:path";
 import { run, runWell } from "../ops/support/run.ts";
+import { limits } from "../support/limits.ts";
 import { root } from "../tiers.ts";
 
-/** The commit of the previous release, and its feature level. */
-export const previousRelease = { commit: "71e48ee9", featureLevel: 3 } as const;
+/** The commit of a release, and its highest feature level. */
+export interface Release {
+  readonly commit: string;
+  readonly featureLevel: number;
+}
+
+/** The previous release, 0.3.0. */
+export const previousRelease: Release = { commit: "35b31dbc", featureLevel: 4 };
+
+/** Release 0.2.0, whose nodes report no findings. */
+export const releaseWithoutHealth: Release = { commit: "71e48ee9", featureLevel: 3 };
 
 /** Release 0.1.0, which has no transactions over shards, and whose ring never changes. */
-export const olderRelease = { commit: "5aaf3e4c", featureLevel: 2 } as const;
+export const olderRelease: Release = { commit: "5aaf3e4c", featureLevel: 2 };
 
 /**
  * Unpacks a release into an empty directory, and resolves to the main file of its node.
@@ -17,7 +27,7 @@ export async function unpackRelease(
   { commit }: { readonly commit: string },
   directory: string,
 ): Promise<string | null> {
-  const options = { cwd: root, timeoutMs: 60_000 };
+  const options = { cwd: root, timeoutMs: limits.settleMs };
   if ((await run("git", ["cat-file", "-e", commit], options)).code !== 0) {
     return null;
   }

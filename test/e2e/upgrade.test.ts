@@ -5,22 +5,35 @@ import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { Client, documentOf } from "../support/client.ts";
-import { startCluster } from "../support/cluster.ts";
+import { startCluster, type TestCluster } from "../support/cluster.ts";
 import { clusterSeenBy, getJson, keyOfEachShard } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
+import { isFullRun, limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { bodyOf, reading, transact, valuesOf } from "../support/transactions.ts";
 import { Writers } from "../support/writers.ts";
-import { olderRelease, previousRelease, unpackRelease } from "./previous-release.ts";
+import {
+  olderRelease,
+  previousRelease,
+  type Release,
+  releaseWithoutHealth,
+  unpackRelease,
+} from "./previous-release.ts";
 
-test("a cluster of the previous release is upgraded node by node while clients write, and a node can go back with its directory until the level rises", async (context) => {
-  const { commit, featureLevel } = previousRelease;
-  const oldFile = await unpackRelease(previousRelease, await temporaryDirectory(context));
+for (const release of isFullRun ? [previousRelease, releaseWithoutHealth] : [previousRelease]) {
+  test(`a cluster of ${release.commit} is upgraded node by node while clients write, and a node can go back with its directory until the level rises`, (context) =>
+    upgradeAndReturn(context, release));
+}
+
+async function upgradeAndReturn(context: TestContext, old: Release): Promise<void> {
+  const { commit, featureLevel } = old;
+  const oldFile = await unpackRelease(old, await temporaryDirectory(context));
   const flags = oldFile === null ? [`--feature-level=${featureLevel}`] : [];
   context.diagnostic(`the old nodes run ${flags[0] ?? commit}`);
   let mainFile = oldFile;
   const options = { flags, shards: 4, mainFileOf: () => mainFile };
-  const { cluster, urls } = await startCluster(context, options);
+  const started = await startCluster(context, options);
+  const { cluster, urls, lines } = started;
   const keys = [...(await keyOfEachShard(urls[0] ?? "")).values()];
   const writers = startWriters(context, urls);
   let count = await countThroughEach(urls, keys, 0);
@@ -44,12 +57,29 @@ test("a cluster of the previous release is upgraded node by node while clients w
     await transactThroughEach(urls, keys, count);
     count += urls.length;
   }
-  await eventually("the level has risen", 30_000, async () => {
-    const views = await Promise.all(urls.map(clusterSeenBy));
-    return views.every((view) => view.feature_level === newestFeatureLevel) || null;
-  });
+  await untilNewestLevel(started);
   await checkWriters(writers, urls);
-});
+
+  // While this version has no level of its own, the way back stays open.
+  const hasRisen = newestFeatureLevel > featureLevel;
+  mainFile = oldFile;
+  flags.push(...(oldFile === null ? [`--feature-level=${featureLevel}`] : []));
+  await cluster.stop("n3");
+  lines.splice(0);
+  await cluster.restart("n3");
+  if (hasRisen) {
+    const refusal = new RegExp(`^n3 .*level ${newestFeatureLevel}\\b.*\\b${featureLevel}\\b`);
+    await eventually("n3 has refused its directory, and has ended", limits.settleMs, async () => {
+      const hasEnded = lines.some((line) => line.startsWith("n3 ended"));
+      return (hasEnded && lines.some((line) => refusal.test(line))) || null;
+    });
+    mainFile = null;
+    flags.splice(0);
+    await cluster.restart("n3");
+  }
+  await cluster.ready(limits.settleMs);
+  await transactThroughEach(urls, keys, count);
+}
 
 test("a cluster of 0.1.0 is upgraded node by node while clients write, and then runs transactions over all shards", async (context) => {
   const { commit, featureLevel } = olderRelease;
@@ -58,12 +88,9 @@ test("a cluster of 0.1.0 is upgraded node by node while clients write, and then 
   const flags = mainFile === null ? [`--feature-level=${featureLevel}`] : [];
   context.diagnostic(`the old nodes run ${flags[0] ?? commit}`);
   const options = { flags, shards: 4, mainFileOf: () => mainFile };
-  const { cluster, urls, directory } = await startCluster(context, options);
+  const started = await startCluster(context, options);
+  const { cluster, urls, directory } = started;
   const keys = [...(await keyOfEachShard(urls[0] ?? "")).values()];
-  const recordedLevel = async (id: string): Promise<unknown> => {
-    const text = await readFile(join(directory, id, "flotilla.json"), "utf8");
-    return (JSON.parse(text) as { readonly featureLevel: unknown }).featureLevel;
-  };
   const writers = startWriters(context, urls);
   flags.splice(0);
   mainFile = null;
@@ -71,7 +98,7 @@ test("a cluster of 0.1.0 is upgraded node by node while clients write, and then 
   for (const { id, url } of cluster.nodes) {
     const { feature_level: level } = await clusterSeenBy(url);
     assert.equal(level, featureLevel, `before the upgrade of ${id}`);
-    assert.equal(await recordedLevel(id), featureLevel);
+    assert.equal(await recordedLevel(directory, id), featureLevel);
     count = await countThroughEach(urls, keys, count);
     if (id !== "n1") {
       assert.match((await new Client(urls).send(0, "/metrics")).text, /route="\/v1\/combined"/);
@@ -83,15 +110,23 @@ test("a cluster of 0.1.0 is upgraded node by node while clients write, and then 
     await cluster.stop(id);
     await writers.restarts.start(cluster, id);
   }
-  await eventually("every node has the new feature level", 30_000, async () => {
-    const views = await Promise.all(urls.map(clusterSeenBy));
-    const levels = await Promise.all(cluster.nodes.map(({ id }) => recordedLevel(id)));
-    const hasRisen = views.every((view) => view.feature_level === newestFeatureLevel);
-    return hasRisen && levels.every((each) => each === newestFeatureLevel) ? true : null;
-  });
+  await untilNewestLevel(started);
   await transactThroughEach(urls, keys, await countThroughEach(urls, keys, count));
   await checkWriters(writers, urls);
 });
+
+async function recordedLevel(directory: string, id: string): Promise<unknown> {
+  const text = await readFile(join(directory, id, "flotilla.json"), "utf8");
+  return (JSON.parse(text) as { readonly featureLevel: unknown }).featureLevel;
+}
+
+async function untilNewestLevel({ cluster, urls, directory }: TestCluster): Promise<void> {
+  await eventually("every node has the newest feature level", limits.settleMs, async () => {
+    const seen = (await Promise.all(urls.map(clusterSeenBy))).map((view) => view.feature_level);
+    const recorded = await Promise.all(cluster.nodes.map(({ id }) => recordedLevel(directory, id)));
+    return [...seen, ...recorded].every((level) => level === newestFeatureLevel) || null;
+  });
+}
 
 function startWriters(context: TestContext, urls: readonly string[]): Writers {
   const writers = new Writers({
@@ -107,7 +142,7 @@ function startWriters(context: TestContext, urls: readonly string[]): Writers {
 /** Waits for one more write of each writer, and checks that no write has failed or is lost. */
 async function checkWriters(writers: Writers, urls: readonly string[]) {
   const upgradedMs = performance.now();
-  await eventually("every writer has written after the upgrade", 30_000, () =>
+  await eventually("every writer has written after the upgrade", limits.settleMs, () =>
     Promise.resolve(writers.allWrittenSince(upgradedMs)),
   );
   await writers.stop();
@@ -128,11 +163,15 @@ function increments(keys: readonly string[]): readonly object[] {
 async function countThroughEach(urls: readonly string[], keys: readonly string[], count: number) {
   const calls = 4;
   for (const url of urls) {
-    await using client = new Flotilla({ endpoints: url, timeout: "60s" });
+    await using client = new Flotilla({ endpoints: url, timeout: `${limits.settleMs}ms` });
     const many = keys.flatMap((key) => Array.from({ length: calls }, () => key));
     await Promise.all(many.map((key) => client.increment(key)));
     const request = { method: "POST", json: { operations: increments(keys) } };
-    const batch = await new Client([url]).send(0, "/v1/batch?timeout=60s", request);
+    const batch = await new Client([url]).send(
+      0,
+      `/v1/batch?timeout=${limits.settleMs}ms`,
+      request,
+    );
     const results = keys.map((key) => ({ key, status: 200 }));
     assert.partialDeepStrictEqual(documentOf(batch), { results });
     count += calls + 1;
@@ -174,20 +213,20 @@ test("a node that goes back to the previous level with an empty directory gets a
   flags.splice(0);
   await cluster.stop("n3");
   await cluster.restart("n3");
-  await cluster.ready(120_000);
+  await cluster.ready(limits.settleMs);
 
   await cluster.stop("n3");
   await rm(join(directory, "n3"), { recursive: true });
   flags.push(previous);
   await cluster.restart("n3");
-  await eventually("n3 can replace n1 in every majority", 120_000, async () => {
+  await eventually("n3 can replace n1 in every majority", limits.jobMs, async () => {
     const answer = await getJson<{ can_stop: boolean }>(`${urls[2]}/v1/nodes/can-stop?id=n1`);
     return answer.can_stop ? true : null;
   });
   await cluster.stop("n1");
-  const value = await eventually("n2 and n3 serve the key", 60_000, async () => {
-    const answer = await fetch(url);
-    return answer.ok ? answer.text() : null;
+  const answer = await eventually("the key's shard has a leader", limits.settleMs, async () => {
+    const each = await fetch(url);
+    return each.status === 503 ? null : each;
   });
-  assert.equal(value, "value");
+  assert.deepEqual([answer.status, await answer.text()], [200, "value"]);
 });

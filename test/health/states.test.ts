@@ -7,7 +7,7 @@ import { Flotilla } from "../../client/index.ts";
 import { readBackup } from "../../storage/backup/read.ts";
 import { RecordWriter } from "../../storage/backup/records.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
-import { olderRelease, previousRelease, unpackRelease } from "../e2e/previous-release.ts";
+import { olderRelease, releaseWithoutHealth, unpackRelease } from "../e2e/previous-release.ts";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
 import { eventually } from "../support/eventually.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -317,8 +317,8 @@ describe(
       return { stage, upgrade };
     }
 
-    test("nodes of the previous release", async (context) => {
-      const { stage, upgrade } = (await openRelease(context, previousRelease, 3)) ?? {};
+    test("nodes of 0.2.0", async (context) => {
+      const { stage, upgrade } = (await openRelease(context, releaseWithoutHealth, 3)) ?? {};
       if (stage && upgrade) {
         await using client = new Flotilla({ endpoints: [stage.node("n1").url] });
         await assert.rejects(client.cluster.health(), { code: "upgrade_pending" });
