@@ -180,13 +180,13 @@ export class Router {
     const envelope = { level: this.table.featureLevel, idempotency, command };
     const write = new RoutedWrite(this.#options.window, envelope, encodeForKeys);
     let result = "internal";
-    if (this.#options.majorities.isDiskLow(routed.shard) && mayGrow(command)) {
-      throw diskFull(routed.shard);
-    }
-    if (command.type === "put") {
-      work?.onValue("put", command.value.length);
-    }
     try {
+      if (this.#options.majorities.isDiskLow(routed.shard) && mayGrow(command)) {
+        throw diskFull(routed.shard);
+      }
+      if (command.type === "put") {
+        work?.onValue("put", command.value.length);
+      }
       for (;;) {
         const { value, servedBy } = await this.#retries.run(routed, (leader) =>
           this.#attempts.write(routed, leader, write),

@@ -13,7 +13,7 @@ import { KeyQueues } from "../../server/routing/key-queues.ts";
 import { LocalWrites } from "../../server/routing/local-writes.ts";
 import { Majorities } from "../../server/routing/majorities.ts";
 import { RequestWindow } from "../../server/routing/request-window.ts";
-import { Router } from "../../server/routing/router.ts";
+import { Router, type RouterOptions } from "../../server/routing/router.ts";
 import { systemTimers } from "../../server/base/runtime/timers.ts";
 import { MemoryAccess } from "./memory-access.ts";
 import { change, found } from "../support/maps.ts";
@@ -22,14 +22,15 @@ import { type LoneGroups, n1, n2, n3 } from "./lone-groups.ts";
 const shard = ShardId(1);
 
 export const clock = (): number => performance.now();
-export const majorities = new Majorities({
+export const majorityOptions = {
   nodeId: n1,
   groupOf: () => null,
   isReachable: () => true,
   isDiskLow: () => false,
   clock,
   timers: systemTimers,
-});
+};
+export const majorities = new Majorities(majorityOptions);
 
 export function forwarderTo(send: (to: NodeId, request: ForwardRequest) => void): Forwarder {
   return new Forwarder(systemTimers, majorities.limit, send);
@@ -72,6 +73,7 @@ export function routerOf(
   leaders: LeaderTable,
   forwarder: Forwarder,
   access = new MemoryAccess(),
+  changes: Partial<RouterOptions> = {},
 ): Router {
   const router = new Router({
     nodeId: n1,
@@ -89,6 +91,7 @@ export function routerOf(
     recoveryTerm: () => 0,
     work: null,
     tracing: null,
+    ...changes,
   });
   const map = change(found({ shardCount: 1, tokensPerShard: 1 }));
   router.setTable({
