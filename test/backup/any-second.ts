@@ -9,6 +9,7 @@ import { Etcd3 } from "etcd3";
 import { Flotilla } from "../../client/index.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { credentials, startSeaweed, withoutSeaweed } from "./seaweed.ts";
 import { flotillaWith } from "./shell.ts";
@@ -36,7 +37,7 @@ async function startBucket(context: TestContext, folder: string) {
     forcePathStyle: true,
     credentials: access,
   });
-  await eventually("a bucket", 120_000, () =>
+  await eventually("a bucket", limits.jobMs, () =>
     s3.send(new CreateBucketCommand({ Bucket: "backups" })),
   );
   return {
@@ -69,13 +70,13 @@ async function live(context: TestContext, env: Record<string, string>) {
   const [port, flags] = [await freePorts(3), [`--backup-target=${target}`, "--backup-continuous"]];
   const options = { shards: 3, flags, env, etcdBasePorts: { shop: port } };
   const { cluster, urls } = await startCluster(context, options);
-  await using client = new Flotilla({ endpoints: urls, timeout: "20s" });
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.stepMs });
   const etcd = new Etcd3({ hosts: [0, 1, 2].map((at) => `127.0.0.1:${port + at}`) });
   await client.namespaces.create("shop");
   await Promise.all(accounts.map((key) => client.put(key, "100")));
   await eventually(
     "a point",
-    120_000,
+    limits.settleMs,
     async () => (await client.backupStatus()).continuous?.pointAt ?? null,
   );
   const [fromMs, writes] = [Date.now(), new Array<Write>()];
@@ -97,7 +98,7 @@ async function live(context: TestContext, env: Record<string, string>) {
       await delay(2000);
       await cluster.restart(`n${1 + (round % 3)}`);
       // A second kill before that would end the majority, and with it the segments.
-      await cluster.ready(120_000);
+      await cluster.ready(limits.settleMs);
       const { continuous } = await client.backupStatus();
       context.diagnostic(`the newest point after a restart: ${JSON.stringify(continuous)}`);
       await (round === 1 && client.cluster.addShards(1));

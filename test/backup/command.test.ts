@@ -11,6 +11,7 @@ import { test, type TestContext } from "node:test";
 import { fileURLToPath } from "node:url";
 import { encodeFailure } from "../../storage/backup/records.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { sampleStream } from "./sample.ts";
 
@@ -39,7 +40,11 @@ async function shellWith(context: TestContext, answer: (response: ServerResponse
     return Object.assign(result, { child });
   };
   const begun = (name: string) =>
-    eventually("a data file", 60_000, async () => (await readdir(join(cwd, name)))[0] ?? null);
+    eventually(
+      "a data file",
+      limits.settleMs,
+      async () => (await readdir(join(cwd, name)))[0] ?? null,
+    );
   return { cwd, flotilla, begun };
 }
 

@@ -13,6 +13,7 @@ import { readPassword } from "../../client/cli/documents/credentials.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { freePorts, startCluster, type TestCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { recordsOf } from "./sample.ts";
 
@@ -46,7 +47,12 @@ async function startEtcd(context: TestContext) {
   };
   const put = (key: string | Uint8Array, value: string, lease = "0") =>
     call("kv/put", { key: base64(key), value: base64(value), lease });
-  await eventually("etcd serves", 120_000, () => put("twice", "first"));
+  await eventually(
+    "etcd serves",
+    limits.settleMs,
+    async () => (await fetch(`${url}/health`)).ok || null,
+  );
+  await put("twice", "first");
   await Promise.all(Array.from({ length: 40 }, (_, at) => put(`key/${at}`, `value ${at}`)));
   await Promise.all([leaseId, "7"].map((ID) => call("lease/grant", { ID, TTL: 3600 })));
   await Promise.all([put("twice", "second"), put(Buffer.of(0), ""), put("held", "x", leaseId)]);
@@ -74,7 +80,14 @@ function commandFor({ urls, directory }: TestCluster) {
   const env = { ...process.env, FLOTILLA_CONTEXTS: join(directory, "contexts.json") };
   return (code: number, ...words: string[]) =>
     new Promise<string>((resolve, reject) => {
-      const all = [launcher, ...words, "--endpoints", urls.join(), "--timeout", "60s"];
+      const all = [
+        launcher,
+        ...words,
+        "--endpoints",
+        urls.join(),
+        "--timeout",
+        `${limits.settleMs}ms`,
+      ];
       execFile(process.execPath, all, { env }, (error, stdout, stderr) =>
         (error?.code ?? 0) === code ? resolve(stdout + stderr) : reject(new Error(stdout + stderr)),
       );

@@ -8,6 +8,7 @@ import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 import { flotillaWith } from "./shell.ts";
@@ -15,7 +16,7 @@ import { flotillaWith } from "./shell.ts";
 test("an interrupted restore says what it has left, and its advice helps", async (context) => {
   const cwd = await temporaryDirectory(context);
   const [url = ""] = (await startCluster(context, { nodes: 1, shards: 1 })).urls;
-  await using client = new Flotilla({ endpoints: url, timeout: "60s" });
+  await using client = new Flotilla({ endpoints: url, timeout: limits.settleMs });
   const flotilla = async (line: string) => {
     const { code, stderr } = await flotillaWith(cwd)("-e", url, ...line.split(" "));
     assert.equal(code, 0, stderr);
@@ -36,7 +37,10 @@ test("an interrupted restore says what it has left, and its advice helps", async
     await once(proxy, "listening");
     const endpoint = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
     const words = [join(root, "client/cli/flotilla.mjs"), "-e", endpoint, ...line.split(" ")];
-    const env = { FLOTILLA_CONTEXTS: join(cwd, "contexts.json"), FLOTILLA_TIMEOUT: "60s" };
+    const env = {
+      FLOTILLA_CONTEXTS: join(cwd, "contexts.json"),
+      FLOTILLA_TIMEOUT: `${limits.settleMs}ms`,
+    };
     const child = spawn(process.execPath, words, { cwd, env });
     const [said, ended] = await Promise.all([text(child.stderr), once(child, "close")]);
     proxy.close().closeAllConnections();

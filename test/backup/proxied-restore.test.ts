@@ -8,6 +8,7 @@ import { type BackupRecord, encodeRecords } from "../../storage/backup/records.t
 import { writeBackup } from "../../storage/backup/write.ts";
 import { proxyAddress, startProxy, whyNoProxy } from "../ops/support/proxies.ts";
 import { startCluster } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { sampleRecords } from "./sample.ts";
 import { flotillaWith } from "./shell.ts";
@@ -48,7 +49,7 @@ test("a restore through nginx", { skip }, async (context) => {
   const cwd = await temporaryDirectory(context);
   await writeBackup(await openTarget(join(cwd, "b")), encodeRecords(records()));
   const { urls } = await startCluster(context, { nodes: 1, shards: 2 });
-  await using client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   const through = async (limit: string) => {
     const config = `server { listen ${proxyAddress}; ${limit} location / { proxy_pass ${urls[0]}; } }`;
     return flotillaWith(cwd, { FLOTILLA_ENDPOINTS: await startProxy(context, "nginx", config) });

@@ -20,6 +20,7 @@ import { S3Target } from "../../storage/backup/s3-target.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { raceWriters, recordsOf, sampleRecords, sampleStream, streamWith } from "./sample.ts";
 import { credentials, startGateway, startSeaweed, withoutSeaweed } from "./seaweed.ts";
@@ -53,10 +54,14 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
   configure(folder, variables);
   const client = await createS3Client();
   const put = (Key: string) => client.send(new PutObjectCommand({ Bucket, Key, Body: "x" }));
-  await eventually("a bucket", 120_000, () => client.send(new CreateBucketCommand({ Bucket })));
+  await eventually("a bucket", limits.jobMs, () =>
+    client.send(new CreateBucketCommand({ Bucket })),
+  );
   // A client has a quota of retries, which this wait must not take from the tests.
-  const early = await openTarget(`s3://${Bucket}/flotilla/first`);
-  await eventually("a volume", 120_000, () => writeBackup(early, sampleStream(1)));
+  const early = await createS3Client();
+  const probe = { Bucket, Key: "probe", Body: "x" };
+  await eventually("a volume", limits.jobMs, () => early.send(new PutObjectCommand(probe)));
+  await writeBackup(await openTarget(`s3://${Bucket}/flotilla/first`), sampleStream(1));
   const root = await openTarget(`s3://${Bucket}/flotilla`);
   const count = (pattern: RegExp) => gateway.requests.filter((line) => pattern.test(line)).length;
   context.beforeEach(() => {
@@ -128,7 +133,7 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
     const target = root.below("restored");
     await writeBackup(target, sampleStream(5), { key: await readKeyFile(keyFile) });
     const { urls } = await startCluster(inner, { nodes: 1, shards: 2 });
-    await using cluster = new Flotilla({ endpoints: urls, timeout: "60s" });
+    await using cluster = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
     const command = [launcher, `--endpoints=${urls.join()}`, "restore", target.name];
     const restore = (...flags: string[]) => run(process.execPath, [...command, ...flags]);
     await assert.rejects(restore(), /encrypted backup: give its key file/);
@@ -217,17 +222,17 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
       await using cluster = new Flotilla({ endpoints: urls });
       const failure = await eventually(
         "a failure",
-        120_000,
+        limits.settleMs,
         async () => (await cluster.backupStatus()).lastFailure,
       );
       assert.match(failure.reason, /S3 server cannot be reached/);
       gateway.decide = () => "pass";
       const first = await eventually(
         "a backup",
-        120_000,
+        limits.settleMs,
         async () => (await cluster.backupStatus()).lastBackup,
       );
-      await eventually("retention", 120_000, async () => {
+      await eventually("retention", limits.settleMs, async () => {
         const names = (await listBackups(target)).map((backup) => backup.target.name);
         return names.length > 0 && !names.includes(first.target) ? true : null;
       });

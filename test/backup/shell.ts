@@ -1,6 +1,7 @@
 import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { limits } from "../support/limits.ts";
 
 const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 
@@ -8,7 +9,7 @@ const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.m
 export function flotillaWith(cwd: string, variables: Readonly<Record<string, string>> = {}) {
   const env = {
     FLOTILLA_CONTEXTS: join(cwd, "contexts.json"),
-    FLOTILLA_TIMEOUT: "60s",
+    FLOTILLA_TIMEOUT: `${limits.settleMs}ms`,
     ...variables,
   };
   return (...words: string[]) =>

@@ -6,11 +6,12 @@ import { Flotilla } from "../../client/index.ts";
 import { decodeRecords } from "../../storage/backup/records.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 test("a backup waits for its target longer than other answers wait for a client", async (context) => {
   const flags = ["--headers-timeout-ms=3000", "--body-timeout-ms=3000"];
   const { urls } = await startCluster(context, { nodes: 1, shards: 1, flags });
-  await using client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   // More than the buffers of a connection hold.
   const count = 40;
   for (let at = 0; at < count; at++) {
@@ -25,7 +26,7 @@ test("a backup waits for its target longer than other answers wait for a client"
   const [answer] = (await once(other, "response")) as [IncomingMessage];
   answer.on("error", () => {});
   assert.equal(answer.statusCode, 200);
-  await eventually("a disconnected client", 120_000, async () => {
+  await eventually("a disconnected client", limits.settleMs, async () => {
     const metrics = await (await fetch(`${urls[0]}/metrics`)).text();
     return /^flotilla_\w+\{reason="stalled"\} [1-9]/m.test(metrics) ? true : null;
   });

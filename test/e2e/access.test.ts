@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { startCluster } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 
 const firstToken = "the first administrator's token, 32+".replaceAll(/[ ,']/g, "-");
 const writersPerUser = 2;
@@ -134,7 +135,7 @@ async function recoverAdministrator(secured: Secured): Promise<void> {
   flags.pop();
   await cluster.restart("n2");
   await cluster.restart("n3");
-  await cluster.ready(60_000);
+  await cluster.ready(limits.settleMs);
   for (const each of urls) {
     assert.equal((await call(null, `${each}/v1/kv/a`)).status, 401);
     assert.equal((await call(root, `${each}/v1/kv/a`)).status, 404);

@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setTimeout as delay } from "node:timers/promises";
+import { getJson } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 test("a cluster whose addresses have all changed comes back and records the new ones", async (context) => {
   const before = await startCluster(context, { shards: 2 });
@@ -17,20 +19,10 @@ test("a cluster whose addresses have all changed comes back and records the new 
     wanted,
     before.cluster.nodes.map(({ peer }) => peer),
   );
-  const deadline = performance.now() + 15_000;
-  for (let seen: unknown; ; await delay(50)) {
-    const { nodes } = (await (await fetch(`${url}/v1/cluster`)).json()) as {
-      nodes: { peer_address: string }[];
-    };
-    seen = nodes.map((node) => node.peer_address);
-    if (JSON.stringify(seen) === JSON.stringify(wanted)) {
-      break;
-    }
-    assert.ok(
-      performance.now() < deadline,
-      `the cluster map still has the addresses ${JSON.stringify(seen)}`,
-    );
-  }
+  await eventually("the new addresses in the cluster map", limits.stepMs, async () => {
+    const { nodes } = await getJson<{ nodes: { peer_address: string }[] }>(`${url}/v1/cluster`);
+    return nodes.map((node) => node.peer_address).join() === wanted.join() || null;
+  });
   // Stop the second cluster now, because the cleanup of the first cluster removes the directory
   // that both clusters use.
   await after.cluster.stopAll();

@@ -4,6 +4,7 @@ import { Flotilla, NotDoneError } from "../../client/index.ts";
 import { type BackupRecord, decodeRecords } from "../../storage/backup/records.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 const text = (bytes: Uint8Array | null) => bytes && Buffer.from(bytes).toString();
 const large = 48;
@@ -22,7 +23,7 @@ test("POST /v1/backups", async (context) => {
   assert.ok(first && second && third);
   await using client = new Flotilla({
     endpoints: cluster.nodes.map(({ url }) => url),
-    timeout: "60s",
+    timeout: limits.settleMs,
   });
   const post = (url: string, signal?: AbortSignal) =>
     fetch(`${url}/v1/backups`, { method: "POST", signal: signal ?? null });
@@ -66,10 +67,11 @@ test("POST /v1/backups", async (context) => {
       assert.equal(unread.status, 200);
       assert.match(await (await post(third.url)).text(), /"code":"backup_running"/);
       leaving.abort();
-      await eventually("the end of the backup", 30_000, async () => {
+      const failed = await eventually("the end of the backup", limits.stepMs, async () => {
         const metrics = await (await fetch(`${third.url}/metrics`)).text();
-        assert.match(metrics, /^flotilla_backup_reads_total\{.*result="failed".*\} 1$/m);
+        return /^flotilla_backup_reads_total\{.*result="failed".*\} ([1-9]\d*)$/m.exec(metrics);
       });
+      assert.equal(failed[1], "1");
     },
   );
 

@@ -1,13 +1,14 @@
 import assert from "node:assert/strict";
-import { access } from "node:fs/promises";
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { setTimeout as delay } from "node:timers/promises";
 import { fileKinds, type FileKind, flipBit } from "../support/bit-flip.ts";
 import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
 import { Client, pathOf } from "../support/client.ts";
 import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 /**
  * Number of bits to flip. Each flip is on the disk of a stopped node, and the three nodes take
@@ -44,7 +45,7 @@ test(`a flipped bit on a stopped node's disk changes no key, is reported and hea
   let reported = 0;
   for (let flip = 0; flip < flips; flip += 1) {
     const { id } = cluster.nodes[flip % 3] ?? { id: "" };
-    await cluster.ready(60_000);
+    await cluster.ready(limits.settleMs);
     await cluster.stop(id);
     await write(flip + 1, `key-${random.range(0, keyCount)}`, `written without ${id}`);
     const kind = kindOf(flip, random);
@@ -55,7 +56,7 @@ test(`a flipped bit on a stopped node's disk changes no key, is reported and hea
     );
     told.length = 0;
     await cluster.restart(id);
-    await cluster.ready(60_000);
+    await cluster.ready(limits.settleMs);
 
     for (const node of urls.keys()) {
       await inGroups([...values], async ([key, value]) => {
@@ -90,14 +91,9 @@ async function inGroups<T>(all: readonly T[], visit: (item: T) => Promise<void>)
 }
 
 async function untilGone(path: string): Promise<void> {
-  const deadline = performance.now() + 30_000;
-  while (
-    await access(path).then(
-      () => true,
-      () => false,
-    )
-  ) {
-    assert.ok(performance.now() < deadline, `${path} still exists: some replica has not recovered`);
-    await delay(20);
-  }
+  await eventually(
+    `the repair that removes ${path}`,
+    limits.settleMs,
+    async () => !existsSync(path) || null,
+  );
 }

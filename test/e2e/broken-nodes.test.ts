@@ -6,17 +6,16 @@ import { Client, documentOf, pathOf } from "../support/client.ts";
 import { clusterSeenBy, isReady, keyOfEachShard } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { isFullRun, limits } from "../support/limits.ts";
 
-// FREEZES=5 SECONDS=10 freezes every node for ten seconds, and demands answers within 2 s, and
-// within 1 s from shards that have lost their majority. The ordinary run is shorter and allows for
-// a busy machine.
+// The full run demands answers within 2 s, and within 1 s from shards that have lost their
+// majority. Other runs allow for a busy machine. FREEZES=5 SECONDS=10 freezes every node for 10 s.
 const freezes = Number(process.env["FREEZES"] ?? 1);
 const frozenMs = 1000 * Number(process.env["SECONDS"] ?? 3);
-const isMeasurement = process.env["FREEZES"] !== undefined;
 /** Limit for requests while a node is frozen. */
-const slowestMaxMs = isMeasurement ? 2000 : 5000;
+const slowestMaxMs = isFullRun ? 2000 : 5000;
 /** Limit for requests after nodes have died, including requests to shards without a majority. */
-const answerMaxMs = isMeasurement ? 1000 : 5000;
+const answerMaxMs = isFullRun ? 1000 : 5000;
 const pauseMs = 50;
 
 /** The duration of the slowest request, the number of requests, and the failed requests. */
@@ -85,7 +84,7 @@ async function freezeEach(context: TestContext, cluster: LocalCluster, keys: rea
 
 /** Waits until all nodes report the same leader for each shard. */
 async function everyNodeKnowsLeaders(nodes: readonly LocalNode[]): Promise<void> {
-  await eventually("every node knows all leaders", 30_000, async () => {
+  await eventually("every node knows all leaders", limits.settleMs, async () => {
     const views = await Promise.all(nodes.map(({ url }) => clusterSeenBy(url)));
     const leaders = views.map(({ shards }) => shards.map(({ leader }) => leader).join());
     const areKnown = views.every(({ shards }) => shards.every(({ leader }) => leader !== null));
@@ -111,7 +110,7 @@ test("five nodes stay correct and available while some are paused or dead", asyn
     voters.filter((voter) => dead.includes(voter));
   const lost = shards.filter((shard) => missingOf(shard).length >= 2).map(({ shard }) => shard);
   assert.ok(lost.length > 0 && lost.length < shards.length, JSON.stringify(shards));
-  await eventually("the node reports the lost shards", 20_000, async () => {
+  await eventually("the node reports the lost shards", limits.settleMs, async () => {
     const view = await clusterSeenBy(last.url);
     const led = view.shards.filter(({ leader }) => leader !== null && !dead.includes(leader));
     const unknown = view.shards.filter(({ leader }) => leader === null);
@@ -119,7 +118,7 @@ test("five nodes stay correct and available while some are paused or dead", asyn
     return (isTrue && led.length + unknown.length === shards.length) || null;
   });
   // A shard is reported as long as it is in the cluster map, even if all of its replicas are dead.
-  await eventually("the metrics list the lost shards", 20_000, async () => {
+  await eventually("the metrics list the lost shards", limits.settleMs, async () => {
     const { text } = await new Client([last.url]).send(0, "/metrics");
     const named = text.matchAll(/^flotilla_shard_leaderless\{shard="(\d+)"\} 1$/gm);
     return [...named].map(([, shard]) => shard).join() === lost.join() || null;

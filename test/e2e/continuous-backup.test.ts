@@ -22,9 +22,9 @@ import { Flotilla } from "../../client/index.ts";
 import { flotillaWith } from "../backup/shell.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { root } from "../tiers.ts";
 
-const patienceMs = 60_000;
 /** With `FLOTILLA_UNDO_KEYS=10000`, this is the figure of the manual. */
 const keyCount = Number(process.env["FLOTILLA_UNDO_KEYS"] ?? 300);
 const large = randomBytes(3 * 2 ** 20);
@@ -34,7 +34,7 @@ async function startNode(context: TestContext, shards: number, flags: readonly s
   const port = await freePorts(1);
   const options = { nodes: 1, shards, replicationFactor: 1, flags, etcdBasePorts: { shop: port } };
   const { cluster, urls } = await startCluster(context, options);
-  const client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  const client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   const etcd = new Etcd3({ hosts: `127.0.0.1:${port}` });
   context.after(() => (etcd.close(), client.close()));
   return { cluster, client, etcd, url: urls.join(), endpoints: `--endpoints=${urls.join()}` };
@@ -65,7 +65,7 @@ async function startSource(context: TestContext) {
   /** Waits until the present state is in the target. Returns a moment that has this state. */
   const archived = async () => {
     const at = new Date(Date.now() + 5);
-    await eventually("a newer point", patienceMs, async () => {
+    await eventually("a newer point", limits.settleMs, async () => {
       const { continuous } = await node.client.backupStatus();
       return continuous?.pointAt && continuous.pointAt > at ? true : null;
     });
@@ -182,7 +182,7 @@ test("With continuous backup,", async (context) => {
       await delay(1500);
       return first === JSON.stringify([await stored(), await applied()]) || null;
     };
-    await eventually("seven intervals without an entry or a file", 30_000, isQuiet);
+    await eventually("seven intervals without an entry or a file", limits.settleMs, isQuiet);
   });
 
   await context.test("a watch resumes after the restart of all nodes", async () => {
@@ -193,7 +193,7 @@ test("With continuous backup,", async (context) => {
     await delay(1500);
     await source.cluster.stop("n1");
     await source.cluster.restart("n1");
-    await source.cluster.ready(patienceMs);
+    await source.cluster.ready(limits.settleMs);
     for await (const event of client.watch({ prefix: "w/", after: position })) {
       if (event.type !== "synced") {
         assert.equal(event.type === "put" && event.entry.text(), "missed");
@@ -225,7 +225,7 @@ function startFollower(
   const catchesUp = async () => {
     const at = new Date().toISOString();
     await source.client.put("mark", at);
-    await eventually("the standby catches up", patienceMs, async () => {
+    await eventually("the standby catches up", limits.settleMs, async () => {
       const newest = [...said.matchAll(/"point_at":"(.*?)"/g)].at(-1)?.[1] ?? "";
       return newest > at ? true : Promise.reject(new Error(said));
     });
@@ -262,7 +262,7 @@ test("a standby follows through restarts and a gap, and is promoted", async (con
   await Promise.all([client.delete("gone"), source.etcd.delete().key("gone")]);
   await Promise.all([client.put("film", large), source.etcd.put("price").value("1")]);
   await standby.cluster.restart("n1");
-  await eventually("the node listens", patienceMs, async () =>
+  await eventually("the node listens", limits.settleMs, async () =>
     (await fetch(`${standby.url}/v1/cluster`)).ok ? true : null,
   );
   const second = follow();
@@ -285,7 +285,7 @@ test("a refused promotion says that it has ended the follower", async (context) 
   const { flotilla, endpoints } = source;
   await flotilla(0, endpoints, "user", "put", "ann", "admin");
   const [token] = /flt_\S+/.exec(await flotilla(0, endpoints, "token", "create", "ann")) ?? [];
-  await using client = new Flotilla({ endpoints: source.url, token, timeout: "60s" });
+  await using client = new Flotilla({ endpoints: source.url, token, timeout: limits.settleMs });
   const follower = startFollower(context, { ...source, client }, standby.endpoints);
   await follower.catchesUp();
   const refusal = await flotilla(1, standby.endpoints, "promote");

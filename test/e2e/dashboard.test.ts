@@ -8,16 +8,16 @@ import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
 import { busiestLeader, clusterSeenBy } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
+import { isFullRun, limits } from "../support/limits.ts";
 
 const reason = await whyNoProgram("chromium");
 if (reason !== null) {
   console.log(`the tests with a real browser are skipped: ${reason}`);
 }
 
-const livenessMs = 30_000;
-// QUIET=1 demands that the page shows a killed node within a second, and the new leaders of its
-// shards within two seconds. The ordinary run allows for a busy machine.
-const patience = process.env["QUIET"] === undefined ? 8 : 1;
+// The full run demands that the page shows a killed node within a second, and the new leaders of
+// its shards within two seconds. Other runs allow for a busy machine.
+const patience = isFullRun ? 1 : 8;
 const views = ["", "keys", "locks", "backups", "requests"];
 const checker = readFileSync(createRequire(import.meta.url).resolve("axe-core"), "utf8");
 
@@ -40,7 +40,7 @@ describe("the dashboard in a browser", { skip: reason ?? false }, () => {
   async function open(url: string, width = 1300, colorScheme: "light" | "dark" = "light") {
     const context = await browser.newContext({ viewport: { width, height: 900 }, colorScheme });
     const page = await context.newPage();
-    page.setDefaultTimeout(livenessMs);
+    page.setDefaultTimeout(limits.settleMs);
     const complaints: string[] = [];
     page.on("pageerror", (error) => complaints.push(error.message));
     page.on("console", (message) => {

@@ -4,18 +4,36 @@ import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
 import { describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
+import { clusterSeenBy } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { startServer } from "../server/support.ts";
 
 const root = new URL("../../", import.meta.url);
-const commandMaxMs = 60_000;
 /** Commands that show what one node knows now. It may lack the last change, or a new leader. */
 const viewsOfOneNode = [
   /^curl .*consistency=stale/,
   /^curl '?localhost:\d+\/v1\/(users\/\w+$|backups$|nodes\/can-stop|cluster\/ring\/)/,
   /^npx flotilla user show /,
 ];
+
+/** The texts before the numbers that depend on earlier pages, on elections or on the time. */
+const beforeVarying = [
+  /"revision":"|ETag: "|at revision |"token":"|"epoch":"/,
+  // The ids of jobs, of tokens (also in their table) and of events.
+  /"job_id":|"id":"|EXPIRES\n|\nid: (?:\d+-)?/,
+  // The ids of new shards follow those of the namespaces.
+  /"add_shards".*"shards":\[(?:\d+,)*|"to_shard":/,
+  /"epoch":"\d+","leader":"n/,
+  /Flotilla-Staleness-Ms: /,
+  // The sizes of a backup, and of an answer that contains a revision.
+  /^200, |"body_bytes":/,
+];
+const varyingNumber = new RegExp(
+  `(?<=${beforeVarying.map(({ source }) => source).join("|")})\\d+`,
+  "g",
+);
 
 /** A command on a page, and the output that the page shows for it. */
 interface Example {
@@ -50,13 +68,25 @@ function examplesOf(page: string): readonly Example[] {
 }
 
 /**
- * Returns the expression for an expected output. `…` stands for any text. Each number is a group,
- * because numbers may differ: revisions, for example, depend on earlier changes of the shard.
+ * Returns the expression for an expected output. `…` stands for any text. Each number that may vary
+ * is a group, and all other numbers must be the same.
  */
 function patternOf(output: string): RegExp {
   const escape = (text: string): string => text.replaceAll(/[\\^$.*+?()[\]{}|]/g, "\\$&");
-  const parts = output.split("…").map((part) => part.split(/\d+/).map(escape).join("(\\d+)"));
-  return new RegExp(`^${parts.join("[^]*")}$`);
+  const parts = output.split(varyingNumber).map((part) => escape(part).replaceAll("…", "[^]*"));
+  return new RegExp(`^${parts.join("(\\d+)")}$`);
+}
+
+/** Waits until all nodes know the same leaders, and have applied the same entries. */
+async function nodesAgree(urls: readonly string[]): Promise<void> {
+  await eventually("all nodes agree", limits.settleMs, async () => {
+    const views = await Promise.all(urls.map(clusterSeenBy));
+    const states = views.map(({ shards }) =>
+      shards.map(({ leader, local }) => `${leader} ${local?.applied_index}`).join(),
+    );
+    const areLed = views.every(({ shards }) => shards.every(({ leader }) => leader !== null));
+    return (areLed && new Set(states).size === 1) || null;
+  });
 }
 
 /**
@@ -69,7 +99,7 @@ async function run(command: string, expected: RegExp, nodes: string): Promise<st
     cwd: fileURLToPath(root),
     env: { ...process.env, FLOTILLA_ENDPOINTS: nodes },
     stdio: ["ignore", "pipe", "ignore"],
-    timeout: commandMaxMs,
+    timeout: limits.settleMs,
   });
   let output = "";
   child.stdout.setEncoding("utf8").on("data", (text: string) => {
@@ -98,14 +128,12 @@ async function follow(page: string, urls: readonly string[]): Promise<void> {
       // npx costs far more than the command. It stays where it must pass on a `--`.
       .replace(/npx flotilla(?!.* -- )/, "client/cli/flotilla.mjs");
     const expected = patternOf(output);
-    const check = async (): Promise<string> => {
-      const text = await run(here, expected, addresses.join());
-      assert.match(text, expected, `${page}: ${command}\n${text}`);
-      return text;
-    };
-    const mayLag = viewsOfOneNode.some((view) => view.test(command));
-    const actual = await (mayLag ? eventually("the output", 10_000, check) : check());
-    const numbers = output.split("…").flatMap((part) => part.match(/\d+/g) ?? []);
+    if (viewsOfOneNode.some((view) => view.test(command))) {
+      await nodesAgree(urls);
+    }
+    const actual = await run(here, expected, addresses.join());
+    assert.match(actual, expected, `${page}: ${command}\n${actual}`);
+    const numbers = output.match(varyingNumber) ?? [];
     const [, ...found] = expected.exec(actual) ?? [];
     numbers.forEach((shown, at) => printed.set(shown, found[at] ?? shown));
   }

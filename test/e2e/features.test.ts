@@ -4,7 +4,8 @@ import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { Client, documentOf, pathOf, type Answer, type Request } from "../support/client.ts";
 import { eventually } from "../support/eventually.ts";
 import { readEvents, type SseEvent } from "../support/sse.ts";
-import { startCluster, startMaxMs } from "../support/cluster.ts";
+import { startCluster } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 
 /** Enough keys to cover several shards. */
 const manyKeys = Array.from({ length: 40 }, (_, at) => `many/${at}`);
@@ -338,7 +339,7 @@ async function idempotency(client: Client, cluster: LocalCluster): Promise<void>
   });
   assert.deepEqual([mismatch.status, documentOf(mismatch)["code"]], [422, "idempotency_mismatch"]);
 
-  const leader = await eventually("n1 knows the leader", 30_000, async () => {
+  const leader = await eventually("n1 knows the leader", limits.settleMs, async () => {
     const where = await client.send(0, `/v1/cluster/ring/${encodeURIComponent("{i}")}`);
     return documentOf(where)["leader"] as string | null;
   });
@@ -351,7 +352,7 @@ async function idempotency(client: Client, cluster: LocalCluster): Promise<void>
   const ids = cluster.nodes.map(({ id }) => id);
   await Promise.all(ids.filter((id) => id !== leader).map((id) => cluster.kill(id)));
   await Promise.all(ids.map((id) => cluster.restart(id)));
-  await cluster.ready(startMaxMs);
+  await cluster.ready(limits.settleMs);
   for (const node of [0, 1, 2]) {
     await replay(node, "after all nodes were killed");
     assert.equal((await client.get(node, "{i}count")).text, "5");

@@ -5,7 +5,8 @@ import { test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
-import { startProcesses, startMaxMs } from "../support/cluster.ts";
+import { startProcesses } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 
 const runs = Number(process.env["RUNS"] ?? 3);
 
@@ -35,7 +36,7 @@ for (let run = 0; run < runs; run++) {
     await cluster.restart(id);
     const what = `${id} was wiped after ${wipedMs.toFixed(0)} ms`;
     context.diagnostic(what);
-    await cluster.ready(startMaxMs).catch((error: unknown) => {
+    await cluster.ready(limits.settleMs).catch((error: unknown) => {
       assert.fail(`${what}: ${String(error)}\n${lines.join("\n")}`);
     });
     const seen = await Promise.all(

@@ -9,6 +9,7 @@ import { verifyBackup } from "../../storage/backup/read.ts";
 import { flotillaWith } from "../backup/shell.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { onSmallDisk, whyNoSmallDisk } from "../support/small-disk.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
@@ -22,10 +23,16 @@ test("backups on a small disk", { skip }, async (context) => {
     ...{ nodes: 1, shards: 2, flags },
     ...onSmallDisk,
   });
-  await using client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   const flotilla = flotillaWith(other, { FLOTILLA_ENDPOINTS: urls.join() });
   const put = (key: string, body: Uint8Array) =>
     fetch(`${urls[0]}/v1/kv/${key}`, { method: "PUT", body });
+  /** Runs `flotilla backup`. A node refuses it while it takes a scheduled backup. */
+  const backUp = (target: string) =>
+    eventually("a moment between two scheduled backups", limits.settleMs, async () => {
+      const result = await flotilla("backup", target);
+      return result.stderr.includes("is taking the backup") ? null : result;
+    });
   const filler = join(directory, "filler");
   const leaveFree = async (bytes: number) => {
     const { bavail, bsize } = await statfs(directory);
@@ -44,7 +51,7 @@ test("backups on a small disk", { skip }, async (context) => {
   assert.equal((await flotilla("user", "put", "ada", "readers")).code, 0);
   const contents = { keys: 1, namespaces: 1, users: 1, roles: 1 };
   await leaveFree(6 * MiB);
-  await eventually("507", 60_000, async () => {
+  await eventually("507", limits.settleMs, async () => {
     const { status } = await put("probe", Buffer.of(1));
     await client.delete("probe");
     return status === 507 || null;
@@ -52,12 +59,9 @@ test("backups on a small disk", { skip }, async (context) => {
 
   await context.test("the command and the schedule save everything to another disk", async () => {
     const sinceMs = Date.now();
-    await eventually("a moment between two scheduled backups", 60_000, async () => {
-      const { code, stderr } = await flotilla("backup", "by-hand");
-      assert.ok(code === 0 || stderr.includes("is taking the backup"), stderr);
-      return code === 0 || null;
-    });
-    const scheduled = await eventually("a scheduled backup", 60_000, async () => {
+    const { code, stderr } = await backUp("by-hand");
+    assert.equal(code, 0, stderr);
+    const scheduled = await eventually("a scheduled backup", limits.settleMs, async () => {
       const { lastVerified } = await client.backupStatus();
       return Number(lastVerified?.at) > sinceMs ? lastVerified : null;
     });
@@ -71,10 +75,7 @@ test("backups on a small disk", { skip }, async (context) => {
 
   await context.test("a backup that does not fit beside the node leaves it running", async () => {
     await leaveFree(6 * MiB);
-    const stderr = await eventually("a moment between two scheduled backups", 60_000, async () => {
-      const { stderr } = await flotilla("backup", join(directory, "beside"));
-      return stderr.includes("is taking the backup") ? null : stderr;
-    });
+    const { stderr } = await backUp(join(directory, "beside"));
     assert.match(stderr, /no space left on device, except the last 4.0 MiB.*\nNo backup was/);
     assert.ok(!(await readdir(directory)).includes("beside"));
     assert.equal((await client.get("clip"))?.value.length, 5 * MiB);
@@ -84,14 +85,19 @@ test("backups on a small disk", { skip }, async (context) => {
     await cluster.kill("n1");
     await leaveFree(0);
     await cluster.restart("n1");
-    const backupThat = (what: string, isWanted: (output: string) => boolean) =>
-      eventually(what, 60_000, async () => {
-        const { stdout, stderr } = await flotilla("backup", crypto.randomUUID());
-        return isWanted(stdout + stderr) || Promise.reject(new Error(stderr));
-      });
-    await backupThat("a backup", (output) => output.includes("1 key, "));
+    await cluster.ready(limits.settleMs);
+    const taken = await backUp("full");
+    assert.match(taken.stdout, /1 key, /, taken.stderr);
     await leaveFree(10 * MiB);
-    await backupThat("a refusal", (output) => output.includes("could stop the node"));
+    const refused = await eventually(
+      "the node notices the lost space",
+      limits.settleMs,
+      async () => {
+        const result = await backUp(crypto.randomUUID());
+        return result.code === 0 ? null : result;
+      },
+    );
+    assert.match(refused.stderr, /could stop the node/);
     assert.equal((await client.get("clip"))?.value.length, 5 * MiB);
   });
 });

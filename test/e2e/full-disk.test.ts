@@ -5,8 +5,9 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { spaceLimits } from "../../storage/directory/disk-space.ts";
 import { Client, documentOf } from "../support/client.ts";
-import { startCluster, startMaxMs } from "../support/cluster.ts";
+import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { onSmallDisk, whyNoSmallDisk } from "../support/small-disk.ts";
 
 const valueBytes = 64 * 1024;
@@ -56,16 +57,20 @@ test("a node whose disk is filled by writes keeps its promises and recovers", as
   context.diagnostic(`${stored.length} values of ${valueBytes} bytes fit`);
   await checkAll(stored);
 
-  await eventually("a compaction has returned the space of the reserve", 60_000, async () => {
-    const reserve = await stat(join(directory, "n1", "reserve")).catch(() => null);
-    return reserve?.size === spaceLimits(64 * 1024 * 1024).reserveBytes ? true : null;
-  });
+  await eventually(
+    "a compaction has returned the space of the reserve",
+    limits.settleMs,
+    async () => {
+      const reserve = await stat(join(directory, "n1", "reserve")).catch(() => null);
+      return reserve?.size === spaceLimits(64 * 1024 * 1024).reserveBytes ? true : null;
+    },
+  );
   await cluster.kill("n1");
   const { bavail, bsize } = await statfs(directory);
   const filler = join(directory, "filler");
   await writeFile(filler, Buffer.alloc(bavail * bsize));
   await cluster.restart("n1");
-  await cluster.ready(startMaxMs);
+  await cluster.ready(limits.settleMs);
   await checkAll(stored);
   assert.equal((await client.put(0, "key-0", valueOf(0))).status, 507, "the disk is still full");
 
@@ -75,7 +80,7 @@ test("a node whose disk is filled by writes keeps its promises and recovers", as
     assert.ok(status < 300, `${status} ${text}`);
   }
   await rm(filler);
-  await eventually("writes resume", 60_000, async () => {
+  await eventually("writes resume", limits.settleMs, async () => {
     const { status } = await client.put(0, "new", "value");
     return status === 201 ? status : null;
   });

@@ -7,9 +7,8 @@ import openapiTS, { astToString } from "openapi-typescript";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
 import { runWell } from "../ops/support/run.ts";
 import { startCluster } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
-
-const timeoutMs = 60_000;
 
 /** Both programs store, read and list a key, and acquire a lock. Then they print what they got. */
 const typescriptProgram = `
@@ -90,16 +89,16 @@ test("a client that was generated from /openapi.json puts, gets, lists and locks
     const options = "--noEmit --strict --skipLibCheck --allowImportingTsExtensions --target es2024";
     const modes = "--module nodenext --types node";
     const args = [...`${options} ${modes}`.split(" "), "program.ts"];
-    await runWell(join(modules, ".bin/tsc"), args, { cwd: directory, timeoutMs });
+    await runWell(join(modules, ".bin/tsc"), args, { cwd: directory, timeoutMs: limits.jobMs });
     const printed = await runWell(process.execPath, ["program.ts", url], {
       cwd: directory,
-      timeoutMs,
+      timeoutMs: limits.jobMs,
     });
     assert.deepEqual(JSON.parse(printed), expected("ts"));
   });
 
   await context.test("in Perl", { skip: noPerlClient ?? false }, async () => {
-    const printed = await runWell("perl", ["-e", perlProgram, url], { timeoutMs });
+    const printed = await runWell("perl", ["-e", perlProgram, url], { timeoutMs: limits.jobMs });
     assert.deepEqual(JSON.parse(printed), expected("perl"));
   });
 });

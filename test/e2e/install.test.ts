@@ -10,6 +10,7 @@ import { run, runWell } from "../ops/support/run.ts";
 import { isReady } from "../support/cluster-view.ts";
 import { freePorts } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import {
   emptyProject,
   nodeOfVersion,
@@ -20,7 +21,6 @@ import {
 } from "../support/packages.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
-const timeoutMs = 120_000;
 const npmScripts = /npm (start|run|ci)\b/;
 
 /** An installed command, and the shell in which a user types it. */
@@ -30,7 +30,7 @@ interface Installation {
   readonly env: NodeJS.ProcessEnv;
 }
 
-test("Flotilla works outside of its repository", { timeout: 1_500_000 }, async (context) => {
+test("Flotilla works outside of its repository", { timeout: 8 * limits.jobMs }, async (context) => {
   const folder = await temporaryDirectory(context);
   const clone = await commitWorkingFiles(join(folder, "clone"));
   const sources = { "a git URL": `git+${pathToFileURL(clone).href}` };
@@ -59,7 +59,8 @@ test("Flotilla works outside of its repository", { timeout: 1_500_000 }, async (
 
 /** Creates a repository with the files of this checkout, also those that are not committed. */
 async function commitWorkingFiles(clone: string): Promise<string> {
-  const git = (cwd: string, ...args: string[]) => runWell("git", args, { cwd, timeoutMs });
+  const git = (cwd: string, ...args: string[]) =>
+    runWell("git", args, { cwd, timeoutMs: limits.jobMs });
   const listed = await git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard");
   for (const file of listed.split("\0").filter((each) => each && existsSync(join(root, each)))) {
     await cp(join(root, file), join(clone, file));
@@ -72,7 +73,7 @@ async function commitWorkingFiles(clone: string): Promise<string> {
 }
 
 function invoke({ command, cwd, env }: Installation, ...args: readonly string[]): Promise<string> {
-  return runWell(command, args, { cwd, env, timeoutMs });
+  return runWell(command, args, { cwd, env, timeoutMs: limits.jobMs });
 }
 
 /** Starts a command that runs until the end of the test. Returns a function for its output. */
@@ -108,14 +109,18 @@ async function tryEverything(context: TestContext, flotilla: Installation): Prom
   const dev = serve(context, flotilla, ["dev", "--nodes=1", "--shards=1", ...devPorts]);
   const ports = [`--http-port=${port}`, `--peer-port=${port + 1}`];
   const node = serve(context, flotilla, ["start", "--data=data", "--shards=1", ...ports]);
-  await eventually("the welcome of dev", timeoutMs, async () => dev().includes("More:") || null);
+  await eventually(
+    "the welcome of dev",
+    limits.settleMs,
+    async () => dev().includes("More:") || null,
+  );
   assert.match(dev(), /Kill a node: +flotilla dev kill n1\n/);
   assert.equal(await invoke(flotilla, "dev", "kill", "n1"), "n1: done\n");
 
   const url = `http://127.0.0.1:${port}`;
   await eventually(
     "a node",
-    timeoutMs,
+    limits.settleMs,
     async () => (node() !== "" && (await isReady(url))) || null,
   );
   await invoke(flotilla, "put", "greeting", "hello", "--endpoints", url);
@@ -148,7 +153,10 @@ async function tryImport({ cwd, env }: Installation, url: string): Promise<void>
     console.log((await client.get("imported")).text());
     await client.close();`;
   await writeFile(join(cwd, "program.js"), program);
-  assert.equal(await runWell("node", ["program.js", url], { cwd, env, timeoutMs }), "stored\n");
+  assert.equal(
+    await runWell("node", ["program.js", url], { cwd, env, timeoutMs: limits.jobMs }),
+    "stored\n",
+  );
 }
 
 /** On Node.js 20, the client and the command work, and the other programs say what they need. */
@@ -162,7 +170,11 @@ async function tryOldNode(flotilla: Installation, url: string): Promise<void> {
   await invoke(connected, "backup", "backup");
   assert.match(await invoke(connected, "verify", "backup"), /complete and intact/);
   assert.match(await invoke(connected, "lock", "l", "--", command, "get", "greeting"), /^hello/);
-  const { code, stderr } = await run(command, ["dev"], { cwd, env: flotilla.env, timeoutMs });
+  const { code, stderr } = await run(command, ["dev"], {
+    cwd,
+    env: flotilla.env,
+    timeoutMs: limits.jobMs,
+  });
   assert.equal(code, 1);
   assert.match(stderr, /needs Node\.js 22.* this is v20\..*npx --package node@24/);
 }

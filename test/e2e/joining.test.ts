@@ -9,6 +9,7 @@ import { Client } from "../support/client.ts";
 import { clusterSeenBy, getJson } from "../support/cluster-view.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { Writers } from "../support/writers.ts";
 
 const mainFile = fileURLToPath(new URL("../../server/main.ts", import.meta.url));
@@ -30,10 +31,10 @@ async function startUnnamed(context: TestContext, flags: readonly string[]): Pro
   const end = () => endChild(child, "SIGTERM");
   context.after(end);
   const url = `http://127.0.0.1:${port}`;
-  while (!(await fetch(`${url}/readyz`).catch(() => null))?.ok) {
+  await eventually("the new node is ready", limits.settleMs, async () => {
     assert.equal(child.exitCode, null, "the node has ended");
-    await delay(50);
-  }
+    return (await fetch(`${url}/readyz`)).ok || null;
+  });
   return { url, end };
 }
 
@@ -70,7 +71,7 @@ test("a single node grows into a cluster, and each new node keeps the id that it
   await joined[0]?.end();
   const again = await startUnnamed(context, flagsOf(0));
   assert.equal(await idOf(again.url), ids[0]);
-  await eventually("three voters in each group", 60_000, async () => {
+  await eventually("three voters in each group", limits.jobMs, async () => {
     const { shards } = await clusterSeenBy(again.url);
     const isPlanned = shards.every(({ voters }) => voters.length === 3);
     return isPlanned && (await areJobsDone(again.url)) ? true : null;
@@ -108,8 +109,8 @@ test("three nodes grow to five under load without a failed request", async (cont
   const calmGapMs = writers.longestGapMs(0);
   const joinedMs = performance.now();
   await Promise.all([cluster.add(), cluster.add()]);
-  await cluster.ready(60_000);
-  const counts = await eventually("replicas spread evenly", 90_000, async () => {
+  await cluster.ready(limits.settleMs);
+  const counts = await eventually("replicas spread evenly", limits.jobMs, async () => {
     const found = [...(await votersAt(url)).values()];
     return (await areJobsDone(url)) && Math.max(...found) - Math.min(...found) <= 1 ? found : null;
   });

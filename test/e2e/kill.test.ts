@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setTimeout as delay } from "node:timers/promises";
 import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { Writers } from "../support/writers.ts";
 
 test("kill -9 of each node in turn under load loses no acknowledged write", async (context) => {
@@ -44,11 +45,5 @@ test("kill -9 of each node in turn under load loses no acknowledged write", asyn
 
 /** Resolves when the writers have `count` acknowledged writes in total. */
 async function writersProgress(writers: Writers, count: number): Promise<void> {
-  const deadline = performance.now() + 30_000;
-  while (writers.count < count) {
-    if (performance.now() > deadline) {
-      throw new Error(`writes stopped at ${writers.count}, waiting for ${count}`);
-    }
-    await delay(5);
-  }
+  await eventually(`${count} writes`, limits.settleMs, async () => writers.count >= count || null);
 }

@@ -7,6 +7,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { startCluster, type TestCluster } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 
 const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 const MiB = 1024 * 1024;
@@ -18,7 +19,7 @@ async function run({ urls, directory }: TestCluster, ...words: string[]): Promis
     ...process.env,
     FLOTILLA_ENDPOINTS: urls.join(","),
     FLOTILLA_CONTEXTS: join(directory, "contexts.json"),
-    FLOTILLA_TIMEOUT: "60s",
+    FLOTILLA_TIMEOUT: `${limits.settleMs}ms`,
   };
   const ended = await promisify(execFile)(process.execPath, [launcher, ...words], { env });
   return ended.stdout + ended.stderr;

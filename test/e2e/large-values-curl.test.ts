@@ -11,6 +11,7 @@ import { promisify } from "node:util";
 import { Client } from "../support/client.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { onSmallDisk, whyNoSmallDisk } from "../support/small-disk.ts";
 
 const MiB = 1024 * 1024;
@@ -91,7 +92,7 @@ test(
     const refusal = JSON.parse(await curl("-T", file, "-H", "Transfer-Encoding: chunked", url));
     assert.partialDeepStrictEqual(refusal, { status: 507, code: "disk_full", applied: "no" });
     assert.ok(old.equals(await (await fetch(url)).bytes()));
-    await eventually("the space of the upload has returned", 120_000, async () => {
+    await eventually("the space of the upload has returned", limits.jobMs, async () => {
       return (await new Client(urls).put(0, "small", "value")).status < 300 || null;
     });
   },

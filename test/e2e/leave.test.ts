@@ -2,6 +2,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { Writers } from "../support/writers.ts";
 
 interface JobView {
@@ -13,10 +15,8 @@ interface JobView {
   readonly moves: readonly { readonly state: string }[];
 }
 
-const jobMs = 60_000;
-
 async function ask<T>(method: string, url: string): Promise<T> {
-  const response = await fetch(url, { method, signal: AbortSignal.timeout(10_000) });
+  const response = await fetch(url, { method, signal: AbortSignal.timeout(limits.stepMs) });
   const text = await response.text();
   assert.ok(response.ok, `${method} ${url}: ${response.status} ${text}`);
   return JSON.parse(text) as T;
@@ -24,17 +24,15 @@ async function ask<T>(method: string, url: string): Promise<T> {
 
 /** Waits until all nodes are known to run this release, so that the cluster accepts jobs. */
 async function hasJobs(url: string): Promise<void> {
-  const deadlineMs = performance.now() + jobMs;
-  for (let level = 1; level < 2;) {
-    assert.ok(performance.now() < deadlineMs, "the feature level does not rise");
-    ({ feature_level: level } = await ask<{ feature_level: number }>("GET", `${url}/v1/cluster`));
-    await delay(50);
-  }
+  await eventually("feature level 2", limits.settleMs, async () => {
+    const cluster = await ask<{ feature_level: number }>("GET", `${url}/v1/cluster`);
+    return cluster.feature_level >= 2 || null;
+  });
 }
 
 /** Waits until a node reports a finished job that `isIt` accepts. */
 async function ended(url: string, isIt: (job: JobView) => boolean): Promise<JobView> {
-  const deadlineMs = performance.now() + jobMs;
+  const deadlineMs = performance.now() + limits.jobMs;
   for (;;) {
     const { jobs } = await ask<{ jobs: readonly JobView[] }>("GET", `${url}/v1/jobs`);
     const job = jobs.find(isIt);

@@ -1,4 +1,5 @@
 import { setTimeout as delay } from "node:timers/promises";
+import { limits } from "../support/limits.ts";
 
 /** An event of a client that competes for a lock. Its times come from `monotonicMs`. */
 export type LockEvent =
@@ -58,8 +59,6 @@ interface Answer {
   readonly status: number;
   readonly body: { readonly code?: string; readonly token?: string; readonly revision?: string };
 }
-
-const requestTimeoutMs = 15_000;
 
 class Contender {
   readonly #options: ContenderOptions;
@@ -167,7 +166,7 @@ class Contender {
         method,
         body,
         headers: body === null ? headers : { "content-type": "application/json", ...headers },
-        signal: AbortSignal.any([this.#signal, AbortSignal.timeout(requestTimeoutMs)]),
+        signal: AbortSignal.any([this.#signal, AbortSignal.timeout(limits.stepMs)]),
       });
       const answer = { status: response.status, body: (await response.json()) as Answer["body"] };
       if (answer.status >= 500) {

@@ -7,7 +7,9 @@ import { fileURLToPath } from "node:url";
 import { checkLocks } from "../checkers/locks.ts";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { contend, monotonicMs, type ContenderOptions, type LockEvent } from "./lock-contender.ts";
-import { startCluster, startMaxMs } from "../support/cluster.ts";
+import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { ResumingWatcher } from "../support/watchers.ts";
 
 /** Duration of the test. Use `LOCK_SECONDS=60` for a long run. */
@@ -31,7 +33,7 @@ test("no write under an older token is accepted while holders are paused and lea
   const fight = new Fight(context, urls);
   const killsMs = await killLeaders(cluster, urls[0] ?? "");
   // Chance decides who gets the lock, so the clients that are paused may not have had it yet.
-  const deadline = performance.now() + 60_000;
+  const deadline = performance.now() + limits.settleMs;
   while (fight.refusedAfterPause === 0 && performance.now() < deadline) {
     await delay(50);
   }
@@ -169,7 +171,7 @@ async function killLeaders(cluster: LocalCluster, url: string): Promise<readonly
       await cluster.kill(leader);
       await delay(1000);
       await cluster.restart(leader);
-      await cluster.ready(startMaxMs);
+      await cluster.ready(limits.settleMs);
     }
     await delay(4 * ttlMs);
   }
@@ -205,11 +207,11 @@ function checkHistory(watcher: ResumingWatcher, fight: Fight): void {
 /** Resolves when the watcher has received every accepted write. */
 async function settled(watcher: ResumingWatcher, fight: Fight): Promise<void> {
   const last = Math.max(...fight.writes.map(({ revision }) => revision));
-  const deadline = performance.now() + livenessMs;
-  while (!watcher.seen.some(({ revision }) => revision >= last)) {
-    assert.ok(performance.now() < deadline, "the watcher did not receive the last write");
-    await delay(20);
-  }
+  await eventually(
+    "the event of the last write",
+    limits.stepMs,
+    async () => watcher.seen.some(({ revision }) => revision >= last) || null,
+  );
 }
 
 /**

@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { busiestLeader, clusterSeenBy } from "../support/cluster-view.ts";
-import { startCluster, startMaxMs } from "../support/cluster.ts";
+import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 /** A line of a node's log. */
 interface Line {
@@ -26,7 +27,7 @@ test("nodes log one line for each event that a person cares about", async (conte
       .filter(({ node, msg }) => node === id && !timed.test(msg))
       .map(({ level, msg }) => `${level}: ${msg}`);
   const logged = (id: string, message: string): Promise<true> =>
-    eventually(`${id} logs "${message}"`, 30_000, () =>
+    eventually(`${id} logs "${message}"`, limits.settleMs, () =>
       Promise.resolve(linesOf(id).some((line) => line.includes(message)) || null),
     );
   for (const { id } of cluster.nodes) {
@@ -42,7 +43,7 @@ test("nodes log one line for each event that a person cares about", async (conte
   await cluster.kill(killed);
   await Promise.all(othersThan(killed).map((id) => logged(id, "lost a node")));
   await cluster.restart(killed);
-  await cluster.ready(startMaxMs, [killed]);
+  await cluster.ready(limits.settleMs, [killed]);
   await Promise.all(othersThan(killed).map((id) => logged(id, "is back")));
   for (const id of othersThan(killed)) {
     assert.deepEqual(linesOf(id), [
@@ -55,7 +56,7 @@ test("nodes log one line for each event that a person cares about", async (conte
   const { id: stopped } = busiestLeader(await clusterSeenBy(urls[0] ?? ""));
   lines.length = 0;
   await cluster.restart(stopped);
-  await cluster.ready(startMaxMs, [stopped]);
+  await cluster.ready(limits.settleMs, [stopped]);
   await Promise.all(othersThan(stopped).map((id) => logged(id, "is back")));
   for (const id of othersThan(stopped)) {
     // The stopped node hands over its leaderships before it ends, so the rest of the message about

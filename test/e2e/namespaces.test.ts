@@ -3,12 +3,13 @@ import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 test("a namespace is created while a node is down, heals, and is deleted", async (context) => {
   const { cluster, urls } = await startCluster(context, { nodes: 3, shards: 1 });
-  await using client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   const shows = (node: number, path: string, holds: (text: string) => boolean) =>
-    eventually(`${path} of node ${node + 1}: ${String(holds)}`, 60_000, async () => {
+    eventually(`${path} of node ${node + 1}: ${String(holds)}`, limits.settleMs, async () => {
       return holds(await (await fetch(`${urls[node]}${path}`)).text()) || null;
     });
 
@@ -24,7 +25,7 @@ test("a namespace is created while a node is down, heals, and is deleted", async
   assert.ok(!tokens.includes(`"shard":${shard}`));
 
   await cluster.restart("n1");
-  await cluster.ready(60_000);
+  await cluster.ready(limits.settleMs);
   await shows(0, "/metrics", (text) => text.includes('namespace_quota_bytes{name="a"} 1000'));
   await shows(0, "/v1/cluster", (text) => /"namespace":"a"[^[]*\["n1","n2","n3"\]/.test(text));
 

@@ -7,10 +7,10 @@ import { test } from "node:test";
 import { Client, pathOf } from "../support/client.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 const valueBytes = 64 * 1024;
 const keyCount = 40;
-const waitMs = 180_000;
 
 async function filesIn(folder: string) {
   const paths = (await readdir(folder)).map((name) => join(folder, name));
@@ -41,24 +41,29 @@ test("large values are stored once, and a node repairs its damaged payload files
     const answer = await client.sendUntilAnswered(0, pathOf(`k${key}`), { method: "PUT", body });
     assert.ok(answer.status < 300, answer.text);
   }
-  const hasAll = async (node: number): Promise<true> => {
+  /** Returns null if the node still lacks a key. A wrong value fails the test. */
+  const hasAll = async (node: number): Promise<true | null> => {
     for (const [key, value] of values.entries()) {
       const path = `${pathOf(`k${key}`)}?consistency=stale`;
-      assert.ok((await client.sendUntilAnswered(node, path, {})).text === value, `k${key}`);
+      const { status, text } = await client.sendUntilAnswered(node, path, {});
+      if (status === 404) {
+        return null;
+      }
+      assert.ok(text === value, `k${key}`);
     }
     return true;
   };
   for (const [node, damage] of [flipBits, rm].entries()) {
     const id = `n${node + 1}`;
     const folder = join(directory, id, "payloads");
-    await eventually(`${id} has all values`, waitMs, () => hasAll(node));
+    await eventually(`${id} has all values`, limits.settleMs, () => hasAll(node));
     await cluster.stop(id);
     const { bytes, largest } = await filesIn(folder);
     assert.ok(bytes >= keyCount * valueBytes && bytes < 1.5 * keyCount * valueBytes, `${bytes}`);
     await damage(largest);
     await cluster.restart(id);
-    await cluster.ready(waitMs);
-    await eventually(`${id} is repaired`, waitMs, async () => {
+    await cluster.ready(limits.settleMs);
+    await eventually(`${id} is repaired`, limits.settleMs, async () => {
       const isTold = told.some((line) => line.includes(largest));
       return isTold && !existsSync(join(directory, id, "damaged")) ? hasAll(node) : null;
     });

@@ -6,6 +6,7 @@ import { test } from "node:test";
 import { buildDiskShim } from "../storage/disk-shim.ts";
 import { forgetUnsynced } from "../storage/unsynced.ts";
 import { startCluster } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -60,7 +61,7 @@ test(`a node whose power fails under load keeps every acknowledged write (seed $
       await forgetUnsynced(folder, ledger, random);
     }
     await cluster.restart("n1");
-    await cluster.ready(120_000);
+    await cluster.ready(limits.settleMs);
   }
   for (const [url, value] of acknowledged) {
     assert.equal(await (await fetch(url)).text(), value, url);

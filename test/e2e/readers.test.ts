@@ -7,9 +7,9 @@ import { Flotilla, FlotillaError } from "../../client/index.ts";
 import { clusterSeenBy, getJson, keyOfEachShard } from "../support/cluster-view.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 const commandFile = fileURLToPath(new URL("../../client/cli/main.ts", import.meta.url));
-const waitMs = 120_000;
 
 test("a reader serves reads by itself, and writers do not wait while it is frozen", async (context) => {
   const basePort = await freePorts(4);
@@ -19,14 +19,14 @@ test("a reader serves reads by itself, and writers do not wait while it is froze
     assert.ok((await fetch(`${urls[0]}/v1/kv/${key}`, { method: "PUT", body: value })).ok);
   await put("first");
   const { id, url } = await cluster.add("reader");
-  await cluster.ready(waitMs, [id]);
+  await cluster.ready(limits.settleMs, [id]);
   const read = async (path: string) => {
     const answer = await fetch(`${url}${path}`);
     const by = answer.headers.get("flotilla-served-by");
     return { status: answer.status, text: await answer.text(), by };
   };
   const servesItself = (text: string, key = "a") =>
-    eventually(`a read of ${text}`, waitMs, async () => {
+    eventually(`a read of ${text}`, limits.settleMs, async () => {
       const answer = await read(`/v1/kv/${key}?max_staleness=1h`);
       return answer.by === id && answer.text === text ? answer : null;
     });
@@ -47,7 +47,7 @@ test("a reader serves reads by itself, and writers do not wait while it is froze
   await servesItself("19");
   await eventually(
     "a forwarded read",
-    waitMs,
+    limits.settleMs,
     async () => (await read("/v1/kv/a?max_staleness=0ms")).by === "n1" || null,
   );
   // Without the voter, lists and readiness need the reader's own replica of every shard.
@@ -55,7 +55,7 @@ test("a reader serves reads by itself, and writers do not wait while it is froze
     await put("copied", key);
     await servesItself("copied", key);
   }
-  await eventually("a replica of the cluster map", waitMs, async () => {
+  await eventually("a replica of the cluster map", limits.settleMs, async () => {
     return Number((await clusterSeenBy(url)).shards[0]?.local?.applied_index) > 0 || null;
   });
 
@@ -80,11 +80,11 @@ test("a reader serves reads by itself, and writers do not wait while it is froze
   const mirror = await client.mirror({ prefix: "" });
   assert.equal(mirror.get("a")?.text(), "19");
   await cluster.restart("n1");
-  await cluster.ready(waitMs);
+  await cluster.ready(limits.settleMs);
   await put("last");
   await eventually(
     "the missed change",
-    waitMs,
+    limits.settleMs,
     async () => mirror.get("a")?.text() === "last" || null,
   );
 });

@@ -3,16 +3,15 @@ import { execFile } from "node:child_process";
 import { readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { Flotilla } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 const keys = Array.from({ length: 24 }, (_, at) => `key-${at}`);
-const patienceMs = 90_000;
 
 /** An operator who uses one node. */
 function operatorOf(url: string, token: string) {
@@ -20,14 +19,22 @@ function operatorOf(url: string, token: string) {
   const request = (path: string, init: RequestInit = {}) => fetch(url + path, { headers, ...init });
   /** Repeats a request while the node says that it cannot serve it yet, as a client does. */
   const served = (path: string, init: RequestInit = {}) =>
-    eventually(`${path} is served`, patienceMs, async () => {
+    eventually(`${path} is served`, limits.settleMs, async () => {
       const response = await request(path, init);
-      assert.ok(response.status < 500, await response.clone().text());
-      return response;
+      return [503, 504].includes(response.status) ? null : response;
     });
   const flotilla = (...args: string[]) =>
     new Promise<{ isOk: boolean; text: string }>((resolve) => {
-      const all = [launcher, ...args, "--endpoints", url, "--token", token, "--timeout", "60s"];
+      const all = [
+        launcher,
+        ...args,
+        "--endpoints",
+        url,
+        "--token",
+        token,
+        "--timeout",
+        `${limits.settleMs}ms`,
+      ];
       execFile(process.execPath, all, (error, stdout, stderr) =>
         resolve({ isOk: error === null, text: stdout + stderr }),
       );
@@ -37,17 +44,13 @@ function operatorOf(url: string, token: string) {
     assert.ok(response.ok, await response.text());
     return BigInt(JSON.parse(response.headers.get("etag") ?? ""));
   };
-  /** Runs the command that the plan prints, as soon as a plan can be applied. */
+  /** Runs the command that the plan prints. */
   const recover = async (): Promise<string> => {
-    let text = "";
-    await until("a plan is applied", async () => {
-      const plan = await flotilla("recover", "plan");
-      const command = /^ {2}flotilla (recover apply .*)$/m.exec(plan.text)?.[1];
-      const applied = command === undefined ? null : await flotilla(...command.split(" "));
-      text = plan.text + (applied?.text ?? "");
-      return applied?.isOk === true;
-    });
-    return text;
+    const plan = await flotilla("recover", "plan");
+    const command = /^ {2}flotilla (recover apply .*)$/m.exec(plan.text)?.[1];
+    const applied = await flotilla(...(command ?? assert.fail(plan.text)).split(" "));
+    assert.ok(applied.isOk, applied.text);
+    return plan.text + applied.text;
   };
   const checkKeys = async (): Promise<void> => {
     for (const key of keys) {
@@ -65,11 +68,7 @@ function operatorOf(url: string, token: string) {
 }
 
 async function until(what: string, isSo: () => boolean | Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + patienceMs;
-  while (!(await isSo())) {
-    assert.ok(performance.now() < deadlineMs, `not in time: ${what}`);
-    await delay(200);
-  }
+  await eventually(what, limits.settleMs, async () => (await isSo()) || null);
 }
 
 test("two of three machines are lost, return, and are replaced", async (context) => {
@@ -90,12 +89,7 @@ test("two of three machines are lost, return, and are replaced", async (context)
   await Promise.all(["n2", "n3"].map((id) => cluster.kill(id)));
   await cluster.kill("n1");
   await cluster.restart("n1");
-  const status = () =>
-    operator.request("/v1/recovery/plan").then(
-      ({ status }) => status,
-      () => 0,
-    );
-  await until("n1 answers", async () => (await status()) === 200);
+  await until("n1 answers", async () => (await operator.request("/v1/recovery/plan")).ok);
   assert.equal((await fetch(`${url}/v1/recovery/plan`)).status, 401);
 
   const text = await operator.recover();
@@ -104,7 +98,7 @@ test("two of three machines are lost, return, and are replaced", async (context)
   await operator.checkKeys();
   const after = await operator.write("key-0");
   assert.ok(before.every((revision) => after > revision + 2n ** 31n));
-  const events = await eventually("the event of the recovery", patienceMs, async () => {
+  const events = await eventually("the event of the recovery", limits.settleMs, async () => {
     const listed = await (await operator.request("/v1/events?timeout=1s")).text();
     return listed.includes("has revived shards 0, 1, 2") ? listed : null;
   });
@@ -148,7 +142,7 @@ test("two of five disks are wiped", async (context) => {
       lines.some((line) => line.startsWith(id) && line.includes("is needed for a majority")),
     ),
   );
-  await using client = new Flotilla({ endpoints: urls[0] ?? "", timeout: "1m" });
+  await using client = new Flotilla({ endpoints: urls[0] ?? "", timeout: limits.settleMs });
   const plan = await client.planRecovery();
   assert.deepEqual(plan.bans.toSorted(), wiped.toSorted());
   assert.deepEqual(plan.shards.at(-1)?.lostVoters, wiped.toSorted());
@@ -161,7 +155,5 @@ test("two of five disks are wiped", async (context) => {
   await operator.checkKeys();
   await operator.redundant(cluster.nodes);
   await Promise.all(keys.map(operator.write));
-  await until("nothing is left to recover", async () =>
-    (await operator.flotilla("recover", "plan")).text.includes("nothing to recover"),
-  );
+  assert.match((await operator.flotilla("recover", "plan")).text, /nothing to recover/);
 });

@@ -9,6 +9,7 @@ import { openTarget } from "../../storage/backup/open-target.ts";
 import { readBackup } from "../../storage/backup/read.ts";
 import { RecordWriter } from "../../storage/backup/records.ts";
 import { startCluster, type TestCluster } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 import { readEvents, type SseEvent } from "../support/sse.ts";
 
 const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
@@ -26,7 +27,7 @@ class Site {
     this.client = new Flotilla({
       endpoints: started.urls,
       token: () => this.token,
-      timeout: "60s",
+      timeout: limits.settleMs,
     });
     context.after(() => this.client.close());
   }
@@ -40,7 +41,7 @@ class Site {
       ...process.env,
       FLOTILLA_ENDPOINTS: this.started.urls.join(","),
       FLOTILLA_CONTEXTS: join(this.started.directory, "contexts.json"),
-      FLOTILLA_TIMEOUT: "60s",
+      FLOTILLA_TIMEOUT: `${limits.settleMs}ms`,
       ...(this.token === "" ? {} : { FLOTILLA_TOKEN: this.token }),
     };
     return new Promise((resolve) => {
@@ -69,7 +70,11 @@ class Site {
     isWanted: (event: SseEvent) => boolean = () => true,
   ): Promise<SseEvent> {
     const url = `${this.started.urls[0]}${path}`;
-    for await (const event of readEvents(url, this.#identity, AbortSignal.timeout(60_000))) {
+    for await (const event of readEvents(
+      url,
+      this.#identity,
+      AbortSignal.timeout(limits.settleMs),
+    )) {
       if (isWanted(event)) {
         return event;
       }

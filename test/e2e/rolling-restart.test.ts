@@ -9,6 +9,7 @@ import { test } from "node:test";
 import { probe } from "../../cluster/transport/probe.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { Restarts } from "../support/writers.ts";
 
 /** Returns whether fetch failed because no process accepts connections at the address. */
@@ -91,11 +92,11 @@ test("rolling restarts under load fail no request of a client that retries once 
   assert.deepEqual(failures.slice(0, 10), []);
   assert.ok(answered > 100, `only ${answered} requests`);
   const answering = new Set<string>();
-  await eventually("every node answers on the shared port", 30_000, async () => {
+  await eventually("every node answers on the shared port", limits.settleMs, async () => {
     answering.add(await nodeAt(sharedPort));
     return answering.size === cluster.nodes.length ? true : null;
   });
   for (const { peer } of cluster.nodes) {
-    assert.equal(await probe(peer, 5_000, new AbortController().signal), "locked");
+    assert.equal(await probe(peer, limits.stepMs, new AbortController().signal), "locked");
   }
 });

@@ -11,13 +11,12 @@ import { openTarget } from "../../storage/backup/open-target.ts";
 import { verifyBackup } from "../../storage/backup/read.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 
-const patienceMs = 120_000;
-
 function run(program: string, ...args: string[]) {
-  const options = { cwd: root, encoding: "utf8", timeout: patienceMs } as const;
+  const options = { cwd: root, encoding: "utf8", timeout: limits.settleMs } as const;
   return spawnSync(process.execPath, [program, ...args], options);
 }
 
@@ -35,15 +34,19 @@ test("a cluster takes backups through an outage of its target and the loss of a 
   const flotilla = (...args: string[]) =>
     run("client/cli/flotilla.mjs", `--endpoints=${urls.join()}`, ...args).stdout;
 
-  await eventually("a failure", patienceMs, async () => (await client.backupStatus()).lastFailure);
+  await eventually(
+    "a failure",
+    limits.settleMs,
+    async () => (await client.backupStatus()).lastFailure,
+  );
   assert.match(flotilla("status"), /No backup yet\.[^]*backups failed on n\d.*not a directory/);
 
   await rm(target);
   await mkdir(join(target, "mine"), { recursive: true });
   const lastBackup = async () => (await client.backupStatus()).lastBackup;
-  const first = await eventually("a backup", patienceMs, lastBackup);
+  const first = await eventually("a backup", limits.settleMs, lastBackup);
   await cluster.stop(first.nodeId);
-  await eventually("retention", patienceMs, async () => {
+  await eventually("retention", limits.settleMs, async () => {
     const names = await readdir(target);
     const isRotated = !names.includes(basename(first.target));
     return isRotated && (await lastBackup())?.nodeId !== first.nodeId ? true : null;
@@ -96,11 +99,11 @@ test("a manual backup does not hide the age of the last verified one", async (co
   const flotilla = (...args: string[]) =>
     run("client/cli/flotilla.mjs", `--endpoints=${urls.join()}`, ...args).stdout;
   const lastBackup = async () => (await client.backupStatus()).lastBackup;
-  const { target } = await eventually("a backup", patienceMs, lastBackup);
+  const { target } = await eventually("a backup", limits.settleMs, lastBackup);
   flotilla("backup", join(folder, "by-hand"));
   assert.match(flotilla("status"), /Last backup: .* manual, .*\nLast verified backup: .*scheduled/);
   assert.equal((await client.backupStatus()).lastVerified?.target, target);
-  await eventually("both ages", patienceMs, async () => {
+  await eventually("both ages", limits.settleMs, async () => {
     const metrics = await (await fetch(`${urls[0]}/metrics`)).text();
     return metrics.match(/^flotilla_backup_age_seconds\{kind=/gm)?.length === 2 ? true : null;
   });

@@ -7,11 +7,12 @@ import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { root } from "../tiers.ts";
 
 /** Waits until a condition holds. */
 function until(what: string, holds: () => boolean | Promise<boolean>): Promise<true> {
-  return eventually(what, 60_000, async () => (await holds()) || null);
+  return eventually(what, limits.settleMs, async () => (await holds()) || null);
 }
 
 test("the commands for shards and replicas", async (context) => {
@@ -23,12 +24,16 @@ test("the commands for shards and replicas", async (context) => {
     replicationFactor: 1,
     flags,
   });
-  await using client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   const contexts = join(directory, "contexts.json");
-  const env = { ...process.env, FLOTILLA_TIMEOUT: "60s", FLOTILLA_CONTEXTS: contexts };
+  const env = {
+    ...process.env,
+    FLOTILLA_TIMEOUT: `${limits.settleMs}ms`,
+    FLOTILLA_CONTEXTS: contexts,
+  };
   const start = (line: string) => {
     const args = [join(root, "client/cli/main.ts"), ...line.split(" "), "-e", urls.join()];
-    const child = spawn(process.execPath, args, { cwd: directory, env, timeout: 120_000 });
+    const child = spawn(process.execPath, args, { cwd: directory, env, timeout: limits.jobMs });
     const output = { text: "" };
     [child.stdout, child.stderr].forEach((each) =>
       each.on("data", (c) => (output.text += String(c))),

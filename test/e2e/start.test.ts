@@ -8,6 +8,7 @@ import { fileURLToPath } from "node:url";
 import { clusterSeenBy, isReady } from "../support/cluster-view.ts";
 import { freePorts } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
@@ -57,20 +58,24 @@ test("npm start says how to kill a node, and takes commands from another termina
   const ports = [`--base-port=${http}`, `--peer-base-port=${peer}`];
   const run = start([data, ...ports]);
   context.after(() => end(context, run));
-  await eventually("the cluster runs", 60_000, () =>
+  await eventually("the cluster runs", limits.settleMs, () =>
     Promise.resolve(run.output.includes("More:") || null),
   );
 
   const [, page = ""] = /See it: +(\S+)/.exec(run.output) ?? [];
   const [, id = ""] = /Kill a node: +npm start -- .* kill (n\d)/.exec(run.output) ?? [];
   assert.deepEqual(await finish([data, "kill", id]), [0, `${id}: done`]);
-  await eventually("every shard has a leader again", 30_000, async () => {
+  await eventually("every shard has a leader again", limits.settleMs, async () => {
     const { shards } = await clusterSeenBy(page);
     return shards.every(({ leader }) => leader !== null && leader !== id) || null;
   });
   assert.deepEqual(await finish([data, "restart", id]), [0, `${id}: done`]);
   const restarted = `http://127.0.0.1:${http + Number(id.slice(1)) - 1}`;
-  await eventually(`${id} is ready again`, 60_000, async () => (await isReady(restarted)) || null);
+  await eventually(
+    `${id} is ready again`,
+    limits.settleMs,
+    async () => (await isReady(restarted)) || null,
+  );
 
   assert.deepEqual(await finish([data, ...ports]), [
     1,
@@ -92,7 +97,7 @@ test("a signal to npm stops the nodes", async (context) => {
   const ports = [`--base-port=${await freePorts(1)}`, `--peer-base-port=${await freePorts(1)}`];
   const run = start([data, "--nodes=1", ...ports], ["npm", "start", "--"]);
   context.after(() => end(context, run));
-  await eventually("the node runs", 60_000, () =>
+  await eventually("the node runs", limits.settleMs, () =>
     Promise.resolve(run.output.includes("More:") || null),
   );
   run.child.kill("SIGTERM");

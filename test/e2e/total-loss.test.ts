@@ -9,12 +9,13 @@ import { flotillaWith } from "../backup/shell.ts";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 const withoutBrowser = (await whyNoProgram("chromium")) ?? false;
 
 function backupWith(client: Flotilla, keys: number) {
-  return eventually(`a backup with ${keys} keys`, 120_000, async () => {
+  return eventually(`a backup with ${keys} keys`, limits.settleMs, async () => {
     const { lastVerified } = await client.backupStatus();
     return lastVerified?.keyCount === keys ? lastVerified.target : null;
   });
@@ -29,7 +30,7 @@ test("all machines are lost, and new nodes have written to the same target", asy
     startCluster(context, { nodes: 1, shards: 2, env, flags: ["--backup-keep=1", ...flags] });
 
   const lost = await start("--backup-interval=1s");
-  await using before = new Flotilla({ endpoints: lost.urls, timeout: "60s" });
+  await using before = new Flotilla({ endpoints: lost.urls, timeout: limits.settleMs });
   await before.put("a", "first");
   await before.put("b", "second");
   const admin = flotillaWith(folder, { FLOTILLA_ENDPOINTS: lost.urls.join() });
@@ -40,7 +41,7 @@ test("all machines are lost, and new nodes have written to the same target", asy
   const saved = await readdir(target);
 
   const { urls } = await start();
-  await using client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   const empty = await backupWith(client, 0);
   const flotilla = flotillaWith(folder, { ...env, FLOTILLA_ENDPOINTS: urls.join() });
   const [good = ""] = (await client.storedBackups()).suggested;
@@ -73,7 +74,7 @@ test("all machines are lost, and new nodes have written to the same target", asy
     assert.match(restored.stderr, /with 3 keys and 1 user/);
     assert.equal((await client.get("c"))?.text(), "third");
     const next = await backupWith(client, 3);
-    const left = await eventually("retention", 60_000, async () => {
+    const left = await eventually("retention", limits.settleMs, async () => {
       const names = await readdir(target);
       return names.includes(basename(empty)) ? null : names;
     });

@@ -2,16 +2,15 @@ import assert from "node:assert/strict";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
-import { isDeepStrictEqual } from "node:util";
 import { transactionShardsMax } from "../../server/data/transactions/plan.ts";
 import { type Answer, Client, documentOf, pathOf, type Request } from "../support/client.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { readEvents } from "../support/sse.ts";
 import { bodyOf, reading, transact, valuesOf } from "../support/transactions.ts";
 
 const firstToken = "the-token-of-the-first-administrator";
-const waitMs = 60_000;
 
 /** A client that sends a token with each request. */
 class User extends Client {
@@ -109,23 +108,28 @@ async function readsOnly({ root, spread }: Scene): Promise<void> {
     assert.equal((await root.put(0, key, "1")).status, 201);
   }
   const { shards } = bodyOf(await transact(root, 0, reading(keys)));
-  const commitIndexes = async (): Promise<readonly number[]> => {
+  const highest = async (name: string): Promise<readonly number[]> => {
     const scrapes = await Promise.all(root.urls.map((_, node) => root.send(node, "/metrics")));
     return shards.map((shard) => {
-      const sample = new RegExp(`^flotilla_raft_commit_index{shard="${shard}"} (\\d+)`, "m");
+      const sample = new RegExp(`^flotilla_raft_${name}{shard="${shard}"} (\\d+)`, "m");
       return Math.max(...scrapes.map(({ text }) => Number(sample.exec(text)?.[1])));
     });
   };
-  // A new leader also adds an entry. But reads that wrote would do so in every round.
-  await eventually("the commit indexes are the same after some reads", waitMs, async () => {
-    const before = await commitIndexes();
-    assert.ok(before.length === 3 && before.every((index) => index > 0));
-    for (const node of root.urls.keys()) {
-      assert.deepEqual(await root.values(keys, node), ["1", "1", "1"]);
-      assert.deepEqual(await root.values(keys.slice(0, 1), node), ["1"]);
-    }
-    return isDeepStrictEqual(await commitIndexes(), before) || null;
-  });
+  // Each new leader adds one entry. After a read, those of the terms so far are committed.
+  const termsBefore = await highest("term");
+  await root.values(keys);
+  const before = await highest("commit_index");
+  assert.ok(before.length === 3 && before.every((index) => index > 0));
+  for (const node of root.urls.keys()) {
+    assert.deepEqual(await root.values(keys, node), ["1", "1", "1"]);
+    assert.deepEqual(await root.values(keys.slice(0, 1), node), ["1"]);
+  }
+  const [after, termsAfter] = [await highest("commit_index"), await highest("term")];
+  for (const [at, shard] of shards.entries()) {
+    const entries = Number(after[at]) - Number(before[at]);
+    const elections = Number(termsAfter[at]) - Number(termsBefore[at]);
+    assert.ok(entries <= elections, `shard ${shard}: ${entries} entries in ${elections} new terms`);
+  }
   assert.equal(bodyOf(await transact(root, 0, reading(keys))).transaction_id, undefined);
 }
 
@@ -321,7 +325,7 @@ async function expires({ root, spread }: Scene): Promise<void> {
   await root.must("DELETE", path);
   assert.deepEqual(await root.values([lasting, member]), [member, null]);
 
-  await eventually("the keys have expired on all shards", waitMs, async () => {
+  await eventually("the keys have expired on all shards", limits.stepMs, async () => {
     return (await root.values(brief)).every((value) => value === null) || null;
   });
 }

@@ -4,7 +4,8 @@ import { setTimeout as delay } from "node:timers/promises";
 import { checkMortals, type Look } from "../checkers/ttl.ts";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { busiestLeader, clusterSeenBy } from "../support/cluster-view.ts";
-import { startCluster, startMaxMs } from "../support/cluster.ts";
+import { startCluster } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 
 /** Number of keys. Use `FLOTILLA_TTL_KEYS=10000` for a long run. */
 const keyCount = Number(process.env["FLOTILLA_TTL_KEYS"] ?? 2000);
@@ -242,7 +243,7 @@ async function getMany(
 async function allShardsLed(alive: () => readonly string[]): Promise<void> {
   // There are enough keys to have at least one on every shard.
   const probes = Array.from({ length: batchMax }, (_, at) => `mortal/probe-${at}`);
-  const deadline = performance.now() + 30_000;
+  const deadline = performance.now() + limits.settleMs;
   for (;;) {
     const statuses = await getMany(alive(), probes);
     if (statuses.length > 0 && statuses.every((status) => status === 404)) {
@@ -255,7 +256,7 @@ async function allShardsLed(alive: () => readonly string[]): Promise<void> {
 
 async function restart(cluster: LocalCluster, id: string): Promise<void> {
   await cluster.restart(id);
-  await cluster.ready(startMaxMs, [id]);
+  await cluster.ready(limits.settleMs, [id]);
 }
 
 /**

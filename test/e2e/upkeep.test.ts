@@ -11,10 +11,10 @@ import { tablePath } from "../../storage/directory/table-checker.ts";
 import { buildDiskShim } from "../storage/disk-shim.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 const MB = 1_000_000;
-const waitMs = 120_000;
 const scrubQuickly = ["--scrub-interval", "1s", "--scrub-bytes-per-second", "64MiB"];
 
 /** Writes values that are small enough to stay in LevelDB. */
@@ -38,7 +38,7 @@ async function damage(path: string): Promise<void> {
 }
 
 function metric(url: string, name: string): Promise<number> {
-  return eventually(`${name} above 0`, waitMs, async () => {
+  return eventually(`${name} above 0`, limits.settleMs, async () => {
     const text = await (await fetch(`${url}/metrics`)).text();
     return Number(new RegExp(`^flotilla_${name} (.*)$`, "m").exec(text)?.[1]) || null;
   });
@@ -48,7 +48,7 @@ test("a compaction frees the space of keys whose deletion is only in the log", a
   // With long ticks, the state is written long after the log.
   const options = { nodes: 1, shards: 4, replicationFactor: 1, flags: ["--tick-ms", "500"] };
   const { urls, directory } = await startCluster(context, options);
-  await using client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   const compactedBytes = async () => {
     assert.equal((await client.compact())[0]?.ok, true);
     return sizeOfFiles(join(directory, "n1", "store"));
@@ -64,7 +64,7 @@ test("a single node", async (context) => {
   const { cluster, urls, directory, lines } = await startCluster(context, options);
   const [url = ""] = urls;
   const data = join(directory, "n1");
-  const client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  const client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   context.after(() => client.close());
   await fill(client, "kept/", 500);
 
@@ -85,7 +85,7 @@ test("a single node", async (context) => {
     execFileSync("mkfifo", [table]);
     await cluster.restart("n1");
     try {
-      await eventually("progress", waitMs, async () => {
+      await eventually("progress", limits.settleMs, async () => {
         const answer = await fetch(`${url}/readyz`);
         const isChecking = /checking its data directory: \d+ %/.test(await answer.text());
         return answer.status === 503 && isChecking ? true : null;
@@ -94,18 +94,15 @@ test("a single node", async (context) => {
       const put = await fetch(`${url}/v1/kv/a`, { method: "PUT", body: randomBytes(500_000) });
       assert.equal(put.headers.get("retry-after"), "1");
       assert.partialDeepStrictEqual(await put.json(), { code: "starting", applied: "no" });
-      // If the time limit passes before an answer arrives, the outcome is rightly unknown.
-      await eventually("a write that is known to be not done", waitMs, async () => {
-        const refusal = { name: NotDoneError.name, code: "starting" };
-        await assert.rejects(client.put("a", "b", { timeout: "1s" }), refusal);
-        return true;
-      });
+      // The client repeats the write until its time is up.
+      const refusal = { name: NotDoneError.name, code: "starting" };
+      await assert.rejects(client.put("a", "b", { timeout: "5s" }), refusal);
     } finally {
       await using pipe = await open(table, "w");
       await rename(join(directory, "table"), table);
       await writeFile(pipe, await readFile(table));
     }
-    await cluster.ready(waitMs);
+    await cluster.ready(limits.settleMs);
     assert.equal((await client.get("kept/7"))?.value.length, 2000);
   });
 
@@ -113,7 +110,7 @@ test("a single node", async (context) => {
     await metric(url, "storage_scrubbed_bytes_total");
     await damage(await largestTable(data));
     assert.equal(await metric(url, "storage_damaged_files"), 1);
-    await eventually("the advice", waitMs, () =>
+    await eventually("the advice", limits.settleMs, () =>
       Promise.resolve(lines.find((line) => line.includes("take a backup")) ?? null),
     );
     const [result] = await client.compact();
@@ -125,7 +122,7 @@ test("a single node", async (context) => {
 test("a running node repairs damage that scrubbing finds", async (context) => {
   const options = { shards: 2, flags: scrubQuickly };
   const { cluster, urls, directory, lines } = await startCluster(context, options);
-  const client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  const client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   context.after(() => client.close());
   await fill(client, "key/", 500);
   const url = urls[1] ?? "";
@@ -134,16 +131,16 @@ test("a running node repairs damage that scrubbing finds", async (context) => {
     const { items } = (await answer.json()) as { items: { value: string }[] };
     return items.length === 500 ? items.map(({ value }) => value) : null;
   };
-  const values = await eventually("all keys on n2", waitMs, readAll);
+  const values = await eventually("all keys on n2", limits.settleMs, readAll);
   assert.equal((await client.compact({ nodes: ["n2"] }))[0]?.ok, true);
 
   await damage(await largestTable(join(directory, "n2")));
   await metric(url, "storage_damaged_replicas_total");
-  await eventually("the repair", waitMs, () =>
+  await eventually("the repair", limits.settleMs, () =>
     Promise.resolve(lines.find((line) => line.includes("complete again")) ?? null),
   );
-  await cluster.ready(waitMs);
-  assert.deepEqual(await eventually("all keys on n2", waitMs, readAll), values);
+  await cluster.ready(limits.settleMs);
+  assert.deepEqual(await eventually("all keys on n2", limits.settleMs, readAll), values);
   assert.ok(!lines.some((line) => line.startsWith("n2 ended")), "the process keeps running");
 });
 
@@ -154,17 +151,23 @@ test("a read that the disk fails starts the repair, without waiting for a scrub"
   }
   const env = { LD_PRELOAD: shim, SHIM_BAD: ".bad" };
   const { cluster, urls, directory, lines } = await startCluster(context, { shards: 1, env });
-  const client = new Flotilla({ endpoints: urls, timeout: "60s" });
+  const client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   context.after(() => client.close());
   const value = randomBytes(100_000);
   await client.put("large", value);
   const read = () => fetch(`${urls[1]}/v1/kv/large?consistency=stale`);
-  const isRead = async () => value.equals(await (await read()).bytes()) || null;
-  await eventually("the value on n2", waitMs, isRead);
+  const checkValue = async (): Promise<void> => {
+    const bytes = await eventually("the value on n2", limits.settleMs, async () => {
+      const answer = await read();
+      return answer.ok ? answer.bytes() : null;
+    });
+    assert.ok(value.equals(bytes));
+  };
+  await checkValue();
   // After a restart, the value is in no cache.
   await cluster.stop("n2");
   await cluster.restart("n2");
-  await cluster.ready(waitMs);
+  await cluster.ready(limits.settleMs);
   lines.length = 0;
 
   const folder = join(directory, "n2", "payloads");
@@ -172,11 +175,11 @@ test("a read that the disk fails starts the repair, without waiting for a scrub"
     await writeFile(join(folder, `${name}.bad`), "");
   }
   assert.equal((await read()).status, 500);
-  await eventually("the repair", waitMs, () =>
+  await eventually("the repair", limits.settleMs, () =>
     Promise.resolve(lines.find((line) => line.includes("complete again")) ?? null),
   );
   assert.ok(lines.some((line) => line.includes("the disk cannot read it (EIO)")));
-  await cluster.ready(waitMs);
-  await eventually("the value on n2", waitMs, isRead);
+  await cluster.ready(limits.settleMs);
+  await checkValue();
   assert.ok(!lines.some((line) => line.startsWith("n2 ended")), "the process keeps running");
 });

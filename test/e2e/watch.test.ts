@@ -3,7 +3,9 @@ import { test, type TestContext } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { EventSource } from "eventsource";
 import { checkWatchStreams } from "../checkers/watch-streams.ts";
-import { startCluster, startMaxMs, type TestCluster } from "../support/cluster.ts";
+import { startCluster, type TestCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { ChangeWriters, ResumingWatcher } from "../support/watchers.ts";
 
 /** Duration of the kills and restarts. Use `WATCH_SECONDS=60` for a long run. */
@@ -13,7 +15,6 @@ const chaosMs = Number(process.env["WATCH_SECONDS"] ?? 20) * 1000;
  * that each watcher gets a new position in between.
  */
 const betweenKillsMs = 6000;
-const livenessMs = 60_000;
 
 const letters = [..."abcd"];
 const keys = letters.flatMap((a) => letters.flatMap((b) => letters.map((c) => `${a}${b}${c}`)));
@@ -51,7 +52,7 @@ async function watchersResume(context: TestContext, { cluster, lines }: TestClus
     await cluster.kill(id);
     await delay(1000);
     await cluster.restart(id);
-    await cluster.ready(startMaxMs, [id]);
+    await cluster.ready(limits.settleMs, [id]);
     down = "";
     await delay(Math.max(0, Math.min(betweenKillsMs, endMs - performance.now())));
   }
@@ -99,12 +100,12 @@ async function eventSourceResumes(context: TestContext, { cluster, urls }: TestC
     }
     if (at === 40) {
       await cluster.restart("n1");
-      await cluster.ready(startMaxMs, ["n1"]);
+      await cluster.ready(limits.settleMs, ["n1"]);
     }
     await put(`${urls[1 + (at % 2)]}/v1/kv/es-${at % 5}`, String(at));
     written.push(String(at));
   }
-  const deadline = performance.now() + livenessMs;
+  const deadline = performance.now() + limits.settleMs;
   while (told.length < written.length && performance.now() < deadline) {
     await delay(20);
   }
@@ -143,26 +144,24 @@ test("a node reports changes of shards without a local replica, whichever of the
   }
 });
 
-/**
- * Resolves when the writers have `count` acknowledged writes in total. Fails after `livenessMs`.
- */
+/** Resolves when the writers have `count` acknowledged writes in total. */
 async function acknowledged(writers: ChangeWriters, count: number): Promise<void> {
-  const deadline = performance.now() + livenessMs;
-  while (writers.acknowledged.length < count) {
-    assert.ok(performance.now() < deadline, "writes do not continue");
-    await delay(20);
-  }
+  await eventually(
+    `${count} writes`,
+    limits.settleMs,
+    async () => writers.acknowledged.length >= count || null,
+  );
 }
 
 /**
- * Resolves when all watchers have received all acknowledged changes, or after `livenessMs`. The
+ * Resolves when all watchers have received all acknowledged changes, or when the time is up. The
  * caller then checks what is missing.
  */
 async function settled(
   watchers: readonly ResumingWatcher[],
   writers: ChangeWriters,
 ): Promise<void> {
-  const deadline = performance.now() + livenessMs;
+  const deadline = performance.now() + limits.settleMs;
   while (
     performance.now() < deadline &&
     checkWatchStreams(watchers, writers.acknowledged).length > 0

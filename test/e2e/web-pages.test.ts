@@ -4,13 +4,12 @@ import { after, before, describe, test } from "node:test";
 import { chromium, type Browser, type Page } from "playwright-core";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
 import { startServer, type TestServer } from "../server/support.ts";
+import { limits } from "../support/limits.ts";
 
 const reason = await whyNoProgram("chromium");
 if (reason !== null) {
   console.log(`the tests with a real browser are skipped: ${reason}`);
 }
-
-const livenessMs = 30_000;
 
 /**
  * Returns a page that tries to change a key in each way that browsers allow to pages of any origin.
@@ -91,11 +90,11 @@ describe("a page in a browser that reaches a node", { skip: reason ?? false }, (
     posts = [];
     await server.request({ method: "PUT", url: "/v1/kv/known", payload: "a value" });
     const page = await openPage(origin, attack(`${target}/v1/kv`));
-    const signal = AbortSignal.timeout(livenessMs);
+    const signal = AbortSignal.timeout(limits.stepMs);
     while (posts.length < attackedKeys.length) {
       await once(answered, "post", { signal });
     }
-    await page.waitForFunction('document.title !== ""', null, { timeout: livenessMs });
+    await page.waitForFunction('document.title !== ""', null, { timeout: limits.stepMs });
     const title = await page.title();
     await page.close();
     return { codes: posts, title };
@@ -147,7 +146,7 @@ describe("a page in a browser that reaches a node", { skip: reason ?? false }, (
     </script><body>`;
     const page = await openPage("http://trusted.example", html);
     await page.waitForFunction('document.title !== "" && document.body.textContent', null, {
-      timeout: livenessMs,
+      timeout: limits.stepMs,
     });
     assert.match(await page.title(), /followed/);
     assert.match(await page.locator("body").innerText(), /^"\d+"$/);
@@ -163,7 +162,7 @@ describe("a page in a browser that reaches a node", { skip: reason ?? false }, (
     const page = await browser.newPage();
     const isBlocked = page.waitForEvent("console", {
       predicate: (message) => /Blocked script execution/.test(message.text()),
-      timeout: livenessMs,
+      timeout: limits.stepMs,
     });
     await page.goto(`http://127.0.0.1:${port}/v1/kv/page`);
     await isBlocked;
