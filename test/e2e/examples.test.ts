@@ -23,8 +23,7 @@ const beforeVarying = [
   /"revision":"|ETag: "|at revision |"token":"|"epoch":"/,
   // The ids of jobs, of tokens (also in their table) and of events.
   /"job_id":|"id":"|EXPIRES\n|\nid: (?:\d+-)?/,
-  // The ids of new shards follow those of the namespaces.
-  /"add_shards".*"shards":\[(?:\d+,)*|"to_shard":/,
+  // The leader of the shard of a key.
   /"epoch":"\d+","leader":"n/,
   /Flotilla-Staleness-Ms: /,
   // The sizes of a backup, and of an answer that contains a revision.

@@ -94,9 +94,9 @@ test("a single node", async (context) => {
       const put = await fetch(`${url}/v1/kv/a`, { method: "PUT", body: randomBytes(500_000) });
       assert.equal(put.headers.get("retry-after"), "1");
       assert.partialDeepStrictEqual(await put.json(), { code: "starting", applied: "no" });
-      // The client repeats the write until its time is up.
+      // The node asks for a pause of a second, so the client makes one attempt.
       const refusal = { name: NotDoneError.name, code: "starting" };
-      await assert.rejects(client.put("a", "b", { timeout: "5s" }), refusal);
+      await assert.rejects(client.put("a", "b", { timeout: "1s" }), refusal);
     } finally {
       await using pipe = await open(table, "w");
       await rename(join(directory, "table"), table);
