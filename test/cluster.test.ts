@@ -4,17 +4,18 @@ import { Flotilla } from "../client/index.ts";
 import manifest from "../package.json" with { type: "json" };
 import { busiestLeader, clusterSeenBy } from "./support/cluster-view.ts";
 import { startCluster } from "./support/cluster.ts";
+import { limits } from "./support/limits.ts";
 
 // This is the real cluster of `npm test`. test/e2e has the thorough tests.
 test("three real nodes keep every write when their leader is killed", async (context) => {
   const { cluster, urls } = await startCluster(context, { shards: 1 });
   await using client = new Flotilla({ endpoints: urls });
-  await client.put("before", "before", { timeout: "60s" });
+  await client.put("before", "before", { timeout: limits.settleMs });
   const { id: leader } = busiestLeader(await clusterSeenBy(urls[0] ?? ""));
   await cluster.kill(leader);
-  await client.put("after", "after", { timeout: "60s" });
+  await client.put("after", "after", { timeout: limits.settleMs });
   await cluster.restart(leader);
-  await cluster.ready(120_000, [leader]);
+  await cluster.ready(limits.settleMs, [leader]);
   for (const url of urls) {
     for (const key of ["before", "after"]) {
       const answer = await fetch(`${url}/v1/kv/${key}?timeout=30s`);

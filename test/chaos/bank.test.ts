@@ -5,6 +5,7 @@ import { Client } from "../support/client.ts";
 import { startCluster } from "../support/cluster.ts";
 import { busiestLeader, clusterSeenBy } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
 import { bodyOf } from "../support/transactions.ts";
@@ -12,7 +13,6 @@ import { accounts, Bank } from "./bank.ts";
 
 /** Minimum duration of the faults. The test goes on until each kind has happened. */
 const seconds = Number(process.env["BANK_SECONDS"] ?? 15);
-const waitMs = 120_000;
 
 interface Scene {
   readonly cluster: LocalCluster;
@@ -52,7 +52,7 @@ test("transfers between accounts in 8 shards keep the total through kills, pause
     if (done.length >= faults.length && performance.now() > endMs) {
       break;
     }
-    const { id } = await eventually("a node knows a leader", waitMs, async () =>
+    const { id } = await eventually("a node knows a leader", limits.settleMs, async () =>
       busiestLeader(await clusterSeenBy(random.pick(urls))),
     );
     const victim = random.pick(cluster.nodes.filter((node) => node.id === id));
@@ -81,7 +81,7 @@ function* endlessly<T>(items: readonly T[]): Generator<T> {
 
 /** Waits for a condition. Rejects at once if a client sees a violation. */
 async function until(bank: Bank, what: string, isMet: () => boolean | Promise<boolean>) {
-  await eventually(what, waitMs, async () => (bank.failure ?? (await isMet())) || null);
+  await eventually(what, limits.settleMs, async () => (bank.failure ?? (await isMet())) || null);
   assert.ifError(bank.failure);
 }
 
@@ -108,7 +108,7 @@ async function kill(scene: Scene): Promise<void> {
   // An audit needs all accounts, so the survivors must have ended the victim's transactions.
   await progress(bank);
   await cluster.restart(victim.id);
-  await cluster.ready(waitMs);
+  await cluster.ready(limits.settleMs);
 }
 
 async function pause(scene: Scene): Promise<void> {
@@ -145,20 +145,20 @@ function changeLeaders({ bank, victim, witness }: Scene): Promise<void> {
 async function killAll({ cluster }: Scene): Promise<void> {
   await Promise.all(cluster.nodes.map(({ id }) => cluster.kill(id)));
   await Promise.all(cluster.nodes.map(({ id }) => cluster.restart(id)));
-  await cluster.ready(waitMs);
+  await cluster.ready(limits.settleMs);
 }
 
 /** Waits until no shard has an open transaction, and checks that all accounts can be written. */
 async function assertUnlocked(urls: readonly string[]): Promise<void> {
   const client = new Client(urls);
-  await eventually("no shard has a key lock or an open decision", waitMs, async () => {
+  await eventually("no shard has a key lock or an open decision", limits.settleMs, async () => {
     const scrapes = await Promise.all(urls.map((_, node) => client.send(node, "/metrics")));
     const gauge = /^flotilla_transaction_open_(?:parts|decisions){shard="\d+"} .*/gm;
     const samples = new Set(scrapes.flatMap(({ text }) => text.match(gauge) ?? []));
-    assert.deepEqual(
-      [...samples].filter((sample) => !sample.endsWith(" 0")),
-      [],
-    );
+    const open = [...samples].filter((sample) => !sample.endsWith(" 0"));
+    if (open.length > 0) {
+      throw new Error(open.join(", "));
+    }
     return samples.size === 2 * 8 || null;
   });
   const success = accounts.map((key) => ({ op: "increment", key, by: "0" }));

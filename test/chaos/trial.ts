@@ -7,15 +7,13 @@ import {
 } from "../../scripts/lib/local-cluster.ts";
 import { usageOf } from "../../scripts/lib/process-usage.ts";
 import { freePorts } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 import type { Prng } from "../support/prng.ts";
 import type { Scene } from "./faults.ts";
 import { FaultyNetwork } from "./network.ts";
 import type { Plan } from "./plan.ts";
 import type { Footprint } from "./record.ts";
 import { SmallDisks } from "./small-disks.ts";
-
-/** Maximum time until a node is ready. On a busy machine, reading the log takes long. */
-const readyMs = 180_000;
 
 /** Matches the log of a node that has stopped because its disk is full. */
 const saysDiskFull = /disk_full|disk is full/;
@@ -191,7 +189,7 @@ export class TrialCluster implements Trial {
       }
     }
     try {
-      await this.#local.ready(readyMs, [...ids]);
+      await this.#local.ready(limits.jobMs, [...ids]);
     } catch (error) {
       // A node can still end of a write that has failed just before its disk got space again.
       const late = ids.filter((id) => !this.cluster.isRunning(id) && this.#isDiskToBlame(id));

@@ -9,8 +9,11 @@ import { delimiter, dirname, join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { commands } from "../../client/cli/commands.ts";
+import { lookWhileCalm } from "../support/calm.ts";
+import { getJson } from "../support/cluster-view.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 
@@ -21,7 +24,8 @@ interface Ended {
 }
 
 test("The command", async (context) => {
-  const { urls } = await startCluster(context, { nodes: 4, replicationFactor: 1 });
+  const started = await startCluster(context, { nodes: 4, replicationFactor: 1 });
+  const { urls } = started;
   const folder = await mkdtemp(join(tmpdir(), "flotilla-command-"));
   context.after(() => rm(folder, { recursive: true, force: true }));
   await symlink(launcher, join(folder, "flotilla"));
@@ -33,7 +37,7 @@ test("The command", async (context) => {
   };
   const run = (line: string): Promise<Ended> =>
     new Promise((resolve) => {
-      const options = { cwd: folder, env, timeout: 120_000 };
+      const options = { cwd: folder, env, timeout: limits.jobMs };
       execFile("sh", ["-c", line], options, (error, stdout, stderr) => {
         resolve({ code: error === null ? 0 : Number(error.code ?? -1), stdout, stderr });
       });
@@ -55,17 +59,20 @@ test("The command", async (context) => {
   assert.equal(ordered.length, commands.length);
   // The exit codes of these commands also report a node that is silent for a moment.
   const verdicts = ["status", "can-stop <node...>"];
-  const runUntilGood = (line: string) =>
-    eventually(`the success of ${line}`, 60_000, async () => {
-      const ended = await run(line);
-      assert.equal(ended.code, 0, ended.stdout + ended.stderr);
-      return ended;
+  const untilGood = () =>
+    eventually("all nodes find the cluster good", limits.settleMs, async () => {
+      const all = await Promise.all(
+        urls.map((url) => getJson<{ health: string }>(`${url}/v1/health`)),
+      );
+      return all.every(({ health }) => health === "good") || null;
     });
+  const runWhileGood = (line: string) =>
+    lookWhileCalm(started, urls[0] ?? "", untilGood, () => run(line));
   for (const { usage, examples } of ordered) {
     await context.test(`${usage} does what its help shows`, async () => {
       assert.ok(examples.length > 0);
       for (const line of examples) {
-        const { code, stderr } = await (verdicts.includes(usage) ? runUntilGood(line) : run(line));
+        const { code, stderr } = await (verdicts.includes(usage) ? runWhileGood(line) : run(line));
         assert.equal(code === 0, !refusals.has(usage), `${line}\n${stderr}`);
         assert.match(stderr, refusals.get(usage) ?? /^/);
       }

@@ -8,6 +8,7 @@ import { Flotilla } from "../../client/index.ts";
 import { startServer } from "../server/support.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import {
   answers,
   breaksOff,
@@ -21,7 +22,7 @@ import {
 const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 
 const until = (what: string, holds: () => boolean | Promise<boolean>) =>
-  eventually(what, 60_000, async () => (await holds()) || null);
+  eventually(what, limits.settleMs, async () => (await holds()) || null);
 
 /** Sends an empty state, and keeps the connection open. */
 const staysOpen: Step = (_request, response) => {
@@ -30,13 +31,13 @@ const staysOpen: Step = (_request, response) => {
 
 function runWatch(url: string, ...args: readonly string[]) {
   const words = [launcher, "watch", "--endpoints", url, ...args];
-  return promisify(execFile)(process.execPath, words, { timeout: 60_000 });
+  return promisify(execFile)(process.execPath, words, { timeout: limits.settleMs });
 }
 
 test("Clients with one address outlive the node at that address", async (context) => {
   const { cluster, urls } = await startCluster(context, { nodes: 3, shards: 2 });
   const connect = (url = urls[0]) => {
-    const client = new Flotilla({ endpoints: url ?? "", timeout: "60s" });
+    const client = new Flotilla({ endpoints: url ?? "", timeout: limits.settleMs });
     context.after(() => client.close());
     return client;
   };

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { startShell } from "./input/shell.ts";
 
 test("a deletion by the command is one event and one line of the audit log", async (context) => {
@@ -16,7 +17,7 @@ test("a deletion by the command is one event and one line of the audit log", asy
   const recorded = events.split("\n").filter((line) => line.includes("prefix_deleted"));
   assert.equal(recorded.length, 1);
   assert.match(recorded[0] ?? "", /"user":null,"prefix":"ä &=","deleted_keys":200/);
-  const line = await eventually("the audit log has the deletion", 30_000, () =>
+  const line = await eventually("the audit log has the deletion", limits.stepMs, () =>
     Promise.resolve(lines.find((each) => each.includes("delete_prefix")) ?? null),
   );
   assert.match(line, /"on":\[\{"prefix":"ä &="\}\],"outcome":"ok","deleted_keys":200/);

@@ -10,6 +10,7 @@ import { listProcesses, listWithPs } from "../../client/cli/guard/process-table.
 import { Flotilla } from "../../client/index.ts";
 import { startServer } from "../server/support.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 const skip = process.platform !== "linux";
@@ -27,7 +28,7 @@ const stubborn = `
   until [ -f end ]; do sleep 0.05; done`;
 
 const until = (what: string, holds: () => boolean | Promise<boolean>) =>
-  eventually(what, 60_000, async () => (await holds()) || null);
+  eventually(what, limits.settleMs, async () => (await holds()) || null);
 
 function running(pids: readonly number[]): number[] {
   return listProcesses().flatMap(({ pid }) => (pids.includes(pid) ? [pid] : []));

@@ -6,14 +6,14 @@ import { NodeTransport } from "../../client/node-transport.ts";
 import type { HttpAnswer, HttpRequest } from "../../client/transport.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { runKills } from "./kill-run.ts";
 
 /** `KILLS=10 node --test test/client/kills.test.ts` kills more nodes than the default. */
 const kills = Number(process.env["KILLS"] ?? 2);
 const callers = 64;
-const timeout = 60_000 + 30_000 * kills;
 
-test("With a cluster of three nodes,", { timeout }, async (context) => {
+test("With a cluster of three nodes,", async (context) => {
   const { cluster } = await startCluster(context);
 
   await context.test("writes go to the leader of their key", async () => {
@@ -22,7 +22,7 @@ test("With a cluster of three nodes,", { timeout }, async (context) => {
     const caller = new Caller(transport, { endpoints: first?.url ?? "" });
     await using client = new FlotillaClient(caller);
     // Each request of `learn` has one attempt of a second.
-    await eventually("the discovery of all nodes", 60_000, async () => {
+    await eventually("the discovery of all nodes", limits.settleMs, async () => {
       await caller.endpoints.learn();
       return caller.endpoints.urls.length === cluster.nodes.length || null;
     });

@@ -5,6 +5,7 @@ import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 /** Starts the leader n1 and the reader r1, which have no keys, and a client that knows both. */
 async function start(context: TestContext, given: string) {
@@ -33,13 +34,13 @@ async function start(context: TestContext, given: string) {
     context.after(() => server.close().closeAllConnections());
     addresses.set(id, `127.0.0.1:${(server.address() as AddressInfo).port}`);
   }
-  const client = new Flotilla({ endpoints: addresses.get(given) ?? "", timeout: "2m" });
+  const client = new Flotilla({ endpoints: addresses.get(given) ?? "", timeout: limits.settleMs });
   context.after(() => client.close());
   const nodeFor = async (options: Parameters<Flotilla["get"]>[1] = {}) => {
     assert.equal(await client.get("a", options), null);
     return asked.at(-1);
   };
-  await eventually("the leader", 60_000, async () => (await nodeFor()) === "n1" || null);
+  await eventually("the leader", limits.stepMs, async () => (await nodeFor()) === "n1" || null);
   return { nodeFor, closed };
 }
 
@@ -53,7 +54,7 @@ test("reads that need no leader stay at the reader that the program has named", 
   assert.equal(await nodeFor({ consistency: "stale" }), "n1");
   closed.clear();
   const isBack = async () => (await nodeFor({ consistency: "stale" })) === "r1" || null;
-  await eventually("the return to the reader", 60_000, isBack);
+  await eventually("the return to the reader", limits.settleMs, isBack);
 });
 
 test("a reader that the client has only discovered gets no reads", async (context) => {

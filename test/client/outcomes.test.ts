@@ -6,6 +6,7 @@ import { Caller } from "../../client/caller.ts";
 import { Flotilla, NotDoneError, OutcomeUnknownError } from "../../client/index.ts";
 import { NodeTransport } from "../../client/node-transport.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import {
   answers,
   breaksOff,
@@ -106,7 +107,7 @@ test("Closing the client leaves a sent write unknown, and a later one not done",
   const node = await startScriptedNode(context, isSilent);
   const client = new Flotilla({ endpoints: node.url });
   const sent = client.put("a", "1").catch((error: unknown) => error);
-  await eventually("the write arrives", 30_000, async () => node.keys[0] ?? null);
+  await eventually("the write arrives", limits.stepMs, async () => node.keys[0] ?? null);
   await client.close();
   const error = await sent;
   assert.ok(error instanceof OutcomeUnknownError, String(error));

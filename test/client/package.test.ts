@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { runWell } from "../ops/support/run.ts";
 import { startServer } from "../server/support.ts";
+import { limits } from "../support/limits.ts";
 import {
   emptyProject,
   nodeOfVersion,
@@ -75,7 +76,7 @@ async function runExamples(project: string, node: string): Promise<void> {
           : await readFile(join(project, "out", `line-${line}.js`), "utf8");
       const file = join(project, `line-${line}.mjs`);
       await writeFile(file, code.replaceAll("URL_OF_NODE", url));
-      printed.push(await runWell(node, [file], { timeoutMs: 60_000 }));
+      printed.push(await runWell(node, [file], { timeoutMs: limits.settleMs }));
     }
     assert.match(printed[0] ?? "", /^hello \d+\n$/);
   } finally {

@@ -5,6 +5,7 @@ import { test } from "node:test";
 import { chromium } from "playwright-core";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
 import { startServer } from "../server/support.ts";
+import { limits } from "../support/limits.ts";
 
 const reason = await whyNoProgram("chromium");
 const origin = "http://trusted.example";
@@ -34,7 +35,7 @@ test("A web page can use the client", { skip: reason ?? false }, async (context)
     }
   });
   await page.goto(`${origin}/page`);
-  await page.waitForFunction('document.title !== ""', null, { timeout: 30_000 });
+  await page.waitForFunction('document.title !== ""', null, { timeout: limits.settleMs });
   assert.deepEqual(errors, []);
   assert.equal(await page.title(), "hello, watched, true, 1 2 3 4");
   assert.ok(paths.includes("/v1/combined"));

@@ -13,6 +13,7 @@ import fc from "fast-check";
 import { Flotilla, type Entry } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { seed } from "../support/seed.ts";
 import { answers, refuses, startScriptedNode } from "./scripted-node.ts";
 
@@ -139,7 +140,7 @@ test("export and import", async (context) => {
     replicationFactor: 1,
   });
   const [url = ""] = urls;
-  const client = new Flotilla({ endpoints: url, timeout: "60s" });
+  const client = new Flotilla({ endpoints: url, timeout: limits.settleMs });
   context.after(() => client.close());
   const listed = (prefix = ""): Promise<Entry[]> =>
     Readable.from(client.list({ prefix })).toArray();
@@ -333,7 +334,7 @@ test("export and import", async (context) => {
         .map((line) => line.padStart(1000))
         .join(""),
     );
-    await eventually("the first batch", 60_000, () => client.get("stop/0"));
+    await eventually("the first batch", limits.settleMs, () => client.get("stop/0"));
     child.kill("SIGINT");
     const { signal, stderr } = await ended;
     const { length } = await listed("stop/");

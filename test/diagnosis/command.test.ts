@@ -9,6 +9,7 @@ import { Flotilla } from "../../client/index.ts";
 import { startShell } from "../client/input/shell.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 const bytes = (text: string) => new Uint8Array(Buffer.from(text, "latin1"));
 const base64 = (text: string) => Buffer.from(text, "latin1").toString("base64url");
@@ -104,7 +105,7 @@ test("With unusual input,", async (context) => {
     await expect(`flotilla get --key64 ${key64}`, 0, /^0$/);
     await expect(`until test -s seen; do sleep 0.1; done; flotilla del --key64 ${key64}`, 0, /^$/);
     assert.match((await watched).stdout, new RegExp(`{"kind":"delete","key64":"${key64}"}`));
-    await eventually("the mirror follows", 30_000, async () => assert.equal(mirror.size, 2));
+    await eventually("the mirror follows", limits.stepMs, async () => mirror.size === 2 || null);
     assert.deepEqual(values(), [undefined, "1", "2"]);
     assert.equal(await client.deletePrefix("m/"), 2);
   });

@@ -8,6 +8,7 @@ import { Gateway } from "../../client/cli/transfer/etcd/gateway.ts";
 import { startShell } from "../client/input/shell.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { certificate } from "./certificates.ts";
 
 const skip = spawnSync("etcd", ["--version"]).error !== undefined && "needs `etcd`";
@@ -50,7 +51,7 @@ test("With a real etcd,", { skip }, async (context) => {
       .call("kv/put", { key: btoa("a"), value: btoa("1") })
       .finally(() => gateway.close());
   };
-  await eventually("etcd serves", 120_000, () => call(`${secure}`, "issuer", "good"));
+  await eventually("etcd serves", limits.settleMs, () => call(`${secure}`, "issuer", "good"));
 
   await context.test("import names each fault of TLS", async () => {
     const cases: [RegExp, ...Parameters<typeof call>][] = [

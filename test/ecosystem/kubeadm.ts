@@ -6,7 +6,8 @@ import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
 import { run } from "../ops/support/run.ts";
-import { pathOf, Programs, waitMs, whyMissing } from "./support/programs.ts";
+import { limits } from "../support/limits.ts";
+import { pathOf, Programs, whyMissing } from "./support/programs.ts";
 import { startFlotilla } from "./support/servers.ts";
 
 const skip = whyMissing("kubernetes-server", "kubeadm");
@@ -16,7 +17,7 @@ test("kubeadm accepts a namespace as its external etcd", { skip }, async (t) => 
   // Without a PATH, kubeadm cannot run modprobe or systemctl. A dry run pulls no image.
   const env = { PATH: directory, HOME: directory, KUBEADM_INIT_DRYRUN_DIR: directory };
   const kubeadm = (...args: string[]) =>
-    run(pathOf("kubernetes-server", "kubeadm"), args, { env, timeoutMs: waitMs });
+    run(pathOf("kubernetes-server", "kubeadm"), args, { env, timeoutMs: limits.jobMs });
   const kubernetesVersion = (await kubeadm("version", "-o", "short")).stdout.trim();
   const complaintsAbout = async (endpoint: string) => {
     const apiVersion = "kubeadm.k8s.io/v1beta4";

@@ -7,7 +7,8 @@ import { test } from "node:test";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
 import { runWell } from "../ops/support/run.ts";
 import { freePorts } from "../support/cluster.ts";
-import { Programs, waitMs } from "./support/programs.ts";
+import { limits } from "../support/limits.ts";
+import { Programs } from "./support/programs.ts";
 import { startFlotilla } from "./support/servers.ts";
 
 const [binaries = ""] = globSync("/usr/lib/postgresql/*/bin");
@@ -48,7 +49,7 @@ async function startPatroni(programs: Programs, endpoints: readonly string[], na
   const sql = (command: string) =>
     runWell(join(binaries, "psql"), [`postgres://postgres@${database}`, "-XAtc", command], {
       env: programs.env,
-      timeoutMs: waitMs,
+      timeoutMs: limits.settleMs,
     });
   return { child, is, sql };
 }

@@ -7,7 +7,8 @@ import { fileURLToPath } from "node:url";
 import { Client, credentials } from "@grpc/grpc-js";
 import { loadSync, type ServiceDefinition } from "@grpc/proto-loader";
 import { eventually } from "../support/eventually.ts";
-import { Programs, waitMs, whyMissing } from "./support/programs.ts";
+import { limits } from "../support/limits.ts";
+import { Programs, whyMissing } from "./support/programs.ts";
 import { etcdctl, startEtcd, startFlotilla } from "./support/servers.ts";
 
 const definition = loadSync(
@@ -56,7 +57,7 @@ class Caller {
   /** Waits until a lock or an election has this many keys. */
   async until(name: string, count: number): Promise<void> {
     const range = { key: btoa(`${name}/`), range_end: btoa(`${name}0`) };
-    await eventually(`${count} keys of ${name}`, waitMs, async () => {
+    await eventually(`${count} keys of ${name}`, limits.settleMs, async () => {
       return Number((await this.post("kv/range", range)).count ?? 0) === count || null;
     });
   }

@@ -6,7 +6,8 @@ import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { run } from "../ops/support/run.ts";
 import { startCluster } from "../support/cluster.ts";
-import { pathOf, Programs, type Started, waitMs, whyMissing } from "./support/programs.ts";
+import { limits } from "../support/limits.ts";
+import { pathOf, Programs, type Started, whyMissing } from "./support/programs.ts";
 
 const token = "the-first-token-of-this-test-cluster";
 const headers = { authorization: `Bearer ${token}` };
@@ -40,7 +41,7 @@ async function prepare(context: TestContext, program: string) {
     TF_HTTP_USERNAME: "terraform",
     TF_HTTP_PASSWORD: token,
   });
-  const tofu = (...args: string[]) => run(program, args, { cwd, env, timeoutMs: waitMs });
+  const tofu = (...args: string[]) => run(program, args, { cwd, env, timeoutMs: limits.jobMs });
   const succeed = async (...args: string[]): Promise<void> => {
     const { code, stderr } = await tofu(...args);
     assert.equal(code, 0, stderr);

@@ -33,7 +33,9 @@ async function startVault(programs: Programs, endpoints: readonly string[]) {
       ...(body === undefined ? {} : { method: "POST", body: JSON.stringify(body) }),
     });
     const text = await response.text();
-    assert.ok(response.ok, `${path}: ${text}`);
+    if (!response.ok) {
+      throw new Error(`${path}: ${text}`);
+    }
     return JSON.parse(text || "{}") as Record<string, unknown>;
   };
   await programs.until(

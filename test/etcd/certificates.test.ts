@@ -10,6 +10,7 @@ import { test } from "node:test";
 import { Etcd3 } from "etcd3";
 import { openAuthority, writeCertificates } from "../../scripts/lib/certificate-folders.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { callOnce, endOf, frameOf, openCall } from "./raw-calls.ts";
 
@@ -82,7 +83,7 @@ test("a connection to an etcd port does not outlive what was checked for it", as
   const lasting = await issue(3600);
   assert.equal(await callOnce(open(lasting), "KV/Put", put), "0 OK");
   const step = (name: string, run: () => Promise<void>) =>
-    context.test(name, { timeout: 90_000 }, run);
+    context.test(name, { timeout: limits.jobMs }, run);
 
   await step("800 clients connect at once, although only 672 fit, and are all served", async () => {
     const credentials = {

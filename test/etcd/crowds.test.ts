@@ -6,6 +6,7 @@ import { gzipSync } from "node:zlib";
 import { Etcd3 } from "etcd3";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { callOnce, endOf, frameOf, openCall } from "./raw-calls.ts";
 
 const KiB = 1024;
@@ -30,7 +31,7 @@ test("with default settings, the limits of a node slow a client of etcd down", a
   };
   const session = await open();
   const step = (name: string, run: () => Promise<void>) =>
-    context.test(name, { timeout: 60_000 }, run);
+    context.test(name, { timeout: limits.jobMs }, run);
 
   await step("100 puts of 256 KiB at once succeed, and so do 40 of 1.4 MiB", async () => {
     for (const [count, frame] of [
@@ -123,7 +124,7 @@ test("with default settings, the limits of a node slow a client of etcd down", a
   });
 
   await step("the calls leave no memory behind", async () => {
-    await eventually("only connections count", 30_000, async () => {
+    await eventually("only connections count", limits.stepMs, async () => {
       const metrics = await (await fetch(`${urls[0]}/metrics`)).text();
       return Number(/^flotilla_\w*held_bytes\S* (\d+)/m.exec(metrics)?.[1]) < 3000 * KiB || null;
     });

@@ -10,6 +10,7 @@ import { schema } from "../../server/protocols/etcd/messages.ts";
 import { grpcLists } from "../../server/protocols/etcd/pieces/grpc-pieces.ts";
 import { startFlotilla } from "../ecosystem/support/servers.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 const count = 800;
 const numbers = Array.from({ length: count }, (_, at) => at);
@@ -145,7 +146,7 @@ test("answers beyond a client's memory limit arrive with the default budget", as
 
   await t.test("the memory is free afterwards", async () => {
     for (const { url } of cluster.nodes) {
-      await eventually("the release of the memory", 10_000, async () => {
+      await eventually("the release of the memory", limits.stepMs, async () => {
         const metrics = await (await fetch(`${url}/metrics`)).text();
         return Number(/^flotilla_held_bytes\S* (\S+)/m.exec(metrics)?.[1]) < 1 << 20 || null;
       });

@@ -6,6 +6,7 @@ import { Client, credentials } from "@grpc/grpc-js";
 import { wrongSize } from "../../storage/backup/namespace-records.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 test("an etcd port with access control serves its tools", async (context) => {
@@ -91,9 +92,9 @@ test("an etcd port with access control serves its tools", async (context) => {
       {},
     );
     stream.on("data", (status) => statuses.push(status)).on("error", () => {});
-    await eventually("NOT_SERVING", 60_000, async () => statuses[0] ?? null);
+    await eventually("NOT_SERVING", limits.settleMs, async () => statuses[0] ?? null);
     await manage("PUT", "namespaces/later", {});
-    await eventually("SERVING", 60_000, async () => statuses[1] ?? null);
+    await eventually("SERVING", limits.settleMs, async () => statuses[1] ?? null);
     stream.cancel();
     assert.deepEqual(statuses, [2, 1]);
   });

@@ -12,6 +12,7 @@ import { Etcd3 } from "etcd3";
 import { writeCertificates } from "../../scripts/lib/certificate-folders.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { callOnce, frameOf } from "./raw-calls.ts";
 
@@ -110,7 +111,7 @@ test("clients of etcd use a node in clear text", async (context) => {
     assert.equal((await call(`${url}/version`, null)).etcdserver, "3.5.24");
     await eventually(
       "health",
-      60_000,
+      limits.settleMs,
       async () => (await call(`${url}/health`, null)).health === "true" || null,
     );
     assert.equal((await call(`${url}/v3/lease/grant`, { ID: -5 })).status, 400);
@@ -119,10 +120,10 @@ test("clients of etcd use a node in clear text", async (context) => {
       return `${response.statusCode} ${await text(response)}`;
     };
     assert.equal(await probe(`${absent}/livez`), "200 ok\n");
-    await eventually("the reason", 60_000, async () => {
+    await eventually("the reason", limits.settleMs, async () => {
       return /^503 .*no namespace absent\n$/.test(await probe(`${absent}/readyz`)) || null;
     });
-    await eventually("readiness", 60_000, async () => {
+    await eventually("readiness", limits.settleMs, async () => {
       return (await probe(`${url}/readyz?verbose`)) === "200 ok\n" || null;
     });
     assert.equal((await call(`${url}/v2/keys/a`, null)).status, 404);
@@ -147,7 +148,7 @@ test("clients of etcd use a node in clear text", async (context) => {
       assert.deepEqual(await state(), [undefined, 200, 200]);
     }
     assert.deepEqual(await state(), ["NOSPACE", 503, 429]);
-    await eventually("readiness while full", 60_000, async () => {
+    await eventually("readiness while full", limits.settleMs, async () => {
       return (await text(await open(`${absent}/readyz`, null))) === "ok\n" || null;
     });
     await setQuota(2 << 20);
@@ -268,7 +269,7 @@ test("with TLS, a token or a certificate identifies a client of etcd", async (co
 
   await manage("PUT", "users/app", { roles: [] });
   assert.equal(await put("app/a", app), "etcdserver: permission denied");
-  await eventually("the refusal is in the audit log", 60_000, async () =>
+  await eventually("the refusal is in the audit log", limits.settleMs, async () =>
     /"etcd Authenticate".*"unauthenticated"/.exec(await readFile(join(out, "audit"), "utf8")),
   );
 });

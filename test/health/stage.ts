@@ -3,15 +3,16 @@ import { execFile } from "node:child_process";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
-import { setTimeout as delay } from "node:timers/promises";
+import { isDeepStrictEqual } from "node:util";
 import type { Page } from "playwright-core";
 import type { Finding } from "../../cluster/health/verdict.ts";
 import type { LocalClusterOptions } from "../../scripts/lib/local-cluster.ts";
+import { lookWhileCalm, untilFindings } from "../support/calm.ts";
 import { freePorts, startCluster, type TestCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 const main = join(import.meta.dirname, "../../client/cli/main.ts");
-export const patienceMs = 120_000;
 
 /** A real cluster, and the ways in which an operator looks at it. Requests go to n1. */
 export class Stage {
@@ -62,7 +63,7 @@ export class Stage {
       execFile(
         process.execPath,
         args,
-        { cwd, env, timeout: 2 * patienceMs },
+        { cwd, env, timeout: limits.jobMs + limits.stepMs },
         (failure, out, error) =>
           resolve({ code: failure === null ? 0 : Number(failure.code ?? -1), out, error }),
       );
@@ -71,7 +72,7 @@ export class Stage {
 
   /** Runs a command that must succeed, and returns its output. */
   async do(line: string): Promise<string> {
-    const { code, out, error } = await this.run(`${line} --timeout 2m`);
+    const { code, out, error } = await this.run(`${line} --timeout ${limits.jobMs}ms`);
     assert.equal(code, 0, `${line}\n${out}${error}`);
     return out;
   }
@@ -80,66 +81,65 @@ export class Stage {
     return (await (await fetch(this.node(id).url + path)).json()) as Answer;
   }
 
-  /** Repeats a request until it has this status. */
+  /** Sends a request that must have this status. */
   async send(method: string, path: string, status: number, body?: string, id = "n1") {
     const headers = body === undefined ? {} : { "content-type": "application/json" };
-    await eventually(`${method} ${path} gives ${status}`, patienceMs, async () => {
-      const answer = await fetch(this.node(id).url + path, { method, headers, body: body ?? null });
-      const text = await answer.text();
-      assert.equal(answer.status === 201 ? 200 : answer.status, status, text);
-      return text;
-    });
+    const answer = await fetch(this.node(id).url + path, { method, headers, body: body ?? null });
+    assert.equal(answer.status === 201 ? 200 : answer.status, status, await answer.text());
   }
 
-  /** Waits until the route of a node has exactly these codes, and returns its findings. */
-  until(codes: string, id = "n1"): Promise<Finding[]> {
-    return eventually(`${id} finds "${codes}"`, patienceMs, async () => {
-      const { findings } = await this.get<{ findings: Finding[] }>("/v1/health", id);
-      const found = findings.map(({ code }) => code).join(" ");
-      if (found !== codes) {
-        // A node repeats its verdict for a while, so more requests would only cost processor time.
-        await delay(150);
-      }
-      assert.equal(found, codes, JSON.stringify(findings));
-      return findings;
-    });
+  /** Waits until the route of a node has these codes, and returns its findings. */
+  until(codes: string | RegExp, id = "n1"): Promise<Finding[]> {
+    return untilFindings(this.node(id).url, codes);
+  }
+
+  /** Returns what `look` sees while a node has these codes. It receives the findings as lines. */
+  during<Seen>(codes: string, look: (lines: string[]) => Promise<Seen>, id = "n1"): Promise<Seen> {
+    const reach = async () => (await this.until(codes, id)).map(lineOf);
+    return lookWhileCalm(this.started, this.node(id).url, reach, look);
   }
 
   /** Asserts that all show the findings of the node `judge`. The commands get only n1's address. */
   async compare(codes: string, exitCode: number, judge = "n1"): Promise<Finding[]> {
-    await this.until(codes, judge);
-    if (!this.page.url().startsWith(this.node(judge).url)) {
-      await this.page.goto(this.node(judge).url);
+    const { url } = this.node(judge);
+    const isGood = (await this.until(codes, judge)).every(({ severity }) => severity === "risk");
+    const colour = isGood ? "good" : exitCode === 5 ? "bad" : "warn";
+    if (!this.page.url().startsWith(url)) {
+      await this.page.goto(url);
     }
-    await this.#hidePage(false);
-    const agreed = await eventually("all show the same findings", patienceMs, async () => {
-      const findings = await this.until(codes, judge);
-      const expected = findings.map(lineOf);
-      await eventually("the dashboard", 3000, async () => {
-        assert.deepEqual((await this.page.evaluate<string[][]>(shown)).map(plain), expected);
-        const isGood = findings.every(({ severity }) => severity === "risk");
-        const colour = isGood ? "good" : exitCode === 5 ? "bad" : "warn";
-        assert.equal(await this.page.locator(`.verdict.${colour}`).count(), 1);
-      });
-      const metrics = await (await fetch(`${this.node(judge).url}/metrics`)).text();
-      const counted = [...metrics.matchAll(/^flotilla_health_findings\{code="(\w+)".* (\d+)$/gm)];
-      const repeated = counted.flatMap(([, code, count]) =>
-        Array<unknown>(Number(count)).fill(code),
-      );
-      assert.equal(repeated.join(" "), codes);
-      // The commands come last, because they cost most to repeat.
+    const look = async (expected: string[]) => {
+      const page = await this.#pageAfter({ lines: expected, colour });
+      const metrics = await (await fetch(`${url}/metrics`)).text();
       const [status, doctor] = await Promise.all([this.run("status"), this.run("doctor -o json")]);
-      const printed = [...status.out.matchAll(/^(\w+): (.*) \[(\w+)\]\n {2}Next: (.*)$/gm)].map(
-        ([, severity = "", detail, code, next]) => [code, severity.toLowerCase(), detail, next],
-      );
-      assert.deepEqual(printed.map(plain), expected, status.out + status.error);
-      assert.equal(status.code, exitCode);
-      const listed = (JSON.parse(doctor.out) as { findings: Finding[] }).findings;
-      assert.deepEqual(listed.map(lineOf), expected);
-      return findings;
-    });
+      return { expected, page, metrics, status, doctor };
+    };
+    const { expected, page, metrics, status, doctor } = await this.during(codes, look, judge);
+    assert.deepEqual(page, { lines: expected, colour });
+    const counted = [...metrics.matchAll(/^flotilla_health_findings\{code="(\w+)".* (\d+)$/gm)];
+    const repeated = counted.flatMap(([, code, count]) => Array<unknown>(Number(count)).fill(code));
+    assert.equal(repeated.join(" "), codes);
+    const printed = [...status.out.matchAll(/^(\w+): (.*) \[(\w+)\]\n {2}Next: (.*)$/gm)].map(
+      ([, severity = "", detail, code, next]) => [code, severity.toLowerCase(), detail, next],
+    );
+    assert.deepEqual(printed.map(plain), expected, status.out + status.error);
+    assert.equal(status.code, exitCode);
+    const { findings } = JSON.parse(doctor.out) as { findings: Finding[] };
+    assert.deepEqual(findings.map(lineOf), expected);
+    return findings;
+  }
+
+  /** Gives the dashboard, which polls, time to catch up with `goal`. Returns what it shows then. */
+  async #pageAfter(goal: Shown): Promise<Shown> {
+    const read = async (): Promise<Shown> => {
+      const [items, colour] = await this.page.evaluate<[string[][], string | undefined]>(shown);
+      return { lines: items.map(plain), colour };
+    };
+    await this.#hidePage(false);
+    const page = await eventually("the dashboard catches up", limits.stepMs, async () =>
+      isDeepStrictEqual(await read(), goal) ? goal : null,
+    ).catch(read);
     await this.#hidePage(true);
-    return agreed;
+    return page;
   }
 
   /** A hidden dashboard does not read and draw every second, which saves much processor time. */
@@ -151,7 +151,7 @@ export class Stage {
 
   /** Waits for an event of n1 and for a line of its log. */
   async reports(event: RegExp, line: RegExp): Promise<string> {
-    const signal = AbortSignal.timeout(patienceMs);
+    const signal = AbortSignal.timeout(limits.settleMs);
     const { body } = await fetch(`${this.node("n1").url}/v1/events`, { signal });
     let events = "";
     for await (const text of body?.pipeThrough(new TextDecoderStream()) ?? []) {
@@ -160,15 +160,24 @@ export class Stage {
         break;
       }
     }
-    await eventually(String(line), patienceMs, () =>
+    await eventually(String(line), limits.settleMs, () =>
       Promise.resolve(this.started.lines.find((each) => line.test(each)) ?? null),
     );
     return events;
   }
 }
 
-const shown = `[...document.querySelectorAll(".findings li")].map((item) =>
-  [item.dataset.code, ...[...item.children].map((part) => part.textContent.trim())])`;
+/** The findings on the dashboard, and the colour of its verdict. */
+interface Shown {
+  readonly lines: readonly string[];
+  readonly colour: string | undefined;
+}
+
+const shown = `[
+  [...document.querySelectorAll(".findings li")].map((item) =>
+    [item.dataset.code, ...[...item.children].map((part) => part.textContent.trim())]),
+  ["good", "warn", "bad"].find((colour) => document.querySelector(".verdict." + colour)),
+]`;
 
 function lineOf({ code, severity, detail, next }: Finding): string {
   return plain([code, severity, detail, next]);

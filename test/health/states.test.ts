@@ -9,9 +9,12 @@ import { RecordWriter } from "../../storage/backup/records.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { olderRelease, releaseWithoutHealth, unpackRelease } from "../e2e/previous-release.ts";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
+import { lookWhileCalm } from "../support/calm.ts";
+import { clusterSeenBy } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
-import { patienceMs, Stage } from "./stage.ts";
+import { Stage } from "./stage.ts";
 
 /** A state of a cluster that is healthy before `enter` and after `follow`. */
 interface State {
@@ -55,10 +58,10 @@ async function free(stage: Stage, needs = ""): Promise<void> {
 
 /** A leader can append entries for a moment after it has lost its majority, which ends a plan. */
 async function recover(stage: Stage, plans = 3): Promise<void> {
-  const [, apply = ""] = await eventually("a plan", patienceMs, async () =>
-    /flotilla (recover apply \w+)$/m.exec(await stage.do("recover plan")),
-  );
-  const { code, error } = await stage.run(`${apply} --timeout 2m`);
+  await stage.until(/majority_lost|data_lost/);
+  const plan = await stage.do("recover plan");
+  const [, apply] = /flotilla (recover apply \w+)$/m.exec(plan) ?? assert.fail(plan);
+  const { code, error } = await stage.run(`${apply} --timeout ${limits.jobMs}ms`);
   if (plans > 1 && error.includes("the cluster has changed since plan")) {
     return recover(stage, plans - 1);
   }
@@ -72,10 +75,19 @@ async function untilReady(stage: Stage, id: string, start: () => Promise<unknown
   await Promise.all([...Array(40).keys()].map((at) => stage.send("PUT", `/v1/kv/${at}`, 200, "1")));
   const before = await applied("n1");
   await start();
-  await stage.cluster.ready(patienceMs, [id]);
+  await stage.cluster.ready(limits.settleMs, [id]);
   const own = await applied(id);
   const hasAll = before.every((index, at) => Number(own[at]) >= Number(index));
   assert.ok(hasAll, `${id} is ready at ${own.join()}, before ${before.join()}`);
+}
+
+/** Waits until a node, which need not have findings, has lost another and knows new leaders. */
+function untilLost(url: string, lost: string): Promise<true> {
+  return eventually(`${url} does without ${lost}`, limits.settleMs, async () => {
+    const { nodes, shards } = await clusterSeenBy(url);
+    const isLost = nodes.some((node) => node.node_id === lost && !node.is_connected);
+    return (isLost && shards.every(({ leader }) => (leader ?? lost) !== lost)) || null;
+  });
 }
 
 const everyday: Record<string, State> = {
@@ -100,15 +112,12 @@ const everyday: Record<string, State> = {
     enter: ({ cluster }) => cluster.kill("n3"),
     ...{ codes: oneAway, exitCode: 1, advice: /Start or resume (n3)/ },
     async follow(stage, id = "") {
-      // While one of the two other nodes stalls, the commands rightly report an outage.
-      const [gate, top] = await eventually("a look without an outage", patienceMs, async () => {
-        const looks = await Promise.all([
+      const [gate, top] = await stage.during(oneAway, () =>
+        Promise.all([
           stage.run("status --wait healthy --timeout 600ms"),
           stage.do("top --interval 1ms --count 1"),
-        ]);
-        assert.doesNotMatch(looks[0].out + looks[1], /keys are affected/);
-        return looks;
-      });
+        ]),
+      );
       assert.deepEqual([gate.code, /not healthy after/.test(gate.error)], [1, true]);
       assert.match(top, /n3 is not reachable.*\[node_unreachable\].*\[replicas_missing\]/s);
       await untilReady(stage, id, () => restart(stage, id));
@@ -134,6 +143,7 @@ const everyday: Record<string, State> = {
   "full disks that refuse writes": {
     async enter(stage) {
       await fill(stage, "n1", "n2", "n3");
+      await stage.until("writes_refused");
       await stage.send("PUT", "/v1/kv/k", 507, "1");
     },
     ...{ codes: "writes_refused", exitCode: 1, advice: /(n1 needs.*n2 needs.*n3 needs .*)\./ },
@@ -143,11 +153,9 @@ const everyday: Record<string, State> = {
     enter: (stage) => stage.send("POST", "/v1/nodes/n3/drain", 202),
     ...{ codes: "job_waiting", exitCode: 0, advice: /`flotilla (cancel \d+)`/ },
     async follow(stage, cancel = "") {
-      const gate = await eventually("a look without an election", patienceMs, async () => {
-        const look = await stage.run("status --wait healthy --timeout 1ms");
-        assert.doesNotMatch(look.out, /keys are affected/);
-        return look;
-      });
+      const gate = await stage.during("job_waiting", () =>
+        stage.run("status --wait healthy --timeout 1ms"),
+      );
       assert.equal(gate.code, 1, gate.out + gate.error);
       await stage.run(cancel);
     },
@@ -174,7 +182,7 @@ const everyday: Record<string, State> = {
   "a removal at factor 4": {
     async enter(stage) {
       const { id } = await stage.cluster.add();
-      await stage.cluster.ready(patienceMs, [id]);
+      await stage.cluster.ready(limits.settleMs, [id]);
       await stage.do("replicas set 4");
       await stage.send("DELETE", `/v1/nodes/${id}`, 202);
     },
@@ -324,18 +332,22 @@ describe(
         await assert.rejects(client.cluster.health(), { code: "upgrade_pending" });
         await stage.do("status --wait healthy");
         await stage.cluster.kill("n1");
-        await eventually("the findings of old nodes", patienceMs, async () => {
-          const { code, out } = await stage.run("status", "n2");
-          assert.deepEqual(
-            [code, out.match(/(?<=\[)\w+/g)?.join(" ")],
-            [1, `${oneAway} upgrade_unfinished backup_missing`],
-          );
-        });
+        const { code, out } = await lookWhileCalm(
+          stage.started,
+          stage.node("n2").url,
+          () => Promise.all(["n2", "n3"].map((id) => untilLost(stage.node(id).url, "n1"))),
+          () => stage.run("status", "n2"),
+        );
+        assert.deepEqual(
+          [code, out.match(/(?<=\[)\w+/g)?.join(" ")],
+          [1, `${oneAway} upgrade_unfinished backup_missing`],
+        );
         await upgrade("n1");
         await stage.compare("upgrade_unfinished backup_missing", 0);
-        await eventually("both old nodes are up without a report", patienceMs, async () =>
-          assert.deepEqual((await client.cluster.health()).unreported, ["n2", "n3"]),
+        const { unreported } = await stage.during("upgrade_unfinished backup_missing", () =>
+          client.cluster.health(),
         );
+        assert.deepEqual(unreported, ["n2", "n3"]);
         await Promise.all([upgrade("n2"), upgrade("n3")]);
         await stage.until("backup_missing");
       }
@@ -346,7 +358,7 @@ describe(
       if (stage && upgrade) {
         assert.match(await stage.do("status"), /held back by n1 \(level 2\)/);
         await upgrade("n1");
-        await stage.cluster.ready(patienceMs);
+        await stage.cluster.ready(limits.settleMs);
         await stage.reports(/directory_converted/, /converted the data directory/);
         await stage.reports(/feature_level_raised.*from 2 to 4/, /feature level has risen/);
       }

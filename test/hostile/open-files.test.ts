@@ -6,6 +6,7 @@ import { test } from "node:test";
 import { planFiles } from "../../server/base/budget/open-files.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 const filesMax = 400;
 const skip = spawnSync("prlimit", ["--version"]).status === 0 ? false : "prlimit is missing";
@@ -54,12 +55,12 @@ test("clients cannot use up the files that a node may open", { skip }, async (co
   const peerPort = Number(cluster.nodes[0]?.peer.split(":")[1]);
   const callers = Array.from({ length: filesMax }, () => connect(peerPort, "127.0.0.1"));
   sockets.push(...callers.map((socket) => socket.on("error", () => {}).resume()));
-  await eventually("the peer port closes surplus connections", 30_000, async () =>
+  await eventually("the peer port closes surplus connections", limits.stepMs, async () =>
     callers.filter(({ closed }) => !closed).length === 150 ? true : null,
   );
 
   sockets.splice(0).forEach((socket) => socket.destroy());
-  await eventually("the first client is served again", 30_000, async () =>
+  await eventually("the first client is served again", limits.settleMs, async () =>
     (await write(url, "127.0.0.66", sockets)) === "200" ? true : null,
   );
 });

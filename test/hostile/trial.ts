@@ -11,6 +11,7 @@ import { fileURLToPath } from "node:url";
 import { endChild } from "../../scripts/lib/end-child.ts";
 import { LocalCluster, type LocalNode } from "../../scripts/lib/local-cluster.ts";
 import { freePorts, startMaxMs } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 import { type Experience, HonestClient } from "./honest-client.ts";
 import type { HostileCase } from "./hostile-case.ts";
 import { MemoryGuard } from "./memory-guard.ts";
@@ -168,7 +169,7 @@ async function runAttacker(
 async function leadership(cluster: LocalCluster): Promise<{ won: number; transfers: number }> {
   const texts = await Promise.all(
     cluster.nodes.map(async ({ url }) => {
-      const signal = AbortSignal.timeout(30_000);
+      const signal = AbortSignal.timeout(limits.settleMs);
       const answer = await fetch(`${url}/metrics`, { signal }).catch(() => null);
       return answer === null ? "" : await answer.text();
     }),

@@ -7,11 +7,11 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
+import { limits } from "../support/limits.ts";
 
 const top = "/sys/fs/cgroup";
 /** The most nodes and jobs that run at once. */
 const processCount = 8;
-const removalMs = 30_000;
 
 /** Returns the one hierarchy of cgroups version 2, or all hierarchies of version 1. */
 function hierarchies(): readonly string[] {
@@ -45,7 +45,7 @@ export function createCgroup(): string {
 
 /** Removes a cgroup. Blocks until its processes are gone, so it works in an `exit` listener. */
 export function removeCgroup(name: string): void {
-  const deadlineMs = performance.now() + removalMs;
+  const deadlineMs = performance.now() + limits.settleMs;
   const remove = (folder: string): void => {
     foldersIn(folder).forEach(remove);
     while (!tryRemoval(folder, deadlineMs)) {

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import type { TestContext } from "node:test";
 import { bodyOf } from "../../deploy/helm/flotilla/hooks/api.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { tags } from "./images.ts";
 import type { Release } from "./release.ts";
 import { Scene } from "./scene.ts";
@@ -51,7 +52,7 @@ async function upgrades(scene: Scene): Promise<void> {
     await release.untilHealthy(3);
     const etcd = await release.client("flotilla-ca", "flotilla", 2379);
     assert.equal((await etcd("GET", "/readyz")).status, 200);
-    await eventually("a scheduled backup", 120_000, async () =>
+    await eventually("a scheduled backup", limits.jobMs, async () =>
       /complete/.exec(await release.flotilla("backups", "/var/backups/flotilla/scheduled")),
     );
   });
@@ -77,7 +78,7 @@ async function growth(scene: Scene): Promise<void> {
     const founders = (await release.pods()).slice(0, 3);
     await release.helm(`--set=nodes=${count},readers.count=${readers}`);
     await release.untilHealthy(count);
-    await eventually(`replicas on exactly ${count} of the nodes`, 180_000, async () => {
+    await eventually(`replicas on exactly ${count} of the nodes`, limits.jobMs, async () => {
       const { nodes, shards } = await clusterOf(scene);
       const holders = new Set(shards.flatMap((shard) => shard.voters));
       return nodes.length === count + readers && holders.size === count ? true : null;

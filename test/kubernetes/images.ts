@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { leaveEngine, whyNoContainers } from "../ops/support/compose-cluster.ts";
 import { runWell } from "../ops/support/run.ts";
 import { root } from "../tiers.ts";
+import { limits } from "../support/limits.ts";
 
 /** The commit of release 0.2.0. */
 export const previousCommit = "71e48ee9";
@@ -18,7 +19,7 @@ export const tags = {
 
 const baseImage = "node:24-bookworm-slim";
 const docker = existsSync("/usr/bin/docker") ? "/usr/bin/docker" : "docker";
-const options = { cwd: root, timeoutMs: 900_000 };
+const options = { cwd: root, timeoutMs: 5 * limits.jobMs };
 
 /** Builds all images into `images.tar` in a directory. Without `commit`, uses the working tree. */
 export async function buildImages(directory: string, commit: string | null): Promise<void> {

@@ -4,11 +4,10 @@ import { type Api, httpsApi } from "../../deploy/helm/flotilla/hooks/api.ts";
 import { pathOf, type Programs } from "../ecosystem/support/programs.ts";
 import { type Ended, run, runWell } from "../ops/support/run.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { root } from "../tiers.ts";
 
 export const chart = join(root, "deploy/helm/flotilla");
-
-const limitMs = 600_000;
 
 /** What the scenarios want to know about a pod. */
 export interface Pod {
@@ -32,7 +31,7 @@ export class Release {
       PATH: `${dirname(pathOf("kubernetes-client", "kubectl"))}:${programs.env["PATH"]}`,
       KUBECONFIG: join(programs.directory, "kubeconfig"),
     };
-    this.#options = { env, cwd: programs.directory, timeoutMs: limitMs };
+    this.#options = { env, cwd: programs.directory, timeoutMs: 4 * limits.jobMs };
   }
 
   run(program: string, ...args: string[]): Promise<string> {
@@ -82,7 +81,7 @@ export class Release {
 
   /** Waits until there are exactly `count` pods, all of them ready. */
   async untilReady(count: number): Promise<void> {
-    await eventually(`${count} ready pods`, 180_000, async () => {
+    await eventually(`${count} ready pods`, limits.jobMs, async () => {
       await this.kubectl("wait", "pods", this.selector, "--for=condition=Ready", "--timeout=5s");
       const pods = await this.pods();
       return pods.length === count && pods.every((pod) => pod.isReady) ? true : null;

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import type { TestContext } from "node:test";
 import type { Api } from "../../deploy/helm/flotilla/hooks/api.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import type { Release } from "./release.ts";
 import { lostOf, Writer } from "./writer.ts";
 
@@ -48,7 +49,7 @@ export class Scene {
   async breakAllPods(): Promise<void> {
     const { release } = this;
     await release.kubectl("delete", "pods", release.selector);
-    await eventually("three pods without their image", 120_000, async () => {
+    await eventually("three pods without their image", limits.jobMs, async () => {
       const output = "--output=jsonpath={..waiting.reason}";
       const reasons = await release.kubectl("get", "pods", release.selector, output);
       return reasons.match(/ErrImageNeverPull/g)?.length === 3 ? true : null;

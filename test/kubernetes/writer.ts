@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
 import { type Api, bodyOf } from "../../deploy/helm/flotilla/hooks/api.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 interface Page {
   readonly items: readonly { readonly key: string; readonly value: string }[];
@@ -33,7 +34,7 @@ export class Writer {
   /** Waits for one more acknowledged write. Then returns the tally, and begins a new one. */
   async tally(): Promise<Tally> {
     const count = this.acknowledged.length;
-    await eventually("a write", 60_000, async () => this.acknowledged[count] ?? null);
+    await eventually("a write", limits.settleMs, async () => this.acknowledged[count] ?? null);
     const tally = this.#tally;
     this.#tally = { acknowledged: 0, failures: [], longestGapMs: 0 };
     return tally;

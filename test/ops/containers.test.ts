@@ -10,6 +10,7 @@ import {
 } from "../support/cluster-view.ts";
 import { ComposeCluster, leaveEngine, whyNoContainers } from "./support/compose-cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { writersOf, type Writers } from "../support/writers.ts";
 
 /** Maximum size in bytes that the image may add to its base image. */
@@ -23,8 +24,6 @@ const failoverMaxMs = 1000;
 const overloadFactor = 4;
 const livenessMaxMs = 10_000;
 const killRounds = 3;
-const catchUpTimeoutMs = 60_000;
-const movesTimeoutMs = 120_000;
 /**
  * Maximum time until a disconnected node and the other nodes notice the loss of the connection. It
  * is twice the election timeout.
@@ -36,7 +35,7 @@ if (reason !== null) {
   console.log(`container tests are skipped: ${reason}`);
 }
 
-describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 }, () => {
+describe("a cluster in containers", { skip: reason ?? false }, () => {
   let cluster: ComposeCluster;
   let keys: ReadonlyMap<number, string>;
 
@@ -67,7 +66,7 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
    */
   async function caughtUp(id: string, other: string): Promise<void> {
     const goal = await clusterSeenBy(cluster.url(other));
-    await eventually(`${id} catching up`, catchUpTimeoutMs, async () => {
+    await eventually(`${id} catching up`, limits.settleMs, async () => {
       const now = await clusterSeenBy(cluster.url(id));
       const isBehind = goal.shards.some(({ shard, local }) => {
         const own = now.shards.find((each) => each.shard === shard)?.local;
@@ -101,7 +100,7 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
 
   test("nodes are healthy, run without privileges, and can write only to their volumes", async () => {
     for (const id of cluster.ids) {
-      await eventually(`${id} healthy`, 30_000, async () =>
+      await eventually(`${id} healthy`, limits.settleMs, async () =>
         (await cluster.health(id)) === "healthy" ? true : null,
       );
     }
@@ -122,11 +121,13 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
       keys.values(),
       survivors.map((id) => cluster.url(id)),
     );
-    await eventually("every shard written", 20_000, async () => writers.allWrittenSince(0));
+    await eventually("every shard written", limits.settleMs, async () =>
+      writers.allWrittenSince(0),
+    );
     const killedMs = performance.now();
     await cluster.kill(victim);
     const deadMs = performance.now();
-    await eventually("every shard written again", 30_000, async () =>
+    await eventually("every shard written again", limits.settleMs, async () =>
       writers.allWrittenSince(deadMs),
     );
     const outageMs = writers.longestGapMs(killedMs);
@@ -170,7 +171,9 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
       keys.values(),
       others.map((id) => cluster.url(id)),
     );
-    await eventually("every shard written", 20_000, async () => writers.allWrittenSince(0));
+    await eventually("every shard written", limits.settleMs, async () =>
+      writers.allWrittenSince(0),
+    );
     const cutMs = performance.now();
     await cluster.disconnect(victim);
     await eventually(`${victim} no longer ready`, isolationTimeoutMs, async () =>
@@ -202,7 +205,7 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
     );
     /** Waits until no job runs, and returns the ids of the nodes that have replicas of shards. */
     const settled = (what: string, isSettled: (ids: ReadonlySet<string>) => boolean) =>
-      eventually(what, movesTimeoutMs, async () => {
+      eventually(what, limits.jobMs, async () => {
         const { shards } = await clusterSeenBy(cluster.url("n1"));
         const used = new Set(
           shards.filter(({ shard }) => shard !== 0).flatMap(({ voters }) => voters),
@@ -233,7 +236,9 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
       keys.values(),
       cluster.ids.map((id) => cluster.url(id)),
     );
-    await eventually("every shard written", 20_000, async () => writers.allWrittenSince(0));
+    await eventually("every shard written", limits.settleMs, async () =>
+      writers.allWrittenSince(0),
+    );
     for (const id of cluster.ids) {
       await cluster.stop(id);
       await cluster.start(id);
@@ -257,7 +262,9 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
     };
     const [key, value] = [btoa("greeting"), btoa("hello")];
     await cluster.start("etcd");
-    await eventually("the namespace default", catchUpTimeoutMs, () => call("range", { key }));
+    await eventually("the etcd port is ready", limits.settleMs, async () => {
+      return (await isReady(cluster.etcdUrl)) || null;
+    });
     await call("put", { key, value });
     assert.equal((await call("range", { key })).kvs?.[0]?.value, value);
     await cluster.stop("etcd");
@@ -268,13 +275,13 @@ describe("a cluster in containers", { skip: reason ?? false, timeout: 900_000 },
     try {
       await secure.compose(["up", "--detach", "--no-build", ...secure.ids, "accounts"]);
       // A container creates this user when the cluster works.
-      await eventually("the user for metrics", 60_000, async () =>
+      await eventually("the user for metrics", limits.settleMs, async () =>
         (await secure.exec("n1", "flotilla", "user", "show", "prometheus")).includes("monitoring")
           ? true
           : null,
       );
       for (const id of secure.ids) {
-        await eventually(`${id} healthy`, 30_000, async () =>
+        await eventually(`${id} healthy`, limits.settleMs, async () =>
           (await secure.health(id)) === "healthy" ? true : null,
         );
       }

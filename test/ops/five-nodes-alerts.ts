@@ -7,6 +7,7 @@ import { promisify } from "node:util";
 import { clusterSeenBy, keyOfEachShard } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { Writers } from "../support/writers.ts";
 import { whyNoProgram } from "./support/debian-program.ts";
 import { PrometheusServer } from "./support/prometheus-server.ts";
@@ -64,7 +65,7 @@ test("five nodes raise the right alerts, and only those", async (context) => {
       .join(" ");
   };
   const settled = async (what: string, expected: string): Promise<void> => {
-    await eventually(`${what}: ${expected || "no alert"}`, 900_000 / speed, async () =>
+    await eventually(`${what}: ${expected || "no alert"}`, limits.settleMs / speed, async () =>
       (await alerts()) === expected ? true : null,
     ).catch(async (error: unknown) => {
       const active = await prometheus.query("time() - ALERTS_FOR_STATE");
@@ -79,7 +80,7 @@ test("five nodes raise the right alerts, and only those", async (context) => {
   const { shards } = await clusterSeenBy(urls[0] ?? "");
   assert.ok(shards.some(({ voters }) => voters.includes("n1") && voters.includes("n2")));
 
-  await eventually("Prometheus has seen all nodes", 60_000, async () =>
+  await eventually("Prometheus has seen all nodes", limits.settleMs, async () =>
     (await prometheus.query("flotilla:up == 1")).length === 5 ? true : null,
   );
   await settled("all nodes work", "");
@@ -100,7 +101,7 @@ test("five nodes raise the right alerts, and only those", async (context) => {
     for (const id of ids) {
       await cluster.restart(id);
     }
-    await cluster.ready(120_000, [...ids]);
+    await cluster.ready(limits.settleMs, [...ids]);
     down.clear();
     await settled("they are back", "");
   }

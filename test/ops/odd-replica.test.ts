@@ -11,6 +11,7 @@ import { Client } from "../support/client.ts";
 import { startCluster } from "../support/cluster.ts";
 import { clusterSeenBy, getJson, isReady } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 const kept = "{pair}kept";
 const lost = "{pair}lost";
@@ -62,7 +63,7 @@ test("A replica with a wrong state is found, reported by all nodes, and repaired
     const { text } = await client.get(2, kept, "?consistency=stale");
     return text === what ? text : null;
   };
-  await eventually("n3 has applied both writes", 10_000, async () =>
+  await eventually("n3 has applied both writes", limits.settleMs, async () =>
     (await client.get(2, lost, "?consistency=stale")).text === "1" ? atLast("right") : null,
   );
   assert.deepEqual(await Promise.all(urls.map((each) => mismatchesAt(each, shard))), [0, 0, 0]);
@@ -70,7 +71,7 @@ test("A replica with a wrong state is found, reported by all nodes, and repaired
   await cluster.stop("n3");
   await damage(join(directory, "n3"), shard);
   await cluster.restart("n3");
-  await cluster.ready(60_000);
+  await cluster.ready(limits.settleMs);
   assert.equal(
     await atLast("wrong"),
     "wrong",
@@ -81,17 +82,19 @@ test("A replica with a wrong state is found, reported by all nodes, and repaired
     method: "PUT",
     body: "2",
   });
-  await eventually("every node counts the mismatch", 60_000, async () => {
+  await eventually("every node counts the mismatch", limits.settleMs, async () => {
     const counts = await Promise.all(urls.map((each) => mismatchesAt(each, shard)));
     return counts.every((count) => count >= 1) ? counts : null;
   });
-  await eventually("n3 has the right value again", 60_000, () => atLast("right"));
-  await eventually("n3 is ready", 30_000, async () => ((await isReady(urls[2] ?? "")) ? 1 : null));
+  await eventually("n3 has the right value again", limits.settleMs, () => atLast("right"));
+  await eventually("n3 is ready", limits.settleMs, async () =>
+    (await isReady(urls[2] ?? "")) ? 1 : null,
+  );
   assert.ok(
     lines.some((line) => line.startsWith("n3") && line.includes("differs from the majority")),
     lines.slice(-60).join("\n"),
   );
-  await eventually("all replicas have the same state again", 30_000, async () => {
+  await eventually("all replicas have the same state again", limits.settleMs, async () => {
     const views = await Promise.all(urls.map(clusterSeenBy));
     const held = views.map(({ shards }) => shards.find((each) => each.shard === shard)?.local);
     const states = held.map((local) => `${local?.applied_index} ${local?.digest}`);

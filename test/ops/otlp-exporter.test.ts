@@ -3,6 +3,7 @@ import { afterEach, test, type TestContext } from "node:test";
 import { Server, ServerCredentials, type handleUnaryCall } from "@grpc/grpc-js";
 import { startTracing, type Tracing } from "../../server/base/tracing/tracing-start.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { OtlpReceiver } from "./support/otlp-receiver.ts";
 
 const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -211,7 +212,7 @@ test("the variables for batches and attributes are used", async (context) => {
     span?.set({ route: "/v1/kv", code: 200 });
     span?.end();
   }
-  await eventually("a batch", 60_000, () => Promise.resolve(receiver.spans[0] ?? null));
+  await eventually("a batch", limits.stepMs, () => Promise.resolve(receiver.spans[0] ?? null));
   const received = receiver.spans.map(({ attributes }) => Object.fromEntries(attributes));
   assert.deepEqual(received, [{ route: "/v1" }, { route: "/v1" }]);
 });

@@ -7,6 +7,7 @@ import { clusterSeenBy, keyOfEachShard } from "../support/cluster-view.ts";
 import { whyNoProgram } from "./support/debian-program.ts";
 import { PrometheusServer } from "./support/prometheus-server.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { Writers } from "../support/writers.ts";
 
@@ -56,10 +57,7 @@ function dashboardQueries(): readonly { readonly dashboard: string; readonly exp
 
 test(
   "a real Prometheus sees the nodes, fills the dashboards, and raises and ends the alarm",
-  {
-    skip: reason ?? false,
-    timeout: 300_000,
-  },
+  { skip: reason ?? false },
   async (context) => {
     const flags = [`--backup-target=${await temporaryDirectory(context)}`];
     const etcdBasePorts = { default: await freePorts(3) };
@@ -78,25 +76,29 @@ test(
     });
     context.after(() => writers.stop());
 
-    await eventually("a client of etcd is served", 60_000, async () => {
+    await eventually("a client of etcd is served", limits.settleMs, async () => {
       const url = `${cluster.nodes[0]?.etcd["default"]}/v3/kv/put`;
       return (await fetch(url, { method: "POST", body: '{"key":"YQ=="}' })).ok || null;
     });
-    await eventually("three targets up", 30_000, async () =>
+    await eventually("three targets up", limits.settleMs, async () =>
       (await prometheus.query("up == 1")).length === 3 ? true : null,
     );
 
     const queries = dashboardQueries();
     assert.ok(queries.length > 40);
     const empty = new Map(queries.map((query) => [query.expr, query.dashboard]));
-    await eventually("every query of every dashboard answered with data", 60_000, async () => {
-      for (const [expr] of empty) {
-        if ((await prometheus.query(expr)).length > 0) {
-          empty.delete(expr);
+    await eventually(
+      "every query of every dashboard answered with data",
+      limits.jobMs,
+      async () => {
+        for (const [expr] of empty) {
+          if ((await prometheus.query(expr)).length > 0) {
+            empty.delete(expr);
+          }
         }
-      }
-      return empty.size === 0 ? true : null;
-    }).catch((error: unknown) => {
+        return empty.size === 0 ? true : null;
+      },
+    ).catch((error: unknown) => {
       throw new Error(
         `no data for ${[...empty].map(([expr, name]) => `${name}: ${expr}`).join("\n")}`,
         {
@@ -107,7 +109,7 @@ test(
     context.diagnostic(`${queries.length} queries of the dashboards return data`);
     // Some metrics get their first value from work in the background, such as the first backup.
     for (const { name } of new Metrics().definitions.filter((each) => !rare.includes(each.name))) {
-      await eventually(`a value of ${name}`, 60_000, async () =>
+      await eventually(`a value of ${name}`, limits.jobMs, async () =>
         (await prometheus.query(`{__name__=~"${name}(_count)?"}`)).length > 0 ? true : null,
       );
     }
@@ -120,7 +122,7 @@ test(
     for (const { id } of majority) {
       await cluster.kill(id);
     }
-    const firing = await eventually("the alert fires", 90_000, async () => {
+    const firing = await eventually("the alert fires", limits.jobMs, async () => {
       const results = await prometheus.query(alert);
       return results.length > 0 ? results : null;
     });
@@ -129,15 +131,15 @@ test(
     for (const { id } of majority) {
       await cluster.restart(id);
     }
-    await cluster.ready(60_000);
-    await eventually("the survivor knows all leaders", 60_000, async () => {
+    await cluster.ready(limits.settleMs);
+    await eventually("the survivor knows all leaders", limits.settleMs, async () => {
       const { shards } = await clusterSeenBy(survivor.url);
       return shards.every(({ leader }) => leader !== null) || null;
     });
-    await eventually("the alert has ended", 60_000, async () =>
+    await eventually("the alert has ended", limits.jobMs, async () =>
       (await prometheus.query(alert)).length === 0 ? true : null,
     );
-    const [recovery] = await eventually("a recorded recovery", 30_000, async () => {
+    const [recovery] = await eventually("a recorded recovery", limits.settleMs, async () => {
       const results = await prometheus.query("flotilla:recovery_seconds:p99_1h > 0");
       return results.length > 0 ? results : null;
     });

@@ -5,11 +5,12 @@ import fc from "fast-check";
 import { Flotilla, NotDoneError } from "../../client/index.ts";
 import * as wire from "../../client/wire.ts";
 import { startServer } from "../server/support.ts";
+import { limits } from "../support/limits.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { proxyAddress, shippedConfig, startProxy, whyNoProxy } from "./support/proxies.ts";
 
 const skip = (await whyNoProxy("nginx")) ?? (await whyNoProxy("haproxy")) ?? false;
-const patient = { timeout: "2m" } as const;
+const patient = { timeout: limits.settleMs } as const;
 
 const pieces = [
   ...["/", "/", "//", ".", "..", "/../", "/./", "%2F", "%2e", "%25", "a", "a", "B", "flotilla"],

@@ -9,6 +9,7 @@ import { chromium } from "playwright-core";
 import { startServer } from "../server/support.ts";
 import { freePorts } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { whyNoProgram } from "./support/debian-program.ts";
 import {
   proxyAddress,
@@ -148,7 +149,7 @@ test("the default checks of HAProxy succeed", { skip: noHaproxy }, async (contex
   const config = `defaults\n mode http\n timeout connect 1m\n timeout client 1m\n timeout server 1m
 frontend stats\n bind ${proxyAddress}\n stats uri /\n${backends.join("")}`;
   const url = await startProxy(context, "haproxy", config);
-  await eventually("all checks have passed", 60_000, async () => {
+  await eventually("all checks have passed", limits.settleMs, async () => {
     const table = await (await fetch(`${url}/;csv`)).text();
     return table.match(/L7OK,200/g)?.length === backends.length || null;
   });
@@ -166,7 +167,7 @@ test("the dashboard and /docs work below a path prefix", { skip: noBrowser }, as
   const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args });
   context.after(() => browser.close());
   const page = await browser.newPage();
-  page.setDefaultTimeout(120_000);
+  page.setDefaultTimeout(limits.settleMs);
   const strays: string[] = [];
   page.on("request", (request) => {
     if (request.url().startsWith("http") && !request.url().startsWith(base)) {

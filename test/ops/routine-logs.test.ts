@@ -5,8 +5,7 @@ import { test } from "node:test";
 import { clusterSeenBy, getJson, keyOfEachShard } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
-
-const waitMs = 180_000;
+import { limits } from "../support/limits.ts";
 
 /**
  * Warnings that can be true, with the time that a step must have taken before a node may log them.
@@ -30,7 +29,11 @@ test("routine operations log no warning and no stack trace", async (context) => 
   const times = { step: performance.now(), previous: performance.now() };
   const { cluster, directory, urls } = await startCluster(context, {
     // Short logs make leaders send snapshots, as they do in a cluster with real data.
-    flags: ["--log-retained-bytes=64KiB", "--log-disk-bytes=0"],
+    flags: [
+      "--log-retained-bytes=64KiB",
+      "--log-disk-bytes=0",
+      `--request-timeout-ms=${limits.settleMs}`,
+    ],
     onExit: (id, how) => lines.push(`${id} ended: ${how}`),
     onLine: (id, line) => {
       lines.push(`${id} | ${line}`);
@@ -47,25 +50,25 @@ test("routine operations log no warning and no stack trace", async (context) => 
     Object.assign(times, { previous: times.step, step: performance.now() });
     lines.push(`--- ${name}`);
   };
-  const send = (method: string, path: string, body?: Uint8Array) =>
-    eventually(`${method} ${path}`, waitMs, async () => {
-      const answer = await fetch(url + path, { method, ...(body && { body }) });
-      // A repeated removal finds no node. `settled` checks the result.
-      assert.ok(answer.ok || (method === "DELETE" && answer.status === 404), await answer.text());
-      return true;
-    });
+  const send = async (method: string, path: string, body?: Uint8Array) => {
+    const answer = await fetch(url + path, { method, ...(body && { body }) });
+    assert.ok(answer.ok, `${method} ${path}: ${await answer.text()}`);
+  };
   const settled = (what: string, nodes: number, kind: string | null = null) =>
-    eventually(what, waitMs, async () => {
+    eventually(`the end of ${what}`, limits.jobMs, async () => {
       const { jobs } = await getJson<{ jobs: { kind: string; state: string }[] }>(`${url}/v1/jobs`);
-      assert.ok(kind === null || jobs.some((job) => job.kind === kind), JSON.stringify(jobs));
-      assert.ok(jobs.every(({ state }) => state !== "running"));
-      assert.equal((await clusterSeenBy(url)).nodes.length, nodes);
-      for (const node of cluster.nodes.slice(0, nodes)) {
-        assert.doesNotMatch(await (await fetch(`${node.url}/metrics`)).text(), unsettled);
+      const hasBegun = kind === null || jobs.some((job) => job.kind === kind);
+      if (!hasBegun || jobs.some(({ state }) => state === "running")) {
+        throw new Error(JSON.stringify(jobs));
       }
-      return true;
+      for (const node of cluster.nodes.slice(0, nodes)) {
+        if (unsettled.test(await (await fetch(`${node.url}/metrics`)).text())) {
+          return null;
+        }
+      }
+      return (await clusterSeenBy(url)).nodes.length === nodes || null;
     });
-  for (const key of (await eventually("keys", waitMs, () => keyOfEachShard(url))).values()) {
+  for (const key of (await keyOfEachShard(url)).values()) {
     for (let round = 0; round < 3; round++) {
       await send("PUT", `/v1/kv/${key}`, new Uint8Array(500_000));
     }
@@ -74,7 +77,7 @@ test("routine operations log no warning and no stack trace", async (context) => 
   for (const { id } of cluster.nodes) {
     step(`restart ${id}`);
     await cluster.restart(id);
-    await cluster.ready(waitMs);
+    await cluster.ready(limits.settleMs);
   }
   await settled("the restart", 3);
 
@@ -86,14 +89,14 @@ test("routine operations log no warning and no stack trace", async (context) => 
   }
   await rm(join(directory, "n3"), { recursive: true });
   await cluster.restart("n3");
-  await cluster.ready(waitMs);
+  await cluster.ready(limits.settleMs);
   await settled("the replacement", 3);
   const metrics = await (await fetch(`${urls[2]}/metrics`)).text();
   assert.match(metrics, /^flotilla_snapshots_total\{op="receive"\} [1-9]/m);
 
   step("join");
   const added = await cluster.add();
-  await cluster.ready(waitMs);
+  await cluster.ready(limits.settleMs);
   await settled("the join", 4, "balance");
 
   step("drain");
@@ -103,7 +106,7 @@ test("routine operations log no warning and no stack trace", async (context) => 
   step("remove");
   await send("DELETE", "/v1/nodes/n4");
   await settled("the removal", 3, "remove");
-  await eventually("n4 ends", waitMs, () => Promise.resolve(added.pid === null || null));
+  await eventually("n4 ends", limits.settleMs, () => Promise.resolve(added.pid === null || null));
 
   step("stop");
   await cluster.stopAll();

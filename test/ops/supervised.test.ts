@@ -4,11 +4,12 @@ import { once } from "node:events";
 import { readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
+import { untilFindings } from "../support/calm.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
-const waitMs = 120_000;
 const main = join(import.meta.dirname, "../../server/main.ts");
 /** A network of its own has only loopback, so a node can listen on all addresses there. */
 const isolation = [
@@ -38,7 +39,7 @@ test(
     let log = "";
     child.stdout.on("data", (chunk) => (log += String(chunk)));
     const ended = once(child, "close");
-    await eventually("the wait for n2", waitMs, () =>
+    await eventually("the wait for n2", limits.settleMs, () =>
       Promise.resolve(log.includes("waiting for the other nodes") || child.exitCode),
     );
     assert.equal(child.exitCode, null, log);
@@ -57,7 +58,7 @@ test("with --idle-when-removed, a removed node idles, also after a restart, and 
     flags: ["--idle-when-removed"],
   });
   const idles = async () => {
-    await eventually("the message of the removed node", waitMs, () =>
+    await eventually("the message of the removed node", limits.settleMs, () =>
       Promise.resolve(lines.find((line) => /^n2 .*idles.*To join again/.test(line)) ?? null),
     );
     await assert.rejects(fetch(`${urls[1]}/livez`));
@@ -67,13 +68,11 @@ test("with --idle-when-removed, a removed node idles, also after a restart, and 
     await cluster.stop("n2");
     assert.ok(lines.splice(0).includes("n2 ended: exit code 0"));
   };
-  await eventually(
-    "the start of the removal",
-    waitMs,
-    async () => (await fetch(`${urls[0]}/v1/nodes/n2`, { method: "DELETE" })).ok || null,
-  );
+  await untilFindings(urls[0] ?? "", "no_redundancy shards_recommended backup_missing");
+  const removal = await fetch(`${urls[0]}/v1/nodes/n2`, { method: "DELETE" });
+  assert.equal(removal.status, 202, await removal.text());
   await idles();
-  await eventually("the end of the removal", waitMs, async () => {
+  await eventually("the end of the removal", limits.settleMs, async () => {
     const { nodes } = (await (await fetch(`${urls[0]}/v1/cluster`)).json()) as { nodes: unknown[] };
     return nodes.length === 1 || null;
   });
@@ -83,5 +82,5 @@ test("with --idle-when-removed, a removed node idles, also after a restart, and 
   await stops();
   await rm(join(directory, "n2"), { recursive: true });
   await cluster.restart("n2");
-  await cluster.ready(waitMs);
+  await cluster.ready(limits.settleMs);
 });

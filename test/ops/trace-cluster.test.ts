@@ -1,11 +1,13 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { test, type TestContext } from "node:test";
+import { isDeepStrictEqual } from "node:util";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { startCluster } from "../support/cluster.ts";
 import { clusterSeenBy, keyOfEachShard } from "../support/cluster-view.ts";
 import { OtlpReceiver, type ReceivedSpan } from "./support/otlp-receiver.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 
 const callerSpanId = "b7ad6b7169203331";
 
@@ -29,17 +31,19 @@ test("one trace of one PUT through a follower shows every node that took part", 
   const { cluster, receiver } = await startTraced(context, { shards: 1 });
   const shardAt = async (url = "") =>
     (await clusterSeenBy(url)).shards.find(({ shard }) => shard !== 0);
-  /** Returns the leader and the term of the data shard, if all nodes agree about them. */
+  /** Returns the leader and the term of the data shard, or null unless all nodes agree. */
   const leadership = async () => {
     const views = await Promise.all(cluster.nodes.map(({ url }) => shardAt(url)));
     const all = views.map((view) => ({ leader: view?.leader, term: view?.local?.term }));
-    all.forEach((each) => assert.deepEqual(each, all[0]));
-    return all[0];
+    return all.every((each) => isDeepStrictEqual(each, all[0])) ? all[0] : null;
   };
   // Leaderships move after a start. A request that meets a move has other spans.
-  const put = await eventually("a write within one term", 60_000, async () => {
+  const put = await eventually("a write within one term", limits.settleMs, async () => {
     const before = await leadership();
-    const leader = before?.leader ?? assert.fail("no leader");
+    const leader = before?.leader ?? null;
+    if (leader === null) {
+      return null;
+    }
     const [entry, other] = cluster.nodes.filter(({ id }) => id !== leader);
     assert.ok(entry !== undefined && other !== undefined);
     const traceId = randomBytes(16).toString("hex");
@@ -48,8 +52,8 @@ test("one trace of one PUT through a follower shows every node that took part", 
       body: "followed",
       headers: { traceparent: `00-${traceId}-${callerSpanId}-01` },
     });
-    assert.deepEqual(await leadership(), before);
-    return { leader, entry, other, traceId, response };
+    const isSame = isDeepStrictEqual(await leadership(), before);
+    return isSame ? { leader, entry, other, traceId, response } : null;
   });
   const { leader, entry, other, traceId, response } = put;
   assert.equal(response.status, 201);
@@ -61,7 +65,7 @@ test("one trace of one PUT through a follower shows every node that took part", 
     `${leader} raft.commit`,
     ...[leader, entry.id, other.id].flatMap((id) => [`${id} raft.append`, `${id} raft.apply`]),
   ];
-  const spans = await eventually("all spans of the trace", 20_000, () => {
+  const spans = await eventually("all spans of the trace", limits.settleMs, () => {
     const found = receiver.spans.filter((span) => span.traceId === traceId);
     const names = new Set(found.map(named));
     return Promise.resolve(expected.every((name) => names.has(name)) ? found : null);
@@ -103,7 +107,7 @@ test("a transaction over three shards is one trace and one operation", async (co
   });
   const url = cluster.nodes[0]?.url ?? assert.fail();
   const scrape = async () => (await (await fetch(`${url}/metrics`)).text()).split("\n");
-  await eventually("the newest feature level", 20_000, async () =>
+  await eventually("the newest feature level", limits.settleMs, async () =>
     (await scrape()).includes(`flotilla_feature_level ${newestFeatureLevel}`) ? true : null,
   );
   const keys = await keyOfEachShard(url);
@@ -117,7 +121,7 @@ test("a transaction over three shards is one trace and one operation", async (co
 
   // The home shard decides. Each other shard prepares and finishes.
   const [home, ...others] = keys.keys();
-  const steps = await eventually("an applied entry for each step", 20_000, () => {
+  const steps = await eventually("an applied entry for each step", limits.settleMs, () => {
     const applied = receiver.spans.filter(
       (it) => it.traceId === traceId && it.name === "raft.apply",
     );

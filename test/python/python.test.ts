@@ -14,11 +14,11 @@ import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { run, runWell } from "../ops/support/run.ts";
 import { newCertificates } from "../support/certificates.ts";
 import { startCluster } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 
 const source = join(root, "client/python");
-const stepMs = 180_000;
 const testsMs = process.env["FLOTILLA_TEST_PYTHON"] === "full" ? 1_800_000 : 600_000;
 /** These files mostly wait for timers, so they run beside the others. */
 const waiting = ["tests/test_claims.py", "tests/test_watch.py"];
@@ -37,7 +37,7 @@ const withoutPython =
 
 /** Runs a program in a folder. Fails with its whole output, and otherwise returns stdout. */
 async function check(cwd: string, [program = "", ...args]: readonly string[]): Promise<string> {
-  const { code, stdout, stderr } = await run(program, args, { cwd, timeoutMs: stepMs });
+  const { code, stdout, stderr } = await run(program, args, { cwd, timeoutMs: limits.jobMs });
   assert.ok(code === 0, `${program} ${args.join(" ")}\n${stdout}${stderr}`);
   return stdout;
 }
@@ -66,7 +66,7 @@ async function serveControl(context: TestContext, cluster: LocalCluster): Promis
     for (const node of cluster.nodes.filter(({ pid }) => pid === null)) {
       await cluster.restart(node.id);
     }
-    await cluster.ready(60_000);
+    await cluster.ready(limits.settleMs);
   };
   const server = createServer((request, response) => {
     perform(request.url ?? "").then(
@@ -92,7 +92,7 @@ async function startSecure(context: TestContext, folder: string): Promise<NodeJS
   await runWell(process.execPath, ["client/cli/flotilla.mjs", "context", "secure", ...given], {
     cwd: root,
     env: { PATH: process.env["PATH"], FLOTILLA_CONTEXTS: contexts },
-    timeoutMs: stepMs,
+    timeoutMs: limits.jobMs,
   });
   return { TEST_SECURE: JSON.stringify(settings), TEST_CONTEXTS: contexts };
 }

@@ -5,6 +5,7 @@ import { parseArgs } from "node:util";
 import { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { runProgram } from "../../scripts/lib/program.ts";
 import { freePorts } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
 import { runTrial } from "./trial.ts";
 
 const usage = `npm run test:queues -- [--jobs 10000] [--workers 8] [--node-kills 9] [--worker-kills 20]
@@ -44,13 +45,13 @@ await runProgram(async () => {
   });
   try {
     await cluster.start();
-    await cluster.ready(60_000);
+    await cluster.ready(limits.settleMs);
     const { wrong, seconds, killedNodes, killedWorkers, late } = await runTrial(cluster, {
       workers: Number(values.workers),
       jobs: Number(values.jobs),
       nodeKills: Number(values["node-kills"]),
       workerKills: Number(values["worker-kills"]),
-      patienceMs: 60_000,
+      patienceMs: limits.settleMs,
       onProgress: (finished) => console.log(`${finished} jobs are finished`),
     });
     console.log(

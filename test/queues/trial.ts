@@ -3,6 +3,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { type Answer, Client, documentOf, type Request } from "../support/client.ts";
+import { limits } from "../support/limits.ts";
 
 /** Prefix of the keys of jobs. All jobs are on one shard, so that their order is strict. */
 export const jobPrefix = "{q}job/";
@@ -43,9 +44,6 @@ export interface TrialResult {
 }
 
 const workerFile = fileURLToPath(new URL("worker.ts", import.meta.url));
-/** Maximum time for one attempt of a request, and for all attempts together. */
-const attemptMs = 15_000;
-const answerMs = 120_000;
 const progressMs = 5000;
 const jobsPerBatch = 128;
 
@@ -58,9 +56,9 @@ export async function sendAnywhere(
   path: string,
   request: Request,
 ): Promise<Answer> {
-  const deadline = performance.now() + answerMs;
+  const deadline = performance.now() + limits.jobMs;
   for (let node = Math.floor(Math.random() * client.urls.length); ; node++) {
-    const signal = AbortSignal.timeout(attemptMs);
+    const signal = AbortSignal.timeout(limits.stepMs);
     const answer = await client.send(node, path, { ...request, signal }).catch(() => null);
     if (answer !== null && answer.status < 500) {
       return answer;
@@ -175,7 +173,7 @@ class Trial {
       this.#killedNodes += 1;
       await delay(Math.random() * 1000);
       await this.#cluster.restart(id);
-      await this.#cluster.ready(60_000, [id]);
+      await this.#cluster.ready(limits.settleMs, [id]);
     }
   }
 

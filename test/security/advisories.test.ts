@@ -14,12 +14,12 @@ import { readConfig } from "../../server/base/config/config.ts";
 import { documentOf, type Answer } from "../support/client.ts";
 import { startMaxMs } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { readEvents } from "../support/sse.ts";
 import { untilClosed } from "../support/sockets.ts";
 import { startGrpc, tlsCredentials } from "../transport/grpc-harness.ts";
 import { ProtectedCluster } from "./protected-cluster.ts";
 
-const waitMs = 20_000;
 /**
  * Text of values and lock owners. Nodes must not send it to clients that lack the right to read it.
  */
@@ -32,7 +32,7 @@ function assertForbidden(answer: Answer, what: string): void {
   assert.ok(!answer.text.includes(secret), what);
 }
 
-test("Mistakes of other systems", { timeout: 300_000 }, async (context) => {
+test("Mistakes of other systems", async (context) => {
   const cluster = await ProtectedCluster.start(context);
   const send = cluster.send.bind(cluster);
   await cluster.addUser("app", { "app/": "read,write,watch,lock" });
@@ -180,7 +180,7 @@ test("Mistakes of other systems", { timeout: 300_000 }, async (context) => {
   await context.test(
     "the audit log names the key, however its URL is escaped (Consul CVE-2021-28156)",
     async () => {
-      const line = await eventually("the audit record", waitMs, async () => {
+      const line = await eventually("the audit record", limits.settleMs, async () => {
         // In each second, a node records only the first 10 refusals of a client. So repeat the
         // request until its refusal is recorded.
         assertForbidden(await send("app", "/v1/kv/%6Fther%2F%61udited"), "the read");
@@ -204,7 +204,7 @@ test("Mistakes of other systems", { timeout: 300_000 }, async (context) => {
         const ttl = user === "expiring" ? "8s" : undefined;
         const id = await cluster.addUser(user, { "app/": "read,watch" }, ttl);
         const url = `${cluster.running.urls[1]}/v1/watch?prefix=app/`;
-        const signal = AbortSignal.timeout(waitMs);
+        const signal = AbortSignal.timeout(limits.settleMs);
         const events = readEvents(url, cluster.identity(user), signal);
         assert.notEqual((await events.next()).done, true);
         await end(id);
@@ -260,7 +260,7 @@ test("Mistakes of other systems", { timeout: 300_000 }, async (context) => {
       const credentials = await tlsCredentials(authority, ["n2"]);
       const impostor = await startGrpc(each, { id: "n3" }, {}, credentials);
       const { peer = "" } = cluster.running.cluster.nodes[0] ?? {};
-      const call = impostor.transport.hello(peer, impostor.helloRequest, waitMs);
+      const call = impostor.transport.hello(peer, impostor.helloRequest, limits.settleMs);
       await assert.rejects(call, /the peer's certificate is for n2, not n3/);
     },
   );

@@ -2,14 +2,14 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { chromium } from "playwright-core";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
+import { limits } from "../support/limits.ts";
 import { ProtectedCluster } from "./protected-cluster.ts";
 
-const livenessMs = 30_000;
 const reason = await whyNoProgram("chromium");
 
 test(
   "the dashboard asks for a token, and shows what its owner may see",
-  { skip: reason ?? false, timeout: 120_000 },
+  { skip: reason ?? false, timeout: limits.jobMs },
   async (context) => {
     const cluster = await ProtectedCluster.start(context, { nodes: 1 });
     await cluster.addUser("app", { "app/": "read,write,watch" });
@@ -20,7 +20,7 @@ test(
     });
     context.after(() => browser.close());
     const page = await browser.newPage({ ignoreHTTPSErrors: true });
-    page.setDefaultTimeout(livenessMs);
+    page.setDefaultTimeout(limits.settleMs);
     const signIn = async (token: string): Promise<void> => {
       await page.getByLabel("Token").fill(token);
       await page.getByRole("button", { name: "Sign in" }).click();

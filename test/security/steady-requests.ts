@@ -1,9 +1,9 @@
 import { once } from "node:events";
 import { Agent, request } from "node:https";
 import { setTimeout as delay } from "node:timers/promises";
+import { limits } from "../support/limits.ts";
 
 const pauseMs = 5;
-const answerTimeoutMs = 15_000;
 
 /** Settings of a client that sends requests until it is stopped. */
 export interface SteadyRequestsOptions {
@@ -72,7 +72,7 @@ export class SteadyRequests {
     const sending = request(`${this.#options.url}/v1/kv/steady`, {
       method,
       agent: this.#agent,
-      signal: AbortSignal.timeout(answerTimeoutMs),
+      signal: AbortSignal.timeout(limits.stepMs),
     });
     sending.end(method === "PUT" ? "value" : undefined);
     const [answer] = await once(sending, "response");

@@ -12,10 +12,9 @@ import { openAuthority } from "../../scripts/lib/certificate-folders.ts";
 import { newCertificates, type TestCertificates } from "../support/certificates.ts";
 import { freePorts, startCluster, startMaxMs, type TestCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { SteadyRequests } from "./steady-requests.ts";
 
-const waitMs = 30_000;
-const programTimeoutMs = 60_000;
 const ids = ["n1", "n2", "n3"];
 
 /** Ciphers of TLS 1.2 with forward secrecy and authenticated encryption. */
@@ -28,7 +27,7 @@ interface Ended {
 }
 
 function run(program: string, args: readonly string[], input = "", env = process.env): Ended {
-  const options = { input, env, encoding: "latin1", timeout: programTimeoutMs } as const;
+  const options = { input, env, encoding: "latin1", timeout: limits.settleMs } as const;
   const { status, stdout, stderr, error } = spawnSync(program, args, options);
   assert.ok(error === undefined, `${program}: ${error?.message}`);
   return { code: status, output: stdout + stderr };
@@ -40,7 +39,7 @@ function handshake(address: string, ca: string, ...flags: readonly string[]): En
   return run("openssl", ["s_client", "-connect", address, ...verify, ...flags]);
 }
 
-test("Nodes with TLS", { timeout: 180_000 }, async (context) => {
+test("Nodes with TLS", { timeout: limits.jobMs }, async (context) => {
   const certificates = await newCertificates(context, ids);
   const running = await startCluster(context, { certificates: certificates.folder, shards: 2 });
   const [first] = running.cluster.nodes;
@@ -108,7 +107,7 @@ test("Nodes with TLS", { timeout: 180_000 }, async (context) => {
       const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
       const flags = ["-quiet", "-alpn", "h2", "-cert", cert, "-key", key];
       const args = ["s_client", "-connect", first.peer, "-CAfile", ca, ...flags];
-      const options = { input: preface + "x".repeat(100), timeout: programTimeoutMs } as const;
+      const options = { input: preface + "x".repeat(100), timeout: limits.settleMs } as const;
       return spawnSync("openssl", args, options).stdout.length;
     };
     assert.equal(greeting(client), 0);
@@ -126,7 +125,7 @@ test("Nodes with TLS", { timeout: 180_000 }, async (context) => {
     );
     await changeAuthority(running, certificates, next, trusted);
     const counts = clients.map(({ count }) => count);
-    await eventually("every client has sent more requests", waitMs, async () =>
+    await eventually("every client has sent more requests", limits.settleMs, async () =>
       clients.every(({ count }, at) => count > (counts[at] ?? 0) + 2) ? true : null,
     );
     await Promise.all(clients.map((client) => client.stop()));
@@ -169,7 +168,7 @@ async function changeAuthority(
   ];
   for (const [at, step] of steps.entries()) {
     await Promise.all(ids.map(step));
-    await eventually("the new certificate on every node", waitMs, async () => {
+    await eventually("the new certificate on every node", limits.settleMs, async () => {
       const uses = lines.filter((line) => line.includes("using the new certificate"));
       return uses.length === ids.length * (at + 1) ? true : null;
     });

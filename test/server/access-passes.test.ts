@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, test, type TestContext } from "node:test";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { readEvents, type SseEvent } from "../support/sse.ts";
 import { MemoryAccess } from "./memory-access.ts";
 import { wakes } from "../support/settled.ts";
@@ -25,7 +26,7 @@ async function start(context: TestContext) {
 
 /** Resolves when `count` requests are open. */
 function watching({ keyspace }: TestServer, count: number): Promise<true> {
-  return eventually(`${count} open requests`, 10_000, () =>
+  return eventually(`${count} open requests`, limits.stepMs, () =>
     Promise.resolve(keyspace.callLimits.load.watchers === count ? true : null),
   );
 }
@@ -58,7 +59,11 @@ describe("an open request ends when its client loses the right to it", () => {
       const { access, server, url, headers } = await start(context);
       const streams = ["/v1/watch?prefix=a&initial=1", "/v1/events"].map(async (path) => {
         const events: SseEvent[] = [];
-        for await (const event of readEvents(url + path, headers, AbortSignal.timeout(30_000))) {
+        for await (const event of readEvents(
+          url + path,
+          headers,
+          AbortSignal.timeout(limits.settleMs),
+        )) {
           events.push(event);
         }
         return events.at(-1);
@@ -116,7 +121,11 @@ describe("an open request ends when its client loses the right to it", () => {
     access.grant("bob", [["", "read", "watch"]], Date.now() + 2_000);
     const headers = { authorization: `Bearer ${access.tokenOf("bob")}` };
     const events: SseEvent[] = [];
-    for await (const event of readEvents(`${url}/v1/watch`, headers, AbortSignal.timeout(30_000))) {
+    for await (const event of readEvents(
+      `${url}/v1/watch`,
+      headers,
+      AbortSignal.timeout(limits.settleMs),
+    )) {
       // The token expires only after the watch has begun.
       context.mock.timers.tick(2_001);
       events.push(event);

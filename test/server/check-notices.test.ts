@@ -12,6 +12,7 @@ import { sendCheckNotices } from "../../server/node/process/check-notices.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { savePeers } from "../../storage/directory/peers-file.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 const n2 = NodeId("n2");
@@ -68,7 +69,7 @@ test("a checking node reports to peers that are not in its settings", async (con
   void sendCheckNotices(config, peerCredentials(), progress, ended.signal);
   for (const bytes of [5, 2 ** 40]) {
     progress.checkedBytes = bytes;
-    const { hello } = await eventually("a notice", 60_000, () =>
+    const { hello } = await eventually("a notice", limits.settleMs, () =>
       Promise.resolve(heard.find(({ checkedBytes }) => checkedBytes === bytes) ?? null),
     );
     assert.equal(hello.instanceId, directory.identity.instanceId);

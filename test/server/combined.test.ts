@@ -7,6 +7,7 @@ import { textOf } from "../../client/values.ts";
 import type { Config } from "../../server/base/config/config.ts";
 import type { FinishedRequest } from "../../server/telemetry/request-observer.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 function part(method: string, path: string, headers: object = {}, body = ""): string {
@@ -36,7 +37,7 @@ const codeOf = ({ status, body }: PartAnswer) =>
   status < 300 ? status : (JSON.parse(textOf(body)) as { code: string }).code;
 
 function requestsAre(server: TestServer, count: number) {
-  return eventually(`${count} requests are in progress`, 60_000, () =>
+  return eventually(`${count} requests are in progress`, limits.stepMs, () =>
     Promise.resolve(server.keyspace.callLimits.load.requests === count || null),
   );
 }

@@ -12,6 +12,7 @@ import { Connection } from "../../server/protocols/http/kit/connection.ts";
 import { FairScheduler } from "../../server/protocols/shared/fair-scheduler.ts";
 import type { RequestObserver } from "../../server/telemetry/request-observer.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { wakes } from "../support/settled.ts";
 import { untilClosed } from "../support/sockets.ts";
 import { startServer } from "./support.ts";
@@ -62,7 +63,7 @@ for (const isSecure of [false, true]) {
     let nowMs = performance.now();
     const isStalled = () => connection.isStalled((nowMs += 2000), 1000);
     socket.write(Buffer.alloc(80 * MiB));
-    await eventually("the buffers are full", 60_000, async () => isStalled() || null);
+    await eventually("the buffers are full", limits.stepMs, async () => isStalled() || null);
     // The buffers of the operating system hold less than this, so the server must send more.
     for await (const _ of reader.iterator({ destroyOnReturn: false })) {
       if (reader.bytesRead > 24 * MiB) {
@@ -71,7 +72,7 @@ for (const isSecure of [false, true]) {
     }
     assert.equal(socket.writableLength, 80 * MiB);
     assert.equal(isStalled(), false);
-    await eventually("the reader has stopped", 60_000, async () => isStalled() || null);
+    await eventually("the reader has stopped", limits.stepMs, async () => isStalled() || null);
   });
 }
 
@@ -227,8 +228,8 @@ function connectionTests(isSecure: boolean): void {
     "a connection without a request does not keep the server from closing",
     { timeout: 20_000 },
     async () => {
-      const limits = { headersTimeoutMs: 60_000, bodyTimeoutMs: 60_000 };
-      const server = await startServer(limits, { certificate: await certificate });
+      const patient = { headersTimeoutMs: 60_000, bodyTimeoutMs: 60_000 };
+      const server = await startServer(patient, { certificate: await certificate });
       const { port } = await server.listen();
       const accepted = Promise.withResolvers<void>();
       let count = 0;

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { connect, type Socket } from "node:net";
 import { after, before, describe, test } from "node:test";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 /** Sends raw bytes. Returns everything that the server sends until it closes the connection. */
@@ -138,7 +139,7 @@ test("a client that disconnects in the middle of its body leaves nothing behind"
   context.after(disconnect);
   context.after(() => server.close());
   const loadWith = (requests: number) =>
-    eventually(`a load of ${requests} requests`, 20_000, async () => {
+    eventually(`a load of ${requests} requests`, limits.stepMs, async () => {
       const { load } = server.keyspace.callLimits;
       return load.requests === requests ? load : null;
     });

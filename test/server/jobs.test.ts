@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
+import { limits } from "../support/limits.ts";
 import { readEvents } from "../support/sse.ts";
 import { startServer, type TestServer } from "./support.ts";
 
@@ -41,7 +42,7 @@ test("the progress of a job is a stream of events", async () => {
   const id = Number((await ask("POST", "/v1/nodes/n1/drain"))["job_id"]);
   const headers = { accept: "text/event-stream" };
   const states: unknown[] = [];
-  const signal = AbortSignal.timeout(30_000);
+  const signal = AbortSignal.timeout(limits.stepMs);
   for await (const { event, data } of readEvents(`${url}/v1/jobs/${id}`, headers, signal)) {
     assert.equal(event, "job");
     states.push((JSON.parse(data) as { state: unknown }).state);

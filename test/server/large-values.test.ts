@@ -10,12 +10,13 @@ import { ServiceError } from "../../server/base/api/errors.ts";
 import type { Config } from "../../server/base/config/config.ts";
 import { largeLimits } from "../../server/data/large/large-limits.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { readEvents } from "../support/sse.ts";
 import { MemoryAccess } from "./memory-access.ts";
 import { startServer } from "./support.ts";
 
 const { chunkBytes } = largeLimits;
-const limits = { valueBytesMax: 1000, largeValueBytesMax: 8 * chunkBytes };
+const sizes = { valueBytesMax: 1000, largeValueBytesMax: 8 * chunkBytes };
 const value = randomBytes(3 * chunkBytes + 17);
 const large = { size_bytes: value.length, sha256: hash("sha256", value) };
 const digestOf = (body: string | Buffer) => `sha-256=:${hash("sha256", body, "base64")}:`;
@@ -29,7 +30,7 @@ async function start(
   changes: Partial<Config> = {},
   options: Parameters<typeof startServer>[1] = {},
 ) {
-  const server = await startServer({ ...limits, ...changes }, options);
+  const server = await startServer({ ...sizes, ...changes }, options);
   const { url } = await server.listen();
   context.after(() => {
     server.app.fastify.server.closeAllConnections();
@@ -57,7 +58,8 @@ async function start(
     const { requests, heldBytes } = server.keyspace.callLimits.load;
     return (requests === 0 && heldBytes === 0) || null;
   };
-  const idle = () => eventually("the node holds nothing", 30_000, () => Promise.resolve(isIdle()));
+  const idle = () =>
+    eventually("the node holds nothing", limits.stepMs, () => Promise.resolve(isIdle()));
   return { server, url, begin, send, idle };
 }
 
@@ -101,7 +103,7 @@ describe("an upload", async () => {
     }
   });
 
-  const beyond = Buffer.alloc(limits.largeValueBytesMax + 1);
+  const beyond = Buffer.alloc(sizes.largeValueBytesMax + 1);
   const md5 = (body: string | Buffer) => ({ "content-md5": hash("md5", body, "base64") });
   const wrong = { "content-digest": digestOf("other") };
   for (const [what, headers, body, code] of [

@@ -4,6 +4,7 @@ import { ServiceError } from "../../server/base/api/errors.ts";
 import type { RequestContext } from "../../server/base/api/service.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import type { Query } from "../../storage/commands/queries.ts";
+import { limits } from "../support/limits.ts";
 import { wakes } from "../support/settled.ts";
 import { startServer, type TestServer } from "./support.ts";
 
@@ -12,11 +13,9 @@ interface Lock {
   readonly waiters: readonly { readonly owner: string }[];
 }
 
-const livenessMs = 20_000;
-
 /** Lets the event loop run until the condition holds. */
 async function until(isSo: () => Promise<boolean> | boolean): Promise<void> {
-  const endMs = performance.now() + livenessMs;
+  const endMs = performance.now() + limits.stepMs;
   while (!(await isSo())) {
     assert.ok(performance.now() < endMs, "the condition did not become true in time");
     await new Promise(setImmediate);

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, before, describe, test } from "node:test";
 import { currentNamesOnly } from "../../client/wire.ts";
+import { limits } from "../support/limits.ts";
 import { readEvents } from "../support/sse.ts";
 import { startServer, type TestServer } from "./support.ts";
 
@@ -302,7 +303,7 @@ describe("names, types and units", () => {
     const watch = readEvents(
       `${url}/v1/watch?key=w&initial=1&previous=1`,
       {},
-      AbortSignal.timeout(30_000),
+      AbortSignal.timeout(limits.stepMs),
     );
     for await (const { event, data } of watch) {
       seeDocument(`the event ${event}`, JSON.parse(data));

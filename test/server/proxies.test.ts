@@ -7,6 +7,7 @@ import { defaultConfig } from "../../server/base/config/config.ts";
 import { parseNetworks } from "../../server/base/config/networks.ts";
 import { systemTimers as timers } from "../../server/base/runtime/timers.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { MemoryAccess } from "./memory-access.ts";
 import { startServer } from "./support.ts";
 
@@ -69,7 +70,7 @@ describe("trusted proxies", () => {
       answers.map(({ status }) => status),
       [200, 200, 429, 200, 200, 200],
     );
-    await eventually("the memory is released", 60_000, async () => {
+    await eventually("the memory is released", limits.stepMs, async () => {
       server.app.fastify.server.closeAllConnections();
       return budget.heldBytes === 0 || null;
     });

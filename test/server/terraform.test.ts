@@ -7,6 +7,7 @@ import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import type { Config } from "../../server/base/config/config.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { MemoryAccess } from "./memory-access.ts";
 import { startServer } from "./support.ts";
 
@@ -33,7 +34,7 @@ async function start(context: TestContext, config: Partial<Config> = {}, access?
     return { status: answer.status, text: await answer.text() };
   }
   const status = async (...given: Parameters<typeof send>) => (await send(...given)).status;
-  const client = new Flotilla({ endpoints: url, timeout: "60s" });
+  const client = new Flotilla({ endpoints: url, timeout: limits.settleMs });
   context.after(() => client.close());
   const listed = async (name: string) =>
     (await client.terraform.versions(name)).map((each) => [
@@ -195,10 +196,10 @@ for (const [size, bytes] of Object.entries(sizes)) {
       ["other", "digest_mismatch"],
     ] as const) {
       const isIdle = async () => server.keyspace.callLimits.load.requests === 0;
-      await eventually("an idle node", 60_000, async () => (await isIdle()) || null);
+      await eventually("an idle node", limits.stepMs, async () => (await isIdle()) || null);
       const sent = request(`${url}/v1/terraform/s`, { method: "POST", headers: md5(claimed) });
       sent.write(code === undefined ? state : second);
-      await eventually("the request", 60_000, async () => !(await isIdle()) || null);
+      await eventually("the request", limits.stepMs, async () => !(await isIdle()) || null);
       const [answer] = (await once(sent.end(), "response")) as [IncomingMessage];
       assert.equal(((await json(answer)) as { code?: string }).code, code);
       assert.ok((await send("GET", "s")).text === state);

@@ -10,8 +10,6 @@ import { bytes, make } from "../support/shard-harness.ts";
 import { WatchClient } from "./watch-client.ts";
 import { WatchNodes } from "./watch-nodes.ts";
 
-const liveMs = 60_000;
-
 interface Totals {
   changes: number;
   resets: number;
@@ -157,29 +155,17 @@ async function run(seedOfRun: number, historyBytes: number): Promise<Totals> {
   return totals;
 }
 
-test(
-  "every watcher receives the changes that its filter selects once and in order, across nodes, restarts and snapshots",
-  {
-    timeout: liveMs,
-  },
-  async (t) => {
-    t.diagnostic(`SEED=${seed}`);
-    const totals = await run(seed, 1_000_000);
-    t.diagnostic(JSON.stringify(totals));
-    assert.ok(totals.changes > 1000, "too few changes were received");
-    assert.ok(totals.connections > 30, "too few disconnects");
-  },
-);
+test("every watcher receives the changes that its filter selects once and in order, across nodes, restarts and snapshots", async (t) => {
+  t.diagnostic(`SEED=${seed}`);
+  const totals = await run(seed, 1_000_000);
+  t.diagnostic(JSON.stringify(totals));
+  assert.ok(totals.changes > 1000, "too few changes were received");
+  assert.ok(totals.connections > 30, "too few disconnects");
+});
 
-test(
-  "when histories are short, watchers are reset to the exact state at their positions, and continue from there",
-  {
-    timeout: liveMs,
-  },
-  async (t) => {
-    t.diagnostic(`SEED=${seed}`);
-    const totals = await run(seed + 1, 1500);
-    t.diagnostic(JSON.stringify(totals));
-    assert.ok(totals.resets > 10, "too few watches were reset");
-  },
-);
+test("when histories are short, watchers are reset to the exact state at their positions, and continue from there", async (t) => {
+  t.diagnostic(`SEED=${seed}`);
+  const totals = await run(seed + 1, 1500);
+  t.diagnostic(JSON.stringify(totals));
+  assert.ok(totals.resets > 10, "too few watches were reset");
+});

@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 
@@ -28,7 +29,7 @@ async function soak(context: TestContext, ...args: string[]) {
   const ended = once(child, "close").then(([code]) => ({ code, output }));
   const data = (): readonly string[] => globSync(join(directory, "flotilla-soak-*"));
   const pids = (): Promise<readonly number[]> =>
-    eventually("the start of three nodes", 120_000, async () => {
+    eventually("the start of three nodes", limits.settleMs, async () => {
       const { nodes } = JSON.parse(readFileSync(`${data()[0]}/data/cluster.json`, "utf8"));
       const running = (nodes as { pid: number | null }[]).flatMap(({ pid }) => pid ?? []);
       return running.length === 3 ? running : null;
@@ -38,7 +39,7 @@ async function soak(context: TestContext, ...args: string[]) {
 
 function allEnd(pids: readonly number[]): Promise<boolean> {
   // A process that has ended has no executable, even while nobody has collected its exit code.
-  return eventually("the end of all nodes", 60_000, async () => {
+  return eventually("the end of all nodes", limits.settleMs, async () => {
     return pids.every((pid) => !existsSync(`/proc/${pid}/exe`)) || null;
   });
 }

@@ -13,6 +13,7 @@ import { previousRelease, unpackRelease } from "../e2e/previous-release.ts";
 import { freePorts } from "../support/cluster.ts";
 import { clusterSeenBy } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { Prng } from "../support/prng.ts";
 import { root } from "../tiers.ts";
 import type { Sample } from "./growth.ts";
@@ -23,8 +24,6 @@ export const spareVoter = "n4";
 export const spareReader = "n5";
 export const namespace = "soak";
 
-/** Limit of every wait. It is so long that only a cluster that is stuck reaches it. */
-const patienceMs = 300_000;
 const endsProcess: readonly FaultKind[] = ["kill", "kill-all", "term", "disk-full"];
 const nodeFlags = ["--expose-gc", `--import=${new URL("probe.mjs", import.meta.url).href}`];
 
@@ -81,7 +80,7 @@ export class Stage {
     const order = this.random.fork();
     this.#faults = { ending: inRounds(ending, order.fork()), other: inRounds(other, order) };
     this.urls = [...trial.urls];
-    this.client = new Flotilla({ endpoints: trial.urls, timeout: "60s" });
+    this.client = new Flotilla({ endpoints: trial.urls, timeout: limits.settleMs });
     this.outdated = processes.outdated;
     this.holding = processes.holding;
     this.#probes = processes.probes;
@@ -163,7 +162,7 @@ export class Stage {
   /** Repeats `ask` until it neither fails nor resolves to null or false. */
   until<T>(what: string, ask: () => Promise<T | null | false>): Promise<T> {
     let isFirst = true;
-    return eventually(what, patienceMs, async () => {
+    return eventually(what, limits.jobMs, async () => {
       await delay(isFirst ? 0 : 400);
       isFirst = false;
       const answer = await ask();
@@ -210,7 +209,7 @@ export class Stage {
     await this.until("the success of a command", async () => {
       const args = argsOf();
       const all = [launcher, ...args, "--endpoints", this.trial.urls.join()];
-      const options = { signal: this.#exit.signal, timeout: patienceMs };
+      const options = { signal: this.#exit.signal, timeout: limits.jobMs };
       try {
         return await promisify(execFile)(process.execPath, all, options);
       } catch (error) {

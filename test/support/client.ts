@@ -1,4 +1,5 @@
 import { setTimeout as delay } from "node:timers/promises";
+import { limits } from "./limits.ts";
 
 /** An HTTP answer that was read completely. */
 export interface Answer {
@@ -44,7 +45,7 @@ export class Client {
    * effect if it is executed twice.
    */
   async sendUntilAnswered(node: number, path: string, request: Request): Promise<Answer> {
-    const deadline = performance.now() + 30_000;
+    const deadline = performance.now() + limits.settleMs;
     for (;;) {
       const answer = await this.send(node, path, request).catch(() => null);
       if (answer !== null && answer.status < 500) {

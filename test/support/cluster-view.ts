@@ -1,11 +1,10 @@
 import type { ClusterBody } from "../../cluster/health/cluster-body.ts";
 import { Client, documentOf } from "./client.ts";
-
-const answerTimeoutMs = 5000;
+import { limits } from "./limits.ts";
 
 /** Sends a GET for a JSON document. Rejects unless the status is 200. */
 export async function getJson<T>(url: string): Promise<T> {
-  const signal = AbortSignal.timeout(answerTimeoutMs);
+  const signal = AbortSignal.timeout(limits.stepMs);
   const answer = await new Client([url]).send(0, "", { signal });
   if (answer.status !== 200) {
     throw new Error(`${url} answered ${answer.status}: ${answer.text}`);
@@ -20,7 +19,7 @@ export function clusterSeenBy(url: string): Promise<ClusterBody> {
 
 /** Returns whether the node is ready for clients. */
 export async function isReady(url: string): Promise<boolean> {
-  const signal = AbortSignal.timeout(answerTimeoutMs);
+  const signal = AbortSignal.timeout(limits.stepMs);
   const { status } = await new Client([url]).send(0, "/readyz", { signal });
   return status === 200;
 }

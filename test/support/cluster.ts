@@ -6,6 +6,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { freePorts } from "../../scripts/lib/free-ports.ts";
 import { LocalCluster, type LocalClusterOptions } from "../../scripts/lib/local-cluster.ts";
 import { lateOptimizing } from "./late-optimizing.ts";
+import { limits } from "./limits.ts";
 
 export { freePorts };
 
@@ -27,11 +28,8 @@ export interface DirectoryHooks {
 /** Only `test/run.ts` sets this option, so a file that runs alone measures a usual node. */
 const inheritedFlags = process.execArgv.filter((flag) => flag === lateOptimizing);
 const linesMax = 400;
-/**
- * Maximum time until a node is ready. This usually takes a few seconds, but much longer if the
- * machine runs other tests at the same time.
- */
-export const startMaxMs = 120_000;
+/** Maximum time until a node is ready. */
+export const startMaxMs: number = limits.settleMs;
 /**
  * Time after which the nodes of a finished test are killed. Nodes that stop together can wait ten
  * seconds for a successor. Most stop sooner, and only then do they save their compiled code.

@@ -2,11 +2,12 @@ import { mkdir, writeFile } from "node:fs/promises";
 import { delimiter, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { runWell } from "../ops/support/run.ts";
+import { limits } from "./limits.ts";
 
 export const root = fileURLToPath(new URL("../..", import.meta.url));
 
 /** Time limit of one program. An installation from a git URL compiles the whole package. */
-export const timeoutMs = 600_000;
+export const timeoutMs = limits.jobMs;
 
 /** Whether to try every way of installing, and every version of Node.js. */
 export const triesAll = process.env["FLOTILLA_TEST_INSTALLS"] === "all";

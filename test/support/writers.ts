@@ -3,6 +3,7 @@ import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { Client, pathOf } from "./client.ts";
 import { startMaxMs } from "./cluster.ts";
 import { eventually } from "./eventually.ts";
+import { limits } from "./limits.ts";
 
 export interface WritersOptions {
   readonly writers: number;
@@ -15,8 +16,6 @@ export interface WritersOptions {
   /** Pause between two writes of one writer. */
   readonly pauseMs: number;
 }
-
-const writeTimeoutMs = 15_000;
 
 /**
  * Restarts nodes beside clients, and tells these clients to slow down while a node loads its code.
@@ -152,7 +151,7 @@ export class Writers {
       const client = new Client(this.#options.urls());
       const node = writer + value + attempt;
       try {
-        const signal = AbortSignal.timeout(writeTimeoutMs);
+        const signal = AbortSignal.timeout(limits.stepMs);
         const request = { method: "PUT", body: String(value), signal };
         const { status, text } = await client.send(node, pathOf(key), request);
         return status < 300 ? null : `answered ${status} ${text}`;

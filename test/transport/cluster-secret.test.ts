@@ -5,6 +5,7 @@ import { describe, test, type TestContext } from "node:test";
 import { ClusterSecret, type Proven } from "../../cluster/transport/cluster-secret.ts";
 import { peerCredentials, type PeerCredentials } from "../../cluster/transport/credentials.ts";
 import { NodeId } from "../../cluster/types.ts";
+import { limits } from "../support/limits.ts";
 import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
 import { untilClosed } from "../support/sockets.ts";
@@ -123,7 +124,7 @@ for (const [who, credentials, theirProblem, ownProblem] of strangers) {
 test("without a secret, the test above finds readable data", async (t) => {
   const [n1, n2] = await startPair(t, none, none);
   const proxy = await startProxy(t, n1.address);
-  await n2.transport.hello(proxy.address, n2.helloRequest, 5_000);
+  await n2.transport.hello(proxy.address, n2.helloRequest, limits.stepMs);
   assert.match(proxy.overheard().answered.toString("latin1"), confidential);
 });
 
@@ -167,7 +168,7 @@ test("an impostor at a peer's address receives no data", async (t) => {
 test("a recorded proof cannot be used for a second connection", async (t) => {
   const [n1, n2] = await startPair(t, withA, withA);
   const proxy = await startProxy(t, n1.address);
-  await n2.transport.hello(proxy.address, n2.helloRequest, 5_000);
+  await n2.transport.hello(proxy.address, n2.helloRequest, limits.stepMs);
   const { asked, answered } = proxy.overheard();
   assert.match(answered.toString("latin1"), confidential);
   const socket = connectSocket(Number(n1.address.split(":")[1]), "127.0.0.1");
@@ -219,8 +220,8 @@ function call(t: TestContext, node: TestNode, bytes: Buffer): Promise<unknown> {
 test("many connections without the secret do not block peers", async (t) => {
   const refused: string[] = [];
   const onRefused = (reason: string) => void refused.push(reason);
-  const limits = { strangersMax: 20, handshakeTimeoutMs: 120_000 };
-  const n1 = await startGrpc(t, { id: "n1", onRefused }, limits, withA);
+  const settings = { strangersMax: 20, handshakeTimeoutMs: 120_000 };
+  const n1 = await startGrpc(t, { id: "n1", onRefused }, settings, withA);
   const n2 = await startGrpc(t, { id: "n2" }, {}, withA);
   const flood = Array.from({ length: 200 }, () => call(t, n1, Buffer.alloc(0)));
   await Promise.all(flood.slice(0, 180));
@@ -238,7 +239,7 @@ test(`a connection with a malformed proof is closed, and the node keeps running 
   const n1 = await startGrpc(t, { id: "n1" }, {}, withA);
   const n2 = await startGrpc(t, { id: "n2" }, {}, withA);
   const proxy = await startProxy(t, n1.address);
-  await n2.transport.hello(proxy.address, n2.helloRequest, 5_000);
+  await n2.transport.hello(proxy.address, n2.helloRequest, limits.stepMs);
   const { asked } = proxy.overheard();
   const calls = Array.from({ length: 200 }, () => {
     const bytes = Buffer.from(asked.subarray(0, random.range(0, asked.length)));

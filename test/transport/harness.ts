@@ -12,6 +12,7 @@ import type {
 } from "../../cluster/multiraft/transport.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import { numberedFrame, snapshotMetadata } from "../support/frames.ts";
+import { limits } from "../support/limits.ts";
 
 /** An event that a test node has recorded. */
 export type TestEvent =
@@ -43,8 +44,6 @@ export type MakeTransport = (setup: TransportSetup) => {
   readonly transport: Transport;
   readonly address: () => string;
 };
-
-const livenessMs = 60_000;
 
 /** A node that consists of a transport and records its events. */
 export class TestNode {
@@ -138,7 +137,7 @@ export class TestNode {
    * the error.
    */
   async until(what: string, condition: () => boolean): Promise<void> {
-    const signal = AbortSignal.timeout(livenessMs);
+    const signal = AbortSignal.timeout(limits.settleMs);
     while (!condition()) {
       try {
         await once(this.#seen, "event", { signal });
@@ -203,7 +202,7 @@ export async function assertTalking(n1: TestNode, n2: TestNode): Promise<void> {
   for (const [from, to] of [[n1, n2] as const, [n2, n1] as const]) {
     assert.equal(from.transport.send(to.id, numberedFrame(5)), true);
     await to.until("the frame", () => to.frames().length === 1);
-    const answer = await from.transport.hello(to.address, from.helloRequest, 5_000);
+    const answer = await from.transport.hello(to.address, from.helloRequest, limits.stepMs);
     assert.deepEqual(answer.hello, to.hello);
     const header = { shard: ShardId(1), term: 1, snapshot: snapshotMetadata, epoch: 1 };
     const chunks = ReadableStream.from([Buffer.from("state")]);

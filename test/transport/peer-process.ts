@@ -8,6 +8,7 @@
 import { TestNode, connect } from "./harness.ts";
 import { makeGrpc } from "./grpc-harness.ts";
 import { NodeId } from "../../cluster/types.ts";
+import { limits } from "../support/limits.ts";
 
 const [id = "", parentId = "", parentAddress = ""] = process.argv.slice(2);
 if (id === "exit") {
@@ -17,7 +18,7 @@ if (id === "exit") {
   await n2.start();
   await connect(n1, n2);
   n2.transport.setPeers([n1.peer, { id: NodeId("n3"), address: "127.0.0.1:1" }]);
-  await n1.transport.hello(n2.address, n1.helloRequest, 5_000);
+  await n1.transport.hello(n2.address, n1.helloRequest, limits.stepMs);
   await n1.transport.stop();
   await n2.transport.stop();
 } else {

@@ -9,6 +9,7 @@ import { peerCredentials } from "../../cluster/transport/credentials.ts";
 import { secureAsDialler, TlsAcceptor } from "../../cluster/transport/peer-tls.ts";
 import { greeting, proveAsAcceptor } from "../../cluster/transport/proof.ts";
 import { numberedFrame } from "../support/frames.ts";
+import { limits } from "../support/limits.ts";
 import { untilClosed } from "../support/sockets.ts";
 import { newAuthority, secretCredentials, startGrpc, tlsCredentials } from "./grpc-harness.ts";
 import { assertTalking, connect, type TestNode } from "./harness.ts";
@@ -109,7 +110,7 @@ test("a dialler that stalls together with the acceptor still waits for it", asyn
 test("with TLS, the traffic between nodes is not readable", async (t) => {
   const [n1, n2] = await startPair(t, one, other);
   const proxy = await startProxy(t, n1.address);
-  await n2.transport.hello(proxy.address, n2.helloRequest, 5_000);
+  await n2.transport.hello(proxy.address, n2.helloRequest, limits.stepMs);
   const { asked, answered } = proxy.overheard();
   assert.ok(answered.length > 0);
   assert.doesNotMatch(Buffer.concat([asked, answered]).toString("latin1"), /instance-of|cluster-1/);

@@ -10,10 +10,10 @@ import { writeCertificates } from "../../scripts/lib/certificate-folders.ts";
 import type { LocalClusterOptions } from "../../scripts/lib/local-cluster.ts";
 import { freePorts, startCluster, type TestCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import "./resolver.ts";
 
-const waitMs = 120_000;
 const resolver = `--import=${import.meta.resolve("./resolver.ts")}`;
 const root = join(import.meta.dirname, "../..");
 const run = promisify(execFile);
@@ -36,7 +36,7 @@ async function start(t: TestContext, name: string, listening: Partial<LocalClust
   const endpoints = started.urls.map((url) => `https://${name}:${new URL(url).port}`);
   const caFile = join(out, "ca.crt");
   const tls = { ca: await readFile(caFile, "utf8") };
-  const client = new Flotilla({ endpoints, tls, timeout: waitMs });
+  const client = new Flotilla({ endpoints, tls, timeout: limits.settleMs });
   t.after(() => client.close());
   const command = (...words: string[]) =>
     run(process.execPath, [
@@ -45,7 +45,7 @@ async function start(t: TestContext, name: string, listening: Partial<LocalClust
       ...words,
       `--endpoints=${endpoints.join()}`,
       `--ca=${caFile}`,
-      "--timeout=120s",
+      `--timeout=${limits.settleMs}ms`,
     ]);
   return { ...started, client, command, tls };
 }
@@ -59,12 +59,16 @@ async function failOver(t: TestContext, started: TestCluster & { tls: { ca: stri
     const body = method === "PUT" ? Buffer.from("v") : null;
     const answer = await transport.send({ method, url, headers: {}, body }, t.signal);
     const text = Buffer.from(await answer.bytes()).toString();
+    if (answer.status === 503 || answer.status === 504) {
+      throw new Error(`not available yet: ${text}`);
+    }
     assert.ok(answer.status < 300, text);
     return { text, servedBy: answer.header("flotilla-served-by") };
   };
-  const write = (url: string) => eventually("a write", waitMs, () => send("PUT", `${url}/v1/kv/f`));
+  const write = (url: string) =>
+    eventually("a write", limits.settleMs, () => send("PUT", `${url}/v1/kv/f`));
   for (const { url } of cluster.nodes) {
-    await eventually("connections to both peers", waitMs, async () => {
+    await eventually("connections to both peers", limits.settleMs, async () => {
       const { text } = await send("GET", `${url}/metrics`);
       return text.match(/^flotilla_peer_up\{.*\} 1$/gm)?.length === 2 || null;
     });
@@ -77,7 +81,7 @@ async function failOver(t: TestContext, started: TestCluster & { tls: { ca: stri
   assert.notEqual((await write(survivor.url)).servedBy, leader);
   t.diagnostic(`writes continued after ${(performance.now() - killedMs).toFixed(0)} ms`);
   await cluster.restart(leader);
-  await cluster.ready(waitMs);
+  await cluster.ready(limits.settleMs);
 }
 
 for (const name of ["dual.test", "slow.test"]) {
@@ -94,10 +98,8 @@ test("a TLS cluster on IPv6 alone founds, fails over, and adds a node", async (t
   await started.client.put("k", "kept");
   await failOver(t, started);
   const added = await started.cluster.add();
-  await started.cluster.ready(waitMs);
+  await started.cluster.ready(limits.settleMs);
   assert.match((await started.command("get", "k")).stdout, /^kept/);
   const env = { FLOTILLA_HTTP_PORT: new URL(added.url).port };
-  await eventually("a successful health check", waitMs, () =>
-    run(process.execPath, [join(root, "server/healthcheck.ts")], { env }),
-  );
+  await run(process.execPath, [join(root, "server/healthcheck.ts")], { env });
 });

@@ -5,6 +5,7 @@ import { setImmediate } from "node:timers/promises";
 import type { Hello, SnapshotHeader } from "../../cluster/multiraft/transport.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import { emptyFrame, fullFrame, numberedFrame, snapshotMetadata } from "../support/frames.ts";
+import { limits } from "../support/limits.ts";
 import { connect, TestNode, type MakeTransport, type TestNodeOptions } from "./harness.ts";
 
 /**
@@ -193,7 +194,7 @@ function incarnationTests(makeNetwork: () => MakeTransport): void {
     const n2 = await start({ id: "n2", clusterId: null });
     const proposal = { attempt: 3, map: new Uint8Array([1, 2]) };
     const request = { ...n1.helloRequest, proposal };
-    const { hello, accepted } = await n1.transport.hello(n2.address, request, 5_000);
+    const { hello, accepted } = await n1.transport.hello(n2.address, request, limits.stepMs);
     assert.deepEqual(hello, n2.hello);
     assert.equal(accepted?.attempt, 3);
     assert.deepEqual([...accepted.map], [1, 2]);

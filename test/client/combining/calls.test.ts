@@ -9,6 +9,7 @@ import { ServiceError } from "../../../server/base/api/errors.ts";
 import { systemTimers as timers } from "../../../server/base/runtime/timers.ts";
 import { MemoryAccess } from "../../server/memory-access.ts";
 import type { TestServer } from "../../server/support.ts";
+import { limits } from "../../support/limits.ts";
 import { forwards, startFront } from "./front.ts";
 
 const keys = (count: number) => Array.from({ length: count }, (_, at) => `{k}${at}`);
@@ -84,7 +85,7 @@ describe("concurrent calls", () => {
     assert.deepEqual(await everyCall(node.client), expected);
     context.mock.restoreAll();
     const page = await startFront(context);
-    await using client = new BrowserFlotilla({ endpoints: page.url, timeout: "2m" });
+    await using client = new BrowserFlotilla({ endpoints: page.url, timeout: limits.settleMs });
     assert.deepEqual(await everyCall(client), expected);
     assert.ok(node.combined() > 0 && page.combined() > 0);
   });

@@ -6,6 +6,7 @@ import type { AddressInfo } from "node:net";
 import { delimiter, dirname, join } from "node:path";
 import type { TestContext } from "node:test";
 import { fileURLToPath } from "node:url";
+import { limits } from "../../support/limits.ts";
 import { temporaryDirectory } from "../../support/temporary.ts";
 
 const launcher = fileURLToPath(new URL("../../../client/cli/flotilla.mjs", import.meta.url));
@@ -22,7 +23,7 @@ export async function startShell(context: TestContext, endpoints: string) {
   };
   const run = (line: string) =>
     new Promise<{ code: number; stdout: string; stderr: string }>((resolve) => {
-      const options = { cwd: folder, env, timeout: 60_000 };
+      const options = { cwd: folder, env, timeout: limits.settleMs };
       execFile("bash", ["-o", "pipefail", "-c", line], options, (error, stdout, stderr) => {
         resolve({ code: error === null ? 0 : Number(error.code ?? -1), stdout, stderr });
       });

@@ -8,6 +8,7 @@ import { test } from "node:test";
 import { Flotilla, type Operation } from "../../../client/index.ts";
 import { startCluster } from "../../support/cluster.ts";
 import { eventually } from "../../support/eventually.ts";
+import { limits } from "../../support/limits.ts";
 import { startFront } from "../large/front.ts";
 import { firstWrite, startLossyProxy, startShell } from "./shell.ts";
 
@@ -42,7 +43,7 @@ class Secret {
 test("The client", async (context) => {
   const [url = ""] = (await startCluster(context, { nodes: 1 })).urls;
   const connect = (endpoints: string, more: object = {}) => {
-    const connected = new Flotilla({ endpoints, timeout: "60s", ...more });
+    const connected = new Flotilla({ endpoints, timeout: limits.settleMs, ...more });
     context.after(() => connected.close());
     return connected;
   };
@@ -247,7 +248,7 @@ test("The client", async (context) => {
     value.port = 2;
     await Promise.all([election, client.delete("service")]);
     assert.deepEqual(seen, ['{"port":1}', '{"port":1}']);
-    const entry = await eventually("the renewal", 60_000, () => client.get("service"));
+    const entry = await eventually("the renewal", limits.settleMs, () => client.get("service"));
     assert.deepEqual([entry.text(), entry.contentType], ['{"port":1}', "application/json"]);
     await announced.end();
   });

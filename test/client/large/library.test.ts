@@ -8,6 +8,7 @@ import { Flotilla, type Download, type Entry } from "../../../client/index.ts";
 import { Sha256 } from "../../../client/large/sha256.ts";
 import { startCluster } from "../../support/cluster.ts";
 import { eventually } from "../../support/eventually.ts";
+import { limits } from "../../support/limits.ts";
 import { startFront } from "./front.ts";
 
 const MiB = 2 ** 20;
@@ -166,7 +167,7 @@ test("the client and large values", async (context) => {
     await client.put("again", film);
     await eventually(
       "the mirror has the new value",
-      60_000,
+      limits.settleMs,
       async () => mirror.get("again")?.large?.sha256 === large.sha256 || null,
     );
     has(mirror.get("again"), film);

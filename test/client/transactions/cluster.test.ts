@@ -2,15 +2,16 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../../client/index.ts";
 import type { OpenTransaction } from "../../../client/index.ts";
+import { clusterSeenBy } from "../../support/cluster-view.ts";
 import { startCluster } from "../../support/cluster.ts";
 import { eventually } from "../../support/eventually.ts";
+import { limits } from "../../support/limits.ts";
 import { firstWrite, startLossyProxy, startShell } from "../input/shell.ts";
 
-const timeout = "2m";
 const named = (prefix: string, length: number) => Array.from({ length }, (_, at) => prefix + at);
 
 function connect(context: TestContext, endpoints: string): Flotilla {
-  const client = new Flotilla({ endpoints, timeout });
+  const client = new Flotilla({ endpoints, timeout: limits.settleMs });
   context.after(() => client.close());
   return client;
 }
@@ -19,8 +20,9 @@ test("Transactions over shards", async (context) => {
   const { urls } = await startCluster(context, { nodes: 1, replicationFactor: 1 });
   const [url = ""] = urls;
   const client = connect(context, url);
-  const spread = { success: named("probe", 8).map((key) => ({ op: "get", key }) as const) };
-  await eventually("feature level 3", 120_000, () => client.txn(spread));
+  await eventually("feature level 3", limits.settleMs, async () => {
+    return (await clusterSeenBy(url)).feature_level >= 3 || null;
+  });
   for (const [name, run] of Object.entries({ ...conflicts, ...commits, ...others })) {
     await context.test(name, (inner) => run({ context: inner, client, url }));
   }

@@ -9,7 +9,8 @@ import { text } from "node:stream/consumers";
 import { endChild } from "../../../scripts/lib/end-child.ts";
 import { runWell } from "../../ops/support/run.ts";
 import { freePorts } from "../../support/cluster.ts";
-import { pathOf, type Programs, type Started, waitMs } from "./programs.ts";
+import { limits } from "../../support/limits.ts";
+import { pathOf, type Programs, type Started } from "./programs.ts";
 
 /** The fields of Kubernetes objects and lists that the tests look at. */
 export interface Resource {
@@ -78,7 +79,7 @@ export class ApiServer {
   }
 
   /** Starts the process, also after `kill`, and waits until it is ready. */
-  async run(limitMs = waitMs): Promise<void> {
+  async run(limitMs = limits.jobMs): Promise<void> {
     const programs = this.#programs;
     this.#started = programs.start(pathOf("kubernetes-server", "kube-apiserver"), this.#flags);
     const isReady = async () => {
@@ -86,7 +87,10 @@ export class ApiServer {
         const ca = await readFile(join(programs.directory, "apiserver.crt"));
         this.#agent = new Agent({ ca, keepAlive: true });
       }
-      assert.equal(await text(await this.#open("GET", "/readyz")), "ok");
+      const checks = await text(await this.#open("GET", "/readyz"));
+      if (checks !== "ok") {
+        throw new Error(checks);
+      }
       return (await this.send("GET", "/api/v1/namespaces/default")).status === 200;
     };
     await programs.until("the start of kube-apiserver", isReady, limitMs);
@@ -149,7 +153,7 @@ export class ApiServer {
     return runWell(
       pathOf("kubernetes-client", "kubectl"),
       [...flags, "--certificate-authority=apiserver.crt", ...args],
-      { cwd: this.#programs.directory, env: this.#programs.env, timeoutMs: waitMs },
+      { cwd: this.#programs.directory, env: this.#programs.env, timeoutMs: limits.jobMs },
     );
   }
 

@@ -1,7 +1,7 @@
 import { fileURLToPath } from "node:url";
 import { Client, credentials, Metadata, type ServiceError } from "@grpc/grpc-js";
 import { loadSync, type ServiceDefinition } from "@grpc/proto-loader";
-import { waitMs } from "./programs.ts";
+import { limits } from "../../support/limits.ts";
 import type { Call, Message } from "./random-requests.ts";
 
 const definition = loadSync(fileURLToPath(new URL("../../../proto/etcd.proto", import.meta.url)), {
@@ -51,7 +51,7 @@ export class GrpcClient {
   async watch(request: Message): Promise<Message> {
     const { promise, resolve } = Promise.withResolvers<Message>();
     const stream = this.#client.makeBidiStreamRequest(...methodOf("Watch/Watch"), new Metadata(), {
-      deadline: Date.now() + waitMs,
+      deadline: Date.now() + limits.settleMs,
     });
     const events: unknown[] = [];
     let created: Message | undefined;

@@ -5,11 +5,9 @@ import { homedir, tmpdir } from "node:os";
 import { join } from "node:path";
 import { endChild } from "../../../scripts/lib/end-child.ts";
 import { eventually } from "../../support/eventually.ts";
+import { limits } from "../../support/limits.ts";
 
 const cache = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
-
-/** Time limit of every wait. It is generous, because machines can be busy. */
-export const waitMs = 120_000;
 
 /** Returns the path at which `scripts/install-ecosystem.sh` puts a program of a package. */
 export function pathOf(name: string, program = name): string {
@@ -75,7 +73,7 @@ export class Programs {
   async until(
     what: string,
     holds: () => boolean | Promise<boolean>,
-    limitMs = waitMs,
+    limitMs = limits.jobMs,
   ): Promise<void> {
     try {
       await eventually(what, limitMs, async () => ((await holds()) ? true : null));

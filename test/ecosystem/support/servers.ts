@@ -4,7 +4,8 @@ import type { LocalCluster } from "../../../scripts/lib/local-cluster.ts";
 import { type Ended, run } from "../../ops/support/run.ts";
 import { freePorts, startCluster } from "../../support/cluster.ts";
 import { eventually } from "../../support/eventually.ts";
-import { pathOf, type Programs, waitMs } from "./programs.ts";
+import { limits } from "../../support/limits.ts";
+import { pathOf, type Programs } from "./programs.ts";
 
 /** A cluster whose nodes serve the namespace `default`. */
 export interface Served {
@@ -56,7 +57,7 @@ export async function startEtcd(programs: Programs): Promise<string> {
 
 /** Waits until an endpoint answers a linearizable read. */
 export async function untilReadable(endpoint: string): Promise<void> {
-  await eventually(`a read at ${endpoint}`, waitMs, async () => {
+  await eventually(`a read at ${endpoint}`, limits.settleMs, async () => {
     const body = JSON.stringify({ key: btoa("any") });
     const response = await fetch(`http://${endpoint}/v3/kv/range`, { method: "POST", body });
     const text = await response.text();
@@ -74,6 +75,6 @@ export function etcdctlFlags(endpoints: readonly string[]): readonly string[] {
 
 /** Runs etcdctl to its end. */
 export function etcdctl(endpoints: readonly string[], ...args: string[]): Promise<Ended> {
-  const options = { env: { PATH: process.env["PATH"] }, timeoutMs: waitMs };
+  const options = { env: { PATH: process.env["PATH"] }, timeoutMs: limits.settleMs };
   return run(pathOf("etcd", "etcdctl"), [...etcdctlFlags(endpoints), ...args], options);
 }

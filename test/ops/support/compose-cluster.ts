@@ -2,6 +2,7 @@ import { fileURLToPath } from "node:url";
 import { isReady } from "../../support/cluster-view.ts";
 import { freePorts } from "../../support/cluster.ts";
 import { eventually } from "../../support/eventually.ts";
+import { limits } from "../../support/limits.ts";
 import { run, runWell } from "./run.ts";
 
 const root = fileURLToPath(new URL("../../../", import.meta.url));
@@ -9,9 +10,8 @@ const engineScript = `${root}scripts/container-engine.sh`;
 const baseImage = "node:24-bookworm-slim";
 const image = "flotilla:test";
 
-const engineTimeoutMs = 600_000;
-const commandTimeoutMs = 60_000;
-const readyTimeoutMs = 60_000;
+/** The first use installs the engine, and builds the base image. */
+const engineTimeoutMs = 4 * limits.jobMs;
 
 /**
  * Returns the reason why this machine cannot run containers, or null if it can. Starts the
@@ -24,7 +24,7 @@ export async function whyNoContainers(): Promise<string | null> {
 
 /** Stops the container engine if `whyNoContainers` has started it. */
 export async function leaveEngine(): Promise<void> {
-  await run(engineScript, ["down"], { timeoutMs: commandTimeoutMs });
+  await run(engineScript, ["down"], { timeoutMs: limits.jobMs });
 }
 
 /**
@@ -32,7 +32,7 @@ export async function leaveEngine(): Promise<void> {
  * chooses the client in the same way.
  */
 async function dockerProgram(): Promise<string> {
-  const { code } = await run("/usr/bin/docker", ["--version"], { timeoutMs: commandTimeoutMs });
+  const { code } = await run("/usr/bin/docker", ["--version"], { timeoutMs: limits.jobMs });
   return code === 0 ? "/usr/bin/docker" : "docker";
 }
 
@@ -114,7 +114,7 @@ export class ComposeCluster {
 
   /** Resolves when the node reports that it is ready. */
   async ready(id: string): Promise<void> {
-    await eventually(`${id} ready`, readyTimeoutMs, async () =>
+    await eventually(`${id} ready`, limits.settleMs, async () =>
       (await isReady(this.url(id))) ? true : null,
     );
   }
@@ -166,7 +166,7 @@ export class ComposeCluster {
       this.#docker,
       ["exec", await this.#container(id), ...command],
       {
-        timeoutMs: commandTimeoutMs,
+        timeoutMs: limits.jobMs,
       },
     );
     return stdout + stderr;
@@ -181,11 +181,11 @@ export class ComposeCluster {
     return runWell("docker-compose", args, {
       cwd: root,
       env: this.#env,
-      timeoutMs: commandTimeoutMs,
+      timeoutMs: limits.jobMs,
     });
   }
 
-  docker(args: readonly string[], timeoutMs = commandTimeoutMs): Promise<string> {
+  docker(args: readonly string[], timeoutMs = limits.jobMs): Promise<string> {
     return runWell(this.#docker, args, { cwd: root, env: this.#env, timeoutMs });
   }
 

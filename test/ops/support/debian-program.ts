@@ -1,3 +1,4 @@
+import { limits } from "../../support/limits.ts";
 import { run } from "./run.ts";
 
 /**
@@ -9,6 +10,6 @@ export async function whyNoProgram(
   debianPackage = program,
   args: readonly string[] = ["--version"],
 ): Promise<string | null> {
-  const { code } = await run(program, args, { timeoutMs: 60_000 });
+  const { code } = await run(program, args, { timeoutMs: limits.settleMs });
   return code === 0 ? null : `${program} needs Debian's package ${debianPackage}`;
 }

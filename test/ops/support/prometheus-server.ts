@@ -8,6 +8,7 @@ import { parse, stringify } from "yaml";
 import { getJson } from "../../support/cluster-view.ts";
 import { freePorts } from "../../support/cluster.ts";
 import { eventually } from "../../support/eventually.ts";
+import { limits } from "../../support/limits.ts";
 
 const deployFolder = fileURLToPath(new URL("../../../deploy/prometheus/", import.meta.url));
 
@@ -69,7 +70,7 @@ export class PrometheusServer {
       { stdio: ["ignore", "ignore", "inherit"] },
     );
     const server = new PrometheusServer(`http://127.0.0.1:${port}`, child, directory);
-    await eventually("Prometheus ready", 30_000, async () => {
+    await eventually("Prometheus ready", limits.settleMs, async () => {
       const response = await fetch(`${server.url}/-/ready`);
       return response.ok ? true : null;
     });

@@ -7,6 +7,7 @@ import { join } from "node:path";
 import type { TestContext } from "node:test";
 import { freePorts } from "../../support/cluster.ts";
 import { eventually } from "../../support/eventually.ts";
+import { limits } from "../../support/limits.ts";
 import { whyNoProgram } from "./debian-program.ts";
 
 /** A proxy that tests can run. */
@@ -58,7 +59,7 @@ export async function startProxy(
     await closed;
     await rm(directory, { recursive: true, force: true });
   });
-  await eventually(`${name} listens`, 60_000, async () => {
+  await eventually(`${name} listens`, limits.settleMs, async () => {
     return child.exitCode !== null || (await accepts(port)) || null;
   });
   if (child.exitCode !== null) {
