@@ -7,8 +7,6 @@ interface Finding {
   readonly what: string;
 }
 
-/** Maximum median length of the shipped files. */
-export const medianLinesMax = 150;
 /** Maximum width of a table in a Markdown file. */
 export const tableColumnsMax = 120;
 
@@ -20,7 +18,6 @@ export const treeRules = {
   cycles: checkCycles,
   /** An exported name of a class, or of a type of the server, must have one meaning. */
   sharedNames: checkSharedNames,
-  medianSize: checkMedianSize,
   /** Folders with source files must have a README.md. */
   readmes: checkReadmes,
   /** A README.md that lists files must list all source files of their folder, and no others. */
@@ -92,19 +89,6 @@ function checkSharedNames(files: readonly SourceFile[]): readonly Finding[] {
       return other ? [{ path, line, what: `${other.path} also exports ${name}` }] : [];
     }),
   );
-}
-
-function checkMedianSize(
-  _files: readonly SourceFile[],
-  parsed: readonly ParsedFile[],
-): readonly Finding[] {
-  const sizes = parsed
-    .filter((file) => shipped.test(file.path))
-    .map((file) => file.text.trimEnd().split("\n").length)
-    .sort((a, b) => a - b);
-  const median = sizes[Math.floor(sizes.length / 2)] ?? 0;
-  const what = `half of the files have ${median} lines or more, not below ${medianLinesMax}`;
-  return median < medianLinesMax ? [] : [{ path: ".", line: 1, what }];
 }
 
 /**

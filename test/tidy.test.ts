@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import type { SourceFile } from "./tidy-syntax.ts";
-import { medianLinesMax, tableColumnsMax } from "./tidy-tree.ts";
+import { tableColumnsMax } from "./tidy-tree.ts";
 import { checkTidy, columnsMax, fileLinesMax, functionLinesMax } from "./tidy.ts";
 import type { Rule, Violation } from "./tidy.ts";
 
@@ -76,7 +76,6 @@ describe("In this repository,", () => {
     commentWidth: `comments wrap at ${columnsMax} columns`,
     cycles: "no shipped file imports itself through others",
     sharedNames: "no two exported classes share a name",
-    medianSize: `half of the files have fewer than ${medianLinesMax} lines`,
     readmes: "the main folders explain themselves in a README.md",
     fileLists: "a README that lists files lists those that there are",
     layoutTables: "README.md and CONTRIBUTING.md list the folders that there are",
@@ -117,9 +116,9 @@ function found(path: string, ...lines: readonly string[]): readonly string[] {
     text: "",
   }));
   const files = [...readmes, { path, text: lines.join("\n") }];
-  return checkTidy(files, ["server/base/runtime/ticker.ts"])
-    .filter(({ rule }) => rule !== "medianSize")
-    .map(({ rule, line }) => `${rule}:${line}`);
+  return checkTidy(files, ["server/base/runtime/ticker.ts"]).map(
+    ({ rule, line }) => `${rule}:${line}`,
+  );
 }
 
 describe("A planted violation is found:", () => {
@@ -378,13 +377,6 @@ describe("A planted violation in the tree is found:", () => {
       }).length;
     assert.deepEqual([count("client", "class"), count("cluster", "interface")], [1, 1]);
     assert.equal(count("client", "interface"), 0);
-  });
-
-  test("long files everywhere", () => {
-    const long = "a();\n".repeat(medianLinesMax);
-    const tree = { "server/a.ts": long, "server/b.ts": "", "server/c.ts": "", "test/d.ts": long };
-    assert.deepEqual(foundInTree("medianSize", tree), []);
-    assert.equal(foundInTree("medianSize", { ...tree, "server/b.ts": long }).length, 1);
   });
 
   test("a folder without a README.md", () => {

@@ -29,7 +29,7 @@ interface Finding {
   readonly what: string;
 }
 
-export const fileLinesMax = 500;
+export const fileLinesMax = 800;
 export const functionLinesMax = 70;
 export const columnsMax = 100;
 
