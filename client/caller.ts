@@ -13,7 +13,6 @@ import {
   OutcomeUnknownError,
   type Failure,
 } from "./errors.ts";
-import { Session } from "./session.ts";
 import { limit, milliseconds, now, sleep, type Duration } from "./time.ts";
 import type { HttpAnswer, Transport } from "./transport.ts";
 import {
@@ -449,6 +448,33 @@ export class Caller {
       throw new Error(`${url}: ${text(detail)}`);
     }
     return parseDocument(body);
+  }
+}
+
+/**
+ * The newest revision of each shard that this client has seen. A read with `consistency: "session"`
+ * sends these revisions. Any node can then return an answer that is at least as new.
+ */
+class Session {
+  readonly #revisions = new Map<string, number>();
+
+  /** The token for the next request, or null if nothing was seen yet. */
+  get token(): string | null {
+    const pairs = [...this.#revisions].map(
+      ([shard, revision]) => `${shard}-${revision.toString(36)}`,
+    );
+    return pairs.length === 0 ? null : pairs.join(".");
+  }
+
+  /** Adds the token of an answer. Answers can arrive in any order. */
+  add(token: string): void {
+    for (const pair of token.split(".")) {
+      const [shard = "", revision = ""] = pair.split("-");
+      const seen = parseInt(revision, 36);
+      if (seen > (this.#revisions.get(shard) ?? -1)) {
+        this.#revisions.set(shard, seen);
+      }
+    }
   }
 }
 

@@ -15,8 +15,9 @@ import type {
   ReadOptions,
   TransactionOptions,
 } from "./calls/options.ts";
+import { PageSize } from "./calls/page-size.ts";
 import { putValue } from "./calls/put.ts";
-import { orNull } from "./calls/read.ts";
+import { consistencyQuery, isLocalRead, orNull, sessionHeaders } from "./calls/read.ts";
 import {
   applyRecovery,
   planRecovery,
@@ -31,7 +32,7 @@ import { NamespaceAdmin } from "./calls/namespaces.ts";
 import { TerraformStates } from "./calls/terraform.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
 import { download, type Download, type DownloadOptions } from "./large/download.ts";
-import { getEntry } from "./large/load.ts";
+import { getEntry, loadAll, loadNewest } from "./large/load.ts";
 import type { StreamedValue } from "./large/source.ts";
 import { acquire, elect, holder, type Lock, type LockHolder, type LockOptions } from "./lock.ts";
 import {
@@ -41,7 +42,6 @@ import {
   type Announcement,
   type GroupTtl,
 } from "./announce.ts";
-import { listEntries } from "./calls/list.ts";
 import { jobKey, take, work, type Job, type TakeOptions } from "./queue.ts";
 import { Mirror, type MirrorOptions } from "./mirror.ts";
 import type {
@@ -467,6 +467,43 @@ export class FlotillaClient implements AsyncDisposable {
       options,
     );
   }
+}
+
+/** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
+async function* listEntries(caller: Caller, given: ListOptions): AsyncGenerator<Entry> {
+  const { prefix, keysOnly, consistency } = given;
+  const isSnapshot = consistency === "snapshot";
+  const options = (isSnapshot ? { ...given, consistency: "linearizable" } : given) as ReadOptions;
+  const how = { headers: sessionHeaders(caller, options), isLocal: isLocalRead(options) };
+  const size = new PageSize();
+  let cursor: string | undefined;
+  do {
+    const query = {
+      prefix,
+      keys_only: keysOnly,
+      ...consistencyQuery(options),
+      consistency,
+      cursor,
+    };
+    const { body } = await size.read(cursor, (limit) => {
+      const path = wire.pathWith(wire.paths.range, { ...query, limit });
+      return caller.call({ method: "GET", kind: "repeatable", path, ...how }, options);
+    });
+    const page = wire.parseDocument(body);
+    for (const item of wire.listOf(page["items"])) {
+      let entry: Entry | null = wire.entryOf(item);
+      if (entry.large !== undefined && keysOnly !== true) {
+        // A snapshot must not show the value that has replaced this one.
+        entry = isSnapshot
+          ? await loadAll(caller, [entry], options).then(() => entry)
+          : await loadNewest(caller, entry, options);
+      }
+      if (entry !== null) {
+        yield entry;
+      }
+    }
+    cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
+  } while (cursor !== undefined);
 }
 
 /** Returns the options that a call passes on to its reads. */

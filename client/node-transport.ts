@@ -1,12 +1,11 @@
 import type { LookupAddress } from "node:dns";
 import type { Agent, ClientRequest, IncomingMessage, RequestOptions } from "node:http";
-import type { LookupFunction } from "node:net";
+import type { LookupFunction, Socket } from "node:net";
 import {
   connectionFault,
   tlsExpected,
   type ConnectionSettings,
 } from "../cluster/diagnosis/connection.ts";
-import { speaksOnlyTls } from "./calls/tls-probe.ts";
 import { after, sleep } from "./time.ts";
 import {
   ConnectError,
@@ -319,4 +318,37 @@ class HostNames {
     this.#lookups.set(host, lookup);
     return lookup;
   }
+}
+
+const probeMs = 500;
+
+/**
+ * Resolves to whether the port of a URL speaks TLS and nothing else. Most such ports close a plain
+ * connection without a word. The probe sends no credentials.
+ */
+async function speaksOnlyTls(url: URL): Promise<boolean> {
+  const address = { host: url.hostname.replace(/^\[|\]$/g, ""), port: Number(url.port || 80) };
+  const { connect } = process.getBuiltinModule("node:tls");
+  const secure = await firstEvent(connect({ ...address, rejectUnauthorized: false }));
+  if (!/^secureConnect|alert/.test(secure)) {
+    return false;
+  }
+  // Some proxies speak both protocols on one port, and may have passed a request on.
+  const plain = process.getBuiltinModule("node:net").connect(address);
+  plain.write("OPTIONS * HTTP/1.0\r\n\r\n");
+  return /^close|ECONNRESET/.test(await firstEvent(plain));
+}
+
+/** Resolves to the name of the first event of a socket, or to its error, and closes the socket. */
+function firstEvent(socket: Socket): Promise<string> {
+  return new Promise((resolve) => {
+    const end = (what: string): void => {
+      timer.cancel();
+      socket.destroy();
+      resolve(what);
+    };
+    const timer = after(probeMs, () => end("silence"));
+    ["secureConnect", "data", "close"].forEach((name) => socket.on(name, () => end(name)));
+    socket.on("error", (error) => end(error.message));
+  });
 }

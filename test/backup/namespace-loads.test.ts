@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { test } from "node:test";
-import { Needs } from "../../client/cli/transfer/etcd/needs.ts";
+import { Needs } from "../../client/cli/transfer/etcd/namespace.ts";
 import { nextEra } from "../../cluster/raft/force.ts";
 import type { NamespaceLoadRequest } from "../../server/base/api/restores.ts";
 import { NamespaceWork } from "../../server/control/restore/namespace-work.ts";

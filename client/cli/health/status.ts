@@ -4,18 +4,21 @@ import {
   type ReportedNode,
   supports,
 } from "../../../cluster/health/state.ts";
+import type { Caller } from "../../caller.ts";
 import type { BackupStatus } from "../../calls/backups.ts";
+import { FlotillaError } from "../../errors.ts";
+import { now, sleep } from "../../time.ts";
 import { keyOf, listOf, parseDocument, paths, placePath, text } from "../../wire.ts";
 import { printBackups, readBackups } from "../backup/history.ts";
-import { Exit, exitCodes } from "../failure.ts";
+import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import { type Examination, examinationText, examine, sentencesOf } from "./examine.ts";
 import { readCluster } from "./state.ts";
-import { briefly, untilHealthy } from "./wait.ts";
 import { type Input, UsageError } from "../input.ts";
 import {
   bold,
   formatOf,
   mark,
+  note,
   print,
   printJson,
   printTable,
@@ -42,6 +45,47 @@ export async function status(input: Input, { caller }: Connection): Promise<void
     const code = Math.max(exitCodes.error, exitCodeOf[found.health]);
     throw new Exit(code, `the cluster is not healthy after ${timeText(timeoutMs)}`);
   }
+}
+
+/** Interval between two looks. It exceeds the time for which a node repeats a verdict. */
+const pauseMs = 500;
+/** The options of each request, for which `--timeout` would be far too long. */
+const briefly = { timeout: 3000 };
+
+/**
+ * Resolves when two looks in a row have found the cluster healthy, because a node may learn of a
+ * change a moment later than the script that made it. After `timeoutMs`, the last look decides.
+ * Nodes that do not answer yet are no error before that.
+ */
+async function untilHealthy(caller: Caller, timeoutMs: number): Promise<Examination> {
+  const deadlineMs = now() + timeoutMs;
+  let before = null as string | null;
+  for (;;) {
+    const look = await examine(caller, briefly).catch((error: unknown) => {
+      if (error instanceof FlotillaError && describeFailure(error).code === exitCodes.unavailable) {
+        return error;
+      }
+      throw error;
+    });
+    const isOver = now() >= deadlineMs;
+    if (look instanceof FlotillaError && isOver) {
+      throw look;
+    }
+    const obstacles = look instanceof FlotillaError ? look.code : obstaclesOf(look);
+    if (!(look instanceof FlotillaError) && (isOver || (look.isHealthy && before === ""))) {
+      return look;
+    }
+    if (obstacles !== "" && obstacles !== before) {
+      note(`Waiting: ${obstacles}`);
+    }
+    before = obstacles;
+    await sleep(Math.min(pauseMs, deadlineMs - now()), caller.closing);
+  }
+}
+
+function obstaclesOf({ findings }: Examination): string {
+  const codes = findings.filter(({ severity }) => severity !== "risk").map(({ code }) => code);
+  return [...new Set(codes)].join(", ");
 }
 
 async function show(input: Input, found: Examination, backups: BackupStatus | null): Promise<void> {

@@ -1,13 +1,18 @@
 import { namespaceDefaults } from "../../../../cluster/sharding/namespaces.ts";
+import {
+  bytesOfVersion,
+  namespaceLimits,
+  wrongSize,
+} from "../../../../storage/backup/namespace-records.ts";
 import type { Caller } from "../../../caller.ts";
 import { NamespaceAdmin } from "../../../calls/namespaces.ts";
 import { counted } from "../../backup/summary.ts";
+import { Exit, exitCodes } from "../../failure.ts";
 import type { Input } from "../../input.ts";
-import { formatOf, note, printJson } from "../../output.ts";
+import { formatOf, note, printJson, sizeText } from "../../output.ts";
 import { startProgress } from "../../progress.ts";
 import { NamespaceSender, unfinishedAdvice } from "../../restore/namespace-sender.ts";
 import type { Gateway } from "./gateway.ts";
-import { Needs } from "./needs.ts";
 import { type EtcdKey, Snapshot } from "./snapshot.ts";
 
 /**
@@ -139,4 +144,53 @@ async function* pagesOf(snapshot: Snapshot, title: string): AsyncGenerator<reado
   } finally {
     progress.end();
   }
+}
+
+const mebibyte = 1024 * 1024;
+
+/** Adds up the keys of an etcd, and throws if a namespace could not hold them. */
+export class Needs {
+  #bytes = 0;
+  readonly #keysOfLease = new Map<bigint, number>();
+
+  /** Counts a key. Throws if it is too large, or one too many for its lease. */
+  add(key: EtcdKey): void {
+    const reason = wrongSize(key);
+    if (reason !== null) {
+      throw refusal(reason, "Delete that key in etcd");
+    }
+    this.#bytes += bytesOfVersion(key);
+    const count = (this.#keysOfLease.get(key.lease) ?? 0) + 1;
+    this.#keysOfLease.set(key.lease, count);
+    if (key.lease !== 0n && count > namespaceLimits.touchedKeys) {
+      const id = key.lease.toString(16).padStart(16, "0");
+      throw refusal(
+        `the lease ${id} has more than the ${namespaceLimits.touchedKeys} keys that a namespace accepts for one lease`,
+        `Spread its keys over more leases, or delete them with \`etcdctl lease revoke ${id}\``,
+      );
+    }
+  }
+
+  /** Throws if a namespace cannot have so many leases. */
+  checkLeases(count: number): void {
+    if (count > namespaceLimits.leases) {
+      const reason = `etcd has ${count} leases, and a namespace accepts ${namespaceLimits.leases}`;
+      throw refusal(reason, "Revoke some, or wait until they end");
+    }
+  }
+
+  /** Throws unless all keys fit into the quota. The advice leaves as much room for history. */
+  checkQuota(name: string, quotaBytes: number): void {
+    if (this.#bytes > quotaBytes) {
+      const quota = `${Math.ceil((2 * this.#bytes) / mebibyte)}MiB`;
+      throw refusal(
+        `the keys need ${sizeText(this.#bytes)}, and the namespace ${name} has a quota of ${sizeText(quotaBytes)}`,
+        `Raise it with \`flotilla namespace create ${name} --quota ${quota}\``,
+      );
+    }
+  }
+}
+
+function refusal(reason: string, remedy: string): Exit {
+  return new Exit(exitCodes.error, `${reason}\n${remedy}, and run the same command again.`);
 }
