@@ -1,13 +1,12 @@
 import type { ConfChange } from "../raft/ready.ts";
 import type { Message } from "../raft/message.ts";
-import type { NodeId } from "../types.ts";
+import type { NodeId, ShardId } from "../types.ts";
 import { metaShard } from "../types.ts";
 import { answerNewerEra, isObsolete, isOfOlderEra } from "./eras.ts";
 import { HandOvers, type HandOversHost } from "./hand-overs.ts";
 import { CatchUp, isOverfed } from "./long-log/catch-up.ts";
 import { LongLogKeeper } from "./long-log/keeper.ts";
 import { LogTrimmer } from "./long-log/trimmer.ts";
-import { changesMembers } from "./member-changes.ts";
 import type { DesiredReplicas } from "./options.ts";
 import type { Replica } from "./replica.ts";
 import {
@@ -447,4 +446,21 @@ export class Housekeeping {
       this.handOvers.toFreeDisks();
     }
   }
+}
+
+/**
+ * Returns whether a message may change the members of a shard. A node ignores such a message while
+ * its cluster map is older than the sender's.
+ *
+ * The map says which instance (data directory) of a node is the member. Another group replicates
+ * the map, so it may arrive later than a change of members. With the new members and the old map, a
+ * replica could count the vote of an instance that was replaced. This cannot happen in the meta
+ * shard, which has the members and the map in the same log.
+ */
+function changesMembers(shard: ShardId, message: Message): boolean {
+  return (
+    shard !== metaShard &&
+    message.type === "AppendEntries" &&
+    message.entries.some(({ type }) => type === "config")
+  );
 }

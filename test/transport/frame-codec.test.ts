@@ -4,7 +4,7 @@ import protobuf from "protobufjs";
 import { InvariantViolation } from "../../cluster/assert.ts";
 import { decodeFrame, encodeClose, encodeFrame } from "../../cluster/transport/frame-codec.ts";
 import { defaultLimits } from "../../cluster/transport/limits.ts";
-import { splitFrame } from "../../cluster/transport/split-frame.ts";
+import { splitFrame } from "../../cluster/transport/peer-link.ts";
 import { peerMethods } from "../../cluster/transport/peer-proto.ts";
 import { partsMax, WireError } from "../../cluster/transport/wire-check.ts";
 import { NodeId, Revision } from "../../cluster/types.ts";

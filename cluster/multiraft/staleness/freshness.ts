@@ -4,7 +4,13 @@ import type { NodeId, ShardId } from "../../types.ts";
 import type { MultiRaftOptions } from "../options.ts";
 import type { Replica } from "../replica.ts";
 import type { Frame } from "../transport.ts";
-import { addMark, type CommitMark } from "./marks.ts";
+
+/** At the time `atMs`, the leader of `term` had committed nothing after `index`. */
+interface CommitMark {
+  readonly index: number;
+  readonly term: number;
+  readonly atMs: number;
+}
 
 /** The evidence about the state of one replica. */
 interface Evidence {
@@ -144,4 +150,20 @@ function note(evidence: Evidence, message: Message, atMs: number): void {
   } else if (message.type === "AppendEntriesResponse" || message.type === "HeartbeatResponse") {
     evidence.followedMs.set(message.from, atMs);
   }
+}
+
+/** Maximum number of marks for each replica. Fewer marks can only overstate an age. */
+const marksMax = 64;
+
+/** Adds a mark. It replaces the last one if that keeps the marks evenly spread over time. */
+function addMark(marks: CommitMark[], mark: CommitMark): void {
+  const first = marks[0];
+  const previous = marks.at(-2);
+  if (first && previous && (mark.atMs - previous.atMs) * marksMax <= mark.atMs - first.atMs) {
+    marks.pop();
+  }
+  if (marks.length >= marksMax) {
+    marks.splice(0, marks.length, ...marks.filter((_, at) => at % 2 === 0));
+  }
+  marks.push(mark);
 }
