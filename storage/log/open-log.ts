@@ -5,16 +5,14 @@ import type { AppliedRecord } from "./applied-record.ts";
 import { decodeAppliedRecord, encodeAppliedRecord } from "./applied-record.ts";
 import { type Database, type Databases, type KeyRange, pairsOf } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import type { FoundGeneration } from "./generations.ts";
-import { findGenerations } from "./generations.ts";
 import type { LogChange } from "./journal.ts";
 import { JournalIndex } from "./journal-index.ts";
 import { type FoundLog, replayJournal } from "./journal-replay.ts";
 import type { KnownDamage } from "./known-damage.ts";
 import { readStagingLadder } from "./staging-ladder.ts";
-import type { StateChange } from "./state-note.ts";
-import { linkStores } from "./store-link.ts";
-import { StoreWriter } from "./store-writer.ts";
+import { putRung, readStateLadder } from "./state-ladder.ts";
+import { addChanges, readStateNote, type StateChange } from "./state-note.ts";
+import { type StorePosition, StoreWriter } from "./store-writer.ts";
 import {
   appliedKey,
   generationPrefix,
@@ -26,6 +24,8 @@ import {
   recordKind,
   rungKey,
   shardOf,
+  shardAndGenerationOf,
+  successor,
 } from "../disk/keys.ts";
 import type { ShardHead } from "./shard-head.ts";
 import { emptyConfiguration, newShardHead } from "./shard-head.ts";
@@ -136,6 +136,77 @@ export async function recoverStore(
     generation: repair.generation,
     ...sortRemains(generations, heads, stateGenerations),
   };
+}
+
+/** The result of comparing log and state. The position has the highest numbers of either. */
+interface StoreLink extends StorePosition {
+  /** Whether the state has lost batches, or the log has lost turns on which the state relies. */
+  readonly isBroken: boolean;
+  /** Numbers of all rungs of the state. */
+  readonly rungs: readonly number[];
+}
+
+/**
+ * Checks that log and state belong together. Each records how far the other one was durable, so it
+ * is noticed if one is older or empty. If a crash came between the newest turn and its changes of
+ * the state, writes these changes.
+ *
+ * @param lastTurn number of the newest turn in the log, or 0 if there is none
+ */
+async function linkStores({ log, state }: Databases, lastTurn: number): Promise<StoreLink> {
+  const key = journalKey(lastTurn);
+  const note = readStateNote(key, log.getSync(key));
+  const { rungs, turn } = await readStateLadder(state);
+  const rung = rungs.at(-1) ?? 0;
+  const position = {
+    turn: Math.max(lastTurn, turn ?? 0),
+    stateSequence: Math.max(rung, note?.sequence ?? 0),
+  };
+  if (note === null || turn === null || rungs.length > 1) {
+    return { ...position, rungs, isBroken: true };
+  }
+  // Only a state that was never written has no rung.
+  const isStateBehind = rung < note.sequence || (rungs.length === 0 && lastTurn > 1);
+  if (isStateBehind || lastTurn < turn) {
+    return { ...position, rungs, isBroken: true };
+  }
+  if (note.intent.length === 0 || rung > note.sequence) {
+    return { ...position, rungs, isBroken: false };
+  }
+  const batch = state.batch();
+  addChanges(batch, note.intent);
+  putRung(batch, rung + 1, lastTurn);
+  await batch.write(true);
+  return { turn: lastTurn, stateSequence: rung + 1, rungs: [rung + 1], isBroken: false };
+}
+
+/**
+ * A generation of a shard's state that has keys on disk. `kind` is the kind of these keys: state or
+ * stagingRung.
+ */
+interface FoundGeneration {
+  readonly kind: number;
+  readonly shard: ShardId;
+  readonly generation: Generation;
+}
+
+/** Finds all generations on disk. Reads only one key of each generation, however large it is. */
+export async function findGenerations(database: Database): Promise<readonly FoundGeneration[]> {
+  const found: FoundGeneration[] = [];
+  for (const kind of [recordKind.state, recordKind.stagingRung]) {
+    const lt = Uint8Array.of(kind + 1);
+    for (let gte: Uint8Array = Uint8Array.of(kind); ;) {
+      const iterator = database.iterate({ gte, lt }, { keysOnly: true });
+      const [first] = await iterator.next(1).finally(() => iterator.close());
+      if (first === undefined) {
+        break;
+      }
+      const { shard, generation } = shardAndGenerationOf(first[0]);
+      found.push({ kind, shard, generation });
+      gte = successor(generationPrefix(kind, shard, generation));
+    }
+  }
+  return found;
 }
 
 /** The turn that the recovery writes. It replaces damaged replicas by empty replicas. */

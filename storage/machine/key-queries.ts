@@ -33,7 +33,6 @@ import type { ShardRestore } from "./shard-restore.ts";
 import type { Transactions } from "./transactions.ts";
 import { withManifest } from "../commands/manifest.ts";
 import type { LargeTables } from "../large/large-tables.ts";
-import { earlierKeys } from "./earlier-keys.ts";
 
 /** The parts of a shard's state machine that queries use. */
 export interface KeyQueriesOptions {
@@ -319,6 +318,34 @@ export class KeyQueries {
     const { lastMove } = this.#options.arcs.ownership;
     return lastMove === 0 ? { revision, appliedIndex } : { revision, appliedIndex, lastMove };
   }
+}
+
+/** A key that has changed since a revision, and the record that it had then. */
+interface EarlierKey {
+  readonly key: Uint8Array;
+  readonly record: KeyRecord | null;
+}
+
+/**
+ * Returns the keys of a scan's range that have changed since its revision, the last key first.
+ * Returns null if the history does not reach back so far.
+ */
+function earlierKeys(history: ChangeHistory, { start, end, at }: ScanQuery): EarlierKey[] | null {
+  if (at === undefined) {
+    return [];
+  }
+  const entries = history.above(at);
+  const found = new Map<string, EarlierKey>();
+  for (const { events } of entries ?? []) {
+    for (const { key, previous, revision } of events) {
+      const isInside = Buffer.compare(key, start) >= 0 && (!end || Buffer.compare(key, end) < 0);
+      // The revisions of one key grow, so its first change above `at` knows its record.
+      if (revision > at && isInside && !found.has(textOf(key))) {
+        found.set(textOf(key), { key, record: previous });
+      }
+    }
+  }
+  return entries && [...found.values()].sort((a, b) => Buffer.compare(b.key, a.key));
 }
 
 /** Returns the names that a shard must own to answer a query. A range shows what it owns. */

@@ -1,4 +1,6 @@
 import { Revision } from "../../cluster/types.ts";
+import { uint } from "../codec/fields.ts";
+import { decodeWith } from "../codec/wire-codec.ts";
 import type { Fence, LockParty, Result, ResultOf } from "../commands/commands.ts";
 import {
   lockValueBytesMax,
@@ -10,7 +12,6 @@ import {
 import { textOf } from "../disk/key-ranges.ts";
 import { checkpointed, type StoredTime } from "../state/expiry-clock.ts";
 import type { Deadlines } from "./deadlines.ts";
-import { EndedLocks } from "./ended-locks.ts";
 import {
   decodeHolder,
   decodeStoredLock,
@@ -20,7 +21,7 @@ import {
   writeStoredLock,
 } from "./lock-row.ts";
 import type { ShardFeatures } from "../state/shard-features.ts";
-import { stateTable } from "../state/state-tables.ts";
+import { soleRow, stateTable } from "../state/state-tables.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
 
 /** Maximum number of clients in the queue of one lock. Must be equal on every replica. */
@@ -472,4 +473,40 @@ export function lockView(lock: StoredLock | null): LockView {
   return lock === null
     ? { holder: null, waiters: [] }
     : { holder: viewOf(lock.holder), waiters: lock.waiters.map(viewOf) };
+}
+
+/**
+ * The locks and claims that a recovery has ended. A command cannot read a range of rows, so the
+ * shard stores one revision instead: a lock that was last renewed before it counts as free, and its
+ * queue as empty. Its row is deleted when its time to live has passed.
+ */
+class EndedLocks {
+  readonly #store: StateStore;
+  readonly #flush: () => void;
+  #before = 0;
+
+  /** `flush` writes the locks that have changed in memory to their rows. */
+  constructor(store: StateStore, flush: () => void) {
+    this.#store = store;
+    this.#flush = flush;
+    this.reload();
+  }
+
+  /** Returns whether the lock of this holder has ended. */
+  has({ deadlineRevision }: StoredParty): boolean {
+    return deadlineRevision < this.#before;
+  }
+
+  /** Ends all present locks. `revision` must be new. */
+  endAll(revision: Revision): void {
+    this.#flush();
+    this.#before = revision;
+    this.#store.put(this.#store.find(stateTable.locksEnded, soleRow), uint.write, revision);
+  }
+
+  /** Reads the revision from the current state. */
+  reload(): void {
+    const body = this.#store.get(stateTable.locksEnded, soleRow);
+    this.#before = body === null ? 0 : decodeWith(uint.read, body);
+  }
 }

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { NodeId } from "../../cluster/types.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
-import { findGenerations } from "../../storage/log/generations.ts";
+import { findGenerations } from "../../storage/log/open-log.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { dump } from "./actor.ts";
 import type { CrashOrder } from "./crash-worker.ts";

@@ -4,7 +4,7 @@ import type { RecoveredShard } from "../../cluster/multiraft/store.ts";
 import type { Entry } from "../../cluster/types.ts";
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import type { Database, KeyRange } from "../../storage/disk/database.ts";
-import { findGenerations } from "../../storage/log/generations.ts";
+import { findGenerations } from "../../storage/log/open-log.ts";
 import { encodeJournalRecord, type LogChange } from "../../storage/log/journal.ts";
 import {
   appliedKey,

@@ -5,7 +5,7 @@ import { LogIndex, NodeId, Revision, ShardId, Term } from "../../cluster/types.t
 import { sealRecord } from "../../storage/disk/checksum.ts";
 import type { Database } from "../../storage/disk/database.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
-import { findGenerations } from "../../storage/log/generations.ts";
+import { findGenerations } from "../../storage/log/open-log.ts";
 import {
   prefixRange,
   stagingRungKey,
