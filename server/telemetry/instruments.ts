@@ -1,10 +1,8 @@
 import { declareBackupHistory } from "./backup-instruments.ts";
 import { counts, diskSeconds, outageSeconds, requestSeconds, sizeBytes } from "./buckets.ts";
 import type { Declarations } from "./declarations.ts";
-import { declareTransactions } from "./transaction-instruments.ts";
 import { declareJobs } from "./job-counts.ts";
 import { declareNamespaces } from "./namespace-metrics.ts";
-import { declareLargeValues } from "./large-instruments.ts";
 
 /** All metrics by the name that the code uses. */
 export type Instruments = ReturnType<typeof declareAll>;
@@ -142,6 +140,79 @@ function declareKeyValue(declare: Declarations) {
     expiredKeys: declare.plainCounter(
       "expired_keys_total",
       "Keys that expired on replicas of this node. Every replica of a shard counts them, even when it replays its log.",
+    ),
+  };
+}
+
+/** Declares the metrics of transactions over several shards. */
+function declareTransactions(declare: Declarations) {
+  return {
+    transactions: declare.counter(
+      "transactions_total",
+      "Transactions that this node has coordinated, by outcome: committed, read (without locks), refused (by a condition, fence or value), replayed, aborted, unknown. Writing transactions of one shard need no coordinator.",
+      ["outcome"],
+    ),
+    transactionShards: declare.plainHistogram(
+      "transaction_shards",
+      "Number of shards of these transactions.",
+      [1, 2, 4, 8, 16, 32, 64],
+    ),
+    transactionConflicts: declare.plainCounter(
+      "transaction_conflicts_total",
+      "Attempts of these transactions that were given up, because another one was in the way.",
+    ),
+    transactionSteps: declare.counter(
+      "transaction_steps_total",
+      "Steps of transactions that this node has sent to shards, by result. They do not count as operations.",
+      ["step", "result"],
+    ),
+    transactionResolutions: declare.counter(
+      "transaction_resolutions_total",
+      "Transactions that this node has ended because their coordinator had left them open, by outcome: committed, aborted. Several nodes can count the same one.",
+      ["outcome"],
+    ),
+    transactionParts: declare.gauge(
+      "transaction_open_parts",
+      "Transactions that have locked keys of the shard, according to its leader.",
+      ["shard"],
+    ),
+    transactionDecisions: declare.gauge(
+      "transaction_open_decisions",
+      "Commits that the shard keeps until all other shards have applied them, according to its leader.",
+      ["shard"],
+    ),
+    keyLockAgeSeconds: declare.gauge(
+      "key_lock_age_seconds",
+      "Age of the oldest key lock of a transaction on the shard, according to its leader. 0 if there is none.",
+      ["shard"],
+    ),
+  };
+}
+
+/** Declares the metrics of large values. */
+function declareLargeValues(declare: Declarations) {
+  return {
+    largeBytes: declare.counter(
+      "large_value_bytes_total",
+      "Bytes of large values that clients have sent to this node (in) or read from it (out).",
+      ["direction"],
+    ),
+    largeSteps: declare.counter(
+      "large_value_steps_total",
+      "Steps for uploads and chunks that this node has sent to shards, by result. They do not count as operations.",
+      ["step", "result"],
+    ),
+    largeCollected: declare.plainCounter(
+      "large_values_collected_total",
+      "Replaced large values and abandoned uploads whose chunks this node has deleted.",
+    ),
+    largeSwept: declare.plainCounter(
+      "large_value_stray_chunks_total",
+      "Chunks that arrived after their upload was collected, and that this node has deleted.",
+    ),
+    largeLost: declare.plainCounter(
+      "large_value_missing_chunks_total",
+      "Reads of a stored large value that found a chunk missing. Only a recovery from a lost majority can lose chunks.",
     ),
   };
 }

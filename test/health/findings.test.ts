@@ -10,7 +10,7 @@ import { judge, severityOf } from "../../cluster/health/verdict.ts";
 import { clusterBodyOf } from "../../cluster/health/cluster-body.ts";
 import { combine, loadsOf, type View, withLoads } from "../../cluster/health/views.ts";
 import { recoveryJump } from "../../cluster/types.ts";
-import { isReport } from "../../server/telemetry/findings/report.ts";
+import { isReport } from "../../server/telemetry/findings/examiner.ts";
 
 const five = ["n1", "n2", "n3", "n4", "n5"];
 const [three, four] = [five.slice(0, 3), five.slice(0, 4)];

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import type { Hello, HelloResponse } from "../../cluster/multiraft/transport.ts";
 import { NodeId } from "../../cluster/types.ts";
-import { objectionTo } from "../../server/node/membership/peer-check.ts";
+import { objectionTo } from "../../server/node/membership/member.ts";
 import {
   type Standing,
   whatForbids,

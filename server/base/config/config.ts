@@ -1,16 +1,17 @@
-import { firstFeatureLevel, newestFeatureLevel } from "../../../cluster/feature-level.ts";
+import {
+  featureLevels,
+  firstFeatureLevel,
+  hasFeature,
+  newestFeatureLevel,
+} from "../../../cluster/feature-level.ts";
 import { isNodeId, NodeId } from "../../../cluster/types.ts";
 import { accessRules, accessSettings } from "./access.ts";
 import { isAddress, isHost, isLoopback, parseAddresses, parseInitialCluster } from "./addresses.ts";
 import { backupRules, backupSettings } from "./backups.ts";
 import { etcdSettings } from "./etcd.ts";
-import { placementRules, placementSettings } from "./placement.ts";
-import { scrubSettings } from "./scrubbing.ts";
-import { largeValueLimit, valueSettings } from "./values.ts";
 import { type LogFormat, logFormats, type LogLevel, logLevels } from "../runtime/log.ts";
 import { type MemoryPlan, planMemory } from "./memory-plan.ts";
 import { deprecatedSettings, effectiveValues } from "./deprecated.ts";
-import { printed, usage } from "./help.ts";
 import { readSettings, type SettingValues } from "./read-settings.ts";
 import {
   bytes,
@@ -22,11 +23,15 @@ import {
   toggle,
   type SettingsTable,
   type ValuesOf,
+  flagOf,
+  helpText,
+  duration,
 } from "./setting-kinds.ts";
-import { shardSettings } from "./shards.ts";
 
 const node = "This node";
 const cluster = "The cluster (read when it is founded)";
+const sharding = "Shards";
+const scrubbing = "Scrubbing";
 const timing = "Timing";
 const http = "Requests";
 const limits = "Limits of requests";
@@ -112,7 +117,25 @@ const table = {
     allowed: "host:port",
     check: isAddress,
   }),
-  ...placementSettings,
+  zone: text({
+    section: node,
+    help: "Location of this node. The replicas of a shard are spread over zones",
+    default: "default",
+    allowed: "1 to 64 letters, digits, dots, dashes or underscores",
+    check: (written) => /^[A-Za-z0-9._-]{1,64}$/.test(written),
+  }),
+  role: parsed<"voter" | "reader" | null>({
+    section: node,
+    help: "Role of this node. A reader receives every shard and never votes; see docs/readers.md. By default, a new node is a voter, and a member keeps its role",
+    default: "",
+    allowed: "voter or reader",
+    parse: (written) =>
+      written === "voter" || written === "reader"
+        ? { value: written }
+        : written === ""
+          ? { value: null }
+          : null,
+  }),
   idleWhenRemoved: toggle({
     section: node,
     help: "Let the process of a removed node idle instead of exiting, so that nothing restarts it in a loop",
@@ -139,10 +162,43 @@ const table = {
     allowed: "host:port, or several separated by commas",
     parse: parseAddresses,
   }),
-  ...shardSettings,
+  shards: integer({
+    section: sharding,
+    help: "Number of shards of a new cluster; `flotilla shards add` and `shards remove` change it later",
+    default: 8,
+    min: 1,
+    max: 4096,
+  }),
+  replicationFactor: integer({
+    section: sharding,
+    help: "Replicas of each shard of a new cluster, at most one per node; `flotilla replicas set` changes it later",
+    default: 3,
+    min: 1,
+    max: 7,
+  }),
+  shardBytesWarning: bytes({
+    section: sharding,
+    help: "Size of a typical shard above which the cluster recommends more shards",
+    default: "8GiB",
+    min: "1MiB",
+    max: "1024GiB",
+  }),
   ...accessSettings,
   ...backupSettings,
-  ...scrubSettings,
+  scrubInterval: duration({
+    section: scrubbing,
+    help: "Pause before each pass that verifies the stored files while the node runs",
+    default: "1h",
+    min: "1s",
+    max: "365d",
+  }),
+  scrubBytesPerSecond: bytes({
+    section: scrubbing,
+    help: "Maximum average rate at which a pass reads",
+    default: "4MiB",
+    min: "64KiB",
+    max: "1GiB",
+  }),
   tickMs: milliseconds(timing, "Length of a tick, the unit of Raft's time", 50, 5, 1000),
   electionTicks: ticks(
     "Time without a heartbeat after which a follower starts an election; more than two heartbeats",
@@ -216,7 +272,20 @@ const table = {
     min: "1",
     max: "4KiB",
   }),
-  ...valueSettings,
+  valueBytesMax: bytes({
+    section: limits,
+    help: "Maximum size of a value that is stored in one piece. If it is given without --large-value-bytes-max, it limits all values",
+    default: "1MiB",
+    min: "1",
+    max: "8MiB",
+  }),
+  largeValueBytesMax: bytes({
+    section: limits,
+    help: "Maximum size of a large value, which PUT stores in chunks; 0 refuses large values",
+    default: "5GiB",
+    min: "0",
+    max: "1024GiB",
+  }),
   batchOperationsMax: integer({
     section: limits,
     help: "Maximum number of operations in a batch or transaction",
@@ -354,7 +423,7 @@ export function readConfig(
 ): ConfigReading {
   const reading = readSettings(allSettings, commands, argv, env);
   if (reading.commands.has("help")) {
-    return { type: "print", text: usage(allSettings) };
+    return { type: "print", text: usage() };
   }
   if (reading.commands.has("version")) {
     return { type: "print", text: version };
@@ -370,6 +439,28 @@ export function readConfig(
   return reading.commands.has("print-config")
     ? { type: "print", text: printed(reading) }
     : { type: "config", config };
+}
+
+/** Returns the output of `--help`. */
+function usage(): string {
+  return [
+    "flotilla [flags]: one node of a replicated key-value store",
+    "",
+    "Without any flag it is a store of its own. Every flag is also a variable: --http-port is FLOTILLA_HTTP_PORT.",
+    "",
+    "  --help              show this",
+    "  --version           show the version",
+    "  --print-config      show the settings in force, and where each comes from",
+    helpText(allSettings),
+  ].join("\n");
+}
+
+/** Returns the output of `--print-config`. It has deprecated settings only if they are given. */
+function printed(reading: SettingValues): string {
+  return [...reading.texts]
+    .filter(([name, { source }]) => source !== "default" || !(name in deprecatedSettings))
+    .map(([name, { text, source }]) => `${flagOf(name)} = ${text}  # ${source}`)
+    .join("\n");
 }
 
 /** Returns the default settings with the given changes, for tests. */
@@ -400,6 +491,14 @@ function configOf(reading: SettingValues): Config {
 }
 
 /**
+ * Returns the limit of large values that is in force. An operator who has limited values, and has
+ * said nothing about large ones, keeps that limit for all values.
+ */
+function largeValueLimit(setting: number, given: ReadonlySet<string>): number {
+  return given.has("valueBytesMax") && !given.has("largeValueBytesMax") ? 0 : setting;
+}
+
+/**
  * Returns the settings of a node that learns its id after its start. The id decides whether the
  * node founds the initial cluster or joins it.
  */
@@ -422,7 +521,14 @@ function contradictions(config: Config): readonly string[] {
   const rules: readonly (readonly [holds: boolean, otherwise: string])[] = [
     ...accessRules(config),
     ...backupRules(config),
-    ...placementRules(config),
+    [
+      config.role !== "reader" || config.join.length > 0,
+      "--role=reader needs --join: a reader never votes, so it cannot found a cluster or be listed in --initial-cluster",
+    ],
+    [
+      config.role !== "reader" || hasFeature(config.featureLevel, "readers"),
+      `--role=reader needs --feature-level=${featureLevels.readers} or higher`,
+    ],
     [
       config.initialCluster.size === 0 || config.join.length === 0,
       "--initial-cluster founds a cluster and --join joins one: give only one of them",

@@ -5,11 +5,16 @@ import { attemptedMove, isActive, isOpen, isRingJob } from "../../../cluster/sha
 import { isReader } from "../../../cluster/sharding/readers.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import { notStarted } from "../../base/api/errors.ts";
+import type { WorkObserver } from "../../base/api/work-observer.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import type { PeerCall } from "../../routing/peer-calls.ts";
 import { Alignment } from "./arcs/alignment.ts";
-import type { ArcMoveControl } from "./arcs/arc-mover.ts";
-import { runMeasuredArcMove } from "./arcs/measured-move.ts";
+import {
+  type ArcMoveControl,
+  type ArcMoveEnd,
+  type ArcMoverOptions,
+  runArcMove,
+} from "./arcs/arc-mover.ts";
 import { JobEvents } from "./job-events.ts";
 import { Balancer } from "./balancer.ts";
 import { JobRequests } from "./job-requests.ts";
@@ -246,4 +251,23 @@ function optionsOf({ env, meta, router, replicas, peers, loads }: NodeCore) {
       (replicas.machine(shard) ?? replicas.namespace(shard))?.sizeOnDisk() ?? 0,
     replaceAfterMs: env.config.replaceAfterMs,
   };
+}
+
+/** Runs an arc move, and reports its pause and its end to `work`. */
+async function runMeasuredArcMove(
+  options: ArcMoverOptions,
+  work: Pick<WorkObserver, "onArcMove" | "onArcPause"> | null,
+  move: ArcMove,
+  control: ArcMoveControl,
+): Promise<ArcMoveEnd> {
+  let copied = { rows: 0, bytes: 0 };
+  const end = await runArcMove({ ...options, onPause: (ms) => work?.onArcPause(ms) }, move, {
+    ...control,
+    onProgress: (progress) => {
+      copied = progress;
+      control.onProgress(progress);
+    },
+  });
+  work?.onArcMove(end.type, copied.rows, copied.bytes);
+  return end;
 }

@@ -7,7 +7,6 @@ import { errorDefinitions, ServiceError } from "../../base/api/errors.ts";
 import type { HeldPart, Served } from "../../base/api/service.ts";
 import type { Call } from "../keyspace/call.ts";
 import { successOf, uploadExpired } from "../keyspace/results.ts";
-import { inChunks } from "./chunker.ts";
 import {
   clientGone,
   inSlot,
@@ -247,6 +246,32 @@ export class Upload {
       // A later refusal says nothing about an earlier attempt.
       throw unknown ?? error;
     }
+  }
+}
+
+/** Yields the bytes of `pieces` in chunks of `chunkBytes`. Only the last one may be shorter. */
+async function* inChunks(
+  pieces: AsyncIterable<Uint8Array>,
+  chunkBytes: number,
+): AsyncGenerator<Uint8Array, void> {
+  let chunk: Uint8Array | null = null;
+  let filled = 0;
+  for await (const piece of pieces) {
+    for (let at = 0; at < piece.length;) {
+      chunk ??= Buffer.allocUnsafeSlow(chunkBytes);
+      const taken = piece.subarray(at, at + chunkBytes - filled);
+      chunk.set(taken, filled);
+      at += taken.length;
+      filled += taken.length;
+      if (filled === chunkBytes) {
+        yield chunk;
+        chunk = null;
+        filled = 0;
+      }
+    }
+  }
+  if (chunk !== null) {
+    yield chunk.subarray(0, filled);
   }
 }
 

@@ -2,7 +2,11 @@ import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts
 import type { NamespaceRecord } from "../../../cluster/sharding/namespaces.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { isOneKey, noValue } from "../../../storage/namespace/history.ts";
-import type { NamespaceCommand, NamespaceOutcome } from "../../../storage/namespace/messages.ts";
+import type {
+  AnswerTo,
+  NamespaceCommand,
+  NamespaceOutcome,
+} from "../../../storage/namespace/messages.ts";
 import {
   type KeyAnswer,
   type KeyRequest,
@@ -40,8 +44,6 @@ import {
 } from "./namespace-shard.ts";
 import { RangeRead } from "./ranges.ts";
 import { AnswerReading } from "./reading.ts";
-import { RecentRevision } from "./recent-revision.ts";
-import { type Renewed, Renewals } from "./renewals.ts";
 import { allKeys, NamespaceRights, needsOf, rangeOfKey } from "./rights.ts";
 import { Watches } from "./watches.ts";
 
@@ -344,4 +346,88 @@ function isOvertaken(request: KeyRequest, error: unknown): boolean {
 
 function overtaken(): ServiceError {
   return new ServiceError("value_replaced", "a compaction has overtaken this read; send it again");
+}
+
+/** Time after a write in which a replica that lacks it waits, before it answers without it. */
+const ownWriteMs = 1000;
+
+/**
+ * The highest revision that this node has told its clients a moment ago. A follower applies it
+ * later. It is forgotten soon, because a recovery can lower the revisions of a namespace.
+ */
+export class RecentRevision {
+  readonly #clock: () => number;
+  #revision = 0;
+  #endMs = -Infinity;
+
+  constructor(clock: () => number) {
+    this.#clock = clock;
+  }
+
+  /** Returns the revision, and how long a read may wait for it. Null if none is recent. */
+  get(): { readonly revisionMin: number; readonly waitMs: number } | null {
+    const waitMs = Math.ceil(this.#endMs - this.#clock());
+    return waitMs > 0 ? { revisionMin: this.#revision, waitMs } : null;
+  }
+
+  note(revision: number): void {
+    const nowMs = this.#clock();
+    if (revision > this.#revision || nowMs >= this.#endMs) {
+      this.#revision = revision;
+      this.#endMs = nowMs + ownWriteMs;
+    }
+  }
+}
+
+/** A lease that the leader has renewed. `ttlSeconds` is 0 if there is no such lease. */
+interface Renewed {
+  readonly revision: number;
+  readonly ttlSeconds: number;
+}
+
+/** Renewals that go to the leader together. */
+interface Batch {
+  readonly ids: bigint[];
+  readonly answer: Promise<AnswerTo<"renew">>;
+}
+
+/** Number of renewals in one query, which must be short. */
+const idsMax = 1024;
+
+/** Sends the renewals that arrive in one turn of the event loop to the leader as one query. */
+class Renewals {
+  readonly #shard: NamespaceShard;
+  readonly #open = new Map<string, Batch>();
+
+  constructor(shard: NamespaceShard) {
+    this.#shard = shard;
+  }
+
+  /** Resolves to null if only the log can renew the lease, because its expiration is proposed. */
+  async renew(id: bigint, context: RequestContext, timeoutMs: number): Promise<Renewed | null> {
+    // A query has one deadline, and the leader may check the rights of its one client.
+    const { kind, user, token, epoch } = context.principal;
+    const key = `${timeoutMs} ${epoch} ${kind} ${token?.id} ${user}`;
+    const batch = this.#open.get(key) ?? this.#begin(key, context);
+    const place = batch.ids.push(id) - 1;
+    if (batch.ids.length >= idsMax) {
+      this.#open.delete(key);
+    }
+    const answer = await batch.answer;
+    const ttlSeconds = answer.ttlSeconds[place] ?? null;
+    return ttlSeconds === null ? null : { revision: answer.revision, ttlSeconds };
+  }
+
+  #begin(key: string, context: RequestContext): Batch {
+    const ids: bigint[] = [];
+    const answer = this.#shard.pause().then(() => {
+      if (this.#open.get(key)?.ids === ids) {
+        this.#open.delete(key);
+      }
+      return this.#shard.ask({ type: "renew", ids }, { isConfirmed: true }, context);
+    });
+    const batch = { ids, answer };
+    this.#open.set(key, batch);
+    return batch;
+  }
 }

@@ -1,4 +1,5 @@
 import type { Hello, HelloRequest, HelloResponse } from "../../../cluster/multiraft/transport.ts";
+import { bannedId } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { type NodeId } from "../../../cluster/types.ts";
 import { CensusTaker, completeShardsOf } from "../../control/recovery/census/census.ts";
@@ -12,9 +13,8 @@ import { Announcer } from "./announcer.ts";
 import type { ClusterNodeOptions } from "../replicas/node-options.ts";
 import { FirstStart } from "./first-start.ts";
 import { mapOf } from "./founding.ts";
-import { roleObjection } from "./level-check.ts";
+import { levelObjection, roleObjection } from "./level-check.ts";
 import { Lookout } from "./lookout.ts";
-import { objectionTo } from "./peer-check.ts";
 import { MembershipRefusal } from "./refusal.ts";
 import { whatMapForbids } from "./standing.ts";
 
@@ -303,4 +303,31 @@ export class Member {
     const { nodeId: id, instanceId, peerAddress, httpAddress, zone } = this.hello();
     return { id, instanceId, peerAddress, httpAddress, zone };
   }
+}
+
+/**
+ * Returns why this node must refuse a peer with the identity `theirs`, or null.
+ *
+ * A node id belongs to one instance (data directory) at a time: the one that the newest cluster map
+ * records. `recordedEpoch` is the epoch of the newest map that records the peer's instance. If that
+ * map is newer than the map on this node, the peer has replaced the instance that this node's map
+ * records.
+ */
+export function objectionTo(theirs: Hello, map: ClusterMap | null): string | null {
+  const { nodeId, instanceId, recordedEpoch } = theirs;
+  const levelReason = map && levelObjection(theirs, map.featureLevel);
+  if (levelReason !== null) {
+    return levelReason;
+  }
+  const record = map?.nodes.find(({ id }) => id === nodeId);
+  if (map === null || record === undefined || record.instanceId === instanceId) {
+    return null;
+  }
+  if (record.instanceId === bannedId(instanceId)) {
+    return `a recovery has banned the data directory of ${nodeId} (instance ${instanceId})`;
+  }
+  return recordedEpoch > map.epoch
+    ? null
+    : `the cluster records instance ${record.instanceId} as ${nodeId}, not ${instanceId}: ` +
+        "two processes use one node id, or this data directory was replaced";
 }

@@ -42,7 +42,6 @@ import { namespaceRoutes } from "./namespaces/routes.ts";
 import { queueRoutes } from "./queues/routes.ts";
 import { restoreRoutes } from "./restore/routes.ts";
 import { manyRoutes } from "./batch/routes.ts";
-import { answerMethodNotAllowed } from "./kit/method-not-allowed.ts";
 import { describeRoutes } from "./node/openapi.ts";
 import { referenceRoutes } from "./node/reference-routes.ts";
 import { BrokenRequests } from "./kit/broken-requests.ts";
@@ -183,6 +182,50 @@ export async function buildApp(options: AppOptions): Promise<App> {
 function noSuchRoute({ method, url }: FastifyRequest): ServiceError {
   const detail = `there is no ${method} ${url}; see /docs`;
   return misplacedState(method, url) ?? new ServiceError("no_such_route", detail);
+}
+
+/**
+ * Makes the server answer 405 with `Allow` if a path exists but does not support the method.
+ * Fastify itself would answer 404. Call this function before any route is added, and `addRoutes`
+ * after the last route.
+ */
+function answerMethodNotAllowed(app: FastifyInstance): { addRoutes(): void } {
+  const methods = new Map<string, Set<string>>();
+  let isFilling = false;
+  app.addHook("onRoute", (route) => {
+    if (isFilling) {
+      return;
+    }
+    const known = methods.get(route.url) ?? new Set();
+    methods.set(route.url, known);
+    for (const method of [route.method].flat()) {
+      known.add(method);
+    }
+  });
+  return {
+    addRoutes() {
+      isFilling = true;
+      for (const [url, known] of methods) {
+        const allow = [...known].sort().join(", ");
+        app.route({
+          url,
+          config: { access: "public" },
+          method: app.supportedMethods.filter((method) => !known.has(method)),
+          // Refuse the request in this hook, because it runs before the body is read.
+          onRequest: (request, reply, next) => {
+            void reply.header("allow", allow);
+            next(
+              new ServiceError(
+                "method_not_allowed",
+                `this path does not support ${request.method}, only ${allow}`,
+              ),
+            );
+          },
+          handler: () => Promise.resolve(),
+        });
+      }
+    },
+  };
 }
 
 /**

@@ -4,7 +4,7 @@ import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { firstNamespaceShard } from "../../../cluster/sharding/namespaces.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Namespace, WatchMessage } from "../../../server/data/keyspace/namespace-service.ts";
-import { RecentRevision } from "../../../server/data/namespaces/recent-revision.ts";
+import { RecentRevision } from "../../../server/data/namespaces/open-namespace.ts";
 import { put } from "../../storage/namespace/harness.ts";
 import { withCall } from "../node/calls.ts";
 import { ScriptedCluster } from "../node/scripted-cluster.ts";

@@ -1,13 +1,24 @@
+import type { Sliced } from "../../../../cluster/sharding/arc-plan.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
-import { isActive, isRingJob } from "../../../../cluster/sharding/jobs.ts";
+import { planResize } from "../../../../cluster/sharding/group-sizes.ts";
+import {
+  isActive,
+  isOpen,
+  isRingJob,
+  type Job,
+  jobLimits,
+  plannedMove,
+  type Resize,
+} from "../../../../cluster/sharding/jobs.ts";
 import { isUnfilled } from "../../../../cluster/sharding/shard-changes.ts";
-import type { ShardId } from "../../../../cluster/types.ts";
+import { metaShard, type ShardId } from "../../../../cluster/types.ts";
 import type { MapCommand } from "../../../../storage/commands/meta-commands.ts";
+import { healthOf } from "../replicas/obstacles.ts";
+import { tooFewNodes } from "./reasons.ts";
 import { inSlices, type Slicing } from "./slices.ts";
-import type { World } from "../replicas/steps.ts";
+import type { JobCommand, World } from "../replicas/steps.ts";
 import type { Alignment } from "../arcs/alignment.ts";
 import type { ArcRunner } from "./arc-runner.ts";
-import { resizeStep } from "./resize-steps.ts";
 import { ringStep } from "./ring-steps.ts";
 
 /**
@@ -99,4 +110,36 @@ export class ShardSteps {
   #isDue(id: ShardId): boolean {
     return this.#options.clock() - (this.#retiredSince.get(id) ?? Infinity) >= retirementMs;
   }
+}
+
+/**
+ * Returns the next step of a job that changes the replication factor, or null. It plans moves until
+ * all groups have the size that the map wants. replicas/ carries them out.
+ *
+ * Cancelling has restored the old factor in the map. The job then shrinks the groups that have
+ * grown. The balancer enlarges those that have shrunk.
+ */
+function* resizeStep(world: World, job: Job, resize: Resize): Sliced<JobCommand | null> {
+  if (job.moves.some(isOpen)) {
+    return null;
+  }
+  const { map } = world;
+  const store = (changes: Partial<Job>): JobCommand => {
+    const next = { ...job, waiting: null, ...changes };
+    return { type: "job", job: next, change: null, ifEpoch: map.epoch };
+  };
+  const isCancelling = job.state === "cancelling";
+  const plan = yield* planResize(map, resize.to < resize.from, healthOf(world));
+  const moves = plan.moves.filter(({ shard, to }) => {
+    return !isCancelling || (to.length === 0 && shard !== metaShard);
+  });
+  if (moves.length > 0) {
+    const made = job.moves.filter(({ state }) => state === "done");
+    return store({ moves: [...made, ...moves.map(plannedMove)].slice(-jobLimits.moves) });
+  }
+  if (isCancelling || plan.stuck.length === 0) {
+    return store({ state: isCancelling ? "cancelled" : "done" });
+  }
+  const waiting = tooFewNodes(world, plan.stuck, map.replicationFactor);
+  return waiting === job.waiting ? null : store({ waiting });
 }

@@ -1,4 +1,6 @@
 import type { FastifyRequest } from "fastify";
+import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
+import { isInUse } from "../../../../cluster/sharding/shard-changes.ts";
 import { counterSchema, jsonKey, keySchema, revisionSchema } from "../forms/json-values.ts";
 import { keyOfRequest } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
@@ -12,7 +14,6 @@ import {
   withKey64,
 } from "../kit/route-kit.ts";
 import { jsonCluster, jsonLoads } from "../../../base/api/cluster-json.ts";
-import { tokenRoutes } from "./token-routes.ts";
 import { withOldMembers } from "../deprecated/answers.ts";
 import { Type } from "../forms/schema.ts";
 
@@ -36,7 +37,8 @@ const ring = "/v1/cluster/ring";
 
 /**
  * Adds GET /v1/cluster, which shows the state of the cluster, GET /v1/nodes, which shows the load
- * of each node, and GET /v1/cluster/ring/{key}, which shows the shard of a key and its replicas.
+ * of each node, GET /v1/cluster/tokens, which shows the ring, and GET /v1/cluster/ring/{key}, which
+ * shows the shard of a key and its replicas.
  */
 export const clusterRoutes: Routes = (app, kit) => {
   const locate = (request: FastifyRequest) => {
@@ -57,7 +59,10 @@ export const clusterRoutes: Routes = (app, kit) => {
       learners: home?.learners ?? [],
     });
   };
-  tokenRoutes(app, kit);
+  app.get("/v1/cluster/tokens", { config: { access: "user", docs: tokensDocs } }, (request) => {
+    noForm.parse(splitTarget(request.raw.url ?? "").query);
+    return jsonTokens(kit.service.map);
+  });
   app.get("/v1/cluster", { config: { access: "user", docs: clusterDocs } }, (request) => {
     noForm.parse(splitTarget(request.raw.url ?? "").query);
     const { service, version } = kit;
@@ -71,6 +76,21 @@ export const clusterRoutes: Routes = (app, kit) => {
   app.get(`${ring}/*`, { config: { access: "user", docs: ringDocs } }, locate);
   app.get(ring, { config: { access: "user", docs: withKey64(ringDocs) } }, locate);
 };
+
+/** From this answer, a client can compute the shard of every key, and call its leader. */
+function jsonTokens(map: Pick<ClusterMap, "epoch" | "routing" | "shards">) {
+  return {
+    epoch: String(map.epoch),
+    routing: map.routing.map((rule) => ({
+      prefix: rule.prefix,
+      segments: rule.type === "segments" ? rule.count : null,
+      shard: rule.type === "shard" ? rule.shard : null,
+    })),
+    shards: map.shards
+      .filter((shard) => isInUse(shard) && shard.namespace === undefined)
+      .map(({ id, tokens }) => ({ shard: id, tokens })),
+  };
+}
 
 const nodeIds = Type.Array(Type.String());
 const epochSchema = counterSchema("Version of the cluster map.");
@@ -253,6 +273,33 @@ const ringDocs: RouteDocs = {
         leader_http_address: leaderSchema,
         voters: nodeIds,
         learners: nodeIds,
+      }),
+    ),
+  },
+};
+
+const tokensDocs: RouteDocs = {
+  id: "getTokens",
+  summary: "Show the ring, from which a client can compute the shard of every key",
+  description:
+    "A key belongs to the shard with the first token at or after the xxHash32 of the key, or of its {tag}. The longest prefix in `routing` can change that: the hash of the first `segments` of the path counts, or all keys belong to one `shard`.",
+  tags,
+  responses: {
+    ...commonProblems,
+    200: json(
+      "The tokens of all shards.",
+      Type.Object({
+        epoch: epochSchema,
+        routing: Type.Array(
+          Type.Object({
+            prefix: Type.String(),
+            segments: Type.Union([Type.Integer(), Type.Null()]),
+            shard: Type.Union([Type.Integer(), Type.Null()]),
+          }),
+        ),
+        shards: Type.Array(
+          Type.Object({ shard: Type.Integer(), tokens: Type.Array(Type.Integer()) }),
+        ),
       }),
     ),
   },

@@ -1,8 +1,9 @@
-import type { FastifyReply, FastifyRequest } from "fastify";
+import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { Call } from "../../../data/keyspace/call.ts";
-import { takesLargeValues } from "../../../data/keyspace/limits.ts";
-import { BodyStream } from "../forms/body-stream.ts";
+import { anyValueBytesMax, takesLargeValues } from "../../../data/keyspace/limits.ts";
+import { type BodyLimit, readBody } from "../forms/body-reader.ts";
+import { BodyStream, mayExceed } from "../forms/body-stream.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
 import { inertHeaders } from "../../shared/browsers.ts";
@@ -17,7 +18,6 @@ import {
 import { SingleReply } from "../kv/key-request.ts";
 import { get, getForm } from "../kv/reads.ts";
 import { smallOrLarge } from "../kv/upload.ts";
-import { bodyOf, lockBytesMax, readStateBodies, sendingMethods } from "./bodies.ts";
 import { lockIdParameter, terraformDocs } from "./docs.ts";
 import { mayUse, readKey } from "./key-access.ts";
 import { lockIdOf, StateCheck } from "./state-check.ts";
@@ -28,6 +28,12 @@ import { addVersionRoutes } from "./version-routes.ts";
 
 /** The methods of Terraform's `http` backend that Fastify does not know. */
 export const terraformMethods: readonly string[] = ["LOCK", "UNLOCK"];
+
+/** Maximum size of the JSON of a lock. Terraform sends about 250 bytes. */
+const lockBytesMax = 16 * 1024;
+
+/** The methods that can send a state. */
+const sendingMethods = ["POST", "PUT", "PATCH"] as const;
 
 /** A request that changes a state or its lock. */
 interface Change {
@@ -183,4 +189,34 @@ function lockOf({ kit, call }: Change, keys: StateKeys): StateLock {
 async function writerOf(change: Change): Promise<TerraformWriter> {
   const { kit, call, keys, id } = change;
   return new TerraformWriter(kit, keys, call, await lockOf(change, keys).permit(id));
+}
+
+/** Makes the routes read bodies as bytes. A state that may be large arrives as a `BodyStream`. */
+function readStateBodies(app: FastifyInstance, { config, keyspace }: RouteKit): void {
+  const { limits } = keyspace;
+  const streams = takesLargeValues(limits);
+  const settings = "; see --large-value-bytes-max and --value-bytes-max";
+  const state = limitOf("a state", anyValueBytesMax(limits), settings);
+  const lock = limitOf("a lock", lockBytesMax, "");
+  app.removeAllContentTypeParsers();
+  app.addContentTypeParser(/^/, (request, _payload, done) => {
+    if (!sendingMethods.some((method) => method === request.method)) {
+      readBody(request, lock, done);
+    } else if (streams && mayExceed(request, limits.valueBytesMax)) {
+      done(null, new BodyStream(request, { ...state, silenceMs: config.bodyTimeoutMs }));
+    } else {
+      readBody(request, state, done);
+    }
+  });
+}
+
+function limitOf(what: string, bytesMax: number, advice: string): BodyLimit {
+  const detail = `this node accepts ${what} of up to ${bytesMax} bytes${advice}`;
+  const options = { extra: { limit_bytes: bytesMax } };
+  return { bytesMax, refusal: () => new ServiceError("value_too_large", detail, options) };
+}
+
+/** Returns a body that has arrived in one piece. */
+function bodyOf(request: FastifyRequest): Uint8Array {
+  return request.body instanceof Uint8Array ? request.body : new Uint8Array(0);
 }
