@@ -387,7 +387,7 @@ describe("A planted violation in the tree is found:", () => {
     assert.deepEqual(missing("cluster/README.md", "cluster/raft/raft.ts"), [
       `cluster/raft/README.md: ${what}`,
     ]);
-    assert.deepEqual(missing("test/README.md", "test/raft/raft.test.ts", "eslint.config.js"), []);
+    assert.deepEqual(missing("test/README.md", "test/raft/raft.test.ts", "tsconfig.json"), []);
   });
 
   test("a layout table that lacks a folder, or lists one that does not exist", () => {
