@@ -266,7 +266,7 @@ function resharding(seed: number, random: Prng): Plan {
 }
 
 /** The subsets of the parts that have a name on the command line. */
-const presets = {
+export const presets = {
   all,
   node,
   resharding,

@@ -1,5 +1,12 @@
-/** Seed of random tests: the environment variable `SEED`, or a new random number. */
-export const seed = Number(process.env["SEED"] ?? Math.floor(Math.random() * 2 ** 31));
+import { isFullRun } from "./limits.ts";
+
+/**
+ * Seed of random tests: the environment variable `SEED`, or a new one in the full run. Otherwise it
+ * is always the same, so that a failure points to the change that was tested.
+ */
+export const seed = Number(
+  process.env["SEED"] ?? (isFullRun ? Math.floor(Math.random() * 2 ** 30) : 1),
+);
 
 /**
  * Returns the parameters for fast-check. A failed test prints the seed, and `SEED=n` repeats the

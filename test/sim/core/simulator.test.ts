@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { describe, test } from "node:test";
+import { seed as firstSeed } from "../../support/seed.ts";
 import { runCoreSeed } from "./run.ts";
 import { simulate } from "./world.ts";
 
 const seeds = 150;
-const firstSeed = Number(process.env["SEED"] ?? Math.floor(Math.random() * 2 ** 31));
 
 describe("the simulator", () => {
   test(`no invariant breaks and every group recovers, seeds ${firstSeed} and the next ${seeds - 1}`, () => {
