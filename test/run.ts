@@ -1,130 +1,135 @@
-// Runs the tests of one tier. `--list` only prints its files. `--beside SCRIPT` also runs an npm
-// script such as `lint` meanwhile, which uses the processor time that waiting tests leave.
-import { mkdtempDisposableSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { pipeline } from "node:stream/promises";
-import { run } from "node:test";
-import { spec } from "node:test/reporters";
-import { pathToFileURL } from "node:url";
+// Runs the tests of one tier, and the checks of the code, from one queue.
+import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
 import { runProgram } from "../scripts/lib/program.ts";
 import { cacheFolder } from "../server/base/runtime/compile-cache.ts";
+import { costOf, type Group, groupsOf, recordUsages, type Usage } from "./costs.ts";
 import { run as runCommand } from "./ops/support/run.ts";
-import { lateOptimizing } from "./support/late-optimizing.ts";
-import { groupsOf, root, type Stage, stagesOf, type Tier } from "./tiers.ts";
+import { type Job, runQueue } from "./queue.ts";
+import { runFiles } from "./run-files.ts";
+import { filesOf, nameOf, root, select, type Tier, tierOf, tiers } from "./tiers.ts";
 
-/** Time limit of a test that has none of its own. It is generous, because machines can be busy. */
-const testMinutesMax: Readonly<Record<Tier, number>> = { quick: 3, system: 15 };
+const usageText = `usage: node test/run.ts quick|gate|full [FEATURE|FOLDER|FILE]... [options]
 
-/** Time that each further file adds to the limit of its stage, so that a suite can grow. */
-const furtherFileMs = 3000;
+  --skip TIER     leaves out the files of a smaller tier, which has run already
+  --check SCRIPT  also runs an npm script, such as lint; can be repeated
+  --bail          starts nothing more after the first failure
+  --list          only prints the files, each with its seconds and processors
+  --record        gives each file its own process, and writes what it took to test/costs.json`;
 
-/** The failures and skips of a stage. */
-export interface Outcome {
-  readonly hasFailed: boolean;
-  /** Names of the skipped tests, each with its reason. */
-  readonly skipped: readonly string[];
-}
+/** Time limit of a test that has none of its own, by the first tier that runs it. */
+const testMinutesMax: Readonly<Record<Tier, number>> = { quick: 3, gate: 6, full: 15 };
 
-/**
- * Runs test files, and writes the report to `output`. Each test has `testMs`. A process has twice
- * as long, which also ends it if a leaked socket keeps it alive. The stage has four times as long
- * and `furtherFileMs` for each further file, which also ends a test that blocks its event loop.
- */
-export async function runStage(
-  { files, concurrency }: Stage,
-  testMs: number,
-  output: NodeJS.WritableStream,
-): Promise<Outcome> {
-  const fileLimit = new URL(`./support/file-time-limit.ts?ms=${2 * testMs}`, import.meta.url);
-  const stop = new AbortController();
-  const end = (): void => stop.abort(new Error("the tests were stopped, or took too long"));
-  const timer = setTimeout(end, 4 * testMs + (files.length - 1) * furtherFileMs);
-  process.once("exit", end);
-  using folder = mkdtempDisposableSync(join(tmpdir(), "flotilla-tests-"));
-  const events = run({
-    files: groupsOf(files).map((group, at) => programOf(group, join(folder.path, `${at}.mjs`))),
-    concurrency,
-    cwd: root,
-    execArgv: [lateOptimizing, `--test-timeout=${testMs}`, `--import=${fileLimit.href}`],
-    signal: stop.signal,
-  });
-  let hasFailed = false;
-  const skipped: string[] = [];
-  events.on("test:fail", () => (hasFailed = true));
-  events.on("test:pass", ({ name, skip, todo }) => {
-    const reason = skip ?? todo ?? false;
-    if (reason !== false) {
-      skipped.push(`${name}: ${reason === true ? "no reason given" : reason}`);
-    }
-  });
-  await pipeline(events, new spec(), output, { end: false });
-  clearTimeout(timer);
-  process.off("exit", end);
-  return { hasFailed, skipped };
-}
+/** The jobs of one run, and their results. */
+class Run {
+  readonly failures: string[] = [];
+  readonly skipped: string[] = [];
+  readonly usages = new Map<string, Usage>();
+  readonly #bails: boolean;
+  #passed = 0;
+  #failed = 0;
 
-/** Returns a program that runs a group of test files. Writes it to `path` if there are several. */
-function programOf(group: readonly string[], path: string): string {
-  if (group.length === 1) {
-    return group.join();
+  constructor(bails: boolean) {
+    this.#bails = bails;
   }
-  const urls = group.map((file) => pathToFileURL(join(root, file)));
-  writeFileSync(path, urls.map((url) => `import ${JSON.stringify(url)};\n`).join(""));
-  return path;
+
+  get summary(): string {
+    return `${this.#passed} passed, ${this.#failed} failed, ${this.skipped.length} skipped`;
+  }
+
+  tests({ files, seconds, processors }: Group): Job {
+    const testMs = 60_000 * Math.max(...files.map((file) => testMinutesMax[tierOf(file)]));
+    return this.#job(seconds, processors, async () => {
+      const { passed, failed, skipped, report, usage } = await runFiles(files, testMs);
+      const names = files.map(nameOf).join(", ");
+      console.log(`# ${names}${usage === null ? "" : ` (${usage[0].toFixed(1)} s)`}\n${report}`);
+      this.#passed += passed;
+      this.#failed += failed;
+      this.skipped.push(...skipped);
+      if (failed > 0) {
+        const details = report.slice(Math.max(0, report.indexOf("✖ failing tests:")));
+        this.failures.push(`${details}\nfailed: ${names}`);
+      } else if (usage !== null && skipped.length === 0) {
+        this.usages.set(files.join(), usage);
+      }
+    });
+  }
+
+  /** Returns the job of an npm script. It counts as long, so that it starts and fails early. */
+  check(name: string): Job {
+    return this.#job(Infinity, 1, async () => {
+      const options = { cwd: root, timeoutMs: 60_000 * testMinutesMax.full };
+      const { code, stdout, stderr } = await runCommand("npm", ["run", "--silent", name], options);
+      console.log(`npm run ${name} has ${code === 0 ? "passed" : "failed"}\n`);
+      if (code !== 0) {
+        this.#failed++;
+        this.failures.push(`${stdout}${stderr}\nfailed: npm run ${name}`);
+      }
+    });
+  }
+
+  #job(seconds: number, processors: number, work: () => Promise<void>): Job {
+    const run = async (): Promise<void> => (this.#bails && this.#failed > 0 ? undefined : work());
+    return { seconds, processors, run };
+  }
 }
 
-/** Runs an npm script. Resolves to its report if it has failed, and otherwise to null. */
-async function failureOf(name: string): Promise<string | null> {
-  const options = { cwd: root, timeoutMs: 20 * 60_000 };
-  const { code, stdout, stderr } = await runCommand("npm", ["run", "--silent", name], options);
-  return code === 0 ? null : `${stdout}${stderr}\nnpm run ${name} has failed`;
+function tierNamed(name: string | undefined): Tier {
+  const tier = tiers.find((each) => each === name);
+  if (tier === undefined) {
+    throw new Error(usageText);
+  }
+  return tier;
 }
 
 async function main(): Promise<void> {
   const { values, positionals } = parseArgs({
     allowPositionals: true,
     options: {
+      skip: { type: "string" },
+      check: { type: "string", multiple: true, default: [] },
+      bail: { type: "boolean", default: false },
       list: { type: "boolean", default: false },
-      beside: { type: "string", multiple: true, default: [] },
+      record: { type: "boolean", default: false },
     },
   });
-  const [tier] = positionals;
-  if ((tier !== "quick" && tier !== "system") || positionals.length > 1) {
-    throw new Error("usage: node test/run.ts quick|system [--list] [--beside SCRIPT]...");
-  }
-  const stages = stagesOf(tier);
+  const tier = tierNamed(positionals[0]);
+  const done = values.skip === undefined ? [] : filesOf(tierNamed(values.skip));
+  const files = select(filesOf(tier), positionals.slice(1)).filter((file) => !done.includes(file));
+  const singles = files.map((file) => ({ files: [file], ...costOf(file) }));
   if (values.list) {
-    console.log(stages.flatMap(({ files }) => files).join("\n"));
+    for (const { files, seconds, processors } of singles) {
+      console.log(`${files.join()} ${seconds} ${processors.toFixed(2)}`);
+    }
     return;
   }
+  process.env["FLOTILLA_TEST_RUN"] = tier;
   // Tests pass this on to the commands and workers that they start. Otherwise each process would
   // strip the types from hundreds of source files again, which takes longer than most tests.
   const cache = cacheFolder();
   if (cache !== null) {
     process.env["NODE_COMPILE_CACHE"] ??= cache;
   }
-  const scripts = Promise.all(values.beside.map(failureOf));
-  const outcomes: Outcome[] = [];
-  for (const stage of stages) {
-    outcomes.push(await runStage(stage, testMinutesMax[tier] * 60_000, process.stdout));
+  // Each running file adds listeners, and the queue bounds their number.
+  process.setMaxListeners(0);
+  const run = new Run(values.bail);
+  const tests = (values.record ? singles : groupsOf(files)).map((group) => run.tests(group));
+  await runQueue(
+    [...values.check.map((name) => run.check(name)), ...tests],
+    availableParallelism(),
+  );
+  if (values.record) {
+    recordUsages(run.usages);
   }
-  const skipped = outcomes.flatMap((outcome) => outcome.skipped);
-  skipped.forEach((line) => console.log(`skipped: ${line}`));
-  const failures = (await scripts).filter((report) => report !== null);
-  if (outcomes.some(({ hasFailed }) => hasFailed)) {
-    failures.push(`${tier} tests have failed: see "failing tests" above`);
+  run.failures.forEach((failure) => console.log(`${failure}\n`));
+  run.skipped.forEach((line) => console.log(`skipped: ${line}`));
+  console.log(run.summary);
+  if (run.failures.length > 0) {
+    throw new Error("the run has failed");
   }
-  if (skipped.length > 0 && process.env["FLOTILLA_TEST_SKIPS"] === "fail") {
-    failures.push("tests were skipped, and FLOTILLA_TEST_SKIPS=fail forbids that");
+  if (run.skipped.length > 0 && process.env["FLOTILLA_TEST_SKIPS"] === "fail") {
+    throw new Error("tests were skipped, and FLOTILLA_TEST_SKIPS=fail forbids that");
   }
-  if (failures.length > 0) {
-    throw new Error(failures.join("\n"));
-  }
-  values.beside.forEach((name) => console.log(`npm run ${name} has passed`));
 }
 
-if (import.meta.main) {
-  await runProgram(main);
-}
+await runProgram(main);

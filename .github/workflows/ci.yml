@@ -1,4 +1,5 @@
-# Tests every change. For a tag such as v0.3.0, also builds the release and publishes it.
+# Runs the gate for every change, and all tests every night. For a tag such as v0.3.0, runs both,
+# builds the release and publishes it.
 # CONTRIBUTING.md names the settings that the repository needs.
 name: CI
 
@@ -7,6 +8,9 @@ on:
   push:
     branches: [main]
     tags: ["v*"]
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -14,9 +18,15 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    # .ci/run needs Debian and root. Its tests mount disks and start a container engine, whose files
-    # must be on a volume.
+    strategy:
+      fail-fast: false
+      matrix:
+        tier: >-
+          ${{ fromJSON((github.ref_type == 'tag' || github.event_name == 'schedule'
+          || github.event_name == 'workflow_dispatch') && '["gate", "full"]' || '["gate"]') }}
+    timeout-minutes: ${{ matrix.tier == 'full' && 180 || 40 }}
+    # .ci/run needs Debian and root. The full run mounts disks and starts a container engine, whose
+    # files must be on a volume.
     container:
       image: node:24-bookworm
       options: --privileged --init
@@ -28,7 +38,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with: { micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none }
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: FLOTILLA_TEST_INSTALLS=all .ci/run
+      - run: FLOTILLA_TEST_INSTALLS=all .ci/run ${{ matrix.tier }}
 
   build:
     if: github.ref_type == 'tag'

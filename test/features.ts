@@ -1,0 +1,46 @@
+/** The tests of one feature. Names are paths below test/, without `.test.ts`. */
+export interface Feature {
+  /** Matches the names of all its tests, for `npm run test:full -- FEATURE`. */
+  readonly pattern: RegExp;
+  /** Its tests of real programs in the gate: one real cluster, and what only that can show. */
+  readonly gate: readonly string[];
+}
+
+export const features: Readonly<Record<string, Feature>> = {
+  promises: {
+    pattern: /^releases\/|release|upgrade|migration|stored-bytes|feature-level|backup\/versions/,
+    gate: ["releases/*", "e2e/upgrade", "storage/migration"],
+  },
+  replication: {
+    pattern: /raft\/|transport\/|chaos\/|kill|broken-nodes|restart|lagging|leader|lease|long-log/,
+    gate: ["e2e/kill"],
+  },
+  durability: {
+    pattern: /power-loss|crash|corruption|damage|bit-flips|disk|journal|data-directory/,
+    gate: ["storage/power-loss"],
+  },
+  membership: {
+    pattern: /founding|joining|leave|member|placement|replacement|balance|can-stop|node\/moves/,
+    gate: ["e2e/joining"],
+  },
+  readers: { pattern: /readers|reader-/, gate: ["e2e/readers"] },
+  recovery: { pattern: /recovery|last-copy|total-loss/, gate: ["e2e/recovery"] },
+  watches: { pattern: /watch|follow\b/, gate: ["e2e/watch"] },
+  locks: { pattern: /lock|ttl|time-to-live|expiry|holding|fences/, gate: ["e2e/locks"] },
+  queues: { pattern: /queue/, gate: ["queues/workers-and-nodes-die"] },
+  transactions: { pattern: /transaction|bank|serializ/, gate: ["client/transactions/cluster"] },
+  resharding: { pattern: /reshard|shard-|-shards|arc-|-moves|resizing/, gate: ["e2e/shard-jobs"] },
+  "large-values": { pattern: /large|payload|upload/, gate: ["client/large/library"] },
+  namespaces: { pattern: /etcd|namespace|^ecosystem\//, gate: ["etcd/ports"] },
+  terraform: { pattern: /terraform/, gate: ["ecosystem/terraform"] },
+  backups: {
+    pattern: /backup|restore|archive|standby/,
+    gate: ["e2e/restore", "e2e/continuous-backup"],
+  },
+  access: { pattern: /^security\/|access|audit|token|tls|certificate/, gate: ["e2e/access"] },
+  command: { pattern: /command|^diagnosis\/|transfer|advice/, gate: ["client/command"] },
+  python: { pattern: /python/, gate: ["python/python"] },
+  dashboard: { pattern: /dashboard|page\b|pages\b|sign-in/, gate: ["e2e/dashboard"] },
+  monitoring: { pattern: /^ops\/|^health\//, gate: ["ops/deploy"] },
+  chart: { pattern: /kubernetes|pod-/, gate: ["kubernetes/chart"] },
+};
