@@ -1,3 +1,4 @@
+// Runs alone, because its clients and faults use all processors.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { LocalCluster, LocalNode } from "../../scripts/lib/local-cluster.ts";

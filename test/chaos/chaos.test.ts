@@ -1,15 +1,16 @@
+// Runs alone, because its clients and faults use all processors.
 import assert from "node:assert/strict";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { changesOf } from "../checkers/watch-streams.ts";
+import { seed } from "../support/seed.ts";
 import { drawPlan, type FaultKind } from "./plan.ts";
 import { readRecord, type RunRecord, writeRecord } from "./record.ts";
 import { ChaosRun } from "./run.ts";
 import { judge } from "./verdict.ts";
 
-const seed = Number(process.env["SEED"] ?? Math.floor(Math.random() * 1e6));
 const seconds = 8;
 /** Network faults need the proxies of network.ts, which only work on Linux. */
 const kinds: readonly FaultKind[] = process.platform === "linux" ? ["kill", "partition"] : ["kill"];

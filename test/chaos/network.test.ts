@@ -1,9 +1,11 @@
+// Runs alone, because it judges how soon nodes react.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect, createServer, type Socket } from "node:net";
 import { describe, test, type TestContext } from "node:test";
 import { freePorts } from "../support/cluster.ts";
 import { Prng } from "../support/prng.ts";
+import { seed } from "../support/seed.ts";
 import { FaultyNetwork } from "./network.ts";
 
 /** A network with two nodes, a and b. `dial` connects a to b. */
@@ -74,7 +76,6 @@ describe("The network between nodes", { skip: process.platform !== "linux" }, ()
 });
 
 async function setUp(context: TestContext): Promise<Setting> {
-  const seed = Number(process.env["SEED"] ?? 1);
   const port = await freePorts(3);
   const server = createServer();
   const sockets: Socket[] = [];

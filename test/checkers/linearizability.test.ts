@@ -1,12 +1,11 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { Prng } from "../support/prng.ts";
+import { seed } from "../support/seed.ts";
 import { type KvInput, kvModel, type KvOutput, type KvState } from "./kv-model.ts";
 import { checkLinearizable, type Model, type Operation } from "./linearizability.ts";
 
 type KvOperation = Operation<KvInput, KvOutput>;
-
-const seed = Number(process.env["SEED"] ?? 1);
 
 describe("The check of linearizability", () => {
   test("agrees with a brute-force search on small random histories", () => {

@@ -1,3 +1,4 @@
+// Runs alone, because it judges how soon nodes react.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";

@@ -1,3 +1,4 @@
+// Runs alone, because it judges how soon the page reacts.
 import assert from "node:assert/strict";
 import { hash } from "node:crypto";
 import { readFileSync } from "node:fs";

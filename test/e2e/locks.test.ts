@@ -1,3 +1,4 @@
+// Runs alone, because its locks have a short time to live.
 import assert from "node:assert/strict";
 import { fork, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
@@ -6,6 +7,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { checkLocks } from "../checkers/locks.ts";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
+import { random } from "../support/seed.ts";
 import { contend, monotonicMs, type ContenderOptions, type LockEvent } from "./lock-contender.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
@@ -121,7 +123,7 @@ class Fight {
    * expired.
    */
   async #pause(child: ChildProcess, token: number): Promise<void> {
-    await delay(100 + Math.random() * 200);
+    await delay(100 + random() * 200);
     if (this.#over.signal.aborted) {
       return;
     }
@@ -129,7 +131,7 @@ class Fight {
     this.silences.push({ token, atMs: monotonicMs() });
     this.#paused.add(token);
     this.pauses += 1;
-    await delay(ttlMs * (1.5 + Math.random()));
+    await delay(ttlMs * (1.5 + random()));
     child.kill("SIGCONT");
   }
 

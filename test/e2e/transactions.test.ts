@@ -1,3 +1,4 @@
+// Runs alone, because its clients use all processors.
 import assert from "node:assert/strict";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";

@@ -1,3 +1,4 @@
+// Runs alone, because it judges how soon keys expire.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
@@ -6,6 +7,7 @@ import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { busiestLeader, clusterSeenBy } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
 import { limits } from "../support/limits.ts";
+import { random } from "../support/seed.ts";
 
 /** Number of keys. Use `FLOTILLA_TTL_KEYS=10000` for a long run. */
 const keyCount = Number(process.env["FLOTILLA_TTL_KEYS"] ?? 2000);
@@ -85,7 +87,7 @@ class MortalKey {
 
   constructor(at: number, startMs: number) {
     this.key = `mortal/${at}`;
-    this.ttlMs = Math.round(ttlMsMin + Math.random() * (ttlMsMax - ttlMsMin));
+    this.ttlMs = Math.round(ttlMsMin + random() * (ttlMsMax - ttlMsMin));
     this.dueMs = startMs + (at / keyCount) * writingMs;
   }
 
@@ -126,7 +128,7 @@ async function put(
   urls: readonly string[],
   attempt: number,
 ): Promise<boolean> {
-  const url = urls[(Math.floor(Math.random() * urls.length) + attempt) % urls.length];
+  const url = urls[(Math.floor(random() * urls.length) + attempt) % urls.length];
   try {
     const response = await fetch(`${url}/v1/kv/${encodeURIComponent(key)}?ttl=${ttlMs}ms`, {
       method: "PUT",
@@ -225,7 +227,7 @@ async function getMany(
   urls: readonly string[],
   keys: readonly string[],
 ): Promise<readonly number[]> {
-  const url = urls[Math.floor(Math.random() * urls.length)];
+  const url = urls[Math.floor(random() * urls.length)];
   try {
     const response = await fetch(`${url}/v1/batch`, {
       method: "POST",

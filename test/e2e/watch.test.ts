@@ -6,6 +6,7 @@ import { checkWatchStreams } from "../checkers/watch-streams.ts";
 import { startCluster, type TestCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { random } from "../support/seed.ts";
 import { ChangeWriters, ResumingWatcher } from "../support/watchers.ts";
 
 /** Duration of the kills and restarts. Use `WATCH_SECONDS=60` for a long run. */
@@ -36,13 +37,13 @@ async function watchersResume(context: TestContext, { cluster, lines }: TestClus
   const urls = (): readonly string[] =>
     cluster.nodes.filter(({ id }) => id !== down).map(({ url }) => url);
   const watchers = Array.from({ length: 50 }, (_, at) => {
-    const key = keys[Math.floor(Math.random() * keys.length)] ?? "";
+    const key = keys[Math.floor(random() * keys.length)] ?? "";
     return new ResumingWatcher(at === 0 ? "" : key.slice(0, 1 + (at % 3)), urls);
   });
   await Promise.all(watchers.map((watcher) => watcher.begun));
   const writers = new ChangeWriters(4, keys, urls);
   const cutting = setInterval(() => {
-    watchers[Math.floor(Math.random() * watchers.length)]?.disconnect();
+    watchers[Math.floor(random() * watchers.length)]?.disconnect();
   }, 200);
   const endMs = performance.now() + chaosMs;
   for (let at = 0; performance.now() < endMs; at += 1) {

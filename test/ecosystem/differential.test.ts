@@ -4,12 +4,12 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import { Prng } from "../support/prng.ts";
+import { seed } from "../support/seed.ts";
 import { GrpcClient } from "./support/grpc-client.ts";
 import { Programs, whyMissing } from "./support/programs.ts";
 import { type Call, type Message, RandomRequests } from "./support/random-requests.ts";
 import { startEtcd, startFlotilla } from "./support/servers.ts";
 
-const seed = Number(process.env["SEED"] ?? 1);
 const requests = Number(process.env["REQUESTS"] ?? 1000);
 /** etcd needs 100 ms to serve a watch of the past, so many watches run together. */
 const watches = { every: 250, together: 10 };

@@ -1,3 +1,4 @@
+// Runs alone, because it overloads the machine on purpose.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { caseNamed } from "./cases.ts";

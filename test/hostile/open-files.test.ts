@@ -1,3 +1,4 @@
+// Runs alone, because it overloads the machine on purpose.
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";

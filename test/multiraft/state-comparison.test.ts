@@ -7,6 +7,7 @@ import {
 } from "../../cluster/multiraft/state-comparison.ts";
 import { LogIndex, NodeId } from "../../cluster/types.ts";
 import { Prng } from "../support/prng.ts";
+import { seed as first } from "../support/seed.ts";
 
 const ids = ["n1", "n2", "n3", "n4", "n5"].map(NodeId);
 const [n1, n2, n3] = ids as [NodeId, NodeId, NodeId];
@@ -284,7 +285,6 @@ function live(seed: number): { wrong: readonly NodeId[]; group: Group } {
 }
 
 test("Despite late and lost digests, all members find exactly the replicas with a wrong state", () => {
-  const first = Number(process.env["SEED"] ?? 1);
   for (let seed = first; seed < first + 300; seed += 1) {
     const { wrong, group } = live(seed);
     const expected = [...wrong].sort().join();

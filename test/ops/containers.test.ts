@@ -1,3 +1,4 @@
+// Runs alone, because containers use processors that the runner cannot count.
 import assert from "node:assert/strict";
 import { availableParallelism, loadavg } from "node:os";
 import { after, before, describe, test } from "node:test";

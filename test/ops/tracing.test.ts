@@ -7,12 +7,12 @@ import {
   randomId,
 } from "../../server/base/tracing/trace-context.ts";
 import { Tracer, type FinishedSpan } from "../../server/base/tracing/tracing.ts";
+import { seed } from "../support/seed.ts";
 
 const traceId = "0af7651916cd43dd8448eb211c80319c";
 const spanId = "b7ad6b7169203331";
 const sampled = `00-${traceId}-${spanId}-01`;
 const unsampled = `00-${traceId}-${spanId}-00`;
-const seed = Number(process.env["SEED"] ?? Date.now() % 2 ** 31);
 
 /** Returns a tracer that collects its spans. Its clock advances by 1 ms with each reading. */
 function tracerThatCollects(sampleRatio: number): { tracer: Tracer; spans: FinishedSpan[] } {

@@ -4,6 +4,7 @@ import { fileURLToPath } from "node:url";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { type Answer, Client, documentOf, type Request } from "../support/client.ts";
 import { limits } from "../support/limits.ts";
+import { random } from "../support/seed.ts";
 
 /** Prefix of the keys of jobs. All jobs are on one shard, so that their order is strict. */
 export const jobPrefix = "{q}job/";
@@ -57,7 +58,7 @@ export async function sendAnywhere(
   request: Request,
 ): Promise<Answer> {
   const deadline = performance.now() + limits.jobMs;
-  for (let node = Math.floor(Math.random() * client.urls.length); ; node++) {
+  for (let node = Math.floor(random() * client.urls.length); ; node++) {
     const signal = AbortSignal.timeout(limits.stepMs);
     const answer = await client.send(node, path, { ...request, signal }).catch(() => null);
     if (answer !== null && answer.status < 500) {
@@ -171,7 +172,7 @@ class Trial {
       const id = nodes[turn % nodes.length]?.id ?? "";
       await this.#cluster.kill(id);
       this.#killedNodes += 1;
-      await delay(Math.random() * 1000);
+      await delay(random() * 1000);
       await this.#cluster.restart(id);
       await this.#cluster.ready(limits.settleMs, [id]);
     }

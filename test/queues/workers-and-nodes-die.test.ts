@@ -1,3 +1,4 @@
+// Runs alone, because its workers use all processors.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { startCluster } from "../support/cluster.ts";

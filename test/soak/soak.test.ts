@@ -1,3 +1,4 @@
+// Runs alone, because its clients and faults use all processors.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";

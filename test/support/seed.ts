@@ -1,4 +1,5 @@
 import { isFullRun } from "./limits.ts";
+import { Prng } from "./prng.ts";
 
 /**
  * Seed of random tests: the environment variable `SEED`, or a new one in the full run. Otherwise it
@@ -7,6 +8,13 @@ import { isFullRun } from "./limits.ts";
 export const seed = Number(
   process.env["SEED"] ?? (isFullRun ? Math.floor(Math.random() * 2 ** 30) : 1),
 );
+
+const prng = new Prng(seed);
+
+/** Returns the next number in [0, 1) of this seed, for choices in tests of real processes. */
+export function random(): number {
+  return prng.next();
+}
 
 /**
  * Returns the parameters for fast-check. A failed test prints the seed, and `SEED=n` repeats the

@@ -6,6 +6,7 @@ import {
   type ToldChange,
   type WatchStream,
 } from "../checkers/watch-streams.ts";
+import { random } from "./seed.ts";
 import { readEvents, type SseEvent } from "./sse.ts";
 
 interface ChangeData {
@@ -70,7 +71,7 @@ export class ResumingWatcher implements WatchStream {
   async #run(): Promise<void> {
     for (let failures = 0; !this.#isStopped; failures += 1) {
       const urls = this.#urls();
-      const url = urls[Math.floor(Math.random() * urls.length)] ?? "";
+      const url = urls[Math.floor(random() * urls.length)] ?? "";
       this.#connection = new AbortController();
       this.connections += 1;
       const headers = this.#lastId === "" ? {} : { "Last-Event-ID": this.#lastId };
@@ -143,9 +144,9 @@ export class ChangeWriters {
   ): Promise<void> {
     for (let count = 0; !this.#isStopped; count += 1) {
       const nodes = urls();
-      const url = nodes[Math.floor(Math.random() * nodes.length)] ?? "";
-      const key = keys[Math.floor(Math.random() * keys.length)] ?? "";
-      const isDelete = Math.random() < 0.3;
+      const url = nodes[Math.floor(random() * nodes.length)] ?? "";
+      const key = keys[Math.floor(random() * keys.length)] ?? "";
+      const isDelete = random() < 0.3;
       try {
         const response = await fetch(`${url}/v1/kv/${encodeURIComponent(key)}`, {
           method: isDelete ? "DELETE" : "PUT",

@@ -11,6 +11,7 @@ import { decodePositions } from "../../../server/data/watch/positions.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
 import { Prng } from "../../support/prng.ts";
+import { seed as first } from "../../support/seed.ts";
 import { bytes, make } from "../../support/shard-harness.ts";
 import { withCall } from "./calls.ts";
 import { CountingWatcher, NumberedWrites } from "./move-watchers.ts";
@@ -211,7 +212,7 @@ test("requests that wait for locks and queues follow them at once, and keep thei
   assert.equal(served.length, (turn + 2) * names.length);
 });
 
-const seeds = process.env["SEED"]?.split(",").map(Number) ?? [1, 2, 3];
+const seeds = [first, first + 1, first + 2];
 
 for (const seed of seeds) {
   test(`watchers that lag and change nodes get every change once while arcs move (SEED=${seed})`, async () => {
