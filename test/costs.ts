@@ -23,7 +23,7 @@ const burstFactor = 1.25;
 const processorsMin = 0.25;
 
 /** Folders whose small files take longer to load and to warm up than to run. */
-const sharedFolders = /^test\/(checkers|multiraft|raft|server|sharding|sim(?!\/node))\//;
+const sharedFolders = /^test\/(checkers|multiraft|raft|server|sharding|sim)\//;
 
 /** Code that affects or measures its whole process, such as hooks at the top level and mocks. */
 const processWide =

@@ -12,8 +12,9 @@ export const features: Readonly<Record<string, Feature>> = {
     gate: ["releases/*", "e2e/upgrade", "storage/migration"],
   },
   replication: {
-    pattern: /raft\/|transport\/|chaos\/|kill|broken-nodes|restart|lagging|leader|lease|long-log/,
-    gate: ["e2e/kill"],
+    pattern:
+      /^cluster|raft\/|transport\/|chaos\/|kill|broken-nodes|restart|lagging|leader|lease|long-log/,
+    gate: ["cluster"],
   },
   durability: {
     pattern: /power-loss|crash|corruption|damage|bit-flips|disk|journal|data-directory/,

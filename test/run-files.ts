@@ -7,6 +7,7 @@ import { spec } from "node:test/reporters";
 import { pathToFileURL } from "node:url";
 import type { Usage } from "./costs.ts";
 import { lateOptimizing } from "./support/late-optimizing.ts";
+import { leftToFullRun } from "./support/limits.ts";
 import { root } from "./tiers.ts";
 
 /** What the tests of one process have come to. */
@@ -50,6 +51,9 @@ export async function runFiles(files: readonly string[], testMs: number): Promis
   events.on("test:fail", () => failed++);
   events.on("test:pass", ({ name, skip, todo, details }) => {
     const reason = skip ?? todo ?? false;
+    if (reason === leftToFullRun) {
+      return;
+    }
     if (reason !== false) {
       skipped.push(`${name}: ${reason === true ? "no reason given" : reason}`);
     } else if (details.type !== "suite") {

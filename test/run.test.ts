@@ -22,7 +22,7 @@ describe("The tiers of tests", () => {
   });
 
   test("keep tests that start programs through a helper out of the quick tier", () => {
-    assert.equal(tierOf("test/e2e/kill.test.ts"), "gate");
+    assert.equal(tierOf("test/e2e/access.test.ts"), "gate");
     assert.equal(tierOf("test/client/page.test.ts"), "full");
     assert.equal(tierOf("test/raft/quorum.test.ts"), "quick");
     assert.equal(tierOf("test/cluster.test.ts"), "quick");
@@ -53,7 +53,7 @@ describe("The tiers of tests", () => {
     assert.deepEqual(groups.flat().sort(), all);
     const isAlone = (name: string) =>
       groups.some((group) => group.join() === `test/${name}.test.ts`);
-    const needy = ["server/engine", "server/jobs", "server/events", "sim/node/joining"];
+    const needy = ["server/engine", "server/jobs", "server/events", "sim/node/stopping"];
     assert.deepEqual([...needy, "raft/quorum"].filter(isAlone), needy);
   });
 

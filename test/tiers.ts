@@ -12,7 +12,14 @@ export const tiers = ["quick", "gate", "full"] as const;
 export type Tier = (typeof tiers)[number];
 
 /** Tests that need no other program, but too much time for `npm test`. */
-const slow = ["sim/*/*", "fuzz/*", "storage/corruption", "client/combining/burst"];
+const slow = [
+  "sim/*/*",
+  "fuzz/*",
+  "client/combining/*",
+  "server/{terraform,watch-random}",
+  "storage/{corruption,expiry-clock,kv-determinism,reclaimer,store-damage,workload}",
+  "transport/grpc-transport",
+];
 
 /** Simulations with too many seeds for the gate. */
 const sweeps = ["sim/node/node-sim", "sim/node/watched-moves"];

@@ -9,7 +9,7 @@ import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
 import { busiestLeader, clusterSeenBy } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
-import { isFullRun, limits } from "../support/limits.ts";
+import { isFullRun, limits, notInGate } from "../support/limits.ts";
 
 const reason = await whyNoProgram("chromium");
 if (reason !== null) {
@@ -59,22 +59,26 @@ describe("the dashboard in a browser", { skip: reason ?? false }, () => {
     const { cluster, urls } = await startCluster(context);
     const [url = ""] = urls;
 
-    await context.test("every view is accessible, in light and dark, wide and narrow", async () => {
-      for (const [width, scheme] of [
-        [1300, "light"],
-        [375, "dark"],
-      ] as const) {
-        const { page, complaints } = await open(url, width, scheme);
-        for (const view of views) {
-          await page.goto(`${url}/#/${view}`);
-          await page.locator("main h2").first().waitFor();
-          assert.deepEqual(await violationsOf(page), [], `${view} at ${width} pixels`);
-          assert.equal(await hiddenWidthOf(page), 0, `${view} fits into ${width} pixels`);
+    await context.test(
+      "every view is accessible, in light and dark, wide and narrow",
+      notInGate,
+      async () => {
+        for (const [width, scheme] of [
+          [1300, "light"],
+          [375, "dark"],
+        ] as const) {
+          const { page, complaints } = await open(url, width, scheme);
+          for (const view of views) {
+            await page.goto(`${url}/#/${view}`);
+            await page.locator("main h2").first().waitFor();
+            assert.deepEqual(await violationsOf(page), [], `${view} at ${width} pixels`);
+            assert.equal(await hiddenWidthOf(page), 0, `${view} fits into ${width} pixels`);
+          }
+          assert.deepEqual(complaints, []);
+          await page.context().close();
         }
-        assert.deepEqual(complaints, []);
-        await page.context().close();
-      }
-    });
+      },
+    );
 
     await context.test("the list of keys is not called empty before it is read", async () => {
       const { page } = await open(url);
@@ -157,7 +161,7 @@ describe("the dashboard in a browser", { skip: reason ?? false }, () => {
     );
   });
 
-  test("a cluster of 64 shards and five processes", async (context) => {
+  test("a cluster of 64 shards and five processes", notInGate, async (context) => {
     const { cluster, urls } = await startCluster(context, { nodes: 5, shards: 64 });
     const [url = ""] = urls;
     for (const width of [1300, 375]) {

@@ -9,7 +9,7 @@ import { Client } from "../support/client.ts";
 import { clusterSeenBy, getJson } from "../support/cluster-view.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
-import { limits } from "../support/limits.ts";
+import { limits, notInGate } from "../support/limits.ts";
 import { Writers } from "../support/writers.ts";
 
 const mainFile = fileURLToPath(new URL("../../server/main.ts", import.meta.url));
@@ -93,7 +93,7 @@ async function votersAt(url: string): Promise<ReadonlyMap<string, number>> {
   );
 }
 
-test("three nodes grow to five under load without a failed request", async (context) => {
+test("three nodes grow to five under load without a failed request", notInGate, async (context) => {
   const { cluster, urls } = await startCluster(context, {
     basePort: await freePorts(5),
     peerBasePort: await freePorts(5),

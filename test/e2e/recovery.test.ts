@@ -7,7 +7,7 @@ import { fileURLToPath } from "node:url";
 import { Flotilla } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
-import { limits } from "../support/limits.ts";
+import { limits, notInGate } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
@@ -122,7 +122,7 @@ test("two of three machines are lost, return, and are replaced", async (context)
   await operatorOf(urls[1] ?? "", token).checkKeys();
 });
 
-test("two of five disks are wiped", async (context) => {
+test("two of five disks are wiped", notInGate, async (context) => {
   const { cluster, urls, directory, lines } = await startCluster(context, { nodes: 5 });
   const operator = operatorOf(urls[0] ?? "", "none");
   await Promise.all(keys.map(operator.write));

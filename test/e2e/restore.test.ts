@@ -9,7 +9,7 @@ import { openTarget } from "../../storage/backup/open-target.ts";
 import { readBackup } from "../../storage/backup/read.ts";
 import { RecordWriter } from "../../storage/backup/records.ts";
 import { startCluster, type TestCluster } from "../support/cluster.ts";
-import { limits } from "../support/limits.ts";
+import { limits, notInGate } from "../support/limits.ts";
 import { readEvents, type SseEvent } from "../support/sse.ts";
 
 const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
@@ -214,26 +214,30 @@ test("A backup of 3 nodes with 8 shards", async (context) => {
     await assertRestored(site, facts);
   });
 
-  await context.test("restores into 5 nodes with 16 shards, after an interruption", async (own) => {
-    const site = new Site(own, await startCluster(own, { nodes: 5, shards: 16 }));
-    await beginOnly(site, target);
-    const refused = await site.send("PUT", "/v1/kv/early");
-    assert.equal(refused.status, 503);
-    assert.match(await refused.text(), /run `flotilla restore` again/);
-    const status = await site.run("status");
-    assert.deepEqual([status.code, /restore .* is not complete/.test(status.stdout)], [5, true]);
-    assert.match(
-      (await site.run("backup", `${target}-half`, "--timeout=3s")).stderr,
-      /not complete/,
-    );
-    const metrics = async () => (await site.send("GET", "/metrics")).text();
-    assert.match(await metrics(), /^flotilla_restore_incomplete\S* 1$/m);
-    const { stdout } = await site.succeed("restore", target, "--recover-administrator");
-    site.token = old.token;
-    assert.equal((await site.send("GET", "/v1/kv/doc")).status, 401);
-    site.token = stdout.trim();
-    await assertRestored(site, facts);
-  });
+  await context.test(
+    "restores into 5 nodes with 16 shards, after an interruption",
+    notInGate,
+    async (own) => {
+      const site = new Site(own, await startCluster(own, { nodes: 5, shards: 16 }));
+      await beginOnly(site, target);
+      const refused = await site.send("PUT", "/v1/kv/early");
+      assert.equal(refused.status, 503);
+      assert.match(await refused.text(), /run `flotilla restore` again/);
+      const status = await site.run("status");
+      assert.deepEqual([status.code, /restore .* is not complete/.test(status.stdout)], [5, true]);
+      assert.match(
+        (await site.run("backup", `${target}-half`, "--timeout=3s")).stderr,
+        /not complete/,
+      );
+      const metrics = async () => (await site.send("GET", "/metrics")).text();
+      assert.match(await metrics(), /^flotilla_restore_incomplete\S* 1$/m);
+      const { stdout } = await site.succeed("restore", target, "--recover-administrator");
+      site.token = old.token;
+      assert.equal((await site.send("GET", "/v1/kv/doc")).status, 401);
+      site.token = stdout.trim();
+      await assertRestored(site, facts);
+    },
+  );
 });
 
 /** Sends the first request of a restore, like a command that is killed after it. */

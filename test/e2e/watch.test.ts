@@ -5,7 +5,7 @@ import { EventSource } from "eventsource";
 import { checkWatchStreams } from "../checkers/watch-streams.ts";
 import { startCluster, type TestCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
-import { limits } from "../support/limits.ts";
+import { limits, notInGate } from "../support/limits.ts";
 import { random } from "../support/seed.ts";
 import { ChangeWriters, ResumingWatcher } from "../support/watchers.ts";
 
@@ -121,29 +121,33 @@ async function eventSourceResumes(context: TestContext, { cluster, urls }: TestC
   }
 }
 
-test("a node reports changes of shards without a local replica, whichever of their members dies", async (context) => {
-  const { cluster } = await startCluster(context, { nodes: 5, replicationFactor: 3 });
-  let down = "";
-  const alive = (): readonly string[] =>
-    cluster.nodes.filter(({ id }) => id !== down).map(({ url }) => url);
-  const watchers = cluster.nodes
-    .filter(({ id }) => id !== "n5")
-    .map(({ url }) => new ResumingWatcher("", () => [url]));
-  await Promise.all(watchers.map((watcher) => watcher.begun));
-  const writers = new ChangeWriters(2, keys, alive);
-  await acknowledged(writers, 40);
-  down = "n5";
-  await cluster.kill("n5");
-  await acknowledged(writers, writers.acknowledged.length + 40);
-  await writers.stop();
-  await settled(watchers, writers);
-  await Promise.all(watchers.map((watcher) => watcher.stop()));
-  context.diagnostic(`${writers.acknowledged.length} changes acknowledged`);
-  assert.deepEqual(checkWatchStreams(watchers, writers.acknowledged), []);
-  for (const watcher of watchers) {
-    assert.deepEqual([watcher.connections, watcher.resets], [1, 0]);
-  }
-});
+test(
+  "a node reports changes of shards without a local replica, whichever of their members dies",
+  notInGate,
+  async (context) => {
+    const { cluster } = await startCluster(context, { nodes: 5, replicationFactor: 3 });
+    let down = "";
+    const alive = (): readonly string[] =>
+      cluster.nodes.filter(({ id }) => id !== down).map(({ url }) => url);
+    const watchers = cluster.nodes
+      .filter(({ id }) => id !== "n5")
+      .map(({ url }) => new ResumingWatcher("", () => [url]));
+    await Promise.all(watchers.map((watcher) => watcher.begun));
+    const writers = new ChangeWriters(2, keys, alive);
+    await acknowledged(writers, 40);
+    down = "n5";
+    await cluster.kill("n5");
+    await acknowledged(writers, writers.acknowledged.length + 40);
+    await writers.stop();
+    await settled(watchers, writers);
+    await Promise.all(watchers.map((watcher) => watcher.stop()));
+    context.diagnostic(`${writers.acknowledged.length} changes acknowledged`);
+    assert.deepEqual(checkWatchStreams(watchers, writers.acknowledged), []);
+    for (const watcher of watchers) {
+      assert.deepEqual([watcher.connections, watcher.resets], [1, 0]);
+    }
+  },
+);
 
 /** Resolves when the writers have `count` acknowledged writes in total. */
 async function acknowledged(writers: ChangeWriters, count: number): Promise<void> {
