@@ -7,7 +7,10 @@ tls: { extraNames: [store.example.com] }
 token: { adminSecret: administrator }
 backups:
   target: /var/backups/flotilla/scheduled
+  interval: 6h
+  keep: 4
   continuous: true
+  continuousDays: 30
   existingClaim: backups
   environmentSecret: bucket
   keySecret: backup-key

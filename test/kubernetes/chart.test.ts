@@ -86,7 +86,7 @@ test("cert-manager gets an IP address as such", { skip }, async () => {
   assert.match(text, /"dnsNames":\[[^\]]*-peers","a.test"\],"ipAddresses":\["10.0.0.1"\]/);
 });
 
-test("voters and readers accept their variables", { skip }, async () => {
+test("voters and readers get the values as their settings", { skip }, async () => {
   const sets = await render("StatefulSet", allValues);
   assert.equal(sets.length, 2);
   for (const { metadata, spec } of sets) {
@@ -99,9 +99,21 @@ test("voters and readers accept their variables", { skip }, async () => {
         environment[name] = value.replaceAll(/\$\((\w+)\)/g, (_, at) => environment[at] ?? "?");
       }
     }
-    assert.equal(environment["FLOTILLA_BACKUP_CONTINUOUS"], "true");
     const reading = readConfig([], environment, "1.2.3");
     assert.equal(reading.type, "config", JSON.stringify(reading));
+    assert.partialDeepStrictEqual(reading.config, {
+      role: metadata.name.includes("reader") ? "reader" : null,
+      zone: "near",
+      logDiskBytes: 2_000_000_000,
+      backupTarget: "/var/backups/flotilla/scheduled",
+      backupInterval: 6 * 3_600_000,
+      backupKeep: 4,
+      backupKeyFile: "/run/flotilla/backup/backup-key",
+      backupContinuous: true,
+      backupContinuousDays: 30,
+    });
+    assert.equal(environment["FLOTILLA_ETCD_LISTEN"], "default=2379,other=2479");
+    assert.match(environment["FLOTILLA_HTTP_ALLOWED_HOSTS"] ?? "", /,store\.example\.com$/);
   }
 });
 

@@ -133,6 +133,26 @@ describe("with access control", () => {
     }
   });
 
+  test("watches, queues and locks need each of their permissions, and no other", async () => {
+    const routes = [
+      [{ url: "/v1/watch?prefix=app/&timeout=1ms" }, ["watch", "read"]],
+      [{ url: "/v1/watch?key=app/a&prefix=app/b&timeout=1ms" }, ["watch", "read"]],
+      [{ url: "/v1/watch?key=app/a&timeout=1ms" }, ["read"]],
+      [{ method: "POST", url: "/v1/queues/app/jobs" }, ["read", "lock"]],
+      [{ url: "/v1/locks?prefix=app/" }, ["lock"]],
+      [{ url: "/v1/kv?prefix=app/" }, ["read"]],
+    ] as const;
+    for (const [route, needs] of routes) {
+      access.grant("ann", [["app/", ...needs]]);
+      assert.notEqual((await request("ann", route)).statusCode, 403, route.url);
+      for (const missing of needs) {
+        access.grant("ann", [["app/", ...keyPermissions.filter((each) => each !== missing)]]);
+        const { statusCode } = await request("ann", route);
+        assert.equal(statusCode, 403, `${route.url} without ${missing}`);
+      }
+    }
+  });
+
   test("an escaped key is the same key", async () => {
     access.grant("ann", [["app/", ...keyPermissions]]);
     const urls = ["/v1/kv/%73ecret", "/v1/kv/app%2F..%2Fsecret", "/v1/kv?key64=c2VjcmV0"];

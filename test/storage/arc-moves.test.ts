@@ -168,14 +168,26 @@ for (const when of ["before", "during"]) {
 test("a release waits for key locks, refuses new ones, and lets the transaction end", async () => {
   const shards = await MovingShards.create();
   const { donor, taker } = shards;
-  const prepare = (id: string, name: string): Command => ({
+  const prepare = (id: string, ...names: string[]): Command => ({
     type: "txn_prepare",
     attempt: { id, stamp: Revision(0), home: ShardId(9) },
-    part: { type: "transaction", compares: [], success: [make.put(name, id)], failure: [] },
+    part: {
+      type: "transaction",
+      compares: [],
+      success: names.map((name) => make.put(name, id)),
+      failure: [],
+    },
     waits: true,
     patienceMs: 1000,
   });
-  donor.run(prepare("open", key));
+  // One moving key among its locks is enough.
+  donor.run(
+    prepare(
+      "open",
+      nameThat(false, (at) => `other${at}`),
+      key,
+    ),
+  );
   let releases = 0;
   shards.before = ({ type }) => {
     if (type === "arcs_release" && ++releases === 3) {

@@ -190,6 +190,23 @@ describe("time to live of locks", () => {
     assert.deepEqual(owners(harness, "l"), [null]);
   });
 
+  it("is that of the latest renewal, whether that is longer or shorter", async () => {
+    const renewals = [
+      (token: Revision, ttlMs: number) => keepAlive("l", "a", token, ttlMs),
+      (token: Revision, ttlMs: number) => make.acquire("l", "a", { ttlMs, token }),
+    ];
+    for (const renew of renewals) {
+      for (const ttlMs of [2000, 20_000]) {
+        const harness = await ShardHarness.create();
+        harness.run(renew(tokenOf(harness.run(make.acquire("l", "a", { ttlMs: 5000 }))), ttlMs));
+        harness.lead(ttlMs - 100);
+        assert.deepEqual(owners(harness, "l"), ["a"]);
+        harness.lead(ttlMs);
+        assert.deepEqual(owners(harness, "l"), [null]);
+      }
+    }
+  });
+
   it("removes a waiting client that does not repeat its request, and starts for a new holder when it gets the lock", async () => {
     const harness = await ShardHarness.create();
     const token = tokenOf(harness.run(make.acquire("l", "a", { ttlMs: 60_000 })));

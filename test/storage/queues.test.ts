@@ -125,6 +125,21 @@ describe("A queue", () => {
     assert.deepEqual(await free(harness), ["q/1"]);
   });
 
+  it("gets a key back with its value, its type and its time to live or TTL group", async () => {
+    const group = bytes("g");
+    for (const ttlMs of [5000, { group }]) {
+      const harness = await ShardHarness.create();
+      harness.run({ type: "group_keep", group, ttlMs: 5000 }, make.put("q/1", "job", { ttlMs }));
+      const token = tokenOf(harness.run(take("q/1")));
+      harness.run({ type: "lock_release", lock: bytes("q/1"), owner: "worker", token });
+      harness.lead(4900);
+      const record = harness.machine.get(bytes("q/1"));
+      assert.deepEqual([String(record?.value), record?.contentType], ["job", "text/plain"]);
+      harness.lead(6000);
+      assert.deepEqual(await free(harness), []);
+    }
+  });
+
   it("keeps claims over restarts, and includes them in snapshots", async () => {
     const harness = await withKeys("q/1");
     harness.run(take("q/1", 5000));

@@ -120,6 +120,20 @@ describe("The state machine of a namespace", () => {
     assert.deepEqual([harness.read(), harness.machine.ownRevision], [["c=v"], 4]);
   });
 
+  it("keeps the value or the lease of a key if a put leaves it out", async () => {
+    const harness = await NamespaceHarness.create();
+    harness.send(grant(1n, 3));
+    harness.run(put("a", "old", 1n), put("b", "old", 1n), put("c", "old", 1n));
+    harness.run(
+      { ...put("a", "new"), lease: null },
+      { ...put("b"), value: null },
+      { ...put("c"), value: null, lease: null },
+    );
+    assert.deepEqual(harness.read(), ["a=new", "b=old", "c=old"]);
+    harness.lead(3500);
+    assert.deepEqual(harness.read(), ["b=old"]);
+  });
+
   it("refuses a command that touches too many keys, and changes nothing", async () => {
     const harness = await NamespaceHarness.create();
     harness.send(grant(1n, 60));
