@@ -48,6 +48,8 @@ export class SmallDisks {
     for (let step = ballastStep; step.length > 0;) {
       try {
         appendFileSync(ballast, step);
+        // The node may have freed space meanwhile, which small steps would take minutes to fill.
+        step = ballastStep;
       } catch {
         step = step.subarray(0, Math.floor(step.length / 2));
       }
