@@ -7,7 +7,11 @@ import type { Entry, Key, Value } from "./values.ts";
  * TTL group.
  */
 export type Ttl =
-  Duration | `new:${Extract<Duration, string>}` | `group:${string}` | "keep" | "none";
+  | Duration
+  | `new:${Extract<Duration, string>}`
+  | `group:${string}`
+  | "keep"
+  | "none";
 
 /** The name and token of a lock. Every `Lock` of this client can be used as a fence. */
 export interface Fence {
@@ -85,7 +89,11 @@ export interface AppendOperation {
 
 /** One operation of a batch or a transaction. */
 export type Operation =
-  GetOperation | PutOperation | DeleteOperation | IncrementOperation | AppendOperation;
+  | GetOperation
+  | PutOperation
+  | DeleteOperation
+  | IncrementOperation
+  | AppendOperation;
 
 /** The result of one operation. */
 export type ResultOf<Of extends Operation> = Of extends GetOperation

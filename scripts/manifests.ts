@@ -2,7 +2,7 @@
 import { execFileSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { format, resolveConfig } from "prettier";
+import { formatted } from "./lib/formatted.ts";
 import { runProgram } from "./lib/program.ts";
 
 const deploy = join(import.meta.dirname, "../deploy");
@@ -72,8 +72,7 @@ export async function plainManifests(helm: string): Promise<ReadonlyMap<string, 
     const note = "scripts/manifests.ts generates this file from deploy/helm/flotilla.";
     const comment = `${header}\n\n${note}`.replaceAll(/^/gm, "# ");
     const path = join(deploy, "kubernetes", name);
-    const options = { ...(await resolveConfig(path)), filepath: path };
-    texts.set(path, await format(`${comment}\n${bodies.join("\n---\n")}\n`, options));
+    texts.set(path, await formatted(path, `${comment}\n${bodies.join("\n---\n")}\n`));
   }
   return texts;
 }

@@ -229,7 +229,7 @@ function checkTableWidth(files: readonly SourceFile[]): readonly Finding[] {
       const isWide = text
         .split("\n")
         .map((line) => /^\s*\|/.test(line) && line.length > tableColumnsMax);
-      // Prettier aligns the rows of a table, so report only the first of them.
+      // The formatter aligns the rows of a table, so report only the first of them.
       return isWide.flatMap((wide, index) =>
         wide && isWide[index - 1] !== true ? [{ path, line: index + 1, what }] : [],
       );

@@ -16,7 +16,7 @@ const slow = [
   "sim/*/*",
   "fuzz/*",
   "client/combining/*",
-  "server/{terraform,watch-random}",
+  "server/{kv,large-values,openapi,terraform,watch-http,watch-random}",
   "storage/{corruption,expiry-clock,kv-determinism,reclaimer,store-damage,workload}",
   "transport/grpc-transport",
 ];

@@ -15,7 +15,15 @@ import type * as options from "./options.ts";
 
 /** The required type of a member. The node checks the members that may be `any`. */
 type Kind =
-  "any" | "boolean" | "string" | "function" | "integer" | "list" | "prefixes" | "size" | "digest";
+  | "any"
+  | "boolean"
+  | "string"
+  | "function"
+  | "integer"
+  | "list"
+  | "prefixes"
+  | "size"
+  | "digest";
 type Members<Of = Record<string, unknown>> = { readonly [Name in keyof Of]-?: Kind };
 
 const kinds: Readonly<Record<Kind, readonly [text: string, test: (value: unknown) => boolean]>> = {

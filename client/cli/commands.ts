@@ -9,7 +9,12 @@ export interface CommandDescription {
   readonly usage: string;
   readonly summary: string;
   readonly group:
-    "Keys" | "Coordination" | "Cluster" | "Changes of the cluster" | "Users" | "This machine";
+    | "Keys"
+    | "Coordination"
+    | "Cluster"
+    | "Changes of the cluster"
+    | "Users"
+    | "This machine";
   /** Flags of this command with their descriptions, without the common flags. */
   readonly options?: Readonly<Record<string, string>>;
   /** The values that `-o` may have, if the command does not have all formats. */

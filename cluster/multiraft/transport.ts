@@ -341,7 +341,13 @@ export interface ForwardResponse {
    *   request id is safe.
    */
   readonly status:
-    "ok" | "not_leader" | "overloaded" | "wrong_epoch" | "not_ready" | "unknown" | "forbidden";
+    | "ok"
+    | "not_leader"
+    | "overloaded"
+    | "wrong_epoch"
+    | "not_ready"
+    | "unknown"
+    | "forbidden";
   readonly payload: Uint8Array;
   /** Leader of the shard, as far as the answering node knows. Null if it knows none. */
   readonly leader: NodeId | null;

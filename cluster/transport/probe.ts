@@ -16,7 +16,13 @@ import { greeting } from "./proof.ts";
  * - `silent`: nothing arrived in time.
  */
 export type ProbeResult =
-  "answered" | "locked" | "refused" | "closed" | "unreachable" | "unresolved" | "silent";
+  | "answered"
+  | "locked"
+  | "refused"
+  | "closed"
+  | "unreachable"
+  | "unresolved"
+  | "silent";
 
 /**
  * Splits `host:port`. IPv6 addresses must be in brackets. Returns null if the address is malformed.

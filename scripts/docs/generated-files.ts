@@ -9,7 +9,7 @@ export const root = new URL("../../", import.meta.url);
 /** Folder of the Grafana dashboards. All files in it are generated. */
 export const dashboardFolder = "deploy/grafana/dashboards/";
 
-// These comments keep Prettier from rewriting the generated text.
+// These comments keep the formatter from rewriting the generated text.
 const unformatted = ["<!-- prettier-ignore-start -->", "<!-- prettier-ignore-end -->"] as const;
 
 /**

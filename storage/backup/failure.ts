@@ -13,7 +13,14 @@ import { getSystemErrorMap } from "node:util";
  * - `unknown`: the target may or may not have stored the manifest.
  */
 export type BackupErrorCode =
-  "missing" | "exists" | "damaged" | "foreign" | "newer" | "key" | "target" | "unknown";
+  | "missing"
+  | "exists"
+  | "damaged"
+  | "foreign"
+  | "newer"
+  | "key"
+  | "target"
+  | "unknown";
 
 /** A failure of a backup's files. The message names the file and the cause. */
 export class BackupError extends Error {

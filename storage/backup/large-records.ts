@@ -23,7 +23,15 @@ export interface ChunkRecord {
 type KeyRecord = MaybeLarge & { readonly type: "key"; readonly key: Uint8Array };
 type OtherRecord = {
   readonly type:
-    "begin" | "access" | "role" | "user" | "group" | "answer" | "segment" | "drop" | "end";
+    | "begin"
+    | "access"
+    | "role"
+    | "user"
+    | "group"
+    | "answer"
+    | "segment"
+    | "drop"
+    | "end";
 };
 type NamespaceRecord = NamespaceHead | NamespaceItem;
 

@@ -21,7 +21,8 @@ export interface NamespaceHead extends NamedSettings {
 
 /** A lease or a live key of the namespace that has begun last. */
 export type NamespaceItem =
-  ({ readonly type: "lease" } & LeaseRecord) | ({ readonly type: "namespace_key" } & KeyValue);
+  | ({ readonly type: "lease" } & LeaseRecord)
+  | ({ readonly type: "namespace_key" } & KeyValue);
 
 /** A clock that shows an earlier time than this one, the start of 2020, has never been set. */
 const earliestMs = Date.UTC(2020, 0);

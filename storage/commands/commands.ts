@@ -73,7 +73,8 @@ export type ResultOf<Type extends Command["type"]> = Result<ResultTypes[Type]>;
 /** The outcome of a command: one of its own results, or one that any command can have. */
 export interface OutcomeOf<C extends Command> extends CommandOutcome {
   readonly result:
-    ResultOf<C["type"]> | Result<RetryRefusal | "restoring" | "key_locked" | "moved">;
+    | ResultOf<C["type"]>
+    | Result<RetryRefusal | "restoring" | "key_locked" | "moved">;
 }
 
 /** One write of a `BatchCommand`. */

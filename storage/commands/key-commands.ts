@@ -57,7 +57,11 @@ export interface LockParty {
  * key joins a TTL group, which must exist, and expires with it.
  */
 export type TtlChange =
-  number | "keep" | null | { readonly initialMs: number } | { readonly group: Uint8Array };
+  | number
+  | "keep"
+  | null
+  | { readonly initialMs: number }
+  | { readonly group: Uint8Array };
 
 /** Returns whether a new time to live is that of a TTL group. */
 export function isGroup(ttl: TtlChange): ttl is { readonly group: Uint8Array } {
@@ -216,7 +220,9 @@ export interface AcknowledgeCommand {
 
 /** The commands on one key. They can share a `BatchCommand`. */
 export type SingleCommand =
-  Exclude<TransactionOperation, { type: "get" }> | TouchCommand | AcknowledgeCommand;
+  | Exclude<TransactionOperation, { type: "get" }>
+  | TouchCommand
+  | AcknowledgeCommand;
 
 /** The commands on keys and their TTL groups. */
 export type KeyCommand = SingleCommand | TransactionCommand | GroupKeepCommand | GroupEndCommand;
@@ -284,7 +290,11 @@ export type KeyRefusal =
 
 /** Types of the results of a write whose fence, condition, TTL group or upload refuses it. */
 export type WriteRefusal =
-  "lock_lost" | "condition_failed" | "no_group" | "group_full" | "upload_lost";
+  | "lock_lost"
+  | "condition_failed"
+  | "no_group"
+  | "group_full"
+  | "upload_lost";
 /** Types of the results of an update that the stored value refuses. */
 export type UpdateRefusal = "not_a_number" | "value_too_large" | "large_value";
 

@@ -81,7 +81,8 @@ export type LargeResultTypes = { [Type in LargeCommand["type"]]: "done" | "uploa
 
 /** Reads the stage of an upload from its home, or a chunk from its shard. */
 export type LargeQuery =
-  (UploadName & { readonly type: "upload" }) | (ChunkName & { readonly type: "chunk" });
+  | (UploadName & { readonly type: "upload" })
+  | (ChunkName & { readonly type: "chunk" });
 
 /** The result of a `LargeQuery`. `bytes` is null if the replica does not have the chunk. */
 export type LargeAnswer =

@@ -105,7 +105,10 @@ export interface TakeCommand {
 
 /** The commands on locks and claims. */
 export type LockCommand =
-  LockAcquireCommand | LockKeepAliveCommand | LockReleaseCommand | TakeCommand;
+  | LockAcquireCommand
+  | LockKeepAliveCommand
+  | LockReleaseCommand
+  | TakeCommand;
 
 /** The types of the results that each of them can have. */
 export interface LockResultTypes {

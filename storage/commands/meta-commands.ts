@@ -28,7 +28,11 @@ import { type BanCommand, recoveryField } from "./recovery.ts";
 
 /** A command for the meta shard. It is an entry in the log of shard 0. */
 export type MetaCommand =
-  MapCommand | BanCommand | AccessCommand | RestoreMarkCommand | BackupCommand;
+  | MapCommand
+  | BanCommand
+  | AccessCommand
+  | RestoreMarkCommand
+  | BackupCommand;
 
 /** A change of the cluster map or of its jobs. The result is a `MetaOutcome`. */
 export type MapCommand =

@@ -128,7 +128,11 @@ export interface ForgetCommand {
 
 /** A step of a transaction over several shards. */
 export type StepCommand =
-  PrepareCommand | DecideCommand | FinishCommand | InquireCommand | ForgetCommand;
+  | PrepareCommand
+  | DecideCommand
+  | FinishCommand
+  | InquireCommand
+  | ForgetCommand;
 
 /** The types of the results that each step can have. */
 export interface StepResultTypes {

@@ -59,7 +59,10 @@ export interface TimePassedCommand {
 
 /** The commands that let time pass. The result of each is `done`. */
 export type TimeCommand =
-  ExpireCommand | TtlCheckpointCommand | ExpiryClockCommand | TimePassedCommand;
+  | ExpireCommand
+  | TtlCheckpointCommand
+  | ExpiryClockCommand
+  | TimePassedCommand;
 
 /** The binary form of the name of a deadline. */
 export const deadlineFields: field.Fields<Omit<ExpireCommand, "type">> = {

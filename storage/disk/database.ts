@@ -22,7 +22,8 @@ export interface Database {
   iterate(range: KeyRange, options?: IterateOptions): DatabaseIterator;
   /** Prepares calls of `getSync`. Absent if reads never wait for a disk. */
   readonly readAhead?:
-    (Pick<ReadAhead, "isCold" | "load"> & Partial<Pick<ReadAhead, "blocked">>) | undefined;
+    | (Pick<ReadAhead, "isCold" | "load"> & Partial<Pick<ReadAhead, "blocked">>)
+    | undefined;
   batch(): DatabaseBatch;
   /** Size from which writers should list a `RecordPart`. Absent if the database ignores parts. */
   readonly partBytesMin?: number | undefined;

@@ -89,7 +89,10 @@ test("a client that was generated from /openapi.json puts, gets, lists and locks
     const options = "--noEmit --strict --skipLibCheck --allowImportingTsExtensions --target es2024";
     const modes = "--module nodenext --types node";
     const args = [...`${options} ${modes}`.split(" "), "program.ts"];
-    await runWell(join(modules, ".bin/tsc"), args, { cwd: directory, timeoutMs: limits.jobMs });
+    await runWell(join(modules, "typescript/bin/tsc"), args, {
+      cwd: directory,
+      timeoutMs: limits.jobMs,
+    });
     const printed = await runWell(process.execPath, ["program.ts", url], {
       cwd: directory,
       timeoutMs: limits.jobMs,

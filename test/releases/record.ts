@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { format, resolveConfig } from "prettier";
+import { formatted } from "../../scripts/lib/formatted.ts";
 import { recordBackup } from "./backup.ts";
 import { Checkout } from "./checkout.ts";
 import { contents, users, writerTo, type Probe } from "./contents.ts";
@@ -79,8 +79,7 @@ const folder = await mkdtemp(join(tmpdir(), "flotilla-release-"));
 const stem = join(import.meta.dirname, "recorded", name);
 
 async function writeJson(filepath: string, value: object): Promise<void> {
-  const options = { ...(await resolveConfig(filepath)), filepath };
-  await writeFile(filepath, await format(JSON.stringify(value), options));
+  await writeFile(filepath, await formatted(filepath, JSON.stringify(value)));
 }
 
 try {

@@ -114,7 +114,8 @@ async function findByTest(copy: string, test: NamedTest): Promise<string | null>
 }
 
 type TestOutcome =
-  { readonly type: "passed" | "did not run" } | { readonly type: "failed"; readonly why: string };
+  | { readonly type: "passed" | "did not run" }
+  | { readonly type: "failed"; readonly why: string };
 
 /** Runs one test with the sources in `folder`. A file that cannot be loaded fails no test. */
 async function outcomeOf(folder: string, { file, name }: NamedTest): Promise<TestOutcome> {

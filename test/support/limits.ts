@@ -17,5 +17,5 @@ export const isFullRun = process.env["FLOTILLA_TEST_RUN"] === "full";
 /** The reason of a skip that the runner allows: the test is one of the full run. */
 export const leftToFullRun = "the full run has this test";
 
-/** Options of a test that the gate leaves out, because its file has a cheaper one for the feature. */
+/** Options of a test that the gate leaves out, because its file has a cheaper one. */
 export const notInGate = { skip: process.env["FLOTILLA_TEST_RUN"] === "gate" && leftToFullRun };

@@ -6,7 +6,14 @@ import { lookForJobs, workOnQueue } from "./queue-work.ts";
 
 /** Kind of work that a client does. */
 export type WorkKind =
-  "register" | "counter" | "text" | "pair" | "lock" | "ttl" | "retry" | "queue";
+  | "register"
+  | "counter"
+  | "text"
+  | "pair"
+  | "lock"
+  | "ttl"
+  | "retry"
+  | "queue";
 
 /** Settings for the work of all clients. */
 export interface ClientScenario {

@@ -169,7 +169,8 @@ export type KeySelector =
  * of them; see `combine` in server/data/watch/filter.ts.
  */
 export type WatchFilter =
-  KeySelector | { readonly type: "any_of"; readonly selectors: readonly KeySelector[] };
+  | KeySelector
+  | { readonly type: "any_of"; readonly selectors: readonly KeySelector[] };
 
 /** Selects the keys of a watch, and the position at which it starts. */
 export interface WatchRequest {

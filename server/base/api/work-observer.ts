@@ -5,7 +5,12 @@ import type { NodeId, ShardId } from "../../../cluster/types.ts";
  * fence or a limit of a value has kept it from running. `aborted`: it has failed with an error.
  */
 export type TransactionOutcome =
-  "committed" | "read" | "refused" | "replayed" | "aborted" | "unknown";
+  | "committed"
+  | "read"
+  | "refused"
+  | "replayed"
+  | "aborted"
+  | "unknown";
 
 /**
  * Work for large values. `uploaded` and `downloaded` count bytes, `collected` counts uploads, and

@@ -33,7 +33,7 @@ export type BackupRequest = { readonly id: string } & (
       /** The namespaces of the whole cluster, as the coordinator knows them. */
       readonly namespaces: readonly IncludedNamespace[];
     }
-    /** Let the writes continue, and confirm that the frozen states were current until now. */
+  /** Let the writes continue, and confirm that the frozen states were current until now. */
   | { readonly type: "confirm" }
   /** Send the decisions in the frozen state of this home shard. */
   | { readonly type: "decisions"; readonly shard: ShardId }

@@ -13,7 +13,8 @@ export interface ScanRequest extends ScanRange {
 
 /** One result of a scan: a key, or the common prefix of several keys. */
 export type Listed =
-  ({ readonly type: "item" } & ScanItem) | { readonly type: "prefix"; readonly prefix: Uint8Array };
+  | ({ readonly type: "item" } & ScanItem)
+  | { readonly type: "prefix"; readonly prefix: Uint8Array };
 
 /** Size of the results that a scan lists before it lets other requests continue. */
 const bytesPerStep = 256 * 1024;

@@ -16,7 +16,8 @@ export type Offer = {
   /** Whether the follower is catching up. */
   readonly isLate: boolean;
 } & (
-  { readonly revisions: Revisions } | { readonly span: RevisionPart; readonly revision: number }
+  | { readonly revisions: Revisions }
+  | { readonly span: RevisionPart; readonly revision: number }
 );
 
 /** A watch, as the feed sees it. */

@@ -254,7 +254,13 @@ function drawJobFaults(seed: number): Pick<Scenario["weights"], JobFault> {
 }
 
 type LaterFault =
-  JobFault | IdentityFault | "strand" | "upgrade" | "downgrade" | "stallLeader" | "stopTogether";
+  | JobFault
+  | IdentityFault
+  | "strand"
+  | "upgrade"
+  | "downgrade"
+  | "stallLeader"
+  | "stopTogether";
 
 function drawFaults(random: Prng, nodes: number): Omit<Scenario["weights"], LaterFault> {
   const draw = (share: number): number => (random.chance(share) ? random.between(1, 6) : 0);

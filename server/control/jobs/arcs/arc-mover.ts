@@ -52,7 +52,8 @@ export interface ArcMoveControl {
 
 /** After `cancelled` and `refused`, both shards are as before. Another attempt needs a new id. */
 export type ArcMoveEnd =
-  { readonly type: "done" | "cancelled" } | { readonly type: "refused"; readonly reason: string };
+  | { readonly type: "done" | "cancelled" }
+  | { readonly type: "refused"; readonly reason: string };
 
 /** The last rows of a move, which the release has returned. */
 interface LastRows {

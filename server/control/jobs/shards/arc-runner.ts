@@ -32,7 +32,9 @@ export interface AttemptProgress {
 export interface AttemptStatus {
   readonly progress: AttemptProgress | null;
   readonly outcome:
-    { readonly type: "done" } | { readonly type: "failed"; readonly reason: string | null } | null;
+    | { readonly type: "done" }
+    | { readonly type: "failed"; readonly reason: string | null }
+    | null;
 }
 
 interface Run {
