@@ -3,6 +3,7 @@ import { describe, test } from "node:test";
 import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
 import { metaShard, ShardId } from "../../cluster/types.ts";
 import { AccessControl, hashOf, newToken } from "../../server/base/access/access-control.ts";
+import { TokenWait } from "../../server/base/access/token-wait.ts";
 import { anyone, nodeItself, type Principal } from "../../server/base/api/principal.ts";
 import { ClientRights } from "../../server/routing/client-rights.ts";
 import { encodeForwardedQuery } from "../../server/routing/forwarded-query.ts";
@@ -175,6 +176,39 @@ test("a client keeps its principal until something changes", async () => {
   await must(access, nodeItself, user("eve", "admin"), tokenFor("eve").change, user("bob"));
   assert.deepEqual(access.renewed(before)?.rights.read, []);
   assert.equal(access.principalOf(bob.token)?.epoch, access.state.epoch);
+});
+
+test("a client with a certificate has the present rights of its user", async () => {
+  const { access } = new Cluster().node({ token: firstToken });
+  await must(access, nodeItself, user("bob", "admin"));
+  const bob = access.certified("bob") ?? assert.fail();
+  await must(access, nodeItself, user("bob"));
+  assert.deepEqual(access.renewed(bob)?.rights.read, []);
+  await must(access, nodeItself, { type: "delete_user", name: "bob" });
+  assert.equal(access.renewed(bob), null);
+});
+
+test("a change has an unknown outcome if its own node has not received it", async () => {
+  const { access, cut } = new Cluster().node({});
+  cut();
+  await assert.rejects(access.change(anyone, user("bob")), { code: "outcome_unknown" });
+});
+
+test("an unknown token does not rely on a question that began before it arrived", async () => {
+  const answer = Promise.withResolvers<boolean>();
+  let questions = 0;
+  const wait = new TokenWait({
+    catchUp: () => {
+      questions += 1;
+      return answer.promise;
+    },
+  });
+  const early = [wait.next(), wait.next()];
+  await new Promise(setImmediate);
+  const late = wait.next();
+  answer.resolve(true);
+  await Promise.all([...early, late]);
+  assert.equal(questions, 2);
 });
 
 describe("a node that executes a forwarded request", () => {

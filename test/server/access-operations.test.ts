@@ -111,6 +111,7 @@ describe("with access control", () => {
       { url: "/v1/kv?prefix=app" },
       { url: "/v1/kv?start=app/a" },
       { url: "/v1/kv?start=app/a&end=b" },
+      { url: "/v1/kv?start=a&end=app/b" },
       { url: "/v1/kv?prefix=app&keys_only=1" },
       { url: "/v1/locks" },
       { url: "/v1/locks?prefix=app" },
@@ -133,7 +134,8 @@ describe("with access control", () => {
     }
   });
 
-  test("watches, queues and locks need each of their permissions, and no other", async () => {
+  test("watches, queues, locks and TTL groups need each of their permissions, and no other", async () => {
+    const lock = { owner: "ann", ttl: "1m" };
     const routes = [
       [{ url: "/v1/watch?prefix=app/&timeout=1ms" }, ["watch", "read"]],
       [{ url: "/v1/watch?key=app/a&prefix=app/b&timeout=1ms" }, ["watch", "read"]],
@@ -141,6 +143,13 @@ describe("with access control", () => {
       [{ method: "POST", url: "/v1/queues/app/jobs" }, ["read", "lock"]],
       [{ url: "/v1/locks?prefix=app/" }, ["lock"]],
       [{ url: "/v1/kv?prefix=app/" }, ["read"]],
+      [{ url: "/v1/locks/app/l" }, ["lock"]],
+      [{ method: "POST", url: "/v1/locks/app/l", payload: lock }, ["lock"]],
+      [{ method: "PUT", url: "/v1/locks/app/l", payload: { ...lock, token: "1" } }, ["lock"]],
+      [{ method: "DELETE", url: "/v1/locks/app/l?owner=ann" }, ["lock"]],
+      [{ method: "PUT", url: "/v1/ttl-groups/app/g?ttl=1m" }, ["write"]],
+      [{ method: "DELETE", url: "/v1/ttl-groups/app/g" }, ["write"]],
+      [{ method: "POST", url: "/v1/kv/app/a?op=touch&ttl=1m" }, ["write"]],
     ] as const;
     for (const [route, needs] of routes) {
       access.grant("ann", [["app/", ...needs]]);
@@ -151,6 +160,45 @@ describe("with access control", () => {
         assert.equal(statusCode, 403, `${route.url} without ${missing}`);
       }
     }
+  });
+
+  test("the name of a TTL group needs write, and that of a fence read, write or lock", async () => {
+    const put = { method: "PUT", url: "/v1/kv/{a}own", payload: "x" } as const;
+    for (const [route, enough] of [
+      [{ ...put, url: `${put.url}?ttl=group:{a}other` }, ["write"]],
+      [{ ...put, headers: { "flotilla-fence": "{a}other=1" } }, ["read", "write", "lock"]],
+    ] as const) {
+      const allowing: Permission[] = [];
+      for (const permission of keyPermissions) {
+        access.grant("ann", [
+          ["{a}own", "write"],
+          ["{a}other", permission],
+        ]);
+        if ((await request("ann", route)).statusCode !== 403) {
+          allowing.push(permission);
+        }
+      }
+      assert.deepEqual(allowing, enough);
+    }
+  });
+
+  test("a user has the grants of all its roles, and is shown them", async () => {
+    access.grant("ann", [["a/", "read"]]);
+    access.grant("bob", [["b/", "write"]]);
+    access.change({ type: "put_user", name: "ann", roles: ["ann", "bob"] });
+    assert.deepEqual((await request("ann", { url: "/v1/access" })).json()["grants"], [
+      { prefix: "a/", permissions: ["read"] },
+      { prefix: "b/", permissions: ["write"] },
+    ]);
+  });
+
+  test("a token with a ttl is stored with its end, and a refused deletion is an error", async () => {
+    access.change({ type: "put_user", name: "eve", roles: [] });
+    const created = await post("root", "/v1/users/eve/tokens", { ttl: "1h" });
+    const { token, expires_at } = created.json<{ token: string; expires_at: string }>();
+    assert.equal(access.control.principalOf(token)?.token?.expiresAtMs, Date.parse(expires_at));
+    const last = await request("root", { method: "DELETE", url: "/v1/users/root" });
+    assert.equal(last.json()["code"], "cluster_refuses");
   });
 
   test("an escaped key is the same key", async () => {

@@ -69,7 +69,7 @@ describe("a request that waits for a lock", () => {
    * Sends a request over a real connection. The returned function closes the connection, and waits
    * until the server has noticed.
    */
-  const acquireAndVanish = (owner: string, query = "?wait=60s") => {
+  const acquireAndVanish = (owner: string, query = "?wait=60s", ttl = "60s") => {
     const connection = new AbortController();
     const closed = new Promise<void>((resolve) => {
       server.app.fastify.server.once("request", (_request, response) =>
@@ -79,7 +79,7 @@ describe("a request that waits for a lock", () => {
     const answer = fetch(`${url}/v1/locks/l${query}`, {
       method: "POST",
       headers: { "content-type": "application/json", "x-request-id": `by-${owner}` },
-      body: JSON.stringify({ owner, ttl: "60s" }),
+      body: JSON.stringify({ owner, ttl }),
       signal: connection.signal,
     }).catch(() => null);
     return async (): Promise<void> => {
@@ -145,6 +145,38 @@ describe("a request that waits for a lock", () => {
     await release("holder");
     assert.equal((await acquire("w")).statusCode, 200);
   });
+
+  test("renews a place that stays, and leaves it when its client vanishes", wakes, async () => {
+    await acquire("holder");
+    const gate = new Gate("by-w", "lock_keep_alive");
+    server.service.intercept = gate.intercept;
+    const vanish = acquireAndVanish("w", "?wait=60s&stay=true", "30ms");
+    await until(() => gate.isReached);
+    await vanish();
+    gate.open();
+    await until(() => server.keyspace.callLimits.load.watchers === 0);
+    assert.deepEqual(await owners(), ["holder"]);
+  });
+
+  test(
+    "has its place for the whole wait, but only 5 seconds to claim the lock",
+    wakes,
+    async () => {
+      await acquire("holder", "", "1h");
+      const gate = new Gate("by-w", "lock_keep_alive");
+      server.service.intercept = gate.intercept;
+      const answer = acquire("w", "?wait=60s", "20s");
+      await isQueued("w");
+      server.service.advance(60_000);
+      const waiting = await owners();
+      await release("holder");
+      server.service.advance(5000);
+      const later = await owners();
+      gate.open();
+      assert.deepEqual([waiting, later], [["holder", "w"], [null]]);
+      assert.equal((await answer).statusCode, 423);
+    },
+  );
 
   test("does not keep a lock that it gets at the moment at which it ends", async () => {
     await acquire("holder");

@@ -80,6 +80,16 @@ describe("Queues over HTTP", () => {
     assert.equal((await take()).json<Job>().key, key);
   });
 
+  test("a claim lasts a minute by default, and without a token only its owner finishes it", async () => {
+    await put("{q}/1");
+    await take("owner=w1");
+    server.service.advance(59_000);
+    const finishAs = (owner: string) =>
+      server.request({ method: "DELETE", url: `/v1/queues/%7Bq%7D/1?owner=${owner}` });
+    assert.equal((await finishAs("w2")).statusCode, 412);
+    assert.equal((await finishAs("w1")).json()["deleted"], true);
+  });
+
   test("finishing with an Idempotency-Key can be repeated", async () => {
     await put("{q}/1");
     const job = (await take()).json<Job>();

@@ -1,24 +1,37 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ShardId } from "../../cluster/types.ts";
+import { Revision, ShardId } from "../../cluster/types.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";
-import type { RequestContext } from "../../server/base/api/service.ts";
-import { TakeRequests } from "../../server/data/queues/take-requests.ts";
+import { anyone } from "../../server/base/api/principal.ts";
+import type { RequestContext, TakeRequest } from "../../server/base/api/service.ts";
+import { TakeRequests, type TakeRequestsOptions } from "../../server/data/queues/take-requests.ts";
+import type { CommandResult } from "../../storage/commands/commands.ts";
 
-test("a waiting take reports a claim with an unknown outcome, instead of an empty queue", async () => {
+type Router = TakeRequestsOptions["node"]["router"];
+
+const key = Buffer.from("q/1");
+const token = Revision(7);
+const record = { value: Buffer.from("job") };
+const taken = { type: "taken", token, ttlMs: 1000, record } as unknown as CommandResult;
+
+/** Returns the answer of a router, with only the value that a take reads. */
+function served(value: object): Promise<never> {
+  return Promise.resolve({ value } as never);
+}
+
+/** Returns a function that takes a key. `changes` replace parts of a router that always has one. */
+function taker(changes: Partial<Router>) {
   let nowMs = 0;
-  const choices = [null, Buffer.from("q/1")];
+  const router: Router = {
+    lastMove: 0,
+    shardsOf: () => [ShardId(1)],
+    query: () => assert.fail("nothing is read"),
+    chooseKey: () => Promise.resolve(key),
+    execute: () => served({ result: taken }),
+    ...changes,
+  };
   const takes = new TakeRequests({
-    node: {
-      router: {
-        lastMove: 0,
-        shardsOf: () => [ShardId(1)],
-        query: () => assert.fail("nothing is read"),
-        chooseKey: () => Promise.resolve(choices.shift() ?? null),
-        execute: () => Promise.reject(new ServiceError("outcome_unknown", "no answer")),
-      },
-      watches: { watch: async function* () {} },
-    },
+    node: { router, watches: { watch: async function* () {} } },
     clock: () => (nowMs += 1),
     timers: {
       after: (_ms, run) => {
@@ -32,12 +45,70 @@ test("a waiting take reports a claim with an unknown outcome, instead of an empt
     prefix: Buffer.from("q/"),
     owner: "worker",
     ttlMs: 1000,
-    waitMs: 20,
+    waitMs: 0,
     gone: never,
     closing: never,
     beforeWait: () => {},
   };
-  await assert.rejects(takes.take(request, { deadlineMs: 5000 } as RequestContext), {
-    code: "outcome_unknown",
+  const context = { deadlineMs: 5000, principal: anyone } as RequestContext;
+  return (more: Partial<TakeRequest> = {}) => takes.take({ ...request, ...more }, context);
+}
+
+test("a waiting take reports a claim with an unknown outcome, instead of an empty queue", async () => {
+  const choices = [null, key];
+  const take = taker({
+    chooseKey: () => Promise.resolve(choices.shift() ?? null),
+    execute: () => Promise.reject(new ServiceError("outcome_unknown", "no answer")),
   });
+  await assert.rejects(take({ waitMs: 20 }), { code: "outcome_unknown" });
+});
+
+test("a wait ends with an error only if its last search has failed", async () => {
+  const failingUntil = (last: number) => {
+    let searches = 0;
+    const chooseKey = () =>
+      ++searches > 1 && searches <= last
+        ? Promise.reject(new ServiceError("no_leader", "for a test"))
+        : Promise.resolve(null);
+    return taker({ chooseKey })({ waitMs: 20 });
+  };
+  await assert.rejects(failingUntil(Infinity), { code: "no_leader" });
+  assert.equal(await failingUntil(2), null);
+});
+
+test("a take tries again if it has missed a key, and reads a record that its claim lacks", async () => {
+  const results = [{ type: "take_missed" }, { ...taken, record: null }];
+  const take = taker({
+    execute: () => served({ result: results.shift() }),
+    query: () => served({ type: "get", record }),
+  });
+  assert.deepEqual(await take(), { key, record, token, ttlMs: 1000 });
+});
+
+test("the node gives a key back if its client has left during the claim", async () => {
+  const client = new AbortController();
+  const sent: unknown[] = [];
+  const take = taker({
+    execute: (_key, command, { principal }) => {
+      sent.push([principal.kind, command]);
+      client.abort();
+      return served({ result: taken });
+    },
+  });
+  assert.equal(await take({ gone: client.signal }), null);
+  assert.deepEqual(sent[1], ["node", { type: "lock_release", lock: key, owner: "worker", token }]);
+});
+
+test("takes begin at each shard in turn, so that no shard's keys starve", async () => {
+  const asked = new Set<ShardId>();
+  const take = taker({
+    shardsOf: () => [ShardId(1), ShardId(2)],
+    chooseKey: (shard) => {
+      asked.add(shard);
+      return Promise.resolve(key);
+    },
+  });
+  await take();
+  await take();
+  assert.equal(asked.size, 2);
 });

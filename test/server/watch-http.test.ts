@@ -103,7 +103,7 @@ describe("watching over HTTP", () => {
     await put("other", "x");
     const { revision } = (await put("w/a", "line 1\nline 2")).json<{ revision: string }>();
     await put("w/a", Buffer.from([0xff]));
-    await server.request({ method: "DELETE", url: "/v1/kv/w/a" });
+    const deleted = await server.request({ method: "DELETE", url: "/v1/kv/w/a" });
     await put("w/t?ttl=5s", "x");
     server.service.advance(6000);
     const first = await reader.next();
@@ -125,6 +125,8 @@ describe("watching over HTTP", () => {
     assert.equal(second.data["encoding"], "base64");
     const third = await reader.next();
     assert.equal(third.name, "delete");
+    assert.equal(third.data["revision"], deleted.json()["revision"]);
+    assert.partialDeepStrictEqual(third.data["previous"], { value: "/w==", version: "2" });
     assert.equal((await reader.next()).name, "put");
     assert.equal((await reader.next()).name, "expire");
     reader.response.destroy();

@@ -236,6 +236,36 @@ describe("A watch", () => {
     assert.deepEqual(await reader.take(1), ["put a=3"]);
   });
 
+  test("asks every other replica for the history", async (t) => {
+    for (const restarted of [1, 2]) {
+      const all = await nodes(t, { nodes: 3 });
+      all.write(make.put("a", "1"));
+      all.write(make.put("a", "2"));
+      await Promise.all([0, restarted].map((node) => all.node(node).restart()));
+      assert.deepEqual(await new Reader(all.node(0), { after: at(1) }).take(1), ["put a=2"]);
+    }
+  });
+
+  test("does not begin at the old state of a node that is cut off", async (t) => {
+    const all = await nodes(t);
+    all.commit(shard, [make.put("a", "1")]);
+    all.node(0).isIsolated = true;
+    const first = new Reader(all.node(0)).next();
+    await turn();
+    all.applyAll();
+    all.node(0).isIsolated = false;
+    assert.deepEqual(await first, { type: "progress", positions: at(1) });
+  });
+
+  test("loses nothing where one read ends: after many other changes, or within an entry", async (t) => {
+    const all = await nodes(t);
+    all.write(...Array.from({ length: 2100 }, () => make.put("other", "")));
+    all.write(make.put("a1", "1".padEnd(40_000)), make.put("a2", "2"));
+    const reader = new Reader(all.node(0), { after: at(0), filter: under("a") });
+    assert.match((await reader.take(1)).join(), /^put a1=/);
+    assert.deepEqual(await reader.take(1), ["put a2=2"]);
+  });
+
   test("is reset only when no node has the history", async (t) => {
     const all = await nodes(t, { nodes: 3 });
     all.write(make.put("a", "1"));
@@ -344,10 +374,12 @@ describe("A watch", () => {
   test("sends previous records only if they were requested", async (t) => {
     const all = await nodes(t);
     all.write(make.put("a", "1"));
-    all.write(make.put("a", "2"));
+    // A watch gets copies of the small changes of a large entry.
+    all.write(make.put("a", "2"), make.put("b", "x".repeat(100_000)));
     for (const wantPrevious of [true, false]) {
       const item = await new Reader(all.node(0), { after: at(1), wantPrevious }).next();
       assert.ok(item?.type === "change");
+      assert.equal(short(item), "put a=2");
       const value = item.event.previous?.value;
       assert.equal(value && Buffer.from(value).toString(), wantPrevious ? "1" : undefined);
     }

@@ -134,6 +134,13 @@ describe("the rules for changes of users and roles", () => {
     );
   });
 
+  it("never gives the id of a deleted token to another one", () => {
+    const changes = [user("bob"), token("bob", 1)];
+    const [{ id } = assert.fail()] = after(...changes).users.get("bob")?.tokens ?? [];
+    const removal = { type: "delete_token", user: "bob", id } as const;
+    assert.equal(refusalOf(after(...changes, removal, token("bob", 2)), removal), "no_such_token");
+  });
+
   it("adds a token once, even if the change is repeated", () => {
     const first = changeAccess(after(user("bob")), { change: token("bob", 1), by: node, atMs: 0 });
     assert.equal(first.type, "changed");

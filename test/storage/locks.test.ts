@@ -83,6 +83,15 @@ describe("a lock", () => {
     assert.deepEqual(owners(harness, "l"), ["a", "b", "c"]);
   });
 
+  it("has the value of its holder's latest request", async () => {
+    const harness = await ShardHarness.create();
+    const token = tokenOf(harness.run(make.acquire("l", "a", { value: bytes("old") })));
+    harness.run(make.acquire("l", "a", { value: bytes("new"), token }), keepAlive("l", "a", token));
+    assert.equal(String(view(harness, "l").holder?.value), "new");
+    harness.run(make.acquire("l", "b", { value: bytes("next") }), release("l", "a", token));
+    assert.equal(String(view(harness, "l").holder?.value), "next");
+  });
+
   it("does not queue a client that only tries", async () => {
     const harness = await ShardHarness.create();
     harness.run(make.acquire("l", "a"), make.acquire("l", "b"));
@@ -143,6 +152,7 @@ describe("a lock", () => {
     }
     assert.equal(harness.run(make.acquire("l", "last")).type, "lock_queued");
     assert.equal(harness.run(make.acquire("l", "one more")).type, "lock_busy");
+    assert.equal(harness.run(make.acquire("l", "last")).type, "lock_queued");
   });
 });
 
@@ -330,11 +340,35 @@ describe("a request that waits for a lock", () => {
     assert.deepEqual(owners(harness, "l"), ["d"]);
   });
 
+  it("costs other requests of its node nothing if it claims the lock and lets it expire", async () => {
+    const harness = await ShardHarness.create();
+    harness.run(make.acquire("l", "a"));
+    const place = queue(harness, "b");
+    queue(harness, "c");
+    harness.run(release("l", "a", null), keepAlive("l", "b", place, 1000));
+    harness.lead(1000);
+    assert.deepEqual(owners(harness, "l"), ["c"]);
+  });
+
+  it("renews its place by a claim that comes too early, unless its node serves it", async () => {
+    const harness = await ShardHarness.create();
+    harness.run(make.acquire("l", "a", { ttlMs: 600_000 }));
+    const [b, c] = [queue(harness, "b", { ttlMs: 2000, served: null }), queue(harness, "c")];
+    harness.lead(1500);
+    harness.run(keepAlive("l", "b", b, 2000), keepAlive("l", "c", c, 2000));
+    harness.lead(3400);
+    assert.deepEqual(owners(harness, "l"), ["a", "b", "c"]);
+    harness.lead(3500);
+    assert.deepEqual(owners(harness, "l"), ["a", "c"]);
+  });
+
   it("has a place for as long as it waits, whatever the lock's time to live", async () => {
     const harness = await ShardHarness.create();
     harness.run(make.acquire("l", "a", { ttlMs: 600_000 }));
     queue(harness, "b", { ttlMs: 1000 });
     queue(harness, "c", { ttlMs: 600_000 });
+    await harness.persist();
+    await harness.restart();
     harness.lead(29_900);
     assert.deepEqual(owners(harness, "l"), ["a", "b", "c"]);
     harness.lead(30_100);

@@ -94,6 +94,36 @@ describe("A queue", () => {
     assert.deepEqual(await free(harness), []);
   });
 
+  it("keeps a claim if its key is deleted under the fence of another lock", async () => {
+    const harness = await withKeys("q/1", "q/2");
+    const fence = { lock: bytes("q/2"), token: tokenOf(harness.run(take("q/2"))) };
+    const token = tokenOf(harness.run(take("q/1")));
+    assert.equal(harness.run(make.delete("q/1", { fence })).type, "delete");
+    assert.equal(harness.machine.lockHolder(bytes("q/1"))?.token, token);
+  });
+
+  it("does not treat an ordinary lock with the name of a key as a claim", async () => {
+    const harness = await withKeys("q/1");
+    const lock = bytes("q/1");
+    harness.run(make.acquire("q/1", "a"), { type: "lock_release", lock, owner: "a", token: null });
+    assert.equal(harness.machine.get(lock)?.version, 1);
+    const held = harness.run(make.acquire("q/1", "a"));
+    assert.ok(held.type === "lock_held");
+    harness.run(make.delete("q/1", { fence: { lock, token: held.token } }));
+    assert.equal(harness.machine.lockHolder(lock)?.token, held.token);
+  });
+
+  it("gets a key back after a claim that was renewed in either way", async () => {
+    const harness = await withKeys("q/1");
+    const claim = { lock: bytes("q/1"), owner: "worker", token: tokenOf(harness.run(take("q/1"))) };
+    harness.run(
+      { type: "lock_keep_alive", ...claim, ttlMs: 1000 },
+      make.acquire("q/1", "worker", claim),
+      { type: "lock_release", ...claim },
+    );
+    assert.equal(harness.machine.get(claim.lock)?.version, 2);
+  });
+
   it("gets a key back with a new revision when its claim expires", async () => {
     const harness = await withKeys("q/1");
     const token = tokenOf(harness.run(take("q/1", 5000)));

@@ -219,6 +219,24 @@ describe("checkpoints", () => {
     assert.equal(remaining(harness, "k"), 40_000);
   });
 
+  it("and expirations do not shorten a lock or a TTL group that was renewed meanwhile", async () => {
+    const group = { type: "group_keep", group: bytes("g"), ttlMs: 8000 } as const;
+    for (const renew of [group, make.acquire("l", "a", { ttlMs: 8000 })]) {
+      for (const proposedMs of [2000, 8000]) {
+        const harness = await ShardHarness.create();
+        harness.run(renew);
+        harness.lead(proposedMs - 100);
+        harness.nowMs = proposedMs;
+        const due = harness.machine.dueCommands(10);
+        assert.equal(due.length, 1);
+        harness.run(renew);
+        harness.applyDue(due);
+        harness.lead(proposedMs + 7900);
+        assert.equal(harness.machine.deadlineCount, 1, `${renew.type} at ${proposedMs}`);
+      }
+    }
+  });
+
   it("have a limited number of records, and never delay expirations", async () => {
     const harness = await ShardHarness.create({ deadlines: { checkpointRecordsMax: 10 } });
     for (let number = 0; number < 100; number++) {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
-import { groupKeysMax } from "../../storage/machine/ttl-groups.ts";
+import { groupBytesMax, groupKeysMax } from "../../storage/machine/ttl-groups.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 
 const group = bytes("g");
@@ -79,6 +79,26 @@ describe("A TTL group", () => {
     assert.equal(harness.machine.deadlineCount, 0);
   });
 
+  it("ends even across a restart, and spares a key that leaves it between two steps", async () => {
+    const harness = await ShardHarness.create();
+    const keys = ["a", "b", "c", "d"];
+    const large = "x".repeat(600 * 1024);
+    harness.run(keep(60_000), ...keys.map((key) => make.put(key, large, { ttlMs })));
+    harness.run({ type: "group_end", group }, make.put("c", "own"));
+    await harness.persist();
+    await harness.restart();
+    harness.lead(1000);
+    assert.equal(keysOf(harness, ...keys), "c");
+  });
+
+  it("has a limit for the total length of its keys", async () => {
+    const harness = await ShardHarness.create();
+    harness.run(keep(5000));
+    const join = (at: number) => harness.run(make.put(`${at}`.padEnd(512), "", { ttlMs })).type;
+    const results = Array.from({ length: groupBytesMax / 512 + 1 }, (_, at) => join(at));
+    assert.equal(results.indexOf("group_full"), groupBytesMax / 512);
+  });
+
   it("has a limited number of keys, and does not count those that have left", async () => {
     const harness = await ShardHarness.create();
     harness.run(keep(5000));
@@ -86,6 +106,7 @@ describe("A TTL group", () => {
       harness.run(make.put(`k${at}`, "", { ttlMs }));
     }
     assert.deepEqual(harness.run(make.put("one more", "", { ttlMs })), { type: "group_full" });
+    assert.equal(harness.run(make.put("k1", "again", { ttlMs })).type, "put");
     harness.run(make.delete("k7"));
     assert.equal(harness.run(make.put("one more", "", { ttlMs })).type, "put");
     harness.run({ type: "group_end", group });
