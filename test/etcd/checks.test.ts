@@ -1,11 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { readConfig } from "../../server/base/config/config.ts";
+import { needsOf, needsOfWatch } from "../../server/data/namespaces/rights.ts";
 import { decodeRequest } from "../../server/protocols/etcd/decode.ts";
 import { etcdErrors } from "../../server/protocols/etcd/errors.ts";
 import { type TxnMessage, txnOf } from "../../server/protocols/etcd/key-requests.ts";
 import { schema } from "../../server/protocols/etcd/messages.ts";
-import { fragmentsOf } from "../../server/protocols/etcd/watch-stream.ts";
+import { EtcdWatchStream, fragmentsOf } from "../../server/protocols/etcd/watch-stream.ts";
 
 const type = schema.lookupType("TxnRequest");
 const b = (text: string) => Buffer.from(text);
@@ -90,6 +91,70 @@ test("a comparison uses only the operand of its target", () => {
       ["createRevision", 0n, null],
     ],
   );
+});
+
+test("each field of a request keeps its meaning", () => {
+  const bounds = {
+    min_mod_revision: 1,
+    max_mod_revision: 2,
+    min_create_revision: 3,
+    max_create_revision: 4,
+  };
+  for (const [operation, expected] of [
+    [
+      get("a", bounds),
+      { modRevisionMin: 1, modRevisionMax: 2, createRevisionMin: 3, createRevisionMax: 4 },
+    ],
+    [
+      get("a", { sort_order: 1, sort_target: 2 }),
+      { sortOrder: "ascend", sortTarget: "createRevision" },
+    ],
+    [
+      get("a", { sort_order: 2, sort_target: 3 }),
+      { sortOrder: "descend", sortTarget: "modRevision" },
+    ],
+    [get("a", { count_only: true }), { countOnly: true, keysOnly: false, isSerializable: false }],
+    [put("a", { ignore_value: true }), { value: null, lease: 0n, wantPrevious: false }],
+    [put("a", { ignore_lease: true }), { value: b(""), lease: null }],
+  ]) {
+    assert.partialDeepStrictEqual(check([operation]).success[0], expected);
+  }
+  const { compares } = check(
+    [],
+    [1, 2, 3].map((result) => ({ key: b("a"), result, target: 4, lease: 7 })),
+  );
+  assert.deepEqual(
+    compares.map(({ target, operator, number }) => `${target} ${operator} ${number}`),
+    ["lease > 7", "lease < 7", "lease != 7"],
+  );
+});
+
+test("the filters and options of a watch keep their meaning", async () => {
+  const requestType = schema.lookupType("WatchRequest");
+  const requests = [{ filters: [0] }, { filters: [1] }, { progress_notify: true }].map((fields) =>
+    requestType.decode(requestType.encode({ create_request: fields }).finish()),
+  );
+  const wanted: boolean[][] = [];
+  const add = (_id, it) => wanted.push([it.wantsPuts, it.wantsDeletions, it.wantsProgress]);
+  const namespace = { watch: () => ({ room: null, has: () => false, add, close() {} }) };
+  const rpc = { receive: () => requests.shift() ?? null, call: { isOpen: false }, input: {} };
+  await new EtcdWatchStream({ namespace, rpc }).run();
+  assert.deepEqual(wanted, [
+    [false, true, false],
+    [true, false, false],
+    [true, true, true],
+  ]);
+});
+
+test("a request needs `read` for all that it reveals, in both branches", () => {
+  const named = (needs) => needs.map(([permission, { start }]) => `${permission} ${start}`);
+  const request = check(
+    [put("b", { prev_kv: true }), txn([], [del("c"), get("d")])],
+    [{ key: b("a") }],
+  );
+  assert.deepEqual(named(needsOf(request)), ["read a", "write b", "read b", "write c", "read d"]);
+  assert.deepEqual(named(needsOfWatch({ start: b("a"), end: b("b") })), ["watch a", "read a"]);
+  assert.deepEqual(named(needsOfWatch({ start: b("a"), end: b("a\0") })), ["read a"]);
 });
 
 test("fragments keep the order of events, and have at least one", () => {

@@ -9,6 +9,7 @@ import {
   type RoundOptions,
 } from "../../server/control/jobs/arcs/alignment-round.ts";
 import type { Command } from "../../storage/commands/commands.ts";
+import { chunkKeyOf } from "../../storage/commands/large-commands.ts";
 import { stateTable } from "../../storage/state/state-tables.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
@@ -202,6 +203,96 @@ test("a release waits for key locks, refuses new ones, and lets the transaction 
   };
   await shards.run();
   assert.equal(String(taker.machine.get(bytes(key))?.value), "open");
+});
+
+/** Opens a move in both shards, for a test that sends the other steps itself. */
+async function opened() {
+  const shards = await MovingShards.create();
+  const { donor, taker } = shards;
+  const move = shards.plan();
+  const open = { type: "arcs_open", move, owned: [], routing: [] } as const;
+  donor.run({ ...open, owned: [{ first: 0, last: 2 ** 32 - 1 }] });
+  taker.run(open);
+  const release = () =>
+    donor.run({ type: "arcs_release", id: move.id, change: 0 }).status.transfer.stage;
+  return { donor, taker, id: move.id, release };
+}
+
+test("a key that is only read holds up a release, and a lost mover leaves no refusals", async () => {
+  const { donor, release } = await opened();
+  const part = { compares: [], success: [{ type: "get", key: bytes(key) }], failure: [] };
+  const step = { type: "txn_prepare", part, waits: true, patienceMs: 1000 };
+  const prepare = (id: string) => donor.run({ ...step, attempt: { id, stamp: 0, home: 9 } }).type;
+  assert.deepEqual([prepare("a"), release(), prepare("b")], ["prepared", "exporting", "moved"]);
+  donor.lead(1200);
+  assert.equal(prepare("b"), "prepared");
+});
+
+test("a donor does not release more changes than it can return", async () => {
+  const { donor, release } = await opened();
+  donor.run(make.put(key, "x".repeat(300_000)), make.put(tag, "v"));
+  assert.equal(release(), "exporting");
+});
+
+test("a shard stores and purges only rows of the moving arcs", async () => {
+  const { donor, taker, id, release } = await opened();
+  donor.run(make.put(staying, "v"));
+  const row = { table: stateTable.chunks, key: bytes(staying), body: bytes("v") };
+  const from = taker.run({ type: "arcs_pace", id, bytes: null }).status.transfer.cursor;
+  const stored = taker.run({ type: "arcs_store", id, from, to: from, rows: [row], released: null });
+  assert.match(String(stored.refusal), /not part of the move/);
+  assert.equal(release(), "released");
+  const rows = [{ ...row, table: stateTable.keys, body: null }];
+  donor.run({ type: "arcs_purge", id, rows, isLast: true });
+  assert.notEqual(donor.machine.get(bytes(staying)), null);
+});
+
+test("a shard opens no move that is cancelled, or that its arcs or old answers forbid", async () => {
+  const idempotency = { key: "once", fingerprint: "f", client: "c" };
+  const all = [{ first: 0, last: 2 ** 32 - 1 }];
+  for (const [side, owned, earlier, refusal] of [
+    ["donor", all, [plain({ type: "arcs_cancel", id: 1 })], /null/],
+    ["donor", [{ first: 1, last: 2 ** 32 - 1 }], [], /differ/],
+    ["taker", [{ first: 0, last: 0 }], [], /differ/],
+    ["donor", all, [{ ...plain(make.put(key, "v")), level: 1, idempotency }], /upgrade/],
+  ]) {
+    const shards = await MovingShards.create();
+    earlier.forEach((envelope) => shards[side].apply([envelope]));
+    const answer = shards[side].run({ type: "arcs_open", move: shards.plan(), owned, routing: [] });
+    assert.equal(answer.status.transfer, null);
+    assert.match(String(answer.refusal), refusal);
+  }
+});
+
+test("claims, uploads and chunks move, and the donor answers nothing about them", async () => {
+  const shards = await MovingShards.create();
+  const { donor, taker } = shards;
+  const upload = { key: bytes(key), id: "0".repeat(32) };
+  const chunks = Array.from({ length: 20 }, (_, index) => ({ ...upload, index }));
+  const isMoving = (it) => taker.machine.ownership.owns(chunkKeyOf(it));
+  donor.run(...chunks.map((it) => ({ type: "chunk_put", ...it, bytes: bytes("v") })));
+  donor.run({ type: "upload_begin", ...upload, chunks: 20 }, make.put(key, "job"));
+  donor.run({ type: "take", key: bytes(key), owner: "w", ttlMs: 1000 });
+  const fence = { lock: bytes(key), token: donor.machine.lockHolder(bytes(key)).token };
+  await shards.run();
+  const chunk = { type: "chunk", ...chunks.find(isMoving) };
+  assert.equal(String(Buffer.from((await taker.machine.query(chunk)).bytes)), "v");
+  assert.equal(
+    (await taker.machine.large.chunks.list(null, 99)).length,
+    chunks.filter(isMoving).length,
+  );
+  assert.equal(taker.machine.large.uploads.stageOf(upload), "open");
+  taker.run(make.delete(key, { fence }));
+  assert.equal(taker.machine.lockHolder(bytes(key)), null, "the claim ends with its job");
+  assert.equal(donor.run(make.put(staying, "v", { fence })).type, "moved");
+  for (const query of [
+    chunk,
+    { type: "upload", ...upload },
+    { type: "lock", lock: bytes(key) },
+    { type: "get_many", keys: [bytes(staying), bytes(key)], bytesMax: 99 },
+  ]) {
+    assert.equal((await donor.machine.query(query)).type, "moved", query.type);
+  }
 });
 
 test("writers that are faster than the copy are slowed, and freed if the mover has gone", async () => {

@@ -4,7 +4,9 @@ import { Revision } from "../../../cluster/types.ts";
 import { authorize } from "../../../server/base/access/authorize.ts";
 import { anyone } from "../../../server/base/api/principal.ts";
 import type { CommandRequest, Operation } from "../../../server/data/keyspace/operations.ts";
+import { checkUploadRoom } from "../../../server/data/large/room.ts";
 import type { Compare } from "../../../storage/commands/commands.ts";
+import { make, ShardHarness } from "../../support/shard-harness.ts";
 import { bytes } from "../node/simulated-door.ts";
 import { codeOf, done } from "../transactions/scene.ts";
 import { limits, Scene } from "./scene.ts";
@@ -101,6 +103,8 @@ test("conditions and fences are judged when the value appears", async () => {
     await attempt("k", fenced, { fence: { lock, token: Revision(token + 1) } }),
     "lock_lost",
   );
+  const lost = { ...absent, fence: { lock, token: Revision(token + 1) } };
+  assert.equal(await attempt("k", fenced, lost), "lock_lost");
   assert.equal(await attempt("k", fenced, { fence: { lock, token } }), "ok");
   assert.deepEqual(await scene.valueOf("k"), fenced);
   await scene.collected(["k", "new"]);
@@ -139,4 +143,47 @@ test("the rights of a key cover its upload and its chunks", async () => {
     assert.equal(authorize(only("k"), command) === null, isOfClient, command.type);
     assert.notEqual(authorize(only("other"), command), null);
   }
+});
+
+test("a late command changes no upload that has gone on to another stage", async () => {
+  const name = { key, id: "0".repeat(32) };
+  const large = { id: name.id, sizeBytes: 3, chunkBytes: 1, sha256: new Uint8Array(32) };
+  const step = (type: string, more = {}) => ({
+    type: `upload_${type}`,
+    ...name,
+    chunks: 0,
+    ...more,
+  });
+  const expire = step("expire", { stage: "open", renewals: 0 });
+  const [put, remove] = [make.put("k", "", { large }), make.delete("k")];
+  for (const [at, [commands, result, stage]] of [
+    [[step("keep"), expire], "done", "open"],
+    [[step("forget")], "done", "open"],
+    [[expire, step("keep")], "upload_lost", "garbage"],
+    [[put, remove, expire], "done", "retired"],
+    [[put, remove, step("abort")], "done", "retired"],
+    [[put, step("begin"), remove, step("begin")], "done", "retired"],
+    [[put, remove, step("keep")], "done", "retired"],
+    [[put, remove, put], "upload_lost", "retired"],
+  ].entries()) {
+    const shard = await ShardHarness.create();
+    const { type } = shard.run(step("begin", { chunks: 3 }), ...commands);
+    const [row] = await shard.machine.large.uploads.list(1);
+    assert.deepEqual([type, row?.stage, row?.chunks], [result, stage, 3], `case ${at}`);
+  }
+});
+
+test("a value is refused if its share would fill the disks of half the voters of a shard", () => {
+  const GiB = 2 ** 30;
+  const check = (...free: (number | null)[]) => {
+    const diskOf = (size) => size && { freeBytes: size * GiB, sizeBytes: 1000 * GiB };
+    const loads = new Map(free.map((size, at) => [`n${at}`, { disk: diskOf(size) }]));
+    const voters = new Map([1, 2].map((shard) => [shard, [...loads.keys()]]));
+    const ring = { shares: () => new Map([1, 2].map((shard) => [shard, 0.25])) };
+    checkUploadRoom(400 * GiB, loads, { shards: [1, 2], voters, members: voters, ring });
+  };
+  check(1, 300, 300);
+  check(1, null, null);
+  assert.throws(() => check(200, 200, 300), { code: "disk_full" });
+  assert.throws(() => check(1, 300), { code: "disk_full" });
 });

@@ -110,6 +110,31 @@ test("a commit whose answer is lost has one revision, and keeps its chunks", asy
   assert.deepEqual(await scene.valueOf("a"), next);
 });
 
+test("an upload is `outcome_unknown` exactly if its commit may have been applied", async () => {
+  const scene = await Scene.start(1, 2);
+  const { router } = scene.cluster.node("n1");
+  const execute = router.execute.bind(router);
+  for (const [step, codes, told] of [
+    ["chunk_put", ["outcome_unknown"], "no_leader"],
+    ["commit", ["outcome_unknown", "disk_full"], "outcome_unknown"],
+  ] as const) {
+    let tries = 0;
+    router.execute = (key, command, ...rest) =>
+      stepOf(command) === step
+        ? Promise.reject(new ServiceError(codes[tries++] ?? "outcome_unknown", "planted"))
+        : execute(key, command, ...rest);
+    assert.equal(codeOf(await scene.end(scene.upload("n1", uploadOf("k", old)), 200_000)), told);
+  }
+});
+
+test("an upload stays open while its body pauses", async () => {
+  const scene = await Scene.start(1, 1);
+  const pause = (sent: number) =>
+    sent === 46 ? scene.cluster.time.pause(2 * limits.openMs) : null;
+  done(await scene.end(scene.upload("n1", uploadOf("k", old, {}, pause))));
+  assert.deepEqual(await scene.valueOf("k"), old);
+});
+
 test("of a commit and the expiry of its upload, exactly one wins", async () => {
   const scene = await Scene.start(1, 2, { reservedChunks: 8 });
   for (const [commitMs, expiryMs, code, value] of [

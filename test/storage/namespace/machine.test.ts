@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { Term } from "../../../cluster/types.ts";
+import { plainRange, RangeRead } from "../../../server/data/namespaces/ranges.ts";
 import { encodeCommandEnvelope } from "../../../storage/commands/command-codec.ts";
 import { frozenRecords } from "../../../storage/namespace/frozen.ts";
 import { namespaceLimits } from "../../../storage/namespace/requests.ts";
@@ -132,6 +133,27 @@ describe("The state machine of a namespace", () => {
     assert.deepEqual(harness.read(), ["a=new", "b=old", "c=old"]);
     harness.lead(3500);
     assert.deepEqual(harness.read(), ["b=old"]);
+  });
+
+  it("filters and sorts a range by the field that the request names", async () => {
+    const harness = await NamespaceHarness.create();
+    // Created, changed and version: a 3 7 2, b 4 6 3, c 2 2 1.
+    [..."cabbba"].forEach((key) => harness.run(put(key)));
+    const reading = { ask: (query) => harness.machine.query(query), pause() {} };
+    for (const [fields, keys] of [
+      [{ modRevisionMin: 6 }, "ab"],
+      [{ modRevisionMax: 6 }, "bc"],
+      [{ createRevisionMin: 4 }, "b"],
+      [{ createRevisionMax: 3 }, "ac"],
+      [{ createRevisionMin: 4, limit: 1 }, "b"],
+      [{ sortTarget: "modRevision" }, "cba"],
+      [{ sortTarget: "createRevision", sortOrder: "ascend", limit: 1 }, "c"],
+      [{ sortTarget: "version", sortOrder: "descend" }, "bac"],
+    ]) {
+      const read = new RangeRead(reading, { ...plainRange(everything), ...fields }, { at: null });
+      const kvs = (await Array.fromAsync(read.pages())).flat();
+      assert.equal(kvs.map(({ key }) => Buffer.from(key)).join(""), keys, JSON.stringify(fields));
+    }
   });
 
   it("refuses a command that touches too many keys, and changes nothing", async () => {

@@ -1,0 +1,72 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { ownContext } from "../../server/base/api/service.ts";
+import { TransactionCoordinator } from "../../server/data/transactions/coordinator.ts";
+import { Finisher } from "../../server/data/transactions/finisher.ts";
+import { planOf } from "../../server/data/transactions/plan.ts";
+import { outcomeUnknown } from "../../server/routing/failures.ts";
+import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
+
+/* Each key is the number of its shard. */
+const shardOf = (key: Uint8Array) => Number(String(key));
+const transaction = (success) => ({ type: "transaction", compares: [], success, failure: [] });
+const gets = (count: number) =>
+  transaction(Array.from({ length: count }, (_, at) => ({ type: "get", key: bytes(`${at}`) })));
+const puts = transaction([make.put("0", "12345"), make.put("1", "12345"), make.put("2", "1")]);
+
+/** Creates a coordinator of three shards without Raft. The `silent` ones answer no step. */
+async function start() {
+  const limits = { transactionAnswerBytesMax: 10 };
+  const shards = await Promise.all(
+    [0, 1, 2].map((shard) => ShardHarness.create({ limits, shard: shard + 1 })),
+  );
+  const silent = new Set<number>();
+  const executeShard = (shard, command, _context, idempotency = null) =>
+    silent.has(shard)
+      ? Promise.reject(outcomeUnknown(shard, null))
+      : Promise.resolve({ value: shards[shard].apply([{ ...plain(command), idempotency }])[0] });
+  const queryShard = async (shard, query) => ({ value: await shards[shard].machine.query(query) });
+  const router = { featureLevel: newestFeatureLevel, shardOf, executeShard, queryShard };
+  const common = { router, origin: "n1/2/i", clock: () => 0 };
+  const finisher = new Finisher({ ...common, isGone: () => false });
+  const { coordinate } = new TransactionCoordinator({
+    ...common,
+    finisher,
+    floor: () => 0,
+    lossOf: () => null,
+  });
+  const run = async (command, idempotency = null) =>
+    (await coordinate(command, idempotency !== null)(ownContext(5000), idempotency)).value;
+  return { shards, silent, run };
+}
+
+test("a transaction has at most 64 shards, and keeps a key with its TTL group", () => {
+  assert.equal(planOf(gets(64), { shardOf }).others.length, 63);
+  const apart = transaction([make.put("0", "v", { ttlMs: { group: bytes("1") } })]);
+  for (const command of [gets(65), apart]) {
+    assert.throws(() => planOf(command, { shardOf }), { code: "cross_shard" });
+  }
+});
+
+test("a read with an Idempotency-Key keeps its answer, whose limit is for all shards", async () => {
+  const { run } = await start();
+  const idempotency = { key: "once", fingerprint: "f", client: "c" };
+  await run(puts);
+  assert.equal((await run(gets(2), idempotency)).result.type, "transaction");
+  assert.equal((await run(gets(2), idempotency)).replayed, true);
+  assert.equal(
+    (await run(gets(3), { ...idempotency, key: "more" })).result.type,
+    "value_too_large",
+  );
+});
+
+test("a prepare without an answer means that nothing was done", async () => {
+  const { shards, silent, run } = await start();
+  silent.add(2);
+  await assert.rejects(run(puts), { code: "no_leader" });
+  assert.deepEqual(
+    shards.map(({ machine }) => machine.ledger.parts.size),
+    [0, 0, 0],
+  );
+});
