@@ -360,7 +360,7 @@ describe(
         await upgrade("n1");
         await stage.cluster.ready(limits.settleMs);
         await stage.reports(/directory_converted/, /converted the data directory/);
-        await stage.reports(/feature_level_raised.*from 2 to 4/, /feature level has risen/);
+        await stage.reports(/feature_level_raised.*from 2 to 5/, /feature level has risen/);
       }
     });
   },
