@@ -94,6 +94,8 @@ export const featureLevels = {
   feed: 4,
   /** A restore can stay open, and delete what it has loaded. */
   standby: 4,
+  /** The meta shard notes each segment. Segments have a lineage, and a chain has a sign of life. */
+  lineages: 5,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -42,7 +42,7 @@ export interface BackupStatus {
   readonly failuresInRow: number;
   /** Absent if the node that has answered lacks `--backup-continuous`. */
   readonly continuous?: {
-    /** The newest moment whose state can be restored. Null before the first one. */
+    /** The newest moment whose state can be restored. Null while none is confirmed. */
     readonly pointAt: Date | null;
     /** Its age, or else the time since the start of the node. */
     readonly ageMs: number;
@@ -54,6 +54,8 @@ export interface BackupStatus {
     readonly isEncrypted: boolean;
     /** The time of day on that node. */
     readonly now: Date;
+    /** The branch of its history that the cluster writes. Null if the node does not know it. */
+    readonly branch: number | null;
   };
 }
 
@@ -157,6 +159,7 @@ export async function backupStatus(caller: Caller, options?: CallOptions): Promi
     intervalMs: Number(part["interval_ms"]),
     isEncrypted: part["encrypted"] === true,
     now: new Date(text(part["now"])),
+    branch: typeof part["branch"] === "number" ? part["branch"] : null,
   }));
   return {
     schedule: member("schedule", (part) => ({

@@ -1,3 +1,4 @@
+import { createHash } from "node:crypto";
 import { BackupError, damaged, hasCode } from "./failure.ts";
 import {
   dataFileName,
@@ -13,7 +14,7 @@ export interface ListedBackup {
   /** The name of the folder. */
   readonly name: string;
   readonly target: Target;
-  /** Null exactly if there is a problem. The manifest is not authenticated. */
+  /** Null only if there is a problem. The manifest is not authenticated. */
   readonly manifest: Manifest | null;
   /** Has the code `missing` if the backup is still being written, or was interrupted. */
   readonly problem: BackupError | null;
@@ -28,12 +29,13 @@ export function isLeftover(name: string): boolean {
 export async function readManifest(
   target: Target,
   signal?: AbortSignal,
+  file = manifestFile,
 ): Promise<{ readonly manifest: Manifest; readonly content: Buffer }> {
-  const path = pathOf(target, manifestFile);
+  const path = pathOf(target, file);
   const chunks: Uint8Array[] = [];
   let bytes = 0;
   try {
-    for await (const chunk of target.read(manifestFile, signal)) {
+    for await (const chunk of target.read(file, signal)) {
       if ((bytes += chunk.length) > manifestBytesMax) {
         throw damaged(path, `a manifest has at most ${manifestBytesMax} bytes`);
       }
@@ -46,6 +48,40 @@ export async function readManifest(
   }
   const content = Buffer.concat(chunks);
   return { manifest: decodeManifest(path, content), content };
+}
+
+/** Returns why the data files of a backup are not those of its manifest, or null. Needs no key. */
+export async function checkFiles(
+  target: Target,
+  { files }: Manifest,
+  depth: "sizes" | "bytes",
+  signal?: AbortSignal,
+  onProgress?: () => void,
+): Promise<BackupError | null> {
+  for (const { name, bytes, sha256 } of files) {
+    const [path, hash] = [pathOf(target, name), createHash("sha256")];
+    try {
+      const size = await target.sizeOf(name, signal);
+      if (size !== bytes) {
+        return damaged(path, `it has ${size} bytes instead of ${bytes}`);
+      }
+      for await (const chunk of depth === "bytes" ? target.read(name, signal) : []) {
+        hash.update(chunk);
+        onProgress?.();
+      }
+    } catch (error) {
+      if (!(error instanceof BackupError)) {
+        throw error;
+      }
+      return hasCode(error, "missing")
+        ? new BackupError("damaged", `${path} is missing, but the manifest lists it`)
+        : error;
+    }
+    if (depth === "bytes" && hash.digest("hex") !== sha256) {
+      return damaged(path, "its checksum differs from the one in the manifest");
+    }
+  }
+  return null;
 }
 
 /** Returns whether a target has failed because it is a file, or lies below one. */

@@ -1,6 +1,7 @@
 import { readManifest } from "./catalog.ts";
+import { type BackupKey, Cipher } from "./encryption.ts";
 import { BackupError, damaged } from "./failure.ts";
-import { type Manifest, segmentVersion } from "./manifest.ts";
+import { authenticate, encodeManifest, keyFor, type Manifest, segmentVersion } from "./manifest.ts";
 import type { Target } from "./target.ts";
 
 /** The segments that follow each other without a gap. Each has a folder in that of the chain. */
@@ -13,6 +14,24 @@ export interface Chain {
   /** Grows with each chain of a cluster. */
   readonly number: number;
 }
+
+/** The newest segment that a chain is known to have had. */
+export interface Head {
+  readonly number: number;
+  /** It has the newest lineage of the chain. */
+  readonly manifest: Manifest;
+  /** The last time at which the cluster is known to have had the state of this segment. */
+  readonly untilMs: number;
+}
+
+/** Options of the functions that read a chain. A key that fits proves who wrote a sign of life. */
+export interface ReadChain {
+  readonly keys?: readonly BackupKey[] | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** The sign of life of a chain: the manifest of its last segment, with a newer lineage. */
+export const signFile = "alive.json";
 
 /** Number of characters of a cluster's id that the names of folders have. */
 export const clusterCharacters = 12;
@@ -36,18 +55,95 @@ export async function listChains(parent: Target, signal?: AbortSignal): Promise<
   return folders.flatMap((name) => chainIn(parent, name) ?? []).sort((a, b) => a.number - b.number);
 }
 
-/** Returns the numbers of the folders of a chain, in order. The last may lack its manifest. */
-export async function listSegments(chain: Chain, signal?: AbortSignal): Promise<number[]> {
-  const folders = (await chain.target.list(signal))?.folders ?? [];
-  return folders
-    .filter((name) => /^\d{9}$/.test(name))
-    .map(Number)
-    .sort((a, b) => a - b);
+/** Returns the numbers of the next folders of a chain, in order, and whether further ones follow. */
+export async function pageOf(
+  chain: Chain,
+  after: number,
+  signal?: AbortSignal,
+): Promise<{ readonly numbers: readonly number[]; readonly isCut: boolean }> {
+  // A bucket compares the paths of files, and the digit follows the slash after a folder.
+  const listing = await chain.target.list(signal, `${folderOf(after)}0`);
+  const all = (listing?.folders ?? []).filter((name) => /^\d{9}$/.test(name)).map(Number);
+  const numbers = all.filter((number) => number > after).sort((a, b) => a - b);
+  return { numbers, isCut: listing?.isCut === true && numbers.length > 0 };
+}
+
+/** Returns the last folders of a chain. It searches from `hint` on, and does not list all. */
+async function lastPage(chain: Chain, hint: number, signal?: AbortSignal): Promise<number[]> {
+  let [found, low, high] = [new Array<number>(), 0, Infinity];
+  for (let after = hint; ;) {
+    const { numbers, isCut } = await pageOf(chain, after, signal);
+    found = numbers.length > 0 ? [...found, ...numbers].slice(-1000) : found;
+    [low, high] = [numbers.at(-1) ?? low, numbers.length > 0 ? high : after];
+    if ((numbers.length > 0 && !isCut) || low >= high) {
+      return found;
+    }
+    const next = high === Infinity ? 8 * low : Math.floor((low + high) / 2);
+    after = high - low <= 1000 ? low : Math.min(next, 1e9 - 1);
+  }
+}
+
+/** Returns the head of a chain, or null. `hint` is a segment that it is known to have had. */
+export async function readHead(chain: Chain, options: ReadChain, hint = 0): Promise<Head | null> {
+  const sign = await readSign(chain, options);
+  const after = Math.max(0, Math.max(hint, sign?.number ?? 0) - 10);
+  for (const number of (await lastPage(chain, after, options.signal)).reverse()) {
+    if (number < (sign?.number ?? 0)) {
+      break;
+    }
+    const manifest = await segmentManifest(chain, number, options.signal);
+    if (!(manifest instanceof BackupError)) {
+      return sign && isSameSegment(sign.manifest, manifest) ? sign : headAt(number, manifest);
+    }
+  }
+  return sign;
+}
+
+/** Returns whether two manifests describe the same files. */
+export function isSameSegment(a: Manifest, b: Manifest): boolean {
+  return a.files[0]?.sha256 === b.files[0]?.sha256 && a.encryption?.salt === b.encryption?.salt;
+}
+
+function headAt(number: number, manifest: Manifest): Head {
+  const untilMs = manifest.lineage?.spans.at(-1)?.until_ms ?? Date.parse(manifest.taken_at);
+  return { number, manifest, untilMs };
+}
+
+/** Returns the head that the sign of life names, or null. A later segment may exist. */
+export async function readSign(chain: Chain, options: ReadChain): Promise<Head | null> {
+  try {
+    const { manifest, content } = await readManifest(chain.target, options.signal, signFile);
+    const key = keyFor(manifest, options.keys ?? []);
+    if (key !== null) {
+      authenticate(signFile, content, manifest, key);
+    }
+    const number = Number(manifest.backup_id.split("/")[1]);
+    return headAt(number, checkPlace(chain, number, manifest));
+  } catch (error) {
+    if (!(error instanceof BackupError) || error.code === "target") {
+      throw error;
+    }
+    return null;
+  }
+}
+
+/** Stores the sign of life of a chain. `key` is that of the segment. */
+export function writeSign(
+  chain: Chain,
+  manifest: Manifest,
+  { key, signal }: { readonly key: BackupKey | null; readonly signal: AbortSignal },
+): Promise<void> {
+  const cipher = key && manifest.encryption && new Cipher(key, manifest.encryption.salt);
+  return chain.target.replace(signFile, encodeManifest(manifest, cipher), signal);
 }
 
 /** Returns the folder of a segment. */
 export function segmentTarget(chain: Chain, number: number): Target {
-  return chain.target.below(String(number).padStart(9, "0"));
+  return chain.target.below(folderOf(number));
+}
+
+function folderOf(number: number): string {
+  return String(number).padStart(9, "0");
 }
 
 /** Returns the id that a segment must have in this place. */

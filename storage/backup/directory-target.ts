@@ -6,6 +6,7 @@ import {
   open,
   readdir,
   readFile,
+  rename,
   rmdir,
   stat,
   unlink,
@@ -117,6 +118,16 @@ export class DirectoryTarget implements Target {
       fail(path, "written")(error);
     });
     return true;
+  }
+
+  async replace(file: string, content: Uint8Array): Promise<void> {
+    const path = pathOf(this, file);
+    const draft = `${path}.${randomBytes(8).toString("hex")}.draft`;
+    await writeNew(draft, [content]);
+    await rename(draft, path).catch(async (error: unknown) => {
+      await unlink(draft).catch(() => {});
+      fail(path, "written")(error);
+    });
   }
 
   async remove(file: string): Promise<void> {

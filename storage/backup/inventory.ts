@@ -1,11 +1,10 @@
 import { basename } from "node:path";
-import { findBackup, type ListedBackup } from "./catalog.ts";
-import { chainIn } from "./chains.ts";
-import { type Base, type ChainSurvey, surveyChain } from "./timeline.ts";
+import { type Archive, type History, surveyArchive } from "./archive.ts";
+import type { ListedBackup } from "./catalog.ts";
 import { allKeysOf } from "./counts.ts";
-import { BackupError, damaged, hasCode } from "./failure.ts";
-import { type Manifest, storedBytesOf } from "./manifest.ts";
-import { pathOf, type Target } from "./target.ts";
+import { storedBytesOf } from "./manifest.ts";
+import type { Target } from "./target.ts";
+import { type Period, periodsOf, takenAtMs } from "./timeline.ts";
 
 /** One backup in a target. The properties have the names that they have in JSON. */
 export interface InventoryItem {
@@ -35,9 +34,11 @@ export interface Inventory {
   readonly suggested: readonly string[];
   /** Absent if the target has no continuous backup. */
   readonly continuous?: {
-    /** The times in which any moment can be restored, oldest first. */
+    /** The times in which any moment can be restored. Those of a history are in order. */
     readonly periods: readonly {
       cluster_id: string;
+      /** The text that names its history in `--cluster`. */
+      history: string;
       from: string;
       until: string;
       target: string;
@@ -47,66 +48,61 @@ export interface Inventory {
   };
 }
 
-/** An inventory, with the manifests from which it is made. */
-export interface TargetSurvey {
-  readonly inventory: Inventory;
-  /** The complete backups. */
-  readonly bases: readonly Base[];
-  readonly chains: readonly ChainSurvey[];
-}
-
-/** Number of folders of a bucket that are read at the same time. */
-const bucketWidth = 8;
-
 /** Lists the backups of all clusters in a target and in its folders. It needs no key. */
 export async function takeInventory(parent: Target, signal?: AbortSignal): Promise<Inventory> {
-  return (await surveyTarget(parent, signal)).inventory;
+  return inventoryOf(await surveyArchive(parent, { signal }));
 }
 
-/** Like `takeInventory`, for those who want to restore a moment. */
-export async function surveyTarget(parent: Target, signal?: AbortSignal): Promise<TargetSurvey> {
-  const listing = await parent.list(signal);
-  const folders = (listing?.folders ?? []).filter((name) => name !== "lost+found");
-  const others = folders.filter((name) => chainIn(parent, name) === null);
-  const waiting = [parent, ...others.map((name) => parent.below(name))];
-  const [backups, bases] = [new Array<InventoryItem>(), new Array<Base>()];
-  const work = async (): Promise<void> => {
-    for (let next = waiting.pop(); next !== undefined; next = waiting.pop()) {
-      const found = await findBackup(basename(next.name), next, signal);
-      if (found !== null) {
-        const item = await itemOf(found, signal);
-        backups.push(item);
-        bases.push(...(item.state === "complete" ? [found as Base] : []));
-      }
-    }
-  };
-  // Calls to a dead mount would use up the threads that the database of a node needs.
-  const width = parent.name.startsWith("s3://") ? bucketWidth : 1;
-  await Promise.all(Array.from({ length: width }, work));
+/** Describes an archive for people. */
+export function inventoryOf(archive: Archive): Inventory {
+  const backups = archive.backups.map(itemOf);
   backups.sort((a, b) => timeOf(a) - timeOf(b) || (a.target < b.target ? -1 : 1));
-  const chains: ChainSurvey[] = [];
-  for (const chain of folders.flatMap((name) => chainIn(parent, name) ?? [])) {
-    chains.push(await surveyChain(chain, bases, signal));
+  const rows = archive.histories.map((history) =>
+    restorablePeriods(history).map(({ stretch, span }) => ({
+      ...{ cluster_id: history.clusterId, history: history.name },
+      ...{
+        from: new Date(span.from_ms).toISOString(),
+        until: new Date(span.until_ms).toISOString(),
+      },
+      target: stretch.chain.target.name,
+    })),
+  );
+  const periods = rows.sort((a, b) => ((a[0]?.from ?? "") < (b[0]?.from ?? "") ? -1 : 1)).flat();
+  const problems = archive.chains.flatMap((chain) => [...chain.problems.values()]);
+  const continuous = archive.chains.length > 0 && { continuous: { periods, problems } };
+  return { backups, suggested: suggestedOf(inOrder(archive, backups)), ...continuous };
+}
+
+/** Returns the periods of a history from their first bases on. */
+export function restorablePeriods({ chains }: History): Period[] {
+  return chains.flatMap((survey) =>
+    periodsOf(survey).flatMap(({ stretch, span }) => {
+      const base = stretch.bases[0]?.manifest;
+      const named = survey.head?.manifest.lineage?.bases.find(({ id }) => id === base?.backup_id);
+      if (base === undefined || span.last < (named?.segment ?? 0)) {
+        return [];
+      }
+      // The time of a base counts only as far as the clock of the segments confirms it.
+      const isWithin = span.first < (named?.segment ?? Infinity);
+      const baseMs = Math.min(takenAtMs(base), named?.at_ms ?? Infinity);
+      const fromMs = Math.max(span.from_ms, isWithin ? baseMs : 0);
+      return fromMs <= span.until_ms ? { stretch, span: { ...span, from_ms: fromMs } } : [];
+    }),
+  );
+}
+
+/** Puts the backups of each history into its order, whatever their times say. */
+function inOrder({ histories }: Archive, items: readonly InventoryItem[]): InventoryItem[] {
+  const byTarget = new Map(items.map((item) => [item.target, item]));
+  const queues = new Map<string, string[]>();
+  for (const { backups } of histories) {
+    const queue = backups.map(({ target }) => target.name);
+    queue.forEach((name) => queues.set(name, queue));
   }
-  const inventory = { backups, suggested: suggestedOf(backups) };
-  const continuous = chains.length > 0 && { continuous: continuousOf(chains) };
-  return { inventory: { ...inventory, ...continuous }, bases, chains };
+  return items.map((item) => byTarget.get(queues.get(item.target)?.shift() ?? "") ?? item);
 }
 
-function continuousOf(chains: readonly ChainSurvey[]): NonNullable<Inventory["continuous"]> {
-  const periods = chains
-    .flatMap(({ stretches }) => stretches)
-    .flatMap(({ chain, end, bases: [base] }) => {
-      const rest = { until: end.taken_at, target: chain.target.name };
-      return base ? { cluster_id: end.cluster_id, from: base.manifest.taken_at, ...rest } : [];
-    });
-  periods.sort((a, b) => Date.parse(a.from) - Date.parse(b.from));
-  return { periods, problems: chains.flatMap(({ problems }) => problems) };
-}
-
-async function itemOf(found: ListedBackup, signal?: AbortSignal): Promise<InventoryItem> {
-  const { target, manifest } = found;
-  const problem = manifest === null ? found.problem : await checkFiles(target, manifest, signal);
+function itemOf({ target, manifest, problem }: ListedBackup): InventoryItem {
   const isUnfinished = problem?.code === "missing";
   const fault = problem?.code === "damaged" ? "damaged" : "unreadable";
   return {
@@ -121,30 +117,6 @@ async function itemOf(found: ListedBackup, signal?: AbortSignal): Promise<Invent
     size_bytes: manifest && storedBytesOf(manifest),
     encrypted: manifest && manifest.encryption !== null,
   };
-}
-
-async function checkFiles(
-  target: Target,
-  { files }: Manifest,
-  signal?: AbortSignal,
-): Promise<BackupError | null> {
-  for (const { name, bytes } of files) {
-    const path = pathOf(target, name);
-    try {
-      const size = await target.sizeOf(name, signal);
-      if (size !== bytes) {
-        return damaged(path, `it has ${size} bytes instead of ${bytes}`);
-      }
-    } catch (error) {
-      if (!(error instanceof BackupError)) {
-        throw error;
-      }
-      return hasCode(error, "missing")
-        ? new BackupError("damaged", `${path} is missing, but the manifest lists it`)
-        : error;
-    }
-  }
-  return null;
 }
 
 /** Without a manifest, only the name of a scheduled backup tells its time. */

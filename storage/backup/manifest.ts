@@ -2,6 +2,7 @@ import { createHash, timingSafeEqual } from "node:crypto";
 import { type RecordCounts, sumOf } from "./counts.ts";
 import { Cipher, cipherName, type BackupKey } from "./encryption.ts";
 import { BackupError, damaged } from "./failure.ts";
+import type { Lineage } from "./lineage.ts";
 
 /** The file that makes a backup complete. */
 export const manifestFile = "manifest.json";
@@ -49,6 +50,8 @@ export interface Manifest {
     readonly key_check: string;
   } | null;
   readonly files: readonly DataFile[];
+  /** Only segments have it, from feature level 5 on. */
+  readonly lineage?: Lineage;
 }
 
 /** Returns the size of all data files. */
@@ -115,6 +118,13 @@ export function decodeManifest(path: string, content: Buffer): Manifest {
   const names = Object.keys(checks).filter((name) => name in json);
   const known = Object.fromEntries(names.map((name) => [name, json[name]]));
   return { ...known, counts: sumOf(json["counts"] as Partial<RecordCounts>) } as never;
+}
+
+/** Returns the key with which a backup is encrypted, if it is among these. */
+export function keyFor({ encryption }: Manifest, keys: readonly BackupKey[]): BackupKey | null {
+  const fits = (key: BackupKey): boolean =>
+    encryption !== null && new Cipher(key, encryption.salt).keyCheck === encryption.key_check;
+  return keys.find(fits) ?? null;
 }
 
 /**
@@ -191,6 +201,22 @@ const isEncryption = has({
   key_check: isHash,
 });
 
+function listOf(check: Check): Check {
+  return (value) => Array.isArray(value) && value.every(check);
+}
+
+const isLineage = has({
+  ...{ stamp: isLine, branch: isCount, interval_ms: isCount, since_ms: isCount },
+  fork: (value) => value === null || has({ chain: isCount, number: isCount })(value),
+  changes: (value) => value === null || isCount(value),
+  after: listOf(isLine),
+  bases: listOf(has({ folder: matches(/^/), id: isLine, segment: isCount, at_ms: isCount })),
+  spans: listOf(
+    has({ first: isCount, last: isCount, from_ms: isCount, until_ms: isCount, kind: isLine }),
+  ),
+  lost: listOf(isCount),
+});
+
 const checks: Readonly<Record<keyof Manifest, Check>> = {
   version: (value) => value === formatVersion || value === segmentVersion,
   backup_id: isLine,
@@ -212,4 +238,5 @@ const checks: Readonly<Record<keyof Manifest, Check>> = {
   record_bytes: isCount,
   encryption: (value) => value === null || isEncryption(value),
   files: (value) => Array.isArray(value) && value.length > 0 && value.every(isFile),
+  lineage: (value) => value === undefined || isLineage(value),
 };

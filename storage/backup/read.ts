@@ -5,7 +5,7 @@ import { DataFileReader } from "./data-file.ts";
 import type { BackupKey, Cipher } from "./encryption.ts";
 import { BackupError, damaged, hasCode } from "./failure.ts";
 import { explainMissing, type ShowTarget } from "./hints.ts";
-import { authenticate, manifestFile, type Manifest } from "./manifest.ts";
+import { authenticate, keyFor, manifestFile, type Manifest } from "./manifest.ts";
 import { BackupAborted, RecordReader, type BackupRecord } from "./records.ts";
 import { pathOf, type Target } from "./target.ts";
 
@@ -13,6 +13,8 @@ import { pathOf, type Target } from "./target.ts";
 export interface ReadOptions {
   /** Must be given exactly if the backup is encrypted. */
   readonly key?: BackupKey | null | undefined;
+  /** In place of `key`: the one that fits is used. */
+  readonly keys?: readonly BackupKey[] | undefined;
   readonly signal?: AbortSignal | undefined;
   /** Writes the backup that an error suggests in place of the target. */
   readonly show?: ShowTarget;
@@ -47,7 +49,8 @@ export async function readBackup(target: Target, options: ReadOptions = {}): Pro
         : error;
     },
   );
-  const cipher = authenticate(pathOf(target, manifestFile), content, manifest, options.key ?? null);
+  const { keys = [], key = keyFor(manifest, keys) ?? keys[0] ?? null } = options;
+  const cipher = authenticate(pathOf(target, manifestFile), content, manifest, key);
   return { manifest, batches: () => readBatches(target, manifest, cipher, options.signal) };
 }
 

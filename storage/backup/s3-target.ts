@@ -19,6 +19,8 @@ import { pathOf, type TargetListing, type Target } from "./target.ts";
 
 /** Size of the parts of an upload. One part is sent while the next one is collected. */
 const partBytes = 8 * 1024 * 1024;
+/** Number of names in one answer of Amazon to a request for a list. */
+const pageNames = 1000;
 /** Number of times that a download continues without receiving anything. */
 const resumesMax = 3;
 /** Time limit for cancelling an upload, which often follows an outage. */
@@ -50,20 +52,28 @@ export class S3Target implements Target {
     return this.#prefix === "" ? null : new S3Target(this.#client, this.#bucket, prefix);
   }
 
-  async list(signal?: AbortSignal): Promise<TargetListing | null> {
+  async list(signal?: AbortSignal, after?: string): Promise<TargetListing | null> {
     const [files, folders] = [new Set<string>(), new Set<string>()];
     const where = { Bucket: this.#bucket, Prefix: this.#prefix, Delimiter: "/" };
     const start = this.#prefix.length;
+    const from = after === undefined ? {} : { StartAfter: `${this.#prefix}${after}` };
+    // Some servers have smaller pages, or begin at the first name anyway.
+    const isFull = (): boolean =>
+      after !== undefined && [...folders].filter((name) => name > after).length >= pageNames;
     let token: string | undefined;
     do {
       const page = await this.#client
-        .send(new ListObjectsV2Command({ ...where, ContinuationToken: token }), until(signal))
+        .send(
+          new ListObjectsV2Command({ ...where, ...(token ? { ContinuationToken: token } : from) }),
+          until(signal),
+        )
         .catch(fail(this.name, "read", signal));
       page.Contents?.forEach(({ Key = "" }) => files.add(Key.slice(start)));
       page.CommonPrefixes?.forEach(({ Prefix = "" }) => folders.add(Prefix.slice(start, -1)));
       token = page.IsTruncated === true ? page.NextContinuationToken : undefined;
-    } while (token !== undefined);
-    return files.size + folders.size === 0 ? null : { files: [...files], folders: [...folders] };
+    } while (token !== undefined && !isFull());
+    const listing = { files: [...files], folders: [...folders], ...(token && { isCut: true }) };
+    return files.size + folders.size === 0 ? null : listing;
   }
 
   /** Continues a download whose connection breaks, as it does when the reader pauses for long. */
@@ -137,6 +147,12 @@ export class S3Target implements Target {
       throw new BackupError("exists", `${path} exists`);
     }
     return false;
+  }
+
+  async replace(file: string, content: Uint8Array, signal?: AbortSignal): Promise<void> {
+    await this.#client
+      .send(new PutObjectCommand({ ...this.#object(file), ...bodyOf(content) }), until(signal))
+      .catch(fail(pathOf(this, file), "written", signal));
   }
 
   async remove(file: string, signal?: AbortSignal): Promise<void> {

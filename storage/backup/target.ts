@@ -2,6 +2,8 @@
 export interface TargetListing {
   readonly files: readonly string[];
   readonly folders: readonly string[];
+  /** Whether further names follow these. */
+  readonly isCut?: boolean;
 }
 
 /**
@@ -15,8 +17,11 @@ export interface Target {
   below(folder: string): Target;
   /** Returns the target that has this one as a folder, or null for a whole bucket. */
   above(): Target | null;
-  /** Returns null if the target does not exist. */
-  list(signal?: AbortSignal): Promise<TargetListing | null>;
+  /**
+   * Returns null if the target does not exist. With `after`, it may leave out the names up to that
+   * one, and all but the next thousand.
+   */
+  list(signal?: AbortSignal, after?: string): Promise<TargetListing | null>;
   /** Throws the code `missing` if there is no such file. */
   read(file: string, signal?: AbortSignal): AsyncIterable<Uint8Array>;
   /** Returns the size of a file. Throws like `read`. */
@@ -29,6 +34,8 @@ export interface Target {
    * cannot keep a simultaneous call from replacing the file.
    */
   publish(file: string, content: Uint8Array): Promise<boolean>;
+  /** Stores a small file in one step, in place of one that exists. */
+  replace(file: string, content: Uint8Array, signal?: AbortSignal): Promise<void>;
   /** Deletes a file durably, if it exists. */
   remove(file: string, signal?: AbortSignal): Promise<void>;
   /** Deletes the target itself if it is empty. */

@@ -1,74 +1,177 @@
-import { deleteBackup, type ListedBackup } from "./catalog.ts";
+import { checkFiles, type ListedBackup } from "./catalog.ts";
+import { type Chain, type Head, pageOf, readHead, segmentManifest } from "./chains.ts";
+import { type ReadChain, segmentTarget } from "./chains.ts";
 import { BackupError } from "./failure.ts";
+import { joinedSpans, type Span } from "./lineage.ts";
 import { formatVersion, type Manifest } from "./manifest.ts";
-import { type Chain, listSegments, segmentManifest, segmentTarget } from "./chains.ts";
 
 /** A complete backup. */
 export type Base = ListedBackup & { readonly manifest: Manifest };
 
-/** Segments of a chain whose folders follow each other, and the backups that they continue. */
+/** Segments of a chain that follow each other, and the backups that they continue. */
 export interface Stretch {
   readonly chain: Chain;
   readonly first: number;
   readonly last: number;
-  /** The manifest of the last segment. */
+  /** The manifests of these two. */
+  readonly start: Manifest;
   readonly end: Manifest;
-  /** Oldest first. Any moment from the first of them to the last segment can be restored. */
+  /** Oldest first. Any state from the first of them to the last segment can be restored. */
   readonly bases: readonly Base[];
 }
 
-/** What the manifests say about a chain. Damage between the ends of a stretch is not found. */
+/** What the manifests and the names of folders say about a chain. */
 export interface ChainSurvey {
   readonly chain: Chain;
-  readonly numbers: readonly number[];
+  /** Null if no segment is readable. */
+  readonly head: Head | null;
+  readonly spans: readonly Span[];
   readonly stretches: readonly Stretch[];
-  /** The segments that are missing or unreadable. */
-  readonly problems: readonly string[];
+  /** Why segments are missing or unreadable, by their numbers. A hole has only its first. */
+  readonly problems: ReadonlyMap<number, string>;
 }
+
+/** The part of a stretch that lies in one span. */
+export interface Period {
+  readonly stretch: Stretch;
+  readonly span: Span;
+}
+
+/** Options of `surveyChain`. */
+export interface SurveyOptions extends ReadChain {
+  /** A further segment after which the folders are listed. */
+  readonly listsAfter?: number;
+  /** A segment that counts as damaged. */
+  readonly unreadable?: number | undefined;
+}
+
+type Run = readonly [first: number, last: number];
+
+/** Number of the newest segments whose folders are always listed: a day by default. */
+const listedMax = 10_000;
+const pageSize = 1000;
 
 /** Returns the moment that a backup or a segment shows. */
 export function takenAtMs({ taken_at: takenAt }: Manifest): number {
   return Date.parse(takenAt);
 }
 
-/** Lists a chain, and reads the manifests at the ends of its stretches. */
+/**
+ * Finds the stretches of a chain with a number of requests that does not grow with its length. Of a
+ * long chain in a bucket, it knows the holes near both ends, and those that its writer has found.
+ */
 export async function surveyChain(
   chain: Chain,
-  backups: readonly ListedBackup[],
-  signal?: AbortSignal,
+  backups: readonly Base[],
+  options: SurveyOptions = {},
 ): Promise<ChainSurvey> {
-  const numbers = await listSegments(chain, signal);
-  const [stretches, problems] = [new Array<Stretch>(), new Array<string>()];
-  const read = async (number: number): Promise<Manifest | null> => {
+  const { signal, unreadable } = options;
+  const [head, problems] = [await readHead(chain, options), new Map<number, string>()];
+  const suspects = head?.manifest.lineage?.lost ?? [];
+  const places = [...suspects.map((number) => number - 1), options.listsAfter ?? 0];
+  const listed = await listRuns(chain, head?.number ?? 0, places, signal);
+  const read = async (number: number, check?: "sizes" | "bytes"): Promise<Manifest | null> => {
     const found = await segmentManifest(chain, number, signal);
-    // The last segment may be on its way.
-    if (found instanceof BackupError && (found.code !== "missing" || number !== numbers.at(-1))) {
-      problems.push(found.message);
+    const problem =
+      found instanceof BackupError
+        ? found
+        : check && (await checkFiles(segmentTarget(chain, number), found, check, signal));
+    if (problem?.code === "target") {
+      throw problem;
     }
-    return found instanceof BackupError ? null : found;
+    // The segment after the head may be on its way.
+    if (problem && (problem.code !== "missing" || number <= (head?.number ?? 0))) {
+      problems.set(number, problem.message);
+    }
+    return problem ? null : (found as Manifest);
   };
-  for (let [first, last] of runsOf(numbers)) {
-    if (last !== numbers.at(-1)) {
-      await read(last + 1);
-    }
+  for (const number of suspects) {
+    await (listed.some(([first, last]) => first <= number && number <= last) &&
+      read(number, "bytes"));
+  }
+  if (unreadable !== undefined) {
+    problems.set(unreadable, `the segment ${segmentTarget(chain, unreadable).name} is damaged`);
+  }
+  const stretches: Stretch[] = [];
+  for (let [first, last] of [...problems.keys()].reduce(
+    (runs, it) => without(runs, it, it),
+    listed,
+  )) {
+    await (last < (head?.number ?? 0) && !problems.has(last + 1) && read(last + 1));
+    last = Math.min(last, head?.number ?? last);
     let [start, end]: (Manifest | null)[] = [null, null];
     while (first <= last && (start = await read(first)) === null) {
       first += 1;
     }
-    while (start && first <= last && (end = await read(last)) === null) {
+    while (start && first <= last && (end = await read(last, "sizes")) === null) {
       last -= 1;
     }
     if (start && end) {
-      stretches.push({ chain, first, last, end, bases: basesOf(backups, start, end) });
+      stretches.push({ chain, first, last, start, end, bases: basesOf(backups, head, start, end) });
     }
   }
-  return { chain, numbers, stretches, problems };
+  if (head !== null && stretches.at(-1)?.last !== head.number && problems.size === 0) {
+    await read(head.number);
+  }
+  return { chain, head, spans: spansOf(head, stretches[0]), stretches, problems };
 }
 
-function runsOf(numbers: readonly number[]): (readonly [first: number, last: number])[] {
-  const firsts = numbers.filter((number, at) => numbers[at - 1] !== number - 1);
-  const lasts = numbers.filter((number, at) => numbers[at + 1] !== number + 1);
-  return firsts.map((first, at) => [first, lasts[at] ?? first]);
+/** Returns the folders up to `last`. Those that it does not list count as present. */
+async function listRuns(
+  chain: Chain,
+  last: number,
+  further: readonly number[],
+  signal?: AbortSignal,
+): Promise<Run[]> {
+  const start = await pageOf(chain, 0, signal);
+  const known = start.numbers.at(-1) ?? 0;
+  const ends = Array.from({ length: listedMax / pageSize }, (_, at) => last - (at + 1) * pageSize);
+  const places = [...ends, ...further]
+    .filter((after) => start.isCut && after + pageSize > known && after < last)
+    .map((after) => Math.max(after, known));
+  const pages = await Promise.all(
+    [...new Set(places)].map(async (after) => ({ after, ...(await pageOf(chain, after, signal)) })),
+  );
+  const [first = Infinity] = start.numbers;
+  let runs: Run[] = first < Infinity ? [[first, Math.max(known, last)]] : [];
+  for (const { after, numbers, isCut } of [{ ...start, after: first }, ...pages]) {
+    let before = after;
+    for (const number of isCut ? numbers : [...numbers, Infinity]) {
+      runs = number > before + 1 ? without(runs, before + 1, number - 1) : runs;
+      before = number;
+    }
+  }
+  return runs;
+}
+
+/** Returns the runs without the numbers from `low` to `high`. */
+function without(runs: readonly Run[], low: number, high: number): Run[] {
+  return runs
+    .flatMap(([first, last]): Run[] => [
+      [first, Math.min(last, low - 1)],
+      [Math.max(first, high + 1), last],
+    ])
+    .filter(([first, last]) => first <= last);
+}
+
+/**
+ * Returns the backups that lie within some segments. Two branches can use the same revisions, so a
+ * chain with a lineage has only those that it names.
+ */
+function basesOf(
+  backups: readonly Base[],
+  head: Head | null,
+  start: Manifest,
+  end: Manifest,
+): Base[] {
+  const named = head?.manifest.lineage?.bases;
+  return backups
+    .filter(
+      ({ manifest }) =>
+        continues(manifest, start, end) &&
+        (named?.some(({ id }) => id === manifest.backup_id) ?? true),
+    )
+    .sort(compareBackups);
 }
 
 /** Returns whether the segments from `start` to `end` have every change that a backup lacks. */
@@ -76,70 +179,85 @@ export function continues(base: Manifest, start: Manifest, end: Manifest): boole
   return (
     base.version === formatVersion &&
     base.cluster_id === end.cluster_id &&
+    (base.encryption === null) === (end.encryption === null) &&
     (base.lowest_revision ?? -1) >= (start.lowest_revision ?? 0) &&
-    base.revision <= end.revision &&
-    takenAtMs(base) <= takenAtMs(end)
+    base.revision < end.revision
   );
 }
 
-function basesOf(backups: readonly ListedBackup[], start: Manifest, end: Manifest): Base[] {
-  return backups
-    .filter((each): each is Base => each.manifest !== null && continues(each.manifest, start, end))
-    .sort((a, b) => takenAtMs(a.manifest) - takenAtMs(b.manifest));
+/** Sorts the backups of one history, oldest first. Times decide only if nothing else does. */
+export function compareBackups(a: Base, b: Base): number {
+  const numberOf = ({ name }: Base): number => Number(/^\d{8}T\d{6}Z-.+-(\d+)$/.exec(name)?.[1]);
+  return (
+    a.manifest.revision - b.manifest.revision ||
+    numberOf(a) - numberOf(b) ||
+    takenAtMs(a.manifest) - takenAtMs(b.manifest)
+  );
+}
+
+function spansOf(head: Head | null, oldest: Stretch | undefined): readonly Span[] {
+  if (head === null || oldest === undefined) {
+    return [];
+  }
+  const start = { first: oldest.first, from_ms: takenAtMs(oldest.start) };
+  return (head.manifest.lineage?.spans ?? [unwatchedSpan(head)])
+    .filter(({ last }) => last >= oldest.first)
+    .map((span) => (span.kind === "unwatched" ? { ...span, ...start } : span));
+}
+
+/** Returns the span of all segments up to one that has no lineage. */
+export function unwatchedSpan({ number, manifest }: Pick<Head, "number" | "manifest">): Span {
+  return { first: 1, last: number, from_ms: 0, until_ms: takenAtMs(manifest), kind: "unwatched" };
+}
+
+/** Returns the times for which a chain has segments, in the order of the segments. */
+export function periodsOf({ spans, stretches }: ChainSurvey): Period[] {
+  return joinedSpans(spans).flatMap((whole) =>
+    stretches.flatMap((stretch) => {
+      const { first, last, start, end } = stretch;
+      const span = {
+        ...whole,
+        ...(first > whole.first && { first, from_ms: takenAtMs(start) }),
+        ...(last < whole.last && { last, until_ms: takenAtMs(end) }),
+      };
+      return span.first <= span.last ? { stretch, span } : [];
+    }),
+  );
+}
+
+/** Returns the first readable segment that passes a test, which all later ones pass, too. */
+export async function searchSegments(
+  chain: Chain,
+  [low, high]: Run,
+  passes: (manifest: Manifest) => boolean,
+  signal?: AbortSignal,
+): Promise<{ readonly number: number; readonly manifest: Manifest } | null> {
+  let best = null;
+  while (low <= high) {
+    const middle = Math.floor((low + high) / 2);
+    let [number, manifest] = [middle, await segmentManifest(chain, middle, signal)];
+    // A damaged segment elsewhere must not hide the one that is sought.
+    while (manifest instanceof BackupError && number < high) {
+      manifest = await segmentManifest(chain, ++number, signal);
+    }
+    if (manifest instanceof BackupError || passes(manifest)) {
+      best = manifest instanceof BackupError ? best : { number, manifest };
+      high = middle - 1;
+    } else {
+      low = number + 1;
+    }
+  }
+  return best;
 }
 
 /** Returns the number of the first segment that a base needs. */
 export async function firstSegmentAfter(
-  { chain, first, last }: Stretch,
+  { chain, first, last }: Pick<Stretch, "chain" | "first" | "last">,
   { lowest_revision: revision = 0 }: Manifest,
   signal?: AbortSignal,
 ): Promise<number> {
-  let [low, high] = [first, last];
-  while (low < high) {
-    const middle = Math.ceil((low + high) / 2);
-    let probe = middle;
-    let found = await segmentManifest(chain, probe, signal);
-    // A damaged segment before the base must not keep it from being used.
-    while (found instanceof BackupError && probe < high) {
-      found = await segmentManifest(chain, ++probe, signal);
-    }
-    const isEarly = !(found instanceof BackupError) && (found.lowest_revision ?? 0) <= revision;
-    [low, high] = isEarly ? [probe, high] : [low, middle - 1];
-  }
-  return low;
-}
-
-/**
- * Deletes the segments that no moment from `sinceMs` on needs, the oldest first. Returns the names
- * of the backups that must stay: the first base of each day, so that segments go day by day.
- *
- * @param isLive whether the chain still grows, and so must keep its end
- */
-export async function expireChain(
-  { chain, numbers, stretches }: ChainSurvey,
-  { sinceMs, isLive }: { readonly sinceMs: number; readonly isLive: boolean },
-  work: { readonly signal: AbortSignal; readonly onProgress: () => void },
-): Promise<string[]> {
-  const kept = stretches.filter(
-    (it) => takenAtMs(it.end) >= sinceMs || (isLive && it === stretches.at(-1)),
-  );
-  const [oldest] = kept;
-  const pivot = oldest?.bases.findLast(({ manifest }) => takenAtMs(manifest) <= sinceMs);
-  const first =
-    oldest && pivot ? await firstSegmentAfter(oldest, pivot.manifest, work.signal) : null;
-  // Without a readable segment, a chain is only beginning, or its age is unknown.
-  const mustStay = oldest || isLive || numbers.length > 1;
-  const before = first ?? (oldest === stretches[0] && mustStay ? 0 : oldest?.first) ?? Infinity;
-  for (const number of numbers.filter((each) => each < before)) {
-    await deleteBackup(segmentTarget(chain, number), work.signal);
-    work.onProgress();
-  }
-  await chain.target.prune();
-  const all = kept.flatMap(({ bases }) => bases);
-  const needed = all.slice(pivot ? all.indexOf(pivot) : 0);
-  const dayOf = (base?: Base): string | undefined => base?.manifest.taken_at.slice(0, 10);
-  const firsts = kept.flatMap(({ bases }) => bases.slice(0, 1));
-  return needed
-    .filter((base, at) => dayOf(base) !== dayOf(needed[at - 1]) || firsts.includes(base))
-    .map(({ name }) => name);
+  const found = await searchSegments(chain, [first, last], (it) => it.revision > revision, signal);
+  const number = found?.number ?? last;
+  // If this one begins too late, the base needs an unreadable one before it.
+  return (found?.manifest.lowest_revision ?? 0) > revision ? number - 1 : number;
 }

@@ -6,6 +6,7 @@ import { type EndRecord, sumOf } from "./counts.ts";
 import { dataFileMark, packBlock, plainBytesMax } from "./data-file.ts";
 import { Cipher, cipherName, type BackupKey } from "./encryption.ts";
 import { BackupError, hasCode } from "./failure.ts";
+import type { Lineage } from "./lineage.ts";
 import {
   type DataFile,
   encodeManifest,
@@ -30,6 +31,8 @@ export interface WriteOptions {
   readonly onNamespace?: (name: string) => void;
   /** Size of the blocks after which the next data file begins. */
   readonly fileBytes?: number;
+  /** Returns the lineage of a segment. It is called when the stream has ended. */
+  readonly lineage?: (() => Lineage) | undefined;
 }
 
 /** Small enough for every file system, and for the 10,000 parts of an upload to S3. */
@@ -212,6 +215,7 @@ class BackupWriter {
       record_bytes: this.#recordBytes,
       encryption: cipher && { cipher: cipherName, salt: cipher.salt, key_check: cipher.keyCheck },
       files,
+      ...(this.#options.lineage && { lineage: this.#options.lineage() }),
     };
   }
 }

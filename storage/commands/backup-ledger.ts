@@ -5,7 +5,7 @@ import { nodeIdField } from "./job-codec.ts";
 
 /** The cluster's record of its backups. The meta shard stores it in one row. */
 export interface BackupLedger {
-  /** Grows with every change, except with the report of a manual backup. */
+  /** Grows with every change, except with a manual backup and with a segment. */
   readonly step: number;
   /** The scheduled backup that a node has claimed and not ended yet. */
   readonly running: BackupAttempt | null;
@@ -19,6 +19,23 @@ export interface BackupLedger {
   readonly failuresInRow: number;
   /** Names of the latest attempts that have failed, oldest first. Their files may still exist. */
   readonly failedNames: readonly string[];
+  /** Absent before the first segment with a lineage. */
+  readonly segments?: SegmentClaims;
+}
+
+/** A segment of continuous backup that has only changes of this cluster. */
+export interface SegmentClaim {
+  readonly chain: number;
+  readonly number: number;
+  readonly branch: number;
+  /** That of its lineage, or empty if it has none. */
+  readonly stamp: string;
+}
+
+/** The last segment that is known to be stored, and the latest attempts to store one after it. */
+export interface SegmentClaims {
+  readonly stored: SegmentClaim | null;
+  readonly pending: readonly SegmentClaim[];
 }
 
 /** One attempt to take a scheduled backup. */
@@ -62,11 +79,13 @@ export type BackupChange =
   | { readonly type: "verified"; readonly backup: RecordedBackup }
   /** Ends the running attempt, if there is one. */
   | { readonly type: "failed"; readonly failure: BackupFailure }
-  | { readonly type: "manual"; readonly backup: RecordedBackup };
+  | { readonly type: "manual"; readonly backup: RecordedBackup }
+  /** Precedes the attempt to store a segment. */
+  | { readonly type: "segment"; readonly stored: SegmentClaim | null; readonly next: SegmentClaim };
 
 /**
  * Changes the ledger if it is at `ifStep`, so a repeated or late command has no effect. A manual
- * backup ignores the step. The result is a `MetaOutcome`.
+ * backup and a segment ignore the step. The result is a `MetaOutcome`.
  */
 export interface BackupCommand {
   readonly type: "backup";
@@ -85,7 +104,30 @@ export const emptyLedger: BackupLedger = {
   failedNames: [],
 };
 
+/** The claims of a cluster that has made none. */
+export const noClaims: SegmentClaims = { stored: null, pending: [] };
+
 const failedNamesMax = 64;
+const pendingMax = 8;
+
+/** Returns the branch of continuous backup that a cluster writes, or null if it has claimed none. */
+export function branchIn({ segments }: BackupLedger): number | null {
+  return (segments?.pending.at(-1) ?? segments?.stored)?.branch ?? null;
+}
+
+/** Adds what a writer of segments knows. A late or repeated call takes nothing back. */
+export function withClaims(
+  claims: SegmentClaims,
+  known: SegmentClaim | null,
+  added: readonly SegmentClaim[],
+): SegmentClaims {
+  const isAfter = (a: SegmentClaim, b: SegmentClaim | null): boolean =>
+    b === null || (a.chain - b.chain || a.number - b.number) > 0;
+  const stored = known !== null && isAfter(known, claims.stored) ? known : claims.stored;
+  const fresh = added.filter(({ stamp }) => !claims.pending.some((it) => it.stamp === stamp));
+  const pending = [...claims.pending, ...fresh].filter((claim) => isAfter(claim, stored));
+  return { stored, pending: pending.slice(-pendingMax) };
+}
 
 /** Returns the ledger after a command, or null if the command is out of date. */
 export function changeLedger(
@@ -94,6 +136,10 @@ export function changeLedger(
 ): BackupLedger | null {
   if (change.type === "manual") {
     return { ...ledger, manual: change.backup };
+  }
+  if (change.type === "segment") {
+    const segments = withClaims(ledger.segments ?? noClaims, change.stored, [change.next]);
+    return { ...ledger, segments };
   }
   if (ifStep !== ledger.step) {
     return null;
@@ -125,6 +171,8 @@ const event = { node: nodeIdField, atMs: uint };
 const attempt = struct<BackupAttempt>({ ...event, name: text, incarnation: text });
 const backup = struct<RecordedBackup>({ ...event, target: text, bytes: uint, keys: uint });
 const failure = struct<BackupFailure>({ ...event, reason: text });
+const claim = struct<SegmentClaim>({ chain: uint, number: uint, branch: uint, stamp: text });
+const claims = struct<SegmentClaims>({ stored: optional(claim), pending: list(claim) });
 
 /** The binary form of a change, in the log. */
 export const backupChangeField: field.Field<BackupChange> = field.union<BackupChange>(
@@ -135,14 +183,14 @@ export const backupChangeField: field.Field<BackupChange> = field.union<BackupCh
     verified: { code: 3, fields: { backup } },
     failed: { code: 4, fields: { failure } },
     manual: { code: 5, fields: { backup } },
+    segment: { code: 6, fields: { stored: optional(claim), next: claim } },
   },
 );
 
-/** The binary form of the ledger, in its row. */
-export const ledgerField: field.Field<BackupLedger> = field.versioned(
+const withoutSegments = field.versioned(
   "the backup ledger",
   1,
-  struct<BackupLedger>({
+  struct<Omit<BackupLedger, "segments">>({
     step: uint,
     running: optional(attempt),
     scheduled: optional(backup),
@@ -151,4 +199,18 @@ export const ledgerField: field.Field<BackupLedger> = field.versioned(
     failuresInRow: uint,
     failedNames: list(text),
   }),
+);
+
+/** The binary form of the ledger, in its row. The claims of segments follow if there are any. */
+export const ledgerField = new field.Field<BackupLedger>(
+  (writer, ledger) => {
+    withoutSegments.write(writer, ledger);
+    if (ledger.segments !== undefined) {
+      claims.write(writer, ledger.segments);
+    }
+  },
+  (reader) => {
+    const ledger = withoutSegments.read(reader);
+    return reader.remaining === 0 ? ledger : { ...ledger, segments: claims.read(reader) };
+  },
 );

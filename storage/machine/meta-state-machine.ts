@@ -230,7 +230,8 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
 
   #changeLedger(command: BackupCommand): MetaOutcome {
     const epoch = this.#map?.epoch ?? 0;
-    if (!hasFeature(this.#map?.featureLevel ?? firstFeatureLevel, "backup_ledger")) {
+    const feature = command.change.type === "segment" ? "lineages" : "backup_ledger";
+    if (!hasFeature(this.#map?.featureLevel ?? firstFeatureLevel, feature)) {
       return { type: "refused", epoch, reason: upgradeFirst };
     }
     const next = changeLedger(this.#backups, command);

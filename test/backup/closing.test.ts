@@ -38,8 +38,7 @@ test("a segment asks a shard that has given away its keys", async () => {
 
 test("no segment is written by a map that misses an arc move", async () => {
   const { core, feeds, survey } = await surveyed([{ id: 1, tokens: [1], lastMove: 3 }], 4);
-  const plan = { place: { chain: 1, number: 1 }, last: null, base: null, survey };
+  const plan = { place: { chain: 1, number: 1 }, last: null, above: 0, survey } as never;
   const writer = new SegmentWriter(core, feeds, plan, { signal, onProgress: () => {} });
-  const store = { append: () => assert.fail("a segment is written") } as never;
-  await assert.rejects(writer.write(store), /keys of shard 1 are moving/);
+  await assert.rejects(writer.close(), /keys of shard 1 are moving/);
 });

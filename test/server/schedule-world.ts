@@ -126,7 +126,7 @@ export class World {
       }
     };
     return {
-      expireChains: () => Promise.resolve([]),
+      expireChains: () => Promise.resolve({ needed: [], foreign: [] }),
       targetOf: (name) => `${target}/${name}`,
       inventory: () => Promise.reject(new Error("not used")),
       write: async (name, _stream, { signal, onProgress }) => {

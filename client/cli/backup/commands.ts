@@ -5,7 +5,8 @@ const keyFileOption = {
 };
 
 const clusterOption = {
-  "--cluster <id>": "if the target has several clusters: the beginning of the id of one",
+  "--cluster <id>":
+    "the history to use: the beginning of the id of a cluster, or the name of a branch",
 };
 const tokenOptions = {
   "--keep-tokens": "make the tokens in the backup valid, even those revoked since",

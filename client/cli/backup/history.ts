@@ -29,7 +29,7 @@ export function printBackups(backups: BackupStatus | null): void {
     const { pointAt, ageMs, waiting } = backups.continuous;
     const point = pointAt
       ? `any moment up to ${timeText(ageMs)} ago can be restored`
-      : "no moment can be restored yet";
+      : "no recent moment is known to be restorable";
     print(`Continuous backup: ${point}${waiting === null ? "" : `; ${waiting}`}`);
   }
   if (running) {

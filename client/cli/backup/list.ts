@@ -40,17 +40,28 @@ export async function backups(input: Input): Promise<void> {
   await printTable(["from", "until", "cluster", "continuous backup"], timelineOf(periods));
   const isEncrypted = listed.backups.some(({ encrypted }) => encrypted === true);
   const command = `  ${commandFor("restore")(listed.target, isEncrypted)} --at latest`;
+  const isSeveral = periods.some((period) => historyOf(period) !== historyOf(periods[0] ?? period));
+  const several = "The target has several histories. If a restore lists them, add --cluster.";
   const advice = "This restores the newest moment, and --at TIME any other of these periods:";
-  print(["", ...reasons, ...problems, advice, command].map(printable).join("\n"));
+  const lines = ["", ...reasons, ...problems, ...(isSeveral ? [several] : []), advice, command];
+  print(lines.map(printable).join("\n"));
 }
 
-/** Returns a row for each period, and for each gap between two periods of a cluster. */
-function timelineOf(periods: NonNullable<Inventory["continuous"]>["periods"]): string[][] {
-  return periods.flatMap(({ from, until, cluster_id: id }, at) => {
-    const before = periods.slice(0, at).findLast((each) => each.cluster_id === id)?.until ?? from;
+type Period = NonNullable<Inventory["continuous"]>["periods"][number];
+
+/** A node of release 0.3.0 names only the cluster. */
+function historyOf({ cluster_id: id, history = id }: Partial<Period>): string {
+  return (history === id ? id?.slice(0, clusterCharacters) : history) ?? "";
+}
+
+/** Returns a row for each period, and for each gap between two periods of a history. */
+function timelineOf(periods: readonly Period[]): string[][] {
+  return periods.flatMap((period, at) => {
+    const [{ from, until }, name] = [period, historyOf(period)];
+    const before = periods.slice(0, at).findLast((it) => historyOf(it) === name)?.until ?? from;
     const row = (start: string, end: string, what: string): string[] => {
       const length = timeText(Date.parse(end) - Date.parse(start));
-      return [start, end, id.slice(0, clusterCharacters), `${what}, ${length}`];
+      return [start, end, name, `${what}, ${length}`];
     };
     return [...(before < from ? [row(before, from, "GAP")] : []), row(from, until, "any moment")];
   });

@@ -1,5 +1,5 @@
 import { basename } from "node:path";
-import { type Chain, chainIn, listSegments } from "../../../storage/backup/chains.ts";
+import { type Chain, chainIn, pageOf, readHead } from "../../../storage/backup/chains.ts";
 import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
 import {
   batchesOf,
@@ -41,8 +41,9 @@ export async function verify(input: Input): Promise<void> {
 
 /** Checks every segment of a chain, and names all that are missing, damaged or out of place. */
 async function verifyChain(input: Input, chain: Chain): Promise<void> {
-  const [key, numbers] = [await keyOf(input), await listSegments(chain)];
-  const [first = 1, last = 0] = [numbers[0], numbers.at(-1)];
+  const [key, { numbers }] = [await keyOf(input), await pageOf(chain, 0)];
+  const [first = 1, known] = [numbers[0], (await readHead(chain, {}))?.number ?? 0];
+  const last = (await pageOf(chain, known)).numbers.at(-1) ?? known;
   const [problems, progress] = [new Array<string>(), startProgress("Verifying", last - first + 1)];
   let [before, count]: [Manifest | null, number] = [null, 0];
   for (const number of numbersOf({ first, last })) {
@@ -56,7 +57,7 @@ async function verifyChain(input: Input, chain: Chain): Promise<void> {
         throw error;
       }
       // The last segment may be on its way.
-      problems.push(...(error.code === "missing" && number === last ? [] : [error.message]));
+      problems.push(...(error.code === "missing" && number > known ? [] : [error.message]));
       before = null;
     }
     progress.advance(1);

@@ -6,13 +6,22 @@ import {
 } from "../../../storage/backup/continuous/read-segments.ts";
 import {
   type Base,
+  type ChainSurvey,
   firstSegmentAfter,
+  periodsOf,
   type Stretch,
   takenAtMs,
 } from "../../../storage/backup/timeline.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
 import { BackupError } from "../../../storage/backup/failure.ts";
-import { surveyTarget } from "../../../storage/backup/inventory.ts";
+import {
+  type Archive,
+  candidatesOf,
+  chooseHistory,
+  type History,
+} from "../../../storage/backup/archive.ts";
+import { parentOf, revisionOf, surveyArchive } from "../../../storage/backup/archive.ts";
+import { segmentsOf } from "../../../storage/backup/continuous/open-segment.ts";
 import { openTarget } from "../../../storage/backup/open-target.ts";
 import { readBackup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
@@ -23,10 +32,10 @@ import { keyArgument } from "../get.ts";
 import { type Input, UsageError } from "../input.ts";
 import { entryJson, formatOf, keyText, note, printTable, valueText, write } from "../output.ts";
 import { startProgress } from "../progress.ts";
+import { asExit } from "../restore/point.ts";
 import { entryOf } from "../transfer/backup-entries.ts";
 import { keyOf } from "./arguments.ts";
 import { parseMoment } from "./moment.ts";
-import { segmentsOf } from "./points.ts";
 
 /** A state of the key. `backup`: a backup has it, and it may be much older than that. */
 interface Version {
@@ -41,7 +50,7 @@ interface Version {
 interface Sought {
   readonly key: Buffer;
   readonly namespace: string | undefined;
-  readonly backupKey: BackupKey | null;
+  readonly keys: readonly BackupKey[];
 }
 
 /** Lists the versions of a key in a continuous backup, oldest first. */
@@ -52,21 +61,18 @@ export async function history(input: Input): Promise<void> {
   }
   const sinceMs = since === undefined ? 0 : parseMoment(since, "--since");
   const key = Buffer.from(keyArgument(input, input.argument(0)));
-  const sought = { key, namespace: input.text("namespace"), backupKey: await keyOf(input) };
-  const { chains, inventory } = await surveyTarget(await openTarget(from, note));
-  const stretches = chains
-    .flatMap((chain) => chain.stretches)
-    .filter(
-      ({ end, bases }) =>
-        bases.length > 0 &&
-        takenAtMs(end) >= sinceMs &&
-        end.cluster_id.startsWith(input.text("cluster") ?? ""),
-    )
-    .sort((a, b) => takenAtMs(a.end) - takenAtMs(b.end));
-  if (inventory.continuous === undefined) {
+  const backupKey = await keyOf(input);
+  const sought = { key, namespace: input.text("namespace"), keys: backupKey ? [backupKey] : [] };
+  const archive = await surveyArchive(await openTarget(from, note), { keys: sought.keys });
+  if (archive.chains.length === 0) {
     throw new Exit(exitCodes.notFound, `${from} has no continuous backup; see --backup-continuous`);
   }
-  const problems = [...inventory.continuous.problems];
+  const line = lineOf(archive, input.text("cluster"));
+  const problems = line.flatMap(({ problems }) => problems);
+  const all = line.flatMap(({ stretches }) => stretches);
+  // Whatever follows a stretch that reaches the time is later, even if its clock denies that.
+  const start = all.findIndex(({ untilMs }) => untilMs >= sinceMs);
+  const stretches = start === -1 ? [] : all.slice(start);
   const rows: string[][] = [];
   let count = 0;
   for (const stretch of stretches) {
@@ -104,21 +110,89 @@ export async function history(input: Input): Promise<void> {
   }
 }
 
+/** Returns the stretches that lead to the end of the history which is meant, oldest first. */
+function lineOf(archive: Archive, given: string | undefined) {
+  const choice = { given, isWhole: true };
+  let history: History;
+  try {
+    history = chooseHistory(archive, choice);
+  } catch (error) {
+    throw asExit(error);
+  }
+  const ancestry = (end: History, fork = { chain: Infinity, number: 0 }): ChainPart[] => {
+    const parent = parentOf(archive, end);
+    const parts = end.chains
+      .filter(({ chain }) => chain.number <= fork.chain)
+      .map((it) => partOf(it, it.chain.number === fork.chain ? fork.number : Infinity));
+    return [...(parent ? ancestry(parent.history, parent.fork) : []), ...parts];
+  };
+  // The clusters from which this one was restored have lower revisions.
+  const earlier = candidatesOf(archive, choice)
+    .filter(({ clusterId }) => clusterId !== history.clusterId)
+    .sort((a, b) => revisionOf(a) - revisionOf(b));
+  const ends = new Map([...earlier, history].map((it) => [it.clusterId, it]));
+  return [...ends.values()].flatMap((it) => ancestry(it));
+}
+
+/** The stretches of a chain that have a base, each with its latest time. */
+interface ChainPart {
+  readonly stretches: readonly (Stretch & { readonly untilMs: number })[];
+  readonly problems: readonly string[];
+}
+
+function partOf(survey: ChainSurvey, last: number): ChainPart {
+  const periods = periodsOf(survey);
+  const stretches = survey.stretches
+    .filter(({ first, bases }) => first <= last && bases.length > 0)
+    .map((stretch) => {
+      const times = periods.filter((it) => it.stretch === stretch).map(({ span }) => span.until_ms);
+      const named = survey.head?.manifest.lineage?.bases ?? [];
+      const bases = stretch.bases.filter(
+        ({ manifest }) =>
+          !named.some(({ id, segment }) => id === manifest.backup_id && segment > last),
+      );
+      return {
+        ...stretch,
+        bases,
+        last: Math.min(last, stretch.last),
+        untilMs: Math.max(0, ...times),
+      };
+    });
+  const problems = [...survey.problems].flatMap(([number, text]) => (number <= last ? text : []));
+  return { stretches: stretches.filter(({ bases }) => bases.length > 0), problems };
+}
+
+/** Returns the last usable base before a time, or else the first one, and the key's version there. */
+async function startOf({ bases }: Stretch, sought: Sought, sinceMs: number) {
+  const later = bases.findIndex(({ manifest }) => takenAtMs(manifest) > sinceMs);
+  const count = later === -1 ? bases.length : later;
+  let failure: unknown;
+  for (const base of [...bases.slice(0, count).reverse(), ...bases.slice(count)]) {
+    try {
+      return { base, first: await versionInBase(base, sought) };
+    } catch (error) {
+      if (!(error instanceof BackupError) || error.code === "target") {
+        throw error;
+      }
+      failure ??= error;
+    }
+  }
+  throw failure;
+}
+
 async function* versionsIn(
   stretch: Stretch,
   sought: Sought,
   sinceMs: number,
   problems: string[],
 ): AsyncGenerator<Version> {
-  const base =
-    stretch.bases.findLast((it) => takenAtMs(it.manifest) <= sinceMs) ?? (stretch.bases[0] as Base);
-  const first = await versionInBase(base, sought);
+  const { base, first } = await startOf(stretch, sought, sinceMs);
+  if (base !== stretch.bases[0] && takenAtMs(base.manifest) > sinceMs) {
+    problems.push(`the bases before ${base.target.name} cannot be read`);
+  }
   yield* first === null ? [] : [first];
-  const segments = segmentsOf(
-    stretch,
-    await firstSegmentAfter(stretch, base.manifest),
-    sought.backupKey,
-  );
+  const range = { ...stretch, first: await firstSegmentAfter(stretch, base.manifest) };
+  const segments = segmentsOf(range, sought.keys);
   const progress = startProgress("Reading segments", segments.last - segments.first + 1);
   // After a damaged segment, the reading goes on with the next one.
   for (let next = segments.first; next <= segments.last; next++) {
@@ -154,12 +228,12 @@ async function* versionsIn(
 
 async function versionInBase(
   base: Base,
-  { key, namespace, backupKey }: Sought,
+  { key, namespace, keys }: Sought,
 ): Promise<Version | null> {
   let section: string | undefined;
   const isSought = (record: BackupRecord): boolean =>
     section === namespace && "key" in record && key.equals(record.key);
-  for await (const records of batchesOf(await readBackup(base.target, { key: backupKey }))) {
+  for await (const records of batchesOf(await readBackup(base.target, { keys }))) {
     for (const record of records) {
       section = record.type === "namespace" ? record.name : section;
       if ((record.type === "key" || record.type === "namespace_key") && isSought(record)) {

@@ -2,28 +2,18 @@ import { randomBytes } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { foldBackup } from "../../../storage/backup/continuous/fold.ts";
-import { firstSegmentAfter, takenAtMs } from "../../../storage/backup/timeline.ts";
+import { type Choice, surveyArchive } from "../../../storage/backup/archive.ts";
+import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
+import { findPoint, type Point, type Wanted } from "../../../storage/backup/continuous/points.ts";
 import { DirectoryTarget } from "../../../storage/backup/directory-target.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
-import { BackupError } from "../../../storage/backup/failure.ts";
+import { BackupError, Refusal } from "../../../storage/backup/failure.ts";
 import { explainNoFolder, listFolder } from "../../../storage/backup/hints.ts";
-import { surveyTarget, type TargetSurvey } from "../../../storage/backup/inventory.ts";
 import { type Backup, readBackup } from "../../../storage/backup/read.ts";
 import type { Target } from "../../../storage/backup/target.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
 import { after } from "../../time.ts";
 import { momentText, parseMoment } from "../backup/moment.ts";
-import {
-  bordersOf,
-  type ClusterChoice,
-  latestOf,
-  newestOf,
-  noPoint,
-  type Point,
-  pointAt,
-  segmentsOf,
-} from "../backup/points.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import { note } from "../output.ts";
 import { startProgress } from "../progress.ts";
@@ -34,39 +24,29 @@ const recentMs = 30_000;
 const lookMs = 1000;
 
 /** Returns the point that the text of `--at` names, and says what it has understood. */
-export async function findPoint(
+export async function awaitPoint(
   target: Target,
   text: string,
-  choice: ClusterChoice,
+  choice: Choice,
+  keys: readonly BackupKey[],
 ): Promise<Point> {
-  const atMs = text.trim().toLowerCase() === "latest" ? null : parseMoment(text, "--at");
+  const wanted = wantedBy(text.trim());
   if ((await listFolder(target)) === null) {
     throw new Exit(exitCodes.notFound, await explainNoFolder(target));
   }
   for (let looks = 0; ; looks++) {
-    const survey = await surveyTarget(target);
-    const newest = newestOf(bordersOf(survey, choice), choice);
-    if (newest === undefined) {
-      const whose = choice.given === undefined ? "" : ` of the cluster ${choice.given}`;
-      throw new Exit(exitCodes.notFound, `${target.name} has no complete backup${whose}`);
-    }
-    const point =
-      atMs === null ? latestOf(bordersOf(survey, choice), choice) : pointAt(survey, atMs, choice);
-    if (point) {
-      noteProblems(atMs === null ? survey : null);
-      note(
-        `Restoring the cluster ${point.base.manifest.cluster_id} as of ${momentText(point.atMs)}.`,
-      );
+    const archive = await surveyArchive(target, { keys });
+    try {
+      const point = await findPoint(archive, wanted, choice, { keys, showTime: momentText });
+      point.warnings.forEach((warning) => note(`Warning: ${warning}`));
+      note(`Restoring the cluster ${point.history} as of ${momentText(point.atMs)}.`);
       return point;
-    }
-    const ageMs = Date.now() - (atMs ?? 0);
-    if (
-      !survey.inventory.continuous ||
-      newest.atMs > (atMs ?? 0) ||
-      ageMs > recentMs ||
-      ageMs < -lookMs
-    ) {
-      throw noPoint(survey, atMs ?? 0, choice);
+    } catch (error) {
+      const ageMs = typeof wanted === "number" ? Date.now() - wanted : Infinity;
+      const isRecent = ageMs <= recentMs && ageMs >= -lookMs && looks * lookMs <= recentMs;
+      if (!(error instanceof Refusal && error.kind === "early" && isRecent)) {
+        throw asExit(error);
+      }
     }
     if (looks === 0) {
       note("Waiting for the next segment of the continuous backup.");
@@ -75,9 +55,18 @@ export async function findPoint(
   }
 }
 
-/** The newest point may be older than it should be, because of these. */
-function noteProblems(survey: TargetSurvey | null): void {
-  survey?.inventory.continuous?.problems.forEach((problem) => note(`Warning: ${problem}`));
+function wantedBy(text: string): Wanted {
+  if (/^changes-[\w-]+\/\d{1,9}$/.test(text)) {
+    return { segment: text };
+  }
+  return text.toLowerCase() === "latest" ? "latest" : parseMoment(text, "--at");
+}
+
+/** Gives a `Refusal` its exit code. Returns any other error as it is. */
+export function asExit(error: unknown): unknown {
+  return error instanceof Refusal
+    ? new Exit(error.kind === "ambiguous" ? exitCodes.usage : exitCodes.notFound, error.message)
+    : error;
 }
 
 /**
@@ -86,15 +75,12 @@ function noteProblems(survey: TargetSurvey | null): void {
  */
 export async function withPoint<T>(
   point: Point,
-  key: BackupKey | null,
+  keys: readonly BackupKey[],
   use: (backup: Backup) => Promise<T>,
 ): Promise<T> {
-  const { stretch, atMs } = point;
-  const base = await readBackup(point.base.target, { key });
-  if (stretch === null) {
-    return use(base);
+  if (point.chain === null && point.bases[0] !== undefined) {
+    return use(await readBackup(point.bases[0].target, { keys }));
   }
-  const segments = segmentsOf(stretch, await firstSegmentAfter(stretch, base.manifest), key);
   const folder = mkdtempSync(join(tmpdir(), "flotilla-restore-"));
   const remove = (): void => rmSync(folder, { recursive: true, force: true });
   const onSignal = (signal: NodeJS.Signals): void => {
@@ -111,15 +97,10 @@ export async function withPoint<T>(
       { secret: randomBytes(32), source: "of this command" },
     ];
     const progress = startProgress("Reading segments", null);
-    const request = {
-      base,
-      segments,
-      atMs,
-      revision: stretch.end.revision,
-      isWhole: atMs === takenAtMs(stretch.end),
+    await foldPoint(point, keys, (stream) => writeBackup(folded, stream, { key: own }), {
       onSegment: () => progress.advance(1),
-    };
-    await writeBackup(folded, foldBackup(request), { key: own })
+      onUnusable: ({ message }) => note(`Warning: an earlier base is used, because ${message}`),
+    })
       .catch(withAdvice(folder))
       .finally(() => progress.end());
     return await use(await readBackup(folded, { key: own }));
@@ -132,7 +113,7 @@ export async function withPoint<T>(
 function withAdvice(folder: string): (error: unknown) => never {
   return (error) => {
     if (!(error instanceof BackupError) || error.code === "key") {
-      throw error;
+      throw asExit(error);
     }
     const advice = error.message.includes(folder)
       ? "The command needs room for one backup there. TMPDIR chooses another folder."

@@ -4,12 +4,13 @@ import type { Target } from "../../../storage/backup/target.ts";
 import type { Caller } from "../../caller.ts";
 import { askCluster } from "../../calls/cluster-view.ts";
 import { keyOf, openBackup, targetOf } from "../backup/arguments.ts";
+import { readBackups } from "../backup/history.ts";
 import { type Input, UsageError } from "../input.ts";
 import type { Connection } from "../settings.ts";
 import { abandonRestore } from "./abandon.ts";
 import { checkNotEmpty } from "./empty.ts";
 import { restoreNamespace } from "./namespaces.ts";
-import { findPoint, withPoint } from "./point.ts";
+import { awaitPoint, withPoint } from "./point.ts";
 import { conflictActions, restoreExactly, restorePrefix, type Selection } from "./prefix.ts";
 import { follow } from "./standby.ts";
 import { restoreWhole } from "./whole.ts";
@@ -86,13 +87,22 @@ async function withSource(
   isWhole: boolean,
   use: (backup: Backup, target: Target) => Promise<void>,
 ): Promise<void> {
-  const at = input.text("at");
+  const [at, given] = [input.text("at"), input.text("cluster")];
+  if (given === "") {
+    throw new UsageError("--cluster needs the beginning of an id");
+  }
   if (at === undefined) {
-    input.refuse(["cluster"], "needs --at or --follow");
+    input.refuse(input.has("exact") ? [] : ["cluster"], "needs --at, --exact or --follow");
     const { target, backup } = await openBackup(input, "restore");
     if (backup.manifest.version === segmentVersion) {
       throw new UsageError(
         `${target.name} is a segment: name the target of the nodes, and add --at`,
+      );
+    }
+    const { cluster_id: id } = backup.manifest;
+    if (input.has("exact") && !id.startsWith(given ?? (await checkRelease(caller)))) {
+      throw new UsageError(
+        `the backup is of another cluster, and --exact deletes keys: add --cluster ${id} if you mean it. Nothing was changed.`,
       );
     }
     return use(backup, target);
@@ -102,16 +112,10 @@ async function withSource(
     await keyOf(input),
     await checkRelease(caller),
   ];
-  // An empty cluster wants the data of another one, and a running cluster its own.
-  const prefers = (id: string): boolean => (id === ownId) !== isWhole;
-  const point = await findPoint(target, at, { given: input.text("cluster"), prefers });
-  const { cluster_id: id } = point.base.manifest;
-  if (input.has("exact") && id !== ownId && !input.has("cluster")) {
-    throw new UsageError(
-      `that is another cluster than this one: add --cluster ${id} if you mean it`,
-    );
-  }
-  await withPoint(point, key, (backup) => use(backup, point.base.target));
+  const ownBranch = (await readBackups(caller))?.continuous?.branch ?? undefined;
+  const keys = key === null ? [] : [key];
+  const point = await awaitPoint(target, at, { given, ownId, ownBranch, isWhole }, keys);
+  await withPoint(point, keys, (backup) => use(backup, point.bases[0]?.target ?? target));
 }
 
 /** Resolves to the id of the cluster. */

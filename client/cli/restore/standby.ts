@@ -1,15 +1,12 @@
 import { resolve } from "node:path";
 import type { StandbyBody } from "../../../cluster/health/cluster-body.ts";
-import {
-  type Chain,
-  chainIn,
-  listChains,
-  segmentManifest,
-} from "../../../storage/backup/chains.ts";
+import { type Chain, chainIn, segmentManifest } from "../../../storage/backup/chains.ts";
 import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
 import { BackupError } from "../../../storage/backup/failure.ts";
-import { surveyTarget } from "../../../storage/backup/inventory.ts";
+import { chooseHistory, surveyArchive } from "../../../storage/backup/archive.ts";
+import { nextStep } from "../../../storage/backup/continuous/next-step.ts";
+import { newestPoint } from "../../../storage/backup/continuous/points.ts";
 import { openTarget, parseTarget } from "../../../storage/backup/open-target.ts";
 import type { Target } from "../../../storage/backup/target.ts";
 import type { Caller } from "../../caller.ts";
@@ -21,14 +18,13 @@ import { paths, pathWith } from "../../wire.ts";
 import { advised } from "../advice.ts";
 import { keyOf, targetOf } from "../backup/arguments.ts";
 import { momentText } from "../backup/moment.ts";
-import { bordersOf, type ClusterChoice, latestOf, type Point } from "../backup/points.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { formatOf, note, print, report, timeText } from "../output.ts";
 import type { Connection } from "../settings.ts";
 import { abandon } from "./abandon.ts";
 import { Follower } from "./follower.ts";
-import { withPoint } from "./point.ts";
+import { asExit, withPoint } from "./point.ts";
 import { post } from "./requests.ts";
 import { beginWhole, finishWhole, loadWhole } from "./whole.ts";
 
@@ -156,16 +152,16 @@ async function attach(ends: Ends, mustLoad: boolean): Promise<readonly [Chain, F
     }
   }
   const source = standby && chainIn(ends.target, standby.chain)?.cluster;
-  const point = await newestPoint(ends, {
-    given: input.text("cluster") ?? source,
-    prefers: (id) => id !== ownId,
-  });
-  if (!point?.stretch) {
+  const choice = { given: input.text("cluster") ?? source, ownId, isWhole: true };
+  const point = await surveyArchive(ends.target)
+    .then((archive) => newestPoint(chooseHistory(archive, choice), { needsChain: true }))
+    .catch((error: unknown) => Promise.reject(asExit(error)));
+  if (!point?.chain) {
     const why = `${ends.target.name} has no continuous backup${source ? ` of the cluster ${source}` : ""} with a base`;
     throw new Exit(exitCodes.notFound, `${why}; see --backup-continuous. Nothing was changed.`);
   }
-  const { chain, last } = point.stretch;
-  return withPoint(point, key, async (backup) => {
+  const { chain, last } = point;
+  return withPoint(point, key ? [key] : [], async (backup) => {
     if (standby !== undefined) {
       await abandon(caller);
     }
@@ -236,31 +232,9 @@ async function catchUp(input: Input | null, chain: Chain, follower: Follower): P
 
 /** Returns whether the target has a newer state of the source, which this chain does not reach. */
 async function isOvertaken(ends: Ends, chain: Chain, follower: Follower): Promise<boolean> {
-  const chains = (await listChains(ends.target)).filter(({ cluster }) => cluster === chain.cluster);
-  const isLast = chains.at(-1)?.name === chain.name;
-  // Listing all segments is expensive, and needless while the chain simply ends here.
-  const [next, second] = [
-    await segmentManifest(chain, follower.applied + 1),
-    await segmentManifest(chain, follower.applied + 2),
-  ];
-  if (
-    isLast &&
-    second instanceof BackupError &&
-    next instanceof BackupError &&
-    next.code === "missing"
-  ) {
-    return false;
-  }
-  const point = await newestPoint(ends, { given: chain.cluster, prefers: () => true });
-  return point !== undefined && Date.parse(point.base.manifest.taken_at) > follower.pointMs;
-}
-
-async function newestPoint({ target }: Ends, choice: ClusterChoice): Promise<Point | undefined> {
-  const points = bordersOf(await surveyTarget(target), choice);
-  return latestOf(
-    points.filter(({ stretch }) => stretch !== null),
-    choice,
-  );
+  const position = { chain: chain.name, applied: follower.applied };
+  const step = await nextStep(ends.target, position, { keys: ends.key ? [ends.key] : [] });
+  return step.type === "gap";
 }
 
 function printPoint(input: Input | null, { pointMs, applied }: Follower): void {

@@ -56,14 +56,16 @@ export interface ContinuousStatus {
   readonly days: number;
   readonly intervalMs: number;
   readonly isEncrypted: boolean;
-  /** Whether a restorable point is known. */
+  /** Whether the newest point is confirmed to be restorable. */
   readonly hasPoint: boolean;
-  /** Age of the newest restorable point. Without one, the time since the start of this node. */
+  /** Age of the last confirmed point. Without any, the time since the start of this node. */
   readonly ageMs: number;
   /** Why that point does not advance, or null. */
   readonly obstacle: string | null;
   /** Number of gaps that this node has found since its start. */
   readonly gaps: number;
+  /** The branch that the cluster writes, or null if it is not known. */
+  readonly branch: number | null;
 }
 
 /** The revisions up to which continuous backup has stored the changes. */

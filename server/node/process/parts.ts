@@ -97,11 +97,11 @@ async function openBackupStores({
     return { backupStore: null, archive: null };
   }
   const { openStore } = await import("../../control/backup/schedule/target-store.ts");
-  const { archiveIn } = await import("../../control/backup/continuous/target-archive.ts");
+  const { TargetArchive } = await import("../../control/backup/continuous/target-archive.ts");
   const backupStore = await openStore(backupTarget, backupKeyFile);
   return {
     backupStore,
-    archive: (clusterId) => archiveIn(backupStore.parent, backupStore.key, clusterId),
+    archive: (clusterId) => new TargetArchive(backupStore.parent, backupStore.key, clusterId),
   };
 }
 

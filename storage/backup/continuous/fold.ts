@@ -6,21 +6,17 @@ import type { Backup } from "../read.ts";
 import { type BackupRecord, blockBytes, type GroupRecord, RecordWriter } from "../records.ts";
 import type { SegmentNamespace } from "../segment-records.ts";
 import type { Segments } from "./open-segment.ts";
-import { type ChangedKeys, LastChanges } from "./last-changes.ts";
+import { type ChangedKeys, earliestIn, type FoldTerms, LastChanges } from "./last-changes.ts";
 import { batchesOf } from "./read-segments.ts";
 import { takenAtMs } from "../timeline.ts";
 
 /** The state that a fold shall give. */
-export interface FoldRequest {
+export interface FoldRequest extends Omit<FoldTerms, "baseRevision"> {
   readonly base: Backup;
-  /** They begin with the first one that the base needs, and reach the moment. */
+  /** They begin with the first one that the base needs, and end with that of the moment. */
   readonly segments: Segments;
-  readonly atMs: number;
   /** The highest revision that the cluster is known to have reached, even after the moment. */
   readonly revision: number;
-  /** Whether the moment is the end of the last segment, whatever the times of the others say. */
-  readonly isWhole?: boolean;
-  readonly onSegment?: () => void;
 }
 
 /** A namespace at the moment, and its sources. */
@@ -36,9 +32,11 @@ interface FoldedNamespace {
  * change up to the moment wins, so it does no harm that the first segment overlaps the base.
  */
 export async function* foldBackup(request: FoldRequest): AsyncGenerator<Uint8Array> {
-  const { base, segments, atMs, isWhole = false, onSegment } = request;
-  const terms = { atMs, baseRevision: base.manifest.revision, isWhole, onSegment };
-  const fold = new Fold(request, await LastChanges.find(segments, terms));
+  const { base, segments } = request;
+  const terms = { ...request, baseRevision: base.manifest.revision };
+  const { manifest } = await segments.open(segments.first);
+  const baseMs = Math.max(takenAtMs(base.manifest), earliestIn(manifest));
+  const fold = new Fold(request, await LastChanges.find(segments, terms), baseMs);
   const [writer, counts] = [new RecordWriter(), { ...noRecords }];
   for await (const records of fold.records()) {
     for (const record of records) {
@@ -64,10 +62,10 @@ class Fold {
   /** For each namespace of the base, the number of its keys that no change replaces. */
   readonly #unchanged = new Map<string, number>();
 
-  constructor(request: FoldRequest, changes: LastChanges) {
+  constructor(request: FoldRequest, changes: LastChanges, baseMs: number) {
     this.#request = request;
     this.#changes = changes;
-    this.#baseMs = takenAtMs(request.base.manifest);
+    this.#baseMs = baseMs;
   }
 
   /** All groups come first, because the changed keys of any shard may need them. */
@@ -164,14 +162,15 @@ class Fold {
   }
 
   #headRecords(): readonly BackupRecord[] {
-    const { atMs, revision } = this.#request;
+    const { atMs, revision, cut } = this.#request;
     const newer = this.#changes.whole;
     const epoch = this.#head.find((record) => record.type === "access")?.epoch ?? 0;
     const [, ...access] = newer && newer.state.accessEpoch > epoch ? newer.head : this.#head;
-    // The same moment gives the same id, so an interrupted restore can continue.
+    // The same state gives the same id, so an interrupted restore can continue.
     const begins = this.#head.filter((record) => record.type === "begin");
     const moment = { takenAtMs: atMs, revision: Revision(revision) };
-    const id = new Date(atMs).toISOString();
+    const hasPart = cut?.isInside === true && atMs > cut.sinceMs;
+    const id = new Date(newer && !hasPart ? takenAtMs(newer.manifest) : atMs).toISOString();
     return [
       ...begins.map((it) => ({ ...it, ...moment, backupId: `${it.backupId}@${id}` })),
       ...access,

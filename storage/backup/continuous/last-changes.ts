@@ -15,7 +15,9 @@ import {
   readSegments,
   type SegmentOutline,
 } from "./read-segments.ts";
-import { takenAtMs } from "../timeline.ts";
+import { uncertain } from "../failure.ts";
+import { slackMs } from "../lineage.ts";
+import type { Manifest } from "../manifest.ts";
 
 /** The changes of the native keys, or of one namespace. */
 export interface ChangedKeys {
@@ -35,12 +37,28 @@ interface GroupState {
   readonly time: RestoredTime | null;
 }
 
+/** Places a moment that is not the end of a segment. */
+export interface Cut {
+  /**
+   * The time of the last segment before the moment, or null if the clock has jumped since. The
+   * shards were asked then, so that segment may have later changes.
+   */
+  readonly lateMs: number | null;
+  /** Whether the moment lies in a further segment, whose changes were made between these times. */
+  readonly isInside: boolean;
+  readonly sinceMs: number;
+  readonly untilMs: number;
+}
+
 /** The moment up to which changes count, and the revision of a base that has the earlier ones. */
 export interface FoldTerms {
   readonly atMs: number;
   readonly baseRevision: number;
-  /** Whether all segments count, whatever their times say. `atMs` then only ages times to live. */
-  readonly isWhole?: boolean;
+  /** Without it, all segments count. `atMs` then only ages times to live. */
+  readonly cut?: Cut | null;
+  /** Times to live age only from here on, because the clock may have jumped before. */
+  readonly steadyMs?: number;
+  readonly isWhole?: true;
   readonly onSegment?: (() => void) | undefined;
 }
 
@@ -64,50 +82,24 @@ export class LastChanges {
     this.#terms = terms;
   }
 
-  /** Reads and checks the segments as far as the moment needs them. */
+  /** Reads and checks the segments. Throws a `Refusal` if a wrong clock hides the moment. */
   static async find(segments: Segments, terms: FoldTerms): Promise<LastChanges> {
     const found = new LastChanges(segments, terms);
-    let before: OpenSegment | null = null;
+    const bounds = terms.cut ? await found.#boundsOf(terms.cut) : null;
+    let before: Manifest | null = null;
     for await (const segment of readSegments(segments, numbersOf(segments))) {
-      const { manifest } = segment;
-      checkSuccessor(before?.manifest ?? null, manifest);
-      if (before !== null) {
-        await found.#add(before, await found.#ceilingOf(before, segment));
-      }
-      before = segment;
+      checkSuccessor(before, segment.manifest);
+      await found.#add(segment, bounds);
+      before = segment.manifest;
       terms.onSegment?.();
-      if (
-        !terms.isWhole &&
-        takenAtMs(manifest) >= terms.atMs &&
-        manifest.revision >= terms.baseRevision
-      ) {
-        break;
-      }
-    }
-    if (before !== null) {
-      await found.#add(before, Infinity);
     }
     return found;
   }
 
-  /**
-   * Returns the highest revision of native keys that counts in a segment. A segment has the time at
-   * which the shards were asked, so the last one before the moment may have changes after it.
-   */
-  async #ceilingOf(segment: OpenSegment, next: OpenSegment): Promise<number> {
-    if (this.#terms.isWhole || takenAtMs(next.manifest) <= this.#terms.atMs) {
-      return Infinity;
-    }
-    const bounds = [await this.#boundsIn(segment), await this.#boundsIn(next)];
-    return Math.max(...bounds.map((each) => each.get(0) ?? 0));
-  }
-
-  async #add(segment: OpenSegment, ceiling: number): Promise<void> {
+  async #add(segment: OpenSegment, bounds: ReadonlyMap<number, number> | null): Promise<void> {
     const { manifest, number } = segment;
-    const { atMs, baseRevision } = this.#terms;
-    const isAfterBase = manifest.revision > baseRevision;
-    const isWhole = this.#terms.isWhole === true || !isAfterBase || takenAtMs(manifest) <= atMs;
-    const bounds = isWhole ? null : await this.#boundsIn(segment);
+    const isAfterBase = manifest.revision > this.#terms.baseRevision;
+    const isWhole = !this.#terms.cut?.isInside || number < this.#segments.last;
     const first = this.#count;
     const outline = await outlineOf(manifest, segment.records(), (record) => {
       if (record.type !== "change") {
@@ -115,12 +107,13 @@ export class LastChanges {
       }
       const { namespace, change } = record;
       const ordinal = this.#count++;
+      const isBounded = bounds !== null && (namespace === 0 || !isWhole);
       // Before the base, the name of a namespace may have belonged to another one.
       if (
-        (namespace === 0 ? change.revision <= ceiling : isAfterBase) &&
-        (!bounds || change.revision <= (bounds.get(namespace) ?? 0))
+        (namespace === 0 || isAfterBase) &&
+        (!isBounded || change.revision <= (bounds.get(namespace) ?? 0))
       ) {
-        this.#take(record, ordinal)?.segments.set(number, first);
+        this.#take(timed(record, manifest), ordinal)?.segments.set(number, first);
       }
     });
     const { namespaces } = outline.state;
@@ -132,16 +125,37 @@ export class LastChanges {
 
   /**
    * Returns the highest revisions that were made up to the moment. All changes up to them count,
-   * whatever their own times say, so a wrong clock selects another state, but never a torn one.
+   * whatever their own times say, so the state is never torn. A time that cannot be true is ignored.
    */
-  async #boundsIn(segment: OpenSegment): Promise<ReadonlyMap<number, number>> {
-    const bounds = new Map([[0, this.#terms.baseRevision]]);
-    await outlineOf(segment.manifest, segment.records(), (record) => {
-      if (record.type === "change" && record.atMs <= this.#terms.atMs) {
-        const { namespace, change } = record;
-        bounds.set(namespace, Math.max(bounds.get(namespace) ?? 0, change.revision));
+  async #boundsOf({ lateMs, isInside, sinceMs, untilMs }: Cut): Promise<Map<number, number>> {
+    const [{ atMs, baseRevision }, { first, last }] = [this.#terms, this.#segments];
+    const [bounds, doubts] = [new Map([[0, baseRevision]]), new Map<number, number>()];
+    const raise = (map: Map<number, number>, namespace: number, revision: number): unknown =>
+      map.set(namespace, Math.max(map.get(namespace) ?? 0, revision));
+    const range = { first: Math.max(first, last - Number(isInside)), last };
+    for await (const segment of readSegments(this.#segments, numbersOf(range))) {
+      const { manifest } = segment;
+      const isOver = !isInside || segment.number < last;
+      raise(bounds, 0, isOver ? (manifest.lowest_revision ?? 0) : 0);
+      await outlineOf(manifest, segment.records(), (record) => {
+        if (record.type !== "change" || (!isOver && atMs <= sinceMs)) {
+          return;
+        }
+        const { namespace, change, atMs: madeMs } = record;
+        const isCredible = isOver
+          ? lateMs !== null && madeMs <= lateMs + slackMs
+          : madeMs >= sinceMs - slackMs && madeMs <= untilMs + slackMs;
+        if (isCredible ? madeMs <= atMs : isOver) {
+          raise(bounds, namespace, change.revision);
+        } else if (!isCredible) {
+          raise(doubts, namespace, change.revision);
+        }
+      });
+      if ([...doubts].some(([namespace, revision]) => revision > (bounds.get(namespace) ?? 0))) {
+        const ends = [last - 1, last].map((it) => manifest.backup_id.replace(/\d+$/, String(it)));
+        throw uncertain("a node with a wrong clock has made changes near that moment", ends);
       }
-    });
+    }
     return bounds;
   }
 
@@ -182,9 +196,10 @@ export class LastChanges {
 
   /** Returns what is left at the moment of a time that was measured at `sinceMs`. */
   timeLeft({ ttlMs, remainingMs }: RestoredTime, sinceMs: number): RestoredTime {
+    const { atMs, steadyMs = 0 } = this.#terms;
     return {
       ttlMs,
-      remainingMs: Math.max(0, remainingMs - Math.max(0, this.#terms.atMs - sinceMs)),
+      remainingMs: Math.max(0, remainingMs - Math.max(0, atMs - Math.max(steadyMs, sinceMs))),
     };
   }
 
@@ -204,7 +219,7 @@ export class LastChanges {
       const isLast = (key: Uint8Array, at: number): boolean =>
         Math.floor((keys?.marks.get(key) ?? -2) / 2) === at;
       for await (const records of segment.records()) {
-        yield records.filter((record) => {
+        const wanted = records.filter((record) => {
           if (record.type === "change") {
             const at = ordinal++;
             return record.namespace === namespace && isLast(record.change.key, at);
@@ -215,6 +230,7 @@ export class LastChanges {
               : isWanted && record.type === "chunk";
           return isWanted;
         });
+        yield wanted.map((it) => (it.type === "change" ? timed(it, segment.manifest) : it));
       }
     }
   }
@@ -256,6 +272,16 @@ export class LastChanges {
       withManifest<KeyBackupRecord>(large, { type: "key", key, value, contentType, ...rest }),
     ];
   }
+}
+
+/** Returns the earliest time that a change of a segment can have. */
+export function earliestIn({ lineage }: Manifest): number {
+  return (lineage?.since_ms ?? 0) - slackMs;
+}
+
+/** Corrects the time of a change from a clock that was behind, so that no key expires early. */
+function timed(record: ChangeRecord, manifest: Manifest): ChangeRecord {
+  return record.atMs < earliestIn(manifest) ? { ...record, atMs: earliestIn(manifest) } : record;
 }
 
 function exists(change: FeedChange): boolean {

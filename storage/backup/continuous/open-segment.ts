@@ -1,7 +1,7 @@
 import { type Chain, checkPlace, namedError, segmentTarget } from "../chains.ts";
 import type { BackupKey } from "../encryption.ts";
 import { BackupError } from "../failure.ts";
-import { type Backup, readBackup } from "../read.ts";
+import { type Backup, readBackup, type ReadOptions } from "../read.ts";
 
 /** The segments of a chain from one number to another. */
 export interface Segments {
@@ -11,11 +11,19 @@ export interface Segments {
   open(number: number): Promise<Backup>;
 }
 
+/** Returns the segments of a chain from one number to another. */
+export function segmentsOf(
+  { chain, first, last }: { readonly chain: Chain; readonly first: number; readonly last: number },
+  keys: readonly BackupKey[],
+): Segments {
+  return { first, last, open: (number) => openSegment(chain, number, { keys }) };
+}
+
 /** Opens a segment like `Segments.open`. */
 export async function openSegment(
   chain: Chain,
   number: number,
-  options: { readonly key: BackupKey | null; readonly signal?: AbortSignal | undefined },
+  options: ReadOptions,
 ): Promise<Backup> {
   const segment = await readBackup(segmentTarget(chain, number), options).catch(
     (error: unknown) => {

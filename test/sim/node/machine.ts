@@ -8,7 +8,8 @@ import { buildNode, type ClusterNode } from "../../../server/node/cluster-node.t
 import type { Config } from "../../../server/base/config/config.ts";
 import type { Log } from "../../../server/base/runtime/log.ts";
 import type { Timers } from "../../../server/base/runtime/timers.ts";
-import type { ArchiveStore } from "../../../server/control/backup/continuous/store.ts";
+import { TargetArchive } from "../../../server/control/backup/continuous/target-archive.ts";
+import type { Target } from "../../../storage/backup/target.ts";
 import type { ShardChanges } from "../../../server/data/watch/hub.ts";
 import type { Prng } from "../../support/prng.ts";
 import { MemoryTransport } from "../../support/memory-transport.ts";
@@ -45,7 +46,7 @@ export interface MachineOptions {
 /** Events that a machine reports to the simulation. */
 export interface MachineEvents {
   /** Returns the target of continuous backup for a process with that setting. */
-  readonly archive?: (machine: Machine, timers: Timers) => ArchiveStore;
+  readonly archive?: (machine: Machine, timers: Timers) => Target;
   readonly note: (what: string) => void;
   /** Called when a process exists, before it runs. */
   readonly onStarted?: (machine: Machine) => void;
@@ -205,7 +206,7 @@ export class Machine {
       addresses: () => ({ peer: this.#options.address, http: this.#options.address }),
       stalenessMs: (replica): number => node.multiRaft.freshness.ageMs(replica),
       largeLimits: this.#options.largeLimits ?? largeLimits,
-      archive: archive === undefined ? null : () => archive(this, loop),
+      archive: archive ? (id) => new TargetArchive(archive(this, loop), null, id) : null,
       load: () => this.#options.loads.measure(this.id),
       events: {
         onFatal: (error) => events.onFatal(this.id, error),

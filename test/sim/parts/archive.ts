@@ -1,13 +1,25 @@
+import { pause, type Timers } from "../../../server/base/runtime/timers.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
+import { type Archive, branchName, surveyArchive } from "../../../storage/backup/archive.ts";
+import { segmentId } from "../../../storage/backup/chains.ts";
+import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
+import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
+import { findPoint, type Point, type Wanted } from "../../../storage/backup/continuous/points.ts";
+import { BackupError } from "../../../storage/backup/failure.ts";
+import { restorablePeriods } from "../../../storage/backup/inventory.ts";
+import { readBackup as openBackup } from "../../../storage/backup/read.ts";
+import { type BackupRecord, blockOf } from "../../../storage/backup/records.ts";
+import type { Base, Stretch } from "../../../storage/backup/timeline.ts";
 import { takenAtMs } from "../../../storage/backup/timeline.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import { writeBackup } from "../../../storage/backup/write.ts";
 import type { Prng } from "../../support/prng.ts";
 import { contentOf, type Happened } from "../engine/chronicle.ts";
 import { readBackup } from "../engine/closing.ts";
 import type { Part } from "../engine/part.ts";
 import type { Stage } from "../engine/stage.ts";
 import type { Machine } from "../node/machine.ts";
-import { essenceOf, keep, type Kept, MemoryArchive, type Weather } from "../node/memory-archive.ts";
+import { essenceOf, keepAll, type Kept, recordsIn } from "../node/memory-archive.ts";
+import { type Gate, MemoryTarget } from "../node/memory-target.ts";
 import { text } from "../node/simulated-door.ts";
 import { check } from "../violation.ts";
 import { Loops } from "./loops.ts";
@@ -19,11 +31,12 @@ export class Archiving implements Part {
   readonly #onLegacy: (legacy: Legacy) => void;
   readonly #random: Prng;
   readonly #loops: Loops;
-  readonly #archive = new MemoryArchive();
+  readonly #target = new MemoryTarget();
   #isStormy = false;
   #isDisturbed = false;
   #downUntilMs = 0;
-  #seen: Kept | undefined;
+  #bases = 0;
+  #storedMs: number | null = null;
 
   constructor(stage: Stage, onLegacy: (legacy: Legacy) => void) {
     [this.#stage, this.#onLegacy] = [stage, onLegacy];
@@ -34,8 +47,7 @@ export class Archiving implements Part {
       backupSegmentInterval: random.pick([100, 200, 700]),
       backupFeedBytes: random.pick([4096, 2 ** 30, 2 ** 30, 2 ** 30]),
     });
-    stage.archive = (machine, timers) =>
-      this.#archive.storeFor(timers, () => this.#weather(machine));
+    stage.archive = (machine, timers) => this.#target.behind(this.#weather(machine, timers));
   }
 
   /** A base that comes before the faults lets them meet a chain that can be restored. */
@@ -54,15 +66,6 @@ export class Archiving implements Part {
     this.#loops.repeat(1500, () => (this.#downUntilMs = time.now + this.#random.next() * 900));
   }
 
-  look(): void {
-    const last = this.#archive.newest.at(-1);
-    if (last !== undefined && last !== this.#seen && this.#isDisturbed) {
-      const fromMs = takenAtMs((this.#seen ?? last).manifest);
-      this.#stage.coverage.add("archive", fromMs, this.#stage.time.now);
-    }
-    this.#seen = last;
-  }
-
   heal(): void {
     this.#isStormy = false;
   }
@@ -74,47 +77,79 @@ export class Archiving implements Part {
 
   async check(): Promise<void> {
     await this.#stage.until("the archive catches up", () => this.#compareWithBackup(), 90_000);
-    this.#stage.count("checked", "chains", this.#archive.chains.size);
-    for (const chain of this.#archive.chains.values()) {
-      const bases = this.#archive.basesOf(chain);
-      const times = chain.map(({ manifest }) => takenAtMs(manifest));
-      for (let left = bases.length > 0 ? 5 : 0; left > 0; left--) {
-        const base = left > 2 ? (bases[0] as Kept) : this.#random.pick(bases);
-        const fromMs = takenAtMs(base.manifest);
-        const nearMs =
-          this.#random.pick(times.filter((ms) => ms >= fromMs)) - this.#random.between(0, 200);
-        const atMs = Math.max(fromMs, nearMs);
-        this.#checkMoment(chain, base, atMs, await this.#archive.fold(chain, base, atMs));
-        this.#stage.count("checked", "moments");
+    const archive = await surveyArchive(this.#target);
+    this.#stage.count("checked", "chains", archive.chains.length);
+    for (const history of archive.histories) {
+      const given = branchName(history.clusterId, history.branch);
+      for (const { stretch, span } of restorablePeriods(history)) {
+        for (let left = 5; left > 0; left--) {
+          // Most of a period lies after the faults.
+          const lengthMs = (span.until_ms - span.from_ms) * this.#random.next() ** 2;
+          const atMs = span.from_ms + Math.floor(lengthMs);
+          await this.#checkPoint(archive, stretch, atMs, given);
+          this.#stage.count("checked", "moments");
+        }
       }
-      await (bases[0] && this.#checkCuts(chain, bases[0]));
+      // The end of each segment must have exactly the changes up to its revision, also late ones.
+      for (const stretch of history.chains.flatMap(({ stretches }) => stretches)) {
+        for (const { manifest } of await segmentsAfterBase(stretch)) {
+          await this.#checkPoint(archive, stretch, { segment: manifest.backup_id }, given);
+          this.#stage.count("checked", "cuts");
+        }
+      }
     }
   }
 
   /** Hands on the longest chain that has a base, if a standby would have something to follow. */
   async last(): Promise<void> {
-    const chains = [...this.#archive.chains.values()].sort((a, b) => b.length - a.length);
-    const chain = chains.find((each) => this.#archive.basesOf(each).length > 0)?.slice(0, 40) ?? [];
-    const [base] = this.#archive.basesOf(chain);
-    const first =
-      1 + chain.findIndex((it) => it.manifest.revision >= (base?.manifest.revision ?? 0));
-    if (base !== undefined && first > 0 && first < chain.length) {
-      const start = await this.#archive.fold(chain.slice(0, first), base);
-      this.#onLegacy({ chain, first, start, end: await this.#archive.fold(chain, base) });
+    const archive = await surveyArchive(this.#target);
+    const [stretch] = archive.chains
+      .flatMap(({ stretches }) => stretches.filter(({ bases }) => bases.length > 0))
+      .sort((a, b) => b.last - a.last);
+    const chain = stretch ? (await segmentsOf(stretch)).slice(0, 40) : [];
+    const revision = stretch?.bases[0]?.manifest.revision ?? 0;
+    const first = 1 + chain.findIndex(({ manifest }) => manifest.revision > revision);
+    if (stretch !== undefined && first > 0 && first < chain.length) {
+      const fold = async (number: number) => {
+        const segment = segmentId(stretch.chain.name, number);
+        return foldFrom(await findPoint(archive, { segment }, { isWhole: true }), stretch.bases[0]);
+      };
+      const [start, end] = [await fold(first), await fold(chain.length)];
+      this.#onLegacy({ chain, first, start, end, target: this.#target } as Legacy);
     }
+  }
+
+  get #clusterId(): string | undefined {
+    return this.#stage.nodes.find(({ meta }) => meta.isLedHere())?.meta.map?.clusterId;
   }
 
   get #lacksBase(): boolean {
     return this.#stage.nodes.some(({ archiver }) => archiver.needsBase());
   }
 
-  #weather(machine: Machine): ReturnType<Weather> {
-    const [random, { time, outcasts }] = [this.#random, this.#stage];
-    const isDown = outcasts.has(machine) || (this.#isStormy && time.now < this.#downUntilMs);
-    // A long delay lets another node take over meanwhile.
-    const delayMs = this.#isStormy && random.chance(0.02) ? 1200 : random.next() * 3;
-    const isLost = this.#isStormy && random.chance(0.03);
-    return { delayMs, ...(isDown ? { fault: "down" } : isLost && { fault: "answer lost" }) };
+  #weather(machine: Machine, timers: Timers): Gate {
+    const [random, { time, outcasts, coverage }] = [this.#random, this.#stage];
+    return async (kind, effect) => {
+      const isDown = outcasts.has(machine) || (this.#isStormy && time.now < this.#downUntilMs);
+      const isWrite = kind === "publish" || kind === "write";
+      // A long delay lets another node take over meanwhile.
+      const isLate = this.#isStormy && random.chance(isWrite ? 0.02 : 0.001);
+      const isLost = this.#isStormy && isWrite && random.chance(0.03);
+      if (isWrite || isLate || random.chance(0.1)) {
+        await pause(timers, isLate ? 1200 : random.next() * 3);
+      }
+      if (isDown) {
+        throw new BackupError("target", "the target is down");
+      }
+      const result = effect();
+      if (kind === "publish" && this.#isDisturbed) {
+        coverage.add("archive", this.#storedMs ?? time.now, (this.#storedMs = time.now));
+      }
+      if (isLost) {
+        throw new BackupError("unknown", "the answer of the target is lost");
+      }
+      return result;
+    };
   }
 
   /** Takes a backup, and records it as the schedule does. Resolves to its records. */
@@ -123,8 +158,9 @@ export class Archiving implements Part {
     const ending = await this.#stage.operate(null, async (node, call) => {
       const records = await readBackup(node, call.gone);
       if (!generation.isOver && this.#stage.nodes.includes(node)) {
-        this.#archive.bases.push(keep(records));
-        await record(node, `base ${this.#archive.bases.length}`);
+        const name = `base-${++this.#bases}`;
+        await writeBackup(this.#target.below(name), [Buffer.concat(records.map(blockOf))]);
+        await record(node, name);
       }
       return records;
     });
@@ -138,19 +174,18 @@ export class Archiving implements Part {
     const sinceMs = time.now;
     await time.pause(900);
     const holder = this.#stage.nodes.find(({ meta }) => meta.isLedHere())?.archiver.status();
-    const chain = this.#archive.newest;
-    const [base] = this.#archive.basesOf(chain);
-    if (
-      before === null ||
-      base === undefined ||
-      !holder?.hasPoint ||
-      holder.ageMs > 0.9 * (time.now - sinceMs)
-    ) {
+    if (before === null || !holder?.hasPoint || holder.ageMs > 0.9 * (time.now - sinceMs)) {
       const isExcused =
         holder?.obstacle?.includes("feature level") || (before === null && this.#stage.lossMs >= 0);
       return isExcused ? null : JSON.stringify(holder ?? "no holder");
     }
-    const folded = essenceOf(await this.#archive.fold(chain, base));
+    const choice = {
+      isWhole: false,
+      ownId: this.#clusterId,
+      ownBranch: holder.branch ?? undefined,
+    };
+    const point = await findPoint(await surveyArchive(this.#target), "latest", choice);
+    const folded = essenceOf(await foldFrom(point, point.bases.at(-1)));
     const [first, second] = [essenceOf(before), essenceOf((await this.#takeBase()) ?? [])];
     if (String(first) !== String(second)) {
       return "keys still change";
@@ -167,25 +202,26 @@ export class Archiving implements Part {
     return null;
   }
 
-  /** The end of each segment must have exactly the changes up to its revision, also late ones. */
-  async #checkCuts(chain: readonly Kept[], base: Kept): Promise<void> {
-    for (const [at, { manifest }] of chain.entries()) {
-      if (manifest.revision > base.manifest.revision) {
-        const part = chain.slice(0, at + 1);
-        this.#checkMoment(part, base, Infinity, await this.#archive.fold(part, base));
-        this.#stage.count("checked", "cuts");
-      }
-    }
+  /** Restores a point from one of its bases, as the command does. */
+  async #checkPoint(archive: Archive, stretch: Stretch, wanted: Wanted, given: string) {
+    const point = await findPoint(archive, wanted, { given, isWhole: true });
+    const base = this.#random.chance(0.6)
+      ? (point.bases.at(-1) as Base)
+      : this.#random.pick(point.bases);
+    const last = await openSegment(stretch.chain, point.last, {});
+    const [atMs, end] =
+      typeof wanted === "number" ? [wanted, stretch.end] : [Infinity, last.manifest];
+    const kept = await keepAll(await openBackup(base.target));
+    this.#checkMoment({ ...stretch, end }, kept, atMs, await foldFrom(point, base));
   }
 
   /** The keys must be those of one revision, which is not before any change up to the moment. */
   #checkMoment(
-    chain: readonly Kept[],
+    { start, end }: Stretch,
     base: Kept,
     atMs: number,
     folded: readonly BackupRecord[],
   ): void {
-    const [start, end] = [(chain[0] as Kept).manifest, (chain.at(-1) as Kept).manifest];
     const isInside = ({ revision, atMs }: Happened): boolean =>
       (revision ?? 0) > (base.manifest.lowest_revision ?? 0) &&
       (revision ?? 0) <= end.revision &&
@@ -222,6 +258,20 @@ export class Archiving implements Part {
     }
     check(false, "moments are true", () => String(objection));
   }
+}
+
+function foldFrom(point: Point, base: Base | undefined): Promise<BackupRecord[]> {
+  return foldPoint({ ...point, bases: base ? [base] : [] }, [], recordsIn);
+}
+
+function segmentsOf({ chain, first, last }: Stretch): Promise<Kept[]> {
+  const numbers = Array.from({ length: last - first + 1 }, (_, at) => first + at);
+  return Promise.all(numbers.map(async (number) => keepAll(await openSegment(chain, number, {}))));
+}
+
+async function segmentsAfterBase(stretch: Stretch): Promise<Kept[]> {
+  const revision = stretch.bases[0]?.manifest.revision ?? Infinity;
+  return (await segmentsOf(stretch)).filter(({ manifest }) => manifest.revision > revision);
 }
 
 async function record({ meta, env }: ClusterNode, name: string): Promise<void> {

@@ -1,6 +1,8 @@
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import { metaShard } from "../../../../cluster/types.ts";
+import { jumpMs } from "../../../../storage/backup/lineage.ts";
 import * as field from "../../../../storage/codec/fields.ts";
+import { branchIn } from "../../../../storage/commands/backup-ledger.ts";
 import type {
   ArchiveMarks,
   ContinuousBackup,
@@ -11,12 +13,12 @@ import { bytesForm, formOf, type PeerCall } from "../../../routing/peer-calls.ts
 import { Task } from "../schedule/task.ts";
 import { ChainHolder } from "./chain-holder.ts";
 import { FeedSource, Gap } from "./feed-reader.ts";
-import type { ArchiveStore } from "./store.ts";
+import type { TargetArchive } from "./target-archive.ts";
 
 /** The surroundings of an `Archiver`. */
 export interface ArchiverOptions {
   /** Null if this node has no target. */
-  readonly storeOf: ((clusterId: string) => ArchiveStore) | null;
+  readonly storeOf: ((clusterId: string) => TargetArchive) | null;
   readonly onArchived: (marks: ArchiveMarks) => void;
 }
 
@@ -24,7 +26,7 @@ export interface ArchiverOptions {
 interface ArchiveReport extends ArchiveMarks {
   /** Age of the moment up to which the chain has all changes. */
   readonly storedAgeMs: number | null;
-  /** The same for a chain with a base. */
+  /** The same for a chain that has been seen to restore its end. */
   readonly pointAgeMs: number | null;
   readonly obstacle: string | null;
 }
@@ -65,26 +67,30 @@ export class Archiver implements ContinuousBackup {
   /** The moments of `ArchiveReport`, on this node's clock. */
   #storedMs = -Infinity;
   #pointMs = -Infinity;
+  /** Whether that point is still known to be restorable. */
+  #hasPoint = false;
+  /** The time of day minus the monotonic time, at the start of the last round. */
+  #offsetMs = 0;
   #obstacle: string | null = null;
   #failures = 0;
   #gaps = { count: 0, pauseMs: 0, atMs: -Infinity };
 
-  constructor(core: NodeCore, options: ArchiverOptions) {
+  constructor(core: NodeCore, options: ArchiverOptions, feeds = new FeedSource(core)) {
     this.#core = core;
     this.#options = options;
-    this.#feeds = new FeedSource(core);
+    this.#feeds = feeds;
     this.#startedMs = core.env.clock();
     core.peers.serve(reportCall, () => this.#report());
   }
 
   status(): ContinuousStatus | null {
     const { config, clock } = this.#core.env;
-    const hasPoint = this.#pointMs > -Infinity;
-    const ageMs = clock() - (hasPoint ? this.#pointMs : this.#startedMs);
+    const ageMs = clock() - (this.#pointMs > -Infinity ? this.#pointMs : this.#startedMs);
     const { backupContinuousDays: days, backupSegmentInterval: intervalMs } = config;
     const settings = { days, intervalMs, isEncrypted: config.backupKeyFile !== null };
-    const state = { hasPoint, ageMs, obstacle: this.#obstacle, gaps: this.#gaps.count };
-    return config.backupContinuous ? { ...settings, ...state } : null;
+    const state = { hasPoint: this.#hasPoint, ageMs, obstacle: this.#obstacle };
+    const counts = { gaps: this.#gaps.count, branch: branchIn(this.#core.meta.backups) };
+    return config.backupContinuous ? { ...settings, ...state, ...counts } : null;
   }
 
   needsBase(): boolean {
@@ -122,9 +128,12 @@ export class Archiver implements ContinuousBackup {
       this.#failed(result.reason);
     }
     this.#round = result ? null : this.#round;
-    if (env.clock() >= this.#dueMs && this.#holder === null) {
+    // The moments between a jump of the clock and the next round have no time.
+    const hasJumped = Math.abs(env.wallClock() - env.clock() - this.#offsetMs) > jumpMs;
+    const isDue = env.clock() >= this.#dueMs;
+    if (isDue && this.#holder === null) {
       void this.#ask();
-    } else if (env.clock() >= this.#dueMs && this.#holder !== null && !this.#isBusy) {
+    } else if ((isDue || hasJumped) && this.#holder !== null && !this.#isBusy) {
       this.#begin(this.#holder);
     }
   }
@@ -139,35 +148,47 @@ export class Archiver implements ContinuousBackup {
     const { clock, wallClock, config } = this.#core.env;
     const startedMs = clock();
     this.#dueMs = startedMs + config.backupSegmentInterval;
+    this.#offsetMs = wallClock() - startedMs;
     this.#isBusy = true;
     this.#round = new Task(clock, async (work) => {
+      const { damage } = holder;
       try {
         await holder.advance(work);
         this.#reached(holder, startedMs);
         this.#failures = 0;
-        this.#obstacle = holder.base === null ? "a base is being taken" : null;
+        if (holder.damage !== null && damage === null) {
+          this.#announce(`continuous backup is damaged, and takes a new base: ${holder.damage}`);
+        }
+        const cause = holder.damage === null ? "" : `, because ${holder.damage}`;
+        this.#obstacle = holder.isRestorable ? null : `a base is being taken${cause}`;
         // A chain without a base restores nothing, so the next look for one comes soon.
-        this.#dueMs = holder.base === null ? Math.min(this.#dueMs, clock() + askMs) : this.#dueMs;
+        this.#dueMs = holder.isRestorable ? this.#dueMs : Math.min(this.#dueMs, clock() + askMs);
       } catch (error) {
-        const ageMs = wallClock() - (holder.last?.takenAtMs ?? -Infinity);
-        this.#reached(holder, clock() - Math.abs(ageMs));
+        // A chain that has ended is no longer inspected.
+        this.#hasPoint &&= !(error instanceof Gap);
         return error instanceof Gap ? this.#gap(error.message) : Promise.reject(error);
       }
     });
     void this.#round.returned.then(() => (this.#isBusy = false));
   }
 
-  #reached({ last, base }: ChainHolder, atMs: number): void {
+  #reached({ last, isRestorable }: ChainHolder, atMs: number): void {
     if (last !== null) {
-      const marks = { revision: last.revision, namespaces: last.state.namespaces };
-      this.#learn(marks, atMs, base === null ? -Infinity : atMs);
+      this.#learn({ revision: last.manifest.revision, namespaces: last.state.namespaces }, atMs);
     }
+    this.#hasPoint = isRestorable;
+    this.#pointMs = isRestorable ? atMs : this.#pointMs;
   }
 
-  #learn(marks: ArchiveMarks, storedMs: number, pointMs: number): void {
+  #learn(marks: ArchiveMarks, storedMs: number): void {
     this.#options.onArchived((this.#marks = marks));
     this.#storedMs = Math.max(this.#storedMs, storedMs);
-    this.#pointMs = Math.max(this.#pointMs, pointMs);
+  }
+
+  #announce(detail: string): void {
+    const { log, onEvent, nodeId } = this.#core.env;
+    log.warn({}, detail);
+    onEvent({ kind: "backup_gap", detail, nodeId });
   }
 
   #failed(reason: string): void {
@@ -204,7 +225,7 @@ export class Archiver implements ContinuousBackup {
     return {
       ...this.#marks,
       storedAgeMs: ageOf(this.#storedMs),
-      pointAgeMs: ageOf(this.#pointMs),
+      pointAgeMs: this.#hasPoint ? ageOf(this.#pointMs) : null,
       obstacle,
     };
   }
@@ -220,7 +241,9 @@ export class Archiver implements ContinuousBackup {
     }
     if (report) {
       const { storedAgeMs, pointAgeMs } = report;
-      this.#learn(report, askedMs - (storedAgeMs ?? Infinity), askedMs - (pointAgeMs ?? Infinity));
+      this.#learn(report, askedMs - (storedAgeMs ?? Infinity));
+      this.#hasPoint = pointAgeMs !== null;
+      this.#pointMs = pointAgeMs === null ? this.#pointMs : askedMs - pointAgeMs;
     }
   }
 }

@@ -1,28 +1,60 @@
+import { basename } from "node:path";
+import { hasFeature } from "../../../../cluster/feature-level.ts";
+import { allKeysOf } from "../../../../storage/backup/counts.ts";
 import { hasCode } from "../../../../storage/backup/failure.ts";
+import { firstBranch, type Lineage, spansAfter } from "../../../../storage/backup/lineage.ts";
+import type { NamedBase, SegmentPlace } from "../../../../storage/backup/lineage.ts";
+import type { Base } from "../../../../storage/backup/timeline.ts";
+import { noClaims, type SegmentClaim } from "../../../../storage/commands/backup-ledger.ts";
+import { withClaims } from "../../../../storage/commands/backup-ledger.ts";
 import { isRestoring } from "../../../../storage/commands/restore-commands.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import type { Work } from "../schedule/store.ts";
+import { claimOf, type Descent, findDescent } from "./descent.ts";
 import { type FeedSource, Gap } from "./feed-reader.ts";
 import { SegmentWriter } from "./segment-writer.ts";
-import type { ArchiveStore, StoredBase, StoredSegment } from "./store.ts";
-import { gapAfter, isUnchanged, surveyCluster } from "./survey.ts";
+import { type ClusterSurvey, copied, gapAfter, isUnchanged, surveyCluster } from "./survey.ts";
+import type { StoredSegment, TargetArchive } from "./target-archive.ts";
 
 /** Number of changes from which a chain wants a new base, unless the last one has more keys. */
 const changesPerBaseMin = 4_000_000;
+/** A longer chain is inspected only in one of so many rounds, because that takes more requests. */
+const shortChainMax = 1000;
+const roundsPerInspection = 6;
+/** Number of bases from which a lineage forgets the deleted ones, and at which it forgets any. */
+const namedBases = { tidy: 32, max: 400 };
+const marksMax = 32;
+
+/** The backups in the ledger, as far as the target has them. The cluster descends from them. */
+interface OwnBackups {
+  /** Names the entries of the ledger. */
+  readonly subject: string;
+  readonly scheduled: Base | null;
+  readonly manual: Base | null;
+}
 
 /** Continues the chain of a cluster, as long as this node leads the meta shard. */
 export class ChainHolder {
+  /** Why the end of the chain cannot be restored from its base. Only a new base ends that. */
+  damage: string | null = null;
   readonly #core: NodeCore;
   readonly #feeds: FeedSource;
-  readonly #store: ArchiveStore;
-  /** The number of the newest chain. Null if the target must be read again. */
-  #chain: number | null = null;
+  readonly #store: TargetArchive;
+  /** The highest number of a chain in the target. Null if the target must be read again. */
+  #newestChain: number | null = null;
+  #descent: Descent | null = null;
   #last: StoredSegment | null = null;
-  /** The newest backup, and the last scheduled one that the ledger had before it was looked for. */
-  #base: { readonly found: StoredBase | null; readonly scheduled: string | undefined } | null =
-    null;
+  /** The gap that has ended the chain, until the next one has begun. */
+  #gap: Gap | null = null;
+  #backups: OwnBackups | null = null;
+  /** The base from which an inspection has reached the end of the chain. */
+  #confirmed: Base | null = null;
+  #lost: readonly number[] | null = null;
+  #rounds = 0;
+  /** The monotonic time at which the last span ends. Null if another holder has ended it. */
+  #lookedMs: number | null = null;
 
-  constructor(core: NodeCore, feeds: FeedSource, store: ArchiveStore) {
+  constructor(core: NodeCore, feeds: FeedSource, store: TargetArchive) {
     this.#core = core;
     this.#feeds = feeds;
     this.#store = store;
@@ -33,30 +65,42 @@ export class ChainHolder {
     return this.#last;
   }
 
-  /** The newest backup, if the chain continues it. */
-  get base(): StoredBase | null {
-    const found = this.#base?.found ?? null;
-    return found && found.lowestRevision >= (this.#last?.state.firstRevision ?? Infinity)
-      ? found
-      : null;
+  /** Whether the target has been seen to restore the end of the chain. */
+  get isRestorable(): boolean {
+    return this.#last !== null && this.#confirmed !== null;
   }
 
   get needsBase(): boolean {
-    const { base, last } = this;
-    const changes = last?.state.baseRevision === base?.revision ? last?.state.changesSinceBase : 0;
-    const isOutgrown = (changes ?? 0) > Math.max(changesPerBaseMin, base?.keys ?? 0);
-    return last !== null && this.#knowsBase && (base === null || isOutgrown);
+    const [base, state] = [this.#base?.manifest, this.#last?.state];
+    const changes = state?.baseRevision === base?.revision ? state?.changesSinceBase : 0;
+    const keys = base ? allKeysOf(base.counts) : 0;
+    const isOutgrown = (changes ?? 0) > Math.max(changesPerBaseMin, keys);
+    const isCurrent = this.#backups?.subject === this.#subject;
+    return state !== undefined && isCurrent && (base === undefined || isOutgrown);
   }
 
-  get #knowsBase(): boolean {
-    return (
-      this.#base !== null && this.#base.scheduled === this.#core.meta.backups.scheduled?.target
-    );
+  /** The last scheduled backup, if the chain continues it. */
+  get #base(): Base | null {
+    const base = this.#backups?.scheduled ?? null;
+    return this.damage === null && this.#fits(base) ? base : null;
+  }
+
+  #fits(base: Base | null): base is Base {
+    return (base?.manifest.lowest_revision ?? -1) >= (this.#last?.state.firstRevision ?? Infinity);
+  }
+
+  get #subject(): string {
+    const { scheduled, manual } = this.#core.meta.backups;
+    return JSON.stringify([scheduled?.target, manual?.target, manual?.atMs]);
+  }
+
+  get #hasLineages(): boolean {
+    return hasFeature(this.#core.meta.map?.featureLevel ?? 0, "lineages");
   }
 
   /**
-   * Stores the next segment, unless nothing has changed. When it resolves, the chain has all
-   * changes that were acknowledged before the call. After a `Gap`, the next call begins a chain.
+   * Stores the next segment, or a sign of life if nothing has changed. When it resolves, the chain
+   * has all changes that were acknowledged before the call. After a `Gap`, the next call begins one.
    */
   async advance(work: Work): Promise<void> {
     const { meta } = this.#core;
@@ -67,52 +111,205 @@ export class ChainHolder {
       throw new Error("a restore is not complete");
     }
     try {
-      await this.#extend(await this.#readTarget(work), work);
+      await this.#findEnd(work);
+      await this.#findBackups(work);
+      await this.#extend(work);
+      await this.#inspect(work);
     } catch (error) {
-      this.#last = error instanceof Gap ? null : this.#last;
-      this.#chain = hasCode(error, "exists") || hasCode(error, "unknown") ? null : this.#chain;
+      if (error instanceof Gap) {
+        [this.#gap, this.#last, this.#confirmed] = [error, null, null];
+      }
+      if (hasCode(error, "exists") || hasCode(error, "unknown")) {
+        this.#newestChain = null;
+      }
       throw error;
     }
   }
 
-  /** Finds the end of the chain and its base. Resolves to the number of the newest chain. */
-  async #readTarget(work: Work): Promise<number> {
+  /** Finds the segment that the next one must follow. Throws a `Gap` if none can. */
+  async #findEnd(work: Work): Promise<void> {
     const [store, known] = [this.#store, this.#last];
-    if (known !== null && !(await store.has(known, this.base, work))) {
-      [this.#chain, this.#base] = [null, null];
+    const newest = await store.newestChain(work);
+    if (known !== null && newest === this.#newestChain && (await store.isEnd(known, work))) {
+      return;
     }
-    if (this.#chain === null) {
-      const { chain, last } = await store.newestChain(work);
-      // A new chain never gets the name of one that has vanished.
-      [this.#chain, this.#last] = [Math.max(chain, known?.chain ?? 0), last];
-      if ((known !== null || chain > 0) && (last === null || last.chain < this.#chain)) {
-        throw new Gap("the last segment in the target is missing or cannot be read");
-      }
+    const claims = this.#core.meta.backups.segments ?? noClaims;
+    const own = known === null ? claims : withClaims(claims, claimOf(known), []);
+    const descent = await findDescent(store, own, work);
+    const { ancestor, end, isOvertaken } = descent;
+    const last = end && !isOvertaken && this.#gap === null ? await store.open(end, work) : null;
+    [this.#descent, this.#newestChain] = [descent, newest];
+    if (isOvertaken && !this.#gap?.isFork) {
+      throw copied();
+    } else if (this.#gap === null && ancestor !== null && last === null) {
+      throw new Gap("the last segment in the target is missing or cannot be read");
     }
-    if (!this.#knowsBase) {
-      const scheduled = this.#core.meta.backups.scheduled?.target;
-      this.#base = { found: await store.newestBase(work), scheduled };
+    if (
+      last === null ||
+      known === null ||
+      claimOf(last).stamp !== claimOf(known).stamp ||
+      last.number !== known.number
+    ) {
+      [this.#last, this.#lookedMs, this.#confirmed, this.#lost] = [last, null, null, null];
     }
-    return this.#chain;
   }
 
-  async #extend(chain: number, work: Work): Promise<void> {
-    const { last, base } = this;
+  async #findBackups(work: Work): Promise<void> {
+    const [store, before, subject] = [this.#store, this.#backups, this.#subject];
+    const { scheduled, manual } = this.#core.meta.backups;
+    const base = scheduled && (await store.base(basename(scheduled.target), work));
+    if (base?.manifest.backup_id !== before?.scheduled?.manifest.backup_id) {
+      [this.damage, this.#confirmed] = [null, null];
+    }
+    const reported =
+      before?.subject === subject
+        ? before.manual
+        : manual && (await store.base(basename(manual.target), work));
+    // The folder of a manual backup may be elsewhere, and share only its name with this one.
+    const isReported = Date.parse(reported?.manifest.taken_at ?? "") === manual?.atMs;
+    this.#backups = { subject, scheduled: base, manual: isReported ? reported : null };
+  }
+
+  async #extend(work: Work): Promise<void> {
+    const [last, store] = [this.#last, this.#store];
     const survey = await surveyCluster(this.#core, this.#feeds, work.signal);
     const gap = last && gapAfter(last, survey);
     if (gap !== null) {
       throw gap;
     }
+    const { scheduled = null, manual = null } = this.#backups ?? {};
+    const bases = [scheduled, manual].filter((base) => this.#fits(base));
+    const before = this.#hasLineages ? await this.#lineageSoFar(work) : null;
+    const isNew = ({ manifest }: Base): boolean =>
+      manifest.revision >= (last?.manifest.revision ?? 0) ||
+      (before !== null && !before.bases.some(({ id }) => id === manifest.backup_id));
     // A segment follows each base, so that the target shows that the chain continues it.
-    if (last === null || (base?.revision ?? 0) >= last.revision || !isUnchanged(last, survey)) {
-      const place = last ? { chain, number: last.number + 1 } : { chain: chain + 1, number: 1 };
-      const writer = new SegmentWriter(
-        this.#core,
-        this.#feeds,
-        { place, last, base, survey },
-        work,
+    const isIdle =
+      last !== null &&
+      (before === null || last.manifest.lineage !== undefined) &&
+      !bases.some(isNew) &&
+      isUnchanged(last, survey);
+    const place = isIdle ? last : this.#nextPlace();
+    const lineage = before && this.#afterLook(before, place.number, survey);
+    if (isIdle) {
+      this.#last = { ...last, manifest: { ...last.manifest, ...(lineage && { lineage }) } };
+    } else {
+      const next = before && lineage && (await this.#forSegment(before, lineage, bases, work));
+      const takenAtMs = lineage?.spans.at(-1)?.until_ms ?? survey.takenAtMs;
+      await this.#write(place, { ...survey, takenAtMs }, bases, next, work);
+    }
+    this.#lookedMs = survey.clockMs;
+    await (lineage && this.#last && store.sign(this.#last, work));
+  }
+
+  /** A new chain never gets the name of one that has vanished. */
+  #nextPlace(): SegmentPlace {
+    const last = this.#last;
+    const newest = Math.max(this.#newestChain ?? 0, this.#descent?.ancestor?.chain ?? 0);
+    return last ? { chain: last.chain, number: last.number + 1 } : { chain: newest + 1, number: 1 };
+  }
+
+  /** Returns the lineage of the last segment, or the one with which a new chain begins. */
+  async #lineageSoFar(work: Work): Promise<Lineage> {
+    const [last, store, { meta }] = [this.#last, this.#store, this.#core];
+    const first = { stamp: "", branch: firstBranch, fork: null, after: [], lost: [] };
+    const empty = { ...first, interval_ms: 0, since_ms: 0, changes: 0, bases: [], spans: [] };
+    if (last !== null) {
+      return (
+        last.manifest.lineage ?? { ...empty, changes: null, ...(await store.adopt(last, work)) }
       );
-      [this.#last, this.#chain] = [await writer.write(this.#store), place.chain];
+    }
+    const { ancestor = null, end = null } = this.#descent ?? {};
+    const marks = async () => (await store.marks(work)).slice(-marksMax);
+    if (this.#gap?.isFork) {
+      const fork = ancestor && { chain: ancestor.chain, number: ancestor.number };
+      return { ...empty, branch: this.#nextPlace().chain, fork, after: await marks() };
+    }
+    const { fork = null, after = [] } = end?.manifest.lineage ?? {};
+    const isRestored = (meta.restore?.revision ?? 0) > (end?.manifest.revision ?? 0);
+    const branch = ancestor?.branch ?? firstBranch;
+    return { ...empty, branch, fork, after: isRestored ? await marks() : after };
+  }
+
+  #afterLook(before: Lineage, segment: number, { takenAtMs, clockMs }: ClusterSurvey): Lineage {
+    const intervalMs = Math.ceil(this.#core.env.config.backupSegmentInterval);
+    const elapsedMs = this.#lookedMs === null ? null : clockMs - this.#lookedMs;
+    const spans = spansAfter(before.spans, { segment, atMs: takenAtMs, elapsedMs, intervalMs });
+    return { ...before, spans, interval_ms: intervalMs, lost: this.#lost ?? before.lost };
+  }
+
+  /** Gives the lineage of a look what a new segment needs. */
+  async #forSegment(
+    before: Lineage,
+    lineage: Lineage,
+    bases: readonly Base[],
+    work: Work,
+  ): Promise<Lineage> {
+    const { last: segment = 0, until_ms: atMs = 0 } = lineage.spans.at(-1) ?? {};
+    const added = bases
+      .map(({ name, manifest }) => ({ folder: name, id: manifest.backup_id, segment, at_ms: atMs }))
+      .filter(({ id }) => !before.bases.some((it) => it.id === id));
+    let kept: readonly NamedBase[] = before.bases;
+    if (added.length > 0 && kept.length >= namedBases.tidy) {
+      const folders = new Set(await this.#store.folders(work));
+      kept = kept.filter(({ folder }) => folders.has(folder));
+      kept = kept.toSpliced(kept.length >> 1, Math.max(0, kept.length - namedBases.max));
+    }
+    const { random } = this.#core.env;
+    const stamp = [random(), random()].map((it) =>
+      Math.floor((1 + it) * 2 ** 32)
+        .toString(16)
+        .slice(1),
+    );
+    const sinceMs = before.spans.at(-1)?.until_ms ?? atMs;
+    return { ...lineage, stamp: stamp.join(""), since_ms: sinceMs, bases: [...kept, ...added] };
+  }
+
+  async #write(
+    place: SegmentPlace,
+    survey: ClusterSurvey,
+    bases: readonly Base[],
+    lineage: Lineage | null,
+    work: Work,
+  ): Promise<void> {
+    const last = this.#last;
+    // A new chain lies above all others, so revisions put even branches in order.
+    const known = [
+      last ? 0 : (this.#descent?.revision ?? 0),
+      ...bases.map((it) => it.manifest.revision),
+    ];
+    const baseRevision = this.#base?.manifest.revision ?? 0;
+    const plan = { place, last, survey, lineage, baseRevision, above: Math.max(...known) };
+    const writer = new SegmentWriter(this.#core, this.#feeds, plan, work);
+    await writer.close();
+    // The claim follows the close, so a copy that has it has all changes of the segment.
+    await (lineage && this.#claim({ ...place, branch: lineage.branch, stamp: lineage.stamp }));
+    this.#last = await writer.write(this.#store);
+    this.#newestChain = Math.max(this.#newestChain ?? 0, place.chain);
+    this.damage = last && this.damage;
+    this.#gap = null;
+  }
+
+  async #claim(next: SegmentClaim): Promise<void> {
+    const stored = this.#last ? claimOf(this.#last) : (this.#descent?.ancestor ?? null);
+    const change = { type: "segment", stored, next } as const;
+    const outcome = await this.#core.meta.propose({ type: "backup", ifStep: 0, change });
+    if (outcome.type !== "changed") {
+      throw new Error("shard 0 has not noted the next segment");
+    }
+  }
+
+  /** Confirms that the target restores the end of the chain. */
+  async #inspect(work: Work): Promise<void> {
+    const [last, base] = [this.#last, this.#base];
+    if (last === null || base === null) {
+      this.#confirmed = null;
+      return;
+    }
+    const isDue = last.number <= shortChainMax || ++this.#rounds % roundsPerInspection === 0;
+    if (this.#confirmed === null || isDue) {
+      const { problem, lost } = await this.#store.inspect(last, base, work);
+      [this.damage, this.#confirmed, this.#lost] = [problem, problem === null ? base : null, lost];
     }
   }
 }

@@ -37,6 +37,13 @@ interface FeedPage extends FeedState {
 /** Says that a change cannot be read any more, so that a new chain must begin. */
 export class Gap extends Error {
   override readonly name = "Gap";
+  /** Whether the cluster has gone back to an earlier state, so that a new branch must begin. */
+  readonly isFork: boolean;
+
+  constructor(message: string, { isFork = false } = {}) {
+    super(message);
+    this.isFork = isFork;
+  }
 }
 
 /** Returns the gap for a shard whose feed lacks changes. */

@@ -1,6 +1,7 @@
 import { Revision, type ShardId } from "../../../../cluster/types.ts";
 import { chainName, segmentId } from "../../../../storage/backup/chains.ts";
 import { noRecords } from "../../../../storage/backup/counts.ts";
+import type { Lineage, SegmentPlace } from "../../../../storage/backup/lineage.ts";
 import { blockBytes, RecordWriter } from "../../../../storage/backup/records.ts";
 import type { SegmentRecord } from "../../../../storage/backup/segment-records.ts";
 import { chunkKeyOf } from "../../../../storage/commands/large-commands.ts";
@@ -10,15 +11,19 @@ import { pause } from "../../../base/runtime/timers.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import type { Work } from "../schedule/store.ts";
 import { type FeedSource, Gap } from "./feed-reader.ts";
-import type { ArchiveStore, SegmentPlace, StoredBase, StoredSegment } from "./store.ts";
 import { type ClusterSurvey, eachShard, revisionIn, stateOf } from "./survey.ts";
+import type { StoredSegment, TargetArchive } from "./target-archive.ts";
 
 /** The inputs of one segment. Without `last`, it begins a chain, and has no changes. */
 export interface SegmentPlan {
   readonly place: SegmentPlace;
   readonly last: StoredSegment | null;
-  readonly base: StoredBase | null;
   readonly survey: ClusterSurvey;
+  /** It does not count the changes of this segment yet. */
+  readonly lineage: Lineage | null;
+  /** The revision of the newest base, and one that the segment must exceed. */
+  readonly baseRevision: number;
+  readonly above: number;
 }
 
 const requestMs = 5000;
@@ -37,21 +42,26 @@ export class SegmentWriter {
   constructor(core: NodeCore, feeds: FeedSource, plan: SegmentPlan, work: Work) {
     [this.#core, this.#feeds, this.#plan, this.#work] = [core, feeds, plan, work];
     const revisions = plan.survey.shards.map(({ state }) => state.revision);
-    const known = [plan.last?.revision ?? 0, plan.base?.revision ?? 0];
+    const known = [plan.last?.manifest.revision ?? 0, plan.above];
     this.#revision = Revision(Math.max(...revisions, ...known) + 1);
   }
 
-  /** Rejects with a `Gap` if a change cannot be read any more. */
-  async write(store: ArchiveStore): Promise<StoredSegment> {
-    const { place, survey } = this.#plan;
+  /** Resolves when all shards have made all changes of the segment. Must precede `write`. */
+  async close(): Promise<void> {
+    const { survey } = this.#plan;
     await eachShard(survey.shards, ({ id, lastMove = 0 }) => this.#close(id, lastMove));
-    await store.append(place, this.#blocks(), this.#work);
-    return {
-      ...place,
-      revision: this.#revision,
-      takenAtMs: survey.takenAtMs,
-      state: this.#state(),
-    };
+  }
+
+  /** Rejects with a `Gap` if a change cannot be read any more. */
+  async write(store: TargetArchive): Promise<StoredSegment> {
+    const { place, lineage } = this.#plan;
+    const counted = (it: Lineage): Lineage => ({
+      ...it,
+      changes: it.changes === null ? null : it.changes + this.#changes,
+    });
+    const lineageOf = lineage === null ? undefined : () => counted(lineage);
+    const manifest = await store.append(place, this.#blocks(), lineageOf, this.#work);
+    return { ...place, manifest, state: this.#state() };
   }
 
   /** Resolves when the shard has made all its changes up to the revision. */
@@ -95,7 +105,7 @@ export class SegmentWriter {
     access.users.forEach((user) => writer.add({ type: "user", user }));
     if (last !== null) {
       for (const { id } of survey.shards) {
-        yield* this.#copy(id, 0, [last.revision, revision]);
+        yield* this.#copy(id, 0, [last.manifest.revision, revision]);
       }
       for (const { shard, revision: until } of survey.namespaces) {
         yield* this.#copy(shard, shard, [revisionIn(last, shard), until]);
@@ -156,12 +166,11 @@ export class SegmentWriter {
   }
 
   #state(): SegmentRecord {
-    const { last, base, survey } = this.#plan;
-    const baseRevision = base?.revision ?? 0;
+    const { last, baseRevision, survey } = this.#plan;
     const earlier = last?.state.baseRevision === baseRevision ? last.state.changesSinceBase : 0;
     return {
       type: "segment",
-      afterRevision: last?.revision ?? this.#revision,
+      afterRevision: last?.manifest.revision ?? this.#revision,
       firstRevision: last?.state.firstRevision ?? this.#revision,
       baseRevision,
       changesSinceBase: earlier + this.#changes,

@@ -14,11 +14,13 @@ import type {
 import { Slots } from "../../../base/runtime/slots.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import { type FeedSource, type FeedState, Gap, gapIn } from "./feed-reader.ts";
-import type { StoredSegment } from "./store.ts";
+import type { StoredSegment } from "./target-archive.ts";
 
 /** The cluster at the end of the next segment. */
 export interface ClusterSurvey {
+  /** The time of day, and the monotonic time, before the shards were asked. */
   readonly takenAtMs: number;
+  readonly clockMs: number;
   readonly map: ClusterMap;
   readonly access: AccessState;
   readonly era: number;
@@ -51,6 +53,7 @@ export async function surveyCluster(
     throw new Error("this node is starting");
   }
   const [takenAtMs, era] = [Math.floor(env.wallClock()), meta.recovery?.term ?? 0];
+  const clockMs = env.clock();
   const open = namespacesOf(map).filter(({ namespace }) => namespace.isOpen);
   const all = await eachShard(open, async ({ id, namespace: { name, quotaBytes, historyMs } }) => {
     return { ...(await feeds.stateOf(id, signal)), shard: id, name, quotaBytes, historyMs };
@@ -59,7 +62,8 @@ export async function surveyCluster(
   const shards = await eachShard(filled, async (shard) => {
     return { ...shard, state: await feeds.stateOf(shard.id, signal) };
   });
-  return { takenAtMs, map, access, era, shards, namespaces: all.filter((it) => !it.isLoading) };
+  const namespaces = all.filter((it) => !it.isLoading);
+  return { takenAtMs, clockMs, map, access, era, shards, namespaces };
 }
 
 /** Returns the part of a segment's state that describes the cluster. */
@@ -85,11 +89,25 @@ export function revisionIn({ state }: StoredSegment, shard: number): number {
   return state.namespaces.find((each) => each.shard === shard)?.revision ?? 1;
 }
 
+/** Returns the gap of a cluster that lacks changes which its chain has. */
+export function copied(): Gap {
+  return new Gap(
+    "the target has changes that this cluster has never had, so it runs from an older copy of its data, or a clone writes to the same target. A new branch begins, and both stay restorable",
+    { isFork: true },
+  );
+}
+
 /** Returns why no segment can follow `last`, or null. */
 export function gapAfter(last: StoredSegment, survey: ClusterSurvey): Gap | null {
   const [before, now] = [last.state, stateOf(survey, last)];
   if (now.era !== before.era) {
-    return new Gap("the cluster has been recovered from a lost majority");
+    return new Gap("the cluster has been recovered from a lost majority", { isFork: true });
+  }
+  // Each shard has closed the revision of the segment, unless it has got its first keys since.
+  const { revision } = last.manifest;
+  const behind = survey.shards.filter(({ state }) => state.revision < revision).length;
+  if (behind > 0 && (behind === survey.shards.length || now.lastMove === before.lastMove)) {
+    return copied();
   }
   const born = Array.from(
     { length: now.nextShard - before.nextShard },
@@ -101,7 +119,7 @@ export function gapAfter(last: StoredSegment, survey: ClusterSurvey): Gap | null
     return new Gap(`shard ${deleted} has been deleted before its last changes were stored`);
   }
   const shard =
-    survey.shards.find(({ state }) => state.gone > last.revision)?.id ??
+    survey.shards.find(({ state }) => state.gone > revision)?.id ??
     survey.namespaces.find((each) => each.gone > revisionIn(last, each.shard))?.shard;
   return shard === undefined ? null : gapIn(shard);
 }
@@ -111,7 +129,7 @@ export function isUnchanged(last: StoredSegment, survey: ClusterSurvey): boolean
   const { state } = last;
   const now = stateOf(survey, last);
   const isQuiet = ({ newest, closed, revision }: FeedState): boolean =>
-    newest <= last.revision && closed === revision;
+    newest <= last.manifest.revision && closed === revision;
   const textOf = ({ accessEpoch, lastMove, shards, namespaces }: typeof state | typeof now) =>
     JSON.stringify([
       accessEpoch,

@@ -1,4 +1,5 @@
 import type { NodeId } from "../../../../cluster/types.ts";
+import { firstBranch } from "../../../../storage/backup/lineage.ts";
 import type {
   BackupAttempt,
   BackupChange,
@@ -6,6 +7,7 @@ import type {
   BackupLedger,
   RecordedBackup,
 } from "../../../../storage/commands/backup-ledger.ts";
+import { branchIn } from "../../../../storage/commands/backup-ledger.ts";
 import type { ContinuousBackup } from "../../../base/api/backups.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { EarlyBackups, type EarlyBackupsOptions } from "./early-backups.ts";
@@ -239,18 +241,20 @@ export class Schedule {
     }
   }
 
-  async #deleteOld(newest: string, { failedNames }: BackupLedger, work: Work): Promise<void> {
-    const { store, keep, continuous, continuousMs, wallClock, log } = this.#options;
+  async #deleteOld(newest: string, ledger: BackupLedger, work: Work): Promise<void> {
+    const { store, keep, continuous, continuousMs: keepMs, log } = this.#options;
     const clusterId = this.#options.clusterId();
     const stored = await store.list((name) => numberOf(name, clusterId) !== null, work);
     const errors: unknown[] = [];
-    const terms = {
-      sinceMs: wallClock() - continuousMs,
-      isContinued: continuous.status() !== null,
-    };
-    const bases = await store.expireChains(clusterId, terms, work);
-    const old = expired(stored, { clusterId, newest, failedNames, keep });
-    for (const name of old.filter((each) => !bases.includes(each))) {
+    const branch = branchIn(ledger) ?? firstBranch;
+    const intervalMs = continuous.status()?.intervalMs ?? 0;
+    const { needed, foreign } = await store.expireChains(
+      { clusterId, branch, keepMs, intervalMs },
+      work,
+    );
+    const own = stored.filter(({ name }) => !foreign.includes(name));
+    const old = expired(own, { clusterId, newest, failedNames: ledger.failedNames, keep });
+    for (const name of old.filter((each) => !needed.includes(each))) {
       work.signal.throwIfAborted();
       // One backup that cannot be deleted must not keep all others.
       await store.delete(name, work).then(

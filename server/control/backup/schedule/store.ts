@@ -1,3 +1,4 @@
+import type { ExpiryTerms, KeptBackups } from "../../../../storage/backup/continuous/expiry.ts";
 import type { Inventory } from "../../../../storage/backup/inventory.ts";
 
 /** The target of the schedule, which holds each backup under a name of its own. */
@@ -10,15 +11,8 @@ export interface BackupStore {
   verify(name: string, work: Work): Promise<{ readonly bytes: number; readonly keys: number }>;
   /** Returns the backups whose names pass the test, complete or not. */
   list(isWanted: (name: string) => boolean, work: Work): Promise<readonly StoredBackup[]>;
-  /**
-   * Deletes the segments of continuous backup that no moment from `sinceMs` on needs. Resolves to
-   * the names of the backups that the other segments need.
-   */
-  expireChains(
-    clusterId: string,
-    terms: { readonly sinceMs: number; readonly isContinued: boolean },
-    work: Work,
-  ): Promise<readonly string[]>;
+  /** Deletes the segments of continuous backup that only old points need. */
+  expireChains(terms: ExpiryTerms, work: Work): Promise<KeptBackups>;
   /** Lists the backups of all clusters for people. Settles within some seconds. */
   inventory(): Promise<Inventory & { readonly target: string }>;
   /** Deletes the files of a backup. Does nothing if there are none. */

@@ -2,7 +2,8 @@ import { allKeysOf } from "../../../../storage/backup/counts.ts";
 import { resolve } from "node:path";
 import { deleteBackup, listBackups } from "../../../../storage/backup/catalog.ts";
 import { listChains } from "../../../../storage/backup/chains.ts";
-import { expireChain, surveyChain } from "../../../../storage/backup/timeline.ts";
+import { surveyArchive } from "../../../../storage/backup/archive.ts";
+import { expireSegments } from "../../../../storage/backup/continuous/expiry.ts";
 import { type BackupKey, readKeyFile } from "../../../../storage/backup/encryption.ts";
 import { type Inventory, takeInventory } from "../../../../storage/backup/inventory.ts";
 import { storedBytesOf } from "../../../../storage/backup/manifest.ts";
@@ -11,8 +12,10 @@ import { readBackup } from "../../../../storage/backup/read.ts";
 import type { Target } from "../../../../storage/backup/target.ts";
 import { writeBackup } from "../../../../storage/backup/write.ts";
 import { systemTimers } from "../../../base/runtime/timers.ts";
-import { numberOf } from "./retention.ts";
 import type { BackupStore, StoredBackup } from "./store.ts";
+
+/** A store, with the target and the key that continuous backup shares. */
+export type TargetStore = BackupStore & { readonly parent: Target; readonly key: BackupKey | null };
 
 /** The wait of a caller for an inventory, the time limit of its work, and the time it is reused. */
 const inventoryMs = { wait: 8000, work: 120_000, reuse: 2000 };
@@ -21,12 +24,14 @@ const inventoryMs = { wait: 8000, work: 120_000, reuse: 2000 };
  * Returns the store for a directory or an S3 address. Rejects if the address or the key file is
  * wrong. It does not touch the target, so an outage of the target cannot stop a node.
  */
-export async function openStore(
-  text: string,
-  keyFile: string | null,
-): Promise<BackupStore & { readonly parent: Target; readonly key: BackupKey | null }> {
+export async function openStore(text: string, keyFile: string | null): Promise<TargetStore> {
   const key = keyFile === null ? null : await readKeyFile(keyFile);
   const parent = await openTarget(parseTarget(text) === null ? resolve(text) : text);
+  return storeIn(parent, key);
+}
+
+/** Returns the store for a target. */
+export function storeIn(parent: Target, key: BackupKey | null): TargetStore {
   return {
     parent,
     key,
@@ -62,19 +67,12 @@ export async function openStore(
         return { name, state: "complete", clusterId, keys: allKeysOf(counts), revision };
       });
     },
-    async expireChains(clusterId, { sinceMs, isContinued }, work) {
-      const { signal } = work;
-      const chains = (await listChains(parent, signal)).filter((it) =>
-        clusterId.startsWith(it.cluster),
-      );
-      const isOwn = (name: string): boolean => numberOf(name, clusterId) !== null;
-      const backups = chains.length > 0 ? await listBackups(parent, signal, isOwn) : [];
-      const needed: string[] = [];
-      for (const chain of chains) {
-        const terms = { sinceMs, isLive: isContinued && chain === chains.at(-1) };
-        needed.push(...(await expireChain(await surveyChain(chain, backups, signal), terms, work)));
-      }
-      return needed;
+    async expireChains(terms, work) {
+      const options = { cluster: terms.clusterId, keys: key ? [key] : [], signal: work.signal };
+      const hasChains = (await listChains(parent, work.signal)).length > 0;
+      return hasChains
+        ? expireSegments(await surveyArchive(parent, options), terms, work)
+        : { needed: [], foreign: [] };
     },
     inventory: sharedInventory(parent),
     delete: (name, { signal }) => deleteBackup(parent.below(name), signal),

@@ -82,6 +82,7 @@ function jsonStatus(status: BackupStatus) {
         point_at: continuous.hasPoint ? new Date(nowMs - continuous.ageMs).toISOString() : null,
         age_ms: Math.round(continuous.ageMs),
         waiting: continuous.obstacle,
+        branch: continuous.branch,
       },
     }),
   };
@@ -108,8 +109,9 @@ const continuousSchema = Type.Object(
     encrypted: Type.Boolean(),
     now: Type.String({ description: "The time of day on this node." }),
     point_at: orNull("The newest moment whose state can be restored.", Type.String()),
-    age_ms: Type.Integer({ description: "Its age, or else the time since this node's start." }),
+    age_ms: Type.Integer({ description: "The age of the last such moment, or of this node." }),
     waiting: orNull("Why that moment does not advance.", Type.String()),
+    branch: orNull("The branch of its history that the cluster writes.", Type.Integer()),
   },
   { description: "Continuous backup. Absent if this node lacks --backup-continuous." },
 );
@@ -119,6 +121,7 @@ const periodsSchema = Type.Object(
     periods: Type.Array(
       Type.Object({
         cluster_id: Type.String(),
+        history: Type.String({ description: "Names its cluster and branch in `--cluster`." }),
         from: Type.String(),
         until: Type.String(),
         target: Type.String({ description: "The folder of its segments." }),

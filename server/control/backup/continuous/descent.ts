@@ -1,0 +1,55 @@
+import { comparePlaces, firstBranch } from "../../../../storage/backup/lineage.ts";
+import type { SegmentClaim, SegmentClaims } from "../../../../storage/commands/backup-ledger.ts";
+import type { Work } from "../schedule/store.ts";
+import type { ChainEnd, StoredSegment, TargetArchive } from "./target-archive.ts";
+
+/** The place of a cluster among the chains that have its id. */
+export interface Descent {
+  /** The last segment that the cluster's state descends from. Null if it knows none. */
+  readonly ancestor: SegmentClaim | null;
+  /** The end of a chain, if that is the ancestor. */
+  readonly end: ChainEnd | null;
+  /** Whether the branch has gone on without this cluster, which therefore is a copy. */
+  readonly isOvertaken: boolean;
+  /** The highest revision of all chains. */
+  readonly revision: number;
+}
+
+/** Returns the claim that names a stored segment. */
+export function claimOf({
+  chain,
+  number,
+  manifest: { lineage },
+}: Omit<StoredSegment, "state">): SegmentClaim {
+  return { chain, number, branch: lineage?.branch ?? firstBranch, stamp: lineage?.stamp ?? "" };
+}
+
+/** Compares the segments that a cluster has claimed with those in its target. */
+export async function findDescent(
+  store: TargetArchive,
+  { stored, pending }: SegmentClaims,
+  work: Work,
+): Promise<Descent> {
+  const ends = await store.ends(work);
+  const isAt = (claim: SegmentClaim | null, end: ChainEnd): boolean =>
+    claim !== null && comparePlaces(claim, end) === 0 && claim.stamp === claimOf(end).stamp;
+  let ancestor = stored;
+  for (const claim of pending.toSorted(comparePlaces)) {
+    const isStored =
+      ends.some((end) => isAt(claim, end)) ||
+      (await store.manifestAt(claim, work))?.lineage?.stamp === claim.stamp;
+    ancestor = isStored ? claim : ancestor;
+  }
+  const newest = ends.at(-1);
+  // A segment without a lineage has no stamp. Only its revision can show that it is foreign.
+  if (!ancestor?.stamp && newest !== undefined && newest.manifest.lineage === undefined) {
+    ancestor = ancestor && comparePlaces(ancestor, newest) > 0 ? ancestor : claimOf(newest);
+  }
+  const isOvertaken = ends.some(
+    (end) =>
+      ancestor === null ||
+      (end.branch === ancestor.branch && comparePlaces(end, ancestor) >= 0 && !isAt(ancestor, end)),
+  );
+  const revision = Math.max(0, ...ends.map(({ manifest }) => manifest.revision));
+  return { ancestor, end: ends.find((end) => isAt(ancestor, end)) ?? null, isOvertaken, revision };
+}

@@ -1,0 +1,290 @@
+import { basename } from "node:path";
+import { recoveryJump } from "../../cluster/types.ts";
+import { checkFiles, findBackup, type ListedBackup } from "./catalog.ts";
+import { chainIn, clusterCharacters, type Head, type ReadChain } from "./chains.ts";
+import { allKeysOf } from "./counts.ts";
+import { Refusal } from "./failure.ts";
+import { firstBranch, lengthOf, type SegmentPlace } from "./lineage.ts";
+import { formatVersion } from "./manifest.ts";
+import type { Target } from "./target.ts";
+import { type Base, type ChainSurvey, compareBackups } from "./timeline.ts";
+import { surveyChain, takenAtMs } from "./timeline.ts";
+
+/** The states of one cluster that descend from each other: a branch, with its gaps. */
+export interface History {
+  /** The text that names it in `--cluster`. */
+  readonly name: string;
+  readonly clusterId: string;
+  readonly branch: number;
+  /** Both are oldest first. The backups are complete. */
+  readonly chains: readonly ChainSurvey[];
+  readonly backups: readonly Base[];
+}
+
+/** All that a target has. */
+export interface Archive {
+  readonly target: Target;
+  /** Includes the backups that have a problem. */
+  readonly backups: readonly ListedBackup[];
+  readonly chains: readonly ChainSurvey[];
+  readonly histories: readonly History[];
+}
+
+/** Options of `surveyArchive`. */
+export interface ArchiveOptions extends ReadChain {
+  /** Only the chains of the cluster whose id begins with this are read. */
+  readonly cluster?: string;
+  /** A segment that counts as damaged. */
+  readonly unreadable?: { readonly chain: string; readonly number: number } | undefined;
+}
+
+/** What a command knows about the history that it shall use. */
+export interface Choice {
+  /** The text of `--cluster`. */
+  readonly given?: string | undefined;
+  /** The cluster that the command writes into, and its branch if that is known. */
+  readonly ownId?: string | undefined;
+  readonly ownBranch?: number | undefined;
+  /** Whether that cluster is empty, and so wants the history of another one. */
+  readonly isWhole: boolean;
+}
+
+/** Number of folders of a bucket that are read at the same time. */
+const bucketWidth = 32;
+/** A history has ended if it is silent for this number of intervals. */
+const silentIntervals = 3;
+const defaultIntervalMs = 10_000;
+/** A whole restore raises the revision by more than this. */
+const restoreJump = 8 * recoveryJump;
+
+/**
+ * Finds out which points a target can restore, and from which files. Every command, retention and
+ * health rest on this. It needs no key, and reads the content of suspect segments only.
+ */
+export async function surveyArchive(
+  target: Target,
+  options: ArchiveOptions = {},
+): Promise<Archive> {
+  const { signal, cluster = "", unreadable } = options;
+  const folders = ((await target.list(signal))?.folders ?? []).filter((it) => it !== "lost+found");
+  const others = folders.filter((name) => chainIn(target, name) === null);
+  const found = await eachIn(target, [target, ...others.map((it) => target.below(it))], (folder) =>
+    checkedBackup(folder, signal),
+  );
+  const backups = found.filter((backup) => backup !== null);
+  const bases = backups.filter((it): it is Base => it.problem === null).sort(compareBackups);
+  const wanted = folders
+    .flatMap((name) => chainIn(target, name) ?? [])
+    .filter((chain) => chain.cluster.startsWith(cluster.slice(0, clusterCharacters)))
+    .sort((a, b) => a.number - b.number);
+  const chains = await eachIn(target, wanted, (chain) => {
+    const number = unreadable?.chain === chain.name ? unreadable.number : undefined;
+    return surveyChain(chain, bases, { ...options, unreadable: number });
+  });
+  return { target, backups, chains, histories: historiesOf(chains, bases) };
+}
+
+/** Works on several items at a time in a bucket. Calls to a dead mount would use up all threads. */
+export async function eachIn<Item, Result>(
+  target: Target,
+  items: readonly Item[],
+  work: (item: Item) => Promise<Result>,
+): Promise<Result[]> {
+  const [results, waiting] = [new Array<Result>(), items.entries()];
+  const worker = async (): Promise<void> => {
+    for (const [at, item] of waiting) {
+      results[at] = await work(item);
+    }
+  };
+  const width = target.name.startsWith("s3://") ? bucketWidth : 1;
+  await Promise.all(Array.from({ length: width }, worker));
+  return results;
+}
+
+async function checkedBackup(folder: Target, signal?: AbortSignal): Promise<ListedBackup | null> {
+  const found = await findBackup(basename(folder.name), folder, signal);
+  return found?.manifest
+    ? { ...found, problem: await checkFiles(folder, found.manifest, "sizes", signal) }
+    : found;
+}
+
+function historiesOf(all: readonly ChainSurvey[], bases: readonly Base[]): History[] {
+  const whole = bases.filter(({ manifest }) => manifest.version === formatVersion);
+  const manifests = [...all.flatMap(({ head }) => head ?? []), ...whole].map((it) => it.manifest);
+  return [...new Set(manifests.map((it) => it.cluster_id))].sort().flatMap((clusterId) => {
+    const branches = new Map<number, ChainSurvey[]>();
+    let branch = firstBranch;
+    for (const each of all.filter((it) => it.chain.cluster === shortId(clusterId))) {
+      branch = each.head === null ? branch : branchOf(each.head);
+      branches.set(branch, [...(branches.get(branch) ?? []), each]);
+    }
+    const own = whole.filter(({ manifest }) => manifest.cluster_id === clusterId);
+    if (branches.size <= 1) {
+      const chains = branches.get(branch) ?? [];
+      return { name: clusterId, clusterId, branch, chains, backups: own };
+    }
+    // A backup that no chain names may be of any branch.
+    return [...branches].map(([branch, chains]) => {
+      const backups = own.filter((base) => chains.some((chain) => hasBase(chain, base)));
+      return { name: branchName(clusterId, branch), clusterId, branch, chains, backups };
+    });
+  });
+}
+
+function hasBase({ head, stretches }: ChainSurvey, base: Base): boolean {
+  return (
+    head?.manifest.lineage?.bases.some(({ id }) => id === base.manifest.backup_id) ??
+    stretches.some(({ bases }) => bases.includes(base))
+  );
+}
+
+function shortId(clusterId: string): string {
+  return clusterId.slice(0, clusterCharacters);
+}
+
+/** Returns the text that names a branch in `--cluster`. */
+export function branchName(clusterId: string, branch: number): string {
+  return `${shortId(clusterId)}-${branch}`;
+}
+
+/** Returns the branch of a chain. */
+export function branchOf({ manifest }: Pick<Head, "manifest">): number {
+  return manifest.lineage?.branch ?? firstBranch;
+}
+
+/** Returns the newest segment of a history that is known, readable or not. */
+export function headOf({ chains }: History): Head | null {
+  return chains.findLast(({ head }) => head !== null)?.head ?? null;
+}
+
+/** Returns a text that changes whenever a chain gets a segment or a sign of life. */
+export function markOf({ manifest, untilMs }: Head): string {
+  return `${manifest.backup_id}@${untilMs}`;
+}
+
+/** Returns the highest revision that a history is known to have reached. */
+export function revisionOf(history: History): number {
+  const ends = [headOf(history), history.backups.at(-1)];
+  return Math.max(0, ...ends.map((end) => end?.manifest.revision ?? 0));
+}
+
+/** Returns the history from which one has branched off, and the last segment that both have. */
+export function parentOf(
+  { histories }: Archive,
+  history: History,
+): { readonly history: History; readonly fork: SegmentPlace } | null {
+  const fork = headOf(history)?.manifest.lineage?.fork;
+  const parent = histories.find(
+    ({ clusterId, branch, chains }) =>
+      clusterId === history.clusterId &&
+      branch < history.branch &&
+      chains.some(({ chain }) => chain.number === fork?.chain),
+  );
+  return parent && fork ? { history: parent, fork } : null;
+}
+
+/**
+ * Returns whether a history has taken the place of another one: it is a later branch or has been
+ * restored, and the other one has been silent ever since.
+ */
+export function succeeds(later: History, earlier: History): boolean {
+  const isHeir =
+    later.clusterId === earlier.clusterId
+      ? later.branch > earlier.branch
+      : revisionOf(later) > revisionOf(earlier) + restoreJump &&
+        2 * keysOf(later) >= keysOf(earlier);
+  const [lineage, end] = [headOf(later)?.manifest.lineage, headOf(earlier)];
+  if (!isHeir || lineage === undefined || end === null) {
+    // Without a lineage, times can only speak against it.
+    const since = later.backups.find((it) => it.manifest.revision > revisionOf(earlier));
+    return isHeir && since !== undefined && timesOf(earlier).untilMs < takenAtMs(since.manifest);
+  }
+  const intervalMs = end.manifest.lineage?.interval_ms ?? defaultIntervalMs;
+  const livedMs = later.chains
+    .filter(({ head }) => head?.manifest.lineage?.after.includes(markOf(end)))
+    .flatMap(({ spans }) => spans)
+    .reduce((sum, span) => sum + lengthOf(span, intervalMs), 0);
+  return livedMs >= silentIntervals * intervalMs;
+}
+
+function keysOf({ backups }: History): number {
+  const newest = backups.at(-1);
+  return newest === undefined ? 0 : allKeysOf(newest.manifest.counts);
+}
+
+/** Returns the number of changes in the segments of a history, or null if that is unknown. */
+function changesOf({ chains }: History): number | null {
+  const counts = chains.map(({ head }) => (head === null ? 0 : head.manifest.lineage?.changes));
+  return counts.reduce<number | null>(
+    (sum, it) => (sum === null || it == null ? null : sum + it),
+    0,
+  );
+}
+
+function hasData(history: History): boolean {
+  return (
+    changesOf(history) !== 0 || history.backups.some((it) => allKeysOf(it.manifest.counts) > 0)
+  );
+}
+
+function timesOf(history: History): { readonly fromMs: number; readonly untilMs: number } {
+  const times = [
+    ...history.backups.map(({ manifest }) => takenAtMs(manifest)),
+    ...history.chains.flatMap(({ head }) => head?.untilMs ?? []),
+  ];
+  return { fromMs: Math.min(...times), untilMs: Math.max(...times) };
+}
+
+/** Returns the histories that a command may mean. */
+export function candidatesOf({ histories }: Archive, choice: Choice): readonly History[] {
+  const { given, ownId, ownBranch, isWhole } = choice;
+  const named = histories.filter(
+    ({ clusterId, branch }) =>
+      clusterId.startsWith(given ?? "") || branchName(clusterId, branch) === given,
+  );
+  if (isWhole) {
+    const others = named.filter(({ clusterId }) => clusterId !== ownId);
+    const filled = others.filter(hasData);
+    return [filled, others].find((each) => each.length > 0) ?? named;
+  }
+  const own = named.filter(
+    ({ clusterId, branch }) => clusterId === ownId && branch === (ownBranch ?? branch),
+  );
+  return own.length > 0 || given === undefined ? own : named;
+}
+
+/** Returns the history that a command shall use. Throws a `Refusal` rather than guess. */
+export function chooseHistory(archive: Archive, choice: Choice): History {
+  const candidates = candidatesOf(archive, choice);
+  const open = candidates.filter((it) => !candidates.some((other) => succeeds(other, it)));
+  const { target, histories } = archive;
+  if (open[0] !== undefined && open.length === 1) {
+    return open[0];
+  }
+  if (candidates.length > 0) {
+    throw refuseSeveral(`${target.name} has several histories`, candidates);
+  }
+  if (choice.given === undefined && histories.length > 0) {
+    throw refuseSeveral(`${target.name} has no backup of this cluster, only of others`, histories);
+  }
+  const whose = choice.given === undefined ? "" : ` of the cluster ${choice.given}`;
+  throw new Refusal("absent", `${target.name} has no complete backup${whose}`);
+}
+
+/** Returns the error that lists histories, and asks for one. */
+export function refuseSeveral(why: string, histories: readonly History[]): Refusal {
+  const lines = histories.map((it) => `  --cluster ${it.name}  ${describeHistory(it)}`);
+  const ask = `${why}. Nothing was changed. To choose one, add --cluster:`;
+  return new Refusal("ambiguous", [ask, ...lines].join("\n"));
+}
+
+/** Returns the keys and the times of a history, for people. */
+export function describeHistory(history: History): string {
+  const [{ fromMs, untilMs }, changes] = [timesOf(history), changesOf(history)];
+  const [from, until] = [fromMs, untilMs].map((ms) => new Date(ms).toJSON() as string | null);
+  const parts = [
+    `keys in its last backup: ${keysOf(history)}`,
+    ...(history.chains.length > 0 ? [`changes in segments: ${changes ?? "unknown"}`] : []),
+  ];
+  return `${from ?? "?"} to ${until ?? "?"}; ${parts.join("; ")}`;
+}

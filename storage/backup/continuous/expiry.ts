@@ -1,0 +1,125 @@
+import { type Archive, succeeds } from "../archive.ts";
+import { checkFiles, deleteBackup } from "../catalog.ts";
+import { type Chain, pageOf, segmentTarget, signFile } from "../chains.ts";
+import { lengthOf } from "../lineage.ts";
+import { type Base, type ChainSurvey, firstSegmentAfter } from "../timeline.ts";
+import { searchSegments, takenAtMs } from "../timeline.ts";
+
+/** The history whose segments expire, and the time for which its points stay. */
+export interface ExpiryTerms {
+  readonly clusterId: string;
+  readonly branch: number;
+  readonly keepMs: number;
+  readonly intervalMs: number;
+}
+
+/** The names of backups that retention must not delete. */
+export interface KeptBackups {
+  /** The bases that the remaining segments need: the first of each day, so that they go by day. */
+  readonly needed: readonly string[];
+  /** The backups of branches that may still run. */
+  readonly foreign: readonly string[];
+}
+
+interface Work {
+  readonly signal: AbortSignal;
+  readonly onProgress: () => void;
+}
+
+/**
+ * Deletes the segments of a history, and of the branches that it has succeeded, which only old
+ * points need. The age of a point is the length of the spans after it, so no clock can raise it.
+ */
+export async function expireSegments(
+  { histories }: Archive,
+  terms: ExpiryTerms,
+  work: Work,
+): Promise<KeptBackups> {
+  const branches = histories.filter(({ clusterId }) => clusterId === terms.clusterId);
+  const own = branches.find(({ branch }) => branch === terms.branch);
+  const line = branches.filter((it) => own !== undefined && (it === own || succeeds(own, it)));
+  const chains = line.flatMap((it) => it.chains).sort((a, b) => b.chain.number - a.chain.number);
+  const needed: Base[] = [];
+  let leftMs = terms.keepMs;
+  for (const survey of chains) {
+    if (leftMs < 0) {
+      await deleteSegments(survey.chain, Infinity, work);
+      continue;
+    }
+    let oldest: Base | null = null;
+    for (const span of survey.spans.toReversed()) {
+      const lengthMs = lengthOf(span, terms.intervalMs);
+      if (leftMs >= 0 && lengthMs > leftMs) {
+        // Segments without a lineage are at least one interval apart.
+        const last =
+          span.last - Math.ceil(span.kind === "unwatched" ? leftMs / terms.intervalMs : 0);
+        oldest = await expireBefore(survey, [span.first, last], span.until_ms - leftMs, work);
+      }
+      leftMs -= lengthMs;
+    }
+    needed.push(...basesToKeep(survey, oldest));
+  }
+  const foreign = branches.filter((it) => !line.includes(it) && it.chains.length > 0);
+  return {
+    needed: needed.map(({ name }) => name),
+    foreign: foreign.flatMap(({ chains }) => chains.flatMap(foldersOf)),
+  };
+}
+
+function foldersOf({ head, stretches }: ChainSurvey): string[] {
+  const named = head?.manifest.lineage?.bases.map(({ folder }) => folder) ?? [];
+  return [...named, ...stretches.flatMap(({ bases }) => bases.map(({ name }) => name))];
+}
+
+/** Deletes what precedes the last intact base before a time in a span. Returns that base. */
+async function expireBefore(
+  { chain, stretches }: ChainSurvey,
+  [first, last]: readonly [number, number],
+  atMs: number,
+  work: Work,
+): Promise<Base | null> {
+  for (const stretch of stretches.toReversed().filter((it) => it.first <= last)) {
+    const range = [Math.max(first, stretch.first), Math.min(last, stretch.last)] as const;
+    const next = await searchSegments(chain, range, (it) => takenAtMs(it) > atMs, work.signal);
+    const end = await searchSegments(chain, [range[1], range[1]], () => true, work.signal);
+    const revision = next?.manifest.lowest_revision ?? end?.manifest.revision ?? 0;
+    for (const base of stretch.bases.filter((it) => it.manifest.revision < revision).reverse()) {
+      const needs = await firstSegmentAfter(stretch, base.manifest, work.signal);
+      const isSettled = needs <= (stretches[0]?.first ?? 0);
+      if (
+        isSettled ||
+        !(await checkFiles(base.target, base.manifest, "bytes", work.signal, work.onProgress))
+      ) {
+        await deleteSegments(chain, needs, work);
+        return base;
+      }
+    }
+  }
+  return null;
+}
+
+function basesToKeep({ stretches }: ChainSurvey, oldest: Base | null): Base[] {
+  const dayOf = (base?: Base): string | undefined => base?.manifest.taken_at.slice(0, 10);
+  return stretches.flatMap((stretch) => {
+    const revision = oldest?.manifest.revision ?? 0;
+    const bases = stretch.bases.filter((it) => it === oldest || it.manifest.revision > revision);
+    return bases.filter((base, at) => dayOf(base) !== dayOf(bases[at - 1]));
+  });
+}
+
+/** Deletes the segments below a number, the oldest first. */
+async function deleteSegments(chain: Chain, below: number, work: Work): Promise<void> {
+  for (let [after, isOver] = [0, false]; !isOver;) {
+    const { numbers, isCut } = await pageOf(chain, after, work.signal);
+    for (const number of numbers.filter((each) => each < below)) {
+      await deleteBackup(segmentTarget(chain, number), work.signal);
+      work.onProgress();
+    }
+    after = numbers.at(-1) ?? Infinity;
+    isOver = !isCut || after >= below;
+  }
+  if (below === Infinity) {
+    await chain.target.remove(signFile, work.signal);
+    await chain.target.prune();
+  }
+}

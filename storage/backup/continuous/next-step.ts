@@ -1,0 +1,158 @@
+import { type Archive, branchOf, headOf, type History, markOf } from "../archive.ts";
+import { succeeds, surveyArchive } from "../archive.ts";
+import { type Chain, chainIn, listChains, readHead, readSign } from "../chains.ts";
+import { segmentManifest } from "../chains.ts";
+import type { BackupKey } from "../encryption.ts";
+import { BackupError } from "../failure.ts";
+import type { Manifest } from "../manifest.ts";
+import type { Target } from "../target.ts";
+import { openSegment } from "./open-segment.ts";
+import { newestPoints, type Point, problemOf } from "./points.ts";
+
+/** A follower has the state at the end of the segment `applied`. That may be gone, or 0. */
+export interface Position {
+  readonly chain: string;
+  readonly applied: number;
+}
+
+/** Options of `nextStep`. */
+export interface StepOptions {
+  readonly keys: readonly BackupKey[];
+  readonly segmentsMax?: number;
+  /** A segment of the follower's chain whose content has turned out to be damaged. */
+  readonly unreadable?: number | undefined;
+  /** Whether backups by themselves count as points, too. That costs a survey of the target. */
+  readonly isThorough?: boolean;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** What a follower must do to reach the newest point of its history. */
+export type Step =
+  /** The segments up to `last` follow the position. */
+  | { readonly type: "segments"; readonly chain: Chain; readonly last: number }
+  /** Nothing is newer. The source still had this state at `atMs`, if the target says so. */
+  | { readonly type: "current"; readonly atMs: number | null }
+  /** No segments lead to the newest point. */
+  | { readonly type: "gap"; readonly point: Point; readonly reason: string }
+  /** The source has gone on, but nothing newer can be restored yet. */
+  | { readonly type: "blocked"; readonly reason: string };
+
+/**
+ * Returns the next step from a position. It leaves a branch only for one that has succeeded it.
+ * Throws the code `key` if the newest point needs another key.
+ */
+export async function nextStep(
+  target: Target,
+  position: Position,
+  options: StepOptions,
+): Promise<Step> {
+  const chain = chainIn(target, position.chain);
+  if (chain === null) {
+    throw new BackupError("foreign", `${JSON.stringify(position.chain)} is no chain`);
+  }
+  const { applied } = position;
+  const quick =
+    (await segmentsAfter(chain, applied, options)) ??
+    (options.isThorough || applied === 0 ? null : await quietEnd(target, chain, applied, options));
+  if (quick !== null) {
+    return quick;
+  }
+  const { unreadable: number } = options;
+  const unreadable = number === undefined ? undefined : { chain: chain.name, number };
+  const archive = await surveyArchive(target, { ...options, cluster: chain.cluster, unreadable });
+  // A segment that has arrived meanwhile is no gap.
+  return (await segmentsAfter(chain, applied, options)) ?? stepIn(archive, chain, applied, options);
+}
+
+async function segmentsAfter(
+  chain: Chain,
+  applied: number,
+  { segmentsMax = 100, unreadable, signal }: StepOptions,
+): Promise<Step | null> {
+  let [last, before]: [number, Manifest | null] = [applied, null];
+  while (last > 0 && last < applied + segmentsMax && last + 1 !== unreadable) {
+    const next: Manifest | BackupError = await segmentManifest(chain, last + 1, signal);
+    if (next instanceof BackupError || (before && before.revision !== next.lowest_revision)) {
+      break;
+    }
+    [last, before] = [last + 1, next];
+  }
+  return last > applied ? { type: "segments", chain, last } : null;
+}
+
+/** Returns the step of a follower whose source is idle or dead, without a survey. Else null. */
+async function quietEnd(
+  target: Target,
+  chain: Chain,
+  applied: number,
+  options: StepOptions,
+): Promise<Step | null> {
+  const sign = await readSign(chain, options);
+  const head = sign?.number === applied ? sign : await readHead(chain, options, applied);
+  if (head?.number !== applied) {
+    return null;
+  }
+  for (const other of await listChains(target, options.signal)) {
+    const isLater = other.cluster === chain.cluster && other.number > chain.number;
+    const end = isLater && ((await readSign(other, options)) ?? (await readHead(other, options)));
+    if (
+      end &&
+      (branchOf(end) === branchOf(head) || end.manifest.lineage?.after.includes(markOf(head)))
+    ) {
+      return null;
+    }
+  }
+  return { type: "current", atMs: head.untilMs };
+}
+
+async function stepIn(
+  archive: Archive,
+  chain: Chain,
+  applied: number,
+  options: StepOptions,
+): Promise<Step> {
+  const history = historyAfter(archive, chain);
+  if (typeof history === "string") {
+    return { type: "blocked", reason: history };
+  }
+  const own = history.chains.find((it) => it.chain.name === chain.name);
+  const at = await segmentManifest(chain, applied, options.signal);
+  const revision = at instanceof BackupError ? (own?.head?.manifest.revision ?? 0) : at.revision;
+  const isNewer = ({ chain: other, last, bases }: Point): boolean =>
+    other === null
+      ? options.isThorough === true && (bases[0]?.manifest.revision ?? 0) > revision
+      : other.number > chain.number || (other.number === chain.number && last > applied);
+  const reason =
+    own === undefined
+      ? `the source goes on in the branch ${history.name}, or its old segments have expired`
+      : ([...own.problems].find(([number]) => number > applied)?.[1] ??
+        `the segments after ${chain.name}/${applied} have expired, or the source has had a gap`);
+  const passed: string[] = [];
+  for (const point of newestPoints(history).filter(isNewer)) {
+    const problem = point.chain === null ? await problemOf(point, options) : null;
+    if (problem?.code === "key") {
+      throw problem;
+    }
+    if (problem === null) {
+      await (point.chain && openSegment(point.chain, point.last, options));
+      return { type: "gap", point: { ...point, warnings: [...point.warnings, ...passed] }, reason };
+    }
+    passed.push(`a newer backup is passed over: ${problem.message}`);
+  }
+  const head = headOf(history);
+  return head !== null && head === own?.head && head.number === applied
+    ? { type: "current", atMs: head.untilMs }
+    : { type: "blocked", reason: `${reason}, and no later base can be restored yet` };
+}
+
+/** Returns the history of a chain, or the one that has succeeded it. A text says why none is. */
+function historyAfter({ target, histories: all }: Archive, chain: Chain): History | string {
+  const histories = all.filter(({ clusterId }) => clusterId.startsWith(chain.cluster));
+  const own = histories.find((it) => it.chains.some((each) => each.chain.name === chain.name));
+  const heirs = histories.filter((it) => own === undefined || it === own || succeeds(it, own));
+  const [open, other] = heirs.filter((it) => !histories.some((later) => succeeds(later, it)));
+  if (open === undefined) {
+    return own ?? `${target.name} has nothing of the cluster ${chain.cluster}`;
+  }
+  return other === undefined ? open : `the source has the branches ${open.name} and ${other.name}`;
+}

@@ -1,0 +1,317 @@
+import { type Archive, candidatesOf, type Choice, chooseHistory, eachIn } from "../archive.ts";
+import { headOf, type History, parentOf, refuseSeveral, revisionOf } from "../archive.ts";
+import { type Chain, type ReadChain, segmentId, segmentManifest } from "../chains.ts";
+import { BackupError, Refusal, uncertain } from "../failure.ts";
+import { restorablePeriods } from "../inventory.ts";
+import { comparePlaces, slackMs } from "../lineage.ts";
+import type { Manifest } from "../manifest.ts";
+import { verifyBackup } from "../read.ts";
+import { type Base, type Period, periodsOf, searchSegments } from "../timeline.ts";
+import { type Stretch, takenAtMs } from "../timeline.ts";
+import type { Cut } from "./last-changes.ts";
+
+/** A state that can be restored, and its files. */
+export interface Point {
+  /** The name of its history. */
+  readonly history: string;
+  readonly clusterId: string;
+  /** Only a label: nothing is ordered by it. */
+  readonly atMs: number;
+  /** The backups from which it can be reached, the best one first. There is at least one. */
+  readonly bases: readonly Base[];
+  /** Null if the point is its base by itself. */
+  readonly chain: Chain | null;
+  /** The segments from which a base takes those that it needs. */
+  readonly first: number;
+  readonly last: number;
+  /** Null if the point is the end of the last segment. */
+  readonly cut: Cut | null;
+  /** The clock has not jumped between this time and the point. */
+  readonly steadyMs: number;
+  /** The highest revision that its history has reached, even after the point. */
+  readonly revision: number;
+  /** What may be newer, and has been passed over. */
+  readonly warnings: readonly string[];
+}
+
+/** A time, the end of a segment such as `changes-5bac58ad5c76-1/42`, or the newest point. */
+export type Wanted = number | { readonly segment: string } | "latest";
+
+/** Options of `findPoint`. `showTime` writes a time for people. */
+export interface FindOptions extends ReadChain {
+  readonly showTime?: (atMs: number) => string;
+}
+
+/** A segment at or in which a history had a time. Without a point, no base reaches it. */
+interface Place {
+  readonly history: History;
+  readonly chain: Chain;
+  /** The last segment that is over at that time. */
+  readonly whole: number;
+  readonly point: Point | null;
+}
+
+/** Number of segments on each side of a time whose order is checked, if no lineage vouches. */
+const neighboursMax = 100;
+
+/** Returns the point that a command means. Throws a `Refusal` if there is none, or several. */
+export async function findPoint(
+  archive: Archive,
+  wanted: Wanted,
+  choice: Choice,
+  options: FindOptions = {},
+): Promise<Point> {
+  if (typeof wanted === "object") {
+    return pointOfSegment(archive, wanted.segment, choice, options);
+  }
+  const history = chooseHistory(archive, choice);
+  if (wanted === "latest") {
+    return newestIntact(history, options);
+  }
+  // Before a history began, the state was that of the ones which it has succeeded.
+  const histories = candidatesOf(archive, choice);
+  const found: Place[] = [];
+  for (const each of histories) {
+    found.push(...(await placesOf(archive, each, wanted, options)));
+  }
+  const places = found.filter((it, at) => at === found.findIndex((other) => isSame(it, other)));
+  const { showTime = (atMs) => new Date(atMs).toISOString() } = options;
+  if (places.some((it) => it.history !== places[0]?.history)) {
+    throw refuseSeveral(`several histories have ${showTime(wanted)}`, [
+      ...new Set(places.map((it) => it.history)),
+    ]);
+  }
+  if (places.length > 1) {
+    const ends = places.map(({ chain, whole }) => segmentId(chain.name, whole));
+    throw uncertain(`a clock was wrong, and has shown ${showTime(wanted)} more than once`, ends);
+  }
+  const plain = histories.flatMap((each) =>
+    each.backups
+      .filter((it) => takenAtMs(it.manifest) === wanted)
+      .map((it) => plainPoint(each, it)),
+  );
+  const point = places[0]?.point ?? plain.at(-1);
+  if (point === undefined) {
+    throw noPoint(archive, histories, wanted, showTime);
+  }
+  return point;
+}
+
+function isSame(a: Place, b: Place): boolean {
+  return a.chain === b.chain && a.whole === b.whole;
+}
+
+/** Returns the newest points of a history, newest first: backups, and the end of its segments. */
+export function newestPoints(history: History): Point[] {
+  const survey = history.chains.findLast(({ stretches }) => stretches.some(hasBase));
+  const stretch = survey?.stretches.findLast(hasBase);
+  const span = survey && periodsOf(survey).findLast((it) => it.stretch === stretch)?.span;
+  const times = span?.last === stretch?.last ? span : undefined;
+  const end = stretch && {
+    ...endPoint(history, stretch, stretch.last, stretch.end),
+    ...(times && { atMs: times.until_ms, steadyMs: times.from_ms }),
+  };
+  // A backup with the revision of the last segment has the same keys.
+  const later = history.backups.filter(
+    ({ manifest }) =>
+      (manifest.revision - (stretch?.end.revision ?? -1) ||
+        takenAtMs(manifest) - (end?.atMs ?? 0)) > 0,
+  );
+  const points = [
+    ...later.reverse().map((base) => plainPoint(history, base)),
+    ...(end ? [end] : []),
+  ];
+  const warnings = history.chains.flatMap(({ problems }) => [...problems.values()]);
+  return points.map((point) => ({ ...point, warnings }));
+}
+
+/** Returns the newest point of a history, or null. It checks the content of no file. */
+export function newestPoint(history: History, { needsChain = false } = {}): Point | null {
+  return newestPoints(history).find(({ chain }) => chain !== null || !needsChain) ?? null;
+}
+
+/** Like `newestPoint`, but passes over backups that are damaged or have another key. */
+async function newestIntact(history: History, options: ReadChain): Promise<Point> {
+  const [points, passed] = [newestPoints(history), new Array<string>()];
+  for (const point of points) {
+    const problem = point === points.at(-1) ? null : await problemOf(point, options);
+    if (problem === null) {
+      return { ...point, warnings: [...point.warnings, ...passed] };
+    }
+    passed.push(`a newer backup is passed over: ${problem.message}`);
+  }
+  throw new Refusal("absent", `no segment of the cluster ${history.name} has a complete base`);
+}
+
+/** Reads a point that is a backup by itself. Resolves to the reason why it is unusable, or null. */
+export async function problemOf(
+  { bases: [base] }: Point,
+  options: ReadChain,
+): Promise<BackupError | null> {
+  return verifyBackup((base as Base).target, options).then(
+    () => null,
+    (error: unknown) =>
+      error instanceof BackupError && error.code !== "target" ? error : Promise.reject(error),
+  );
+}
+
+function hasBase({ bases }: Stretch): boolean {
+  return bases.length > 0;
+}
+
+function plainPoint(history: History, base: Base): Point {
+  const atMs = takenAtMs(base.manifest);
+  return {
+    ...{ history: history.name, clusterId: history.clusterId, revision: revisionOf(history) },
+    ...{ atMs, steadyMs: atMs, bases: [base], chain: null, first: 0, last: 0, cut: null },
+    warnings: [],
+  };
+}
+
+/** Returns the end of a segment. Its list of bases is empty if none precedes it. */
+function endPoint(history: History, stretch: Stretch, last: number, end: Manifest): Point {
+  const atMs = takenAtMs(end);
+  const bases = stretch.bases.filter(({ manifest }) => manifest.revision < end.revision).reverse();
+  return {
+    ...{ history: history.name, clusterId: history.clusterId, revision: revisionOf(history) },
+    ...{ atMs, steadyMs: end.lineage?.spans.at(-1)?.from_ms ?? 0, bases, cut: null },
+    ...{ chain: stretch.chain, first: stretch.first, last, warnings: [] },
+  };
+}
+
+async function pointOfSegment(
+  archive: Archive,
+  id: string,
+  choice: Choice,
+  { signal }: ReadChain,
+): Promise<Point> {
+  const [name, number] = [id.split("/")[0], Number(id.split("/")[1])];
+  const history = archive.histories.find((it) =>
+    it.chains.some(({ chain }) => chain.name === name),
+  );
+  const stretch = history?.chains
+    .flatMap(({ stretches }) => stretches)
+    .find(({ chain, first, last }) => chain.name === name && first <= number && number <= last);
+  const end = stretch && (await segmentManifest(stretch.chain, number, signal));
+  if (end instanceof BackupError) {
+    throw end;
+  }
+  const point = history && stretch && end && endPoint(history, stretch, number, end);
+  if (!history || !point || point.bases.length === 0) {
+    throw new Refusal("absent", `no base and segments reach ${id}. Nothing was changed.`);
+  }
+  // The name of a segment names its branch, but writing into another cluster needs `--cluster`.
+  const terms = { ...choice, ownBranch: undefined };
+  chooseHistory({ ...archive, histories: [history] }, terms);
+  return point;
+}
+
+/** Returns where a history had a time, also before it branched off. */
+async function placesOf(
+  archive: Archive,
+  history: History,
+  atMs: number,
+  options: ReadChain,
+): Promise<Place[]> {
+  const places: Place[] = [];
+  for (const period of history.chains.flatMap(periodsOf)) {
+    if (period.span.from_ms <= atMs && atMs <= period.span.until_ms) {
+      places.push(...(await placesIn(history, period, atMs, options.signal)));
+    }
+  }
+  const parent = parentOf(archive, history);
+  const inherited = parent ? await placesOf(archive, parent.history, atMs, options) : [];
+  const isShared = ({ chain, whole, point }: Place): boolean => {
+    const hasPart = point?.cut?.isInside === true && atMs > point.cut.sinceMs;
+    const place = { chain: chain.number, number: whole + Number(hasPart) };
+    return parent !== null && comparePlaces(place, parent.fork) <= 0;
+  };
+  // The other branch may have been idle for long after this one began.
+  return places.length > 0 ? places : inherited.filter(isShared);
+}
+
+async function placesIn(
+  history: History,
+  { stretch, span }: Period,
+  atMs: number,
+  signal?: AbortSignal,
+): Promise<Place[]> {
+  const { chain } = stretch;
+  const isLater = (manifest: Manifest): boolean => takenAtMs(manifest) > atMs;
+  const next = await searchSegments(chain, [span.first + 1, span.last], isLater, signal);
+  const whole = next === null ? span.last : next.number - 1;
+  const end = await segmentManifest(chain, whole, signal);
+  if (end instanceof BackupError) {
+    throw end;
+  }
+  const point = { ...endPoint(history, stretch, whole, end), atMs, steadyMs: span.from_ms };
+  const others = span.kind === "unwatched" ? await crossingsNear(stretch, whole, isLater) : [];
+  const placed = (found: Point): Place[] =>
+    [...new Set([whole, ...others])]
+      .sort((a, b) => a - b)
+      .map((it) => ({ history, chain, whole: it, point: found.bases.length > 0 ? found : null }));
+  if (atMs === takenAtMs(end) || (next === null && whole === span.first)) {
+    return placed(point);
+  }
+  // The time of a segment before the span is that of another clock.
+  const lateMs = whole > span.first || takenAtMs(end) === span.from_ms ? takenAtMs(end) : null;
+  if (next === null) {
+    return placed({ ...point, cut: { lateMs, isInside: false, sinceMs: atMs, untilMs: atMs } });
+  }
+  const sinceMs = next.manifest.lineage?.since_ms ?? takenAtMs(end);
+  const isBefore = ({ manifest }: Base): boolean =>
+    manifest.revision >= end.revision &&
+    manifest.revision < next.manifest.revision &&
+    takenAtMs(manifest) <= atMs &&
+    (manifest.revision === end.revision || takenAtMs(manifest) >= sinceMs - slackMs);
+  const bases = [...stretch.bases.filter(isBefore).reverse(), ...point.bases];
+  const cut = { lateMs, isInside: true, sinceMs, untilMs: takenAtMs(next.manifest) };
+  return placed({ ...point, bases, last: next.number, cut });
+}
+
+/** Returns the segments near one that do not exceed a time, although the next one does. */
+async function crossingsNear(
+  { chain, first, last }: Stretch,
+  number: number,
+  isLater: (manifest: Manifest) => boolean,
+): Promise<number[]> {
+  const [low, high] = [
+    Math.max(first, number - neighboursMax),
+    Math.min(last, number + neighboursMax),
+  ];
+  const numbers = Array.from({ length: high - low + 1 }, (_, at) => low + at);
+  const sides = await eachIn(chain.target, numbers, async (each) => {
+    const found = await segmentManifest(chain, each);
+    return found instanceof BackupError ? each > number : isLater(found);
+  });
+  return numbers.filter((_, at) => sides[at] === false && sides[at + 1] !== false);
+}
+
+/** Returns the error for a time that cannot be restored. It names the nearest ones that can. */
+function noPoint(
+  archive: Archive,
+  histories: readonly History[],
+  atMs: number,
+  showTime: (atMs: number) => string,
+): Refusal {
+  const borders = histories.flatMap((history) => [
+    ...restorablePeriods(history).flatMap(({ span }) => [span.from_ms, span.until_ms]),
+    ...history.backups.map(({ manifest }) => takenAtMs(manifest)),
+  ]);
+  const beforeMs = Math.max(...borders.filter((ms) => ms < atMs));
+  const afterMs = Math.min(...borders.filter((ms) => ms > atMs));
+  const [before, after] = [beforeMs > -Infinity, afterMs < Infinity];
+  const place = !before ? "before the oldest" : after ? "in a gap between the" : "after the newest";
+  const chains = histories.flatMap((history) => history.chains);
+  const others = archive.histories.length > histories.length;
+  const lines = [
+    `${showTime(atMs)} lies ${place} moment${before && after ? "s" : ""} that can be restored. Nothing was changed.`,
+    ...(before ? [`The nearest earlier one is ${showTime(beforeMs)}.`] : []),
+    ...(after ? [`The nearest later one is ${showTime(afterMs)}.`] : []),
+    ...chains.flatMap(({ problems }) => [...problems.values()]),
+    ...(chains.length > 0 ? [] : ["The target has no continuous backup; see --backup-continuous."]),
+    ...(others ? ["`flotilla backups` lists other histories, which --cluster chooses."] : []),
+  ];
+  const mayCome = histories.some((history) => (headOf(history)?.untilMs ?? Infinity) < atMs);
+  return new Refusal(mayCome ? "early" : "absent", lines.join("\n"));
+}

@@ -1,0 +1,131 @@
+/**
+ * Where a chain comes from, and what its writer has seen so far. The newest lineage of a chain
+ * replaces all earlier ones. The properties have the names that they have in a manifest.
+ */
+export interface Lineage {
+  /** Random. The cluster notes it before it stores the segment, and so recognises its own. */
+  readonly stamp: string;
+  /** The number of the first chain of its branch. */
+  readonly branch: number;
+  /** The last segment that its branch shares with an earlier one. */
+  readonly fork: SegmentPlace | null;
+  /** The ends that the other histories had when this one began; see `markOf`. */
+  readonly after: readonly string[];
+  readonly interval_ms: number;
+  /** The last time at which the cluster still had the state of the segment before. */
+  readonly since_ms: number;
+  /** Number of changes in the chain. Null if it has segments without a lineage. */
+  readonly changes: number | null;
+  /** The backups that the chain descends from. */
+  readonly bases: readonly NamedBase[];
+  readonly spans: readonly Span[];
+  /** Segments that were found missing or damaged. Readers look at them again. */
+  readonly lost: readonly number[];
+}
+
+/** The place of a segment. Both numbers begin at 1. */
+export interface SegmentPlace {
+  readonly chain: number;
+  readonly number: number;
+}
+
+/** A base, with the number and the time of the first segment that has named it. */
+export interface NamedBase {
+  readonly folder: string;
+  readonly id: string;
+  readonly segment: number;
+  readonly at_ms: number;
+}
+
+/** A time in which the clock ran evenly. The chain ended at `first` then, and at last at `last`. */
+export interface Span {
+  readonly first: number;
+  readonly last: number;
+  readonly from_ms: number;
+  readonly until_ms: number;
+  /**
+   * What precedes it: a `jump` of the clock, or a `pause` in which nobody watched the clock.
+   * `unwatched` is a span of segments without a lineage, whose times need not be in order.
+   */
+  readonly kind: "jump" | "pause" | "unwatched";
+}
+
+/** The branch of a cluster's first chain, and of all chains without a lineage. */
+export const firstBranch = 1;
+/** The time of day may differ by this from the monotonic clock without having jumped. */
+export const jumpMs = 1000;
+/** The time of a change may lie this far outside its segment, because of delays and other clocks. */
+export const slackMs = 10_000;
+
+const spansMax = 64;
+
+/** Returns a number below 0 if the first place precedes the second, and 0 if they are equal. */
+export function comparePlaces(a: SegmentPlace, b: SegmentPlace): number {
+  return a.chain - b.chain || a.number - b.number;
+}
+
+/** A look of the writer at the cluster. */
+export interface Look {
+  /** The segment that has the state which the look has found. */
+  readonly segment: number;
+  readonly atMs: number;
+  /** The monotonic time since the end of the last span. Null if another process has seen that. */
+  readonly elapsedMs: number | null;
+  readonly intervalMs: number;
+}
+
+/** Returns the spans after a look. The last one ends at the time that the look shall have. */
+export function spansAfter(spans: readonly Span[], look: Look): readonly Span[] {
+  const { segment, atMs, elapsedMs, intervalMs } = look;
+  const last = spans.at(-1);
+  const passedMs = atMs - (last?.until_ms ?? Infinity);
+  const isEven =
+    elapsedMs === null
+      ? passedMs >= -jumpMs && passedMs <= 3 * intervalMs
+      : Math.abs(passedMs - elapsedMs) <= jumpMs;
+  if (last !== undefined && last.kind !== "unwatched" && isEven) {
+    const longer = { ...last, last: segment, until_ms: Math.max(atMs, last.until_ms) };
+    return [...spans.slice(0, -1), longer];
+  }
+  const kind = elapsedMs === null && passedMs >= 0 ? "pause" : "jump";
+  const next = { first: segment, last: segment, from_ms: atMs, until_ms: atMs, kind } as const;
+  return withoutShortest([...spans, next]);
+}
+
+/** Keeps the list short. The moments of a span that is left out have no time any more. */
+function withoutShortest(spans: readonly Span[]): readonly Span[] {
+  if (spans.length <= spansMax) {
+    return spans;
+  }
+  const lengths = spans.slice(0, -1).map((span) => span.until_ms - span.from_ms);
+  const shortest = lengths.indexOf(Math.min(...lengths));
+  return spans
+    .map((span, at): Span => (at === shortest + 1 ? { ...span, kind: "jump" } : span))
+    .filter((_, at) => at !== shortest);
+}
+
+/** Joins spans over the pauses between them, unless another span has times of such a pause. */
+export function joinedSpans(spans: readonly Span[]): Span[] {
+  const joined: Span[] = [];
+  for (const span of spans) {
+    const before = joined.at(-1);
+    const isPause =
+      before !== undefined &&
+      span.kind === "pause" &&
+      !spans.some((it) => it.until_ms > before.until_ms && it.from_ms < span.from_ms);
+    if (isPause) {
+      joined[joined.length - 1] = { ...before, last: span.last, until_ms: span.until_ms };
+    } else {
+      joined.push(span);
+    }
+  }
+  return joined;
+}
+
+/** Returns the least time that a span has really lasted. A wrong clock cannot lengthen it. */
+export function lengthOf(span: Span, intervalMs: number): number {
+  const labelledMs = Math.max(0, span.until_ms - span.from_ms);
+  return span.kind === "unwatched"
+    ? Math.min(labelledMs, (span.last - span.first) * intervalMs)
+    : labelledMs;
+}
