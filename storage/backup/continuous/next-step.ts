@@ -34,8 +34,11 @@ export type Step =
   | { readonly type: "current"; readonly atMs: number | null }
   /** No segments lead to the newest point. */
   | { readonly type: "gap"; readonly point: Point; readonly reason: string }
-  /** The source has gone on, but nothing newer can be restored yet. */
-  | { readonly type: "blocked"; readonly reason: string };
+  /**
+   * The source has gone on, but there is no step yet. `isNewest`: the position is certainly the
+   * newest point that can be restored.
+   */
+  | { readonly type: "blocked"; readonly reason: string; readonly isNewest: boolean };
 
 /**
  * Returns the next step from a position. It leaves a branch only for one that has succeeded it.
@@ -113,7 +116,7 @@ async function stepIn(
 ): Promise<Step> {
   const history = historyAfter(archive, chain);
   if (typeof history === "string") {
-    return { type: "blocked", reason: history };
+    return { type: "blocked", reason: history, isNewest: false };
   }
   const own = history.chains.find((it) => it.chain.name === chain.name);
   const at = await segmentManifest(chain, applied, options.signal);
@@ -140,15 +143,30 @@ async function stepIn(
     passed.push(`a newer backup is passed over: ${problem.message}`);
   }
   const head = headOf(history);
+  const heir = archive.histories.find(
+    (it) =>
+      it.clusterId === history.clusterId &&
+      newestPoints(it).length > 0 &&
+      headOf(it)?.manifest.lineage?.after.includes(head ? markOf(head) : ""),
+  );
+  if (heir !== undefined && options.isThorough) {
+    const why = `the branch ${heir.name} has just begun, and may take the place of ${history.name}`;
+    return { type: "blocked", reason: why, isNewest: false };
+  }
   return head !== null && head === own?.head && head.number === applied
     ? { type: "current", atMs: head.untilMs }
-    : { type: "blocked", reason: `${reason}, and no later base can be restored yet` };
+    : {
+        type: "blocked",
+        reason: `${reason}, and no later base can be restored yet`,
+        isNewest: true,
+      };
 }
 
 /** Returns the history of a chain, or the one that has succeeded it. A text says why none is. */
 function historyAfter({ target, histories: all }: Archive, chain: Chain): History | string {
-  const histories = all.filter(({ clusterId }) => clusterId.startsWith(chain.cluster));
-  const own = histories.find((it) => it.chains.some((each) => each.chain.name === chain.name));
+  const branches = all.filter(({ clusterId }) => clusterId.startsWith(chain.cluster));
+  const own = branches.find((it) => it.chains.some((each) => each.chain.name === chain.name));
+  const histories = branches.filter((it) => it === own || newestPoints(it).length > 0);
   const heirs = histories.filter((it) => own === undefined || it === own || succeeds(it, own));
   const [open, other] = heirs.filter((it) => !histories.some((later) => succeeds(later, it)));
   if (open === undefined) {
