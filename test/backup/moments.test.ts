@@ -32,6 +32,30 @@ test("a time that names no moment, or two, is refused", () => {
   assert.throws(() => parsed("2025-10-26 02:30"), /twice.*T00:30:00.000Z or .*T01:30:00.000Z/);
 });
 
+test("a zone is read as the system reads it, or refused", (context) => {
+  context.after(() => void (process.env["TZ"] = "Europe/Berlin"));
+  const inZone = (zone: string, text: string) => ((process.env["TZ"] = zone), parsed(text));
+  const rule = "CET-1CEST,M3.5.0,M10.5.0/3";
+  for (const [zone, day, expected] of [
+    [rule, "07-03", "08:41"],
+    [rule, "03-28", "09:41"],
+    [rule, "10-25", "09:41"],
+    ["AEST-10AEDT,M10.1.0,M4.1.0/3", "01-03", "23:41"],
+    ["<+0330>-3:30", "07-03", "07:11"],
+    ["UTC+2", "07-03", "12:41"],
+    ["EST5EDT", "07-03", "14:41"],
+    [":/usr/share/zoneinfo/Europe/Berlin", "07-03", "08:41"],
+    ["", "07-03", "10:41"],
+  ] as const) {
+    assert.equal(inZone(zone, `2026-${day} 10:41`).slice(11, 16), expected, `${zone} ${day}`);
+  }
+  assert.throws(() => inZone(rule, "2026-10-25 02:30"), /twice/);
+  for (const zone of ["Europe/Berln", "CET-1CEST"]) {
+    assert.throws(() => inZone(zone, "10:41"), /time zone TZ=.* is not known/);
+    assert.equal(inZone(zone, "2026-07-03T10:41Z"), "2026-07-03T10:41:00.000Z");
+  }
+});
+
 test("each key keeps the mark of its highest revision while the tables grow", () => {
   const [marks, keys] = [new KeyMarks(), Array.from({ length: 5000 }, (_, at) => `${at}`)];
   for (const [at, key] of keys.map((each) => Buffer.from(each)).entries()) {

@@ -1,4 +1,5 @@
 import { UsageError } from "../input.ts";
+import { localZone } from "./zone.ts";
 
 const unitsMs: Readonly<Record<string, number>> = {
   s: 1000,
@@ -31,7 +32,14 @@ export function parseMoment(text: string, option: string, nowMs = Date.now()): n
   if (hour === undefined) {
     throw new UsageError(`${option} must be a time such as ${forms}, not ${JSON.stringify(text)}`);
   }
-  const offsetOf = (atMs: number): number => (zone ? offsetIn(zone) : localOffsetMs(atMs));
+  const local = zone ? { name: zone, offsetMs: () => offsetIn(zone) } : localZone();
+  if (local === null) {
+    const setting = process.env["TZ"] === undefined ? "of this machine" : `TZ=${process.env["TZ"]}`;
+    throw new UsageError(
+      `the time zone ${setting} is not known: add Z or an offset such as +02:00 to ${option}, or set TZ to a name such as Europe/Berlin`,
+    );
+  }
+  const offsetOf = (atMs: number): number => local.offsetMs(atMs);
   const clock = `${hour.padStart(2, "0")}:${minute}:${second}.${part.padEnd(3, "0").slice(0, 3)}Z`;
   const shownNow = nowMs + offsetOf(nowMs);
   const written = `${date ?? new Date(shownNow).toISOString().slice(0, 10)}T${clock}`;
@@ -48,7 +56,7 @@ export function parseMoment(text: string, option: string, nowMs = Date.now()): n
     const why = moment === undefined ? "skipped" : "showed twice";
     const choices = candidates.map((atMs) => new Date(atMs).toISOString()).sort();
     throw new UsageError(
-      `the clocks in ${localZone()} ${why} the time ${text}: write ${choices.join(" or ")}`,
+      `the clocks in ${local.name} ${why} the time ${text}: write ${choices.join(" or ")}`,
     );
   }
   return moment;
@@ -59,16 +67,9 @@ function offsetIn(zone: string): number {
   return (sign === "-" ? -60_000 : 60_000) * (60 * Number(hours) + Number(minutes));
 }
 
-function localOffsetMs(atMs: number): number {
-  return -60_000 * new Date(atMs).getTimezoneOffset();
-}
-
-function localZone(): string {
-  return Intl.DateTimeFormat().resolvedOptions().timeZone ?? "UTC";
-}
-
 /** Returns a moment as local time with its zone, and as the text that `--at` takes anywhere. */
 export function momentText(atMs: number): string {
-  const local = new Date(atMs + localOffsetMs(atMs)).toISOString().slice(0, 19).replace("T", " ");
-  return `${local} ${localZone()} (${new Date(atMs).toISOString()})`;
+  const [zone, exact] = [localZone(), new Date(atMs).toISOString()];
+  const local = new Date(atMs + (zone?.offsetMs(atMs) ?? 0)).toISOString();
+  return `${local.slice(0, 19).replace("T", " ")} ${zone?.name ?? "UTC"} (${exact})`;
 }
