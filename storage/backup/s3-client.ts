@@ -1,3 +1,6 @@
+import { stat } from "node:fs/promises";
+import { homedir } from "node:os";
+import { join } from "node:path";
 import { S3Client, type S3ClientConfig } from "@aws-sdk/client-s3";
 import { connectionFault, type ConnectionFault } from "../../cluster/diagnosis/connection.ts";
 
@@ -27,6 +30,7 @@ export async function createS3Client(onOutage = (_line: string): void => {}): Pr
   return new S3Client({
     region,
     followRegionRedirects: true,
+    credentialDefaultProvider: renewing(defaults.credentialDefaultProvider),
     ...(env["AWS_MAX_ATTEMPTS"] ? {} : { retryStrategy: patientRetries(onOutage) }),
     requestHandler: { connectionTimeout: connectMs, socketTimeout: silenceMs },
     // Most servers besides Amazon's have no host name for each bucket, and some lack the newer
@@ -39,6 +43,35 @@ export async function createS3Client(onOutage = (_line: string): void => {}): Pr
     requestChecksumCalculation: "WHEN_REQUIRED",
     responseChecksumValidation: "WHEN_REQUIRED",
   });
+}
+
+type ProviderMaker = NonNullable<S3ClientConfig["credentialDefaultProvider"]>;
+
+/** Looks for credentials anew when a file of the AWS tools changes. The library reads each once. */
+function renewing(make: ProviderMaker): ProviderMaker {
+  const { AWS_SHARED_CREDENTIALS_FILE: credentials, AWS_CONFIG_FILE: config } = process.env;
+  const paths = [credentials || "~/.aws/credentials", config || "~/.aws/config"];
+  const versionOf = async (path: string) => {
+    const { ino, ctimeMs, size } = await stat(
+      path.startsWith("~/") ? join(homedir(), path.slice(2)) : path,
+    );
+    return [ino, ctimeMs, size].join();
+  };
+  return (settings: object) => {
+    let known:
+      { readonly version: string; readonly provide: ReturnType<ProviderMaker> } | undefined;
+    const provide: ReturnType<ProviderMaker> = async (options) => {
+      const version = String(await Promise.all(paths.map((it) => versionOf(it).catch(() => ""))));
+      if (known?.version !== version) {
+        known = { version, provide: make({ ...settings, ignoreCache: true }) };
+      }
+      return known.provide(options);
+    };
+    // Through this property, the library drops credentials that a server has refused.
+    return Object.defineProperty(provide, "invalidate", {
+      get: (): unknown => known && Reflect.get(known.provide, "invalidate"),
+    });
+  };
 }
 
 /**
@@ -110,6 +143,10 @@ export function s3CauseOf(error: unknown): string {
     const isIgnored = process.env["AWS_CA_BUNDLE"] && fault.advice.includes(caSetting);
     const advice = `${fault.advice}${isIgnored ? " AWS_CA_BUNDLE has no effect here." : ""}`;
     return `the S3 server cannot be reached (${cause}).\n${advice}`;
+  }
+  // The answer to a request for a size has no body, and so no reason.
+  if (line === "UnknownError" && [400, 401, 403].includes(status)) {
+    return `the S3 server refuses the request (status ${status}). The credentials may be wrong or expired`;
   }
   if (status >= 300) {
     return `${line} (${name}, status ${status})`;
