@@ -1,8 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { recoveryJump } from "../../cluster/types.ts";
+import { NodeId, recoveryJump } from "../../cluster/types.ts";
 import { readConfig } from "../../server/base/config/config.ts";
+import { backupMonitorOf } from "../../server/control/backup/schedule/monitor.ts";
 import { backupName } from "../../server/control/backup/schedule/retention.ts";
+import { emptyLedger } from "../../storage/commands/backup-ledger.ts";
 import { Prng } from "../support/prng.ts";
 import { World } from "./schedule-world.ts";
 
@@ -303,4 +305,23 @@ test("a backup warns of a namespace that it lacks, unless that came or went mean
   assert.equal(warnings.length, 1);
   assert.ok(warnings[0]?.includes(`/b/${world.written[0]} lacks the namespace loading:`));
   assert.equal(world.recorded.length, 1);
+});
+
+test("a node with a new disk takes the backup that it learns of late for an old one", () => {
+  const node = { nowMs: 0, isCurrent: false, backups: emptyLedger };
+  const wallClock = () => 300_000 + node.nowMs;
+  const env = { config: {}, log: { info() {} }, onEvent() {}, clock: () => node.nowMs, wallClock };
+  const replicas = { multiRaft: { replica: () => ({ raft: { leader: "n1" } }) } };
+  const core = {
+    ...{ env, replicas, meta: Object.assign(node, { map: null }), leaderOf: () => "n1" },
+    ...{ localReads: { keepsUp: () => node.isCurrent }, archiver: { status: () => null } },
+  };
+  const monitor = backupMonitorOf(core as never, null);
+  for (; node.nowMs < 3000; node.nowMs += 100) {
+    monitor.tick();
+  }
+  const scheduled = { target: "/b/1", node: NodeId("n1"), atMs: 0, bytes: 1, keys: 1 };
+  Object.assign(node, { isCurrent: true, backups: { ...emptyLedger, step: 2, scheduled } });
+  monitor.tick();
+  assert.equal(monitor.status().verified?.ageMs, 303_000);
 });

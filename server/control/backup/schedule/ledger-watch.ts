@@ -3,7 +3,10 @@ import type { BackupLedger } from "../../../../storage/commands/backup-ledger.ts
 /** The dependencies of `LedgerWatch`. */
 export interface LedgerWatchOptions {
   readonly ledger: () => BackupLedger;
-  /** Returns whether the meta shard has a leader that this node can reach. */
+  /**
+   * Returns whether this node keeps up with a leader of the meta shard. One that is still catching
+   * up, as on a new disk, would take old events for new ones.
+   */
   readonly hasLeader: () => boolean;
   /** Returns monotonic milliseconds. */
   readonly clock: () => number;

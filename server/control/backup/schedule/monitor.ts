@@ -52,7 +52,7 @@ export function backupMonitorOf(
   node: NodeCore & { readonly backups: BackupSource; readonly archiver: ContinuousBackup },
   store: BackupStore | null,
 ): BackupMonitor {
-  const { env, meta, replicas, leaderOf, backups } = node;
+  const { env, meta, replicas, leaderOf, localReads, backups } = node;
   return new BackupMonitor({
     ...env,
     store,
@@ -60,7 +60,10 @@ export function backupMonitorOf(
     incarnation: `${env.instanceId}/${env.incarnation}`,
     map: () => meta.map,
     ledger: () => meta.backups,
-    hasLeader: () => leaderOf(metaShard) !== null,
+    hasLeader: () =>
+      leaderOf(metaShard) !== null &&
+      Boolean(replicas.multiRaft.replica(metaShard)?.raft.leader) &&
+      localReads.keepsUp(metaShard),
     obstacle: () => (isRestoring(meta.restore) ? "a restore is not complete" : null),
     restoredRevision: () => (meta.restore?.phase === "done" ? meta.restore.revision : 0),
     isWritten: () =>
