@@ -64,33 +64,39 @@ function secretOf(content: Buffer): Buffer | null {
 /** Encrypts and authenticates one backup. Its salt gives each backup keys of its own. */
 export class Cipher {
   readonly salt: string;
-  /** Tells a wrong key from damage. It reveals nothing about the key. */
-  readonly keyCheck: string;
-  readonly #blockKey: Buffer;
-  readonly #manifestKey: Buffer;
+  readonly #secret: Uint8Array;
+  readonly #keys = new Map<string, Buffer>();
 
   /** `salt` is in hex digits. */
   constructor({ secret }: BackupKey, salt: string) {
-    const derive = (purpose: string): Buffer =>
-      Buffer.from(
-        hkdfSync("sha256", secret, Buffer.from(salt, "hex"), `flotilla backup ${purpose}`, 32),
-      );
-    this.salt = salt;
-    this.keyCheck = derive("key check").toString("hex");
-    this.#blockKey = derive("blocks");
-    this.#manifestKey = derive("manifest");
+    [this.#secret, this.salt] = [secret, salt];
+  }
+
+  /** Tells a wrong key from damage. It reveals nothing about the key. */
+  get keyCheck(): string {
+    return this.#keyFor("key check").toString("hex");
+  }
+
+  /** Most ciphers only check a key or a manifest, so each key is derived when it is needed. */
+  #keyFor(purpose: "key check" | "blocks" | "manifest"): Buffer {
+    const salt = Buffer.from(this.salt, "hex");
+    const key =
+      this.#keys.get(purpose) ??
+      Buffer.from(hkdfSync("sha256", this.#secret, salt, `flotilla backup ${purpose}`, 32));
+    this.#keys.set(purpose, key);
+    return key;
   }
 
   /** Encrypts the block with this number. Never use a number twice. */
   encrypt(block: Uint8Array, number: number): Buffer {
-    const cipher = createCipheriv(cipherName, this.#blockKey, nonceOf(number));
+    const cipher = createCipheriv(cipherName, this.#keyFor("blocks"), nonceOf(number));
     return Buffer.concat([cipher.update(block), cipher.final(), cipher.getAuthTag()]);
   }
 
   /** Throws if the block was changed, or has another number. */
   decrypt(block: Uint8Array, number: number): Buffer {
     const options = { authTagLength: tagBytes };
-    const cipher = createDecipheriv(cipherName, this.#blockKey, nonceOf(number), options);
+    const cipher = createDecipheriv(cipherName, this.#keyFor("blocks"), nonceOf(number), options);
     cipher.setAuthTag(block.subarray(-tagBytes));
     const plain = cipher.update(block.subarray(0, -tagBytes));
     cipher.final();
@@ -99,7 +105,7 @@ export class Cipher {
 
   /** Returns the authentication code of a manifest, in hex digits. */
   sign(manifest: Uint8Array): string {
-    return createHmac("sha256", this.#manifestKey).update(manifest).digest("hex");
+    return createHmac("sha256", this.#keyFor("manifest")).update(manifest).digest("hex");
   }
 }
 

@@ -8,13 +8,17 @@ import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { setDefaultCACertificates } from "node:tls";
+import { TargetArchive } from "../../server/control/backup/continuous/target-archive.ts";
 import { deleteBackup } from "../../storage/backup/catalog.ts";
 import { takeInventory } from "../../storage/backup/inventory.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
-import { verifyBackup } from "../../storage/backup/read.ts";
+import { readBackup, verifyBackup } from "../../storage/backup/read.ts";
+import { blockOf } from "../../storage/backup/records.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { certificate } from "../diagnosis/certificates.ts";
 import { binaryFiles } from "../diagnosis/files.ts";
+import { Site } from "../sim/archive/site.ts";
+import { keepAll } from "../sim/node/memory-archive.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { sampleStream, storeSample } from "./sample.ts";
 
@@ -160,4 +164,78 @@ test("each failure of TLS names its cause", async (context) => {
       message,
     });
   }
+});
+
+test("renewed credentials are used without a restart", async (context) => {
+  let valid = "old";
+  const server = createServer((request, response) => {
+    const isValid = request.headers.authorization?.includes(`Credential=${valid}/`);
+    response.writeHead(isValid ? 200 : 403, { "content-length": 0 }).end();
+  });
+  const target = await targetOn(context, server);
+  delete process.env["AWS_ACCESS_KEY_ID"];
+  const renew = (id: string) =>
+    writeFile(
+      process.env["AWS_SHARED_CREDENTIALS_FILE"] ?? assert.fail(),
+      `[default]\naws_access_key_id=${id}\naws_secret_access_key=secret\n`,
+    );
+  await renew("old");
+  await target.sizeOf("file");
+  valid = "renewed";
+  await assert.rejects(target.sizeOf("file"), /credentials may be wrong or expired/);
+  await renew("renewed");
+  await target.sizeOf("file");
+});
+
+test("a chain of 92 days is listed and continued with few requests", async (context) => {
+  const [site, length, chain] = [new Site(), 800_000, "changes-1ccccccccccc-1"];
+  const cluster = site.found();
+  cluster.disk.level = 4;
+  cluster.start();
+  await site.run(30_000);
+  const folderOf = (number: number) => String(number).padStart(9, "0");
+  const segments = site.target.below(chain);
+  const { records } = await keepAll(await readBackup(segments.below(folderOf(2))));
+  const renamed = records.map((it) =>
+    it.type === "begin" ? { ...it, backupId: `${chain}/${length}` } : it,
+  );
+  await writeBackup(segments.below(folderOf(length)), renamed.map(blockOf));
+  let requests = 0;
+  const answer = async (request: IncomingMessage, response: ServerResponse) => {
+    const { pathname, searchParams: query } = new URL(request.url ?? "", "http://localhost");
+    const prefix = query.get("prefix");
+    requests += 1;
+    if (prefix === null) {
+      const names = pathname.split("/").slice(3);
+      const folder = names.slice(0, -1).reduce((it, name) => it.below(name), site.target);
+      const body = await buffer(folder.read(names.at(-1) ?? "")).catch(() => null);
+      response.writeHead(body ? 200 : 404, { "content-length": body?.length ?? 0 });
+      return void response.end(body ?? "");
+    }
+    const start = query.get("continuation-token") ?? query.get("start-after") ?? "";
+    const after = Number(start.slice(prefix.length, prefix.length + 9));
+    const numbers = Array.from(
+      { length: Math.min(1000, length - after) },
+      (_, at) => after + at + 1,
+    );
+    const isChain = prefix.includes(chain);
+    const top = prefix === "all/" ? ((await site.target.list())?.folders ?? []) : [];
+    const names = isChain ? numbers.map(folderOf) : top;
+    const items = names.map(
+      (it) => `<CommonPrefixes><Prefix>${prefix}${it}/</Prefix></CommonPrefixes>`,
+    );
+    const token = `<NextContinuationToken>${prefix}${names.at(-1)}</NextContinuationToken>`;
+    const more = isChain && after + 1000 < length ? `<IsTruncated>true</IsTruncated>${token}` : "";
+    response.end(`<ListBucketResult>${more}${items.join("")}</ListBucketResult>`);
+  };
+  const target = await targetOn(
+    context,
+    createServer((...call) => void answer(...call)),
+  );
+  const { continuous } = await takeInventory(target);
+  assert.deepEqual([continuous?.periods.length, continuous?.problems], [1, []]);
+  assert.ok(requests < 50, `${requests} requests`);
+  const work = { signal: new AbortController().signal, onProgress() {} };
+  const [end] = await new TargetArchive(target, null, cluster.disk.id).ends(work);
+  assert.deepEqual([end?.number, requests < 75], [length, true]);
 });

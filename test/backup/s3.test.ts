@@ -13,6 +13,7 @@ import {
 import { Flotilla } from "../../client/index.ts";
 import { deleteBackup, listBackups } from "../../storage/backup/catalog.ts";
 import { readKeyFile } from "../../storage/backup/encryption.ts";
+import { chainIn, pageOf, segmentTarget } from "../../storage/backup/chains.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { verifyBackup } from "../../storage/backup/read.ts";
 import { createS3Client } from "../../storage/backup/s3-client.ts";
@@ -86,6 +87,18 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
     assert.equal(count(/^GET .*data-/), 7);
     await deleteBackup(target);
     assert.deepEqual((await target.list())?.files ?? [], []);
+  });
+
+  await context.test("segments are listed from any number on, beside a replaced file", async () => {
+    const chain = chainIn(root.below("pages"), "changes-a-1") ?? assert.fail();
+    await Promise.all(
+      [9, 10, 11].map((number) => segmentTarget(chain, number).write("x", sampleStream(1))),
+    );
+    await chain.target.replace("sign", Buffer.from("old"));
+    await chain.target.replace("sign", Buffer.from("newer"));
+    assert.equal(await chain.target.sizeOf("sign"), 5);
+    assert.deepEqual(await pageOf(chain, 9), { numbers: [10, 11], isCut: false });
+    assert.deepEqual((await chain.target.list(undefined, "0000000100"))?.folders, ["000000011"]);
   });
 
   await context.test("a long outage leaves no backup, and a second try works", async () => {

@@ -2,18 +2,18 @@ import assert from "node:assert/strict";
 import { readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
-import { findPoint, withPoint } from "../../client/cli/restore/point.ts";
+import { awaitPoint, withPoint } from "../../client/cli/restore/point.ts";
 import { Revision } from "../../cluster/types.ts";
+import { surveyArchive } from "../../storage/backup/archive.ts";
+import { expireSegments } from "../../storage/backup/continuous/expiry.ts";
 import { chainName, segmentId } from "../../storage/backup/chains.ts";
 import { noRecords } from "../../storage/backup/counts.ts";
 import { DirectoryTarget } from "../../storage/backup/directory-target.ts";
-import { surveyTarget } from "../../storage/backup/inventory.ts";
 import { type BackupRecord, blockOf } from "../../storage/backup/records.ts";
-import { expireChain } from "../../storage/backup/timeline.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
-const anyCluster = { given: undefined, prefers: () => true };
+const anyCluster = { isWhole: true };
 const work = { signal: new AbortController().signal, onProgress: () => {} };
 
 /** Writes an empty base, and a segment each second. It has a put for each time in its list. */
@@ -21,8 +21,9 @@ async function writeChain(
   folder: string,
   clusterId: string,
   times: readonly (readonly number[])[],
+  number = 1,
 ) {
-  const [target, chain] = [new DirectoryTarget(folder), chainName(clusterId, 1)];
+  const [target, chain] = [new DirectoryTarget(folder), chainName(clusterId, number)];
   const write = (path: string, backupId: string, at: number, records: BackupRecord[]) => {
     const head = { backupId, clusterId, takenAtMs: 1000 * at, revision: Revision(10 * at) };
     const begin = { type: "begin", ...head, featureLevel: 4, shards: [] } as const;
@@ -30,7 +31,7 @@ async function writeChain(
     const all = [begin, access, ...records, { type: "end", ...noRecords } as const];
     return writeBackup(new DirectoryTarget(join(folder, path)), all.map(blockOf));
   };
-  await write(`base-${clusterId}`, "base", 1, []);
+  await (number === 1 && write(`base-${clusterId}`, "base", 1, []));
   for (const [at, own] of [[], ...times].entries()) {
     const changes = own.map((atMs, place): BackupRecord => {
       const [key, revision] = [Buffer.from(`${atMs}`), Revision(10 * at + 1 + place)];
@@ -51,8 +52,8 @@ async function writeChain(
 
 async function keysAt(context: TestContext, times: number[][], atMs: number): Promise<string[]> {
   const { target } = await writeChain(await temporaryDirectory(context), "a", times);
-  const point = await findPoint(target, new Date(atMs).toISOString(), anyCluster);
-  const batches = await withPoint(point, null, (backup) => Array.fromAsync(backup.batches()));
+  const point = await awaitPoint(target, new Date(atMs).toISOString(), anyCluster, []);
+  const batches = await withPoint(point, [], (backup) => Array.fromAsync(backup.batches()));
   const records = batches.flatMap((batch) => batch.records);
   return records.flatMap((it) => (it.type === "key" ? Buffer.from(it.key).toString() : []));
 }
@@ -69,23 +70,24 @@ test("`latest` does not choose between clusters that have run at the same time",
   const folder = await temporaryDirectory(context);
   await writeChain(folder, "a", [[1500]]);
   const { target } = await writeChain(folder, "b", [[1500], [2500]]);
-  await assert.rejects(findPoint(target, "latest", anyCluster), /add --cluster/);
-  assert.equal((await findPoint(target, "latest", { ...anyCluster, given: "a" })).atMs, 2000);
+  await assert.rejects(awaitPoint(target, "latest", anyCluster, []), /add --cluster/);
+  assert.equal((await awaitPoint(target, "latest", { ...anyCluster, given: "a" }, [])).atMs, 2000);
 });
 
-test("retention deletes only a chain that has ended and is known to be old", async (context) => {
-  const left = async (sinceMs: number, isLive: boolean, isReadable = true) => {
+test("retention deletes only what the time of later segments proves to be old", async (context) => {
+  const left = async (keepMs: number, { hasNext = false, isReadable = true } = {}) => {
     const folder = await temporaryDirectory(context);
     const { target, segments } = await writeChain(folder, "a", [[1500], [2500]]);
+    await (hasNext && writeChain(folder, "a", [[1500], [2500]], 2));
     for (const name of isReadable ? [] : await readdir(segments)) {
       await writeFile(join(segments, name, "manifest.json"), "{");
     }
-    const [chain = assert.fail()] = (await surveyTarget(target)).chains;
-    const bases = await expireChain(chain, { sinceMs, isLive }, work);
-    return [(await readdir(segments).catch(() => [])).length, ...bases];
+    const terms = { clusterId: "a", branch: 1, keepMs, intervalMs: 1000 };
+    const { needed } = await expireSegments(await surveyArchive(target), terms, work);
+    return [(await readdir(segments).catch(() => [])).length, ...new Set(needed)];
   };
-  assert.deepEqual(await left(2500, false), [2, "base-a"]);
-  assert.deepEqual(await left(9000, true), [2, "base-a"]);
-  assert.deepEqual(await left(9000, false), [0]);
-  assert.deepEqual(await left(9000, false, false), [3]);
+  assert.deepEqual(await left(9000), [3, "base-a"]);
+  assert.deepEqual(await left(500), [2, "base-a"]);
+  assert.deepEqual(await left(500, { hasNext: true }), [0, "base-a"]);
+  assert.deepEqual(await left(500, { isReadable: false }), [3]);
 });

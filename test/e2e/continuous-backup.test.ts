@@ -149,6 +149,11 @@ test("With continuous backup,", async (context) => {
     assert.ok(large.equals(await filmOf(copy.url)));
     assert.ok(((await copy.client.get("session"))?.expiresInMs ?? 0) > 8 * 3_600_000);
     assert.equal(await copy.etcd.get("price").string(), "1");
+    const base = (await readdir(target)).find((name) => !name.startsWith("changes-")) ?? "";
+    for (const source of [[join(target, base)], [target, "--at", before]]) {
+      const words = [copy.endpoints, "restore", ...source, "--prefix", "a/", "--exact"];
+      assert.match(await flotilla(2, ...words), /add --cluster/);
+    }
   });
 
   await context.test("damage is named, and earlier moments still restore", async () => {
@@ -172,9 +177,10 @@ test("With continuous backup,", async (context) => {
     }
   });
 
-  await context.test("an idle cluster stores nothing", async () => {
+  await context.test("an idle cluster stores only its sign of life", async () => {
     await archived();
-    const stored = () => readdir(target, { recursive: true });
+    const stored = async () =>
+      (await readdir(target, { recursive: true })).filter((name) => !name.includes("alive.json"));
     const applied = async () =>
       (await (await fetch(`${source.url}/metrics`)).text()).match(/^.*_commit_index\{.*/gm);
     const isQuiet = async () => {

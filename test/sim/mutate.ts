@@ -52,7 +52,7 @@ const { values, positionals } = parseArgs({
   },
 });
 const [name] = positionals;
-if (values.help || !isWorldName(name)) {
+if (values.help || !isWorldName(name) || name === "histories") {
   console.log(usage);
   process.exitCode = values.help ? 0 : 2;
 } else {

@@ -7,6 +7,7 @@ import { run, type RunResult, totalsOf } from "./engine/run.ts";
 import { drawOddScenario, drawScenario, faultKinds, type Scenario } from "./node/scenario.ts";
 import { runSecondFaults } from "./node/second-faults.ts";
 import { Trace } from "./node/trace.ts";
+import { runSeed as runHistories } from "./archive/run.ts";
 import { Archiving } from "./parts/archive.ts";
 import { owners } from "./parts/arcs.ts";
 import { Backups } from "./parts/backups.ts";
@@ -351,6 +352,11 @@ export async function runSeed(
   isOdd = false,
   onLine: (line: string) => void = () => {},
 ): Promise<RunResult> {
+  // Copies of directories and wrong clocks need a cheaper cluster, which the same seed runs first.
+  const histories = name === "archive" ? await runHistories(seed, false, onLine) : null;
+  if (histories?.failure) {
+    return histories;
+  }
   const plan = presets[name](seed, new Prng(seed ^ 0xa11), isOdd);
   const result = await run(plan, onLine);
   const legacy = legacies.get(plan);

@@ -14,6 +14,7 @@ const worlds = {
   node: preset("node"),
   recovery: preset("recovery"),
   archive: preset("archive"),
+  histories: () => import("./archive/run.ts"),
   large: preset("large"),
   namespaces: preset("namespaces"),
   resharding: preset("resharding"),

@@ -52,3 +52,16 @@ test("below feature level 3, the ledger stays empty", async () => {
   assert.equal(change(0, claim("a")), "refused");
   assert.equal(meta.machine.backups, emptyLedger);
 });
+
+test("claims of segments need level 5, survive a restart, and never go back", async () => {
+  const at = (number: number) => ({ chain: 1, number, branch: 1, stamp: `s${number}` });
+  const segment = (number: number): BackupChange => {
+    return { type: "segment", stored: at(number - 1), next: at(number) };
+  };
+  assert.equal((await founded(4)).change(0, segment(2)), "refused");
+  const { meta, change } = await founded(5);
+  [2, 3, 3, 2].forEach((number) => change(0, segment(number)));
+  await meta.persist();
+  const segments = { stored: at(2), pending: [at(3)] };
+  assert.deepEqual(meta.open().backups, { ...emptyLedger, segments });
+});

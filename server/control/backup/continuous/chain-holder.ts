@@ -18,9 +18,8 @@ import type { StoredSegment, TargetArchive } from "./target-archive.ts";
 
 /** Number of changes from which a chain wants a new base, unless the last one has more keys. */
 const changesPerBaseMin = 4_000_000;
-/** A longer chain is inspected only in one of so many rounds, because that takes more requests. */
-const shortChainMax = 1000;
-const roundsPerInspection = 6;
+/** An inspection takes some dozen requests, so only one of so many rounds has one. */
+const roundsPerInspection = 3;
 /** Number of bases from which a lineage forgets the deleted ones, and at which it forgets any. */
 const namedBases = { tidy: 32, max: 400 };
 const marksMax = 32;
@@ -306,8 +305,7 @@ export class ChainHolder {
       this.#confirmed = null;
       return;
     }
-    const isDue = last.number <= shortChainMax || ++this.#rounds % roundsPerInspection === 0;
-    if (this.#confirmed === null || isDue) {
+    if (this.#confirmed === null || ++this.#rounds % roundsPerInspection === 0) {
       const { problem, lost } = await this.#store.inspect(last, base, work);
       [this.damage, this.#confirmed, this.#lost] = [problem, problem === null ? base : null, lost];
     }

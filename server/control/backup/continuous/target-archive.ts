@@ -46,8 +46,8 @@ export interface Inspection {
 }
 
 /** Each inspection reads some files completely: this number, and this many bytes on average. */
-const patrolFiles = 4;
-const patrolBytes = 1024 * 1024;
+const patrolFiles = 8;
+const patrolBytes = 2 * 1024 * 1024;
 /** Of a larger backup or segment, it compares only the sizes. */
 const patrolBytesMax = 64 * 1024 * 1024;
 const lostMax = 16;

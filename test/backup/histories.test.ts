@@ -1,0 +1,292 @@
+// What commands restore from a target with wrong clocks, copies, other clusters and damage.
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import { surveyArchive } from "../../storage/backup/archive.ts";
+import { nextStep } from "../../storage/backup/continuous/next-step.ts";
+import { takeInventory } from "../../storage/backup/inventory.ts";
+import { intervalMs, type ModelCluster } from "../sim/archive/model-cluster.ts";
+import { Site } from "../sim/archive/site.ts";
+
+const hourMs = 3_600_000;
+const chain = "changes-1ccccccccccc-1";
+
+/** Returns a site whose cluster has stored `a=1`. */
+async function begin(prepare = (_cluster: ModelCluster, _site: Site): unknown => null) {
+  const site = new Site();
+  const cluster = site.found();
+  prepare(cluster, site);
+  cluster.start();
+  await site.run(intervalMs);
+  /** Writes a key, and waits until it is stored. Returns a moment that has it. */
+  const store = async (into: ModelCluster, name: string, value = "1") => {
+    into.put(name, value);
+    await site.run(2 * intervalMs);
+    return site.now - intervalMs;
+  };
+  const content = async (...words: Parameters<Site["restore"]>) =>
+    (await site.restore(...words)).content;
+  const dataOf = (pattern: RegExp) =>
+    site.target.paths().findLast((path) => pattern.test(path) && /data-/.test(path)) ?? "";
+  return { site, cluster, store, content, dataOf, firstMs: await store(cluster, "a") };
+}
+
+describe("A wrong clock", () => {
+  for (const skewMs of [hourMs, -hourMs]) {
+    test(`that was off by ${skewMs} ms changes no later moment`, async () => {
+      const { site, cluster, store, content, firstMs } = await begin();
+      cluster.skew(skewMs);
+      cluster.put("b", "1");
+      await site.run(2000);
+      cluster.skew(0);
+      const atMs = await store(cluster, "c");
+      await store(cluster, "a", "mistake");
+      assert.equal(await content(atMs, cluster), "a=1 b=1 c=1");
+      assert.equal(await content(firstMs, cluster), "a=1");
+    });
+  }
+
+  test("that has shown a time twice makes it uncertain, and the candidates restore", async () => {
+    const { site, cluster, store, content, firstMs } = await begin();
+    cluster.skew(-3 * intervalMs);
+    await store(cluster, "b");
+    await store(cluster, "c");
+    const { message } = await site.restore(firstMs, cluster).then(() => assert.fail(), Object);
+    const ends = [...String(message).matchAll(/--at (\S+)/g)].map(([, segment = ""]) => segment);
+    const states = await Promise.all(ends.map((segment) => content({ segment }, cluster)));
+    assert.deepEqual(states, ["a=1", "a=1 b=1"]);
+  });
+
+  test("of a leader makes only the moments of that segment uncertain", async () => {
+    const { site, cluster, store, content } = await begin();
+    await site.run(1000);
+    const atMs = site.now;
+    await site.run(1000);
+    cluster.skews.leader = -hourMs;
+    const laterMs = await store(cluster, "a", "mistake");
+    await assert.rejects(site.restore(atMs, cluster), /wrong clock/);
+    assert.equal(await content(laterMs, cluster), "a=mistake");
+  });
+
+  test("in segments of level 4 is refused", async () => {
+    const { site, cluster, store } = await begin((it) => (it.disk.level = 4));
+    cluster.skew(hourMs);
+    await store(cluster, "b");
+    cluster.skew(0);
+    const atMs = await store(cluster, "c");
+    await store(cluster, "d");
+    await store(cluster, "e");
+    await assert.rejects(site.restore(atMs, cluster), /more than once/);
+  });
+
+  for (const level of [4, 5]) {
+    test(`that gave a base a future date hides no later key at level ${level}`, async () => {
+      const { site, cluster, store, content } = await begin((it) => (it.disk.level = level));
+      cluster.skew(48 * hourMs);
+      await site.run(2000);
+      await cluster.backUp("future");
+      cluster.skew(0);
+      await store(cluster, "b");
+      assert.equal(await content("latest"), "a=1 b=1");
+    });
+  }
+
+  test("lets no key expire early", async () => {
+    const { site, cluster } = await begin();
+    cluster.skews.leader = -hourMs;
+    cluster.put("session", "1", hourMs / 2);
+    await site.run(intervalMs);
+    cluster.skew(48 * hourMs);
+    await site.run(intervalMs);
+    const { records } = await site.restore("latest");
+    assert.ok(Number(records.find(({ ttlMs }) => ttlMs)?.remainingMs) > hourMs / 3);
+  });
+
+  test("makes retention delete nothing, but time that has passed does", async () => {
+    const settings = { backupInterval: 30_000, backupContinuousDays: 200 / 86_400 };
+    const { site, cluster, store, content, firstMs } = await begin((it) =>
+      Object.assign(it.settings, settings),
+    );
+    cluster.skew(30 * 24 * hourMs);
+    for (let round = 0; round < 6; round++) {
+      await store(cluster, "a", `${round}`);
+    }
+    assert.equal(await content(firstMs, cluster), "a=1");
+    await site.run(300_000);
+    await assert.rejects(site.restore(firstMs, cluster), /before the oldest/);
+    assert.equal(await content(site.now + cluster.skews.holder - 195_000, cluster), "a=5");
+  });
+});
+
+describe("A copy of the directories", () => {
+  for (const [level, writes] of [
+    [4, 1],
+    [5, 1],
+    [5, 50],
+  ] as const) {
+    test(`that makes ${writes} writes at level ${level} stores them, and says so`, async () => {
+      const { site, cluster, store, content } = await begin((it) => (it.disk.level = level));
+      const copy = cluster.copy();
+      await store(cluster, "old");
+      const oldMs = await store(cluster, "old", "2");
+      await store(cluster, "old", "3");
+      cluster.stop();
+      // Many writes take its revision beyond that of the chain.
+      Array.from({ length: writes }, () => copy.put("new", "1"));
+      copy.start();
+      await site.run(5 * intervalMs);
+      assert.match(copy.events.join(), /older copy/);
+      assert.equal(await content("latest"), "a=1 new=1");
+      assert.equal(await content(oldMs), "a=1 old=2");
+    });
+  }
+
+  test("undoes to its own past, and to that of the other branch only if it is named", async () => {
+    const { site, cluster, store, content, firstMs } = await begin();
+    const copy = cluster.copy();
+    const oldMs = await store(cluster, "old");
+    cluster.stop();
+    await store(copy.start(), "new");
+    assert.equal(await content(firstMs, copy), "a=1");
+    await assert.rejects(site.restore(oldMs, copy), /other histories/);
+    assert.equal(await content(oldMs, copy, "1ccccccccccc-1"), "a=1 old=1");
+  });
+
+  test("that runs beside its original takes no base, follower or backup of it", async () => {
+    const { site, cluster, store, content } = await begin((it) => {
+      it.settings.backupInterval = 30_000;
+    });
+    const clone = cluster.copy();
+    await store(cluster, "original");
+    clone.start();
+    for (let round = 0; round < 5; round++) {
+      cluster.put("original", `${round}`);
+      await store(clone, "clone", `${round}`);
+    }
+    assert.equal(await content("latest", cluster), "a=1 original=4");
+    assert.equal(await content("latest", clone), "a=1 clone=4");
+    await assert.rejects(site.restore("latest"), /-1 .*\n.*--cluster 1c+-2 /);
+    const { chains } = await surveyArchive(site.target);
+    const position = { chain, applied: chains[0]?.head?.number ?? 0 };
+    assert.equal((await nextStep(site.target, position, { keys: [] })).type, "current");
+    assert.ok(chains.every(({ stretches }) => (stretches[0]?.bases.length ?? 0) >= 2));
+    cluster.stop();
+    await site.run(5 * intervalMs);
+    assert.notEqual((await nextStep(site.target, position, { keys: [] })).type, "gap");
+  });
+});
+
+describe("Among several clusters,", () => {
+  test("`latest` passes over an empty one, and lists those with data", async () => {
+    const { site, cluster, store, content } = await begin();
+    cluster.stop();
+    const stopgap = site.found().start();
+    await site.run(5 * intervalMs);
+    assert.equal(await content("latest"), "a=1");
+    await store(stopgap, "stray");
+    await assert.rejects(site.restore("latest"), /--cluster 1c.* 2026.*keys.*\n.*--cluster 2c/);
+    assert.equal(await content("latest", null, "1"), "a=1");
+  });
+
+  for (const isLost of [true, false]) {
+    test(`a restored one succeeds its source if that has ended: ${isLost}`, async () => {
+      const { site, cluster, store, content, firstMs } = await begin();
+      const { point } = await site.restore("latest");
+      // The times of the source would suggest that it has ended.
+      cluster.skew(-hourMs);
+      void (isLost && cluster.stop());
+      const heir = site.found();
+      heir.restore("a=1", point.revision);
+      await site.run(intervalMs);
+      await store(heir.start(), "b");
+      await site.run(3 * intervalMs);
+      if (isLost) {
+        assert.deepEqual([await content("latest"), await content(firstMs)], ["a=1 b=1", "a=1"]);
+      } else {
+        await assert.rejects(site.restore("latest"), /several histories/);
+      }
+    });
+  }
+
+  test("a quiet one restores its own recent moment at once, and stores no segment", async () => {
+    const { site, cluster, store, content } = await begin();
+    const segments = () => site.target.paths().filter((path) => path.startsWith(chain));
+    const [before, staging] = [segments(), site.found().start()];
+    const atMs = await store(staging, "a", "staging");
+    await store(staging, "busy");
+    assert.equal(await content(atMs, cluster), "a=1");
+    assert.deepEqual(segments(), before);
+    await assert.rejects(site.restore(atMs, site.found()), /only of others/);
+  });
+});
+
+describe("With damage in the target,", () => {
+  test("a base that is damaged or has no key is passed over", async () => {
+    const { site, cluster, store, content, dataOf } = await begin(
+      (it, at) => (it.key = at.addKey()),
+    );
+    await cluster.backUp("monday", null);
+    await store(cluster, "b");
+    assert.equal(await content("latest"), "a=1 b=1");
+    await cluster.backUp("tuesday");
+    const atMs = await store(cluster, "c");
+    site.target.damage(dataOf(/tuesday/));
+    assert.equal(await content(atMs), "a=1 b=1 c=1");
+    cluster.stop();
+    cluster.put("d", "1");
+    await cluster.backUp("wednesday");
+    assert.equal(await content("latest"), "a=1 b=1 c=1 d=1");
+    site.target.damage(dataOf(/wednesday/));
+    assert.equal(await content("latest"), "a=1 b=1 c=1");
+  });
+
+  const harms = {
+    "a lost segment": (site: Site) => site.target.lose(`${chain}/000000003`),
+    "a changed segment": (site: Site, path: string) => site.target.damage(path),
+    "a changed base": (site: Site, _: string, base: string) => site.target.damage(base),
+  };
+  for (const [name, harm] of Object.entries(harms)) {
+    test(`${name} starts a new base, and health names no point until then`, async () => {
+      const { site, cluster, store, content, dataOf } = await begin();
+      await store(cluster, "b");
+      await store(cluster, "c");
+      harm(site, dataOf(/000000003/), dataOf(/^2026/));
+      for (let left = 70; left > 0 && cluster.status?.hasPoint; left--) {
+        await site.run(500);
+      }
+      assert.match(cluster.status?.obstacle ?? "", /a base is being taken, because/);
+      await store(cluster, "d");
+      assert.equal(cluster.status?.hasPoint, true);
+      assert.equal(await content("latest"), "a=1 b=1 c=1 d=1");
+      const { continuous } = await takeInventory(site.target);
+      assert.equal(continuous?.problems.length, name.includes("segment") ? 1 : 0);
+    });
+  }
+});
+
+test("a chain of level 4 goes on after the upgrade, without a gap", async () => {
+  const { site, cluster, store, content, firstMs } = await begin((it) => (it.disk.level = 4));
+  assert.ok(!site.target.paths().some((path) => path.includes("alive")));
+  assert.equal(cluster.disk.ledger.segments, undefined);
+  cluster.stop();
+  cluster.disk.level = 5;
+  const atMs = await store(cluster.start(), "b");
+  assert.deepEqual([await content(firstMs), await content(atMs)], ["a=1", "a=1 b=1"]);
+  const { backups, continuous } = await takeInventory(site.target);
+  assert.deepEqual([backups.length, continuous?.periods.length, cluster.status?.gaps], [1, 1, 0]);
+});
+
+test("a follower finds no gap in a backup or a segment that arrives while it looks", async () => {
+  const { site, cluster, store } = await begin();
+  const applied = (await site.restore("latest")).point.last;
+  let lists = 0;
+  const slow = site.target.behind(async (kind, effect) => {
+    if (kind === "list" && lists++ === 0) {
+      cluster.put("b", "1");
+      await cluster.backUp("new");
+      await store(cluster, "c");
+    }
+    return effect();
+  });
+  const step = await nextStep(slow, { chain, applied }, { keys: [], isThorough: true });
+  assert.equal(step.type, "segments");
+});
