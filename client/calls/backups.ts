@@ -87,6 +87,8 @@ export interface StoredBackups {
     /** The times in which any moment can be restored, oldest first. */
     readonly periods: readonly {
       readonly clusterId: string;
+      /** The text that names its cluster and branch in `--cluster`. */
+      readonly history: string;
       readonly from: Date;
       readonly until: Date;
     }[];
@@ -117,6 +119,7 @@ export async function storedBackups(caller: Caller, options?: CallOptions): Prom
       continuous: {
         periods: listOf(periods).map((each) => ({
           clusterId: text(each["cluster_id"]),
+          history: text(each["history"]) || text(each["cluster_id"]),
           from: new Date(text(each["from"])),
           until: new Date(text(each["until"])),
         })),

@@ -55,7 +55,7 @@ export const backupRules = {
   },
   continuous_backup_behind: {
     level: "risk",
-    meaning: `Continuous backup has missed ${missedSegmentsMax} segments, or has a gap and no new base`,
+    meaning: `Continuous backup has missed ${missedSegmentsMax} segments, or has a gap or damage and no new base`,
     alert: "FlotillaContinuousBackupBehind",
     find: ({ backups, state }) => {
       const { ageMs = 0, intervalMs = 0, waiting } = backups?.continuous ?? {};

@@ -19,7 +19,7 @@ export function declareBackupHistory(declare: Declarations) {
     ),
     backupPointAgeSeconds: declare.plainGauge(
       "backup_point_age_seconds",
-      "Age of the newest moment that continuous backup can restore. Before the first one, the time since the start of the node. 0 without continuous backup.",
+      "Age of the newest moment that continuous backup has confirmed as restorable. Before the first one, the time since the start of the node. 0 without continuous backup.",
     ),
     backupGaps: declare.plainGauge(
       "backup_gaps",

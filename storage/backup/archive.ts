@@ -1,17 +1,16 @@
 import { basename } from "node:path";
 import { recoveryJump } from "../../cluster/types.ts";
 import { checkFiles, findBackup, type ListedBackup } from "./catalog.ts";
-import { chainIn, clusterCharacters, type Head, type ReadChain } from "./chains.ts";
+import { chainIn, clusterCharacters, type ChainHead, type ReadChain } from "./chains.ts";
 import { allKeysOf } from "./counts.ts";
-import { Refusal } from "./failure.ts";
+import { ArchiveRefusal } from "./failure.ts";
 import { firstBranch, lengthOf, type SegmentPlace } from "./lineage.ts";
 import { formatVersion } from "./manifest.ts";
 import type { Target } from "./target.ts";
-import { type Base, type ChainSurvey, compareBackups } from "./timeline.ts";
-import { surveyChain, takenAtMs } from "./timeline.ts";
+import { type Base, type ChainSurvey, compareBackups, surveyChain, takenAtMs } from "./timeline.ts";
 
 /** The states of one cluster that descend from each other: a branch, with its gaps. */
-export interface History {
+export interface ClusterHistory {
   /** The text that names it in `--cluster`. */
   readonly name: string;
   readonly clusterId: string;
@@ -27,7 +26,7 @@ export interface Archive {
   /** Includes the backups that have a problem. */
   readonly backups: readonly ListedBackup[];
   readonly chains: readonly ChainSurvey[];
-  readonly histories: readonly History[];
+  readonly histories: readonly ClusterHistory[];
 }
 
 /** Options of `surveyArchive`. */
@@ -39,7 +38,7 @@ export interface ArchiveOptions extends ReadChain {
 }
 
 /** What a command knows about the history that it shall use. */
-export interface Choice {
+export interface HistoryChoice {
   /** The text of `--cluster`. */
   readonly given?: string | undefined;
   /** The cluster that the command writes into, and its branch if that is known. */
@@ -108,7 +107,7 @@ async function checkedBackup(folder: Target, signal?: AbortSignal): Promise<List
     : found;
 }
 
-function historiesOf(all: readonly ChainSurvey[], bases: readonly Base[]): History[] {
+function historiesOf(all: readonly ChainSurvey[], bases: readonly Base[]): ClusterHistory[] {
   const whole = bases.filter(({ manifest }) => manifest.version === formatVersion);
   const manifests = [...all.flatMap(({ head }) => head ?? []), ...whole].map((it) => it.manifest);
   return [...new Set(manifests.map((it) => it.cluster_id))].sort().flatMap((clusterId) => {
@@ -148,22 +147,22 @@ export function branchName(clusterId: string, branch: number): string {
 }
 
 /** Returns the branch of a chain. */
-export function branchOf({ manifest }: Pick<Head, "manifest">): number {
+export function branchOf({ manifest }: Pick<ChainHead, "manifest">): number {
   return manifest.lineage?.branch ?? firstBranch;
 }
 
 /** Returns the newest segment of a history that is known, readable or not. */
-export function headOf({ chains }: History): Head | null {
+export function headOf({ chains }: ClusterHistory): ChainHead | null {
   return chains.findLast(({ head }) => head !== null)?.head ?? null;
 }
 
 /** Returns a text that changes whenever a chain gets a segment or a sign of life. */
-export function markOf({ manifest, untilMs }: Head): string {
+export function markOf({ manifest, untilMs }: ChainHead): string {
   return `${manifest.backup_id}@${untilMs}`;
 }
 
 /** Returns the highest revision that a history is known to have reached. */
-export function revisionOf(history: History): number {
+export function revisionOf(history: ClusterHistory): number {
   const ends = [headOf(history), history.backups.at(-1)];
   return Math.max(0, ...ends.map((end) => end?.manifest.revision ?? 0));
 }
@@ -171,9 +170,9 @@ export function revisionOf(history: History): number {
 /** Returns the history from which one has branched off, and the last segment that both have. */
 export function parentOf(
   { histories }: Archive,
-  history: History,
-): { readonly history: History; readonly fork: SegmentPlace } | null {
-  const fork = headOf(history)?.manifest.lineage?.fork;
+  history: ClusterHistory,
+): { readonly history: ClusterHistory; readonly fork: SegmentPlace } | null {
+  const [fork] = history.chains.flatMap(({ head }) => head?.manifest.lineage?.fork ?? []);
   const parent = histories.find(
     ({ clusterId, branch, chains }) =>
       clusterId === history.clusterId &&
@@ -187,15 +186,16 @@ export function parentOf(
  * Returns whether a history has taken the place of another one: it is a later branch or has been
  * restored, and the other one has been silent ever since.
  */
-export function succeeds(later: History, earlier: History): boolean {
+export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolean {
   const isHeir =
     later.clusterId === earlier.clusterId
       ? later.branch > earlier.branch
       : revisionOf(later) > revisionOf(earlier) + restoreJump &&
         2 * keysOf(later) >= keysOf(earlier);
-  const [lineage, end] = [headOf(later)?.manifest.lineage, headOf(earlier)];
-  if (!isHeir || lineage === undefined || end === null) {
-    // Without a lineage, times can only speak against it.
+  const end = headOf(earlier);
+  const isUnmarked = headOf(later) === null || changesOf(later) === null;
+  if (!isHeir || isUnmarked || end === null) {
+    // It may have begun without a lineage. Then only times tell whether the other one had ended.
     const since = later.backups.find((it) => it.manifest.revision > revisionOf(earlier));
     return isHeir && since !== undefined && timesOf(earlier).untilMs < takenAtMs(since.manifest);
   }
@@ -207,13 +207,13 @@ export function succeeds(later: History, earlier: History): boolean {
   return livedMs >= silentIntervals * intervalMs;
 }
 
-function keysOf({ backups }: History): number {
+function keysOf({ backups }: ClusterHistory): number {
   const newest = backups.at(-1);
   return newest === undefined ? 0 : allKeysOf(newest.manifest.counts);
 }
 
 /** Returns the number of changes in the segments of a history, or null if that is unknown. */
-function changesOf({ chains }: History): number | null {
+function changesOf({ chains }: ClusterHistory): number | null {
   const counts = chains.map(({ head }) => (head === null ? 0 : head.manifest.lineage?.changes));
   return counts.reduce<number | null>(
     (sum, it) => (sum === null || it == null ? null : sum + it),
@@ -221,13 +221,13 @@ function changesOf({ chains }: History): number | null {
   );
 }
 
-function hasData(history: History): boolean {
+function hasData(history: ClusterHistory): boolean {
   return (
     changesOf(history) !== 0 || history.backups.some((it) => allKeysOf(it.manifest.counts) > 0)
   );
 }
 
-function timesOf(history: History): { readonly fromMs: number; readonly untilMs: number } {
+function timesOf(history: ClusterHistory): { readonly fromMs: number; readonly untilMs: number } {
   const times = [
     ...history.backups.map(({ manifest }) => takenAtMs(manifest)),
     ...history.chains.flatMap(({ head }) => head?.untilMs ?? []),
@@ -236,7 +236,10 @@ function timesOf(history: History): { readonly fromMs: number; readonly untilMs:
 }
 
 /** Returns the histories that a command may mean. */
-export function candidatesOf({ histories }: Archive, choice: Choice): readonly History[] {
+export function candidatesOf(
+  { histories }: Archive,
+  choice: HistoryChoice,
+): readonly ClusterHistory[] {
   const { given, ownId, ownBranch, isWhole } = choice;
   const named = histories.filter(
     ({ clusterId, branch }) =>
@@ -253,8 +256,8 @@ export function candidatesOf({ histories }: Archive, choice: Choice): readonly H
   return own.length > 0 || given === undefined ? own : named;
 }
 
-/** Returns the history that a command shall use. Throws a `Refusal` rather than guess. */
-export function chooseHistory(archive: Archive, choice: Choice): History {
+/** Returns the history that a command shall use. Throws an `ArchiveRefusal` rather than guess. */
+export function chooseHistory(archive: Archive, choice: HistoryChoice): ClusterHistory {
   const candidates = candidatesOf(archive, choice);
   const open = candidates.filter((it) => !candidates.some((other) => succeeds(other, it)));
   const { target, histories } = archive;
@@ -268,18 +271,18 @@ export function chooseHistory(archive: Archive, choice: Choice): History {
     throw refuseSeveral(`${target.name} has no backup of this cluster, only of others`, histories);
   }
   const whose = choice.given === undefined ? "" : ` of the cluster ${choice.given}`;
-  throw new Refusal("absent", `${target.name} has no complete backup${whose}`);
+  throw new ArchiveRefusal("absent", `${target.name} has no complete backup${whose}`);
 }
 
 /** Returns the error that lists histories, and asks for one. */
-export function refuseSeveral(why: string, histories: readonly History[]): Refusal {
+export function refuseSeveral(why: string, histories: readonly ClusterHistory[]): ArchiveRefusal {
   const lines = histories.map((it) => `  --cluster ${it.name}  ${describeHistory(it)}`);
   const ask = `${why}. Nothing was changed. To choose one, add --cluster:`;
-  return new Refusal("ambiguous", [ask, ...lines].join("\n"));
+  return new ArchiveRefusal("ambiguous", [ask, ...lines].join("\n"));
 }
 
 /** Returns the keys and the times of a history, for people. */
-export function describeHistory(history: History): string {
+export function describeHistory(history: ClusterHistory): string {
   const [{ fromMs, untilMs }, changes] = [timesOf(history), changesOf(history)];
   const [from, until] = [fromMs, untilMs].map((ms) => new Date(ms).toJSON() as string | null);
   const parts = [

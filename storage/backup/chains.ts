@@ -16,7 +16,7 @@ export interface Chain {
 }
 
 /** The newest segment that a chain is known to have had. */
-export interface Head {
+export interface ChainHead {
   readonly number: number;
   /** It has the newest lineage of the chain. */
   readonly manifest: Manifest;
@@ -55,7 +55,7 @@ export async function listChains(parent: Target, signal?: AbortSignal): Promise<
   return folders.flatMap((name) => chainIn(parent, name) ?? []).sort((a, b) => a.number - b.number);
 }
 
-/** Returns the numbers of the next folders of a chain, in order, and whether further ones follow. */
+/** Returns the numbers of the next folders of a chain, in order, and whether more follow. */
 export async function pageOf(
   chain: Chain,
   after: number,
@@ -84,7 +84,11 @@ async function lastPage(chain: Chain, hint: number, signal?: AbortSignal): Promi
 }
 
 /** Returns the head of a chain, or null. `hint` is a segment that it is known to have had. */
-export async function readHead(chain: Chain, options: ReadChain, hint = 0): Promise<Head | null> {
+export async function readHead(
+  chain: Chain,
+  options: ReadChain,
+  hint = 0,
+): Promise<ChainHead | null> {
   const sign = await readSign(chain, options);
   const after = Math.max(0, Math.max(hint, sign?.number ?? 0) - 10);
   for (const number of (await lastPage(chain, after, options.signal)).reverse()) {
@@ -104,13 +108,13 @@ export function isSameSegment(a: Manifest, b: Manifest): boolean {
   return a.files[0]?.sha256 === b.files[0]?.sha256 && a.encryption?.salt === b.encryption?.salt;
 }
 
-function headAt(number: number, manifest: Manifest): Head {
+function headAt(number: number, manifest: Manifest): ChainHead {
   const untilMs = manifest.lineage?.spans.at(-1)?.until_ms ?? Date.parse(manifest.taken_at);
   return { number, manifest, untilMs };
 }
 
 /** Returns the head that the sign of life names, or null. A later segment may exist. */
-export async function readSign(chain: Chain, options: ReadChain): Promise<Head | null> {
+export async function readSign(chain: Chain, options: ReadChain): Promise<ChainHead | null> {
   try {
     const { manifest, content } = await readManifest(chain.target, options.signal, signFile);
     const key = keyFor(manifest, options.keys ?? []);

@@ -34,21 +34,21 @@ export class BackupError extends Error {
 }
 
 /** Says that what a command names is not in a target, or that it is not certain. */
-export class Refusal extends Error {
-  override readonly name = "Refusal";
+export class ArchiveRefusal extends Error {
+  override readonly name = "ArchiveRefusal";
   /** `early`: the time lies after the end of a chain, which may still reach it. */
   readonly kind: "absent" | "early" | "ambiguous";
 
-  constructor(kind: Refusal["kind"], message: string) {
+  constructor(kind: ArchiveRefusal["kind"], message: string) {
     super(message);
     this.kind = kind;
   }
 }
 
 /** Returns the error for a time that does not name one state. It offers the ends of segments. */
-export function uncertain(why: string, segments: readonly string[]): Refusal {
+export function uncertain(why: string, segments: readonly string[]): ArchiveRefusal {
   const ask = `${why}. Nothing was changed. These are the nearest certain states, oldest first:`;
-  return new Refusal("ambiguous", [ask, ...segments.map((id) => `  --at ${id}`)].join("\n"));
+  return new ArchiveRefusal("ambiguous", [ask, ...segments.map((id) => `  --at ${id}`)].join("\n"));
 }
 
 /** Returns whether an error is a `BackupError` with this code. */

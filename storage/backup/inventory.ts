@@ -1,10 +1,10 @@
 import { basename } from "node:path";
-import { type Archive, type History, surveyArchive } from "./archive.ts";
+import { type Archive, type ClusterHistory, surveyArchive } from "./archive.ts";
 import type { ListedBackup } from "./catalog.ts";
 import { allKeysOf } from "./counts.ts";
 import { storedBytesOf } from "./manifest.ts";
 import type { Target } from "./target.ts";
-import { type Period, periodsOf, takenAtMs } from "./timeline.ts";
+import { type Period, periodsOf, scheduledNumber, takenAtMs } from "./timeline.ts";
 
 /** One backup in a target. The properties have the names that they have in JSON. */
 export interface InventoryItem {
@@ -74,7 +74,7 @@ export function inventoryOf(archive: Archive): Inventory {
 }
 
 /** Returns the periods of a history from their first bases on. */
-export function restorablePeriods({ chains }: History): Period[] {
+export function restorablePeriods({ chains }: ClusterHistory): Period[] {
   return chains.flatMap((survey) =>
     periodsOf(survey).flatMap(({ stretch, span }) => {
       const base = stretch.bases[0]?.manifest;
@@ -91,12 +91,12 @@ export function restorablePeriods({ chains }: History): Period[] {
   );
 }
 
-/** Puts the backups of each history into its order, whatever their times say. */
+/** Puts the scheduled backups of each history into its order, whatever their times say. */
 function inOrder({ histories }: Archive, items: readonly InventoryItem[]): InventoryItem[] {
   const byTarget = new Map(items.map((item) => [item.target, item]));
   const queues = new Map<string, string[]>();
   for (const { backups } of histories) {
-    const queue = backups.map(({ target }) => target.name);
+    const queue = backups.filter((it) => scheduledNumber(it) >= 0).map(({ target }) => target.name);
     queue.forEach((name) => queues.set(name, queue));
   }
   return items.map((item) => byTarget.get(queues.get(item.target)?.shift() ?? "") ?? item);

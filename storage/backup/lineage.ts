@@ -18,7 +18,7 @@ export interface Lineage {
   readonly changes: number | null;
   /** The backups that the chain descends from. */
   readonly bases: readonly NamedBase[];
-  readonly spans: readonly Span[];
+  readonly spans: readonly ClockSpan[];
   /** Segments that were found missing or damaged. Readers look at them again. */
   readonly lost: readonly number[];
 }
@@ -38,7 +38,7 @@ export interface NamedBase {
 }
 
 /** A time in which the clock ran evenly. The chain ended at `first` then, and at last at `last`. */
-export interface Span {
+export interface ClockSpan {
   readonly first: number;
   readonly last: number;
   readonly from_ms: number;
@@ -54,7 +54,7 @@ export interface Span {
 export const firstBranch = 1;
 /** The time of day may differ by this from the monotonic clock without having jumped. */
 export const jumpMs = 1000;
-/** The time of a change may lie this far outside its segment, because of delays and other clocks. */
+/** The time of a change may lie this far outside its segment, through delays and other clocks. */
 export const slackMs = 10_000;
 
 const spansMax = 64;
@@ -75,7 +75,7 @@ export interface Look {
 }
 
 /** Returns the spans after a look. The last one ends at the time that the look shall have. */
-export function spansAfter(spans: readonly Span[], look: Look): readonly Span[] {
+export function spansAfter(spans: readonly ClockSpan[], look: Look): readonly ClockSpan[] {
   const { segment, atMs, elapsedMs, intervalMs } = look;
   const last = spans.at(-1);
   const passedMs = atMs - (last?.until_ms ?? Infinity);
@@ -87,26 +87,27 @@ export function spansAfter(spans: readonly Span[], look: Look): readonly Span[] 
     const longer = { ...last, last: segment, until_ms: Math.max(atMs, last.until_ms) };
     return [...spans.slice(0, -1), longer];
   }
-  const kind = elapsedMs === null && passedMs >= 0 ? "pause" : "jump";
+  const isWatched = elapsedMs !== null && last?.kind !== "unwatched";
+  const kind = !isWatched && passedMs >= 0 ? "pause" : "jump";
   const next = { first: segment, last: segment, from_ms: atMs, until_ms: atMs, kind } as const;
   return withoutShortest([...spans, next]);
 }
 
 /** Keeps the list short. The moments of a span that is left out have no time any more. */
-function withoutShortest(spans: readonly Span[]): readonly Span[] {
+function withoutShortest(spans: readonly ClockSpan[]): readonly ClockSpan[] {
   if (spans.length <= spansMax) {
     return spans;
   }
   const lengths = spans.slice(0, -1).map((span) => span.until_ms - span.from_ms);
   const shortest = lengths.indexOf(Math.min(...lengths));
   return spans
-    .map((span, at): Span => (at === shortest + 1 ? { ...span, kind: "jump" } : span))
+    .map((span, at): ClockSpan => (at === shortest + 1 ? { ...span, kind: "jump" } : span))
     .filter((_, at) => at !== shortest);
 }
 
 /** Joins spans over the pauses between them, unless another span has times of such a pause. */
-export function joinedSpans(spans: readonly Span[]): Span[] {
-  const joined: Span[] = [];
+export function joinedSpans(spans: readonly ClockSpan[]): ClockSpan[] {
+  const joined: ClockSpan[] = [];
   for (const span of spans) {
     const before = joined.at(-1);
     const isPause =
@@ -123,7 +124,7 @@ export function joinedSpans(spans: readonly Span[]): Span[] {
 }
 
 /** Returns the least time that a span has really lasted. A wrong clock cannot lengthen it. */
-export function lengthOf(span: Span, intervalMs: number): number {
+export function lengthOf(span: ClockSpan, intervalMs: number): number {
   const labelledMs = Math.max(0, span.until_ms - span.from_ms);
   return span.kind === "unwatched"
     ? Math.min(labelledMs, (span.last - span.first) * intervalMs)

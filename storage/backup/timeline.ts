@@ -1,8 +1,15 @@
 import { checkFiles, type ListedBackup } from "./catalog.ts";
-import { type Chain, type Head, pageOf, readHead, segmentManifest } from "./chains.ts";
-import { type ReadChain, segmentTarget } from "./chains.ts";
+import {
+  type Chain,
+  type ChainHead,
+  pageOf,
+  type ReadChain,
+  readHead,
+  segmentManifest,
+  segmentTarget,
+} from "./chains.ts";
 import { BackupError } from "./failure.ts";
-import { joinedSpans, type Span } from "./lineage.ts";
+import { joinedSpans, type ClockSpan } from "./lineage.ts";
 import { formatVersion, type Manifest } from "./manifest.ts";
 
 /** A complete backup. */
@@ -24,8 +31,8 @@ export interface Stretch {
 export interface ChainSurvey {
   readonly chain: Chain;
   /** Null if no segment is readable. */
-  readonly head: Head | null;
-  readonly spans: readonly Span[];
+  readonly head: ChainHead | null;
+  readonly spans: readonly ClockSpan[];
   readonly stretches: readonly Stretch[];
   /** Why segments are missing or unreadable, by their numbers. A hole has only its first. */
   readonly problems: ReadonlyMap<number, string>;
@@ -34,7 +41,7 @@ export interface ChainSurvey {
 /** The part of a stretch that lies in one span. */
 export interface Period {
   readonly stretch: Stretch;
-  readonly span: Span;
+  readonly span: ClockSpan;
 }
 
 /** Options of `surveyChain`. */
@@ -59,6 +66,8 @@ export function takenAtMs({ taken_at: takenAt }: Manifest): number {
 /**
  * Finds the stretches of a chain with a number of requests that does not grow with its length. Of a
  * long chain in a bucket, it knows the holes near both ends, and those that its writer has found.
+ *
+ * @param backups oldest first
  */
 export async function surveyChain(
   chain: Chain,
@@ -160,22 +169,22 @@ function without(runs: readonly Run[], low: number, high: number): Run[] {
  */
 function basesOf(
   backups: readonly Base[],
-  head: Head | null,
+  head: ChainHead | null,
   start: Manifest,
   end: Manifest,
 ): Base[] {
   const named = head?.manifest.lineage?.bases;
-  return backups
-    .filter(
-      ({ manifest }) =>
-        continues(manifest, start, end) &&
-        (named?.some(({ id }) => id === manifest.backup_id) ?? true),
-    )
-    .sort(compareBackups);
+  const within = backups.filter(({ manifest }) => continues(manifest, start, end));
+  if (named !== undefined) {
+    return within.filter(({ manifest }) => named.some(({ id }) => id === manifest.backup_id));
+  }
+  // A backup with a later time than the end has had a wrong clock, or is that of a copy.
+  const credible = within.filter(({ manifest }) => takenAtMs(manifest) <= takenAtMs(end));
+  return credible.length > 0 ? credible : within;
 }
 
 /** Returns whether the segments from `start` to `end` have every change that a backup lacks. */
-export function continues(base: Manifest, start: Manifest, end: Manifest): boolean {
+function continues(base: Manifest, start: Manifest, end: Manifest): boolean {
   return (
     base.version === formatVersion &&
     base.cluster_id === end.cluster_id &&
@@ -185,17 +194,21 @@ export function continues(base: Manifest, start: Manifest, end: Manifest): boole
   );
 }
 
+/** Returns the number in the name of a scheduled backup, or else NaN. */
+export function scheduledNumber({ name }: Base): number {
+  return Number(/^\d{8}T\d{6}Z-.+-(\d+)$/.exec(name)?.[1]);
+}
+
 /** Sorts the backups of one history, oldest first. Times decide only if nothing else does. */
 export function compareBackups(a: Base, b: Base): number {
-  const numberOf = ({ name }: Base): number => Number(/^\d{8}T\d{6}Z-.+-(\d+)$/.exec(name)?.[1]);
   return (
     a.manifest.revision - b.manifest.revision ||
-    numberOf(a) - numberOf(b) ||
+    scheduledNumber(a) - scheduledNumber(b) ||
     takenAtMs(a.manifest) - takenAtMs(b.manifest)
   );
 }
 
-function spansOf(head: Head | null, oldest: Stretch | undefined): readonly Span[] {
+function spansOf(head: ChainHead | null, oldest: Stretch | undefined): readonly ClockSpan[] {
   if (head === null || oldest === undefined) {
     return [];
   }
@@ -206,7 +219,10 @@ function spansOf(head: Head | null, oldest: Stretch | undefined): readonly Span[
 }
 
 /** Returns the span of all segments up to one that has no lineage. */
-export function unwatchedSpan({ number, manifest }: Pick<Head, "number" | "manifest">): Span {
+export function unwatchedSpan({
+  number,
+  manifest,
+}: Pick<ChainHead, "number" | "manifest">): ClockSpan {
   return { first: 1, last: number, from_ms: 0, until_ms: takenAtMs(manifest), kind: "unwatched" };
 }
 

@@ -110,7 +110,7 @@ export const noClaims: SegmentClaims = { stored: null, pending: [] };
 const failedNamesMax = 64;
 const pendingMax = 8;
 
-/** Returns the branch of continuous backup that a cluster writes, or null if it has claimed none. */
+/** Returns the branch of continuous backup that a cluster writes, or null without a claim. */
 export function branchIn({ segments }: BackupLedger): number | null {
   return (segments?.pending.at(-1) ?? segments?.stored)?.branch ?? null;
 }

@@ -15,6 +15,7 @@ async function begin(prepare = (_cluster: ModelCluster, _site: Site): unknown =>
   const site = new Site();
   const cluster = site.found();
   prepare(cluster, site);
+  cluster.put("a", "0");
   cluster.start();
   await site.run(intervalMs);
   /** Writes a key, and waits until it is stored. Returns a moment that has it. */
@@ -89,6 +90,17 @@ describe("A wrong clock", () => {
       assert.equal(await content("latest"), "a=1 b=1");
     });
   }
+
+  test("among backups without a chain leaves the newest one open", async () => {
+    const site = new Site();
+    const cluster = site.found();
+    cluster.skew(48 * hourMs);
+    await cluster.backUp("future");
+    cluster.skew(0);
+    cluster.put("a", "1");
+    await cluster.backUp("later");
+    await assert.rejects(site.restore("latest"), /disagree.*\n.*later.*\n.*future/);
+  });
 
   test("lets no key expire early", async () => {
     const { site, cluster } = await begin();
@@ -267,9 +279,9 @@ test("a chain of level 4 goes on after the upgrade, without a gap", async () => 
   const { site, cluster, store, content, firstMs } = await begin((it) => (it.disk.level = 4));
   assert.ok(!site.target.paths().some((path) => path.includes("alive")));
   assert.equal(cluster.disk.ledger.segments, undefined);
-  cluster.stop();
+  await site.run(5 * intervalMs);
   cluster.disk.level = 5;
-  const atMs = await store(cluster.start(), "b");
+  const atMs = await store(cluster, "b");
   assert.deepEqual([await content(firstMs), await content(atMs)], ["a=1", "a=1 b=1"]);
   const { backups, continuous } = await takeInventory(site.target);
   assert.deepEqual([backups.length, continuous?.periods.length, cluster.status?.gaps], [1, 1, 0]);

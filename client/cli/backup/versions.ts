@@ -18,9 +18,11 @@ import {
   type Archive,
   candidatesOf,
   chooseHistory,
-  type History,
+  type ClusterHistory,
+  parentOf,
+  revisionOf,
+  surveyArchive,
 } from "../../../storage/backup/archive.ts";
-import { parentOf, revisionOf, surveyArchive } from "../../../storage/backup/archive.ts";
 import { segmentsOf } from "../../../storage/backup/continuous/open-segment.ts";
 import { openTarget } from "../../../storage/backup/open-target.ts";
 import { readBackup } from "../../../storage/backup/read.ts";
@@ -113,13 +115,13 @@ export async function history(input: Input): Promise<void> {
 /** Returns the stretches that lead to the end of the history which is meant, oldest first. */
 function lineOf(archive: Archive, given: string | undefined) {
   const choice = { given, isWhole: true };
-  let history: History;
+  let history: ClusterHistory;
   try {
     history = chooseHistory(archive, choice);
   } catch (error) {
     throw asExit(error);
   }
-  const ancestry = (end: History, fork = { chain: Infinity, number: 0 }): ChainPart[] => {
+  const ancestry = (end: ClusterHistory, fork = { chain: Infinity, number: 0 }): ChainPart[] => {
     const parent = parentOf(archive, end);
     const parts = end.chains
       .filter(({ chain }) => chain.number <= fork.chain)
@@ -162,7 +164,7 @@ function partOf(survey: ChainSurvey, last: number): ChainPart {
   return { stretches: stretches.filter(({ bases }) => bases.length > 0), problems };
 }
 
-/** Returns the last usable base before a time, or else the first one, and the key's version there. */
+/** Returns the last usable base before a time, or else the first, and its version of the key. */
 async function startOf({ bases }: Stretch, sought: Sought, sinceMs: number) {
   const later = bases.findIndex(({ manifest }) => takenAtMs(manifest) > sinceMs);
   const count = later === -1 ? bases.length : later;

@@ -2,12 +2,16 @@ import { randomBytes } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { type Choice, surveyArchive } from "../../../storage/backup/archive.ts";
+import { type HistoryChoice, surveyArchive } from "../../../storage/backup/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
-import { findPoint, type Point, type Wanted } from "../../../storage/backup/continuous/points.ts";
+import {
+  findPoint,
+  type Point,
+  type WantedPoint,
+} from "../../../storage/backup/continuous/points.ts";
 import { DirectoryTarget } from "../../../storage/backup/directory-target.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
-import { BackupError, Refusal } from "../../../storage/backup/failure.ts";
+import { BackupError, ArchiveRefusal } from "../../../storage/backup/failure.ts";
 import { explainNoFolder, listFolder } from "../../../storage/backup/hints.ts";
 import { type Backup, readBackup } from "../../../storage/backup/read.ts";
 import type { Target } from "../../../storage/backup/target.ts";
@@ -27,7 +31,7 @@ const lookMs = 1000;
 export async function awaitPoint(
   target: Target,
   text: string,
-  choice: Choice,
+  choice: HistoryChoice,
   keys: readonly BackupKey[],
 ): Promise<Point> {
   const wanted = wantedBy(text.trim());
@@ -44,7 +48,7 @@ export async function awaitPoint(
     } catch (error) {
       const ageMs = typeof wanted === "number" ? Date.now() - wanted : Infinity;
       const isRecent = ageMs <= recentMs && ageMs >= -lookMs && looks * lookMs <= recentMs;
-      if (!(error instanceof Refusal && error.kind === "early" && isRecent)) {
+      if (!(error instanceof ArchiveRefusal && error.kind === "early" && isRecent)) {
         throw asExit(error);
       }
     }
@@ -55,16 +59,16 @@ export async function awaitPoint(
   }
 }
 
-function wantedBy(text: string): Wanted {
+function wantedBy(text: string): WantedPoint {
   if (/^changes-[\w-]+\/\d{1,9}$/.test(text)) {
     return { segment: text };
   }
   return text.toLowerCase() === "latest" ? "latest" : parseMoment(text, "--at");
 }
 
-/** Gives a `Refusal` its exit code. Returns any other error as it is. */
+/** Gives an `ArchiveRefusal` its exit code. Returns any other error as it is. */
 export function asExit(error: unknown): unknown {
-  return error instanceof Refusal
+  return error instanceof ArchiveRefusal
     ? new Exit(error.kind === "ambiguous" ? exitCodes.usage : exitCodes.notFound, error.message)
     : error;
 }

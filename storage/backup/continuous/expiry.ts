@@ -2,8 +2,13 @@ import { type Archive, succeeds } from "../archive.ts";
 import { checkFiles, deleteBackup } from "../catalog.ts";
 import { type Chain, pageOf, segmentTarget, signFile } from "../chains.ts";
 import { lengthOf } from "../lineage.ts";
-import { type Base, type ChainSurvey, firstSegmentAfter } from "../timeline.ts";
-import { searchSegments, takenAtMs } from "../timeline.ts";
+import {
+  type Base,
+  type ChainSurvey,
+  firstSegmentAfter,
+  searchSegments,
+  takenAtMs,
+} from "../timeline.ts";
 
 /** The history whose segments expire, and the time for which its points stay. */
 export interface ExpiryTerms {
@@ -119,7 +124,11 @@ async function deleteSegments(chain: Chain, below: number, work: Work): Promise<
     isOver = !isCut || after >= below;
   }
   if (below === Infinity) {
-    await chain.target.remove(signFile, work.signal);
+    const files = (await chain.target.list(work.signal))?.files ?? [];
+    // A killed writer may have left a draft.
+    for (const file of files.filter((name) => name.startsWith(signFile))) {
+      await chain.target.remove(file, work.signal);
+    }
     await chain.target.prune();
   }
 }

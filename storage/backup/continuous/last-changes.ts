@@ -38,7 +38,7 @@ interface GroupState {
 }
 
 /** Places a moment that is not the end of a segment. */
-export interface Cut {
+export interface MomentCut {
   /**
    * The time of the last segment before the moment, or null if the clock has jumped since. The
    * shards were asked then, so that segment may have later changes.
@@ -55,7 +55,7 @@ export interface FoldTerms {
   readonly atMs: number;
   readonly baseRevision: number;
   /** Without it, all segments count. `atMs` then only ages times to live. */
-  readonly cut?: Cut | null;
+  readonly cut?: MomentCut | null;
   /** Times to live age only from here on, because the clock may have jumped before. */
   readonly steadyMs?: number;
   readonly isWhole?: true;
@@ -82,7 +82,7 @@ export class LastChanges {
     this.#terms = terms;
   }
 
-  /** Reads and checks the segments. Throws a `Refusal` if a wrong clock hides the moment. */
+  /** Reads and checks the segments. Throws an `ArchiveRefusal` if a wrong clock hides the moment. */
   static async find(segments: Segments, terms: FoldTerms): Promise<LastChanges> {
     const found = new LastChanges(segments, terms);
     const bounds = terms.cut ? await found.#boundsOf(terms.cut) : null;
@@ -125,9 +125,9 @@ export class LastChanges {
 
   /**
    * Returns the highest revisions that were made up to the moment. All changes up to them count,
-   * whatever their own times say, so the state is never torn. A time that cannot be true is ignored.
+   * whatever their own times say, so the state is never torn. An impossible time is ignored.
    */
-  async #boundsOf({ lateMs, isInside, sinceMs, untilMs }: Cut): Promise<Map<number, number>> {
+  async #boundsOf({ lateMs, isInside, sinceMs, untilMs }: MomentCut): Promise<Map<number, number>> {
     const [{ atMs, baseRevision }, { first, last }] = [this.#terms, this.#segments];
     const [bounds, doubts] = [new Map([[0, baseRevision]]), new Map<number, number>()];
     const raise = (map: Map<number, number>, namespace: number, revision: number): unknown =>

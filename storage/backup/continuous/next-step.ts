@@ -1,7 +1,13 @@
-import { type Archive, branchOf, headOf, type History, markOf } from "../archive.ts";
-import { succeeds, surveyArchive } from "../archive.ts";
-import { type Chain, chainIn, listChains, readHead, readSign } from "../chains.ts";
-import { segmentManifest } from "../chains.ts";
+import {
+  type Archive,
+  branchOf,
+  headOf,
+  type ClusterHistory,
+  markOf,
+  succeeds,
+  surveyArchive,
+} from "../archive.ts";
+import { type Chain, chainIn, listChains, readHead, readSign, segmentManifest } from "../chains.ts";
 import type { BackupKey } from "../encryption.ts";
 import { BackupError } from "../failure.ts";
 import type { Manifest } from "../manifest.ts";
@@ -10,7 +16,7 @@ import { openSegment } from "./open-segment.ts";
 import { newestPoints, type Point, problemOf } from "./points.ts";
 
 /** A follower has the state at the end of the segment `applied`. That may be gone, or 0. */
-export interface Position {
+export interface ChainPosition {
   readonly chain: string;
   readonly applied: number;
 }
@@ -46,7 +52,7 @@ export type Step =
  */
 export async function nextStep(
   target: Target,
-  position: Position,
+  position: ChainPosition,
   options: StepOptions,
 ): Promise<Step> {
   const chain = chainIn(target, position.chain);
@@ -163,7 +169,7 @@ async function stepIn(
 }
 
 /** Returns the history of a chain, or the one that has succeeded it. A text says why none is. */
-function historyAfter({ target, histories: all }: Archive, chain: Chain): History | string {
+function historyAfter({ target, histories: all }: Archive, chain: Chain): ClusterHistory | string {
   const branches = all.filter(({ clusterId }) => clusterId.startsWith(chain.cluster));
   const own = branches.find((it) => it.chains.some((each) => each.chain.name === chain.name));
   const histories = branches.filter((it) => it === own || newestPoints(it).length > 0);

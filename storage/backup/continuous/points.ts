@@ -1,14 +1,31 @@
-import { type Archive, candidatesOf, type Choice, chooseHistory, eachIn } from "../archive.ts";
-import { headOf, type History, parentOf, refuseSeveral, revisionOf } from "../archive.ts";
+import {
+  type Archive,
+  candidatesOf,
+  type HistoryChoice,
+  chooseHistory,
+  eachIn,
+  headOf,
+  type ClusterHistory,
+  parentOf,
+  refuseSeveral,
+  revisionOf,
+} from "../archive.ts";
 import { type Chain, type ReadChain, segmentId, segmentManifest } from "../chains.ts";
-import { BackupError, Refusal, uncertain } from "../failure.ts";
+import { allKeysOf } from "../counts.ts";
+import { BackupError, ArchiveRefusal, uncertain } from "../failure.ts";
 import { restorablePeriods } from "../inventory.ts";
 import { comparePlaces, slackMs } from "../lineage.ts";
 import type { Manifest } from "../manifest.ts";
 import { verifyBackup } from "../read.ts";
-import { type Base, type Period, periodsOf, searchSegments } from "../timeline.ts";
-import { type Stretch, takenAtMs } from "../timeline.ts";
-import type { Cut } from "./last-changes.ts";
+import {
+  type Base,
+  type Period,
+  periodsOf,
+  searchSegments,
+  type Stretch,
+  takenAtMs,
+} from "../timeline.ts";
+import type { MomentCut } from "./last-changes.ts";
 
 /** A state that can be restored, and its files. */
 export interface Point {
@@ -25,7 +42,7 @@ export interface Point {
   readonly first: number;
   readonly last: number;
   /** Null if the point is the end of the last segment. */
-  readonly cut: Cut | null;
+  readonly cut: MomentCut | null;
   /** The clock has not jumped between this time and the point. */
   readonly steadyMs: number;
   /** The highest revision that its history has reached, even after the point. */
@@ -35,7 +52,7 @@ export interface Point {
 }
 
 /** A time, the end of a segment such as `changes-5bac58ad5c76-1/42`, or the newest point. */
-export type Wanted = number | { readonly segment: string } | "latest";
+export type WantedPoint = number | { readonly segment: string } | "latest";
 
 /** Options of `findPoint`. `showTime` writes a time for people. */
 export interface FindOptions extends ReadChain {
@@ -44,7 +61,7 @@ export interface FindOptions extends ReadChain {
 
 /** A segment at or in which a history had a time. Without a point, no base reaches it. */
 interface Place {
-  readonly history: History;
+  readonly history: ClusterHistory;
   readonly chain: Chain;
   /** The last segment that is over at that time. */
   readonly whole: number;
@@ -54,11 +71,11 @@ interface Place {
 /** Number of segments on each side of a time whose order is checked, if no lineage vouches. */
 const neighboursMax = 100;
 
-/** Returns the point that a command means. Throws a `Refusal` if there is none, or several. */
+/** Returns the point that a command means. Throws an `ArchiveRefusal` if there is none, or several. */
 export async function findPoint(
   archive: Archive,
-  wanted: Wanted,
-  choice: Choice,
+  wanted: WantedPoint,
+  choice: HistoryChoice,
   options: FindOptions = {},
 ): Promise<Point> {
   if (typeof wanted === "object") {
@@ -102,7 +119,7 @@ function isSame(a: Place, b: Place): boolean {
 }
 
 /** Returns the newest points of a history, newest first: backups, and the end of its segments. */
-export function newestPoints(history: History): Point[] {
+export function newestPoints(history: ClusterHistory): Point[] {
   const survey = history.chains.findLast(({ stretches }) => stretches.some(hasBase));
   const stretch = survey?.stretches.findLast(hasBase);
   const span = survey && periodsOf(survey).findLast((it) => it.stretch === stretch)?.span;
@@ -122,25 +139,61 @@ export function newestPoints(history: History): Point[] {
     ...(end ? [end] : []),
   ];
   const warnings = history.chains.flatMap(({ problems }) => [...problems.values()]);
-  return points.map((point) => ({ ...point, warnings }));
+  const head = headOf(history)?.manifest;
+  return points.map((point) => {
+    const reached = point.chain ? stretch?.end : point.bases[0]?.manifest;
+    const isBehind = head !== undefined && (reached?.revision ?? 0) < head.revision;
+    const behind = `the cluster has gone on until ${head?.taken_at}, but no base reaches that`;
+    return { ...point, warnings: isBehind ? [...warnings, behind] : warnings };
+  });
 }
 
 /** Returns the newest point of a history, or null. It checks the content of no file. */
-export function newestPoint(history: History, { needsChain = false } = {}): Point | null {
+export function newestPoint(history: ClusterHistory, { needsChain = false } = {}): Point | null {
   return newestPoints(history).find(({ chain }) => chain !== null || !needsChain) ?? null;
 }
 
 /** Like `newestPoint`, but passes over backups that are damaged or have another key. */
-async function newestIntact(history: History, options: ReadChain): Promise<Point> {
+async function newestIntact(history: ClusterHistory, options: ReadChain): Promise<Point> {
   const [points, passed] = [newestPoints(history), new Array<string>()];
   for (const point of points) {
     const problem = point === points.at(-1) ? null : await problemOf(point, options);
     if (problem === null) {
-      return { ...point, warnings: [...point.warnings, ...passed] };
+      return { ...point, warnings: [...point.warnings, ...passed, ...doubtsOf(history, point)] };
     }
     passed.push(`a newer backup is passed over: ${problem.message}`);
   }
-  throw new Refusal("absent", `no segment of the cluster ${history.name} has a complete base`);
+  throw new ArchiveRefusal(
+    "absent",
+    `no segment of the cluster ${history.name} has a complete base`,
+  );
+}
+
+/**
+ * Names the backups with a later time but a lower revision than a point. Either a clock was wrong,
+ * or the cluster has gone back to a copy. Only a chain can tell, so without one this throws.
+ */
+function doubtsOf({ backups, chains }: ClusterHistory, point: Point): string[] {
+  const named = chains.flatMap(({ head }) => head?.manifest.lineage?.bases ?? []);
+  const [newest] = point.bases;
+  const rivals = backups.filter(
+    ({ manifest }) =>
+      takenAtMs(manifest) > point.atMs + slackMs &&
+      manifest.revision < (point.chain ? point.revision : (newest?.manifest.revision ?? 0)) &&
+      !named.some(({ id }) => id === manifest.backup_id),
+  );
+  if (rivals.length > 0 && chains.length === 0 && newest !== undefined) {
+    const lines = [newest, ...rivals.slice(-1)].map(
+      ({ target, manifest }) =>
+        `  ${target.name}  ${manifest.taken_at}, revision ${manifest.revision}, keys: ${allKeysOf(manifest.counts)}`,
+    );
+    const why =
+      "times and revisions disagree about the newest backup. Nothing was changed. Restore one of these without --at:";
+    throw new ArchiveRefusal("ambiguous", [why, ...lines].join("\n"));
+  }
+  return rivals
+    .slice(-1)
+    .map(({ target }) => `${target.name} has a later time, but an earlier revision`);
 }
 
 /** Reads a point that is a backup by itself. Resolves to the reason why it is unusable, or null. */
@@ -159,7 +212,7 @@ function hasBase({ bases }: Stretch): boolean {
   return bases.length > 0;
 }
 
-function plainPoint(history: History, base: Base): Point {
+function plainPoint(history: ClusterHistory, base: Base): Point {
   const atMs = takenAtMs(base.manifest);
   return {
     ...{ history: history.name, clusterId: history.clusterId, revision: revisionOf(history) },
@@ -169,7 +222,7 @@ function plainPoint(history: History, base: Base): Point {
 }
 
 /** Returns the end of a segment. Its list of bases is empty if none precedes it. */
-function endPoint(history: History, stretch: Stretch, last: number, end: Manifest): Point {
+function endPoint(history: ClusterHistory, stretch: Stretch, last: number, end: Manifest): Point {
   const atMs = takenAtMs(end);
   const bases = stretch.bases.filter(({ manifest }) => manifest.revision < end.revision).reverse();
   return {
@@ -182,7 +235,7 @@ function endPoint(history: History, stretch: Stretch, last: number, end: Manifes
 async function pointOfSegment(
   archive: Archive,
   id: string,
-  choice: Choice,
+  choice: HistoryChoice,
   { signal }: ReadChain,
 ): Promise<Point> {
   const [name, number] = [id.split("/")[0], Number(id.split("/")[1])];
@@ -198,7 +251,7 @@ async function pointOfSegment(
   }
   const point = history && stretch && end && endPoint(history, stretch, number, end);
   if (!history || !point || point.bases.length === 0) {
-    throw new Refusal("absent", `no base and segments reach ${id}. Nothing was changed.`);
+    throw new ArchiveRefusal("absent", `no base and segments reach ${id}. Nothing was changed.`);
   }
   // The name of a segment names its branch, but writing into another cluster needs `--cluster`.
   const terms = { ...choice, ownBranch: undefined };
@@ -209,7 +262,7 @@ async function pointOfSegment(
 /** Returns where a history had a time, also before it branched off. */
 async function placesOf(
   archive: Archive,
-  history: History,
+  history: ClusterHistory,
   atMs: number,
   options: ReadChain,
 ): Promise<Place[]> {
@@ -231,7 +284,7 @@ async function placesOf(
 }
 
 async function placesIn(
-  history: History,
+  history: ClusterHistory,
   { stretch, span }: Period,
   atMs: number,
   signal?: AbortSignal,
@@ -290,10 +343,10 @@ async function crossingsNear(
 /** Returns the error for a time that cannot be restored. It names the nearest ones that can. */
 function noPoint(
   archive: Archive,
-  histories: readonly History[],
+  histories: readonly ClusterHistory[],
   atMs: number,
   showTime: (atMs: number) => string,
-): Refusal {
+): ArchiveRefusal {
   const borders = histories.flatMap((history) => [
     ...restorablePeriods(history).flatMap(({ span }) => [span.from_ms, span.until_ms]),
     ...history.backups.map(({ manifest }) => takenAtMs(manifest)),
@@ -313,5 +366,5 @@ function noPoint(
     ...(others ? ["`flotilla backups` lists other histories, which --cluster chooses."] : []),
   ];
   const mayCome = histories.some((history) => (headOf(history)?.untilMs ?? Infinity) < atMs);
-  return new Refusal(mayCome ? "early" : "absent", lines.join("\n"));
+  return new ArchiveRefusal(mayCome ? "early" : "absent", lines.join("\n"));
 }

@@ -1,8 +1,8 @@
 import { type Archive, branchName, surveyArchive } from "../../../storage/backup/archive.ts";
 import { type Chain, segmentManifest } from "../../../storage/backup/chains.ts";
-import { nextStep, type Position } from "../../../storage/backup/continuous/next-step.ts";
-import type { Point, Wanted } from "../../../storage/backup/continuous/points.ts";
-import { BackupError, Refusal } from "../../../storage/backup/failure.ts";
+import { nextStep, type ChainPosition } from "../../../storage/backup/continuous/next-step.ts";
+import type { Point, WantedPoint } from "../../../storage/backup/continuous/points.ts";
+import { BackupError, ArchiveRefusal } from "../../../storage/backup/failure.ts";
 import { restorablePeriods } from "../../../storage/backup/inventory.ts";
 import { check } from "../violation.ts";
 import { epochMs, intervalMs, type ModelCluster } from "./model-cluster.ts";
@@ -14,7 +14,7 @@ interface Known {
   /** The last true time at which its health has named a point with some write. */
   dataMs: number;
   /** Its own place as a follower sees it. */
-  position: Position | null;
+  position: ChainPosition | null;
 }
 
 /** A time in which some clock of a cluster was wrong by `ms`. */
@@ -118,10 +118,10 @@ export class Judge {
   }
 
   /** Resolves to the error if the command refuses, or meets a damaged file. */
-  #restore(wanted: Wanted, into: ModelCluster | null, given?: string) {
+  #restore(wanted: WantedPoint, into: ModelCluster | null, given?: string) {
     return this.#site.restore(wanted, into, given).catch((error: unknown) => {
       const isHarm = error instanceof BackupError && this.#damagedMs > -Infinity;
-      if (!(error instanceof Refusal) && !isHarm) {
+      if (!(error instanceof ArchiveRefusal) && !isHarm) {
         throw error;
       }
       return error;
@@ -281,7 +281,8 @@ export class Judge {
         const atMs = this.#site.random.between(span.from_ms, span.until_ms);
         const result = await this.#restore(atMs, null, given);
         const isWrong = this.#wrong.some(({ id }) => id === history.clusterId);
-        const isRefused = result instanceof Refusal && (result.kind !== "ambiguous" || !isWrong);
+        const isRefused =
+          result instanceof ArchiveRefusal && (result.kind !== "ambiguous" || !isWrong);
         check(!isRefused, "listed periods restore", () => `${given}: ${(result as Error).message}`);
         this.#note("checked: periods");
       }

@@ -9,8 +9,11 @@ import { noRecords } from "../../../storage/backup/counts.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
 import { type BackupRecord, blockOf } from "../../../storage/backup/records.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
-import { type BackupCommand, changeLedger } from "../../../storage/commands/backup-ledger.ts";
-import { emptyLedger } from "../../../storage/commands/backup-ledger.ts";
+import {
+  type BackupCommand,
+  changeLedger,
+  emptyLedger,
+} from "../../../storage/commands/backup-ledger.ts";
 import type { FeedRow } from "../../../storage/feed/changes.ts";
 import type { Prng } from "../../support/prng.ts";
 import type { Gate, MemoryTarget } from "../node/memory-target.ts";

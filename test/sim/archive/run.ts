@@ -30,7 +30,7 @@ export async function runSeed(
   return { seed, failure, tail, counts: course.counts, pairs: [], traceHash: trace.hash };
 }
 
-/** Returns a line for each kind of event. It does not load whole nodes, as that of the engine does. */
+/** Returns a line for each kind of event. That of the engine would load whole nodes. */
 export function summarise(results: readonly RunResult[]): readonly string[] {
   const counts = results.flatMap((result) => Object.entries(result.counts));
   return [...Map.groupBy(counts, ([kind]) => kind)]

@@ -1,6 +1,10 @@
-import { type Choice, surveyArchive } from "../../../storage/backup/archive.ts";
+import { type HistoryChoice, surveyArchive } from "../../../storage/backup/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
-import { findPoint, type Point, type Wanted } from "../../../storage/backup/continuous/points.ts";
+import {
+  findPoint,
+  type Point,
+  type WantedPoint,
+} from "../../../storage/backup/continuous/points.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
 import { Prng } from "../../support/prng.ts";
 import { recordsIn } from "../node/memory-archive.ts";
@@ -46,9 +50,9 @@ export class Site implements Surroundings {
   }
 
   /** Does what `restore --at` does before it writes: into a running cluster, or an empty one. */
-  async restore(wanted: Wanted, into: ModelCluster | null = null, given?: string) {
+  async restore(wanted: WantedPoint, into: ModelCluster | null = null, given?: string) {
     const own = { ownId: into?.disk.id, ownBranch: into?.status?.branch ?? undefined };
-    const choice: Choice = { ...own, given, isWhole: into === null };
+    const choice: HistoryChoice = { ...own, given, isWhole: into === null };
     const { target, keys } = this;
     const point = await findPoint(await surveyArchive(target, { keys }), wanted, choice, { keys });
     return { point, ...(await this.fold(point)) };

@@ -4,13 +4,16 @@ import { type Archive, branchName, surveyArchive } from "../../../storage/backup
 import { segmentId } from "../../../storage/backup/chains.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
-import { findPoint, type Point, type Wanted } from "../../../storage/backup/continuous/points.ts";
+import {
+  findPoint,
+  type Point,
+  type WantedPoint,
+} from "../../../storage/backup/continuous/points.ts";
 import { BackupError } from "../../../storage/backup/failure.ts";
 import { restorablePeriods } from "../../../storage/backup/inventory.ts";
 import { readBackup as openBackup } from "../../../storage/backup/read.ts";
 import { type BackupRecord, blockOf } from "../../../storage/backup/records.ts";
-import type { Base, Stretch } from "../../../storage/backup/timeline.ts";
-import { takenAtMs } from "../../../storage/backup/timeline.ts";
+import { type Base, type Stretch, takenAtMs } from "../../../storage/backup/timeline.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
 import type { Prng } from "../../support/prng.ts";
 import { contentOf, type Happened } from "../engine/chronicle.ts";
@@ -203,7 +206,7 @@ export class Archiving implements Part {
   }
 
   /** Restores a point from one of its bases, as the command does. */
-  async #checkPoint(archive: Archive, stretch: Stretch, wanted: Wanted, given: string) {
+  async #checkPoint(archive: Archive, stretch: Stretch, wanted: WantedPoint, given: string) {
     const point = await findPoint(archive, wanted, { given, isWhole: true });
     const base = this.#random.chance(0.6)
       ? (point.bases.at(-1) as Base)

@@ -1,12 +1,21 @@
 import { basename } from "node:path";
 import { hasFeature } from "../../../../cluster/feature-level.ts";
+import { isSameSegment } from "../../../../storage/backup/chains.ts";
 import { allKeysOf } from "../../../../storage/backup/counts.ts";
 import { hasCode } from "../../../../storage/backup/failure.ts";
-import { firstBranch, type Lineage, spansAfter } from "../../../../storage/backup/lineage.ts";
-import type { NamedBase, SegmentPlace } from "../../../../storage/backup/lineage.ts";
+import {
+  firstBranch,
+  type Lineage,
+  type NamedBase,
+  type SegmentPlace,
+  spansAfter,
+} from "../../../../storage/backup/lineage.ts";
 import type { Base } from "../../../../storage/backup/timeline.ts";
-import { noClaims, type SegmentClaim } from "../../../../storage/commands/backup-ledger.ts";
-import { withClaims } from "../../../../storage/commands/backup-ledger.ts";
+import {
+  noClaims,
+  type SegmentClaim,
+  withClaims,
+} from "../../../../storage/commands/backup-ledger.ts";
 import { isRestoring } from "../../../../storage/commands/restore-commands.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import type { Work } from "../schedule/store.ts";
@@ -99,7 +108,7 @@ export class ChainHolder {
 
   /**
    * Stores the next segment, or a sign of life if nothing has changed. When it resolves, the chain
-   * has all changes that were acknowledged before the call. After a `Gap`, the next call begins one.
+   * has all changes acknowledged before the call. After a `Gap`, the next one begins anew.
    */
   async advance(work: Work): Promise<void> {
     const { meta } = this.#core;
@@ -143,12 +152,7 @@ export class ChainHolder {
     } else if (this.#gap === null && ancestor !== null && last === null) {
       throw new Gap("the last segment in the target is missing or cannot be read");
     }
-    if (
-      last === null ||
-      known === null ||
-      claimOf(last).stamp !== claimOf(known).stamp ||
-      last.number !== known.number
-    ) {
+    if (last === null || known === null || !isSameSegment(last.manifest, known.manifest)) {
       [this.#last, this.#lookedMs, this.#confirmed, this.#lost] = [last, null, null, null];
     }
   }

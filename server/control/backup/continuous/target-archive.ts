@@ -1,11 +1,16 @@
-import { branchOf, eachIn, headOf, markOf } from "../../../../storage/backup/archive.ts";
-import { surveyArchive } from "../../../../storage/backup/archive.ts";
+import {
+  branchOf,
+  eachIn,
+  headOf,
+  markOf,
+  surveyArchive,
+} from "../../../../storage/backup/archive.ts";
 import { checkFiles, findBackup } from "../../../../storage/backup/catalog.ts";
 import {
   type Chain,
   chainIn,
   chainName,
-  type Head,
+  type ChainHead,
   isSameSegment,
   listChains,
   readHead,
@@ -21,8 +26,13 @@ import type { Lineage, SegmentPlace } from "../../../../storage/backup/lineage.t
 import { keyFor, type Manifest, storedBytesOf } from "../../../../storage/backup/manifest.ts";
 import type { SegmentRecord } from "../../../../storage/backup/segment-records.ts";
 import type { Target } from "../../../../storage/backup/target.ts";
-import { type Base, firstSegmentAfter, type Stretch } from "../../../../storage/backup/timeline.ts";
-import { surveyChain, unwatchedSpan } from "../../../../storage/backup/timeline.ts";
+import {
+  type Base,
+  firstSegmentAfter,
+  type Stretch,
+  surveyChain,
+  unwatchedSpan,
+} from "../../../../storage/backup/timeline.ts";
 import { writeBackup } from "../../../../storage/backup/write.ts";
 import type { Work } from "../schedule/store.ts";
 
@@ -33,7 +43,7 @@ export interface StoredSegment extends SegmentPlace {
 }
 
 /** The newest segment that a chain is known to have had. */
-export interface ChainEnd extends SegmentPlace, Head {
+export interface ChainEnd extends SegmentPlace, ChainHead {
   readonly branch: number;
 }
 

@@ -1,13 +1,13 @@
 import type { NodeId } from "../../../../cluster/types.ts";
 import { firstBranch } from "../../../../storage/backup/lineage.ts";
-import type {
-  BackupAttempt,
-  BackupChange,
-  BackupCommand,
-  BackupLedger,
-  RecordedBackup,
+import {
+  type BackupAttempt,
+  type BackupChange,
+  type BackupCommand,
+  type BackupLedger,
+  branchIn,
+  type RecordedBackup,
 } from "../../../../storage/commands/backup-ledger.ts";
-import { branchIn } from "../../../../storage/commands/backup-ledger.ts";
 import type { ContinuousBackup } from "../../../base/api/backups.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { EarlyBackups, type EarlyBackupsOptions } from "./early-backups.ts";

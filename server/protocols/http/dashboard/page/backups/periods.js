@@ -2,7 +2,7 @@ import { html, svg } from "lit-html";
 import { state } from "../state.js";
 
 /**
- * @typedef {{ cluster_id: string, from: string, until: string }} Period
+ * @typedef {{ cluster_id: string, history?: string, from: string, until: string }} Period
  * @typedef {{ periods: Period[], problems: string[] }} Continuous
  */
 
@@ -13,13 +13,15 @@ import { state } from "../state.js";
  */
 export function periodsView({ periods: all, problems }) {
   const periods = all.filter(({ cluster_id }) => cluster_id === state.cluster?.cluster_id);
-  const parts = periods.flatMap(({ from, until }, at) => {
-    const before = periods[at - 1]?.until ?? from;
-    const gap = before < from ? [{ from: before, until: from, isGap: true }] : [];
-    return [...gap, { from, until, isGap: false }];
+  const parts = periods.flatMap(({ from, until, cluster_id: id, history = id }, at) => {
+    const earlier = periods[at - 1];
+    const before = earlier && (earlier.history ?? id) === history ? earlier.until : from;
+    const branch = history === id ? "" : ` of the branch ${history}`;
+    const gap = before < from ? [{ from: before, until: from, isGap: true, branch }] : [];
+    return [...gap, { from, until, isGap: false, branch }];
   });
-  const startMs = Date.parse(parts[0]?.from ?? "");
-  const lengthMs = Math.max(1, Date.parse(parts.at(-1)?.until ?? "") - startMs);
+  const startMs = Math.min(...parts.map(({ from }) => Date.parse(from)));
+  const lengthMs = Math.max(1, ...parts.map(({ until }) => Date.parse(until) - startMs));
   const percent = (/** @type {string} */ time) => (100 * (Date.parse(time) - startMs)) / lengthMs;
   // Gaps come last and have a least width, so that a short one stays visible.
   const bars = [...parts]
@@ -33,9 +35,10 @@ export function periodsView({ periods: all, problems }) {
     <svg width="100%" height="16" role="img" aria-label="Timeline of the list below">${bars}</svg>
     <ul>
       ${parts.map(
-        ({ from, until, isGap }) =>
+        ({ from, until, isGap, branch }) =>
           html`<li>
-            ${from} to ${until}: ${isGap ? html`<span class="badge bad">gap</span>` : "any moment"}
+            ${from} to ${until}${branch}:
+            ${isGap ? html`<span class="badge bad">gap</span>` : "any moment"}
           </li>`,
       )}
       ${problems.map((problem) => html`<li><span class="badge bad">damaged</span> ${problem}</li>`)}
