@@ -1,13 +1,20 @@
 import { basename } from "node:path";
 import { recoveryJump } from "../../cluster/types.ts";
 import { checkFiles, findBackup, type ListedBackup } from "./catalog.ts";
-import { chainIn, clusterCharacters, type ChainHead, type ReadChain } from "./chains.ts";
+import { chainIn, clusterCharacters, type ChainHead } from "./chains.ts";
 import { allKeysOf } from "./counts.ts";
 import { ArchiveRefusal } from "./failure.ts";
 import { firstBranch, lengthOf, type SegmentPlace } from "./lineage.ts";
 import { formatVersion } from "./manifest.ts";
 import type { Target } from "./target.ts";
-import { type Base, type ChainSurvey, compareBackups, surveyChain, takenAtMs } from "./timeline.ts";
+import {
+  type Base,
+  type ChainSurvey,
+  compareBackups,
+  surveyChain,
+  type SurveyOptions,
+  takenAtMs,
+} from "./timeline.ts";
 
 /** The states of one cluster that descend from each other: a branch, with its gaps. */
 export interface ClusterHistory {
@@ -30,11 +37,9 @@ export interface Archive {
 }
 
 /** Options of `surveyArchive`. */
-export interface ArchiveOptions extends ReadChain {
+export interface ArchiveOptions extends SurveyOptions {
   /** Only the chains of the cluster whose id begins with this are read. */
   readonly cluster?: string;
-  /** A segment that counts as damaged. */
-  readonly unreadable?: { readonly chain: string; readonly number: number } | undefined;
 }
 
 /** What a command knows about the history that it shall use. */
@@ -64,7 +69,7 @@ export async function surveyArchive(
   target: Target,
   options: ArchiveOptions = {},
 ): Promise<Archive> {
-  const { signal, cluster = "", unreadable } = options;
+  const { signal, cluster = "" } = options;
   const folders = ((await target.list(signal))?.folders ?? []).filter((it) => it !== "lost+found");
   const others = folders.filter((name) => chainIn(target, name) === null);
   const found = await eachIn(target, [target, ...others.map((it) => target.below(it))], (folder) =>
@@ -76,10 +81,7 @@ export async function surveyArchive(
     .flatMap((name) => chainIn(target, name) ?? [])
     .filter((chain) => chain.cluster.startsWith(cluster.slice(0, clusterCharacters)))
     .sort((a, b) => a.number - b.number);
-  const chains = await eachIn(target, wanted, (chain) => {
-    const number = unreadable?.chain === chain.name ? unreadable.number : undefined;
-    return surveyChain(chain, bases, { ...options, unreadable: number });
-  });
+  const chains = await eachIn(target, wanted, (chain) => surveyChain(chain, bases, options));
   return { target, backups, chains, histories: historiesOf(chains, bases) };
 }
 

@@ -30,8 +30,11 @@ export interface ReadChain {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** The sign of life of a chain: the manifest of its last segment, with a newer lineage. */
-export const signFile = "alive.json";
+/**
+ * The sign of life of a chain: the manifest of its last segment, with a newer lineage. With the
+ * dot, the last name in the folder is still that of the last segment.
+ */
+export const signFile = ".alive.json";
 
 /** Number of characters of a cluster's id that the names of folders have. */
 export const clusterCharacters = 12;

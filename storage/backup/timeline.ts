@@ -48,8 +48,8 @@ export interface Period {
 export interface SurveyOptions extends ReadChain {
   /** A further segment after which the folders are listed. */
   readonly listsAfter?: number;
-  /** A segment that counts as damaged. */
-  readonly unreadable?: number | undefined;
+  /** Segments of any chain whose content a reader has found damaged. */
+  readonly damaged?: readonly { readonly chain: string; readonly number: number }[];
 }
 
 type Run = readonly [first: number, last: number];
@@ -74,7 +74,7 @@ export async function surveyChain(
   backups: readonly Base[],
   options: SurveyOptions = {},
 ): Promise<ChainSurvey> {
-  const { signal, unreadable } = options;
+  const { signal, damaged = [] } = options;
   const [head, problems] = [await readHead(chain, options), new Map<number, string>()];
   const suspects = head?.manifest.lineage?.lost ?? [];
   const places = [...suspects.map((number) => number - 1), options.listsAfter ?? 0];
@@ -98,8 +98,8 @@ export async function surveyChain(
     await (listed.some(([first, last]) => first <= number && number <= last) &&
       read(number, "bytes"));
   }
-  if (unreadable !== undefined) {
-    problems.set(unreadable, `the segment ${segmentTarget(chain, unreadable).name} is damaged`);
+  for (const { number } of damaged.filter((it) => it.chain === chain.name)) {
+    problems.set(number, `the segment ${segmentTarget(chain, number).name} is damaged`);
   }
   const stretches: Stretch[] = [];
   for (let [first, last] of [...problems.keys()].reduce(

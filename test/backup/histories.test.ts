@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { surveyArchive } from "../../storage/backup/archive.ts";
-import { nextStep } from "../../storage/backup/continuous/next-step.ts";
+import { type ChainPosition, nextStep } from "../../storage/backup/continuous/next-step.ts";
 import { takeInventory } from "../../storage/backup/inventory.ts";
 import { intervalMs, type ModelCluster } from "../sim/archive/model-cluster.ts";
 import { Site } from "../sim/archive/site.ts";
@@ -301,4 +301,24 @@ test("a follower finds no gap in a backup or a segment that arrives while it loo
   });
   const step = await nextStep(slow, { chain, applied }, { keys: [], isThorough: true });
   assert.equal(step.type, "segments");
+});
+
+test("a follower is led to the newest point that damage has left", async () => {
+  const { site, cluster, store } = await begin();
+  const applied = (await site.restore("latest")).point.last;
+  cluster.put("b", "1");
+  cluster.overflow();
+  await store(cluster, "c");
+  await store(cluster, "d");
+  cluster.stop();
+  const { chain: next, last } = (await site.restore("latest")).point;
+  const contentAfter = async (position: ChainPosition, numbers: readonly number[]) => {
+    const damaged = numbers.map((number) => ({ chain: next?.name ?? "", number }));
+    const step = await nextStep(site.target, position, { keys: [], damaged, isThorough: true });
+    return step.type === "gap" ? (await site.fold(step.point)).content : step.type;
+  };
+  assert.equal(await contentAfter({ chain, applied }, []), "a=1 b=1 c=1 d=1");
+  assert.equal(await contentAfter({ chain, applied }, [last]), "a=1 b=1 c=1");
+  const all = Array.from({ length: last }, (_, at) => at + 1);
+  assert.equal(await contentAfter({ chain: next?.name ?? "", applied: 0 }, all), "a=1 b=1 c=1");
 });

@@ -180,7 +180,7 @@ test("With continuous backup,", async (context) => {
   await context.test("an idle cluster stores only its sign of life", async () => {
     await archived();
     const stored = async () =>
-      (await readdir(target, { recursive: true })).filter((name) => !name.includes("alive.json"));
+      (await readdir(target, { recursive: true })).filter((name) => !name.includes(".alive.json"));
     const applied = async () =>
       (await (await fetch(`${source.url}/metrics`)).text()).match(/^.*_commit_index\{.*/gm);
     const isQuiet = async () => {

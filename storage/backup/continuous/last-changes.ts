@@ -82,7 +82,7 @@ export class LastChanges {
     this.#terms = terms;
   }
 
-  /** Reads and checks the segments. Throws an `ArchiveRefusal` if a wrong clock hides the moment. */
+  /** Reads and checks them. Throws an `ArchiveRefusal` if a wrong clock hides the moment. */
   static async find(segments: Segments, terms: FoldTerms): Promise<LastChanges> {
     const found = new LastChanges(segments, terms);
     const bounds = terms.cut ? await found.#boundsOf(terms.cut) : null;

@@ -12,6 +12,7 @@ import type { BackupKey } from "../encryption.ts";
 import { BackupError } from "../failure.ts";
 import type { Manifest } from "../manifest.ts";
 import type { Target } from "../target.ts";
+import type { SurveyOptions } from "../timeline.ts";
 import { openSegment } from "./open-segment.ts";
 import { newestPoints, type Point, problemOf } from "./points.ts";
 
@@ -19,13 +20,15 @@ import { newestPoints, type Point, problemOf } from "./points.ts";
 export interface ChainPosition {
   readonly chain: string;
   readonly applied: number;
+  /** The revision of that segment, if the follower knows it. */
+  readonly revision?: number | undefined;
 }
 
 /** Options of `nextStep`. */
-export interface StepOptions {
+export interface StepOptions extends Pick<SurveyOptions, "damaged"> {
   readonly keys: readonly BackupKey[];
   readonly segmentsMax?: number;
-  /** A segment of the follower's chain whose content has turned out to be damaged. */
+  /** Like `damaged`, for a segment of the follower's chain. */
   readonly unreadable?: number | undefined;
   /** Whether backups by themselves count as points, too. That costs a survey of the target. */
   readonly isThorough?: boolean;
@@ -53,8 +56,10 @@ export type Step =
 export async function nextStep(
   target: Target,
   position: ChainPosition,
-  options: StepOptions,
+  { unreadable, ...given }: StepOptions,
 ): Promise<Step> {
+  const own = unreadable === undefined ? [] : [{ chain: position.chain, number: unreadable }];
+  const options = { ...given, damaged: [...(given.damaged ?? []), ...own] };
   const chain = chainIn(target, position.chain);
   if (chain === null) {
     throw new BackupError("foreign", `${JSON.stringify(position.chain)} is no chain`);
@@ -66,20 +71,22 @@ export async function nextStep(
   if (quick !== null) {
     return quick;
   }
-  const { unreadable: number } = options;
-  const unreadable = number === undefined ? undefined : { chain: chain.name, number };
-  const archive = await surveyArchive(target, { ...options, cluster: chain.cluster, unreadable });
+  const archive = await surveyArchive(target, { ...options, cluster: chain.cluster });
   // A segment that has arrived meanwhile is no gap.
-  return (await segmentsAfter(chain, applied, options)) ?? stepIn(archive, chain, applied, options);
+  return (
+    (await segmentsAfter(chain, applied, options)) ?? stepIn(archive, chain, position, options)
+  );
 }
 
 async function segmentsAfter(
   chain: Chain,
   applied: number,
-  { segmentsMax = 100, unreadable, signal }: StepOptions,
+  { segmentsMax = 100, damaged = [], signal }: StepOptions,
 ): Promise<Step | null> {
   let [last, before]: [number, Manifest | null] = [applied, null];
-  while (last > 0 && last < applied + segmentsMax && last + 1 !== unreadable) {
+  const isDamaged = (number: number): boolean =>
+    damaged.some((it) => it.chain === chain.name && it.number === number);
+  while (last > 0 && last < applied + segmentsMax && !isDamaged(last + 1)) {
     const next: Manifest | BackupError = await segmentManifest(chain, last + 1, signal);
     if (next instanceof BackupError || (before && before.revision !== next.lowest_revision)) {
       break;
@@ -117,7 +124,7 @@ async function quietEnd(
 async function stepIn(
   archive: Archive,
   chain: Chain,
-  applied: number,
+  { applied, revision: known }: ChainPosition,
   options: StepOptions,
 ): Promise<Step> {
   const history = historyAfter(archive, chain);
@@ -126,11 +133,14 @@ async function stepIn(
   }
   const own = history.chains.find((it) => it.chain.name === chain.name);
   const at = await segmentManifest(chain, applied, options.signal);
-  const revision = at instanceof BackupError ? (own?.head?.manifest.revision ?? 0) : at.revision;
+  // If the segment is gone, a later one keeps an older backup from counting as newer.
+  const later = own?.stretches.find(({ first }) => first > applied)?.start.lowest_revision;
+  const bound = known ?? later ?? own?.head?.manifest.revision ?? 0;
+  const revision = applied === 0 ? -1 : at instanceof BackupError ? bound : at.revision;
   const isNewer = ({ chain: other, last, bases }: Point): boolean =>
     other === null
       ? options.isThorough === true && (bases[0]?.manifest.revision ?? 0) > revision
-      : other.number > chain.number || (other.number === chain.number && last > applied);
+      : applied === 0 || (other.number - chain.number || last - applied) > 0;
   const reason =
     own === undefined
       ? `the source goes on in the branch ${history.name}, or its old segments have expired`

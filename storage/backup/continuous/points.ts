@@ -71,7 +71,7 @@ interface Place {
 /** Number of segments on each side of a time whose order is checked, if no lineage vouches. */
 const neighboursMax = 100;
 
-/** Returns the point that a command means. Throws an `ArchiveRefusal` if there is none, or several. */
+/** Returns the point that is meant. Throws an `ArchiveRefusal` unless there is just one. */
 export async function findPoint(
   archive: Archive,
   wanted: WantedPoint,

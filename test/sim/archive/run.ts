@@ -141,7 +141,7 @@ class Course {
       return cluster.backUp(`manual-${++this.#writes}`, random.pick([null, cluster.key]));
     }
     const path = random.pick(random.chance(0.5) ? paths : paths.slice(-8));
-    const folder = path.endsWith("alive.json") ? path : path.replace(/\/[^/]*$/, "");
+    const folder = path.endsWith(".alive.json") ? path : path.replace(/\/[^/]*$/, "");
     const harm = random.pick(["damage", "lose", "lose its folder"]);
     this.#note("files: harmed", `${harm} ${path.replace(/data-.*/, "data")}`);
     this.#judge.onDamage();
