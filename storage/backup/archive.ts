@@ -216,11 +216,9 @@ function keysOf({ backups }: ClusterHistory): number {
 
 /** Returns the number of changes in the segments of a history, or null if that is unknown. */
 function changesOf({ chains }: ClusterHistory): number | null {
-  const counts = chains.map(({ head }) => (head === null ? 0 : head.manifest.lineage?.changes));
-  return counts.reduce<number | null>(
-    (sum, it) => (sum === null || it == null ? null : sum + it),
-    0,
-  );
+  const counts = chains.map(({ head }) => (head ? (head.manifest.lineage?.changes ?? NaN) : 0));
+  const sum = counts.reduce((all, count) => all + count, 0);
+  return Number.isNaN(sum) ? null : sum;
 }
 
 function hasData(history: ClusterHistory): boolean {
