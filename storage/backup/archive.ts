@@ -25,6 +25,8 @@ export interface ClusterHistory {
   /** Both are oldest first. The backups are complete. */
   readonly chains: readonly ChainSurvey[];
   readonly backups: readonly Base[];
+  /** Backups above all segments of a cluster with several branches. They may be of any of them. */
+  readonly strays: readonly Base[];
 }
 
 /** All that a target has. */
@@ -122,12 +124,13 @@ function historiesOf(all: readonly ChainSurvey[], bases: readonly Base[]): Clust
     const own = whole.filter(({ manifest }) => manifest.cluster_id === clusterId);
     if (branches.size <= 1) {
       const chains = branches.get(branch) ?? [];
-      return { name: clusterId, clusterId, branch, chains, backups: own };
+      return { name: clusterId, clusterId, branch, chains, backups: own, strays: [] };
     }
-    // A backup that no chain names may be of any branch.
+    const ends = [...branches.values()].flat().map(({ head }) => head?.manifest.revision ?? 0);
+    const strays = own.filter(({ manifest }) => manifest.revision > Math.max(...ends));
     return [...branches].map(([branch, chains]) => {
       const backups = own.filter((base) => chains.some((chain) => hasBase(chain, base)));
-      return { name: branchName(clusterId, branch), clusterId, branch, chains, backups };
+      return { name: branchName(clusterId, branch), clusterId, branch, chains, backups, strays };
     });
   });
 }
@@ -195,17 +198,25 @@ export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolea
       : revisionOf(later) > revisionOf(earlier) + restoreJump &&
         2 * keysOf(later) >= keysOf(earlier);
   const end = headOf(earlier);
-  const isUnmarked = headOf(later) === null || changesOf(later) === null;
-  if (!isHeir || isUnmarked || end === null) {
+  // Without a sign of life, an idle cluster looks like one that has ended.
+  if (!isHeir || end === null || (!end.manifest.lineage && later.clusterId !== earlier.clusterId)) {
+    return false;
+  }
+  if (headOf(later) === null || changesOf(later) === null) {
     // It may have begun without a lineage. Then only times tell whether the other one had ended.
     const since = later.backups.find((it) => it.manifest.revision > revisionOf(earlier));
-    return isHeir && since !== undefined && timesOf(earlier).untilMs < takenAtMs(since.manifest);
+    return since !== undefined && timesOf(earlier).untilMs < takenAtMs(since.manifest);
   }
   const intervalMs = end.manifest.lineage?.interval_ms ?? defaultIntervalMs;
-  const livedMs = later.chains
+  const spans = later.chains
     .filter(({ head }) => head?.manifest.lineage?.after.includes(markOf(end)))
-    .flatMap(({ spans }) => spans)
-    .reduce((sum, span) => sum + lengthOf(span, intervalMs), 0);
+    .flatMap((chain) => chain.spans);
+  // A cluster may go on with backups alone.
+  const isAlive = earlier.backups.some(
+    ({ manifest }) =>
+      manifest.revision >= end.manifest.revision && takenAtMs(manifest) > (spans[0]?.from_ms ?? 0),
+  );
+  const livedMs = isAlive ? 0 : spans.reduce((sum, it) => sum + lengthOf(it, intervalMs), 0);
   return livedMs >= silentIntervals * intervalMs;
 }
 

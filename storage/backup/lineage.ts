@@ -72,6 +72,8 @@ export interface Look {
   /** The monotonic time since the end of the last span. Null if another process has seen that. */
   readonly elapsedMs: number | null;
   readonly intervalMs: number;
+  /** The time for which moments must keep their times. */
+  readonly keepMs: number;
 }
 
 /** Returns the spans after a look. The last one ends at the time that the look shall have. */
@@ -90,13 +92,20 @@ export function spansAfter(spans: readonly ClockSpan[], look: Look): readonly Cl
   const isWatched = elapsedMs !== null && last?.kind !== "unwatched";
   const kind = !isWatched && passedMs >= 0 ? "pause" : "jump";
   const next = { first: segment, last: segment, from_ms: atMs, until_ms: atMs, kind } as const;
-  return withoutShortest([...spans, next]);
+  return shortened([...spans, next], look);
 }
 
 /** Keeps the list short. The moments of a span that is left out have no time any more. */
-function withoutShortest(spans: readonly ClockSpan[]): readonly ClockSpan[] {
+function shortened(
+  spans: readonly ClockSpan[],
+  { intervalMs, keepMs }: Look,
+): readonly ClockSpan[] {
   if (spans.length <= spansMax) {
     return spans;
+  }
+  const rest = spans.slice(1);
+  if (rest.reduce((sum, span) => sum + lengthOf(span, intervalMs), 0) > keepMs) {
+    return rest;
   }
   const lengths = spans.slice(0, -1).map((span) => span.until_ms - span.from_ms);
   const shortest = lengths.indexOf(Math.min(...lengths));

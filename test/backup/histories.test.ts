@@ -1,11 +1,15 @@
 // What commands restore from a target with wrong clocks, copies, other clusters and damage.
 import assert from "node:assert/strict";
-import { describe, test } from "node:test";
+import { describe, mock, test } from "node:test";
 import { surveyArchive } from "../../storage/backup/archive.ts";
+import { expireSegments } from "../../storage/backup/continuous/expiry.ts";
 import { type ChainPosition, nextStep } from "../../storage/backup/continuous/next-step.ts";
+import { BackupError } from "../../storage/backup/failure.ts";
+import { type ClockSpan, spansAfter } from "../../storage/backup/lineage.ts";
 import { takeInventory } from "../../storage/backup/inventory.ts";
 import { intervalMs, type ModelCluster } from "../sim/archive/model-cluster.ts";
 import { Site } from "../sim/archive/site.ts";
+import { MemoryTarget } from "../sim/node/memory-target.ts";
 
 const hourMs = 3_600_000;
 const chain = "changes-1ccccccccccc-1";
@@ -321,4 +325,99 @@ test("a follower is led to the newest point that damage has left", async () => {
   assert.equal(await contentAfter({ chain, applied }, [last]), "a=1 b=1 c=1");
   const all = Array.from({ length: last }, (_, at) => at + 1);
   assert.equal(await contentAfter({ chain: next?.name ?? "", applied: 0 }, all), "a=1 b=1 c=1");
+});
+
+test("a chain begins above the backups of an abandoned past", async () => {
+  const site = new Site();
+  const cluster = site.found();
+  const copy = cluster.copy();
+  Array.from({ length: 100 }, () => cluster.put("old", "1"));
+  await cluster.backUp("abandoned");
+  copy.start().put("new", "1");
+  await site.run(3 * intervalMs);
+  assert.equal((await site.restore("latest")).content, "new=1");
+});
+
+test("`latest` names a backup above all branches, and does not pass over it", async () => {
+  const { site, cluster, store } = await begin();
+  const copy = cluster.copy();
+  await store(cluster, "old");
+  cluster.stop();
+  copy.start();
+  await site.run(6 * intervalMs);
+  copy.stop();
+  copy.put("late", "1");
+  await copy.backUp("late");
+  await assert.rejects(site.restore("latest"), /another branch.*\n.*late.*\n.*--at changes/);
+});
+
+test("a cluster that goes on with backups alone has no successor", async () => {
+  const { site, cluster } = await begin();
+  cluster.stop();
+  const staging = site.found();
+  staging.restore("a=1", cluster.disk.revision);
+  staging.start();
+  await site.run(6 * intervalMs);
+  await cluster.backUp("alive");
+  await assert.rejects(site.restore("latest"), /several histories/);
+});
+
+test("retention keeps the replacement of a damaged base, and stops at an unread one", async () => {
+  const { site, cluster, store, dataOf } = await begin();
+  for (const name of ["second", "third"]) {
+    await cluster.backUp(name);
+    await store(cluster, name);
+  }
+  site.target.damage(dataOf(/^2026/));
+  const terms = { clusterId: cluster.disk.id, branch: 1, keepMs: hourMs, intervalMs };
+  const work = { signal: new AbortController().signal, onProgress() {} };
+  const archive = await surveyArchive(site.target);
+  assert.deepEqual((await expireSegments(archive, terms, work)).needed.slice(1), ["second"]);
+  const problem = new BackupError("target", "access denied");
+  const backups = archive.backups.map((backup) => ({ ...backup, problem }));
+  await assert.rejects(expireSegments({ ...archive, backups }, terms, work), problem);
+});
+
+test("a target that cannot replace the sign of life gets segments instead", async () => {
+  const { site, cluster, content } = await begin();
+  const { replace } = MemoryTarget.prototype;
+  const refusing = mock.method(
+    MemoryTarget.prototype,
+    "replace",
+    function (this: MemoryTarget, file: string, bytes: Uint8Array) {
+      return file.includes("alive")
+        ? Promise.reject(new BackupError("target", "locked"))
+        : replace.call(this, file, bytes);
+    },
+  );
+  await site.run(6 * intervalMs).finally(() => refusing.mock.restore());
+  assert.ok(Number(cluster.status?.ageMs) <= intervalMs);
+  assert.equal(await content(site.now - 2 * intervalMs, cluster), "a=1");
+});
+
+test("times that contradict the revisions of a long segment are refused", async () => {
+  const { site, cluster } = await begin();
+  cluster.stop();
+  const atMs = site.now + hourMs / 3;
+  await site.run(hourMs);
+  cluster.put("a", "later");
+  cluster.skews.leader = -0.9 * hourMs;
+  cluster.put("b", "1");
+  cluster.start();
+  await site.run(intervalMs);
+  await assert.rejects(site.restore(atMs, cluster), /wrong clock/);
+});
+
+test("many restarts cost the times of expired moments, not of recent ones", () => {
+  let spans: readonly ClockSpan[] = [];
+  for (let segment = 1; segment <= 100; segment++) {
+    const look = { segment, atMs: 200 * segment * hourMs, intervalMs, keepMs: 168 * hourMs };
+    const elapsedMs = (150 - segment) * hourMs;
+    spans = spansAfter(spans, { ...look, elapsedMs: null });
+    spans = spansAfter(spans, { ...look, atMs: look.atMs + elapsedMs, elapsedMs });
+  }
+  assert.deepEqual(
+    spans.slice(-3).map(({ first }) => first),
+    [98, 99, 100],
+  );
 });

@@ -50,7 +50,7 @@ test("a zone is read as the system reads it, or refused", (context) => {
     assert.equal(inZone(zone, `2026-${day} 10:41`).slice(11, 16), expected, `${zone} ${day}`);
   }
   assert.throws(() => inZone(rule, "2026-10-25 02:30"), /twice/);
-  for (const zone of ["Europe/Berln", "CET-1CEST"]) {
+  for (const zone of ["Europe/Berln", "CET-1CEST", "CST", "UTC+530"]) {
     assert.throws(() => inZone(zone, "10:41"), /time zone TZ=.* is not known/);
     assert.equal(inZone(zone, "2026-07-03T10:41Z"), "2026-07-03T10:41:00.000Z");
   }

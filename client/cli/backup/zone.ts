@@ -10,7 +10,7 @@ export interface Zone {
 const hourMs = 3_600_000;
 const dayMs = 24 * hourMs;
 const [word, length] = ["(?:[a-z]{3,}|<[\\w+-]+>)", "[+-]?\\d{1,3}(?::\\d\\d){0,2}"];
-const change = `(M\\d\\d?\\.[1-5]\\.[0-6]|J?\\d{1,3})(?:/(${length}))?`;
+const change = `(M(?:[1-9]|1[0-2])\\.[1-5]\\.[0-6]|J?\\d{1,3})(?:/(${length}))?`;
 /** The form of POSIX, such as `CET-1CEST,M3.5.0,M10.5.0/3`. */
 const rulePattern = new RegExp(
   `^${word}(${length})(?:${word}(${length})?,${change},${change})?$`,
@@ -28,7 +28,10 @@ export function localZone(): Zone | null {
     return zoneNamed(name ?? "?") ?? zoneInFile("/etc/localtime");
   }
   const name = text.replace(/^(.*\/zoneinfo\/)?(posix\/)?/, "") || "UTC";
-  return zoneOfRule(text) ?? zoneNamed(name) ?? (text.startsWith("/") ? zoneInFile(text) : null);
+  const inFile = text.startsWith("/") ? zoneInFile(text) : null;
+  // Only Java's tradition knows which zone `CST` or `IST` is.
+  const isVague = /^(?!UTC|UCT|GMT|[CEMW]ET|[EMH]ST)[a-z]{3}$/i.test(name);
+  return inFile ?? zoneOfRule(text) ?? (isVague ? null : zoneNamed(name));
 }
 
 function zoneNamed(timeZone: string): Zone | null {
@@ -53,7 +56,7 @@ function zoneInFile(path: string): Zone | null {
 function zoneOfRule(name: string): Zone | null {
   const [, winter, summer, start, startTime = "2", end, endTime = "2"] =
     rulePattern.exec(name) ?? [];
-  if (winter === undefined) {
+  if (winter === undefined || Math.abs(lengthMs(winter)) > dayMs) {
     return null;
   }
   // POSIX counts westwards.

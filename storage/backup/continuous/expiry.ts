@@ -1,6 +1,6 @@
 import { type Archive, succeeds } from "../archive.ts";
 import { checkFiles, deleteBackup } from "../catalog.ts";
-import { type Chain, pageOf, segmentTarget, signFile } from "../chains.ts";
+import { type Chain, clusterCharacters, pageOf, segmentTarget, signFile } from "../chains.ts";
 import { lengthOf } from "../lineage.ts";
 import {
   type Base,
@@ -36,10 +36,18 @@ interface Work {
  * points need. The age of a point is the length of the spans after it, so no clock can raise it.
  */
 export async function expireSegments(
-  { histories }: Archive,
+  { histories, backups }: Archive,
   terms: ExpiryTerms,
   work: Work,
 ): Promise<KeptBackups> {
+  // A base that the target has not shown must not count as one that no segment needs.
+  const unread = backups.find(
+    ({ name, problem }) =>
+      problem?.code === "target" && name.includes(terms.clusterId.slice(0, clusterCharacters)),
+  );
+  if (unread?.problem) {
+    throw unread.problem;
+  }
   const branches = histories.filter(({ clusterId }) => clusterId === terms.clusterId);
   const own = branches.find(({ branch }) => branch === terms.branch);
   const line = branches.filter((it) => own !== undefined && (it === own || succeeds(own, it)));
@@ -62,7 +70,7 @@ export async function expireSegments(
       }
       leftMs -= lengthMs;
     }
-    needed.push(...basesToKeep(survey, oldest));
+    needed.push(...(await basesToKeep(survey, oldest, work)));
   }
   const foreign = branches.filter((it) => !line.includes(it) && it.chains.length > 0);
   return {
@@ -103,13 +111,28 @@ async function expireBefore(
   return null;
 }
 
-function basesToKeep({ stretches }: ChainSurvey, oldest: Base | null): Base[] {
+/** Returns the first intact base of each day. It takes over the moments of the others. */
+async function basesToKeep(
+  { stretches }: ChainSurvey,
+  oldest: Base | null,
+  work: Work,
+): Promise<Base[]> {
   const dayOf = (base?: Base): string | undefined => base?.manifest.taken_at.slice(0, 10);
-  return stretches.flatMap((stretch) => {
-    const revision = oldest?.manifest.revision ?? 0;
+  const [kept, revision] = [new Array<Base>(), oldest?.manifest.revision ?? 0];
+  for (const stretch of stretches) {
     const bases = stretch.bases.filter((it) => it === oldest || it.manifest.revision > revision);
-    return bases.filter((base, at) => dayOf(base) !== dayOf(bases[at - 1]));
-  });
+    let covered: string | undefined;
+    for (const [at, base] of bases.entries()) {
+      if (dayOf(base) !== covered) {
+        kept.push(base);
+        const problem =
+          dayOf(bases[at + 1]) === dayOf(base) &&
+          (await checkFiles(base.target, base.manifest, "bytes", work.signal, work.onProgress));
+        covered = problem ? undefined : dayOf(base);
+      }
+    }
+  }
+  return kept;
 }
 
 /** Deletes the segments below a number, the oldest first. */

@@ -132,6 +132,8 @@ export class LastChanges {
     const [bounds, doubts] = [new Map([[0, baseRevision]]), new Map<number, number>()];
     const raise = (map: Map<number, number>, namespace: number, revision: number): unknown =>
       map.set(namespace, Math.max(map.get(namespace) ?? 0, revision));
+    /** The lowest revisions that were clearly made after the moment. */
+    const later = new Map<number, number>();
     const range = { first: Math.max(first, last - Number(isInside)), last };
     for await (const segment of readSegments(this.#segments, numbersOf(range))) {
       const { manifest } = segment;
@@ -149,9 +151,13 @@ export class LastChanges {
           raise(bounds, namespace, change.revision);
         } else if (!isCredible) {
           raise(doubts, namespace, change.revision);
+        } else if (madeMs > atMs + slackMs) {
+          later.set(namespace, Math.min(later.get(namespace) ?? Infinity, change.revision));
         }
       });
-      if ([...doubts].some(([namespace, revision]) => revision > (bounds.get(namespace) ?? 0))) {
+      const isWithin = ([namespace, revision]: [number, number]): boolean =>
+        revision <= (bounds.get(namespace) ?? 0);
+      if (![...doubts].every(isWithin) || [...later].some(isWithin)) {
         const ends = [last - 1, last].map((it) => manifest.backup_id.replace(/\d+$/, String(it)));
         throw uncertain("a node with a wrong clock has made changes near that moment", ends);
       }

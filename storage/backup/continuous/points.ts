@@ -134,8 +134,12 @@ export function newestPoints(history: ClusterHistory): Point[] {
       (manifest.revision - (stretch?.end.revision ?? -1) ||
         takenAtMs(manifest) - (end?.atMs ?? 0)) > 0,
   );
+  const doubtful = doubtfulBackups(history);
   const points = [
-    ...later.reverse().map((base) => plainPoint(history, base)),
+    ...later
+      .filter((base) => !doubtful.includes(base))
+      .reverse()
+      .map((base) => plainPoint(history, base)),
     ...(end ? [end] : []),
   ];
   const warnings = history.chains.flatMap(({ problems }) => [...problems.values()]);
@@ -148,6 +152,21 @@ export function newestPoints(history: ClusterHistory): Point[] {
   });
 }
 
+/**
+ * Returns the backups above the end of a history that need not descend from it: those of an unknown
+ * branch, and those from before its last chain, as when the cluster has gone back to a copy.
+ */
+export function doubtfulBackups(history: ClusterHistory): Base[] {
+  const { head, spans = [] } = history.chains.findLast((it) => it.head !== null) ?? {};
+  const beginMs = Math.min(...spans.map((span) => span.from_ms), head?.untilMs ?? 0);
+  const earlier = history.backups.filter(
+    ({ manifest }) =>
+      manifest.revision > (head?.manifest.revision ?? Infinity) &&
+      takenAtMs(manifest) < beginMs - slackMs,
+  );
+  return [...earlier, ...history.strays];
+}
+
 /** Returns the newest point of a history, or null. It checks the content of no file. */
 export function newestPoint(history: ClusterHistory, { needsChain = false } = {}): Point | null {
   return newestPoints(history).find(({ chain }) => chain !== null || !needsChain) ?? null;
@@ -156,6 +175,17 @@ export function newestPoint(history: ClusterHistory, { needsChain = false } = {}
 /** Like `newestPoint`, but passes over backups that are damaged or have another key. */
 async function newestIntact(history: ClusterHistory, options: ReadChain): Promise<Point> {
   const [points, passed] = [newestPoints(history), new Array<string>()];
+  const doubtful = doubtfulBackups(history).at(-1);
+  if (doubtful !== undefined) {
+    const lines = [
+      `a backup that may be of another branch has a higher revision than the segments. Nothing was changed. Restore it without --at, or the end of the segments:`,
+      `  ${doubtful.target.name}  ${doubtful.manifest.taken_at}`,
+      ...points.flatMap(({ chain, last }) =>
+        chain ? `  --at ${segmentId(chain.name, last)}` : [],
+      ),
+    ];
+    throw new ArchiveRefusal("ambiguous", lines.join("\n"));
+  }
   for (const point of points) {
     const problem = point === points.at(-1) ? null : await problemOf(point, options);
     if (problem === null) {

@@ -171,7 +171,11 @@ export class Judge {
     if (!status?.hasPoint || now < this.#damagedMs + patrolMs || status.ageMs > 2 * intervalMs) {
       return;
     }
-    const result = await this.#restore("latest", cluster);
+    let result = await this.#restore("latest", cluster);
+    // Until a segment names the newest backup, the command may ask which of the two is meant.
+    const offered =
+      result instanceof ArchiveRefusal && /another branch[^]*--at (\S+)/.exec(result.message);
+    result = offered ? await this.#restore({ segment: offered[1] ?? "" }, cluster) : result;
     const sinceMs = now - status.ageMs - 1;
     const later = cluster.disk.past.filter(({ atMs }) => atMs > sinceMs).map((it) => it.content);
     const isTrue =

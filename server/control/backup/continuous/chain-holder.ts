@@ -59,6 +59,8 @@ export class ChainHolder {
   #confirmed: Base | null = null;
   #lost: readonly number[] | null = null;
   #rounds = 0;
+  /** While the target refuses to replace the sign of life, each round stores a segment. */
+  #canSign = true;
   /** The monotonic time at which the last span ends. Null if another holder has ended it. */
   #lookedMs: number | null = null;
 
@@ -190,6 +192,7 @@ export class ChainHolder {
     const isIdle =
       last !== null &&
       (before === null || last.manifest.lineage !== undefined) &&
+      this.#canSign &&
       !bases.some(isNew) &&
       isUnchanged(last, survey);
     const place = isIdle ? last : this.#nextPlace();
@@ -202,7 +205,14 @@ export class ChainHolder {
       await this.#write(place, { ...survey, takenAtMs }, bases, next, work);
     }
     this.#lookedMs = survey.clockMs;
-    await (lineage && this.#last && store.sign(this.#last, work));
+    if (lineage !== null && this.#last !== null) {
+      this.#canSign = false;
+      await store.sign(this.#last, work).then(
+        () => (this.#canSign = true),
+        // A new segment says all that the sign would say.
+        (error: unknown) => (isIdle ? Promise.reject(error) : null),
+      );
+    }
   }
 
   /** A new chain never gets the name of one that has vanished. */
@@ -237,7 +247,9 @@ export class ChainHolder {
   #afterLook(before: Lineage, segment: number, { takenAtMs, clockMs }: ClusterSurvey): Lineage {
     const intervalMs = Math.ceil(this.#core.env.config.backupSegmentInterval);
     const elapsedMs = this.#lookedMs === null ? null : clockMs - this.#lookedMs;
-    const spans = spansAfter(before.spans, { segment, atMs: takenAtMs, elapsedMs, intervalMs });
+    const keepMs = this.#core.env.config.backupContinuousDays * 86_400_000;
+    const look = { segment, atMs: takenAtMs, elapsedMs, intervalMs, keepMs };
+    const spans = spansAfter(before.spans, look);
     return { ...before, spans, interval_ms: intervalMs, lost: this.#lost ?? before.lost };
   }
 
@@ -276,13 +288,13 @@ export class ChainHolder {
     work: Work,
   ): Promise<void> {
     const last = this.#last;
-    // A new chain lies above all others, so revisions put even branches in order.
+    // A new chain lies above all others and all backups, so revisions put even branches in order.
     const known = [
-      last ? 0 : (this.#descent?.revision ?? 0),
+      ...(last ? [] : [this.#descent?.revision ?? 0, await this.#store.highestBackup(work)]),
       ...bases.map((it) => it.manifest.revision),
     ];
     const baseRevision = this.#base?.manifest.revision ?? 0;
-    const plan = { place, last, survey, lineage, baseRevision, above: Math.max(...known) };
+    const plan = { place, last, survey, lineage, baseRevision, above: Math.max(0, ...known) };
     const writer = new SegmentWriter(this.#core, this.#feeds, plan, work);
     await writer.close();
     // The claim follows the close, so a copy that has it has all changes of the segment.

@@ -139,6 +139,13 @@ export class TargetArchive {
     return (await this.#parent.list(signal))?.folders ?? [];
   }
 
+  /** Returns the highest revision of the cluster's backups. */
+  async highestBackup({ signal }: Work): Promise<number> {
+    const { backups } = await surveyArchive(this.#parent, { signal, cluster: this.#clusterId });
+    const own = backups.filter(({ manifest }) => manifest?.cluster_id === this.#clusterId);
+    return Math.max(0, ...own.map(({ manifest }) => manifest?.revision ?? 0));
+  }
+
   /** Returns the marks of the ends of all histories in the target. */
   async marks({ signal }: Work): Promise<string[]> {
     const { histories } = await surveyArchive(this.#parent, { signal });
