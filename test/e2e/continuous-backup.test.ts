@@ -169,7 +169,8 @@ test("With continuous backup,", async (context) => {
     };
     for (const [name, damage] of Object.entries(damages)) {
       const copy = join(source.folder, name);
-      await cp(target, copy, { recursive: true });
+      // The draft of a sign of life may vanish while it is copied.
+      await cp(target, copy, { recursive: true, filter: (path) => !path.endsWith(".draft") });
       await damage(join(copy, chain));
       assert.match(await flotilla(1, "verify", join(copy, chain)), new RegExp(other), name);
       const words = ["restore", copy, "--at", before, "--prefix", "a/", "--exact", "--dry-run"];
