@@ -96,6 +96,8 @@ export const featureLevels = {
   standby: 4,
   /** The meta shard notes each segment. Segments have a lineage, and a chain has a sign of life. */
   lineages: 5,
+  /** A standby changes in numbered steps, lists what it has, and keeps the users of its state. */
+  standby_steps: 5,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -71,7 +71,7 @@ export const backupRules = {
     find: ({ state: { standby } }) =>
       when(standby !== undefined, [
         standby?.applied === 0
-          ? `This cluster is becoming a standby of ${standby.target}, and serves no keys.`
+          ? `This cluster is a standby of ${standby.target}, and serves no keys. It has no whole state until \`flotilla restore --follow\` has loaded one.`
           : `This cluster is a standby of ${standby?.target}, and serves no keys. It has the state of ${standby?.point_at}, ${timeText(standby?.lag_ms ?? 0)} ago.`,
         "To open it, stop the other cluster and run `flotilla promote`.",
       ]),

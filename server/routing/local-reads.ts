@@ -135,7 +135,7 @@ export class LocalReads {
     ) {
       return null;
     }
-    if (machine.isLoading && query.type !== "restore_progress") {
+    if (machine.isLoading && !isAboutLoad(query)) {
       // The replica may be behind. Only a confirmed state proves that the restore is incomplete.
       if (!(await this.confirm(shard, terms.deadlineMs))) {
         return null;
@@ -289,4 +289,9 @@ function bytesOfList(result: QueryResult): number {
     (sum, item) => sum + item.key.length + item.record.value.length + metadataBytes(item),
     0,
   );
+}
+
+/** Returns whether a loading shard answers a query. A recovery asks each shard for its arcs. */
+function isAboutLoad(query: Query): boolean {
+  return query.type === "arcs" ? query.wanted === "status" : query.type.startsWith("restore_");
 }

@@ -81,6 +81,11 @@ export class MetaShard {
     return this.#machine?.restore ?? null;
   }
 
+  /** The records with the users and roles that a promotion would add. Empty if unknown. */
+  get standbyUsers(): Uint8Array {
+    return this.#machine?.standbyUsers ?? new Uint8Array(0);
+  }
+
   /** The users and roles. Null as long as `map` is null. */
   get access(): AccessState | null {
     return this.map === null ? null : (this.#machine?.access ?? null);

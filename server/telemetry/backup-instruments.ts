@@ -27,7 +27,7 @@ export function declareBackupHistory(declare: Declarations) {
     ),
     standbyLagSeconds: declare.plainGauge(
       "standby_lag_seconds",
-      "Age of the state of a standby. It also grows while its source is idle. 0 in other clusters.",
+      "Age of the state of a standby. 0 in other clusters.",
     ),
   };
 }

@@ -23,7 +23,7 @@ import {
   shardIdField,
 } from "./job-codec.ts";
 import { readFeatureLevel } from "./record-codec.ts";
-import { markCommandFields, type RestoreMarkCommand } from "./restore-commands.ts";
+import { markCommandForm, type RestoreMarkCommand } from "./restore-commands.ts";
 import { type BanCommand, recoveryField } from "./recovery.ts";
 
 /** A command for the meta shard. It is an entry in the log of shard 0. */
@@ -140,7 +140,7 @@ const commands = field.union<MetaCommand>("meta command", {
   job: { code: 3, fields: { ifEpoch: uint, change: field.optional(change), job: jobField } },
   ban: { code: 12, fields: { ifEpoch: field.nullable, recovery: recoveryField } },
   access: { code: 4, fields: accessCommand },
-  restore: { code: 8, fields: markCommandFields },
+  restore: markCommandForm,
   backup: { code: 5, fields: { ifStep: uint, change: backupChangeField } },
 });
 

@@ -2,7 +2,7 @@ import type { LogIndex, Revision } from "../../cluster/types.ts";
 import type { ArcsAnswer, ArcsQuery, ArcHolding, HoldingQuery } from "./arc-commands.ts";
 import type { KeyRecord } from "./key-commands.ts";
 import type { LockView } from "./lock-commands.ts";
-import type { RestoreProgress } from "./restore-commands.ts";
+import type { Contents, ContentsQuery, RestoreProgress } from "./restore-commands.ts";
 import type { JudgeQuery, PartVerdict, RecheckQuery } from "./step-commands.ts";
 import type { LargeAnswer, LargeQuery } from "./large-commands.ts";
 
@@ -15,8 +15,9 @@ export type Query =
   | LocksQuery
   | LargeQuery
   | ArcsQuery
-  /** The only query that a loading shard answers. Release 0.2.0 does not know it. */
+  /** A loading shard answers this query and the next, too. Release 0.2.0 knows neither. */
   | { readonly type: "restore_progress" }
+  | ContentsQuery
   | HoldingQuery
   | JudgeQuery
   | RecheckQuery;
@@ -125,6 +126,7 @@ export type QueryResult = AsOf &
     | { readonly type: "expired" }
     | ({ readonly type: "arcs" } & ArcsAnswer)
     | ({ readonly type: "restore_progress" } & RestoreProgress)
+    | ({ readonly type: "restore_contents" } & Contents)
     | ({ readonly type: "holding" } & ArcHolding)
     | { readonly type: "txn_recheck"; readonly isUnchanged: boolean }
     | LargeAnswer

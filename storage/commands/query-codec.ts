@@ -9,7 +9,7 @@ import { lockView } from "./lock-commands.ts";
 import { readManifest, withManifest } from "./manifest.ts";
 import type { LiveRecord, NamedLock, Query, QueryResult, ScanItem } from "./queries.ts";
 import { recordBytesMin, writeRecord } from "./record-codec.ts";
-import { progressFields } from "./restore-commands.ts";
+import { contentsFields, progressFields } from "./restore-commands.ts";
 import { stepQueryForms, verdictField } from "./step-commands.ts";
 
 const { bool, bytes, list, optional, uint } = field;
@@ -71,6 +71,7 @@ const queries = field.union<Query>("query", {
   ...largeQueryForms,
   ...arcQueryForms,
   restore_progress: { code: 20, fields: {} },
+  restore_contents: { code: 24, fields: { ofGroups: bool, start: bytes } },
   ...stepQueryForms,
 });
 
@@ -119,6 +120,7 @@ type Plain<T> = T extends unknown ? Omit<T, "lastMove"> : never;
 const results = field.union<Plain<QueryResult>>("answer", {
   arcs: { code: 11, fields: { ...asOf, ...arcsAnswerFields } },
   restore_progress: { code: 20, fields: { ...asOf, ...progressFields } },
+  restore_contents: { code: 24, fields: { ...asOf, ...contentsFields } },
   holding: { code: 17, fields: { ...asOf, ...holdingFields } },
   moved: { code: 12, fields: asOf },
   expired: { code: 21, fields: asOf },

@@ -1,3 +1,4 @@
+import { hash } from "node:crypto";
 import type { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { roleField, userField } from "../access/access-codec.ts";
@@ -161,6 +162,41 @@ export type RestoreResult =
  */
 export const restoreReadBytesMax = 2 * 1024 * 1024;
 
+/** Lists the keys or the TTL groups of a loading shard. Needs the feature `standby_steps`. */
+export interface ContentsQuery {
+  readonly type: "restore_contents";
+  readonly ofGroups: boolean;
+  readonly start: Uint8Array;
+}
+
+/** Some names in byte order, and the name with which the next page begins. */
+export interface Contents {
+  readonly items: readonly ContentsItem[];
+  readonly next: Uint8Array | null;
+}
+
+/** A key with the `digestOfKey` of its record, or a TTL group with the digest 0. */
+export interface ContentsItem {
+  readonly name: Uint8Array;
+  readonly digest: number;
+  readonly isLarge: boolean;
+}
+
+/** Returns a number from 1 to 2 ** 52 that tells one content from another. */
+export function digestOf(facts: readonly unknown[], value: Uint8Array): number {
+  const text = JSON.stringify([...facts, hash("sha256", value)]);
+  return 1 + Number.parseInt(hash("sha256", text).slice(0, 13), 16);
+}
+
+/** Returns the digest of all that a restore keeps of a key, except for its remaining time. */
+export function digestOfKey(
+  key: Omit<RestoredKey, "key" | "time"> & { readonly ttlMs: number | null },
+): number {
+  const { contentType, version, large, group } = key;
+  const expiry = group === null ? key.ttlMs : Buffer.from(group).toString("hex");
+  return digestOf([contentType, version, expiry, large !== undefined], large?.sha256 ?? key.value);
+}
+
 /**
  * The phases of the restore of a whole cluster. It passes `checking`, `loading` and `opening`, and
  * ends as `done`. If the cluster is not empty, `withdrawing` and `withdrawn` follow `checking`.
@@ -201,13 +237,18 @@ export interface StandbyPlace {
   /** The target, as the follower has named it, and the folder of the chain in it. */
   readonly target: string;
   readonly chain: string;
-  /** The last segment that the cluster has completely. 0 until the first load is complete. */
+  /** The last segment that the cluster has completely. 0 while a difference is being applied. */
   readonly applied: number;
   /** The last segment of which the cluster may have a part. */
   readonly applying: number;
   /** The moment of the segment `applied`, and the time of the follower's last request. */
   readonly pointMs: number;
   readonly seenMs: number;
+}
+
+/** Returns whether a standby has exactly one state of its source. */
+export function isWhole({ applied, applying }: Pick<StandbyPlace, "applied" | "applying">) {
+  return applied > 0 && applying === applied;
 }
 
 /** Returns whether the cluster must refuse clients because of a restore. */
@@ -239,6 +280,11 @@ export interface RestoreMarkCommand {
   readonly type: "restore";
   readonly mark: RestoreMark;
   readonly access: RestoredAccess | null;
+  /**
+   * The records with the users and roles of a standby's state. They are kept, without any effect,
+   * until the restore ends. Empty: they are unknown. Needs the feature `standby_steps`.
+   */
+  readonly users?: Uint8Array | undefined;
 }
 
 const { bool, bytes, list, optional, revision, struct, text, uint } = field;
@@ -399,8 +445,24 @@ export const markField: field.Field<RestoreMark> = new field.Field<RestoreMark>(
   },
 );
 
-/** The binary form of `RestoreMarkCommand`. */
-export const markCommandFields: field.Fields<Omit<RestoreMarkCommand, "type">> = {
+const markCommand = {
   mark: markField,
   access: optional(struct({ isOn: bool, roles: list(roleField), users: list(userField) })),
+};
+
+/** The binary form of `RestoreMarkCommand`. */
+export const markCommandForm: field.Form<RestoreMarkCommand> = {
+  code: 8,
+  fields: markCommand as field.Fields<Omit<RestoreMarkCommand, "type">>,
+  later: {
+    code: 20,
+    isNeeded: ({ users }) => users !== undefined,
+    fields: { ...markCommand, users: bytes as field.Field<Uint8Array | undefined> },
+  },
+};
+
+/** The binary form of `Contents`. */
+export const contentsFields: field.Fields<Contents> = {
+  items: list(struct({ name: bytes, digest: uint, isLarge: bool }), 3),
+  next: optionalBytes,
 };

@@ -24,6 +24,12 @@ import {
 import type { RecheckQuery } from "../commands/step-commands.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
+import {
+  type ContentsItem,
+  type ContentsQuery,
+  digestOfKey,
+  restoreReadBytesMax,
+} from "../commands/restore-commands.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { StateStore } from "../state/state-store.ts";
 import type { Ledger } from "../transactions/ledger.ts";
@@ -85,6 +91,8 @@ export class KeyQueries {
       }
       case "restore_progress":
         return { type: "restore_progress", ...this.#options.restore.progress, ...this.#asOf() };
+      case "restore_contents":
+        return this.#contents(query);
       case "holding": {
         const asOf = this.#asOf();
         return this.#options.arcs
@@ -137,6 +145,7 @@ export class KeyQueries {
       case "chunk":
       case "arcs":
       case "restore_progress":
+      case "restore_contents":
       case "holding":
         return [];
       case "txn_judge":
@@ -229,6 +238,27 @@ export class KeyQueries {
     };
     const more = await this.#eachRow({ table: stateTable.keys, start, end, limit }, addUpTo);
     return { type: "scan", items, more: more || !addUpTo(null), ...asOf };
+  }
+
+  async #contents({ ofGroups, start }: ContentsQuery): Promise<QueryResult> {
+    const [asOf, items] = [this.#asOf(), new Array<ContentsItem>()];
+    const table = ofGroups ? stateTable.groups : stateTable.keys;
+    let next: Uint8Array | null = null;
+    let bytes = 0;
+    await this.#eachRow({ table, start, end: null, limit: contentsMax }, ({ key: name, body }) => {
+      if (items.length === contentsMax || bytes >= restoreReadBytesMax) {
+        next = name;
+        return false;
+      }
+      bytes += name.length + body.length;
+      const record = ofGroups ? null : decodeStoredRecord(body);
+      const id = groupOf(record);
+      const group = id === null ? null : this.#groups.nameOf(id);
+      const digest = record === null ? 0 : digestOfKey({ ...record, group });
+      items.push({ name, digest, isLarge: record?.large !== undefined });
+      return true;
+    });
+    return { type: "restore_contents", items, next, ...asOf };
   }
 
   /** The history does not name the TTL group of a record. */
@@ -367,10 +397,14 @@ export function namesOfQuery(query: Query): readonly Uint8Array[] {
     case "locks":
     case "arcs":
     case "restore_progress":
+    case "restore_contents":
     case "holding":
       return [];
   }
 }
+
+/** Number of names in one page of the contents of a standby. */
+const contentsMax = 1000;
 
 /**
  * Maximum number of rows per read. A query with a usual limit needs only one read. This read asks

@@ -120,6 +120,11 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return this.#marks.mark;
   }
 
+  /** See `RestoreMarkCommand.users`. */
+  get standbyUsers(): Uint8Array {
+    return this.#marks.users;
+  }
+
   /** The latest recovery from a lost majority, or null. */
   get recovery(): Recovery | null {
     return this.#recovery;
@@ -243,7 +248,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return { type: "changed", epoch };
   }
 
-  #mark({ mark, access }: RestoreMarkCommand): MetaOutcome {
+  #mark({ mark, access, users }: RestoreMarkCommand): MetaOutcome {
     const epoch = this.#map?.epoch ?? 0;
     const before = this.#marks.mark;
     if (!hasFeature(this.#map?.featureLevel ?? firstFeatureLevel, "restore")) {
@@ -254,7 +259,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       const reason = `job ${rival.id} changes the shards: restore when it has ended, or cancel it`;
       return { type: "refused", epoch, reason };
     }
-    if (!this.#marks.replace(mark)) {
+    if (!this.#marks.replace(mark, users)) {
       return { type: "stale", epoch };
     }
     if (access !== null) {

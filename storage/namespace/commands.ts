@@ -70,6 +70,10 @@ function apply(
       return counters.isLoading ? drop(tables, command) : "loading";
     case "load_end":
       return endLoad(tables, command);
+    case "load_fenced":
+      return counters.isLoading && history.admits(command.attempt)
+        ? command.step && apply(tables, command.step)
+        : "loading";
     default:
       return unreachable(command);
   }

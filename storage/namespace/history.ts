@@ -190,6 +190,17 @@ export class History {
     }
   }
 
+  /** Returns whether no later attempt of a restore has been here, and then refuses earlier ones. */
+  admits(attempt: number): boolean {
+    const row = this.#store.find(stateTable.restoreStage, soleRow);
+    const body = this.#store.body(row);
+    const latest = body === null ? 0 : decodeWith(uint.read, body);
+    if (attempt > latest) {
+      this.#store.put(row, uint.write, attempt);
+    }
+    return attempt >= latest;
+  }
+
   /** Removes a key that `load` has stored, if there is one. Returns its lease, or 0. */
   unload(key: Uint8Array): bigint {
     const head = this.head(key);

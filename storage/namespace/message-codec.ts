@@ -2,6 +2,7 @@ import * as field from "../codec/fields.ts";
 import { Field, type Fields } from "../codec/fields.ts";
 import { readRequestId, writeRequestId } from "../commands/command-codec.ts";
 import type {
+  FencedStep,
   NamespaceAnswer,
   NamespaceCommand,
   NamespaceEnvelope,
@@ -138,6 +139,14 @@ const run = new Field<Extract<NamespaceCommand, { type: "run" }>>(
   (reader) => ({ type: "run", request: request.read(reader), quotaBytes: reader.varuint() }),
 );
 
+const stepForms: field.Forms<FencedStep> = {
+  load: {
+    code: 9,
+    fields: { leases: list(struct(lease)), kvs: list(keyValue), quotaBytes: optional(uint) },
+  },
+  load_drop: { code: 11, fields: { keys: list(bytes) } },
+};
+
 const command = field.union<NamespaceCommand>("command of a namespace", {
   run: { code: 1, fields: run },
   compact: { code: 2, fields: { revision: int } },
@@ -147,12 +156,12 @@ const command = field.union<NamespaceCommand>("command of a namespace", {
   expire: { code: 6, fields: { id: int64, index: uint } },
   sweep: { code: 7, fields: { upTo: uint } },
   load_begin: { code: 8, fields: {} },
-  load: {
-    code: 9,
-    fields: { leases: list(struct(lease)), kvs: list(keyValue), quotaBytes: optional(uint) },
-  },
+  ...stepForms,
   load_end: { code: 10, fields: { revision: uint } },
-  load_drop: { code: 11, fields: { keys: list(bytes) } },
+  load_fenced: {
+    code: 12,
+    fields: { attempt: uint, step: optional(field.union("step of a load", stepForms)) },
+  },
 });
 
 /** A command as the log has it. */
@@ -197,6 +206,7 @@ const query = field.union<NamespaceQuery>("query of a namespace", {
   lease: { code: 7, fields: { id: int64, keysFrom: optional(bytes) } },
   leases: { code: 8, fields: {} },
   renew: { code: 9, fields: { ids: list(int64) } },
+  loaded: { code: 10, fields: { start: bytes } },
 });
 
 /** A read for another node. */
@@ -240,4 +250,5 @@ export const answerField: Field<NamespaceAnswer> = field.union<NamespaceAnswer>(
   },
   leases: { code: 8, fields: { revision: uint, ids: list(int64) } },
   renew: { code: 9, fields: { revision: uint, ttlSeconds: list(optional(uint)) } },
+  loaded: { code: 10, fields: { kvs: list(keyValue), next } },
 });

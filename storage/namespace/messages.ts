@@ -24,6 +24,16 @@ export type NamespaceCommand =
   /** Removes some compacted versions. After the last one, it goes on to revision `upTo`. */
   | { readonly type: "sweep"; readonly upTo: number }
   | { readonly type: "load_begin" }
+  | FencedStep
+  | { readonly type: "load_end"; readonly revision: number }
+  /**
+   * Applies `step`, if there is one, unless the namespace has seen a later attempt or is not being
+   * loaded. Needs the feature `standby_steps`.
+   */
+  | { readonly type: "load_fenced"; readonly attempt: number; readonly step: FencedStep | null };
+
+/** The commands with which a standby changes the keys of a namespace. */
+export type FencedStep =
   | {
       readonly type: "load";
       readonly leases: readonly LeaseRecord[];
@@ -32,8 +42,7 @@ export type NamespaceCommand =
       readonly quotaBytes: number | null;
     }
   /** Removes loaded keys, and the leases that lose their last key. Needs the feature `standby`. */
-  | { readonly type: "load_drop"; readonly keys: readonly Uint8Array[] }
-  | { readonly type: "load_end"; readonly revision: number };
+  | { readonly type: "load_drop"; readonly keys: readonly Uint8Array[] };
 
 /** A command, with the id by which the shard recognises a retry. */
 export interface NamespaceEnvelope {
@@ -90,7 +99,9 @@ export type NamespaceQuery =
   | { readonly type: "lease"; readonly id: bigint; readonly keysFrom: Uint8Array | null }
   /** Renews leases in the memory of the leader. Needs the feature `leader_renewals`. */
   | { readonly type: "renew"; readonly ids: readonly bigint[] }
-  | { readonly type: "leases" };
+  | { readonly type: "leases" }
+  /** Like `page`, but while the namespace is being loaded. Needs the feature `standby_steps`. */
+  | { readonly type: "loaded"; readonly start: Uint8Array };
 
 /** The answer to the query of the same type. `revision` is that of the replica. */
 export type NamespaceAnswer =
@@ -140,6 +151,7 @@ export type NamespaceAnswer =
       /** The result of `Leases.renew` for each id. */
       readonly ttlSeconds: readonly (number | null)[];
     }
+  | { readonly type: "loaded"; readonly kvs: readonly KeyValue[]; readonly next: Uint8Array | null }
   | { readonly type: "leases"; readonly revision: number; readonly ids: readonly bigint[] };
 
 /** The answer to a query that is not refused. */

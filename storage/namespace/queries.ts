@@ -34,7 +34,7 @@ export function statusOf(history: History): NamespaceStatus {
 /** Answers a query from the current state. */
 export function answerQuery(tables: NamespaceTables, query: NamespaceQuery): NamespaceAnswer {
   const { history, leases } = tables;
-  if (history.counters.isLoading && query.type !== "status") {
+  if (history.counters.isLoading && query.type !== "status" && query.type !== "loaded") {
     return rejection("loading");
   }
   switch (query.type) {
@@ -47,6 +47,11 @@ export function answerQuery(tables: NamespaceTables, query: NamespaceQuery): Nam
       return runRequest(tables, query.request, Infinity);
     case "page":
       return page(history, query);
+    case "loaded": {
+      const all = { end: null, at: null, revision: 0, limit: rowsMax, keysOnly: false };
+      const found = page(history, { ...query, ...all, type: "page" });
+      return found.type === "page" ? { type: "loaded", kvs: found.kvs, next: found.next } : found;
+    }
     case "growth":
       return growth(history, query);
     case "events":

@@ -54,7 +54,7 @@ export const stateTable = {
   users: 20,
   /** Name -> role. Only in the meta shard. */
   roles: 21,
-  /** One row of a data shard: its stage in the latest restore. Absent before the first. */
+  /** One row: the stage of a data shard in the latest restore, or a namespace's last attempt. */
   restoreStage: 24,
   /** One row of the meta shard: the mark of the latest restore. */
   restoreMark: 25,

@@ -103,7 +103,9 @@ export class MemoryService implements ClusterService {
     finish: noRestore,
     abandon: noRestore,
     loadPrefix: noRestore,
+    standby: noRestore,
     follow: noRestore,
+    contents: noRestore,
     loadNamespace: noRestore,
   };
   readonly map: ClusterMap;

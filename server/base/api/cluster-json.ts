@@ -5,6 +5,7 @@ import type {
   StandbyBody,
 } from "../../../cluster/health/cluster-body.ts";
 import { isRestoring, type StandbyPlace } from "../../../storage/commands/restore-commands.ts";
+import { placeOf } from "./restores.ts";
 import { loadBoundsMs, type NodeLoad } from "./node-load.ts";
 import type { ClusterView, NodeView, ShardView } from "./service.ts";
 
@@ -13,6 +14,7 @@ export function jsonCluster(
   view: ClusterView,
   mark: Parameters<typeof isRestoring>[0],
 ): ClusterBody {
+  const place = placeOf(mark);
   return {
     cluster_id: view.clusterId,
     node_id: view.nodeId,
@@ -26,11 +28,12 @@ export function jsonCluster(
       command: `flotilla shards add ${view.recommendation.add}`,
     },
     ...(isRestoring(mark) ? { restoring_backup_id: mark.backupId } : {}),
-    ...(isRestoring(mark) && mark.standby && { standby: jsonStandby(mark.standby) }),
+    ...(place && { standby: jsonStandby(place) }),
   };
 }
 
-function jsonStandby({ pointMs, seenMs, ...place }: StandbyPlace): StandbyBody {
+/** Returns the place of a standby as the answers of HTTP have it. */
+export function jsonStandby({ pointMs, seenMs, ...place }: StandbyPlace): StandbyBody {
   const ageOf = (atMs: number): number => Math.max(0, Date.now() - atMs);
   const ages = { lag_ms: ageOf(pointMs), follower_silent_ms: ageOf(seenMs) };
   return { ...place, point_at: new Date(pointMs).toISOString(), ...ages };

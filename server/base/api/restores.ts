@@ -1,5 +1,6 @@
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import {
+  type ContentsItem,
   hasRecords,
   type RestoreMark,
   type StandbyPlace,
@@ -15,15 +16,48 @@ export interface RestoreRequest {
   readonly keepsTokens: boolean;
   /** SHA-256 of the token of a new administrator, or null. */
   readonly administratorHash: Uint8Array | null;
-  /** Whether `begin` only checks that the restore could begin. */
+  /** Whether the request only checks that it could succeed. */
   readonly isDryRun: boolean;
   /** If given, `begin` refuses a backup that does not fit. */
   readonly size?: RestoreSize;
 }
 
-/** A request that records the progress of a standby, or without a place takes the standby over. */
-export interface StandbyRequest extends Pick<RestoreRequest, "run" | "outline"> {
+/** A request of the command that follows or promotes a standby; see control/restore. */
+export interface StandbyRequest extends Pick<RestoreRequest, "run" | "outline" | "size"> {
+  /** The run that `run` replaces. Release 0.3.0 names none, and makes all its steps in one run. */
+  readonly previousRun: string | null;
+  /** Null keeps the place. */
   readonly place: Omit<StandbyPlace, "pointMs" | "seenMs"> | null;
+}
+
+/** A standby, with all changes that were made before it was read. */
+export interface StandbyState extends StandbyPlace {
+  readonly run: string;
+  /** False if a promotion has begun to open the shards. */
+  readonly needsRecords: boolean;
+  /** Whether the cluster keeps the users and roles of its state. */
+  readonly hasUsers: boolean;
+}
+
+/** Asks for a page of the keys or TTL groups of a standby. */
+export interface ContentsRequest {
+  readonly run: string;
+  readonly ofGroups: boolean;
+  /** Null for the data shards. */
+  readonly namespace: string | null;
+  readonly cursor: ContentsCursor;
+}
+
+/** The shard and the name with which a page begins. */
+export interface ContentsCursor {
+  readonly shard: number;
+  readonly start: Uint8Array;
+}
+
+/** The answer to a `ContentsRequest`. A key with the digest 0 must be loaded again. */
+export interface ContentsPage {
+  readonly items: readonly Pick<ContentsItem, "name" | "digest">[];
+  readonly next: ContentsCursor | null;
 }
 
 /** The room that one copy of a backup needs. */
@@ -94,8 +128,12 @@ export interface Restores<Context> {
   begin(request: RestoreRequest, context: Context): Promise<RestoreBegun>;
   /** Stores TTL groups, keys and kept answers. The groups of all keys must be among the records. */
   load(run: string, records: readonly BackupRecord[], context: Context): Promise<RestoreCounts>;
-  /** Keeps a restore open as a standby. Resolves to the new mark. */
-  follow(request: StandbyRequest, context: Context): Promise<RestoreMark>;
+  /** Resolves to null if the cluster is no standby. */
+  standby(): Promise<StandbyState | null>;
+  /** Keeps a restore open as a standby, and makes its steps. */
+  follow(request: StandbyRequest, context: Context): Promise<StandbyState>;
+  /** Lists what a standby has. */
+  contents(request: ContentsRequest, context: Context): Promise<ContentsPage>;
   /** Checks that all keys have arrived, adds users and roles, and opens the cluster. */
   finish(request: RestoreRequest, context: Context): Promise<void>;
   /**
@@ -107,6 +145,14 @@ export interface Restores<Context> {
   loadPrefix(request: PrefixRestoreRequest, context: Context): Promise<RestoreCounts>;
   /** Fills a new or empty namespace. Resolves to its shard, or to null if there is none yet. */
   loadNamespace(request: NamespaceLoadRequest, context: Context): Promise<number | null>;
+}
+
+/** Returns the place of a standby, or null. One that is half abandoned has no whole state. */
+export function placeOf(mark: RestoreMark | null): StandbyPlace | null {
+  if (mark?.phase === "discarding" && mark.standby !== undefined) {
+    return { ...mark.standby, applied: 0 };
+  }
+  return (hasRecords(mark) && mark.standby) || null;
 }
 
 /** Returns the error for a request that arrives before a restore is complete. */

@@ -38,7 +38,7 @@ export function withRestoreLosses(
 }
 
 function ofMeta(mayLose: string, mark: RestoreMark | null): string {
-  return isRestoring(mark)
+  return isRestoring(mark) && (mark.standby === undefined || mark.phase !== "loading")
     ? `${mayLose}, and the users and roles of the backup ${mark.backupId}: its restore ends without them`
     : mayLose;
 }
@@ -52,6 +52,18 @@ function ofData(
   const { attempt = 0, stage = "open", keys = 0 } = progress ?? {};
   const isForgotten = isMetaLost && attempt > (mark?.attempt ?? 0);
   const hasOpened = stage === "open" && attempt >= (mark?.attempt ?? 0);
+  if (mark?.standby !== undefined && progress !== null && !isForgotten) {
+    // The revision of its mark grows with time, so it says nothing about the keys of a replica.
+    if (mark.phase === "loading" && !hasOpened) {
+      return "keys of the standby, which `flotilla restore --follow` loads again";
+    }
+    if (hasLoaded(mark) && hasOpened) {
+      return mayLose;
+    }
+    if (hasLoaded(mark) && stage === "loading") {
+      return `the last changes of the standby, whose replica on ${survivor?.node} stopped with ${keys} keys before the promotion, and ${mayLose}`;
+    }
+  }
   if (isForgotten ? stage === "loading" : mark?.phase === "loading" && !hasOpened) {
     return "all of its keys, because the unfinished restore is abandoned";
   }

@@ -1,6 +1,5 @@
 import { hash } from "node:crypto";
 import type {
-  RestoredAccess,
   RestoreMark,
   RestoreMarkCommand,
 } from "../../../storage/commands/restore-commands.ts";
@@ -42,7 +41,7 @@ export class Marks {
    */
   async change(
     decide: (mark: RestoreMark | null) => Omit<RestoreMark, "step">,
-    access: RestoredAccess | null = null,
+    beside: Partial<Pick<RestoreMarkCommand, "access" | "users">> = {},
   ): Promise<RestoreMark> {
     for (let tries = 0; tries < triesMax; tries++) {
       const before = await this.read();
@@ -51,7 +50,12 @@ export class Marks {
         return before;
       }
       const mark = { ...next, step: (before?.step ?? 0) + 1 };
-      const outcome = await this.#options.propose({ type: "restore", mark, access });
+      const outcome = await this.#options.propose({
+        type: "restore",
+        mark,
+        access: null,
+        ...beside,
+      });
       if (outcome.type === "refused") {
         throw new ServiceError("cluster_refuses", outcome.reason);
       }
@@ -79,7 +83,7 @@ export function eventOf(mark: RestoreMark, before: RestoreMark | null): ClusterE
   if (mark.phase === "discarding" || mark.phase === "withdrawing") {
     return null;
   }
-  if (mark.attempt !== before?.attempt && mark.run !== "") {
+  if (mark.attempt !== before?.attempt && mark.run !== "" && mark.standby === undefined) {
     return { kind: "restore_started", detail: `${restore} has begun; clients are refused` };
   }
   if (mark.phase === "done") {

@@ -4,7 +4,7 @@ import type { NamespaceStatus } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RequestContext } from "../../base/api/service.ts";
 import type { NamespaceRequests } from "../jobs/namespaces/admin.ts";
-import type { LoadStep, Namespaces } from "../../data/keyspace/namespace-service.ts";
+import type { LoadStep, Namespace, Namespaces } from "../../data/keyspace/namespace-service.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 
 /** The way to the namespaces. It works while a restore refuses clients. */
@@ -13,6 +13,11 @@ export interface NamespaceLoader {
   readonly load: (shard: ShardId, step: LoadStep, context: RequestContext) => Promise<unknown>;
   /** Resolves to the counters with all changes that were made before the call. */
   readonly status: (shard: ShardId, context: RequestContext) => Promise<NamespaceStatus>;
+  readonly loaded: (
+    shard: ShardId,
+    start: Uint8Array,
+    context: RequestContext,
+  ) => ReturnType<Namespace["loaded"]>;
   /** Returns whether a recovery has ever restarted the shard. */
   readonly wasRevived: (shard: ShardId) => boolean;
 }
@@ -39,6 +44,8 @@ export function namespaceLoaderOf(
       meta.recovery?.shards.some(({ shard }) => shard === id) === true,
     load: (shard, step, context) =>
       open(shard, context).then(({ namespace, call }) => namespace.load(step, call)),
+    loaded: (shard, start, context) =>
+      open(shard, context).then(({ namespace, call }) => namespace.loaded(start, call)),
     status: (shard, context) =>
       open(shard, context).then(({ namespace, call }) => namespace.status(true, call)),
   };

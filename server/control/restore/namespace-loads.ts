@@ -8,9 +8,9 @@ import {
 } from "../../../storage/backup/namespace-records.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { DropRecord } from "../../../storage/backup/segment-records.ts";
+import type { FencedStep } from "../../../storage/namespace/messages.ts";
 import { namespaceLimits } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import type { LoadStep } from "../../data/keyspace/namespace-service.ts";
 
 /** Highest revision or version that leaves room for those of a namespace's life. */
 const numberMax = 2 ** 52;
@@ -35,7 +35,7 @@ export function checkedHead(record: BackupRecord | undefined): NamespaceHead {
 }
 
 /** Divides the keys that a standby deletes into commands. */
-export function dropStepsOf(drops: readonly DropRecord[]): LoadStep[] {
+export function dropStepsOf(drops: readonly DropRecord[]): FencedStep[] {
   return Array.from({ length: Math.ceil(drops.length / dropRecordsMax) }, (_, at) => ({
     type: "load_drop",
     keys: drops.slice(at * dropRecordsMax, (at + 1) * dropRecordsMax).map(({ name }) => name),
@@ -47,7 +47,7 @@ export function loadStepsOf(
   head: NamespaceHead,
   records: readonly BackupRecord[],
   quotaBytes: number | null,
-): LoadStep[] {
+): FencedStep[] {
   const parts: NamespaceItem[][] = [];
   let bytes = Infinity;
   for (const record of records) {

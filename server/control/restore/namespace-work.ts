@@ -1,5 +1,6 @@
 import type { NamespaceShardRecord } from "../../../cluster/sharding/namespace-changes.ts";
 import type { ShardId } from "../../../cluster/types.ts";
+import { digestOfRecord } from "../../../storage/backup/digests.ts";
 import { type NamespaceHead, restoredRevision } from "../../../storage/backup/namespace-records.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { RestoreMark } from "../../../storage/commands/restore-commands.ts";
@@ -10,7 +11,7 @@ import {
   Refused,
 } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import type { NamespaceLoadRequest } from "../../base/api/restores.ts";
+import type { ContentsPage, NamespaceLoadRequest } from "../../base/api/restores.ts";
 import type { RequestContext } from "../../base/api/service.ts";
 import type { LoadStep } from "../../data/keyspace/namespace-service.ts";
 import { hasLoaded } from "./marks.ts";
@@ -27,8 +28,15 @@ export class NamespaceWork {
     this.#context = context;
   }
 
-  /** Makes one step of the load of a namespace. Resolves to its shard, if it has one. */
-  async step({ step, run, shard, records }: NamespaceLoadRequest): Promise<ShardId | null> {
+  /**
+   * Makes one step of the load of a namespace. Resolves to its shard, if it has one.
+   *
+   * @param attempt that of a standby, whose namespaces refuse earlier ones
+   */
+  async step(
+    { step, run, shard, records }: NamespaceLoadRequest,
+    attempt: number | null,
+  ): Promise<ShardId | null> {
     const head = checkedHead(records[0]);
     if (step !== "load" && records.length > 1) {
       throw new ServiceError("bad_request", "only the step load takes leases and keys");
@@ -38,7 +46,9 @@ export class NamespaceWork {
     const quotaBytes = head.quotaBytes === 0 ? (found?.namespace.quotaBytes ?? null) : null;
     const drops = records.filter((record) => record.type === "drop");
     const items = records.slice(1).filter(({ type }) => type !== "drop");
-    const loads = [...dropStepsOf(drops), ...loadStepsOf(head, items, quotaBytes)];
+    const loads = [...dropStepsOf(drops), ...loadStepsOf(head, items, quotaBytes)].map(
+      (step): LoadStep => (attempt === null ? step : { type: "load_fenced", attempt, step }),
+    );
     if (step === "check" || step === "begin") {
       // A whole restore has checked the namespaces before, and continues its own loads.
       if (found !== undefined && run === null) {
@@ -57,6 +67,52 @@ export class NamespaceWork {
       await this.#load(head, found.id, load);
     }
     return found.id;
+  }
+
+  /** Makes the namespaces that are being loaded refuse earlier attempts. */
+  async fence(attempt: number): Promise<void> {
+    for (const { id, namespace } of await this.#open()) {
+      if ((await this.#loader.status(id, this.#context)).isLoading) {
+        await this.#load(namespace, id, { type: "load_fenced", attempt, step: null });
+      }
+    }
+  }
+
+  /**
+   * Returns the namespaces that do not belong to a standby with this outline: it lacks their names,
+   * or they are not being loaded.
+   */
+  async strays(outline: readonly BackupRecord[]): Promise<readonly NamespaceShardRecord[]> {
+    const names = new Set(headsOf(outline).map(({ name }) => name));
+    const strays: NamespaceShardRecord[] = [];
+    for (const each of await this.#loader.admin.list()) {
+      const { name, isOpen } = each.namespace;
+      if (
+        !names.has(name) ||
+        (isOpen && !(await this.#loader.status(each.id, this.#context)).isLoading)
+      ) {
+        strays.push(each);
+      }
+    }
+    return strays;
+  }
+
+  /** Deletes namespaces, but no later ones with their names. */
+  async delete(namespaces: readonly NamespaceShardRecord[]): Promise<void> {
+    for (const { id, namespace } of namespaces) {
+      await this.#loader.admin.delete(namespace.name, this.#context.deadlineMs, id);
+    }
+  }
+
+  /** Lists the keys that a namespace has loaded. */
+  async contents(name: string, start: Uint8Array): Promise<ContentsPage> {
+    const { id } = (await this.#open()).find(({ namespace }) => namespace.name === name) ?? {};
+    if (id === undefined || !(await this.#loader.status(id, this.#context)).isLoading) {
+      return { items: [], next: null };
+    }
+    const { kvs, next } = await this.#loader.loaded(id, start, this.#context);
+    const items = kvs.map((kv) => ({ name: kv.key, digest: digestOfRecord(kv) }));
+    return { items, next: next && { shard: id, start: next } };
   }
 
   /** Returns why a backup with this outline must not be restored as a whole, or null. */
@@ -184,7 +240,11 @@ export class NamespaceWork {
     }
   }
 
-  async #load({ name }: NamespaceHead, shard: ShardId, step: LoadStep): Promise<void> {
+  async #load(
+    { name }: Pick<NamespaceHead, "name">,
+    shard: ShardId,
+    step: LoadStep,
+  ): Promise<void> {
     try {
       await this.#loader.load(shard, step, this.#context);
     } catch (error) {

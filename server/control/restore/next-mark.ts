@@ -1,41 +1,59 @@
 import {
   hasRecords,
   isRestoring,
+  isWhole,
   type RestoreMark,
+  type StandbyPlace,
 } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import type { StandbyRequest } from "../../base/api/restores.ts";
+import { placeOf, type StandbyRequest } from "../../base/api/restores.ts";
 import { summaryOf } from "./outline.ts";
 import { superseded } from "./shard-work.ts";
 
 /**
- * Returns the mark after a request of a follower or a promotion. Without a place, the request takes
- * the standby over at once: the higher attempt makes the shards refuse the earlier run.
+ * Returns the mark after a request of a follower or a promotion. A new run gets a higher attempt,
+ * which makes the shards refuse the earlier runs.
  */
 export function standbyMark(
   now: RestoreMark | null,
   request: StandbyRequest,
   { era, atMs }: { readonly era: number; readonly atMs: number },
 ): Omit<RestoreMark, "step"> {
-  const { run, place } = request;
-  if (place !== null) {
-    if (now?.run !== run || now.phase !== "loading") {
-      throw superseded();
-    }
-    const { backupId, revision, takenAtMs: pointMs } = summaryOf(request, atMs);
-    const { applied = 0, applying = 0 } = now.standby ?? {};
-    // A late copy of an earlier request must not take the place back.
-    const isLate = place.applied < applied || place.applying < applying;
-    const standby = { ...place, pointMs, seenMs: Math.floor(atMs) };
-    return isLate ? now : { ...now, backupId, revision, standby };
-  }
-  if (now?.standby === undefined || !hasRecords(now)) {
+  const { run, previousRun, place } = request;
+  const before = placeOf(now);
+  if (now === null || (before === null && place === null)) {
     const detail =
       "this cluster is no standby; `flotilla restore TARGET --follow` makes an empty cluster one";
     throw new ServiceError("cluster_refuses", detail);
   }
-  return now.run === run ? now : { ...now, run, attempt: Math.max(now.attempt, era) + 1 };
+  const isNew = now.run !== run;
+  const mayReplace = previousRun === null ? place === null : previousRun === (now.run || noRun);
+  if ((isNew && !mayReplace) || (place !== null && now.phase !== "loading")) {
+    throw superseded();
+  }
+  // Neither a repeated step nor a late report may take the place back.
+  const { applied = 0, applying = 0 } = before ?? {};
+  const isRepeated = previousRun !== null && previousRun !== run;
+  const isLate = place !== null && (place.applied < applied || place.applying < applying);
+  if (!isNew && (isRepeated || isLate)) {
+    return now;
+  }
+  const summary = place && (before === null || isWhole(place)) ? summaryOf(request, atMs) : null;
+  const pointMs = summary?.takenAtMs ?? before?.pointMs ?? 0;
+  const standby = { ...(place ?? (before as StandbyPlace)), pointMs, seenMs: Math.floor(atMs) };
+  return {
+    ...now,
+    ...(summary && { backupId: summary.backupId, revision: summary.revision }),
+    // A follower takes over a standby that is half abandoned, and applies what it lacks.
+    phase: now.phase === "discarding" ? "loading" : now.phase,
+    attempt: isNew ? Math.max(now.attempt, era) + 1 : now.attempt,
+    run,
+    standby,
+  };
 }
+
+/** The name by which requests know the run of a standby that has none. */
+export const noRun = "none";
 
 /** Returns the mark with which a restore is abandoned. `found` is the mark that has stood still. */
 export function abandoned(

@@ -1,15 +1,19 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import { isActive, isRingJob } from "../../../cluster/sharding/jobs.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { AccessState } from "../../../storage/access/access.ts";
 import {
   hasRecords,
   isRestoring,
+  isWhole,
   type RestoreMark,
 } from "../../../storage/commands/restore-commands.ts";
 import { startsWith, textOf } from "../../../storage/disk/key-ranges.ts";
 import type { AuditLog } from "../../base/access/audit-log.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import {
+  type ContentsPage,
+  type ContentsRequest,
   type NamespaceLoadRequest,
   type PrefixRestoreRequest,
   type RestoreBegun,
@@ -18,6 +22,7 @@ import {
   type RestoreRequest,
   type Restores,
   type StandbyRequest,
+  type StandbyState,
 } from "../../base/api/restores.ts";
 import type { RequestContext } from "../../base/api/service.ts";
 import type { Limits } from "../../data/keyspace/limits.ts";
@@ -31,11 +36,12 @@ import { RestoreBatches } from "./batches.ts";
 import { eventOf, lineageOf, Marks } from "./marks.ts";
 import { type NamespaceLoader, namespaceLoaderOf } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
-import { abandoned, attemptAfter, ownOf, refuseOtherRecords, standbyMark } from "./next-mark.ts";
+import { abandoned, attemptAfter, ownOf, refuseOtherRecords } from "./next-mark.ts";
 import { accessOf, summaryOf } from "./outline.ts";
 import { checkRoom } from "./room.ts";
 import { mustSettle, Settlement, type SettlementOptions } from "./settlement.ts";
 import { ShardWork, superseded } from "./shard-work.ts";
+import { StandbySteps } from "./standby-steps.ts";
 import { UploadFence } from "./upload-fence.ts";
 
 interface RestorerOptions extends SettlementOptions {
@@ -59,6 +65,7 @@ export class Restorer implements Restores<RequestContext> {
   readonly settlement: Settlement;
   readonly #options: RestorerOptions;
   readonly #marks: Marks;
+  readonly #steps: StandbySteps;
   readonly #uploads: UploadFence;
   #beatAtMs = -Infinity;
   /** The restore by prefix for which this node has last reported an event, and when it wrote. */
@@ -91,6 +98,15 @@ export class Restorer implements Restores<RequestContext> {
     this.#options = options;
     this.#marks = new Marks(options);
     this.settlement = new Settlement(options);
+    this.#steps = new StandbySteps({
+      ...options,
+      read: () => this.#marks.read(),
+      change: (...words) => this.#change(...words),
+      users: () => meta.standbyUsers,
+      era: () => this.settlement.era,
+      checkRoom: async (size) =>
+        checkRoom(size, router.table, await loads.all(), options.keyDeadlineBytesMax),
+    });
     this.#uploads = new UploadFence(options.clock);
   }
 
@@ -197,8 +213,8 @@ export class Restorer implements Restores<RequestContext> {
     return mark;
   }
 
-  #change(...[decide, access]: Parameters<Marks["change"]>): Promise<RestoreMark> {
-    return this.#marks.change((now) => decide(this.#settled(now)), access);
+  #change(...[decide, beside]: Parameters<Marks["change"]>): Promise<RestoreMark> {
+    return this.#marks.change((now) => decide(this.#settled(now)), beside);
   }
 
   /** Like `#awaitSilence`, but also returns a context whose deadline does not count the wait. */
@@ -274,6 +290,7 @@ export class Restorer implements Restores<RequestContext> {
       records: [head],
     } = request;
     requireFeature(router, "namespaces", "a namespace");
+    let attempt: number | null = null;
     if (run === null) {
       const mark = await this.#marks.read();
       if (isRestoring(mark)) {
@@ -283,9 +300,13 @@ export class Restorer implements Restores<RequestContext> {
     } else if (step === "end") {
       throw new ServiceError("bad_request", "the finish of a restore opens its namespaces");
     } else {
-      await this.#continue(run, request.records);
+      // A namespace that is created has no attempt yet with which it could refuse a late request.
+      await (step === "begin" && this.#marks.read());
+      const mark = await this.#continue(run, request.records);
+      const isFenced = mark.standby && hasFeature(router.table.featureLevel, "standby_steps");
+      attempt = isFenced ? mark.attempt : null;
     }
-    const shard = await this.#namespaces(context).step(request);
+    const shard = await this.#namespaces(context).step(request, attempt);
     if (step === "end" && head?.type === "namespace") {
       const detail = `the namespace ${head.name} is loaded, with ${head.keys} keys`;
       onEvent({ kind: "restore_ended", detail });
@@ -313,21 +334,34 @@ export class Restorer implements Restores<RequestContext> {
     return mark;
   }
 
-  async follow(request: StandbyRequest, context: RequestContext): Promise<RestoreMark> {
-    const { router, wallClock } = this.#options;
-    requireFeature(router, "standby", "a standby");
-    const terms = { era: this.settlement.era, atMs: wallClock() };
-    const mark = await this.#change((now) => standbyMark(now, request, terms));
-    if (request.place === null && mark.phase === "loading") {
-      await new ShardWork(router, context).stage(mark, "loading");
-    }
-    return mark;
+  async standby(): Promise<StandbyState | null> {
+    return this.#steps.stateOf(await this.#marks.read());
+  }
+
+  follow(request: StandbyRequest, context: RequestContext): Promise<StandbyState> {
+    return this.#steps.make(request, context);
+  }
+
+  async contents(request: ContentsRequest, context: RequestContext): Promise<ContentsPage> {
+    const { router } = this.#options;
+    requireFeature(router, "standby_steps", "the difference of a standby");
+    await this.#continue(request.run, []);
+    // A recovery may have lost chunks of a value whose key it has kept.
+    return request.namespace === null
+      ? new ShardWork(router, context).contents(request, this.settlement.era === 0)
+      : this.#namespaces(context).contents(request.namespace, request.cursor.start);
   }
 
   async finish(request: RestoreRequest, context: RequestContext): Promise<void> {
     const { router, access, wallClock } = this.#options;
-    const { backupId } = summaryOf(request, wallClock());
     const mark = this.#settled(await this.#marks.read());
+    // A standby can be promoted with the users that it keeps.
+    const isKept = request.outline.length === 0 && mark?.standby !== undefined;
+    const backupId = isKept ? mark.backupId : summaryOf(request, wallClock()).backupId;
+    const users = { ...request, outline: isKept ? this.#steps.users : request.outline };
+    if (request.isDryRun) {
+      return void accessOf(users, access(), context.principal, wallClock());
+    }
     if (mark?.run !== request.run || mark.backupId !== backupId) {
       throw superseded();
     }
@@ -337,7 +371,15 @@ export class Restorer implements Restores<RequestContext> {
     if (!hasRecords(mark)) {
       throw superseded();
     }
-    const restored = accessOf(request, access(), context.principal, wallClock());
+    if (mark.standby !== undefined && !isWhole(mark.standby)) {
+      throw new ServiceError("cluster_refuses", "the standby has no whole state");
+    }
+    if (isKept && users.outline.length === 0 && request.administratorHash === null) {
+      const detail =
+        "the standby does not keep the users of its state: add --recover-administrator to open it without them";
+      throw new ServiceError("cluster_refuses", detail);
+    }
+    const restored = accessOf(users, access(), context.principal, wallClock());
     const work = new ShardWork(router, context);
     if (mark.phase === "loading") {
       const keys = await work.stage(mark, "loading");
@@ -350,14 +392,20 @@ export class Restorer implements Restores<RequestContext> {
       await this.#advance(mark, "loading", "opening");
     }
     await this.#namespaces(context).openAll(request.outline, wallClock());
+    if (isKept) {
+      await this.#namespaces(context).settle({ ...mark, phase: "opening" }, wallClock());
+    }
     const keys = await work.stage(mark, "open");
     const lineage = lineageOf(mark);
-    await this.#change((now) => {
-      const own = ownOf(now, mark);
-      return own.phase === "done"
-        ? own
-        : { ...own, phase: "done", lineage, ...(own.standby && { keys }) };
-    }, restored);
+    await this.#change(
+      (now) => {
+        const own = ownOf(now, mark);
+        return own.phase === "done"
+          ? own
+          : { ...own, phase: "done", lineage, ...(own.standby && { keys }) };
+      },
+      { access: restored },
+    );
     if (keys < mark.keys && mark.standby === undefined) {
       const detail = `the cluster is open, but a recovery has lost ${mark.keys - keys} keys of the backup: bring them back with \`flotilla restore --prefix "" --on-conflict skip\``;
       throw new ServiceError("cluster_refuses", detail);

@@ -1,3 +1,4 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { isActive, isRingJob, type Job } from "../../../cluster/sharding/jobs.ts";
 import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";
@@ -109,7 +110,8 @@ export class Settlement {
       ).progress();
       outcome = "unfinished";
       const decided = await this.#decide(mark, shards, recovery);
-      if (await this.#carryOut(decided, shards, deadlineMs)) {
+      const isStandby = decided?.phase === "loading" && !mustSettle(decided, recovery);
+      if (isStandby || (await this.#carryOut(decided, shards, deadlineMs))) {
         this.#settled = recovery.term;
         return "settled";
       }
@@ -127,6 +129,19 @@ export class Settlement {
     // A job that changes the shards excludes a restore, and waits for them to open.
     if (phase === null || this.#options.jobs().filter(isActive).some(isRingJob)) {
       return unchanged(await this.#marks.read(), seen);
+    }
+    const { featureLevel, lastMoves } = this.#options.router.table;
+    // A shard that has other arcs than the map is aligned only when open.
+    const isAligned = shards.every((it) => it.lastMove === (lastMoves.get(it.shard) ?? 0));
+    const staysClosed =
+      seen?.phase === "loading" && isAligned && hasFeature(featureLevel, "standby_steps");
+    if (phase === "discarding" && staysClosed && seen.standby !== undefined) {
+      // The follower applies what the standby has lost. The attempt is one after the recovery.
+      const standby = { ...seen.standby, applied: 0 };
+      return this.#marks.change((now) => {
+        unchanged(now, seen);
+        return { ...seen, standby, run: "", attempt: term + 1 };
+      });
     }
     const forgotten = { backupId: "(unknown)", keys: 0, revision: Revision(0) };
     const backup = isRestoring(seen) ? seen : { ...forgotten, lineage: seen?.lineage ?? "" };

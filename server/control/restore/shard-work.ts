@@ -14,7 +14,7 @@ import { textOf } from "../../../storage/disk/key-ranges.ts";
 import { hasContent } from "../../../storage/machine/shard-restore.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { nodeItself } from "../../base/api/principal.ts";
-import type { RestoreCounts } from "../../base/api/restores.ts";
+import type { ContentsPage, ContentsRequest, RestoreCounts } from "../../base/api/restores.ts";
 import { holdFreely, type RequestContext } from "../../base/api/service.ts";
 import type { Router } from "../../routing/router.ts";
 import { Slots } from "../../base/runtime/slots.ts";
@@ -98,6 +98,26 @@ export class ShardWork {
       found += items.length + locks.length;
     });
     return found === 0;
+  }
+
+  /** Lists the keys or TTL groups of the first shard that a cursor has not passed. */
+  async contents(
+    { ofGroups, cursor }: ContentsRequest,
+    trustsChunks: boolean,
+  ): Promise<ContentsPage> {
+    const [shard, following] = this.#shards
+      .filter((id) => id >= cursor.shard)
+      .sort((a, b) => a - b);
+    if (shard === undefined) {
+      return { items: [], next: null };
+    }
+    const query = { type: "restore_contents", ofGroups, start: cursor.start } as const;
+    const { items, next } = await this.#query(shard, query);
+    const rest = following === undefined ? null : { shard: following, start: noName };
+    return {
+      items: items.map((it) => (it.isLarge && !trustsChunks ? { ...it, digest: 0 } : it)),
+      next: next === null ? rest : { shard, start: next },
+    };
   }
 
   /** Stores records. An `upload` record counts as a written key if its chunks are needed. */

@@ -1,3 +1,4 @@
+import type { AnswerTo, FencedStep } from "../../../storage/namespace/messages.ts";
 import type {
   KeyAnswer,
   NamespaceRange,
@@ -115,16 +116,10 @@ export interface WatchSet {
 export type LoadStep =
   /** Closes the namespace to clients. Refused with `loading` if it has ever had a change. */
   | { readonly type: "load_begin" }
-  /** Stores records with their revisions. A lease must come before its keys. Up to 2 MiB. */
-  | {
-      readonly type: "load";
-      readonly leases: readonly LeaseRecord[];
-      readonly kvs: readonly KeyValue[];
-      /** Size above which the step is refused with `no_space`, or null. */
-      readonly quotaBytes: number | null;
-    }
-  /** Removes keys that were loaded, so that a standby can load their newer versions. */
-  | { readonly type: "load_drop"; readonly keys: readonly Uint8Array[] }
+  /** Stores up to 2 MiB of records with their revisions, or removes keys that were loaded. */
+  | FencedStep
+  /** Refused with `loading` after a step of a later attempt. */
+  | { readonly type: "load_fenced"; readonly attempt: number; readonly step: FencedStep | null }
   /** Opens the namespace at this revision, or above its keys. All earlier ones are compacted. */
   | { readonly type: "load_end"; readonly revision: number };
 
@@ -162,6 +157,8 @@ export interface Namespace {
   watch(client: WatchClient, call: Call): WatchSet;
   /** Needs the permission `admin`. */
   load(step: LoadStep, call: StepCall): Promise<AtRevision>;
+  /** Reads the first keys from `start` on, also during a load. The caller checks the rights. */
+  loaded(start: Uint8Array, call: StepCall): Promise<AnswerTo<"loaded">>;
 }
 
 /** The namespaces of the cluster. */

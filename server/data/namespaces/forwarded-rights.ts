@@ -50,6 +50,8 @@ function mayAsk(client: Client, query: NamespaceQuery): boolean {
     case "growth":
     case "events":
       return has(client, [["read", query]]);
+    case "loaded":
+      return has(client, [["admin", { start: query.start, end: null }]]);
     case "renew":
       return hasOnAnyKey(client, "write");
     case "leases":

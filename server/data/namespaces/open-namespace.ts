@@ -242,9 +242,13 @@ export class OpenNamespace implements Namespace {
 
   async load(step: LoadStep, call: StepCall): Promise<AtRevision> {
     this.#record();
-    this.#checkDisk(step.type === "load");
+    this.#checkDisk((step.type === "load_fenced" ? step.step : step)?.type === "load");
     const rule = this.#rights.ruleOfCommand(step);
     return this.#shard.send<"done">(step, call.step(), this.#admitting(rule));
+  }
+
+  loaded(start: Uint8Array, call: StepCall): Promise<AnswerTo<"loaded">> {
+    return this.#shard.ask({ type: "loaded", start }, confirmed, call.step());
   }
 
   async #read(

@@ -11,7 +11,7 @@ import {
   wrongNamespaceName,
 } from "../../../../cluster/sharding/namespaces.ts";
 import { votingNodes } from "../../../../cluster/sharding/readers.ts";
-import type { NodeId } from "../../../../cluster/types.ts";
+import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../../../storage/commands/meta-commands.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { NamespaceOperations } from "../../../base/api/namespaces.ts";
@@ -97,10 +97,18 @@ export class NamespaceRequests implements NamespaceOperations {
     }
   }
 
-  async delete(name: string, deadlineMs = this.#options.clock() + patienceMs): Promise<boolean> {
+  /** With `shard`, it leaves a later namespace of this name alone. */
+  async delete(
+    name: string,
+    deadlineMs = this.#options.clock() + patienceMs,
+    shard?: ShardId,
+  ): Promise<boolean> {
     checkName(name);
     await this.#options.catchUp();
     const first = namespaceNamed(this.#map(), name);
+    if (shard !== undefined && first?.id !== shard) {
+      return false;
+    }
     if (first === undefined) {
       // This node may have an old map. An empty change succeeds only with the present epoch.
       await this.#change(deadlineMs, (map) => {
@@ -110,10 +118,10 @@ export class NamespaceRequests implements NamespaceOperations {
       return namespaceNamed(this.#map(), name) !== undefined && this.delete(name, deadlineMs);
     }
     await this.#change(deadlineMs, (map) => {
-      const shard = namespaceNamed(map, name);
+      const now = namespaceNamed(map, name);
       // Only a namespace that is not open gets a new id. Otherwise, somebody has created another.
-      const isSame = shard !== undefined && (shard.id === first.id || !first.namespace.isOpen);
-      return Promise.resolve(isSame ? { type: "removeShard", id: shard.id } : null);
+      const isSame = now !== undefined && (now.id === first.id || !first.namespace.isOpen);
+      return Promise.resolve(isSame ? { type: "removeShard", id: now.id } : null);
     });
     return true;
   }

@@ -21,10 +21,10 @@ const standbySchema = Type.Object(
   {
     target: Type.String(),
     chain: Type.String({ description: "The folder of the segments in that target." }),
-    applied: Type.Integer({ description: "The last whole segment. 0 during the first load." }),
+    applied: Type.Integer({ description: "The last whole segment. 0 while a base is loaded." }),
     applying: Type.Integer({ description: "The last segment that has begun." }),
     point_at: Type.String({ description: "The moment that the last whole segment shows." }),
-    lag_ms: Type.Integer({ description: "Its age. It also grows while the source is idle." }),
+    lag_ms: Type.Integer({ description: "Its age." }),
     follower_silent_ms: Type.Integer({ description: "Time since `restore --follow` reported." }),
   },
   { description: "Present while the cluster is a standby." },

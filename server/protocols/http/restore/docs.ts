@@ -40,6 +40,15 @@ function segmentParameter(description: string) {
   return numberParameter({ description, otherwise: 0, min: 0, max: 999_999_999 });
 }
 
+const sizes = {
+  largest_key_bytes: sizeParameter("key"),
+  largest_value_bytes: sizeParameter("value"),
+  large_value_bytes: sizeParameter("large value", 2 ** 40),
+  disk_bytes: roomParameter("Disk space that one copy of the backup's data needs"),
+  ttl_count: roomParameter("Number of TTL groups and of keys with their own time to live"),
+  ttl_key_bytes: roomParameter("Size of the names of these groups and keys"),
+};
+
 /** Returns the query parameters of the routes that restore. */
 export function restoreForms(config: Config) {
   const load = {
@@ -59,18 +68,20 @@ export function restoreForms(config: Config) {
   return {
     begin: queryForm({
       ...finish,
-      largest_key_bytes: sizeParameter("key"),
-      largest_value_bytes: sizeParameter("value"),
-      large_value_bytes: sizeParameter("large value", 2 ** 40),
-      disk_bytes: roomParameter("Disk space that one copy of the backup's data needs"),
-      ttl_count: roomParameter("Number of TTL groups and of keys with their own time to live"),
-      ttl_key_bytes: roomParameter("Size of the names of these groups and keys"),
+      ...sizes,
       dry_run: switchParameter("Only check that the restore could begin."),
     }),
     load: queryForm(load),
-    finish: queryForm(finish),
+    finish: queryForm({ ...finish, dry_run: switchParameter("Only check the users and tokens.") }),
+    contents: queryForm({
+      ...load,
+      groups: switchParameter("List the TTL groups in place of the keys."),
+      namespace: nameParameter("List the keys of this namespace."),
+    }),
     standby: queryForm({
       ...load,
+      ...sizes,
+      previous_run: nameParameter("The present run, which `run` replaces."),
       target: textParameter({
         description:
           "The target that the standby follows. Without it, the request takes the standby over.",
@@ -146,30 +157,62 @@ export function namespaceDocs(forms: ReturnType<typeof restoreForms>): RouteDocs
   };
 }
 
-/** Describes the route of a standby. */
-export function standbyDocs(forms: ReturnType<typeof restoreForms>): RouteDocs {
+const standby = Type.Object({
+  target: Type.String(),
+  chain: Type.String(),
+  applied: Type.Integer(),
+  applying: Type.Integer(),
+  point_at: Type.String(),
+  lag_ms: Type.Integer(),
+  follower_silent_ms: Type.Integer(),
+  run: Type.String(),
+  needs_records: Type.Boolean({ description: "False if only the finish is left." }),
+  has_users: Type.Boolean({ description: "Whether the cluster keeps the users of its state." }),
+});
+
+/** Describes the routes of a standby. */
+export function standbyDocs(forms: ReturnType<typeof restoreForms>) {
+  const common = { tags, required: ["run"], example: { run: "7f3a9c" }, body: "" };
   return {
-    tags,
-    id: "followRestore",
-    summary: "Record the progress of a standby, or take it over",
-    description:
-      "`flotilla restore --follow` and `flotilla promote` make these requests. With `target`, the restore of `run` becomes or stays a standby, and the body has the records `begin` and `end` of the segment `applied`. Only a standby takes records of the type `drop`. Without `target`, `run` replaces the present run at once. `standby` of GET /v1/cluster shows the progress.",
-    query: forms.standby,
-    required: ["run"],
-    example: { run: "7f3a9c" },
-    body: "",
-    responses: {
-      ...refused,
-      200: json(
-        "The progress after the request.",
-        Type.Object({
-          applied: Type.Integer(),
-          applying: Type.Integer(),
-          needs_records: Type.Boolean({ description: "False if only the finish is left." }),
-        }),
-      ),
+    state: {
+      tags,
+      id: "getStandby",
+      summary: "Read the progress of a standby, with all steps that were made before",
+      responses: {
+        ...commonProblems,
+        200: json(
+          "`standby` is left out if the cluster is none.",
+          Type.Object({ standby: Type.Optional(standby) }),
+        ),
+      },
     },
-  };
+    step: {
+      ...common,
+      id: "followRestore",
+      summary: "Make a step of a standby, or take it over",
+      description:
+        "`flotilla restore --follow` and `flotilla promote` make these requests. Each step has a new `run`, and is refused unless `previous_run` is the present one. The shards then refuse the requests of all earlier runs. If both are equal, the request only reports that its sender is alive. With `target`, the restore becomes or stays a standby, the body is the outline of a state, and the namespaces that it lacks are deleted. The sizes are checked first. Without `previous_run`, a request with `target` reports the progress of `run`, and one without it takes the standby over. Only a standby takes records of the type `drop`.",
+      query: forms.standby,
+      responses: { ...refused, 200: json("The progress after the request.", standby) },
+    },
+    contents: {
+      ...common,
+      id: "listStandby",
+      summary: "List the keys or TTL groups of a standby, to compare them with a backup",
+      description: "The body is empty, or the `next_cursor` of the page before.",
+      query: forms.contents,
+      responses: {
+        ...refused,
+        200: json(
+          "One page. It can be empty although others follow.",
+          Type.Object({
+            items: Type.Array(Type.Object({ key64: Type.String(), fingerprint: Type.Integer() })),
+            next_cursor: Type.Optional(Type.String()),
+          }),
+        ),
+      },
+    },
+  } satisfies Record<string, RouteDocs>;
 }
 
 /** Describes the routes that restore. */
@@ -206,7 +249,7 @@ export function restoreDocs(forms: ReturnType<typeof restoreForms>) {
       ...common,
       id: "finishRestore",
       summary: "Add the users and roles of the backup, and open the cluster to clients",
-      description: `Fails unless all keys have arrived. ${outline}`,
+      description: `Fails unless all keys have arrived. ${outline} For a standby that keeps its users, it may be empty.`,
       query: forms.finish,
       responses: {
         ...refused,

@@ -1,11 +1,15 @@
 import type { FastifyRequest } from "fastify";
 import { type BackupRecord, decodeBlock } from "../../../../storage/backup/records.ts";
 import { CodecError } from "../../../../storage/codec/wire-codec.ts";
+import { jsonStandby } from "../../../base/api/cluster-json.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import {
   checkLargest,
+  type ContentsCursor,
+  type ContentsPage,
   type RestoreCounts,
   type RestoreRequest,
+  type StandbyState,
 } from "../../../base/api/restores.ts";
 import { anyValueBytesMax } from "../../../data/keyspace/limits.ts";
 import { readBody } from "../forms/body-reader.ts";
@@ -36,10 +40,7 @@ export const restoreRoutes: Routes = (app, kit) => {
 
   app.post("/v1/restores", admin(docs.begin), async (request) => {
     const query = forms.begin.parse(queryOf(request));
-    checkLargest(query.largest_key_bytes, kit.config.keyBytesMax, "key");
-    checkLargest(query.largest_value_bytes, kit.config.valueBytesMax, "value");
-    checkLargest(query.large_value_bytes, anyValueBytesMax(kit.keyspace.limits), "large value");
-    const restore = { ...restoreOf(request, query), isDryRun: query.dry_run, size: sizeOf(query) };
+    const restore = { ...restoreOf(request, query), size: checkedSize(query, kit) };
     const begun = await restores.begin(restore, await contextOf(request, query.timeout));
     const { needsRecords, keptUsers, keptRoles } = begun;
     return { needs_records: needsRecords, kept_users: keptUsers, kept_roles: keptRoles };
@@ -54,17 +55,7 @@ export const restoreRoutes: Routes = (app, kit) => {
     await restores.finish(restoreOf(request, query), await contextOf(request, query.timeout));
     return { complete: true };
   });
-  app.post("/v1/restores/standby", admin(standbyDocs(forms)), async (request) => {
-    const { timeout, run, target, chain, ...numbers } = forms.standby.parse(queryOf(request));
-    const place = target === null ? null : { target, chain: given(chain, "chain"), ...numbers };
-    const asked = { run: given(run, "run"), place, outline: recordsOf(request) };
-    const { standby, phase } = await restores.follow(asked, await contextOf(request, timeout));
-    return {
-      applied: standby?.applied,
-      applying: standby?.applying,
-      needs_records: phase === "loading",
-    };
-  });
+  standbyRoutes(app, kit);
   app.post("/v1/restores/abandon", admin(docs.abandon), async (request) => {
     const { timeout } = forms.abandon.parse(queryOf(request));
     return { complete: await restores.abandon(await contextOf(request, timeout)) };
@@ -88,7 +79,69 @@ export const restoreRoutes: Routes = (app, kit) => {
   });
 };
 
-function sizeOf(query: ReturnType<ReturnType<typeof restoreForms>["begin"]["parse"]>) {
+const standbyRoutes: Routes = (app, kit) => {
+  const { restores } = kit.service;
+  const forms = restoreForms(kit.config);
+  const docs = standbyDocs(forms);
+  app.get("/v1/restores/standby", admin(docs.state), async () => {
+    const state = await restores.standby();
+    return state === null ? {} : { standby: jsonState(state) };
+  });
+  app.post("/v1/restores/standby", admin(docs.step), async (request) => {
+    const query = forms.standby.parse(queryOf(request));
+    const { target, chain, applied, applying } = query;
+    const step = {
+      run: given(query.run, "run"),
+      previousRun: query.previous_run,
+      place: target === null ? null : { target, chain: given(chain, "chain"), applied, applying },
+      outline: recordsOf(request),
+      size: checkedSize(query, kit),
+    };
+    await kit.gate.confirmAdministrator(request);
+    return jsonState(await restores.follow(step, callOf(request, query.timeout).context()));
+  });
+  app.post("/v1/restores/contents", admin(docs.contents), async (request) => {
+    const { run, groups, namespace, timeout } = forms.contents.parse(queryOf(request));
+    const cursor = cursorOf(request.body instanceof Buffer ? request.body.toString() : "");
+    const asked = { run: given(run, "run"), ofGroups: groups, namespace, cursor };
+    return jsonContents(await restores.contents(asked, callOf(request, timeout).context()));
+  });
+};
+
+/** Returns a standby as the answers have it. */
+export function jsonState({ run, needsRecords, hasUsers, ...place }: StandbyState) {
+  return { ...jsonStandby(place), run, needs_records: needsRecords, has_users: hasUsers };
+}
+
+/** Returns a page of the contents of a standby as the answer has it. */
+export function jsonContents({ items, next }: ContentsPage) {
+  const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("base64url");
+  return {
+    items: items.map(({ name, digest }) => ({ key64: textOf(name), fingerprint: digest })),
+    ...(next && { next_cursor: `${next.shard}.${textOf(next.start)}` }),
+  };
+}
+
+/** Decodes the `next_cursor` of such a page, or the empty text for the first page. */
+export function cursorOf(text: string): ContentsCursor {
+  const [all, shard = "0", start = ""] = /^(?:(\d{1,9})\.([\w-]{0,99999}))?$/.exec(text) ?? [];
+  if (all === undefined) {
+    throw new ServiceError("bad_request", "the body is not the cursor of a page");
+  }
+  return { shard: Number(shard), start: Buffer.from(start, "base64url") };
+}
+
+/** Throws if a key or a value is above the limits of this node. Returns the room to check. */
+function checkedSize(
+  query: Omit<
+    ReturnType<ReturnType<typeof restoreForms>["begin"]["parse"]>,
+    "keep_tokens" | "administrator_hash" | "dry_run"
+  >,
+  { config, keyspace }: Parameters<Routes>[1],
+) {
+  checkLargest(query.largest_key_bytes, config.keyBytesMax, "key");
+  checkLargest(query.largest_value_bytes, config.valueBytesMax, "value");
+  checkLargest(query.large_value_bytes, anyValueBytesMax(keyspace.limits), "large value");
   return {
     diskBytes: query.disk_bytes,
     deadlines: query.ttl_count,
@@ -105,7 +158,7 @@ function restoreOf(
     outline: recordsOf(request),
     keepsTokens: query.keep_tokens,
     administratorHash: query.administrator_hash,
-    isDryRun: false,
+    isDryRun: query.dry_run,
   };
 }
 

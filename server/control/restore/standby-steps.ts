@@ -1,0 +1,102 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
+import { type BackupRecord, blockOf, decodeBlock } from "../../../storage/backup/records.ts";
+import { isWhole, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
+import { ServiceError } from "../../base/api/errors.ts";
+import {
+  placeOf,
+  type RestoreSize,
+  type StandbyRequest,
+  type StandbyState,
+} from "../../base/api/restores.ts";
+import type { RequestContext } from "../../base/api/service.ts";
+import { requireFeature } from "../../data/keyspace/shard-rules.ts";
+import type { Router } from "../../routing/router.ts";
+import type { Marks } from "./marks.ts";
+import type { NamespaceLoader } from "./namespace-loader.ts";
+import { NamespaceWork } from "./namespace-work.ts";
+import { noRun, standbyMark } from "./next-mark.ts";
+import { ShardWork } from "./shard-work.ts";
+
+/** The dependencies of `StandbySteps`. */
+export interface StandbyStepsOptions extends Pick<Marks, "read" | "change"> {
+  readonly router: Router;
+  readonly namespaces: NamespaceLoader;
+  readonly users: () => Uint8Array;
+  readonly era: () => number;
+  readonly wallClock: () => number;
+  readonly checkRoom: (size: RestoreSize) => Promise<void>;
+}
+
+const userTypes: ReadonlySet<string> = new Set(["access", "role", "user"]);
+
+/** Makes the steps of a standby; see README.md. */
+export class StandbySteps {
+  readonly #options: StandbyStepsOptions;
+
+  constructor(options: StandbyStepsOptions) {
+    this.#options = options;
+  }
+
+  /** The records that a promotion needs if it brings none. Empty if they are unknown. */
+  get users(): readonly BackupRecord[] {
+    return decodeBlock(Buffer.from(this.#options.users()));
+  }
+
+  /** Returns null if the mark is not that of a standby. */
+  stateOf(mark: RestoreMark | null): StandbyState | null {
+    const place = placeOf(mark);
+    const [needsRecords, hasUsers] = [mark?.phase !== "opening", this.#options.users().length > 0];
+    return place && { ...place, run: mark?.run || noRun, needsRecords, hasUsers };
+  }
+
+  /** Checks a step, records it in the mark, and makes all shards refuse the steps before it. */
+  async make(asked: StandbyRequest, context: RequestContext): Promise<StandbyState> {
+    const { router, read, change, era, wallClock, checkRoom } = this.#options;
+    const { run, previousRun, outline, size } = asked;
+    requireFeature(router, previousRun === null ? "standby" : "standby_steps", "a standby");
+    const namespaces = new NamespaceWork(this.#options.namespaces, context);
+    const isReport = previousRun === null ? asked.place !== null : previousRun === run;
+    const place = isReport || previousRun === null ? null : asked.place;
+    // They are found before the mark is read, so a late request finds none of a later step.
+    const strays = place === null ? [] : await namespaces.strays(outline);
+    const isNew = (await read())?.run !== run;
+    if (isNew && size !== undefined && size.diskBytes > 0) {
+      await checkRoom(size);
+    }
+    const isDoubtful = isNew && place !== null && isWhole(place);
+    const flaw = isDoubtful ? await namespaces.checkAll(outline).then(() => null, asFlaw) : null;
+    // Only a difference mends a state that its segments have not made whole.
+    const request = flaw && place ? { ...asked, place: { ...place, applied: 0 } } : asked;
+    const terms = { era: era(), atMs: wallClock() };
+    const mark = await change((now) => standbyMark(now, request, terms), this.#usersAfter(request));
+    if (!isReport && mark.phase === "loading") {
+      await namespaces.delete(strays);
+      await new ShardWork(router, context).stage(mark, "loading");
+      if (hasFeature(router.table.featureLevel, "standby_steps")) {
+        await namespaces.fence(mark.attempt);
+      }
+    }
+    if (flaw !== null) {
+      throw flaw;
+    }
+    return this.stateOf(mark) as StandbyState;
+  }
+
+  /** Returns the users that the meta shard must keep, unless it has them. */
+  #usersAfter({ run, previousRun, place, outline }: StandbyRequest): { users?: Uint8Array } {
+    if (place === null || !isWhole(place) || previousRun === run) {
+      return {};
+    }
+    // A follower of release 0.3.0 sends no users, so those that are kept go out of date.
+    const records = previousRun === null ? [] : outline.filter(({ type }) => userTypes.has(type));
+    const users = Buffer.concat(records.map(blockOf));
+    return users.equals(this.#options.users()) ? {} : { users };
+  }
+}
+
+function asFlaw(error: unknown): ServiceError {
+  if (error instanceof ServiceError && error.code === "cluster_refuses") {
+    return error;
+  }
+  throw error;
+}
