@@ -19,6 +19,7 @@ import { test, type TestContext } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { Etcd3 } from "etcd3";
 import { Flotilla } from "../../client/index.ts";
+import type { ClusterBody } from "../../cluster/health/cluster-body.ts";
 import { flotillaWith } from "../backup/shell.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
@@ -287,7 +288,7 @@ test("a standby follows through restarts and a gap, and is promoted", async (con
   assert.match(await flotilla(1, standby.endpoints, "promote"), /no standby/);
 });
 
-test("a refused promotion says that it has ended the follower", async (context) => {
+test("a refused promotion leaves the follower running, and another needs no target", async (context) => {
   const [source, standby] = await Promise.all([startSource(context), startNode(context, 1)]);
   const { flotilla, endpoints } = source;
   await flotilla(0, endpoints, "user", "put", "ann", "admin");
@@ -296,7 +297,19 @@ test("a refused promotion says that it has ended the follower", async (context) 
   const follower = startFollower(context, { ...source, client }, standby.endpoints);
   await follower.catchesUp();
   const refusal = await flotilla(1, standby.endpoints, "promote");
-  assert.match(refusal, /--keep-tokens.*\nNothing follows the standby now/);
-  assert.match(await follower.ended, /`flotilla promote` or another follower has taken/);
-  await flotilla(0, standby.endpoints, "promote", "--keep-tokens");
+  assert.match(refusal, /--keep-tokens.*\nThe standby is closed/);
+  await follower.catchesUp();
+  const [content, idleSince] = [await contentOf(client), new Date().toISOString()];
+  await eventually("the lag of an idle source is true", limits.settleMs, async () => {
+    const view = (await (await fetch(`${standby.url}/v1/cluster`)).json()) as ClusterBody;
+    return Date.parse(view.standby?.point_at ?? "") > Date.parse(idleSince) + 500 || null;
+  });
+  await source.mount("key");
+  const words = [standby.endpoints, "promote", "--keep-tokens"];
+  assert.match(await flotilla(1, ...words), /--without-target/);
+  await flotilla(0, ...words, "--without-target");
+  assert.match(await follower.ended, /`flotilla promote` has opened the standby/);
+  await using promoted = new Flotilla({ endpoints: standby.url, token });
+  assert.deepEqual(await contentOf(promoted), content);
+  assert.equal((await fetch(`${standby.url}/v1/kv/mark`)).status, 401);
 });

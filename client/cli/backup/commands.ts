@@ -71,6 +71,8 @@ export const backupCommands = [
     options: {
       ...tokenOptions,
       "--allow-older": "open it although the target has a newer state after a gap",
+      "--without-target": "open it with the state that it has, and read no target",
+      "--skip-size-check": "apply the rest although a node seems to lack disk space or memory",
       ...keyFileOption,
     },
     examples: ["flotilla promote --keep-tokens"],

@@ -1,167 +1,416 @@
-import type { Chain } from "../../../storage/backup/chains.ts";
-import type { Segments } from "../../../storage/backup/continuous/open-segment.ts";
-import { headOf } from "../../../storage/backup/continuous/fold.ts";
-import { LastChanges } from "../../../storage/backup/continuous/last-changes.ts";
-import {
-  batchesOf,
-  checkSuccessor,
-  outlineOf,
-  type SegmentOutline,
-} from "../../../storage/backup/continuous/read-segments.ts";
-import { takenAtMs } from "../../../storage/backup/timeline.ts";
-import { noRecords } from "../../../storage/backup/counts.ts";
-import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
-import { type BackupRecord, blockOf } from "../../../storage/backup/records.ts";
-import type { DropRecord } from "../../../storage/backup/segment-records.ts";
-import type { Caller } from "../../caller.ts";
+import type { Point } from "../../../storage/backup/continuous/points.ts";
+import { hasCode as hasFault } from "../../../storage/backup/failure.ts";
+import type { Backup } from "../../../storage/backup/read.ts";
 import { NamespaceAdmin } from "../../calls/namespaces.ts";
-import { paths, pathWith } from "../../wire.ts";
-import { NamespaceSender } from "./namespace-sender.ts";
-import { post } from "./requests.ts";
-import { sendRecords } from "./sender.ts";
+import { FlotillaError, hasCode } from "../../errors.ts";
+import { counted } from "../backup/summary.ts";
+import { describeFailure, Exit, exitCodes } from "../failure.ts";
+import { type Change, StandbyDifference } from "./standby-changes.ts";
+import { type Plan, placeOf, type StandbySource } from "./standby-source.ts";
+import {
+  isWhole,
+  type Place,
+  type Standby,
+  StandbyClient,
+  type StepsOptions,
+} from "./standby-steps.ts";
+import { noteUngrouped } from "./ungrouped.ts";
+import { bodyOf } from "./whole.ts";
 
-/** A run that keeps a standby up to date, and the chain that it follows. */
-export interface FollowerOptions {
-  readonly caller: Caller;
-  readonly run: string;
-  /** The target of the chain, as `promote` shall find it. */
-  readonly target: string;
-  readonly chain: Pick<Chain, "name">;
-  readonly open: Segments["open"];
+/** All that the commands of a standby need of the world, so that a simulator can run them. */
+export interface FollowerOptions extends StepsOptions {
+  /** Calls `use` with a backup of the point. */
+  readonly withPoint: <T>(point: Point, use: (backup: Backup) => Promise<T>) => Promise<T>;
+  readonly sleep: (ms: number) => Promise<void>;
+  readonly note: (text: string) => void;
+  /** Receives the standby whenever this command has brought it to a whole state. */
+  readonly onState: (standby: Standby) => void;
 }
 
-/** Applies segments to a standby; see server/control/restore/README.md. */
+/** The options of `flotilla promote`. */
+export interface Promotion<Result> {
+  /** Opens the target. Null promotes the state that the standby has. */
+  readonly source: ((standby: Standby) => Promise<StandbySource>) | null;
+  readonly allowsOlder: boolean;
+  readonly recoversAdministrator: boolean;
+  /** Throws if `finish` would refuse the users that the standby keeps. */
+  readonly check: () => Promise<unknown>;
+  readonly finish: (run: string, outline: Uint8Array) => Promise<Result>;
+}
+
+/** The beginnings of the names of runs. Any follower takes a standby that is `free`. */
+export const roles = { follower: "follow-", promotion: "promote-", free: "free-" } as const;
+
+/** Pauses after a round, after one that has failed, and after a difference that has failed. */
+const pausesMs = { look: 1000, failure: 3000, difference: 30_000 };
+const beatMs = 5000;
+/** Time after which a follower takes a silent promotion for dead. */
+const silenceMs = 20_000;
+/** Number of times that a promotion tries to catch a standby between two steps, and its pause. */
+const claims = { count: 50, pauseMs: 100 };
+
+/** Ends a follower, which goes on after all other failures. */
+class Ending extends Error {}
+
+/** Decides how a standby reaches the newest point of its target, and when it may open. */
 export class Follower {
-  /** The last segment that the cluster has completely. */
-  applied: number;
   readonly #options: FollowerOptions;
-  #applying: number;
-  #outline: SegmentOutline;
+  readonly #steps: StandbyClient;
+  #hasHeld = false;
+  #isFailing = false;
+  #isInDifference = false;
 
-  private constructor(
-    options: FollowerOptions,
-    place: { applied: number; applying: number },
-    outline: SegmentOutline,
-  ) {
-    [this.#options, this.#outline] = [options, outline];
-    [this.applied, this.#applying] = [place.applied, place.applying];
+  constructor(options: FollowerOptions) {
+    this.#options = options;
+    this.#steps = new StandbyClient(options);
   }
 
-  /** Continues after the segment `applied`. */
-  static async at(
-    options: FollowerOptions,
-    place: { applied: number; applying: number },
-  ): Promise<Follower> {
-    const segment = await options.open(place.applied);
-    return new Follower(options, place, await outlineOf(segment.manifest, batchesOf(segment)));
-  }
-
-  /** The moment of the last whole segment. */
-  get pointMs(): number {
-    return takenAtMs(this.#outline.manifest);
-  }
-
-  /** The segment that must be applied before the cluster may open, because a part of it is. */
-  get applying(): number {
-    return this.#applying;
-  }
-
-  /** The records with which a restore of the last whole segment finishes. */
-  get outline(): Uint8Array {
-    const { head, state } = this.#outline;
-    const namespaces = state.namespaces.map((each) => headOf(each, each.revision));
-    return Buffer.concat([...head, ...namespaces, end].map(blockOf));
-  }
-
-  /** Tells the cluster where this run is, and that it is alive. */
-  async report(isLoaded = true): Promise<void> {
-    const { caller, run, target, chain } = this.#options;
-    const place = { applied: isLoaded ? this.applied : 0, applying: this.#applying };
-    const path = pathWith(`${paths.restores}/standby`, {
-      run,
-      target,
-      chain: chain.name,
-      ...place,
-    });
-    await post(caller, path, Buffer.concat([...this.#outline.head.slice(0, 1), end].map(blockOf)));
-  }
-
-  /** Applies the segments up to `last`, which must not be before `applying`. */
-  async advance(last: number): Promise<void> {
-    const { open } = this.#options;
-    const { manifest } = await open(this.applied + 1);
-    checkSuccessor(this.#outline.manifest, manifest);
-    const atMs = takenAtMs((await open(last)).manifest);
-    const changes = await LastChanges.find(
-      { first: this.applied + 1, last, open },
-      { atMs, baseRevision: -1, isWhole: true },
-    );
-    const outline = changes.whole ?? this.#outline;
-    this.#applying = last;
-    await this.report();
-    await this.#applyKeys(changes);
-    await this.#applyNamespaces(changes, outline);
-    [this.applied, this.#outline] = [last, outline];
-    await this.report();
-  }
-
-  async #applyKeys(changes: LastChanges): Promise<void> {
-    const { caller, run } = this.#options;
-    const pass = { path: pathWith(`${paths.restores}/records`, { run }), isWanted: () => true };
-    const ended = [...changes.groups.values()].filter(({ time }) => time === null);
-    // The requests of one call run at the same time, so each step has a call of its own.
-    await sendRecords(caller, dropsOf(changes, 0), pass);
-    await sendRecords(
-      caller,
-      after(ended.map(({ name }) => ({ type: "drop", isGroup: true, name }))),
-      pass,
-    );
-    await sendRecords(caller, after(changes.groupRecords(), changes.recordsOf(0)), pass);
-  }
-
-  async #applyNamespaces(changes: LastChanges, { state }: SegmentOutline): Promise<void> {
-    const { caller, run } = this.#options;
-    const admin = new NamespaceAdmin(caller);
-    const kept = state.namespaces.filter(({ shard }) => !changes.created.has(shard));
-    for (const { name } of await admin.list()) {
-      if (!kept.some((each) => each.name === name)) {
-        await admin.delete(name);
-      }
-    }
-    for (const namespace of state.namespaces) {
-      const sender = new NamespaceSender(caller, headOf(namespace, namespace.revision), run);
-      await sender.begin();
-      for (const batches of [
-        dropsOf(changes, namespace.shard),
-        changes.recordsOf(namespace.shard),
-      ]) {
-        for await (const records of batches) {
-          for (const record of records.filter((it) => it.type === "drop" || isNamespaceItem(it))) {
-            await sender.add(record);
-          }
+  /** Makes an empty cluster a standby, or continues one. Never resolves. */
+  async follow(source: StandbySource, cluster?: string): Promise<never> {
+    const { sleep, note, caller } = this.#options;
+    for (let complaint = ""; ;) {
+      let pauseMs = pausesMs.look;
+      const obstacle = await this.#round(source, cluster).catch(async (error: unknown) => {
+        if (!this.#hasHeld || isFinal(error) || caller.closing.aborted) {
+          const advice = hasCode(error, "unauthenticated")
+            ? "Perhaps `flotilla promote` has opened the standby, and turned access control on."
+            : "";
+          const isPlain = error instanceof Ending || !this.#hasHeld;
+          throw isPlain ? error : await this.#explained(error, advice);
         }
-        await sender.flush();
+        // The next round finds out who has taken the standby.
+        if (hasCode(error, "cluster_refuses") && (await this.#isTaken())) {
+          return null;
+        }
+        const mayPass =
+          describeFailure(error).code === exitCodes.unavailable || hasFault(error, "target");
+        pauseMs = this.#isInDifference && !mayPass ? pausesMs.difference : pausesMs.failure;
+        return `Trying again: ${(await this.#explained(error)).message}`;
+      });
+      if (obstacle !== null && obstacle !== complaint) {
+        note(obstacle);
+      }
+      [complaint, this.#isInDifference] = [obstacle ?? "", false];
+      this.#isFailing = pauseMs > pausesMs.look;
+      await sleep(pauseMs);
+    }
+  }
+
+  #isTaken(): Promise<boolean> {
+    const isOthers = (standby: Standby | null) =>
+      standby === null || !this.#steps.hasBegun(standby);
+    return this.#steps.read().then(isOthers, () => false);
+  }
+
+  /** Brings the standby up to date. Resolves to what it waits for, or to null. */
+  async #round(source: StandbySource, cluster: string | undefined): Promise<string | null> {
+    const steps = this.#steps;
+    let standby = (await steps.read()) ?? (await this.#begin(source, cluster));
+    for (;;) {
+      if (!steps.holds(standby) && this.#yields(standby)) {
+        return "Waiting while `flotilla promote` has the standby.";
+      }
+      // A command with a wrong target or key fails here, and so leaves another follower alone.
+      const plan = await source.plan(standby, cluster);
+      if (plan.type === "blocked" && !plan.isNewest && !this.#hasHeld) {
+        throw new Exit(exitCodes.notFound, `${plan.reason}. Nothing was changed.`);
+      }
+      if (plan.type === "blocked") {
+        return `Waiting: ${plan.reason}.\n${stateText(standby)}`;
+      }
+      if (!steps.holds(standby)) {
+        await (plan.type === "current" && source.outlineAt(standby));
+        standby = await this.#claim((now) => !this.#yields(now));
+        if (steps.holds(standby) && isWhole(standby)) {
+          this.#options.onState(standby);
+        }
+      } else if (plan.type === "current") {
+        await this.#confirm(source, standby, plan.atMs);
+        return null;
+      } else {
+        standby = await this.#carryOut(source, standby, plan);
       }
     }
   }
-}
 
-const end: BackupRecord = { type: "end", ...noRecords };
+  /** Returns whether a promotion has the standby. Throws if this follower must end. */
+  #yields(standby: Standby): boolean {
+    const { run = roles.follower, follower_silent_ms: silentMs } = standby;
+    if (run.startsWith(roles.promotion) && silentMs < silenceMs) {
+      return true;
+    }
+    if (!standby.needs_records) {
+      throw new Ending("a promotion has begun: run `flotilla promote` again to complete it");
+    }
+    const isLeft = run === "none" || run.startsWith(roles.promotion) || run.startsWith(roles.free);
+    if (this.#hasHeld && !isLeft && !this.#steps.hasBegun(standby)) {
+      throw new Ending("`flotilla promote` or another follower has taken the standby over");
+    }
+    return false;
+  }
 
-async function* dropsOf(
-  changes: LastChanges,
-  namespace: number,
-): AsyncGenerator<readonly DropRecord[]> {
-  for await (const records of changes.lastOf(namespace)) {
-    const changed = records.filter((record) => record.type === "change");
-    yield changed.map(({ change }) => ({ type: "drop", isGroup: false, name: change.key }));
+  /** Takes the standby over as soon as it fits. Resolves to it, also if it never does. */
+  async #claim(fits: (standby: Standby) => boolean, tries = 1): Promise<Standby> {
+    for (let left = claims.count; ; await this.#options.sleep(claims.pauseMs)) {
+      const standby = (await this.#steps.read()) ?? gone();
+      if (!fits(standby)) {
+        if (--tries <= 0) {
+          return standby;
+        }
+        continue;
+      }
+      try {
+        const own = await this.#steps.claim(standby);
+        this.#hasHeld = true;
+        return own;
+      } catch (error) {
+        if (!hasCode(error, "cluster_refuses") || --left === 0) {
+          throw error;
+        }
+      }
+    }
+  }
+
+  /** Loads the newest point into an empty cluster. */
+  async #begin(source: StandbySource, given: string | undefined): Promise<Standby> {
+    const steps = this.#steps;
+    const point = this.#hasHeld ? gone() : await source.newest(given, steps.clusterId);
+    return this.#options.withPoint(point, async (backup) => {
+      const change = await StandbyDifference.find(backup, async function* () {}, []);
+      await steps.begin(change);
+      const after = placeOf(point);
+      const load = () => this.#apply(source, change, { ...after, applied: 0 }, after, false);
+      return this.#beating(load).finally(() => (this.#hasHeld = steps.hasChanged));
+    });
+  }
+
+  async #carryOut(
+    source: StandbySource,
+    standby: Standby,
+    plan: Extract<Plan, { type: "segments" | "gap" }>,
+    allowsOlder = false,
+  ): Promise<Standby> {
+    const [{ note, withPoint, caller }, steps] = [this.#options, this.#steps];
+    if (plan.type === "segments") {
+      const [{ last, change }, during] = [plan, { ...standby, applying: plan.last }];
+      return this.#beating(() =>
+        this.#apply(source, change, during, { ...during, applied: last }, isWhole(standby)),
+      );
+    }
+    const { point, reason } = plan;
+    const after = placeOf(point, standby.chain);
+    if (after.chain === standby.chain && after.applied < standby.applied && !allowsOlder) {
+      throw new Error(
+        `the segments that the standby has begun are lost, and the newest point of the target is older than its state. \`flotilla promote --allow-older\` goes back to that point`,
+      );
+    }
+    if (!steps.hasSteps) {
+      throw new Error(
+        "the standby needs feature level 5 to apply a difference: upgrade all its nodes, or empty it with `flotilla restore --abandon`",
+      );
+    }
+    this.#isInDifference = true;
+    point.warnings.forEach((warning) => note(`Warning: ${warning}`));
+    let change: StandbyDifference | undefined;
+    const apply = async (backup: Backup): Promise<Standby> => {
+      const namespaces = (await new NamespaceAdmin(caller).list()).map(({ name }) => name);
+      change = await StandbyDifference.find(backup, steps.list, namespaces);
+      return this.#apply(source, change, { ...after, applied: 0 }, after, isWhole(standby));
+    };
+    const done = await this.#beating(() =>
+      withPoint(point, apply).catch(async (error: unknown) => {
+        const isOfFiles = change === undefined && !(error instanceof FlotillaError);
+        // The next plan passes over the damage.
+        return isOfFiles && (await source.findsDamage(point)) ? null : Promise.reject(error);
+      }),
+    );
+    this.#isInDifference = false;
+    if (done !== null && change !== undefined) {
+      const { added, replaced, deleted, untouched } = change.counts;
+      const why = isWhole(standby)
+        ? `No segments lead to the newest point (${reason})`
+        : "The standby had no whole state";
+      note(
+        `${why}, so the difference was applied: ${counted(added, "key")} added, ${replaced} replaced, ${deleted} deleted and ${untouched} untouched.`,
+      );
+    }
+    return done ?? standby;
+  }
+
+  async #apply(
+    source: StandbySource,
+    change: Change,
+    during: Place,
+    after: Place,
+    wasWhole: boolean,
+  ): Promise<Standby> {
+    const { standby, ungrouped } = await this.#steps.apply(
+      change,
+      source.name,
+      during,
+      after,
+      wasWhole,
+    );
+    source.remember(after, change.outline);
+    noteUngrouped(ungrouped, this.#options.note);
+    this.#options.onState(standby);
+    return standby;
+  }
+
+  /** Reports that the source still had the state of the standby at a time. */
+  async #confirm(source: StandbySource, standby: Standby, atMs: number | null): Promise<Standby> {
+    const outline = await source.outlineAt(standby);
+    if (outline === null) {
+      await this.#steps.beat();
+      return standby;
+    }
+    const dated = outline.map((it) =>
+      it.type === "begin" ? { ...it, takenAtMs: atMs ?? it.takenAtMs } : it,
+    );
+    return this.#steps.confirm(standby, source.name, dated);
+  }
+
+  /** Shows the cluster that long work is under way, unless it keeps failing and needs an alert. */
+  async #beating<T>(work: () => Promise<T>): Promise<T> {
+    const state = { isOver: this.#isFailing };
+    const beat = async (): Promise<void> => {
+      for (await this.#options.sleep(beatMs); !state.isOver; await this.#options.sleep(beatMs)) {
+        await this.#steps.beat().catch(() => {});
+      }
+    };
+    beat().catch(() => {});
+    return work().finally(() => (state.isOver = true));
+  }
+
+  /** Brings a standby to the newest point, and opens it. After a failure, its follower goes on. */
+  async promote<Result>(
+    promotion: Promotion<Result>,
+  ): Promise<{ standby: Standby; result: Result }> {
+    const steps = this.#steps;
+    const found = await steps.read();
+    if (found === null) {
+      throw new Error(
+        "this cluster is no standby; see `flotilla restore TARGET --follow`. Nothing was changed.",
+      );
+    }
+    try {
+      await (steps.hasSteps && promotion.check());
+      const source =
+        found.needs_records || !found.has_users ? await this.#sourceOf(found, promotion) : null;
+      let standby = await this.#claim((it) => source !== null || isWhole(it), claims.count);
+      if (!steps.holds(standby)) {
+        throw new Error(
+          "without its target, a standby that is in the middle of a change cannot be completed",
+        );
+      }
+      return await this.#beating(async () => {
+        if (source !== null && standby.needs_records) {
+          standby = await this.#reachNewest(source, standby, promotion.allowsOlder);
+        }
+        const outline =
+          source === null || standby.has_users ? null : await source.outlineAt(standby);
+        return { standby, result: await promotion.finish(steps.run, bodyOf(outline ?? [])) };
+      });
+    } catch (error) {
+      await this.#release().catch(() => {});
+      const isOver = this.#hasHeld && !steps.hasSteps;
+      throw await this.#explained(
+        error,
+        isOver ? "Nothing follows the standby now: run `promote` or `--follow` again." : "",
+      );
+    }
+  }
+
+  /** Opens the target of a promotion, if it has one. Throws if the promotion could not use it. */
+  async #sourceOf(standby: Standby, promotion: Promotion<unknown>): Promise<StandbySource | null> {
+    if (promotion.source === null) {
+      if (!this.#steps.hasSteps) {
+        throw new Error("--without-target needs feature level 5: upgrade all nodes of the standby");
+      }
+      if (!standby.has_users && !promotion.recoversAdministrator && isWhole(standby)) {
+        throw new Error(
+          "only the target has the users of this state, because release 0.3.0 has loaded it. To open it without them, add --recover-administrator",
+        );
+      }
+      return null;
+    }
+    try {
+      const source = await promotion.source(standby);
+      await (standby.needs_records && source.planPromotion(standby, promotion.allowsOlder));
+      return source;
+    } catch (error) {
+      const advice = "If the target is gone for good, add --without-target.";
+      throw hasFault(error, "target")
+        ? new Error(`${error.message}\n${advice}`, { cause: error })
+        : error;
+    }
+  }
+
+  async #reachNewest(
+    source: StandbySource,
+    start: Standby,
+    allowsOlder: boolean,
+  ): Promise<Standby> {
+    for (let standby = start; ;) {
+      const plan = await source.planPromotion(standby, allowsOlder);
+      if (plan.type === "blocked") {
+        this.#options.note(`Warning: the source has gone on after this state: ${plan.reason}.`);
+        return standby.has_users ? standby : this.#confirm(source, standby, null);
+      }
+      if (plan.type === "current") {
+        return this.#confirm(source, standby, plan.atMs);
+      }
+      standby = await this.#carryOut(source, standby, plan, allowsOlder);
+      if (plan.type === "gap" && plan.point.chain === null) {
+        return standby;
+      }
+    }
+  }
+
+  /** Hands a standby that this command has taken back to its follower. */
+  async #release(): Promise<void> {
+    const standby = this.#steps.hasSteps ? await this.#steps.read() : null;
+    if (standby?.needs_records && this.#steps.hasBegun(standby)) {
+      await this.#steps.claim(standby, this.#options.name.replace(roles.promotion, roles.free));
+    }
+  }
+
+  /** Returns a failure that says what the standby has now. */
+  async #explained(error: unknown, advice = ""): Promise<Exit> {
+    const { code, text } = describeFailure(error);
+    const state = await this.#steps
+      .read()
+      .then(stateText, () => "`flotilla status` shows the state of the standby.");
+    const cause = this.#steps.hasChanged ? text.replace(/ ?Nothing was changed\./, "") : text;
+    return new Exit(code, [cause, state, advice].filter((line) => line !== "").join("\n"));
   }
 }
 
-async function* after(
-  first: readonly BackupRecord[],
-  rest?: AsyncIterable<readonly BackupRecord[]>,
-) {
-  yield first;
-  yield* rest ?? [];
+function stateText(standby: Standby | null): string {
+  if (standby === null || !standby.needs_records) {
+    return standby
+      ? "The standby has begun to open: run `flotilla promote` again."
+      : "The cluster is no standby any more; see `flotilla status`.";
+  }
+  if (isWhole(standby)) {
+    return `The standby is closed, and has the whole state of ${standby.point_at}.`;
+  }
+  const { chain, applied, applying } = standby;
+  const part =
+    applied === 0
+      ? `the state at ${chain}/${applying}`
+      : `the segments ${applied + 1} to ${applying} of ${chain}`;
+  return `The standby is closed, and not whole: it has only a part of ${part}.`;
+}
+
+/** Returns whether a failure needs the operator, so that a follower must not hide it. */
+function isFinal(error: unknown): boolean {
+  const isDenied = error instanceof FlotillaError && (error.status === 401 || error.status === 403);
+  return error instanceof Ending || isDenied || hasFault(error, "key");
+}
+
+function gone(): never {
+  throw new Ending(
+    "the cluster is no standby any more: `flotilla promote` or `flotilla restore --abandon` has opened it",
+  );
 }

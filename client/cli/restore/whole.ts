@@ -1,8 +1,8 @@
 import { hash, randomBytes } from "node:crypto";
 import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.ts";
-import { isNamespaceItem, type NamespaceHead } from "../../../storage/backup/namespace-records.ts";
+import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
-import { decodeBlock, RecordWriter } from "../../../storage/backup/records.ts";
+import { type BackupRecord, blockOf, decodeBlock } from "../../../storage/backup/records.ts";
 import type { Caller } from "../../caller.ts";
 import { randomName } from "../../encoding.ts";
 import { FlotillaError } from "../../errors.ts";
@@ -22,7 +22,7 @@ import { noteUngrouped } from "./ungrouped.ts";
 const dataTypes: ReadonlySet<string> = new Set(["group", "key", "upload", "chunk", "answer"]);
 
 /** A restore that has closed the cluster. */
-export interface Begun {
+interface Begun {
   readonly run: string;
   /** The records that the last request needs. */
   readonly outline: Uint8Array;
@@ -49,16 +49,13 @@ export async function restoreWhole(input: Input, caller: Caller, backup: Backup)
 }
 
 /** Checks a backup and the cluster, and closes the cluster unless this is a dry run. */
-export async function beginWhole(input: Input, caller: Caller, backup: Backup): Promise<Begun> {
-  const { outline, largest, times, heads, requestBytes } = await survey(backup);
-  await checkRequestSize(caller, requestBytes);
+async function beginWhole(input: Input, caller: Caller, backup: Backup): Promise<Begun> {
+  const { outline, needs, heads } = await survey(backup);
+  const { largest, times } = needs;
+  await checkRequestSize(caller, needs.request.bytes);
   const run = randomName();
-  // Only the last request decides about tokens. For a standby, that comes much later.
-  const terms = termsOf(
-    input,
-    run,
-    input.has("recoverAdministrator") || input.has("follow") ? "" : null,
-  );
+  // Only the last request decides about tokens.
+  const terms = termsOf(input, run, input.has("recoverAdministrator") ? "" : null);
   const room = input.has("skipSizeCheck")
     ? {}
     : { ...times, disk_bytes: diskBytesOf(backup.manifest) };
@@ -78,7 +75,7 @@ export async function beginWhole(input: Input, caller: Caller, backup: Backup): 
 }
 
 /** Sends the keys and namespaces of a backup. Returns the number of keys that lost their group. */
-export async function loadWhole(caller: Caller, backup: Backup, run: string): Promise<number> {
+async function loadWhole(caller: Caller, backup: Backup, run: string): Promise<number> {
   const sent = await send(caller, backup, {
     title: "Restored",
     path: pathWith(`${paths.restores}/records`, { run }),
@@ -105,55 +102,69 @@ export async function finishWhole(
   const hasTokens = decodeBlock(Buffer.from(outline)).some(
     (it) => it.type === "user" && it.user.tokens.length > 0,
   );
-  if (hasTokens && !input.has("keepTokens")) {
-    note("The tokens in the backup are not valid: create new ones with `flotilla token create`.");
+  // Without an outline, a standby adds the users that it keeps.
+  if ((hasTokens || outline.length === 0) && !input.has("keepTokens")) {
+    const which = hasTokens ? "The tokens in the backup" : "Any tokens of the first cluster";
+    note(`${which} are not valid: create new ones with \`flotilla token create\`.`);
   }
   return token === null ? {} : { token };
 }
 
-function termsOf(input: Input, run: string, token: string | null) {
+/** Returns the parameters that decide about tokens. */
+export function termsOf(input: Input, run: string, token: string | null) {
   const administrator = token !== null && hash("sha256", token, "hex");
   return { run, keep_tokens: input.has("keepTokens"), administrator_hash: administrator };
 }
 
 /** Checks every byte of a backup. Returns what the cluster must know before it takes records. */
 async function survey(backup: Backup) {
-  const outline = new RecordWriter();
-  const largest = { largest_key_bytes: 0, largest_value_bytes: 0, large_value_bytes: 0 };
-  const times = { ttl_count: 0, ttl_key_bytes: 0 };
-  const addTime = (name: Uint8Array): void => {
-    times.ttl_count += 1;
-    times.ttl_key_bytes += name.length;
-  };
-  const request = new LargestRequest();
-  const heads: NamespaceHead[] = [];
+  const [outline, needs] = [new Array<BackupRecord>(), new RestoreNeeds()];
   for await (const records of recordsOf(backup, "Verified")) {
     for (const record of records) {
-      request.add(record);
-      if (record.type === "key") {
-        largest.largest_key_bytes = Math.max(largest.largest_key_bytes, record.key.length);
-        largest.largest_value_bytes = Math.max(largest.largest_value_bytes, record.value.length);
-        const largeBytes = record.large?.sizeBytes ?? 0;
-        largest.large_value_bytes = Math.max(largest.large_value_bytes, largeBytes);
-        if (record.ttlMs !== null) {
-          addTime(record.key);
-        }
-      } else if (record.type === "group") {
-        largest.largest_key_bytes = Math.max(largest.largest_key_bytes, record.name.length);
-        addTime(record.name);
-      } else if (!dataTypes.has(record.type) && !isNamespaceItem(record)) {
-        outline.add(record);
-        if (record.type === "namespace") {
-          heads.push(record);
-        }
+      needs.add(record);
+      if (isOutline(record)) {
+        outline.push(record);
       }
     }
   }
-  return { outline: outline.take(), largest, times, heads, requestBytes: request.bytes };
+  const heads = outline.filter((record) => record.type === "namespace");
+  return { needs, outline: bodyOf(outline), heads };
+}
+
+/** Returns whether a record belongs to the outline of a backup, and not to its data. */
+export function isOutline(record: BackupRecord): boolean {
+  return !dataTypes.has(record.type) && !isNamespaceItem(record);
+}
+
+/** Returns records as the body of a request. */
+export function bodyOf(records: readonly BackupRecord[]): Uint8Array {
+  return Buffer.concat(records.map(blockOf));
+}
+
+/** Collects what some records ask of a cluster, with the names that the nodes use. */
+export class RestoreNeeds {
+  readonly largest = { largest_key_bytes: 0, largest_value_bytes: 0, large_value_bytes: 0 };
+  readonly times = { ttl_count: 0, ttl_key_bytes: 0 };
+  readonly request = new LargestRequest();
+
+  add(record: BackupRecord): void {
+    const { largest, times } = this;
+    this.request.add(record);
+    if (record.type === "key" || record.type === "group") {
+      const name = record.type === "key" ? record.key : record.name;
+      largest.largest_key_bytes = Math.max(largest.largest_key_bytes, name.length);
+      times.ttl_count += Number(record.ttlMs !== null);
+      times.ttl_key_bytes += record.ttlMs === null ? 0 : name.length;
+    }
+    if (record.type === "key") {
+      largest.largest_value_bytes = Math.max(largest.largest_value_bytes, record.value.length);
+      largest.large_value_bytes = Math.max(largest.large_value_bytes, record.large?.sizeBytes ?? 0);
+    }
+  }
 }
 
 /** Disk space of a row that no compression removes: its checksum, revisions and LevelDB's data. */
-const rowBytes = 24;
+export const rowBytes = 24;
 
 /** Estimates the disk space of a backup's data. LevelDB compresses about half as well as gzip. */
 function diskBytesOf(manifest: Manifest): number {
@@ -178,7 +189,8 @@ async function showToken(input: Input, token: string): Promise<void> {
   }
 }
 
-function noteKept(begun: Document): void {
+/** Names the users and roles that the answer to the first request leaves as they are. */
+export function noteKept(begun: Document): void {
   for (const what of ["users", "roles"]) {
     const names = begun[`kept_${what}`];
     if (Array.isArray(names) && names.length > 0) {

@@ -58,7 +58,14 @@ const procedures = {
     ...{ late: [0.05, 0.3, 0.7], lateMs: [5, 30, 30, 200], twice: [0, 0.3, 1], refused: [0.02] },
   },
   restores: {
-    steps: ["restore_stage", "restore_load", "restore_upload", "restore_discard", "restore"],
+    steps: [
+      "restore_stage",
+      "restore_load",
+      "restore_upload",
+      "restore_discard",
+      "restore_drop",
+      "restore",
+    ],
     ...{ late: [0, 0.1], lateMs: [5, 30, 300], twice: [0], refused: [0, 0.02] },
   },
   map: {

@@ -1,0 +1,260 @@
+import { headOf } from "../../../storage/backup/continuous/fold.ts";
+import { KeyMarks } from "../../../storage/backup/continuous/key-marks.ts";
+import { LastChanges } from "../../../storage/backup/continuous/last-changes.ts";
+import type { Segments } from "../../../storage/backup/continuous/open-segment.ts";
+import type { SegmentOutline } from "../../../storage/backup/continuous/read-segments.ts";
+import { noRecords } from "../../../storage/backup/counts.ts";
+import { digestOfRecord } from "../../../storage/backup/digests.ts";
+import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.ts";
+import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
+import type { Backup } from "../../../storage/backup/read.ts";
+import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { DropRecord } from "../../../storage/backup/segment-records.ts";
+import { takenAtMs } from "../../../storage/backup/timeline.ts";
+import { recordsOf } from "./sender.ts";
+import { isOutline, RestoreNeeds, rowBytes } from "./whole.ts";
+
+/** Records, some at a time. Those of a namespace follow its first record. */
+export type Batches = AsyncIterable<readonly BackupRecord[]>;
+
+/** What takes a standby to another state. All its files have been read and checked. */
+export interface Change {
+  /** The outline of that state. */
+  readonly outline: readonly BackupRecord[];
+  /** The namespaces that the standby keeps. */
+  readonly kept: readonly string[];
+  /** What `records` ask of the cluster. */
+  readonly needs: RestoreNeeds;
+  readonly diskBytes: number;
+  /** Yields what must be deleted, which includes all keys that are replaced. */
+  drops(part: "keys" | "groups" | "namespaces"): Batches;
+  records(part: "keys" | "namespaces"): Batches;
+}
+
+/** Lists the keys of the data shards or of a namespace, or the TTL groups, with their digests. */
+export type Listing = (what: {
+  readonly groups?: boolean;
+  readonly namespace?: string;
+}) => AsyncGenerator<readonly { readonly name: Uint8Array; readonly digest: number }[]>;
+
+/** Returns the outline of the state at the end of a segment. */
+export function outlineAfter({ head, state }: SegmentOutline): BackupRecord[] {
+  const namespaces = state.namespaces.map((each) => headOf(each, each.revision));
+  return [...head, ...namespaces, { type: "end", ...noRecords }];
+}
+
+/** Reads segments, and returns their change: the last version of each key that they have. */
+export async function changeOfSegments(segments: Segments): Promise<Change> {
+  const { manifest } = await segments.open(segments.last);
+  const terms = { atMs: takenAtMs(manifest), baseRevision: -1, isWhole: true } as const;
+  const changes = await LastChanges.find(segments, terms);
+  const whole = changes.whole as SegmentOutline;
+  const { namespaces } = whole.state;
+  const kept = namespaces.filter(({ shard }) => !changes.created.has(shard));
+  async function* dropsIn(shard: number): Batches {
+    for await (const records of changes.lastOf(shard)) {
+      yield records.flatMap((it) => (it.type === "change" ? dropOf(it.change.key) : []));
+    }
+  }
+  async function* drops(part: Parameters<Change["drops"]>[0]): Batches {
+    if (part === "keys") {
+      yield* dropsIn(0);
+    } else if (part === "groups") {
+      yield [...changes.groups.values()].flatMap((it) => (it.time ? [] : dropOf(it.name, true)));
+    }
+    for (const each of part === "namespaces"
+      ? kept.filter((it) => changes.keys.has(it.shard))
+      : []) {
+      yield [headOf(each, each.revision)];
+      yield* dropsIn(each.shard);
+    }
+  }
+  async function* records(part: Parameters<Change["records"]>[0]): Batches {
+    if (part === "keys") {
+      yield changes.groupRecords();
+      yield* changes.recordsOf(0);
+    }
+    for (const each of part === "namespaces" ? namespaces : []) {
+      yield [headOf(each, each.revision)];
+      yield* changes.recordsOf(each.shard);
+    }
+  }
+  const [needs, room] = [new RestoreNeeds(), new Room(manifest)];
+  for (const part of ["keys", "namespaces"] as const) {
+    for await (const batch of records(part)) {
+      batch.forEach((record) => (needs.add(record), room.add(record)));
+    }
+  }
+  const names = kept.map(({ name }) => name);
+  return {
+    outline: outlineAfter(whole),
+    kept: names,
+    needs,
+    diskBytes: room.bytes,
+    drops,
+    records,
+  };
+}
+
+/** Marks a name that the standby has as the backup has it. Other marks are digests. */
+const same = -1;
+
+/** What a standby has of the keys of the data shards, of one namespace, or of the TTL groups. */
+class Present {
+  count = 0;
+  sameCount = 0;
+  readonly #marks = new KeyMarks();
+  readonly #list: () => ReturnType<Listing>;
+
+  private constructor(list: () => ReturnType<Listing>) {
+    this.#list = list;
+  }
+
+  static async read(list: Listing, what: Parameters<Listing>[0]): Promise<Present> {
+    const present = new Present(() => list(what));
+    for await (const items of list(what)) {
+      items.forEach(({ name, digest }) => present.#marks.raise(name, 0, digest));
+      present.count += items.length;
+    }
+    return present;
+  }
+
+  /** Notes a name of the backup. Without a digest, the standby's version cannot stay. */
+  compare(name: Uint8Array, digest: () => number | null): "added" | "replaced" | "untouched" {
+    const mark = this.count === 0 ? null : this.#marks.get(name);
+    if (mark === null || mark !== digest()) {
+      return mark === null ? "added" : "replaced";
+    }
+    this.#marks.raise(name, 0, same);
+    this.sameCount += 1;
+    return "untouched";
+  }
+
+  stays(name: Uint8Array): boolean {
+    return this.sameCount > 0 && this.#marks.get(name) === same;
+  }
+
+  async *drops(isGroup = false): Batches {
+    for await (const items of this.count > this.sameCount ? this.#list() : []) {
+      yield items.flatMap(({ name }) => (this.stays(name) ? [] : dropOf(name, isGroup)));
+    }
+  }
+}
+
+/** The change from whatever a standby has, even a part of a state, to the state of a backup. */
+export class StandbyDifference implements Change {
+  readonly outline: BackupRecord[] = [];
+  readonly needs = new RestoreNeeds();
+  readonly counts = { added: 0, replaced: 0, deleted: 0, untouched: 0 };
+  readonly #backup: Backup;
+  readonly #room: Room;
+  readonly #keys: Present;
+  readonly #groups: Present;
+  readonly #namespaces = new Map<string, Present>();
+
+  private constructor(backup: Backup, keys: Present, groups: Present) {
+    [this.#backup, this.#keys, this.#groups] = [backup, keys, groups];
+    this.#room = new Room(backup.manifest);
+  }
+
+  /** Checks every byte of a backup, and compares it with a standby that has these namespaces. */
+  static async find(
+    backup: Backup,
+    list: Listing,
+    namespaces: readonly string[],
+  ): Promise<StandbyDifference> {
+    const [keys, groups] = [
+      await Present.read(list, {}),
+      await Present.read(list, { groups: true }),
+    ];
+    const found = new StandbyDifference(backup, keys, groups);
+    for (const namespace of namespaces) {
+      found.#namespaces.set(namespace, await Present.read(list, { namespace }));
+    }
+    await found.#compare();
+    return found;
+  }
+
+  get kept(): string[] {
+    return this.outline.flatMap((it) => (it.type === "namespace" ? it.name : []));
+  }
+
+  get diskBytes(): number {
+    return this.#room.bytes;
+  }
+
+  async #compare(): Promise<void> {
+    const { counts } = this;
+    let present: Present | undefined = this.#keys;
+    for await (const records of recordsOf(this.#backup, "Compared")) {
+      for (const record of records) {
+        this.needs.add(record);
+        if (record.type === "key" || record.type === "namespace_key") {
+          // The standby does not tell how much of a time to live is left.
+          const isTimed = record.type === "key" && record.ttlMs !== null;
+          const fate =
+            present?.compare(record.key, () => (isTimed ? null : digestOfRecord(record))) ??
+            "added";
+          counts[fate] += 1;
+          this.#room.add(fate === "untouched" ? null : record);
+        } else if (record.type === "group") {
+          this.#groups.compare(record.name, () => 0);
+        } else if (isOutline(record)) {
+          this.outline.push(record);
+          present = record.type === "namespace" ? this.#namespaces.get(record.name) : present;
+        }
+      }
+    }
+    const had = [this.#keys, ...this.#namespaces.values()].reduce((sum, it) => sum + it.count, 0);
+    counts.deleted = had - counts.replaced - counts.untouched;
+  }
+
+  async *drops(part: Parameters<Change["drops"]>[0]): Batches {
+    if (part !== "namespaces") {
+      return yield* part === "keys" ? this.#keys.drops() : this.#groups.drops(true);
+    }
+    for (const head of this.outline) {
+      const present = head.type === "namespace" && this.#namespaces.get(head.name);
+      if (present && present.count > present.sameCount) {
+        yield [head];
+        yield* present.drops();
+      }
+    }
+  }
+
+  async *records(part: Parameters<Change["records"]>[0]): Batches {
+    if (part === "namespaces" && this.kept.length === 0) {
+      return;
+    }
+    let present: Present | undefined = this.#keys;
+    for await (const records of recordsOf(this.#backup, "Restored")) {
+      yield records.filter((record) => {
+        present = record.type === "namespace" ? this.#namespaces.get(record.name) : present;
+        const isOfNamespace = record.type === "namespace" || isNamespaceItem(record);
+        const isWanted = part === "keys" ? !isOfNamespace && !isOutline(record) : isOfNamespace;
+        return isWanted && !("key" in record && present?.stays(record.key));
+      });
+    }
+  }
+}
+
+/** Estimates the disk space of keys. LevelDB compresses about half as well as their file. */
+class Room {
+  bytes = 0;
+  readonly #share: number;
+
+  constructor(manifest: Manifest) {
+    this.#share = Math.min(1, (2 * storedBytesOf(manifest)) / Math.max(1, manifest.record_bytes));
+  }
+
+  add(record: BackupRecord | null): void {
+    if (record?.type === "key" || record?.type === "namespace_key") {
+      const valueBytes = (record.type === "key" && record.large?.sizeBytes) || record.value.length;
+      this.bytes += rowBytes + this.#share * (record.key.length + valueBytes);
+    }
+  }
+}
+
+function dropOf(name: Uint8Array, isGroup = false): DropRecord {
+  return { type: "drop", isGroup, name };
+}

@@ -1,0 +1,242 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
+import type { StandbyBody } from "../../../cluster/health/cluster-body.ts";
+import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
+import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { Caller } from "../../caller.ts";
+import { askCluster } from "../../calls/cluster-view.ts";
+import { NamespaceAdmin } from "../../calls/namespaces.ts";
+import { hasCode } from "../../errors.ts";
+import { type Document, listOf, parseDocument, paths, pathWith } from "../../wire.ts";
+import { NamespaceSender } from "./namespace-sender.ts";
+import { checkRequestSize, post } from "./requests.ts";
+import { sendRecords } from "./sender.ts";
+import type { Batches, Change, Listing } from "./standby-changes.ts";
+import { bodyOf, noteKept } from "./whole.ts";
+
+/** A standby as its nodes describe it. Below feature level 5, its run is unknown. */
+export type Standby = StandbyBody &
+  Readonly<{ run?: string; needs_records: boolean; has_users: boolean }>;
+
+/** The segments that a standby has; see `StandbyPlace`. */
+export type Place = Pick<StandbyBody, "chain" | "applied" | "applying">;
+
+/** Returns whether a standby has exactly one state of its source. */
+export function isWhole({ applied, applying }: Place): boolean {
+  return applied > 0 && applying === applied;
+}
+
+/** The cluster, and how the command names itself and its target there. */
+export interface StepsOptions {
+  readonly caller: Caller;
+  /** The beginning of the names of this command's runs. */
+  readonly name: string;
+  readonly skipsSizeCheck: boolean;
+}
+
+const path = `${paths.restores}/standby`;
+const nothing = new Uint8Array(0);
+
+/**
+ * Makes the requests that change a standby; see server/control/restore/README.md. Each step has a
+ * new run. Below feature level 5, it makes the requests of release 0.3.0, all in one run.
+ */
+export class StandbyClient {
+  clusterId = "";
+  /** Whether the cluster has feature level 5. */
+  hasSteps = false;
+  /** Whether this command has begun to change keys. */
+  hasChanged = false;
+  readonly #options: StepsOptions;
+  #count = 0;
+  /** The run of the last step, if that has reached all shards. */
+  #run = "";
+  /** Below feature level 5, only the command that has the standby knows its present place. */
+  #own: Standby | null = null;
+
+  constructor(options: StepsOptions) {
+    this.#options = options;
+  }
+
+  get run(): string {
+    return this.#run;
+  }
+
+  /** Returns whether a standby takes the records of this command, and of no earlier step. */
+  holds({ run }: Standby): boolean {
+    return run === this.#run;
+  }
+
+  /** Returns whether this command has begun the present step of a standby. */
+  hasBegun({ run }: Standby): boolean {
+    return run?.startsWith(`${this.#options.name}.`) === true;
+  }
+
+  /** Resolves to null if the cluster is no standby. */
+  async read(): Promise<Standby | null> {
+    const { caller } = this.#options;
+    if (!this.hasSteps) {
+      const { cluster_id: id, feature_level: level, standby } = await askCluster(caller);
+      [this.clusterId, this.hasSteps] = [id, hasFeature(level, "standby_steps")];
+      if (!this.hasSteps) {
+        return (
+          this.#own ?? (standby ? { ...standby, needs_records: true, has_users: false } : null)
+        );
+      }
+    }
+    const { body } = await caller.call({ method: "GET", path, kind: "repeatable" });
+    return (parseDocument(body)["standby"] as Standby | undefined) ?? null;
+  }
+
+  /** Takes a standby over, unless it has made a step since it was read. Changes no key. */
+  async claim(standby: Standby, name = this.#options.name): Promise<Standby> {
+    const run = this.#nextRun(name);
+    const answer = await this.#post({ run, previous_run: this.hasSteps && standby.run }, nothing);
+    this.#run = run;
+    return (this.#own = { ...standby, ...answer, run });
+  }
+
+  /** Shows that this command is alive. */
+  async beat(): Promise<void> {
+    if (this.hasSteps && this.#run !== "") {
+      await this.#post({ run: this.#run, previous_run: this.#run }, nothing);
+    }
+  }
+
+  /** Reports that a whole state is still the newest one. Stores its users if they are unknown. */
+  async confirm(
+    standby: Standby,
+    target: string,
+    outline: readonly BackupRecord[],
+  ): Promise<Standby> {
+    if (!standby.has_users) {
+      return this.#step(target, standby, outline);
+    }
+    const [{ chain, applied, applying }, run] = [standby, this.#run];
+    const query = { run, previous_run: run, target, chain, applied, applying };
+    return { ...standby, ...(await this.#post(query, bodyOf(bare(outline, [])))) };
+  }
+
+  /** Closes an empty cluster for the change that makes it a standby. */
+  async begin(change: Change): Promise<void> {
+    const { caller, name } = this.#options;
+    await checkRequestSize(caller, change.needs.request.bytes);
+    const run = this.#nextRun(name);
+    // With one id for all states, any follower can go on. Only a promotion decides about tokens.
+    const outline = change.outline.map((it) =>
+      it.type === "begin" ? { ...it, backupId: "standby" } : it,
+    );
+    const query = { run, administrator_hash: "0".repeat(64), ...this.#sizesOf(change, true) };
+    noteKept(await post(caller, pathWith(paths.restores, query), bodyOf(outline)));
+    this.#run = run;
+  }
+
+  /**
+   * Applies a change, unless the cluster refuses its sizes. `during` is the place until it is
+   * complete. Resolves to the standby, and to the number of keys that have lost their TTL group.
+   */
+  async apply(change: Change, target: string, during: Place, after: Place, wasWhole: boolean) {
+    const { caller } = this.#options;
+    const { outline, kept } = change;
+    await checkRequestSize(caller, change.needs.request.bytes);
+    // A change that has begun has filled a part of the room itself.
+    await this.#step(target, during, bare(outline, kept), this.#sizesOf(change, wasWhole));
+    this.hasChanged = true;
+    const admin = new NamespaceAdmin(caller);
+    for (const { name } of this.hasSteps ? [] : await admin.list()) {
+      await (kept.includes(name) || admin.delete(name));
+    }
+    // The requests of one call run at the same time, and a TTL group must lose its keys first.
+    await this.#send(change.drops("keys"));
+    await this.#send(change.drops("groups"));
+    await this.#sendNamespaces(change.drops("namespaces"));
+    if (this.hasSteps) {
+      await this.claim({ ...(this.#own as Standby), run: this.#run });
+    }
+    const ungrouped = await this.#send(change.records("keys"));
+    await this.#sendNamespaces(change.records("namespaces"));
+    return { standby: await this.#step(target, after, outline), ungrouped };
+  }
+
+  /** Lists the keys or TTL groups that the standby has. */
+  readonly list: Listing = (what) => this.#list(what);
+
+  async *#list(what: Parameters<Listing>[0]): ReturnType<Listing> {
+    const route = pathWith(`${paths.restores}/contents`, { run: this.#run, ...what });
+    for (let cursor: unknown = ""; typeof cursor === "string";) {
+      const page = await post(this.#options.caller, route, Buffer.from(cursor));
+      yield listOf(page["items"]).map((item) => ({
+        name: Buffer.from(String(item["key64"]), "base64url"),
+        digest: Number(item["fingerprint"]),
+      }));
+      cursor = page["next_cursor"];
+    }
+  }
+
+  #nextRun(name: string): string {
+    return `${name}.${++this.#count}`;
+  }
+
+  #sizesOf({ needs, diskBytes }: Change, checksRoom: boolean) {
+    const room = { ...needs.times, disk_bytes: Math.ceil(diskBytes) };
+    return { ...needs.largest, ...(checksRoom && !this.#options.skipsSizeCheck && room) };
+  }
+
+  async #step(
+    target: string,
+    { chain, applied, applying }: Place,
+    outline: readonly BackupRecord[],
+    sizes = {},
+  ): Promise<Standby> {
+    const place = { target, chain, applied, applying };
+    const run = this.hasSteps ? this.#nextRun(this.#options.name) : this.#run;
+    const [begin] = outline;
+    const pointAt =
+      begin?.type === "begin" && isWhole(place)
+        ? new Date(begin.takenAtMs).toJSON()
+        : this.#own?.point_at;
+    const known = { lag_ms: 0, follower_silent_ms: 0, needs_records: true, has_users: false };
+    this.#own = { ...known, ...place, point_at: pointAt ?? "", run };
+    const step = this.hasSteps && { previous_run: this.#run, ...sizes };
+    const answer = await this.#post({ run, ...place, ...step }, bodyOf(outline));
+    this.#run = run;
+    return { ...this.#own, ...answer };
+  }
+
+  #post(query: Parameters<typeof pathWith>[1], body: Uint8Array): Promise<Document> {
+    return post(this.#options.caller, pathWith(path, query), body).catch((error: unknown) => {
+      this.#own = hasCode(error, "cluster_refuses") && !this.hasSteps ? null : this.#own;
+      throw error;
+    });
+  }
+
+  async #send(batches: Batches): Promise<number> {
+    const route = pathWith(`${paths.restores}/records`, { run: this.#run });
+    const pass = { path: route, isWanted: () => true };
+    return (await sendRecords(this.#options.caller, batches, pass)).ungrouped_keys;
+  }
+
+  async #sendNamespaces(batches: Batches): Promise<void> {
+    let sender: NamespaceSender | null = null;
+    for await (const records of batches) {
+      for (const record of records) {
+        if (record.type === "namespace") {
+          await sender?.flush();
+          sender = new NamespaceSender(this.#options.caller, record, this.#run);
+          await sender.begin();
+        } else if (record.type === "drop" || isNamespaceItem(record)) {
+          await sender?.add(record);
+        }
+      }
+    }
+    await sender?.flush();
+  }
+}
+
+/** Returns an outline without users and roles, and with only these namespaces. */
+function bare(outline: readonly BackupRecord[], namespaces: readonly string[]): BackupRecord[] {
+  return outline.filter((it) =>
+    it.type === "namespace"
+      ? namespaces.includes(it.name)
+      : it.type === "begin" || it.type === "end",
+  );
+}

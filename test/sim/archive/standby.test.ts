@@ -1,0 +1,317 @@
+// The commands of a standby, against simulated nodes and a target in memory.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { ApiRequest } from "../../../client/caller.ts";
+import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
+import { ShardId } from "../../../cluster/types.ts";
+import type { BackupKey } from "../../../storage/backup/encryption.ts";
+import { isWhole } from "../../../storage/commands/restore-commands.ts";
+import { arrange, freeze, lose, lossOf, on, recover } from "../node/going-back.ts";
+import { MemoryTarget } from "../node/memory-target.ts";
+import { Scene, type Writes } from "./standby-scene.ts";
+
+const keyOf = (byte: number): BackupKey => ({
+  secret: Buffer.alloc(32, byte),
+  source: "of a test",
+});
+const numbered = (count: number, value: string, prefix = "k"): Writes =>
+  Object.fromEntries(Array.from({ length: count }, (_, at) => [prefix + at, value]));
+
+const start = { a: "1", b: "1", c: "1", "{g}/1": "1", "shop:a": "1", "shop:b": "1", "shop:c": "1" };
+const changes = { a: "2", b: null, d: "1", "{g}/1": null, "shop:a": "2", "shop:b": null };
+
+test("a backup that is newer than the last segment is no gap", async () => {
+  const { scene, follower, origin, cluster } = await Scene.start(start);
+  const paths: string[] = [];
+  scene.onRequest = ({ path }) => paths.push(path);
+  await scene.change(changes);
+  await origin.backUp();
+  await cluster.pass(2000);
+  await origin.store();
+  await scene.reaches();
+  assert.deepEqual([follower.notes, paths.filter((it) => /applied=0|contents/.test(it))], [[], []]);
+  await scene.promotes();
+});
+
+test("after a gap, a standby stays closed, and applies only the difference", async () => {
+  const { scene, follower, cluster } = await Scene.start({ ...start, ...numbered(2500, "1") });
+  let bytes = 0;
+  const phases = new Set<unknown>();
+  scene.onRequest = ({ path, body }) => {
+    bytes += path.includes("/records") ? (body as Uint8Array).length : 0;
+    phases.add(cluster.node("n1").restorer.mark?.phase);
+  };
+  await scene.gap(changes);
+  await scene.reaches();
+  assert.match(follower.notes.join(), /1 key added, 2 replaced, 3 deleted and 2502 untouched/);
+  assert.deepEqual([[...phases], bytes < 500], [["loading"], true]);
+  await scene.promotes();
+});
+
+test("a standby without room for a change keeps its whole state, and says so", async (context) => {
+  const { scene, follower, cluster } = await Scene.start(start);
+  const { measure } = cluster.loads;
+  const disk = { sizeBytes: 2 ** 30, freeBytes: 0 };
+  context.mock.method(cluster.loads, "measure", (id: never) => ({ ...measure(id), disk }));
+  for (const change of [() => scene.write({ a: "2" }), () => scene.gap(changes)]) {
+    await cluster.pass(2000);
+    await change();
+    await cluster.pass(1000);
+    assert.match(follower.notes.at(-1) ?? "", /disk space.*\n.*whole state of 1970-01-01T00:00:01/);
+    assert.match(await scene.refusal(), /disk space.*\n.*whole state of 1970-01-01T00:00:01/);
+  }
+  await scene.promotes(1, { withoutTarget: true });
+});
+
+test("a late copy of any request changes nothing", async () => {
+  const { scene, cluster } = await Scene.start({ z: "1" });
+  const requests: ApiRequest[] = [];
+  const repeat = () => Promise.allSettled(requests.map((request) => scene.send(request)));
+  // All copies arrive before each step, and again when the standby is idle and when it is open.
+  scene.onRequest = async (request) => {
+    await (/applying=/.test(request.path) && /follow-/.test(request.path) && repeat());
+    requests.push(...(/\/(records|namespace)|applying=/.test(request.path) ? [request] : []));
+    requests.splice(0, requests.length - 25);
+  };
+  const gone = { "shop:a": null, "shop:c": null };
+  for (const writes of [start, changes, gone, { "shop:a": "3" }]) {
+    await scene.write(writes);
+    await scene.reaches();
+  }
+  scene.onRequest = () => {};
+  await scene.ended(repeat());
+  await scene.promotes();
+  await scene.ended(repeat());
+  await cluster.pass(100);
+  await scene.has(5);
+});
+
+test("shards refuse a deletion that a node has accepted before the next step", async (context) => {
+  const { scene, cluster } = await Scene.start(start);
+  const { router } = cluster.node("n1");
+  const deletions: ApiRequest[] = [];
+  scene.onRequest = (request) =>
+    /\/records|step=load/.test(request.path) && deletions.push(request);
+  const marks = [cluster.node("n1").restorer.mark];
+  context.mock.method(
+    router,
+    "executeShard",
+    function (this: unknown, ...words: Parameters<typeof router.executeShard>) {
+      marks.push(...(words[1].type === "restore_drop" ? [cluster.node("n1").restorer.mark] : []));
+      return Object.getPrototypeOf(router).executeShard.apply(this, words);
+    },
+  );
+  await scene.write({ a: "2", "shop:a": "2" });
+  await scene.reaches();
+  // The node still has the mark of that time.
+  const stale = context.mock.getter(cluster.node("n1").restorer, "mark", () => marks[1] ?? null);
+  for (const request of deletions.slice(0, 2)) {
+    assert.match(
+      String(await scene.ended(scene.send(request))),
+      /not in progress|not being loaded/,
+    );
+  }
+  stale.mock.restore();
+  await scene.promotes();
+});
+
+test("a promotion applies the intact segments before a damaged one", async () => {
+  for (const damage of ["without data", "changed"] as const) {
+    const { scene, follower, origin } = await Scene.start(start);
+    follower.kill();
+    for (const writes of [changes, { e: "1" }, { f: "1" }]) {
+      await scene.write(writes);
+    }
+    origin.damage(4, damage);
+    assert.match(await scene.promotes(3), /Warning.*000000004/);
+  }
+});
+
+test("a promotion passes over a damaged segment after a gap", async () => {
+  const { scene, follower, origin } = await Scene.start(start);
+  follower.kill();
+  await scene.gap(changes);
+  await scene.write({ e: "1" });
+  await scene.write({ f: "1" });
+  origin.damage(4, "changed");
+  await scene.promotes(3);
+});
+
+test("a promotion reaches a backup after a gap, unless an older state is allowed", async () => {
+  for (const allowsOlder of [false, true]) {
+    const { scene, follower, origin } = await Scene.start(start);
+    follower.kill();
+    await scene.change(changes);
+    await origin.backUp();
+    await scene.promotes(allowsOlder ? 1 : 2, { allowsOlder });
+  }
+});
+
+test("the new key alone continues a standby, and the old one promotes nothing", async () => {
+  const { scene, follower } = await Scene.start(start, { key: keyOf(1) });
+  await scene.gap(changes, keyOf(2));
+  await scene.cluster.until(() => follower.failure !== undefined, 5000);
+  assert.match(follower.failure ?? "", /key.*whole state/s);
+  assert.match(await scene.refusal({}, scene.command(keyOf(1))), /key/);
+  scene.follow();
+  await scene.reaches();
+  await scene.promotes();
+});
+
+test("a follower with a wrong key or target ends no other, but a second one does", async () => {
+  const { scene, follower, cluster } = await Scene.start(start, { key: keyOf(1) });
+  assert.match(String(await scene.ended(scene.command(keyOf(2)).follow())), /key/);
+  assert.match(
+    String(await scene.ended(scene.command(null, new MemoryTarget()).follow())),
+    /nothing of/,
+  );
+  await cluster.pass(500);
+  assert.equal(follower.failure, undefined);
+  const second = scene.follow();
+  await cluster.pass(1000);
+  assert.match(`${follower.failure} ${second.failure}`, /another follower.* undefined$/);
+});
+
+test("a promotion that is refused or killed leaves the follower running", async () => {
+  const { scene, follower, cluster } = await Scene.start(start);
+  const tokens = [{ id: 1, hash: Buffer.alloc(32), createdAtMs: 0, expiresAtMs: null }];
+  const user = { type: "user", user: { name: "ann", roles: ["admin"], tokens } } as const;
+  scene.users = [{ type: "access", isOn: true, epoch: 5 }, user];
+  // Only the last request finds that the newest state has access control.
+  await scene.write(changes);
+  assert.match(await scene.refusal({ keepsTokens: false }), /--keep-tokens/);
+  assert.match(
+    await scene.refusal({}, scene.command(null, new MemoryTarget())),
+    /--without-target/,
+  );
+  await scene.write({ e: "1" });
+  await scene.reaches();
+  const killed = scene.command();
+  scene.onRequest = ({ path }) =>
+    /finish.*promote-/.test(path) && (killed.kill(), new Promise(() => {}));
+  await scene.ended(Promise.race([killed.promote(), killed.killed]));
+  scene.onRequest = () => {};
+  await scene.write({ f: "1" });
+  await scene.reaches();
+  assert.equal(follower.failure, undefined);
+  await scene.promotes(4, { withoutTarget: true }, scene.command(null, new MemoryTarget()));
+  await cluster.pass(1000);
+  assert.match(follower.failure ?? "", /no standby any more/);
+});
+
+test("after a crash at any request, a standby is whole or says why not, and goes on", async () => {
+  const { scene, follower, origin } = await Scene.start(start);
+  follower.kill();
+  const refusals = new Set<string>();
+  for (let [count, isOver] = [1, false]; !isOver; count++) {
+    const writes = {
+      a: `${count}`,
+      "shop:a": `${count}`,
+      [`k${count}`]: "1",
+      [`k${count - 1}`]: null,
+    };
+    for (const change of [
+      () => scene.write(writes),
+      () => scene.gap({ ...writes, c: `${count}` }),
+    ]) {
+      await change();
+      const [doomed, state] = [scene.follow(), 1000 * origin.last];
+      let left = count;
+      scene.onRequest = () => --left === 0 && doomed.kill();
+      await scene.ended(doomed.killed);
+      await scene.cluster.pass(50);
+      isOver = scene.place?.pointMs === state;
+      if (scene.place !== null && !isWhole(scene.place) && refusals.size < 2 && count % 4 === 0) {
+        refusals.add(
+          (await scene.refusal({ withoutTarget: true })).replace(/^.*not whole: |\d/gs, ""),
+        );
+      }
+      const next = scene.follow();
+      await scene.reaches();
+      next.kill();
+    }
+  }
+  assert.match([...refusals].join(), /part of the segments.*part of the state/);
+  await scene.promotes();
+});
+
+test("a standby that has a part of a lost segment goes back only when that is allowed", async () => {
+  const { scene, follower, origin } = await Scene.start(start);
+  await scene.write({ e: "1" });
+  await scene.reaches();
+  scene.onRequest = ({ path }) => path.includes("step=load") && follower.kill();
+  await scene.write(changes);
+  await scene.ended(follower.killed);
+  origin.damage(3, "lost");
+  origin.damage(2, "lost");
+  assert.match(await scene.refusal(), /--allow-older.*not whole/s);
+  await scene.promotes(1, { allowsOlder: true });
+});
+
+test("a follower continues a standby whose keys were being deleted", async (context) => {
+  const { scene, follower, cluster } = await Scene.start({ ...start, ...numbered(50, "1") });
+  follower.kill();
+  const { restorer, jobs } = cluster.node("n1");
+  const crash = context.mock.method(jobs.namespaces, "delete", () =>
+    Promise.reject(new Error("crash")),
+  );
+  await assert.rejects(
+    on(cluster, "n1", (_, call) => restorer.abandon(call)),
+    /crash/,
+  );
+  crash.mock.restore();
+  assert.equal(restorer.mark?.phase, "discarding");
+  assert.match(await scene.refusal({ withoutTarget: true }), /not whole/);
+  await scene.promotes();
+});
+
+test("the follower reports keys that lose their TTL group", async () => {
+  const { scene, follower } = await Scene.start(start);
+  await scene.write(numbered(20, "1", "group/"));
+  await scene.reaches();
+  assert.match(follower.notes.join(), /keys cannot join their TTL group/);
+});
+
+test("a standby of feature level 4 follows, and applies a difference after the upgrade", async () => {
+  const { scene, follower, cluster } = await Scene.start(start, { featureLevel: 4 });
+  await scene.write(changes);
+  await scene.reaches();
+  assert.match(await scene.refusal({ withoutTarget: true }), /feature level 5/);
+  await scene.gap({ e: "1" });
+  await cluster.pass(500);
+  assert.match(follower.notes.join(), /feature level 5.*whole state of 1970-01-01T00:00:02/s);
+  follower.kill();
+  cluster.machine("n1").end("killed");
+  cluster.machine("n1").featureLevel = newestFeatureLevel;
+  await cluster.machine("n1").start();
+  await cluster.until(() => cluster.node("n1").meta.map?.featureLevel === newestFeatureLevel, 9000);
+  assert.match(await scene.refusal({ withoutTarget: true }), /--recover-administrator/);
+  await scene.promotes();
+});
+
+test("a standby of feature level 4 is promoted", async () => {
+  const { scene, follower } = await Scene.start(start, { featureLevel: 4 });
+  follower.kill();
+  await scene.write({ ...changes, "shop:a": null, "shop:c": null });
+  await scene.promotes();
+});
+
+test("a recovery leaves a standby closed, and its follower loads what it has lost", async () => {
+  const { scene, follower, cluster } = await Scene.start(numbered(20, "1"), { nodes: 5 });
+  await arrange(cluster, [ShardId(1)]);
+  freeze(cluster, [ShardId(1)]);
+  await scene.write(numbered(20, "2"));
+  await scene.reaches();
+  follower.kill();
+  await recover(cluster, await lose(cluster));
+  assert.equal(scene.place?.applied, 0);
+  assert.match(await scene.promotes(), /0 keys added, [1-9]\d* replaced/);
+});
+
+test("after a promotion, the plan of a recovery names only the later writes", async () => {
+  const { scene, cluster } = await Scene.start(numbered(20, "1"), { nodes: 5 });
+  await cluster.pass(1000);
+  await scene.promotes();
+  await arrange(cluster, [ShardId(1)]);
+  assert.doesNotMatch(lossOf(await lose(cluster), ShardId(1)), /all keys|standby/);
+});
