@@ -1,22 +1,19 @@
 // The long proof of continuous backup, outside CI: `node --test test/backup/any-second.ts`.
 import assert from "node:assert/strict";
 import { randomInt } from "node:crypto";
-import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
 import { Etcd3 } from "etcd3";
 import { Flotilla } from "../../client/index.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
-import { credentials, startSeaweed, withoutSeaweed } from "./seaweed.ts";
+import { accounts, startBucket, target, totalOf, transfer } from "./drill.ts";
+import { withoutSeaweed } from "./seaweed.ts";
 import { flotillaWith } from "./shell.ts";
 
 const loadMs = 1000 * Number(process.env["FLOTILLA_DRILL_SECONDS"] ?? 300);
-const target = "s3://backups/flotilla";
-const accounts = Array.from({ length: 20 }, (_, at) => `account/${at}`);
 const fileBytes = 2 ** 21;
 
 /** A write of a key that is written only once. `ackedMs` is Infinity without an answer. */
@@ -24,45 +21,6 @@ interface Write {
   readonly key: string;
   readonly beganMs: number;
   readonly ackedMs: number;
-}
-
-/** Starts SeaweedFS with a bucket, and returns the variables that lead to it. */
-async function startBucket(context: TestContext, folder: string) {
-  const endpoint = `http://127.0.0.1:${await startSeaweed(context)}`;
-  const { accessKey: accessKeyId, secretKey: secretAccessKey } = credentials;
-  const access = { accessKeyId, secretAccessKey };
-  const s3 = new S3Client({
-    endpoint,
-    region: "us-east-1",
-    forcePathStyle: true,
-    credentials: access,
-  });
-  await eventually("a bucket", limits.jobMs, () =>
-    s3.send(new CreateBucketCommand({ Bucket: "backups" })),
-  );
-  return {
-    AWS_ENDPOINT_URL: endpoint,
-    AWS_ACCESS_KEY_ID: accessKeyId,
-    AWS_SECRET_ACCESS_KEY: secretAccessKey,
-    AWS_EC2_METADATA_DISABLED: "true",
-    AWS_CONFIG_FILE: join(folder, "config"),
-    AWS_SHARED_CREDENTIALS_FILE: join(folder, "credentials"),
-  };
-}
-
-function transfer(client: Flotilla, receipt: string) {
-  const at = randomInt(accounts.length - 1);
-  return client.transaction(async (tx) => {
-    for (const [step, key] of accounts.slice(at, at + 2).entries()) {
-      tx.put(key, String(Number((await tx.get(key))?.text()) + (step === 0 ? -1 : 1)));
-    }
-    tx.put(receipt, "");
-  });
-}
-
-async function totalOf(client: Flotilla): Promise<number> {
-  const all = await Array.fromAsync(client.list({ prefix: "account/", consistency: "snapshot" }));
-  return all.reduce((sum, entry) => sum + Number(entry.text()), 0);
 }
 
 /** Runs clients and faults, and then kills all nodes. Returns the writes, and the times. */
