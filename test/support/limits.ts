@@ -17,5 +17,7 @@ export const isFullRun = process.env["FLOTILLA_TEST_RUN"] === "full";
 /** The reason of a skip that the runner allows: the test is one of the full run. */
 export const leftToFullRun = "the full run has this test";
 
-/** Options of a test that the gate leaves out, because its file has a cheaper one. */
+/**
+ * Options of a test that the gate leaves out, because its file has a cheaper one for the feature.
+ */
 export const notInGate = { skip: process.env["FLOTILLA_TEST_RUN"] === "gate" && leftToFullRun };
