@@ -59,7 +59,8 @@ function renewing(make: ProviderMaker): ProviderMaker {
   };
   return (settings: object) => {
     let known:
-      { readonly version: string; readonly provide: ReturnType<ProviderMaker> } | undefined;
+      | { readonly version: string; readonly provide: ReturnType<ProviderMaker> }
+      | undefined;
     const provide: ReturnType<ProviderMaker> = async (options) => {
       const version = String(await Promise.all(paths.map((it) => versionOf(it).catch(() => ""))));
       if (known?.version !== version) {
