@@ -246,16 +246,18 @@ function timesOf(history: ClusterHistory): { readonly fromMs: number; readonly u
   return { fromMs: Math.min(...times), untilMs: Math.max(...times) };
 }
 
+/** Returns whether the text of `--cluster` fits a history. All fit if there is none. */
+export function isNamed({ clusterId, branch }: ClusterHistory, given = ""): boolean {
+  return clusterId.startsWith(given) || branchName(clusterId, branch) === given;
+}
+
 /** Returns the histories that a command may mean. */
 export function candidatesOf(
   { histories }: Archive,
   choice: HistoryChoice,
 ): readonly ClusterHistory[] {
   const { given, ownId, ownBranch, isWhole } = choice;
-  const named = histories.filter(
-    ({ clusterId, branch }) =>
-      clusterId.startsWith(given ?? "") || branchName(clusterId, branch) === given,
-  );
+  const named = histories.filter((it) => isNamed(it, given));
   if (isWhole) {
     const others = named.filter(({ clusterId }) => clusterId !== ownId);
     const filled = others.filter(hasData);

@@ -241,6 +241,8 @@ export interface StandbyPlace {
   readonly applied: number;
   /** The last segment of which the cluster may have a part. */
   readonly applying: number;
+  /** The revision of the source in the state `applied`. It is kept from feature level 5 on. */
+  readonly revision?: number;
   /** The moment of the segment `applied`, and the time of the follower's last request. */
   readonly pointMs: number;
   readonly seenMs: number;
@@ -425,22 +427,31 @@ const plainMark: field.Field<RestoreMark> = struct<Omit<RestoreMark, "standby">>
   lineage: text,
 });
 
-const standbyField = struct<StandbyPlace>({
+const standbyField = struct<Omit<StandbyPlace, "revision">>({
   ...{ target: text, chain: text, applied: uint, applying: uint },
   ...{ pointMs: uint, seenMs: uint },
 });
 
-/** The binary form of a mark. That of a standby begins with 0, which is the step of no mark. */
+/**
+ * The binary form of a mark. That of a standby begins with 0, which is the step of no mark. A second
+ * 0, which is the length of no target, precedes the revision of its source.
+ */
 export const markField: field.Field<RestoreMark> = new field.Field<RestoreMark>(
   (writer, mark) => {
     if (mark.standby !== undefined) {
       writer.u8(0);
+      if (mark.standby.revision !== undefined) {
+        writer.u8(0);
+        uint.write(writer, mark.standby.revision);
+      }
       standbyField.write(writer, mark.standby);
     }
     plainMark.write(writer, mark);
   },
   (reader) => {
-    const standby = reader.skipsZero() && { standby: standbyField.read(reader) };
+    const isStandby = reader.skipsZero();
+    const source = isStandby && reader.skipsZero() && { revision: uint.read(reader) };
+    const standby = isStandby && { standby: { ...standbyField.read(reader), ...source } };
     return { ...plainMark.read(reader), ...standby };
   },
 );

@@ -1,6 +1,7 @@
 // What commands restore from a target with wrong clocks, copies, other clusters and damage.
 import assert from "node:assert/strict";
 import { describe, mock, test } from "node:test";
+import { StandbySource } from "../../client/cli/restore/standby-source.ts";
 import { surveyArchive } from "../../storage/backup/archive.ts";
 import { expireSegments } from "../../storage/backup/continuous/expiry.ts";
 import { type ChainPosition, nextStep } from "../../storage/backup/continuous/next-step.ts";
@@ -184,6 +185,13 @@ describe("A copy of the directories", () => {
     const { chains } = await surveyArchive(site.target);
     const position = { chain, applied: chains[0]?.head?.number ?? 0 };
     assert.equal((await nextStep(site.target, position, { keys: [] })).type, "current");
+    const standby = { ...position, applying: position.applied } as never;
+    const sourceOf = (given?: string) => new StandbySource(site.target, "", [], given);
+    await assert.rejects(sourceOf().planPromotion(standby, false), /-1 .*\n.*--cluster 1c+-2 /);
+    assert.equal((await sourceOf("1ccccccccccc-1").planPromotion(standby, false)).type, "current");
+    assert.equal((await sourceOf("1c").plan(standby)).type, "current");
+    const plan = await sourceOf("1ccccccccccc-2").plan(standby);
+    assert.equal(plan.type === "gap" && plan.point.history, "1ccccccccccc-2");
     assert.ok(chains.every(({ stretches }) => (stretches[0]?.bases.length ?? 0) >= 2));
     cluster.stop();
     await site.run(5 * intervalMs);

@@ -72,6 +72,7 @@ export const backupCommands = [
       ...tokenOptions,
       "--allow-older": "open it although the target has a newer state after a gap",
       "--without-target": "open it with the state that it has, and read no target",
+      ...clusterOption,
       "--skip-size-check": "apply the rest although a node seems to lack disk space or memory",
       ...keyFileOption,
     },

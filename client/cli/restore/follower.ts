@@ -6,7 +6,7 @@ import { FlotillaError, hasCode } from "../../errors.ts";
 import { counted } from "../backup/summary.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import { type Change, StandbyDifference } from "./standby-changes.ts";
-import { type Plan, placeOf, type StandbySource } from "./standby-source.ts";
+import { type Plan, type StandbySource } from "./standby-source.ts";
 import {
   isWhole,
   type Place,
@@ -66,11 +66,11 @@ export class Follower {
   }
 
   /** Makes an empty cluster a standby, or continues one. Never resolves. */
-  async follow(source: StandbySource, cluster?: string): Promise<never> {
+  async follow(source: StandbySource): Promise<never> {
     const { sleep, note, caller } = this.#options;
     for (let complaint = ""; ;) {
       let pauseMs = pausesMs.look;
-      const obstacle = await this.#round(source, cluster).catch(async (error: unknown) => {
+      const obstacle = await this.#round(source).catch(async (error: unknown) => {
         if (!this.#hasHeld || isFinal(error) || caller.closing.aborted) {
           const advice = hasCode(error, "unauthenticated")
             ? "Perhaps `flotilla promote` has opened the standby, and turned access control on."
@@ -103,15 +103,15 @@ export class Follower {
   }
 
   /** Brings the standby up to date. Resolves to what it waits for, or to null. */
-  async #round(source: StandbySource, cluster: string | undefined): Promise<string | null> {
+  async #round(source: StandbySource): Promise<string | null> {
     const steps = this.#steps;
-    let standby = (await steps.read()) ?? (await this.#begin(source, cluster));
+    let standby = (await steps.read()) ?? (await this.#begin(source));
     for (;;) {
       if (!steps.holds(standby) && this.#yields(standby)) {
         return "Waiting while `flotilla promote` has the standby.";
       }
       // A command with a wrong target or key fails here, and so leaves another follower alone.
-      const plan = await source.plan(standby, cluster);
+      const plan = await source.plan(standby);
       if (plan.type === "blocked" && !plan.isNewest && !this.#hasHeld) {
         throw new Exit(exitCodes.notFound, `${plan.reason}. Nothing was changed.`);
       }
@@ -172,13 +172,13 @@ export class Follower {
   }
 
   /** Loads the newest point into an empty cluster. */
-  async #begin(source: StandbySource, given: string | undefined): Promise<Standby> {
+  async #begin(source: StandbySource): Promise<Standby> {
     const steps = this.#steps;
-    const point = this.#hasHeld ? gone() : await source.newest(given, steps.clusterId);
+    const point = this.#hasHeld ? gone() : await source.newest(steps.clusterId);
     return this.#options.withPoint(point, async (backup) => {
       const change = await StandbyDifference.find(backup, async function* () {}, []);
       await steps.begin(change);
-      const after = placeOf(point);
+      const after = await source.placeOf(point);
       const load = () => this.#apply(source, change, { ...after, applied: 0 }, after, false);
       return this.#beating(load).finally(() => (this.#hasHeld = steps.hasChanged));
     });
@@ -188,22 +188,22 @@ export class Follower {
     source: StandbySource,
     standby: Standby,
     plan: Extract<Plan, { type: "segments" | "gap" }>,
-    allowsOlder = false,
   ): Promise<Standby> {
     const [{ note, withPoint, caller }, steps] = [this.#options, this.#steps];
     if (plan.type === "segments") {
-      const [{ last, change }, during] = [plan, { ...standby, applying: plan.last }];
+      const [{ last, revision, change }, during] = [plan, { ...standby, applying: plan.last }];
       return this.#beating(() =>
-        this.#apply(source, change, during, { ...during, applied: last }, isWhole(standby)),
+        this.#apply(
+          source,
+          change,
+          during,
+          { ...during, applied: last, revision },
+          isWhole(standby),
+        ),
       );
     }
     const { point, reason } = plan;
-    const after = placeOf(point, standby.chain);
-    if (after.chain === standby.chain && after.applied < standby.applied && !allowsOlder) {
-      throw new Error(
-        `the segments that the standby has begun are lost, and the newest point of the target is older than its state. \`flotilla promote --allow-older\` goes back to that point`,
-      );
-    }
+    const after = await source.placeOf(point, standby.chain);
     if (!steps.hasSteps) {
       throw new Error(
         "the standby needs feature level 5 to apply a difference: upgrade all its nodes, or empty it with `flotilla restore --abandon`",
@@ -360,7 +360,7 @@ export class Follower {
       if (plan.type === "current") {
         return this.#confirm(source, standby, plan.atMs);
       }
-      standby = await this.#carryOut(source, standby, plan, allowsOlder);
+      standby = await this.#carryOut(source, standby, plan);
       if (plan.type === "gap" && plan.point.chain === null) {
         return standby;
       }

@@ -1,4 +1,12 @@
-import { chooseHistory, surveyArchive } from "../../../storage/backup/archive.ts";
+import {
+  type Archive,
+  chooseHistory,
+  type ClusterHistory,
+  isNamed,
+  refuseSeveral,
+  succeeds,
+  surveyArchive,
+} from "../../../storage/backup/archive.ts";
 import {
   type Chain,
   chainIn,
@@ -7,14 +15,19 @@ import {
 } from "../../../storage/backup/chains.ts";
 import { nextStep, type Step } from "../../../storage/backup/continuous/next-step.ts";
 import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
-import { newestPoint, type Point } from "../../../storage/backup/continuous/points.ts";
+import {
+  doubtfulBackups,
+  newestPoint,
+  type Point,
+} from "../../../storage/backup/continuous/points.ts";
 import {
   batchesOf,
   checkSuccessor,
   outlineOf,
 } from "../../../storage/backup/continuous/read-segments.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
-import { BackupError, hasCode } from "../../../storage/backup/failure.ts";
+import { ArchiveRefusal, BackupError, hasCode } from "../../../storage/backup/failure.ts";
+import { slackMs } from "../../../storage/backup/lineage.ts";
 import { type Backup, type RecordBatch, verifyBackup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { Target } from "../../../storage/backup/target.ts";
@@ -25,7 +38,12 @@ import { isWhole, type Place, type Standby } from "./standby-steps.ts";
 /** A step whose segments have been read. */
 export type Plan =
   | Exclude<Step, { type: "segments" }>
-  | { readonly type: "segments"; readonly last: number; readonly change: Change };
+  | {
+      readonly type: "segments";
+      readonly last: number;
+      readonly revision: number;
+      readonly change: Change;
+    };
 
 /** Size of the records that stay in memory, so that a change needs no target once it has begun. */
 const heldBytesMax = 16 * 1024 * 1024;
@@ -39,18 +57,29 @@ export class StandbySource {
   readonly #target: Target;
   readonly #options: { readonly keys: readonly BackupKey[] };
   readonly #damaged: { readonly chain: string; readonly number: number }[] = [];
+  readonly #given: string | undefined;
+  /** The chain that is known to be in the history that the command means. */
+  #settled = "";
   /** The outline of the state at a place. */
   #known: { readonly place: string; readonly outline: readonly BackupRecord[] } | null = null;
 
-  constructor(target: Target, name: string, keys: readonly BackupKey[]) {
-    [this.#target, this.name, this.#options] = [target, name, { keys }];
+  /** `given` is the text of `--cluster`. */
+  constructor(target: Target, name: string, keys: readonly BackupKey[], given?: string) {
+    [this.#target, this.name, this.#options, this.#given] = [target, name, { keys }, given];
   }
 
   /** Resolves to the newest point with segments of the history that an empty cluster wants. */
-  async newest(given: string | undefined, ownId?: string): Promise<Point> {
-    const archive = await surveyArchive(this.#target, this.#options);
-    const history = chooseHistory(archive, { given, ownId, isWhole: true });
-    const point = newestPoint(history, { needsChain: true });
+  async newest(ownId?: string): Promise<Point> {
+    const choice = { given: this.#given, ownId, isWhole: true };
+    return this.#newestOf(chooseHistory(await this.#survey(), choice), true);
+  }
+
+  #survey(): Promise<Archive> {
+    return surveyArchive(this.#target, { ...this.#options, damaged: this.#damaged });
+  }
+
+  #newestOf(history: ClusterHistory, needsChain: boolean): Point {
+    const point = newestPoint(history, { needsChain });
     if (point === null) {
       const why = `${this.#target.name} has no continuous backup with a base`;
       throw new Exit(exitCodes.notFound, `${why}; see --backup-continuous. Nothing was changed.`);
@@ -58,25 +87,133 @@ export class StandbySource {
     return point;
   }
 
-  /** Finds the next step of a follower. `given` chooses a history if descent leaves that open. */
-  async plan(standby: Standby, given: string | undefined): Promise<Plan> {
-    const plan = await this.#plan(standby, false);
-    if (plan.type !== "blocked" || plan.isNewest || given === undefined) {
+  /** Finds the next step of a follower. */
+  async plan(standby: Standby): Promise<Plan> {
+    const plan = await this.#choose(standby, false, false);
+    return plan ?? this.#planOnward(standby, false, false);
+  }
+
+  /**
+   * Returns the step to the history that `--cluster` names, or null if the standby is in it. Throws
+   * if a promotion that wants the newest point would differ from `--at latest`.
+   */
+  async #choose(
+    standby: Standby,
+    isPromotion: boolean,
+    allowsOlder: boolean,
+  ): Promise<Plan | null> {
+    const [given, wantsLatest] = [this.#given, isPromotion && !allowsOlder];
+    if (this.#settled === standby.chain || (given === undefined && !wantsLatest)) {
+      return null;
+    }
+    const [archive, chain] = [await this.#survey(), this.#chainOf(standby)];
+    const { histories } = archive;
+    const own = histories.find((it) => it.chains.some((each) => each.chain.name === chain?.name));
+    // If the chain has expired, the standby may be of any branch of its cluster.
+    const isKin = (it: ClusterHistory) => chain !== null && it.clusterId.startsWith(chain.cluster);
+    const isOther = !(own ? [own] : histories.filter(isKin)).some((it) => isNamed(it, given));
+    if (histories.length > 0 && (isOther || wantsLatest)) {
+      const history = chooseHistory(archive, { given, isWhole: true });
+      const follows = isKin(history) && (!own || own === history || succeeds(history, own));
+      if (given === undefined && !follows) {
+        const why = `the newest history of ${this.#target.name} is not that of the standby, which is in ${standby.chain}`;
+        throw refuseSeveral(why, histories);
+      }
+      const doubtful = wantsLatest ? doubtfulBackups(history) : [];
+      if (doubtful.length > 0) {
+        const lines = [
+          "a backup that may be of another branch has a higher revision than the segments. Move it out of the target, or add --allow-older to apply only the segments that follow the standby's state:",
+          ...doubtful.map(({ target, manifest }) => `  ${target.name}  ${manifest.taken_at}`),
+        ];
+        throw new ArchiveRefusal("ambiguous", lines.join("\n"));
+      }
+      if (isOther || !follows) {
+        const point = this.#newestOf(history, !isPromotion);
+        return { type: "gap", point, reason: `--cluster names the history ${history.name}` };
+      }
+    }
+    this.#settled = standby.chain;
+    return null;
+  }
+
+  /** Finds the next step in the standby's history. It goes back only where that is asked for. */
+  async #planOnward(standby: Standby, isPromotion: boolean, allowsOlder: boolean): Promise<Plan> {
+    let plan = await this.#plan(standby, isPromotion);
+    if (plan.type === "blocked" && !plan.isNewest && this.#given !== undefined) {
+      const history = chooseHistory(await this.#survey(), { given: this.#given, isWhole: true });
+      if (plan.isOtherPast) {
+        return {
+          type: "gap",
+          point: this.#newestOf(history, !isPromotion),
+          reason: "the target has another past",
+        };
+      }
+      const point = newestPoint(history, { needsChain: true });
+      plan =
+        point && point.chain?.name !== standby.chain
+          ? { type: "gap", point, reason: plan.reason }
+          : plan;
+    }
+    if (plan.type !== "gap" || allowsOlder || (await this.#isLater(plan.point, standby))) {
       return plan;
     }
-    const point = await this.newest(given);
-    return point.chain?.name === standby.chain ? plan : { type: "gap", point, reason: plan.reason };
+    const reason = isWhole(standby)
+      ? "nothing shows that the newest point of the target is later than the state of the standby"
+      : "the segments that the standby has begun are lost, and the newest point of the target is older than its state. `flotilla promote --allow-older` goes back to that point";
+    return { type: "blocked", reason, isNewest: false };
+  }
+
+  /** Returns whether a point is certain not to precede the last whole state of a standby. */
+  async #isLater(point: Point, standby: Standby): Promise<boolean> {
+    const { applied, revision = 0, point_at: at } = standby;
+    const order = point.chain && point.chain.number - (this.#chainOf(standby)?.number ?? 0);
+    if (applied === 0 || (order !== null && order !== 0)) {
+      return applied === 0 || (order ?? 0) > 0;
+    }
+    if (point.chain?.name === standby.chain) {
+      return point.last >= applied;
+    }
+    if (revision === 0) {
+      // Only from a whole segment has `nextStep` compared the revisions itself.
+      return isWhole(standby) && !standby.chain.startsWith(backupChain);
+    }
+    // A past that the source has left may have higher revisions.
+    const { revision: reached = 0 } = await this.placeOf(point);
+    return reached >= revision && point.atMs >= Date.parse(at) - slackMs;
+  }
+
+  #chainOf({ chain }: Place): Chain | null {
+    return chainIn(this.#target, chain.replace(backupChain, ""));
+  }
+
+  /** Resolves to the place of a point. `from` is the chain from which a standby comes. */
+  async placeOf({ chain, last, bases: [base] }: Point, from = ""): Promise<Place> {
+    if (chain === null) {
+      const name = backupChain + from.replace(backupChain, "");
+      return { chain: name, applied: 1, applying: 1, revision: base?.manifest.revision ?? 0 };
+    }
+    const end = await segmentManifest(chain, last);
+    if (end instanceof BackupError) {
+      throw end;
+    }
+    return { chain: chain.name, applied: last, applying: last, revision: end.revision };
   }
 
   /** Finds the next step of a promotion. Throws if none leads on, but the standby must not open. */
   async planPromotion(standby: Standby, allowsOlder: boolean): Promise<Plan> {
+    const chosen = await this.#choose(standby, true, allowsOlder);
+    if (chosen !== null) {
+      return chosen;
+    }
     const mayStay = allowsOlder && isWhole(standby);
-    const plan = await this.#plan(standby, true).catch((error: unknown): Plan => {
-      if (mayStay && hasCode(error, "key")) {
-        return { type: "blocked", reason: error.message, isNewest: false };
-      }
-      throw error;
-    });
+    const plan = await this.#planOnward(standby, true, allowsOlder).catch(
+      (error: unknown): Plan => {
+        if (mayStay && hasCode(error, "key")) {
+          return { type: "blocked", reason: error.message, isNewest: false };
+        }
+        throw error;
+      },
+    );
     if (plan.type === "gap" && mayStay) {
       return {
         type: "blocked",
@@ -102,17 +239,19 @@ export class StandbySource {
       const options = {
         ...this.#options,
         isThorough,
+        given: this.#given,
         unreadable: fault?.number,
         damaged: this.#damaged,
       };
-      const step = await nextStep(this.#target, { chain, applied }, options);
+      const position = { chain, applied, revision: standby.revision || undefined };
+      const step = await nextStep(this.#target, position, options);
       if (step.type === "segments" && step.last >= standby.applying) {
         const read = await this.#read(step.chain, applied, step.last);
-        if ("change" in read) {
-          return { type: "segments", last: step.last, change: read.change };
+        if (read.found !== undefined) {
+          return { type: "segments", last: step.last, ...read.found };
         }
         fault = read;
-      } else if (step.type === "gap" || applied === 0) {
+      } else if (step.type === "gap" || applied === 0 || "isOtherPast" in step) {
         return step as Plan;
       } else if (fault?.error.code === "key") {
         throw fault.error;
@@ -167,7 +306,8 @@ export class StandbySource {
           checkSuccessor(before instanceof BackupError ? null : before, manifest),
         )
         .catch(blame(applied + 1));
-      return { change: await changeOfSegments({ first: applied + 1, last, open }) };
+      const change = await changeOfSegments({ first: applied + 1, last, open });
+      return { found: { change, revision: (await open(last)).manifest.revision } };
     } catch (error) {
       const number = Math.min(...faults.keys());
       return { number, error: faults.get(number) ?? blame(number)(error) };
@@ -215,13 +355,6 @@ export class StandbySource {
     }
     return this.#known?.place === nameOf(standby) ? this.#known.outline : null;
   }
-}
-
-/** Returns the place of a point. `chain` is that from which a standby comes. */
-export function placeOf(point: Point, chain = ""): Place {
-  return point.chain === null
-    ? { chain: backupChain + chain.replace(backupChain, ""), applied: 1, applying: 1 }
-    : { chain: point.chain.name, applied: point.last, applying: point.last };
 }
 
 function isDamage(error: unknown): boolean {

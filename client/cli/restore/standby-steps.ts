@@ -15,10 +15,10 @@ import { bodyOf, noteKept } from "./whole.ts";
 
 /** A standby as its nodes describe it. Below feature level 5, its run is unknown. */
 export type Standby = StandbyBody &
-  Readonly<{ run?: string; needs_records: boolean; has_users: boolean }>;
+  Readonly<{ run?: string; revision?: number; needs_records: boolean; has_users: boolean }>;
 
-/** The segments that a standby has; see `StandbyPlace`. */
-export type Place = Pick<StandbyBody, "chain" | "applied" | "applying">;
+/** The segments that a standby has; see `StandbyPlace`. The revision 0 is unknown. */
+export type Place = Pick<Standby, "chain" | "applied" | "applying" | "revision">;
 
 /** Returns whether a standby has exactly one state of its source. */
 export function isWhole({ applied, applying }: Place): boolean {
@@ -111,8 +111,8 @@ export class StandbyClient {
     if (!standby.has_users) {
       return this.#step(target, standby, outline);
     }
-    const [{ chain, applied, applying }, run] = [standby, this.#run];
-    const query = { run, previous_run: run, target, chain, applied, applying };
+    const [{ chain, applied, applying, revision = 0 }, run] = [standby, this.#run];
+    const query = { run, previous_run: run, target, chain, applied, applying, revision };
     return { ...standby, ...(await this.#post(query, bodyOf(bare(outline, [])))) };
   }
 
@@ -183,7 +183,7 @@ export class StandbyClient {
 
   async #step(
     target: string,
-    { chain, applied, applying }: Place,
+    { chain, applied, applying, revision = 0 }: Place,
     outline: readonly BackupRecord[],
     sizes = {},
   ): Promise<Standby> {
@@ -195,11 +195,11 @@ export class StandbyClient {
         ? new Date(begin.takenAtMs).toJSON()
         : this.#own?.point_at;
     const known = { lag_ms: 0, follower_silent_ms: 0, needs_records: true, has_users: false };
-    this.#own = { ...known, ...place, point_at: pointAt ?? "", run };
-    const step = this.hasSteps && { previous_run: this.#run, ...sizes };
+    this.#own = { ...known, ...place, revision, point_at: pointAt ?? "", run };
+    const step = this.hasSteps && { previous_run: this.#run, revision, ...sizes };
     const answer = await this.#post({ run, ...place, ...step }, bodyOf(outline));
     this.#run = run;
-    return { ...this.#own, ...answer };
+    return { ...this.#own, ...answer, revision };
   }
 
   #post(query: Parameters<typeof pathWith>[1], body: Uint8Array): Promise<Document> {

@@ -21,9 +21,9 @@ import { finishWhole, termsOf } from "./whole.ts";
 /** Makes an empty cluster a standby, or continues one, and keeps it up to date for ever. */
 export async function follow(input: Input, caller: Caller): Promise<void> {
   const keys = await keysOf(input);
-  const source = sourceOf(await targetOf(input, "read"), keys);
+  const source = sourceOf(input, await targetOf(input, "read"), keys);
   const follower = followerOf(input, caller, keys, roles.follower, (it) => printState(input, it));
-  await follower.follow(source, input.text("cluster")).catch((error: unknown) => {
+  await follower.follow(source).catch((error: unknown) => {
     throw asExit(error);
   });
 }
@@ -31,12 +31,12 @@ export async function follow(input: Input, caller: Caller): Promise<void> {
 /** Applies what the target has, and opens the standby to clients. */
 export async function promote(input: Input, { caller }: Connection): Promise<void> {
   const isNamed = input.args[0] !== undefined;
-  if (input.has("withoutTarget") && isNamed) {
-    throw new UsageError("--without-target takes no target");
+  if (input.has("withoutTarget") && (isNamed || input.text("cluster") !== undefined)) {
+    throw new UsageError("--without-target takes no target, and no --cluster");
   }
   const keys = input.has("withoutTarget") ? [] : await keysOf(input);
   const open = async ({ target }: Standby) =>
-    sourceOf(isNamed ? await targetOf(input, "read") : await openTarget(target, note), keys);
+    sourceOf(input, isNamed ? await targetOf(input, "read") : await openTarget(target, note), keys);
   const recoversAdministrator = input.has("recoverAdministrator");
   const terms = {
     ...termsOf(input, randomName(), recoversAdministrator ? "" : null),
@@ -78,9 +78,9 @@ function followerOf(
   });
 }
 
-function sourceOf(target: Target, keys: readonly BackupKey[]): StandbySource {
+function sourceOf(input: Input, target: Target, keys: readonly BackupKey[]): StandbySource {
   const name = parseTarget(target.name) === null ? resolve(target.name) : target.name;
-  return new StandbySource(target, name, keys);
+  return new StandbySource(target, name, keys, input.text("cluster"));
 }
 
 function printState(input: Input, { point_at: at, applied }: Standby): void {

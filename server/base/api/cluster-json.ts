@@ -33,10 +33,11 @@ export function jsonCluster(
 }
 
 /** Returns the place of a standby as the answers of HTTP have it. */
-export function jsonStandby({ pointMs, seenMs, ...place }: StandbyPlace): StandbyBody {
+export function jsonStandby(standby: StandbyPlace): StandbyBody {
+  const { target, chain, applied, applying, pointMs, seenMs } = standby;
   const ageOf = (atMs: number): number => Math.max(0, Date.now() - atMs);
   const ages = { lag_ms: ageOf(pointMs), follower_silent_ms: ageOf(seenMs) };
-  return { ...place, point_at: new Date(pointMs).toISOString(), ...ages };
+  return { target, chain, applied, applying, point_at: new Date(pointMs).toISOString(), ...ages };
 }
 
 /** Returns the answer to GET /v1/nodes. */

@@ -3,6 +3,7 @@ import {
   branchOf,
   headOf,
   type ClusterHistory,
+  isNamed,
   markOf,
   succeeds,
   surveyArchive,
@@ -32,6 +33,8 @@ export interface StepOptions extends Pick<SurveyOptions, "damaged"> {
   readonly unreadable?: number | undefined;
   /** Whether backups by themselves count as points, too. That costs a survey of the target. */
   readonly isThorough?: boolean;
+  /** The text of `--cluster`. No step leads to a branch that it does not name. */
+  readonly given?: string | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -45,9 +48,14 @@ export type Step =
   | { readonly type: "gap"; readonly point: Point; readonly reason: string }
   /**
    * The source has gone on, but there is no step yet. `isNewest`: the position is certainly the
-   * newest point that can be restored.
+   * newest point that can be restored. `isOtherPast`: the target has another segment at the position.
    */
-  | { readonly type: "blocked"; readonly reason: string; readonly isNewest: boolean };
+  | {
+      readonly type: "blocked";
+      readonly reason: string;
+      readonly isNewest: boolean;
+      readonly isOtherPast?: true;
+    };
 
 /**
  * Returns the next step from a position. It leaves a branch only for one that has succeeded it.
@@ -56,26 +64,51 @@ export type Step =
 export async function nextStep(
   target: Target,
   position: ChainPosition,
-  { unreadable, ...given }: StepOptions,
+  { unreadable, ...rest }: StepOptions,
 ): Promise<Step> {
   const own = unreadable === undefined ? [] : [{ chain: position.chain, number: unreadable }];
-  const options = { ...given, damaged: [...(given.damaged ?? []), ...own] };
+  const options = { ...rest, damaged: [...(rest.damaged ?? []), ...own] };
   const chain = chainIn(target, position.chain);
   if (chain === null) {
     throw new BackupError("foreign", `${JSON.stringify(position.chain)} is no chain`);
   }
-  const { applied } = position;
+  const { applied, revision } = position;
+  const stored =
+    applied > 0 && revision !== undefined ? await revisionAt(chain, applied, options) : null;
+  if (stored !== null && stored !== revision) {
+    const reason = `the target has another past: its segment ${chain.name}/${applied} ends at the revision ${stored}, and the one that was applied at ${revision}. To change to that past, add --cluster ${chain.cluster}`;
+    return { type: "blocked", reason, isNewest: false, isOtherPast: true };
+  }
   const quick =
     (await segmentsAfter(chain, applied, options)) ??
     (options.isThorough || applied === 0 ? null : await quietEnd(target, chain, applied, options));
   if (quick !== null) {
     return quick;
   }
-  const archive = await surveyArchive(target, { ...options, cluster: chain.cluster });
+  const all = await surveyArchive(target, { ...options, cluster: chain.cluster });
+  const archive = { ...all, histories: all.histories.filter((it) => isNamed(it, options.given)) };
   // A segment that has arrived meanwhile is no gap.
   return (
     (await segmentsAfter(chain, applied, options)) ?? stepIn(archive, chain, position, options)
   );
+}
+
+/** Returns the revision at which a segment ends, even if it is gone. Null if nothing tells. */
+async function revisionAt(
+  chain: Chain,
+  number: number,
+  options: StepOptions,
+): Promise<number | null> {
+  const at = await segmentManifest(chain, number, options.signal);
+  if (!(at instanceof BackupError)) {
+    return at.revision;
+  }
+  const next = await segmentManifest(chain, number + 1, options.signal);
+  if (!(next instanceof BackupError)) {
+    return next.lowest_revision ?? null;
+  }
+  const sign = await readSign(chain, options);
+  return sign?.number === number ? sign.manifest.revision : null;
 }
 
 async function segmentsAfter(
@@ -135,11 +168,12 @@ async function stepIn(
   const at = await segmentManifest(chain, applied, options.signal);
   // If the segment is gone, a later one keeps an older backup from counting as newer.
   const later = own?.stretches.find(({ first }) => first > applied)?.start.lowest_revision;
-  const bound = known ?? later ?? own?.head?.manifest.revision ?? 0;
+  const end = own?.head && own.head.number >= applied ? own.head.manifest.revision : undefined;
+  const bound = known ?? later ?? end;
   const revision = applied === 0 ? -1 : at instanceof BackupError ? bound : at.revision;
   const isNewer = ({ chain: other, last, bases }: Point): boolean =>
     other === null
-      ? options.isThorough === true && (bases[0]?.manifest.revision ?? 0) > revision
+      ? options.isThorough === true && (bases[0]?.manifest.revision ?? 0) > (revision ?? 0)
       : applied === 0 || (other.number - chain.number || last - applied) > 0;
   const reason =
     own === undefined
@@ -148,6 +182,10 @@ async function stepIn(
         `the segments after ${chain.name}/${applied} have expired, or the source has had a gap`);
   const passed: string[] = [];
   for (const point of newestPoints(history).filter(isNewer)) {
+    if (point.chain === null && revision === undefined) {
+      const why = `${chain.name}/${applied} is gone, so the command cannot tell whether a backup is newer`;
+      return { type: "blocked", reason: why, isNewest: false };
+    }
     const problem = point.chain === null ? await problemOf(point, options) : null;
     if (problem?.code === "key") {
       throw problem;

@@ -19,7 +19,7 @@ export const damages = ["lost", "without data", "changed"] as const;
  * knows the state after each. States have numbers, and the moment of each is that many seconds.
  */
 export class Origin {
-  readonly target = new MemoryTarget();
+  readonly target: MemoryTarget;
   readonly states: (readonly BackupRecord[])[];
   key: BackupKey | null = null;
   /** The states whose segments a follower cannot use, or could not with a later key. */
@@ -30,7 +30,8 @@ export class Origin {
   #base = -1;
   #next: readonly BackupRecord[] | null = null;
 
-  constructor(start: readonly BackupRecord[]) {
+  constructor(start: readonly BackupRecord[], target = new MemoryTarget()) {
+    this.target = target;
     this.states = [stamped(start, "state", 0)];
   }
 
@@ -75,8 +76,8 @@ export class Origin {
   }
 
   /** Stores a backup of the last state. */
-  async backUp(): Promise<void> {
-    const [state, name] = [this.last, `base-${this.last}`];
+  async backUp(name = `base-${this.last}`): Promise<void> {
+    const state = this.last;
     const stream = encodeRecords(stamped(this.states[state] ?? [], name, state));
     await writeBackup(this.target.below(name), stream, { key: this.key });
     this.#base = state;

@@ -35,7 +35,9 @@ export interface World {
 
 /** The options of `flotilla promote`. */
 export type PromoteOptions = Partial<
-  Record<"withoutTarget" | "allowsOlder" | "keepsTokens" | "recoversAdministrator", boolean>
+  Record<"withoutTarget" | "allowsOlder" | "keepsTokens" | "recoversAdministrator", boolean> & {
+    cluster: string;
+  }
 >;
 
 /** One run of `flotilla restore --follow` or `flotilla promote`, with the command's own code. */
@@ -47,7 +49,6 @@ export class StandbyCommand {
   readonly #world: World;
   readonly #name: string;
   readonly #caller: Caller;
-  readonly #source: StandbySource;
   #onKill: ((value: null) => void) | null = null;
 
   constructor(world: World, name: string) {
@@ -58,7 +59,6 @@ export class StandbyCommand {
       return { body: Buffer.from(JSON.stringify(document)) };
     };
     this.#caller = { call, closing: new AbortController().signal } as unknown as Caller;
-    this.#source = new StandbySource(world.target, world.target.name, world.keys);
   }
 
   kill(): void {
@@ -66,8 +66,8 @@ export class StandbyCommand {
     this.#onKill = null;
   }
 
-  follow(): Promise<never> {
-    return this.#follower(roles.follower).follow(this.#source);
+  follow(cluster?: string): Promise<never> {
+    return this.#follower(roles.follower).follow(this.#source(cluster));
   }
 
   /** Resolves to the standby as the command names it. */
@@ -77,11 +77,16 @@ export class StandbyCommand {
     const path = `/v1/restores/finish?keep_tokens=${keepsTokens}${administrator}`;
     const promotion: Promotion<unknown> = {
       ...{ allowsOlder, recoversAdministrator },
-      source: options.withoutTarget ? null : () => Promise.resolve(this.#source),
+      source: options.withoutTarget ? null : () => Promise.resolve(this.#source(options.cluster)),
       check: () => post(this.#caller, `${path}&run=check&dry_run=true`, new Uint8Array(0)),
       finish: (run, outline) => post(this.#caller, `${path}&run=${run}`, outline),
     };
     return (await this.#follower(roles.promotion).promote(promotion)).standby;
+  }
+
+  #source(cluster: string | undefined): StandbySource {
+    const { target, keys } = this.#world;
+    return new StandbySource(target, target.name, keys, cluster);
   }
 
   #follower(role: string): Follower {

@@ -23,8 +23,16 @@ export type Writes = Readonly<Record<string, string | null>>;
 
 const hourMs = 3_600_000;
 
-function beginOf(revision: number): BackupRecord {
-  const names = { backupId: "", clusterId: "5bac58ad5c76", featureLevel: 4, takenAtMs: 0 };
+/** Returns the record that describes a segment without namespaces. */
+export function segmentOf(afterRevision: number, accessEpoch: number) {
+  const zeros = { firstRevision: 0, era: 0, lastMove: 0, nextShard: 0, baseRevision: 0 };
+  const state = { ...zeros, accessEpoch, changesSinceBase: 0, shards: [], namespaces: [] };
+  return { type: "segment", afterRevision, ...state } as const;
+}
+
+/** Returns the first record of a backup or a segment. */
+export function beginOf(revision: number, clusterId = "5bac58ad5c76"): BackupRecord {
+  const names = { backupId: "", clusterId, featureLevel: 4, takenAtMs: 0 };
   return { type: "begin", ...names, revision: Revision(revision), shards: [] };
 }
 
@@ -110,9 +118,7 @@ export class Scene {
       shop,
       namespaces.length > 0 ? { isNew: false } : { isNew: true, shard: shop.shard + 1 },
     );
-    const zeros = { firstRevision: 0, era: 0, lastMove: 0, nextShard: 0, baseRevision: 0 };
-    const state = { ...zeros, accessEpoch: revision, changesSinceBase: 0, shards: [], namespaces };
-    const segment = { type: "segment", afterRevision: revision - 1, ...state } as const;
+    const segment = { ...segmentOf(revision - 1, revision), namespaces };
     await this.origin.change([beginOf(revision), ...this.users, ...records, segment]);
   }
 

@@ -8,7 +8,8 @@ import type { BackupKey } from "../../../storage/backup/encryption.ts";
 import { isWhole } from "../../../storage/commands/restore-commands.ts";
 import { arrange, freeze, lose, lossOf, on, recover } from "../node/going-back.ts";
 import { MemoryTarget } from "../node/memory-target.ts";
-import { Scene, type Writes } from "./standby-scene.ts";
+import { Origin } from "./origin.ts";
+import { beginOf, Scene, segmentOf, type Writes } from "./standby-scene.ts";
 
 const keyOf = (byte: number): BackupKey => ({
   secret: Buffer.alloc(32, byte),
@@ -314,4 +315,91 @@ test("after a promotion, the plan of a recovery names only the later writes", as
   await scene.promotes();
   await arrange(cluster, [ShardId(1)]);
   assert.doesNotMatch(lossOf(await lose(cluster), ShardId(1)), /all keys|standby/);
+});
+
+const chain = "changes-5bac58ad5c76-1";
+
+/** Returns a source with a backup and empty segments of these revisions. */
+async function originOf(
+  clusterId: string,
+  [base = 1, ...revisions]: readonly number[],
+  target?: MemoryTarget,
+) {
+  const access = { type: "access", isOn: false, epoch: 0 } as const;
+  const origin = new Origin([beginOf(base, clusterId), access], target);
+  await origin.backUp("other");
+  for (const [at, revision] of revisions.entries()) {
+    const segment = segmentOf(revisions[at - 1] ?? base, revision);
+    await origin.change([beginOf(revision, clusterId), access, segment]);
+    await origin.store();
+  }
+  return origin;
+}
+
+test("a standby whose chain is gone does not go back to an older backup", async () => {
+  const { scene, follower, origin } = await Scene.start(start);
+  follower.kill();
+  origin.target.lose(chain);
+  await scene.promotes(1);
+});
+
+test("a standby that does not know its revision takes no backup for a later one", async () => {
+  const { scene, follower, origin } = await Scene.start(start, { featureLevel: 4 });
+  follower.kill();
+  origin.target.lose(chain);
+  assert.match(await scene.refusal(), /cannot tell.*--without-target.*whole state/s);
+});
+
+test("a follower does not take a standby back from a backup to the segments", async () => {
+  const { scene, follower, origin, cluster } = await Scene.start(start);
+  await scene.change(changes);
+  await origin.backUp();
+  scene.onRequest = ({ path }) => /finish.*promote-/.test(path) && assert.fail("no answer");
+  assert.match(await scene.refusal(), /no answer/);
+  scene.onRequest = () => {};
+  await cluster.pass(4000);
+  assert.deepEqual([scene.place?.pointMs, follower.failure], [2000, undefined]);
+  await scene.promotes(2);
+});
+
+test("a standby joins no segments of another past, unless --cluster chooses that", async () => {
+  const { scene, follower, cluster } = await Scene.start(start);
+  follower.kill();
+  for (const revisions of [
+    [1, 5],
+    [1, 5, 6],
+  ]) {
+    const { target } = await originOf("5bac58ad5c76", revisions);
+    assert.match(await scene.refusal({}, scene.command(null, target)), /another past/);
+    assert.match(String(await scene.ended(scene.command(null, target).follow())), /another past/);
+  }
+  const { target } = await originOf("5bac58ad5c76", [1, 5, 6]);
+  const chosen = scene.command(null, target);
+  await scene.ended(chosen.promote({ cluster: "5bac" }));
+  await cluster.pass(100);
+  await scene.has(0);
+});
+
+test("a promotion asks which history is meant, and both commands obey --cluster", async () => {
+  const { scene, follower, origin } = await Scene.start(start);
+  follower.kill();
+  await originOf("0123456789ab", [7, 8, 9], origin.target);
+  assert.match(await scene.refusal(), /--cluster 0123456789ab .*--cluster 5bac58ad5c76 /s);
+  const second = scene.command();
+  void second.follow("0123");
+  await scene.reaches(2);
+  second.kill();
+  assert.equal(scene.place?.chain, "changes-0123456789ab-1");
+  await scene.promotes(1, { cluster: "5bac" });
+});
+
+test("a promotion refuses a backup that need not descend from the segments", async () => {
+  const { scene, follower, origin } = await Scene.start(start);
+  follower.kill();
+  for (let count = 0; count < 15; count++) {
+    await scene.change({});
+  }
+  await scene.gap(changes);
+  await originOf("5bac58ad5c76", [2000], origin.target);
+  assert.match(await scene.refusal(), /another branch.*other/s);
 });

@@ -92,6 +92,12 @@ export function restoreForms(config: Config) {
       chain: nameParameter("The folder of the chain in that target."),
       applied: segmentParameter("The last segment that the cluster has completely, or 0."),
       applying: segmentParameter("The last segment of which it may have a part."),
+      revision: numberParameter({
+        description: "The revision of the source in the state `applied`, or 0 if it is unknown.",
+        otherwise: 0,
+        min: 0,
+        max: Number.MAX_SAFE_INTEGER,
+      }),
     }),
     abandon: queryForm(commonParameters(config)),
     namespace: queryForm({
@@ -162,6 +168,7 @@ const standby = Type.Object({
   chain: Type.String(),
   applied: Type.Integer(),
   applying: Type.Integer(),
+  revision: Type.Integer({ description: "That of the source in the state `applied`, or 0." }),
   point_at: Type.String(),
   lag_ms: Type.Integer(),
   follower_silent_ms: Type.Integer(),

@@ -89,11 +89,17 @@ const standbyRoutes: Routes = (app, kit) => {
   });
   app.post("/v1/restores/standby", admin(docs.step), async (request) => {
     const query = forms.standby.parse(queryOf(request));
-    const { target, chain, applied, applying } = query;
+    const { target, chain, applied, applying, revision } = query;
+    // Only feature level 5 has steps, and can store a revision.
+    const numbers = {
+      applied,
+      applying,
+      ...(query.previous_run !== null && revision > 0 && { revision }),
+    };
     const step = {
       run: given(query.run, "run"),
       previousRun: query.previous_run,
-      place: target === null ? null : { target, chain: given(chain, "chain"), applied, applying },
+      place: target === null ? null : { target, chain: given(chain, "chain"), ...numbers },
       outline: recordsOf(request),
       size: checkedSize(query, kit),
     };
@@ -110,7 +116,8 @@ const standbyRoutes: Routes = (app, kit) => {
 
 /** Returns a standby as the answers have it. */
 export function jsonState({ run, needsRecords, hasUsers, ...place }: StandbyState) {
-  return { ...jsonStandby(place), run, needs_records: needsRecords, has_users: hasUsers };
+  const state = { run, needs_records: needsRecords, has_users: hasUsers };
+  return { ...jsonStandby(place), revision: place.revision ?? 0, ...state };
 }
 
 /** Returns a page of the contents of a standby as the answer has it. */
