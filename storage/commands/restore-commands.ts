@@ -433,8 +433,8 @@ const standbyField = struct<Omit<StandbyPlace, "revision">>({
 });
 
 /**
- * The binary form of a mark. That of a standby begins with 0, which is the step of no mark. A second
- * 0, which is the length of no target, precedes the revision of its source.
+ * The binary form of a mark. That of a standby begins with 0, which is the step of no mark. A
+ * second 0, which is the length of no target, precedes the revision of its source.
  */
 export const markField: field.Field<RestoreMark> = new field.Field<RestoreMark>(
   (writer, mark) => {

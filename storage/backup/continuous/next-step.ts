@@ -48,7 +48,7 @@ export type Step =
   | { readonly type: "gap"; readonly point: Point; readonly reason: string }
   /**
    * The source has gone on, but there is no step yet. `isNewest`: the position is certainly the
-   * newest point that can be restored. `isOtherPast`: the target has another segment at the position.
+   * newest point that can be restored. `isOtherPast`: the target has another segment there.
    */
   | {
       readonly type: "blocked";
