@@ -1,4 +1,5 @@
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
+import { resolve } from "node:path";
 
 /** A time zone. */
 export interface Zone {
@@ -7,6 +8,8 @@ export interface Zone {
   offsetMs(atMs: number): number;
 }
 
+const systemFile = "/etc/localtime";
+const headerBytes = 44;
 const hourMs = 3_600_000;
 const dayMs = 24 * hourMs;
 const [word, length] = ["(?:[a-z]{3,}|<[\\w+-]+>)", "[+-]?\\d{1,3}(?::\\d\\d){0,2}"];
@@ -18,20 +21,29 @@ const rulePattern = new RegExp(
 );
 
 /**
- * Returns the zone of this process, or null if it is not certain. Node.js takes rules, paths and
- * misspelled names in `TZ` for UTC or for a zone without summer time, and does not say so.
+ * Returns the zone of this process as the C library finds it, or null if it is not certain. Node.js
+ * takes rules, paths and misspelled names in `TZ` for UTC, and `BST` for Bangladesh. It also goes
+ * by the name of a zone's file, although containers often get another zone mounted there.
  */
 export function localZone(): Zone | null {
-  const text = process.env["TZ"]?.replace(/^:/, "");
-  if (text === undefined) {
-    const name = Intl.DateTimeFormat().resolvedOptions().timeZone as string | undefined;
-    return zoneNamed(name ?? "?") ?? zoneInFile("/etc/localtime");
+  const { TZ: setting, TZDIR: folder } = process.env;
+  if (setting === undefined) {
+    const named = zoneNamed(Intl.DateTimeFormat().resolvedOptions().timeZone ?? "?");
+    if (!existsSync(systemFile)) {
+      return named;
+    }
+    const zone = zoneInFile(systemFile, systemFile);
+    const isSame = zone !== null && zone.offsetMs(Date.now()) === named?.offsetMs(Date.now());
+    return isSame ? { ...zone, name: named.name } : zone;
   }
-  const name = text.replace(/^(.*\/zoneinfo\/)?(posix\/)?/, "") || "UTC";
-  const inFile = text.startsWith("/") ? zoneInFile(text) : null;
-  // Only Java's tradition knows which zone `CST` or `IST` is.
-  const isVague = /^(?!UTC|UCT|GMT|[CEMW]ET|[EMH]ST)[a-z]{3}$/i.test(name);
-  return inFile ?? zoneOfRule(text) ?? (isVague ? null : zoneNamed(name));
+  const name = setting.replace(/^:/, "") || "UTC";
+  const path = resolve(folder || "/usr/share/zoneinfo", name);
+  if (existsSync(path)) {
+    return zoneInFile(path, name);
+  }
+  // Small images and Windows have no files of zones.
+  const isFullName = /^(UTC|GMT|EST5EDT|CST6CDT|MST7MDT|PST8PDT|\w+\/.+)$/.test(name);
+  return zoneOfRule(name) ?? (isFullName ? zoneNamed(name) : null);
 }
 
 function zoneNamed(timeZone: string): Zone | null {
@@ -44,10 +56,35 @@ function zoneNamed(timeZone: string): Zone | null {
   }
 }
 
-/** The last line of a compiled zone is its present rule. */
-function zoneInFile(path: string): Zone | null {
+/** Reads a compiled zone (RFC 8536): a list of changes, and a rule for the time after the last. */
+function zoneInFile(path: string, name: string): Zone | null {
   try {
-    return zoneOfRule(/^TZif.*\n(.+)\n$/s.exec(readFileSync(path, "latin1"))?.[1] ?? "");
+    const file = readFileSync(path);
+    const countsAt = (start: number): number[] =>
+      [20, 24, 28, 32, 36, 40].map((at) => file.readUInt32BE(start + at));
+    // The file has its data twice, and the first has times of only four bytes.
+    const second = [1, 1, 8, 5, 6, 1].reduce(
+      (sum, bytes, at) => sum + bytes * (countsAt(0)[at] ?? 0),
+      headerBytes,
+    );
+    const [, , leapSeconds, changes = 0] = countsAt(second);
+    if (file.toString("latin1", second, second + 4) !== "TZif" || leapSeconds !== 0) {
+      return null;
+    }
+    const start = second + headerBytes;
+    const offsetOf = (type: number): number =>
+      1000 * file.readInt32BE(start + 9 * changes + 6 * type);
+    const list = Array.from({ length: changes }, (_, at) => ({
+      fromMs: 1000 * Number(file.readBigInt64BE(start + 8 * at)),
+      offsetMs: offsetOf(file.readUInt8(start + 8 * changes + at)),
+    }));
+    const [firstMs, text = ""] = [offsetOf(0), /\n(.*)\n$/.exec(file.toString("latin1"))?.[1]];
+    const rule = zoneOfRule(text);
+    const offsetMs = (atMs: number): number =>
+      rule !== null && atMs >= (list.at(-1)?.fromMs ?? -Infinity)
+        ? rule.offsetMs(atMs)
+        : (list.findLast(({ fromMs }) => fromMs <= atMs)?.offsetMs ?? firstMs);
+    return rule === null && text !== "" ? null : { name, offsetMs };
   } catch {
     return null;
   }
@@ -56,12 +93,15 @@ function zoneInFile(path: string): Zone | null {
 function zoneOfRule(name: string): Zone | null {
   const [, winter, summer, start, startTime = "2", end, endTime = "2"] =
     rulePattern.exec(name) ?? [];
-  if (winter === undefined || Math.abs(lengthMs(winter)) > dayMs) {
+  if (winter === undefined) {
     return null;
   }
   // POSIX counts westwards.
   const winterMs = -lengthMs(winter);
   const summerMs = summer === undefined ? winterMs + hourMs : -lengthMs(summer);
+  if (Math.max(Math.abs(winterMs), Math.abs(summerMs)) > dayMs + hourMs) {
+    return null;
+  }
   const offsetMs = (atMs: number): number => {
     if (start === undefined || end === undefined) {
       return winterMs;
