@@ -3,7 +3,7 @@ import { recoveryJump } from "../../cluster/types.ts";
 import { checkFiles, findBackup, type ListedBackup } from "./catalog.ts";
 import { chainIn, clusterCharacters, type ChainHead } from "./chains.ts";
 import { allKeysOf } from "./counts.ts";
-import { ArchiveRefusal } from "./failure.ts";
+import { ArchiveRefusal, BackupError } from "./failure.ts";
 import { firstBranch, lengthOf, type SegmentPlace } from "./lineage.ts";
 import { formatVersion } from "./manifest.ts";
 import type { Target } from "./target.ts";
@@ -271,6 +271,7 @@ export function candidatesOf(
 
 /** Returns the history that a command shall use. Throws an `ArchiveRefusal` rather than guess. */
 export function chooseHistory(archive: Archive, choice: HistoryChoice): ClusterHistory {
+  checkAllRead(archive, choice);
   const candidates = candidatesOf(archive, choice);
   const open = candidates.filter((it) => !candidates.some((other) => succeeds(other, it)));
   const { target, histories } = archive;
@@ -285,6 +286,20 @@ export function chooseHistory(archive: Archive, choice: HistoryChoice): ClusterH
   }
   const whose = choice.given === undefined ? "" : ` of the cluster ${choice.given}`;
   throw new ArchiveRefusal("absent", `${target.name} has no complete backup${whose}`);
+}
+
+/** Throws if the target has refused to show a backup that may be newer than all others. */
+function checkAllRead({ backups }: Archive, { given }: HistoryChoice): void {
+  const id = shortId(given ?? "");
+  const unread = backups.find(
+    ({ name, manifest, problem }) =>
+      problem?.code === "target" && (manifest?.cluster_id.startsWith(id) ?? name.includes(id)),
+  );
+  if (unread?.problem) {
+    const other = given === undefined ? " If it is of another cluster, add --cluster." : "";
+    const advice = `Nothing was changed, because the backup ${unread.name} may be needed.${other}`;
+    throw new BackupError("target", `${unread.problem.message}\n${advice}`);
+  }
 }
 
 /** Returns the error that lists histories, and asks for one. */

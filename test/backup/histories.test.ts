@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { describe, mock, test } from "node:test";
 import { StandbySource } from "../../client/cli/restore/standby-source.ts";
-import { surveyArchive } from "../../storage/backup/archive.ts";
+import { chooseHistory, surveyArchive } from "../../storage/backup/archive.ts";
 import { expireSegments } from "../../storage/backup/continuous/expiry.ts";
 import { type ChainPosition, nextStep } from "../../storage/backup/continuous/next-step.ts";
 import { BackupError } from "../../storage/backup/failure.ts";
@@ -384,6 +384,23 @@ test("retention keeps the replacement of a damaged base, and stops at an unread 
   const problem = new BackupError("target", "access denied");
   const backups = archive.backups.map((backup) => ({ ...backup, problem }));
   await assert.rejects(expireSegments({ ...archive, backups }, terms, work), problem);
+});
+
+test("no history is chosen while a backup that may belong to it cannot be read", async () => {
+  const { site, cluster } = await begin();
+  const archive = await surveyArchive(site.target);
+  const problem = new BackupError("target", "access denied");
+  const [own] = archive.backups;
+  const choose = (unread: object, given?: string) => {
+    const backups = [...archive.backups, { ...own, ...unread, problem }];
+    return chooseHistory({ ...archive, backups }, { given, isWhole: true }).clusterId;
+  };
+  const { id } = cluster.disk;
+  const unknown = { name: "theirs", manifest: null };
+  assert.throws(() => choose({}), /access denied.*Nothing was changed/s);
+  assert.throws(() => choose({}, id), /access denied/);
+  assert.throws(() => choose(unknown), /access denied.*--cluster/s);
+  assert.equal(choose(unknown, id), id);
 });
 
 test("a target that cannot replace the sign of life gets segments instead", async () => {
