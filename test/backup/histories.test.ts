@@ -386,6 +386,20 @@ test("retention keeps the replacement of a damaged base, and stops at an unread 
   await assert.rejects(expireSegments({ ...archive, backups }, terms, work), problem);
 });
 
+test("a promotion needs no --cluster beside a cluster that only shares the target", async () => {
+  const { site, store } = await begin();
+  const staging = site.found();
+  staging.put("s", "0");
+  staging.start();
+  await store(staging, "s");
+  const { chains, histories } = await surveyArchive(site.target);
+  assert.equal(histories.length, 2);
+  const applied = chains.find((it) => it.chain.name === chain)?.head?.number ?? assert.fail();
+  const standby = { chain, applied, applying: applied } as never;
+  const plan = await new StandbySource(site.target, "", []).planPromotion(standby, false);
+  assert.equal(plan.type, "current");
+});
+
 test("no history is chosen while a backup that may belong to it cannot be read", async () => {
   const { site, cluster } = await begin();
   const archive = await surveyArchive(site.target);

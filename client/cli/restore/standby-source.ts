@@ -95,7 +95,7 @@ export class StandbySource {
 
   /**
    * Returns the step to the history that `--cluster` names, or null if the standby is in it. Throws
-   * if a promotion that wants the newest point would differ from `--at latest`.
+   * if a promotion that wants the newest point finds a rival or a successor of its history.
    */
   async #choose(
     standby: Standby,
@@ -107,13 +107,17 @@ export class StandbySource {
       return null;
     }
     const [archive, chain] = [await this.#survey(), this.#chainOf(standby)];
-    const { histories } = archive;
-    const own = histories.find((it) => it.chains.some((each) => each.chain.name === chain?.name));
     // If the chain has expired, the standby may be of any branch of its cluster.
     const isKin = (it: ClusterHistory) => chain !== null && it.clusterId.startsWith(chain.cluster);
-    const isOther = !(own ? [own] : histories.filter(isKin)).some((it) => isNamed(it, given));
+    const kin = archive.histories.filter(isKin);
+    // A cluster that only shares the target is no rival.
+    const histories = archive.histories.filter(
+      (it) => given !== undefined || isKin(it) || kin.some((each) => succeeds(it, each)),
+    );
+    const own = histories.find((it) => it.chains.some((each) => each.chain.name === chain?.name));
+    const isOther = !(own ? [own] : kin).some((it) => isNamed(it, given));
     if (histories.length > 0 && (isOther || wantsLatest)) {
-      const history = chooseHistory(archive, { given, isWhole: true });
+      const history = chooseHistory({ ...archive, histories }, { given, isWhole: true });
       const follows = isKin(history) && (!own || own === history || succeeds(history, own));
       if (given === undefined && !follows) {
         const why = `the newest history of ${this.#target.name} is not that of the standby, which is in ${standby.chain}`;
