@@ -162,7 +162,7 @@ export async function backupStatus(caller: Caller, options?: CallOptions): Promi
     intervalMs: Number(part["interval_ms"]),
     isEncrypted: part["encrypted"] === true,
     now: new Date(text(part["now"])),
-    branch: typeof part["branch"] === "number" ? part["branch"] : null,
+    branch: typeof part["branch_number"] === "number" ? part["branch_number"] : null,
   }));
   return {
     schedule: member("schedule", (part) => ({

@@ -84,7 +84,8 @@ export class StandbyClient {
       }
     }
     const { body } = await caller.call({ method: "GET", path, kind: "repeatable" });
-    return (parseDocument(body)["standby"] as Standby | undefined) ?? null;
+    const answer = parseDocument(body)["standby"] as Document | undefined;
+    return answer === undefined ? null : (withRevision(answer) as unknown as Standby);
   }
 
   /** Takes a standby over, unless it has made a step since it was read. Changes no key. */
@@ -203,10 +204,13 @@ export class StandbyClient {
   }
 
   #post(query: Parameters<typeof pathWith>[1], body: Uint8Array): Promise<Document> {
-    return post(this.#options.caller, pathWith(path, query), body).catch((error: unknown) => {
-      this.#own = hasCode(error, "cluster_refuses") && !this.hasSteps ? null : this.#own;
-      throw error;
-    });
+    return post(this.#options.caller, pathWith(path, query), body).then(
+      withRevision,
+      (error: unknown) => {
+        this.#own = hasCode(error, "cluster_refuses") && !this.hasSteps ? null : this.#own;
+        throw error;
+      },
+    );
   }
 
   async #send(batches: Batches): Promise<number> {
@@ -239,4 +243,9 @@ function bare(outline: readonly BackupRecord[], namespaces: readonly string[]): 
       ? namespaces.includes(it.name)
       : it.type === "begin" || it.type === "end",
   );
+}
+
+/** Turns the revision of an answer into a number. Nodes of release 0.3.0 send none. */
+function withRevision(answer: Document): Document {
+  return "revision" in answer ? { ...answer, revision: Number(answer["revision"]) } : answer;
 }

@@ -82,7 +82,7 @@ function jsonStatus(status: BackupStatus) {
         point_at: continuous.hasPoint ? new Date(nowMs - continuous.ageMs).toISOString() : null,
         age_ms: Math.round(continuous.ageMs),
         waiting: continuous.obstacle,
-        branch: continuous.branch,
+        branch_number: continuous.branch,
       },
     }),
   };
@@ -111,7 +111,7 @@ const continuousSchema = Type.Object(
     point_at: orNull("The newest moment whose state can be restored.", Type.String()),
     age_ms: Type.Integer({ description: "The age of the last such moment, or of this node." }),
     waiting: orNull("Why that moment does not advance.", Type.String()),
-    branch: orNull("The branch of its history that the cluster writes.", Type.Integer()),
+    branch_number: orNull("The branch of its history that the cluster writes.", Type.Integer()),
   },
   { description: "Continuous backup. Absent if this node lacks --backup-continuous." },
 );

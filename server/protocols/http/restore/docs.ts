@@ -1,5 +1,6 @@
 import { namespaceSteps, restoreNames } from "../../../base/api/restores.ts";
 import type { Config } from "../../../base/config/config.ts";
+import { counterSchema } from "../forms/json-values.ts";
 import {
   bytesParameter,
   numberParameter,
@@ -168,7 +169,7 @@ const standby = Type.Object({
   chain: Type.String(),
   applied: Type.Integer(),
   applying: Type.Integer(),
-  revision: Type.Integer({ description: "That of the source in the state `applied`, or 0." }),
+  revision: counterSchema("That of the source in the state `applied`, or 0."),
   point_at: Type.String(),
   lag_ms: Type.Integer(),
   follower_silent_ms: Type.Integer(),

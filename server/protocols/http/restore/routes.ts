@@ -117,7 +117,7 @@ const standbyRoutes: Routes = (app, kit) => {
 /** Returns a standby as the answers have it. */
 export function jsonState({ run, needsRecords, hasUsers, ...place }: StandbyState) {
   const state = { run, needs_records: needsRecords, has_users: hasUsers };
-  return { ...jsonStandby(place), revision: place.revision ?? 0, ...state };
+  return { ...jsonStandby(place), revision: String(place.revision ?? 0), ...state };
 }
 
 /** Returns a page of the contents of a standby as the answer has it. */
