@@ -380,11 +380,10 @@ test("a standby joins no segments of another past, unless --cluster chooses that
   await scene.has(0);
 });
 
-test("a promotion asks which history is meant, and both commands obey --cluster", async () => {
+test("the follower and the promotion change to the history that --cluster names", async () => {
   const { scene, follower, origin } = await Scene.start(start);
   follower.kill();
   await originOf("0123456789ab", [7, 8, 9], origin.target);
-  assert.match(await scene.refusal(), /--cluster 0123456789ab .*--cluster 5bac58ad5c76 /s);
   const second = scene.command();
   void second.follow("0123");
   await scene.reaches(2);
