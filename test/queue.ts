@@ -1,4 +1,4 @@
-/** What a piece of work costs. */
+/** The cost of a piece of work. */
 export interface Cost {
   readonly seconds: number;
   /** The processors that it keeps busy on average. */

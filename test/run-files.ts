@@ -10,7 +10,7 @@ import { lateOptimizing } from "./support/late-optimizing.ts";
 import { leftToFullRun } from "./support/limits.ts";
 import { root } from "./tiers.ts";
 
-/** What the tests of one process have come to. */
+/** The results of the tests of one process. */
 export interface Outcome {
   readonly passed: number;
   readonly failed: number;

@@ -44,7 +44,7 @@ export interface ArchiveOptions extends SurveyOptions {
   readonly cluster?: string;
 }
 
-/** What a command knows about the history that it shall use. */
+/** A command's knowledge of the history that it shall use. */
 export interface HistoryChoice {
   /** The text of `--cluster`. */
   readonly given?: string | undefined;

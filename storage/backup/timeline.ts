@@ -27,7 +27,7 @@ export interface Stretch {
   readonly bases: readonly Base[];
 }
 
-/** What the manifests and the names of folders say about a chain. */
+/** A chain as its manifests and the names of its folders describe it. */
 export interface ChainSurvey {
   readonly chain: Chain;
   /** Null if no segment is readable. */

@@ -1,4 +1,4 @@
-// What the long proofs of continuous backup share.
+// The shared parts of the long proofs of continuous backup.
 import { randomInt } from "node:crypto";
 import { join } from "node:path";
 import type { TestContext } from "node:test";

@@ -1,4 +1,4 @@
-// What commands restore from a target with wrong clocks, copies, other clusters and damage.
+// Restores from a target with wrong clocks, copies, other clusters and damage.
 import assert from "node:assert/strict";
 import { describe, mock, test } from "node:test";
 import { StandbySource } from "../../client/cli/restore/standby-source.ts";

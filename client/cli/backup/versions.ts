@@ -72,7 +72,7 @@ export async function history(input: Input): Promise<void> {
   const line = lineOf(archive, input.text("cluster"));
   const problems = line.flatMap(({ problems }) => problems);
   const all = line.flatMap(({ stretches }) => stretches);
-  // Whatever follows a stretch that reaches the time is later, even if its clock denies that.
+  // A stretch after one that reaches the time is later, even if its clock denies that.
   const start = all.findIndex(({ untilMs }) => untilMs >= sinceMs);
   const stretches = start === -1 ? [] : all.slice(start);
   const rows: string[][] = [];

@@ -17,7 +17,7 @@ import { isOutline, RestoreNeeds, rowBytes } from "./whole.ts";
 /** Records, some at a time. Those of a namespace follow its first record. */
 export type Batches = AsyncIterable<readonly BackupRecord[]>;
 
-/** What takes a standby to another state. All its files have been read and checked. */
+/** The change that takes a standby to another state. All its files have been read and checked. */
 export interface Change {
   /** The outline of that state. */
   readonly outline: readonly BackupRecord[];
@@ -99,7 +99,7 @@ export async function changeOfSegments(segments: Segments): Promise<Change> {
 /** Marks a name that the standby has as the backup has it. Other marks are digests. */
 const same = -1;
 
-/** What a standby has of the keys of the data shards, of one namespace, or of the TTL groups. */
+/** A standby's keys in the data shards or in one namespace, or its TTL groups. */
 class Present {
   count = 0;
   sameCount = 0;

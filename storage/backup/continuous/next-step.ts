@@ -38,7 +38,7 @@ export interface StepOptions extends Pick<SurveyOptions, "damaged"> {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** What a follower must do to reach the newest point of its history. */
+/** A follower's next step towards the newest point of its history. */
 export type Step =
   /** The segments up to `last` follow the position. */
   | { readonly type: "segments"; readonly chain: Chain; readonly last: number }

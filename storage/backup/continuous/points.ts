@@ -47,7 +47,7 @@ export interface Point {
   readonly steadyMs: number;
   /** The highest revision that its history has reached, even after the point. */
   readonly revision: number;
-  /** What may be newer, and has been passed over. */
+  /** The things that may be newer, and have been passed over. */
   readonly warnings: readonly string[];
 }
 

@@ -47,7 +47,7 @@ export interface ChainEnd extends SegmentPlace, ChainHead {
   readonly branch: number;
 }
 
-/** What a look at a chain and its base has found. */
+/** The result of a look at a chain and its base. */
 export interface Inspection {
   /** Why the end of the chain cannot be restored from the base, or null. */
   readonly problem: string | null;
