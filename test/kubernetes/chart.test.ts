@@ -15,6 +15,7 @@ interface Rendered {
   readonly kind: string;
   readonly metadata: { readonly name: string };
   readonly data: Readonly<Record<string, string>>;
+  readonly rules: readonly object[];
   readonly spec: { readonly template: { readonly spec: PodSpec } };
 }
 
@@ -28,6 +29,16 @@ async function render(kind: string, ...flags: string[]): Promise<readonly Render
   return parseAllDocuments(await helm("template", "flotilla", chart, ...flags))
     .map((document) => document.toJS() as Rendered)
     .filter((object) => object.kind === kind);
+}
+
+/** Renders the release `shop`, and returns its objects by `KIND/NAME`. The name becomes `N`. */
+async function objectsOf(values: object): Promise<Readonly<Record<string, Rendered>>> {
+  const flags = Object.entries(values).map(([at, it]) => `--set-json=${at}=${JSON.stringify(it)}`);
+  const text = await helm("template", "shop", chart, "--namespace=sales", ...flags);
+  const objects = parseAllDocuments(text.replaceAll("shop-flotilla", "N")).map(
+    (document) => document.toJS() as Rendered,
+  );
+  return Object.fromEntries(objects.map((each) => [`${each.kind}/${each.metadata.name}`, each]));
 }
 
 test("helm lint accepts the chart", { skip }, async () => {
@@ -49,6 +60,8 @@ test("values that cannot work are refused", { skip }, async () => {
     ["backups.continuous=true", /need backups.target/],
     ["backups.target=/var/backups/flotilla", /needs backups.existingClaim/],
     ["tls.existingSecret=own", /needs tls.source=secret/],
+    ["tls.issuerRef.name=own", /needs tls.source=cert-manager/],
+    ["backups.keySecret=own", /need backups.target/],
     ["memory=256Mi", /lower requests.memory/],
     ["image.repository=example.test:5000/flotilla:0.3.0", /image.tag/],
     ["settings.FLOTILLA_HTTP_ALLOWED_HOSTS=a.test", /chart decides FLOTILLA_HTTP_ALLOWED_HOSTS/],
@@ -130,4 +143,174 @@ test("another number of nodes restarts no pod", { skip }, async () => {
   const [three] = await render("StatefulSet");
   const [five] = await render("StatefulSet", "--set=nodes=5,readers.count=1");
   assert.deepEqual(five?.spec.template, three?.spec.template ?? assert.fail());
+});
+
+test("each value reaches the objects that it is meant for", { skip }, async () => {
+  const placed = (on: string) => ({ nodeSelector: { on }, tolerations: [{ key: on }] });
+  const requests = { cpu: "2", memory: "3Gi" };
+  const client = { ipBlock: { cidr: "10.0.0.0/8" } };
+  const objects = await objectsOf({
+    nodes: 5,
+    ...placed("voters"),
+    readers: { count: 2, ...placed("readers") },
+    image: { repository: "own/image", tag: "7", pullPolicy: "Always", pullSecrets: ["pull"] },
+    storage: { size: "77Gi", className: "fast" },
+    memory: "4Gi",
+    requests,
+    tls: { source: "secret", existingSecret: "own-tls" },
+    token: { existingSecret: "first", adminSecret: "admin" },
+    backups: { target: "/var/backups/flotilla/a", existingClaim: "claim" },
+    "backups.environmentSecret": "cloud",
+    "backups.keySecret": "key",
+    etcd: { ports: [{ namespace: "a", port: 2479 }] },
+    monitoring: { enabled: true, interval: "9s", labels: { team: "a" }, existingSecret: "scrape" },
+    networkPolicy: { clients: [client] },
+    rollout: { stepSeconds: 123 },
+    podAnnotations: { note: "a" },
+  });
+  const has = (name: string, expected: object) =>
+    assert.partialDeepStrictEqual(objects[name], expected);
+  const image = { image: "own/image:7", imagePullPolicy: "Always" };
+  const imagePullSecrets = [{ name: "pull" }];
+  const podsOf = (name: string) => ({ matchLabels: { "app.kubernetes.io/name": name } });
+
+  for (const [name, replicas, place] of [
+    ["N", 5, "voters"],
+    ["N-reader", 2, "readers"],
+  ] as const) {
+    const container = {
+      ...image,
+      ports: [{ name: "etcd-2479", containerPort: 2479 }],
+      envFrom: [{ secretRef: { name: "cloud" } }],
+      resources: { requests, limits: { memory: "4Gi" } },
+      volumeMounts: [
+        { name: "backups", mountPath: "/var/backups/flotilla" },
+        { name: "backup-key", mountPath: "/run/flotilla/backup" },
+      ],
+    };
+    const volumes = [
+      { name: "keys", secret: { secretName: "first" } },
+      { name: "tls", secret: { secretName: "own-tls" } },
+      { name: "backups", persistentVolumeClaim: { claimName: "claim" } },
+      { name: "backup-key", secret: { secretName: "key" } },
+    ];
+    const pod = { ...placed(place), imagePullSecrets, containers: [container], volumes };
+    const claim = { storageClassName: "fast", resources: { requests: { storage: "77Gi" } } };
+    has(`StatefulSet/${name}`, {
+      spec: {
+        replicas,
+        serviceName: `${name}-peers`,
+        selector: podsOf(name),
+        template: { metadata: { annotations: { note: "a" } }, spec: pod },
+        volumeClaimTemplates: [{ spec: claim }],
+      },
+    });
+    const selector = podsOf(name).matchLabels;
+    has(`Service/${name}`, {
+      spec: { selector, ports: [{ port: 2479, targetPort: "etcd-2479" }] },
+    });
+    has(`Service/${name}-peers`, { spec: { selector } });
+    const own = { podSelector: { matchExpressions: [{ values: ["N", "N-reader", "N-hook"] }] } };
+    const peers = ["N", "N-reader"].map((each) => ({ podSelector: podsOf(each) }));
+    const ingress = [
+      { ports: [{ port: "http" }, { port: "etcd-2479" }], from: [own, client] },
+      { ports: [{ port: "peers" }], from: peers },
+    ];
+    has(`NetworkPolicy/${name}`, { spec: { podSelector: podsOf(name), ingress } });
+    const endpoint = {
+      interval: "9s",
+      authorization: { credentials: { name: "scrape" } },
+      tlsConfig: { ca: { secret: { name: "own-tls" } }, serverName: name },
+    };
+    has(`ServiceMonitor/${name}`, {
+      metadata: { labels: { team: "a" } },
+      spec: { selector: podsOf(name), endpoints: [endpoint] },
+    });
+  }
+  has("PodDisruptionBudget/N", { spec: { maxUnavailable: 1, selector: podsOf("N") } });
+  assert.doesNotMatch(Object.keys(objects).join(), /Secret|Certificate|Issuer/);
+
+  const pods = (set: string, from: number, to: number) =>
+    Array.from({ length: to - from }, (_, at) => `${set}-${from + at}`);
+  const surplus = [...pods("data-N", 5, 32), ...pods("data-N-reader", 2, 32)];
+  const staying = [...pods("N", 0, 5), ...pods("N-reader", 0, 2)];
+  const evictions = { resources: ["pods/eviction"], verbs: ["create"], resourceNames: staying };
+  has("Role/N-roll", { rules: [evictions] });
+  for (const [task, when, verbs] of [
+    ["drain", "pre", ["patch"]],
+    ["roll", "post", ["get", "delete"]],
+  ] as const) {
+    const phases = `${when}-install,${when}-upgrade,${when}-rollback`;
+    const sources = [{ secret: { name: "admin" } }, { secret: { name: "own-tls" } }];
+    const pod = {
+      ...placed("voters"),
+      imagePullSecrets,
+      containers: [{ ...image, command: [task, "123", "N=5", "N-reader=2"] }],
+      volumes: [{ projected: { sources } }],
+    };
+    has(`Job/N-${task}`, {
+      metadata: { annotations: { "helm.sh/hook": phases } },
+      spec: { template: { spec: pod } },
+    });
+    // A hook must have no right to the volume of a node that stays.
+    assert.deepEqual(objects[`Role/N-${task}`]?.rules.at(-1), {
+      apiGroups: [""],
+      resources: ["persistentvolumeclaims"],
+      verbs,
+      resourceNames: surplus,
+    });
+  }
+});
+
+test("each switch removes only its own objects, and secrets are kept", { skip }, async () => {
+  const usual = await objectsOf({});
+  for (const [part, gone] of [
+    ["networkPolicy", /^NetworkPolicy/],
+    ["disruptionBudget", /^PodDisruptionBudget/],
+    ["rollout", /-(drain|roll)$/],
+  ] as const) {
+    const names = Object.keys(usual).filter((name) => !gone.test(name));
+    assert.ok(names.length < Object.keys(usual).length, part);
+    assert.deepEqual(Object.keys(await objectsOf({ [part]: { enabled: false } })), names);
+  }
+  const kept = { metadata: { annotations: { "helm.sh/resource-policy": "keep" } } };
+  assert.partialDeepStrictEqual(usual, { "Secret/N": kept, "Secret/N-ca": kept });
+});
+
+test("certificates have the names of all pods, from each source", { skip }, async () => {
+  const values = { nodes: 4, readers: { count: 1 }, clusterDomain: "own.test" };
+  const namesOf = (it: string) =>
+    ["", ".sales", ".sales.svc", ".sales.svc.own.test"].map((end) => it + end);
+  const issuerRef = { name: "company", kind: "ClusterIssuer" };
+  const managed = await objectsOf({ ...values, tls: { source: "cert-manager", issuerRef } });
+  assert.doesNotMatch(Object.keys(managed).join(), /Issuer|authority|N-ca/);
+  const pods = ["N-0", "N-1", "N-2", "N-3", "N-reader-0"];
+  assert.partialDeepStrictEqual(managed["Certificate/N-tls"]?.spec, {
+    secretName: "N-tls",
+    issuerRef,
+    dnsNames: [...namesOf("N"), "N-3.N-peers", ...namesOf("N-reader"), "N-reader-0.N-reader-peers"],
+    uris: pods.map((pod) => `flotilla://flotilla/node/${pod}`),
+  });
+
+  const own = await objectsOf({ ...values, tls: { extraNames: ["a.test"] } });
+  for (const set of ["N", "N-reader"]) {
+    const names = [...namesOf(set), ...namesOf(`$(POD).${set}-peers`), "a.test"];
+    const hosts = `${set},${set}.$(NAMESPACE),.svc,.own.test,a.test`;
+    assert.partialDeepStrictEqual(own[`StatefulSet/${set}`]?.spec.template.spec, {
+      initContainers: [{ env: [{ name: "NAMES", value: names.join() }] }],
+      containers: [
+        {
+          env: [
+            { name: "FLOTILLA_HTTP_ADVERTISE", value: `$(FLOTILLA_NODE_ID).${set}-peers:8080` },
+            { name: "FLOTILLA_HTTP_ALLOWED_HOSTS", value: hosts },
+            { name: "FLOTILLA_PEER_ADVERTISE", value: `$(FLOTILLA_NODE_ID).${set}-peers:7080` },
+          ],
+        },
+      ],
+    });
+  }
+  const seeds = "N-0.N-peers:7080,N-1.N-peers:7080,N-2.N-peers:7080";
+  assert.partialDeepStrictEqual(own["StatefulSet/N-reader"]?.spec.template.spec.containers, [
+    { env: [{ name: "FLOTILLA_JOIN", value: seeds }] },
+  ]);
 });

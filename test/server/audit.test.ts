@@ -1,9 +1,10 @@
 import assert from "node:assert/strict";
-import { mkdir, readFile, rename, rm } from "node:fs/promises";
+import { mkdir, readFile, rename, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { describe, test, type TestContext } from "node:test";
 import { AuditFile } from "../../server/base/access/audit-file.ts";
 import { AuditLog } from "../../server/base/access/audit-log.ts";
+import { ServiceError } from "../../server/base/api/errors.ts";
 import { systemTimers as timers } from "../../server/base/runtime/timers.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { MemoryAccess } from "./memory-access.ts";
@@ -135,6 +136,63 @@ describe("the audit log", () => {
     });
   });
 
+  test("has the token, the outcome of a failure, and at most 20 keys", async (context) => {
+    const { entries, request, server, access } = await start(context, true);
+    await request(
+      "ann",
+      "PUT",
+      `/v1/kv?key64=${Buffer.from("app/\xff", "latin1").toString("base64url")}`,
+    );
+    const success = Array.from({ length: 23 }, () => ({ op: "get", key: "app/a" }));
+    await request("ann", "POST", "/v1/txn", JSON.stringify({ success }));
+    for (const error of [new ServiceError("disk_full", "full"), new Error("a bug")]) {
+      server.service.intercept = () => {
+        throw error;
+      };
+      await request("ann", "DELETE", "/v1/kv/app/a");
+    }
+    const id = String(access.control.principalOf(access.tokenOf("ann"))?.token?.id);
+    const key = { key: "app/a" };
+    assert.deepEqual(
+      entries().map((it) => [it["token_id"], it["on"], it["omitted_targets"], it["outcome"]]),
+      [
+        [id, [{ key64: "YXBwL_8" }], undefined, "ok"],
+        [id, Array<object>(20).fill(key), 3, "ok"],
+        [id, [key], undefined, "disk_full"],
+        [id, [key], undefined, "internal"],
+      ],
+    );
+  });
+
+  test("sums up each second, and gives the next one ten lines again", (context) => {
+    context.mock.timers.enable({ apis: ["setTimeout"] });
+    const lines: string[] = [];
+    const output = { write: (line: string) => void lines.push(line), flush: async () => {} };
+    const audit = new AuditLog({ output, withData: false, onDenied: () => {}, timers });
+    const entry = { principal: null, operation: "get", targets: [], client: "", requestId: "r1" };
+    for (const omitted of [5, 2]) {
+      for (let count = 0; count < 10 + omitted; count++) {
+        audit.denied({ ...entry, outcome: "unauthenticated" });
+      }
+      context.mock.timers.tick(999);
+      assert.equal(lines.splice(0).length, 10);
+      context.mock.timers.tick(1);
+      assert.deepEqual(
+        lines.splice(0).map((line) => JSON.parse(line).omitted_denials),
+        [omitted],
+      );
+    }
+  });
+
+  test("is not needed to count denials", () => {
+    const denied: string[] = [];
+    const onDenied = (code: string): void => void denied.push(code);
+    const audit = new AuditLog({ output: null, withData: true, onDenied, timers });
+    const entry = { principal: null, operation: "get", targets: [], client: "", requestId: "r1" };
+    audit.denied({ ...entry, outcome: "forbidden" });
+    assert.deepEqual([denied, audit.hasData], [["forbidden"], false]);
+  });
+
   test("cannot be filled by a client without rights", async (context) => {
     const { audit, entries, request, denied } = await start(context, false);
     await Promise.all(Array.from({ length: 50 }, () => request("ann", "GET", "/v1/kv/other")));
@@ -256,6 +314,36 @@ describe("the audit log", () => {
     await file.flush();
     assert.equal(await readFile(join(folder, "old.log"), "utf8"), "1\n2\n");
     assert.equal(await readFile(path, "utf8"), "3\n");
+    assert.equal((await stat(path)).mode & 0o777, 0o600);
+  });
+
+  test("keeps the lines of an earlier run, for its owner only", async (context) => {
+    const path = join(await temporaryDirectory(context), "audit.log");
+    for (const requestId of ["first", "second"]) {
+      const output = await AuditFile.open(path, assert.ifError);
+      const audit = new AuditLog({ output, withData: false, onDenied: () => {}, timers });
+      const entry = { principal: null, operation: "put", targets: [], client: "", requestId };
+      audit.record({ ...entry, outcome: "ok" });
+      audit.record({ ...entry, outcome: "ok" });
+      await audit.close();
+    }
+    const ids = (await readFile(path, "utf8")).match(/first|second/g);
+    assert.deepEqual(ids, ["first", "first", "second", "second"]);
+    assert.equal((await stat(path)).mode & 0o777, 0o600);
+  });
+
+  test("lets at most 4 MiB wait for the disk, and then has room again", async (context) => {
+    const failures: unknown[] = [];
+    const path = join(await temporaryDirectory(context), "audit.log");
+    const file = await AuditFile.open(path, (error) => failures.push(error));
+    // The first line does not wait.
+    for (const lines of [6, 1]) {
+      Array<string>(lines)
+        .fill("x".repeat(1 << 20))
+        .forEach(file.write);
+      await file.flush();
+    }
+    assert.deepEqual([failures.length, (await stat(path)).size], [1, 6 << 20]);
   });
 
   test("reports lines that could not be written", async (context) => {
