@@ -155,6 +155,69 @@ test("clients of etcd use a node in clear text", async (context) => {
     assert.deepEqual(await state(), [undefined, 200, 200]);
   });
 
+  const ask = (path: string, body: object) => call(`${absent}/v3/${path}`, body);
+  const plain = (base64: string) => Buffer.from(base64, "base64").toString();
+  /** Waits until a lock or an election has this number of keys, and returns them. */
+  const contenders = (name: string, count: number) =>
+    eventually(`${count} contenders`, limits.settleMs, async () => {
+      const { kvs = [] } = await ask("kv/range", {
+        key: b64(`${name}/`),
+        range_end: b64(`${name}0`),
+      });
+      return kvs.length === count ? kvs.map(({ key }) => plain(key)) : null;
+    });
+
+  await context.test("a lock goes to the oldest contender that is still there", async () => {
+    for (const ID of [30, 20, 10, 5]) {
+      await ask("lease/grant", { ID, TTL: 600 });
+    }
+    const lock = (lease: number, options = {}) =>
+      call(`${absent}/v3/lock/lock`, { name: b64("l"), lease }, options);
+    const first = await lock(30);
+    assert.equal(plain(first.key), "l/1e");
+    const expiring = lock(20);
+    await contenders("l", 2);
+    const leaving = new AbortController();
+    const left = assert.rejects(lock(5, { signal: leaving.signal }), { name: "AbortError" });
+    await contenders("l", 3);
+    const last = lock(10);
+    await contenders("l", 4);
+    leaving.abort();
+    await left;
+    assert.deepEqual(await contenders("l", 3), ["l/14", "l/1e", "l/a"]);
+    await ask("lease/revoke", { ID: 20 });
+    assert.equal((await expiring).message, "mutex: session is expired");
+    const { header } = await ask("lock/unlock", { key: first.key });
+    const won = await last;
+    assert.deepEqual([plain(won.key), won.header.revision], ["l/a", header.revision]);
+    assert.deepEqual(await contenders("l", 1), ["l/a"]);
+  });
+
+  await context.test("only the leader of an election proclaims, and is observed", async () => {
+    const name = b64("e");
+    const campaign = (lease: number, value: string) =>
+      ask("election/campaign", { name, lease, value: b64(value) });
+    assert.equal((await ask("election/leader", { name })).message, "election: no leader");
+    const { leader } = await campaign(30, "first");
+    const input = await open(`${absent}/v3/election/observe`, JSON.stringify({ name }));
+    const lines = createInterface({ input })[Symbol.asyncIterator]();
+    const observed = async () => plain(JSON.parse((await lines.next()).value).result.kv.value);
+    assert.equal(await observed(), "first");
+    const next = campaign(10, "next");
+    await contenders("e", 2);
+    const former = { ...leader, rev: "1" };
+    const refused = await ask("election/proclaim", { leader: former, value: b64("wrong") });
+    assert.equal(refused.message, "election: not leader");
+    await ask("election/resign", { leader: former });
+    await ask("election/proclaim", { leader, value: b64("second") });
+    const { kv } = await ask("election/leader", { name });
+    assert.deepEqual([plain(kv.value), kv.lease], ["second", "30"]);
+    await ask("election/resign", { leader });
+    assert.equal((await next).leader.lease, "10");
+    assert.deepEqual([await observed(), await observed()], ["second", "next"]);
+    input.destroy();
+  });
+
   await context.test("streams end with the reason when their namespace is deleted", async () => {
     // The second stream has no watch, so no read can meet the deletion.
     const streams = await Promise.all(

@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
+import { systemTimers } from "../../server/base/runtime/timers.ts";
+import { DeletionLog } from "../../server/data/keyspace/deletion-log.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";
 import { startServer, type TestServer } from "./support.ts";
 
@@ -85,4 +87,38 @@ describe("DELETE /v1/kv?prefix=", () => {
     assert.equal((await fenced("d/", token)).json()["code"], "cross_shard");
     assert.equal((await fenced("%7Bt%7Dd/", token)).json()["deleted_keys"], 2);
   });
+});
+
+test("deletions are added up by user, address and prefix, for at most five seconds", (context) => {
+  context.mock.timers.enable({ apis: ["setTimeout"] });
+  const [records, details]: unknown[][] = [[], []];
+  const record = (it) =>
+    records.push(`${it.principal.user} ${it.client} ${it.deletedKeys} ${it.outcome}`);
+  const onEvent = ({ detail }) => details.push(detail);
+  const log = new DeletionLog({ audit: { record }, onEvent, timers: systemTimers });
+  const add = (user: string, client: string, prefix: string, count: number, isExact = true) =>
+    log.add(
+      { principal: { user }, client },
+      { prefix: Buffer.from(prefix), hasMore: true },
+      count,
+      isExact,
+    );
+  add("ann", "a", "p", 1, false);
+  add("bob", "a", "p", 2);
+  add("ann", "b", "p", 3);
+  add("ann", "a", "\x9b", 0, false);
+  context.mock.timers.tick(4999);
+  add("ann", "a", "p", 4);
+  assert.deepEqual(records, []);
+  context.mock.timers.tick(1);
+  assert.deepEqual(records.splice(0), [
+    "ann a 5 outcome_unknown",
+    "bob a 2 ok",
+    "ann b 3 ok",
+    "ann a 0 outcome_unknown",
+  ]);
+  assert.equal(details.at(-1), 'ann has deleted at least 0 keys with the prefix "%C2%9B"');
+  add("ann", "a", "p", 6);
+  log.flush();
+  assert.deepEqual(records, ["ann a 6 ok"]);
 });

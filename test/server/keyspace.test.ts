@@ -59,6 +59,39 @@ describe("the keyspace applies its rules without HTTP", () => {
     await assert.rejects(keyspace.batch({ ...batch, operations: [large] }, call), /operation 0/);
   });
 
+  test("a request at a limit is accepted, and one beyond it is refused", async () => {
+    const { keyspace } = server;
+    const get = { type: "get", key: bytes("a") } as const;
+    const compare = {
+      key: get.key,
+      target: "mod_revision",
+      operator: "equal",
+      operand: 0,
+    } as const;
+    const transaction = (more: object) =>
+      execute({
+        type: "transaction",
+        compares: [compare],
+        success: [get],
+        failure: [get],
+        fence: null,
+        ...more,
+      });
+    const many = <T>(count: number, item: T) => Array<T>(count).fill(item);
+    const parts = keyspace.limits.batchOperationsMax;
+    await execute(make.put("12345678", "1234"));
+    await transaction({ success: many(parts - 2, get) });
+    await assert.rejects(transaction({ success: many(parts - 1, get) }), /parts in all/);
+    await assert.rejects(transaction({ success: [make.put("a", "12345")] }), /value of success 0/);
+    const key = bytes("123456789");
+    await assert.rejects(transaction({ compares: [{ ...compare, key }] }), {
+      code: "key_too_long",
+    });
+    const watch = (selectors) => () => keyspace.watch({ selectors }, server.call());
+    assert.throws(watch([{ type: "key", key }]), { code: "key_too_long" });
+    assert.throws(watch(many(101, { type: "key", key: get.key })), /up to 100 keys/);
+  });
+
   test("an append stops at the node's limit of values", async () => {
     const append = { ...make.put("long", "123"), type: "append", ttlMs: "keep" } as const;
     await execute(append);

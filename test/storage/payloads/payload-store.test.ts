@@ -8,7 +8,7 @@ import { StoreFailure } from "../../../storage/disk/failure.ts";
 import { journalKey, journalRange, prefixRange } from "../../../storage/disk/keys.ts";
 import { MemoryDatabase } from "../../../storage/disk/memory-database.ts";
 import { PayloadStore } from "../../../storage/payloads/payload-store.ts";
-import { encodeStub } from "../../../storage/payloads/stub.ts";
+import { decodeStub, encodeStub } from "../../../storage/payloads/stub.ts";
 import { PayloadDisk } from "../../support/payload-disk.ts";
 import { Prng } from "../../support/prng.ts";
 import { seed } from "../../support/seed.ts";
@@ -234,6 +234,38 @@ test("on a full disk, the collector deletes empty files and writes no payload", 
   await store.collect();
   assert.equal(disk.bytes, 8000);
   assert.equal(store.state.failure, null);
+});
+
+test("the collector moves values only if the space of one more file stays free", async () => {
+  const { disk, store } = await filled(8);
+  for (let name = 0; name < 4; name += 1) {
+    await writeRow(store, name, null);
+  }
+  const needed = 4000 + smallLimits.fileBytesMax;
+  for (const [freeBytes, bytes] of [
+    [needed - 1, 8000],
+    [needed, 4000],
+  ] as const) {
+    disk.freeBytes = freeBytes;
+    await store.collect();
+    assert.equal(disk.bytes, bytes);
+  }
+});
+
+test("a stub with a flipped bit in its head, or under another key, points nowhere", () => {
+  const stub = { pointers: [{ at: 1, file: 2, offset: 3, length: 4 }], rest: Buffer.of(5) };
+  const bytes = encodeStub(rowKey(1), stub);
+  assert.deepEqual(decodeStub(rowKey(1), bytes), stub);
+  assert.equal(decodeStub(rowKey(2), bytes), null);
+  for (let at = 0; at < bytes.length - stub.rest.length; at += 1) {
+    assert.equal(
+      decodeStub(
+        rowKey(1),
+        bytes.map((byte, index) => (index === at ? byte ^ 1 : byte)),
+      ),
+      null,
+    );
+  }
 });
 
 test("a failed write of a payload stops log and state, and leaves no pointer", async () => {
