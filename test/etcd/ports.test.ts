@@ -281,7 +281,12 @@ test("with TLS, a token or a certificate identifies a client of etcd", async (co
     shards: 1,
     certificates: out,
     etcdBasePorts: { default: await freePorts(1) },
-    flags: [...patient, `--bootstrap-token-file=${out}/token`, `--audit-log=${out}/audit`],
+    flags: [
+      ...patient,
+      `--bootstrap-token-file=${out}/token`,
+      `--audit-log=${out}/audit`,
+      "--audit-data",
+    ],
   });
   const url = cluster.nodes[0]?.etcd["default"] ?? "";
   const ca = await readFile(join(out, "ca.crt"));
@@ -335,4 +340,12 @@ test("with TLS, a token or a certificate identifies a client of etcd", async (co
   await eventually("the refusal is in the audit log", limits.settleMs, async () =>
     /"etcd Authenticate".*"unauthenticated"/.exec(await readFile(join(out, "audit"), "utf8")),
   );
+  const audit = await readFile(join(out, "audit"), "utf8");
+  for (const [key, outcome] of [
+    ["app/a", "ok"],
+    ["other", "forbidden"],
+  ]) {
+    const on = `"on":\\[{"key":"namespaces/default/${key}"}]`;
+    assert.match(audit, new RegExp(`"user":"app".*"namespace_put",${on},"outcome":"${outcome}"`));
+  }
 });

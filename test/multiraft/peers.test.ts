@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { Heartbeats } from "../../cluster/multiraft/heartbeats.ts";
+import { Outbox } from "../../cluster/multiraft/outbox.ts";
 import { Peers } from "../../cluster/multiraft/peers.ts";
 import { NodeId } from "../../cluster/types.ts";
 
@@ -23,4 +25,64 @@ test("the distance of a node is its shortest round trip, and only connected node
   assert.equal(peers.farthestMs, 200);
   peers.disconnected(far);
   assert.equal(peers.farthestMs, 1);
+});
+
+test("a frame has all that waits for its peer once, and refused requests come back", () => {
+  const outbox = new Outbox();
+  const frames: unknown[] = [];
+  const transport = { send: (to, frame) => frames.push([to, frame]) > 1 };
+  const state = { floor: 3, epoch: 4, isStopping: true, isDiskLow: false };
+  const [request, response] = [1, 2].map((size) => ({ payload: new Uint8Array(size) }));
+  outbox.needsLongLog = true;
+  outbox.addMessage(1, { to: "a" });
+  outbox.addRequest("a", request);
+  outbox.addResponse("a", response);
+  outbox.heartbeat("a", ["first"]);
+  outbox.heartbeat("a", ["second"]);
+  outbox.echo("a", 5000, 90);
+  outbox.echo("idle", 5000, 90);
+  assert.deepEqual([outbox.forwardedBytes("a"), outbox.hasFor("idle")], [3, false]);
+  assert.deepEqual(outbox.flush(transport, { ...state, nowMs: 100 }), [{ to: "a", request }]);
+  assert.deepEqual([outbox.forwardedBytes("a"), outbox.hasFor("a")], [0, false]);
+  outbox.addDigest("a", "digest");
+  outbox.flush(transport, { ...state, nowMs: 200 });
+  const lists = { messages: [], requests: [], responses: [], digests: [], leads: [] };
+  const empty = { ...lists, ...state, needsLongLog: true };
+  const messages = [{ shard: 1, message: { to: "a" } }];
+  const waiting = {
+    messages,
+    requests: [request],
+    responses: [response],
+    leads: ["first", "second"],
+  };
+  assert.deepEqual(frames, [
+    ["a", { ...empty, ...waiting, sentMs: 100, echoMs: 5010 }],
+    ["a", { ...empty, digests: ["digest"], sentMs: 200, echoMs: 0 }],
+  ]);
+});
+
+test("peers hear of a leadership at once, when they connect, and at each election timeout", () => {
+  const [sent, changes]: string[][] = [[], []];
+  const replicas = ["self", "a"].map((leader, shard) => ({
+    shard,
+    raft: { leader, term: 7, isLeader: leader === "self" },
+    reads: { release() {} },
+  }));
+  const events = { onLeaderChange: (...change) => changes.push(change.join()) };
+  const heartbeats = new Heartbeats({
+    options: { events, raft: { heartbeatTicks: 2, electionTicks: 6 } },
+    peers: () => ["a"],
+    replicas: () => replicas,
+    send: (peer, leads) => sent.push(peer + leads.map((it) => ` ${it.shard}@${it.term}`).join("")),
+  });
+  [...replicas, ...replicas].forEach((replica) => heartbeats.look(replica));
+  replicas[0].raft.term = 8;
+  heartbeats.look(replicas[0]);
+  heartbeats.greet("b");
+  assert.deepEqual(sent.splice(0), ["a 0@7", "a 0@8", "b 0@8"]);
+  assert.deepEqual(changes, ["0,self,7", "1,a,7", "0,self,8"]);
+  for (let ticks = 0; ticks < 8; ticks++) {
+    heartbeats.tick(1);
+  }
+  assert.deepEqual(sent, ["a 0@8", "a", "a", "a 0@8"]);
 });

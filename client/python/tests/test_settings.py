@@ -17,6 +17,7 @@ from support import PATIENCE, urls
 import flotilla
 from flotilla._core.steps import Send
 from flotilla._io.http import miss_of
+from flotilla._io.settings import resolve
 
 
 @pytest.fixture
@@ -49,6 +50,24 @@ def test_the_context_that_the_command_has_saved_counts(connect, monkeypatch, key
     monkeypatch.setenv("FLOTILLA_CONTEXTS", os.environ["TEST_CONTEXTS"])
     monkeypatch.delenv("FLOTILLA_ENDPOINTS")
     assert connect().increment(key) == 1
+
+
+def test_arguments_count_before_variables_and_those_before_the_context(monkeypatch):
+    def found(endpoints=None, **options):
+        settings = resolve(endpoints, options)
+        return *settings.urls, settings.token()
+
+    save({"endpoints": "a:1,b:1", "token": "saved"})
+    monkeypatch.delenv("FLOTILLA_ENDPOINTS")
+    assert found() == ("http://a:1", "http://b:1", "saved")
+    assert found("b:1") == ("http://b:1", "saved")
+    assert found("b:1,c:1") == ("http://b:1", "http://c:1", "")
+    monkeypatch.setenv("FLOTILLA_CONTEXT", "saved")
+    assert found("c:1") == ("http://c:1", "saved")
+    monkeypatch.setenv("FLOTILLA_ENDPOINTS", "d:1")
+    monkeypatch.setenv("FLOTILLA_TOKEN", "variable")
+    assert found() == ("http://d:1", "variable")
+    assert found("c:1", token="argument") == ("http://c:1", "argument")
 
 
 def test_other_addresses_get_the_saved_token_only_on_request(connect, proxy, refusing, key):

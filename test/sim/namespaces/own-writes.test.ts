@@ -5,6 +5,7 @@ import { firstNamespaceShard } from "../../../cluster/sharding/namespaces.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Namespace, WatchMessage } from "../../../server/data/keyspace/namespace-service.ts";
 import { RecentRevision } from "../../../server/data/namespaces/open-namespace.ts";
+import type { KeyRequest } from "../../../storage/namespace/requests.ts";
 import { put } from "../../storage/namespace/harness.ts";
 import { withCall } from "../node/calls.ts";
 import { ScriptedCluster } from "../node/scripted-cluster.ts";
@@ -67,6 +68,28 @@ test("a follower shows its clients what they have just done through it", async (
         ids.filter((id) => id !== follower).forEach((id) => cluster.network.cut(follower, id));
         isBehind = (await namespace.run(serializable, call)).revision < revision;
       }
+    }),
+  );
+
+  await context.test("without a quorum, only reads that are serializable throughout answer", () =>
+    use(async (namespace, call) => {
+      const txn = (success: KeyRequest[], failure: KeyRequest[]) =>
+        namespace.run({ type: "txn", compares: [], success, failure }, call);
+      const outcomes = await Promise.allSettled([
+        txn([serializable], [serializable]),
+        namespace.status(false, call),
+        txn([serializable], [readAll]),
+        txn([serializable, readAll], []),
+        txn([], []),
+        namespace.run(readAll, call),
+        namespace.status(true, call),
+        namespace.lease(1n, false, call),
+        namespace.leases(call),
+      ]);
+      assert.deepEqual(
+        outcomes.map((each) => (each.status === "fulfilled" ? "ok" : each.reason.code)),
+        ["ok", "ok", ...Array<string>(7).fill("no_leader")],
+      );
     }),
   );
 });
