@@ -445,3 +445,18 @@ test("a forced restart commits the whole log, and a replica of the old era asks 
   old.forgetLog();
   assert.deepEqual([old.isQuarantined, old.lastIndex], [true, 0]);
 });
+
+test("a follower does not commit its own entries behind those that a message has compared", () => {
+  const raft = open(members([a, b, c]), [entry(1, 1), entry(2, 1), entry(3, 1)], 1);
+  raft.step({
+    type: "AppendEntries",
+    from: b,
+    to: a,
+    term: Term(2),
+    prevIndex: LogIndex(1),
+    prevTerm: Term(1),
+    entries: [entry(2, 1)],
+    commit: LogIndex(3),
+  });
+  assert.equal(raft.status().commitIndex, 2);
+});

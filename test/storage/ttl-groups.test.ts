@@ -56,6 +56,16 @@ describe("A TTL group", () => {
     assert.deepEqual(harness.run({ type: "group_end", group }).type, "delete");
   });
 
+  it("loses a key that is written into another group", async () => {
+    const harness = await withGroup();
+    const other = bytes("h");
+    harness.run({ ...keep(60_000), group: other }, make.put("a", "1", { ttlMs: { group: other } }));
+    harness.run({ type: "group_end", group });
+    assert.equal(keysOf(harness, "a", "b"), "a");
+    harness.run({ type: "group_end", group: other });
+    assert.equal(keysOf(harness, "a", "b"), "");
+  });
+
   it("does not take the keys of an earlier group with the same name", async () => {
     const harness = await withGroup();
     harness.run({ type: "group_end", group });
