@@ -6,8 +6,11 @@ import { limits } from "./limits.ts";
 
 export const root = fileURLToPath(new URL("../..", import.meta.url));
 
-/** Time limit of one program. An installation from a git URL compiles the whole package. */
-export const timeoutMs = limits.jobMs;
+/**
+ * Time limit of one program. An installation from a git URL is three jobs: it installs the tools,
+ * compiles the package, and installs that.
+ */
+export const timeoutMs = 3 * limits.jobMs;
 
 /** Whether to try every way of installing, and every version of Node.js. */
 export const triesAll = process.env["FLOTILLA_TEST_INSTALLS"] === "all";

@@ -21,7 +21,8 @@ export function run(
       { cwd, env, timeout: timeoutMs, maxBuffer: 64 * 2 ** 20 },
       (error, stdout, stderr) => {
         const code = error === null ? 0 : typeof error.code === "number" ? error.code : 1;
-        resolve({ code, stdout, stderr: stderr === "" && error !== null ? error.message : stderr });
+        const reason = error?.killed ? `no end after ${timeoutMs} ms\n` : "";
+        resolve({ code, stdout, stderr: reason + (stderr || (error?.message ?? "")) });
       },
     );
   });
