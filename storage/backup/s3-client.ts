@@ -11,6 +11,8 @@ const outageMs = 90_000;
 const pauseMs = { first: 100, max: 2000 };
 const connectMs = 10_000;
 const silenceMs = 30_000;
+/** The statuses with which servers refuse credentials. */
+const refusals = [400, 401, 403];
 const caSetting = "NODE_EXTRA_CA_CERTS";
 
 /**
@@ -27,10 +29,11 @@ export async function createS3Client(onOutage = (_line: string): void => {}): Pr
     env["AWS_REGION"] ||
     env["AWS_DEFAULT_REGION"] ||
     (await defaults.region().catch(() => "us-east-1"));
-  return new S3Client({
+  const renewal = await renewing(defaults.credentialDefaultProvider);
+  const client = new S3Client({
     region,
     followRegionRedirects: true,
-    credentialDefaultProvider: renewing(defaults.credentialDefaultProvider),
+    credentialDefaultProvider: renewal.provider,
     ...(env["AWS_MAX_ATTEMPTS"] ? {} : { retryStrategy: patientRetries(onOutage) }),
     requestHandler: { connectionTimeout: connectMs, socketTimeout: silenceMs },
     // Most servers besides Amazon's have no host name for each bucket, and some lack the newer
@@ -43,12 +46,76 @@ export async function createS3Client(onOutage = (_line: string): void => {}): Pr
     requestChecksumCalculation: "WHEN_REQUIRED",
     responseChecksumValidation: "WHEN_REQUIRED",
   });
+  client.middlewareStack.add((next) => (call) => renewal.send(() => next(call)), {
+    step: "initialize",
+  });
+  return client;
 }
 
 type ProviderMaker = NonNullable<S3ClientConfig["credentialDefaultProvider"]>;
 
-/** Looks for credentials anew when a file of the AWS tools changes. The library reads each once. */
-function renewing(make: ProviderMaker): ProviderMaker {
+/** The credentials of a client, and the function through which its requests must go. */
+interface Renewal {
+  readonly provider: ProviderMaker;
+  send<T>(request: () => Promise<T>): Promise<T>;
+}
+
+/**
+ * Repeats a refused request with new credentials if a file of the AWS tools has changed, and keeps
+ * them if it succeeds. The library reads each file once, and only a server can tell whether a file
+ * was complete.
+ */
+async function renewing(make: ProviderMaker): Promise<Renewal> {
+  let settings = {};
+  const sourceOf = (version: string) => ({
+    version,
+    provide: make({ ...settings, ignoreCache: true }),
+  });
+  const first = await versionOfFiles();
+  let kept = sourceOf(first);
+  let current = kept;
+  return {
+    provider(given: object) {
+      settings = given;
+      current = kept = sourceOf(first);
+      const provide: ReturnType<ProviderMaker> = (options) => current.provide(options);
+      // Through this property, the library drops credentials that a server has refused.
+      return Object.defineProperty(provide, "invalidate", {
+        get: (): unknown => Reflect.get(current.provide, "invalidate"),
+      });
+    },
+    async send(request) {
+      const used = current;
+      try {
+        return await request();
+      } catch (error) {
+        const { httpStatusCode: status = 0, attempts = 1 } = (error as S3Failure).$metadata ?? {};
+        // An earlier attempt may have had an effect, which the caller must learn.
+        if (!refusals.includes(status) || attempts > 1) {
+          throw error;
+        }
+        const version = await versionOfFiles();
+        const other = version === used.version ? kept : sourceOf(version);
+        if (other.version === used.version) {
+          throw error;
+        }
+        current = other;
+        try {
+          const result = await request();
+          kept = other;
+          return result;
+        } catch (second) {
+          throw (second as Error).name === "CredentialsProviderError" ? error : second;
+        } finally {
+          current = kept;
+        }
+      }
+    },
+  };
+}
+
+/** Returns a text that changes with the files of the AWS tools. */
+async function versionOfFiles(): Promise<string> {
   const { AWS_SHARED_CREDENTIALS_FILE: credentials, AWS_CONFIG_FILE: config } = process.env;
   const paths = [credentials || "~/.aws/credentials", config || "~/.aws/config"];
   const versionOf = async (path: string) => {
@@ -57,22 +124,7 @@ function renewing(make: ProviderMaker): ProviderMaker {
     );
     return [ino, ctimeMs, size].join();
   };
-  return (settings: object) => {
-    let known:
-      | { readonly version: string; readonly provide: ReturnType<ProviderMaker> }
-      | undefined;
-    const provide: ReturnType<ProviderMaker> = async (options) => {
-      const version = String(await Promise.all(paths.map((it) => versionOf(it).catch(() => ""))));
-      if (known?.version !== version) {
-        known = { version, provide: make({ ...settings, ignoreCache: true }) };
-      }
-      return known.provide(options);
-    };
-    // Through this property, the library drops credentials that a server has refused.
-    return Object.defineProperty(provide, "invalidate", {
-      get: (): unknown => known && Reflect.get(known.provide, "invalidate"),
-    });
-  };
+  return String(await Promise.all(paths.map((it) => versionOf(it).catch(() => ""))));
 }
 
 /**
@@ -146,7 +198,7 @@ export function s3CauseOf(error: unknown): string {
     return `the S3 server cannot be reached (${cause}).\n${advice}`;
   }
   // The answer to a request for a size has no body, and so no reason.
-  if (line === "UnknownError" && [400, 401, 403].includes(status)) {
+  if (line === "UnknownError" && refusals.includes(status)) {
     return `the S3 server refuses the request (status ${status}). The credentials may be wrong or expired`;
   }
   if (status >= 300) {

@@ -15,7 +15,7 @@ import {
 import { inPieces } from "./chunk-queue.ts";
 import { BackupError } from "./failure.ts";
 import { s3CauseOf, type S3Failure } from "./s3-client.ts";
-import { pathOf, type TargetListing, type Target } from "./target.ts";
+import { pathOf, type TargetListing, type Target, unfitForChains } from "./target.ts";
 
 /** Size of the parts of an upload. One part is sent while the next one is collected. */
 const partBytes = 8 * 1024 * 1024;
@@ -53,6 +53,10 @@ export class S3Target implements Target {
   }
 
   async list(signal?: AbortSignal, after?: string): Promise<TargetListing | null> {
+    const unfit = after === undefined ? null : unfitForChains(this.name);
+    if (unfit !== null) {
+      throw new BackupError("target", `${this.name} ${unfit}`);
+    }
     const [files, folders] = [new Set<string>(), new Set<string>()];
     const where = { Bucket: this.#bucket, Prefix: this.#prefix, Delimiter: "/" };
     const start = this.#prefix.length;

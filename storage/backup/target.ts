@@ -46,3 +46,10 @@ export interface Target {
 export function pathOf(target: Target, file: string): string {
   return `${target.name.replace(/\/$/, "")}/${file}`;
 }
+
+/** Returns why a target cannot have chains of segments, as the end of a sentence, or null. */
+export function unfitForChains(text: string): string | null {
+  return /^s3:\/\/[^/]+--xa?-s3(\/|$)/i.test(text)
+    ? "is in a directory bucket, which does not list names in order. Continuous backup needs a general purpose bucket"
+    : null;
+}

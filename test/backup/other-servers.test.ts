@@ -166,25 +166,41 @@ test("each failure of TLS names its cause", async (context) => {
   }
 });
 
-test("renewed credentials are used without a restart", async (context) => {
+test("renewed credentials are used without a restart, half-written ones not", async (context) => {
   let valid = "old";
-  const server = createServer((request, response) => {
-    const isValid = request.headers.authorization?.includes(`Credential=${valid}/`);
-    response.writeHead(isValid ? 200 : 403, { "content-length": 0 }).end();
+  const server = createServer(({ headers, url }, response) => {
+    const isValid = headers.authorization?.includes(`Credential=${valid}/`);
+    response.writeHead(isValid && !url?.includes("theirs") ? 200 : 403).end();
   });
   const target = await targetOn(context, server);
   delete process.env["AWS_ACCESS_KEY_ID"];
-  const renew = (id: string) =>
-    writeFile(
-      process.env["AWS_SHARED_CREDENTIALS_FILE"] ?? assert.fail(),
-      `[default]\naws_access_key_id=${id}\naws_secret_access_key=secret\n`,
-    );
-  await renew("old");
+  const store = (text: string) =>
+    writeFile(process.env["AWS_SHARED_CREDENTIALS_FILE"] ?? assert.fail(), text);
+  const textOf = (id: string) =>
+    `[default]\naws_secret_access_key=secret\naws_access_key_id=${id}\n`;
+  await store(textOf("old"));
   await target.sizeOf("file");
+  for (const half of ["", textOf("renewed").slice(0, 40), textOf("renewed").slice(0, -4)]) {
+    await store(half);
+    await target.sizeOf("file");
+    await assert.rejects(target.sizeOf("theirs"), /status 403/);
+    await target.sizeOf("file");
+  }
   valid = "renewed";
   await assert.rejects(target.sizeOf("file"), /credentials may be wrong or expired/);
-  await renew("renewed");
+  await store(textOf("renewed"));
+  await Promise.all([target.sizeOf("file"), target.sizeOf("file")]);
+  await store("");
   await target.sizeOf("file");
+});
+
+test("a directory bucket is not asked for the names after another", async (context) => {
+  await targetOn(context, strictBucket(501, "NotImplemented"));
+  const target = await openTarget("s3://fast--use1-az4--x-s3/all");
+  await assert.rejects(target.list(undefined, "1"), {
+    code: "target",
+    message: /directory bucket/,
+  });
 });
 
 test("a chain of 92 days is listed and continued with few requests", async (context) => {

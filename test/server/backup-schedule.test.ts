@@ -286,6 +286,9 @@ test("bad settings are refused", () => {
   assert.match(errorOf("--data=/d", "--backup-target=/d/b") ?? "", /inside the data directory/);
   assert.equal(errorOf("--data=/d", "--backup-target=/db", "--backup-interval=1d"), null);
   assert.equal(errorOf("--backup-target=s3://bucket"), null);
+  const unordered = "--backup-target=s3://fast--use1-az4--x-s3/all";
+  assert.match(errorOf(unordered, "--backup-continuous") ?? "", /is in a directory bucket/);
+  assert.equal(errorOf(unordered), null);
 });
 
 test("a backup warns of a namespace that it lacks, unless that came or went meanwhile", async () => {

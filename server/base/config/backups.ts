@@ -1,5 +1,6 @@
 import { resolve, sep } from "node:path";
 import { mistakeIn, parseTarget } from "../../../storage/backup/open-target.ts";
+import { unfitForChains } from "../../../storage/backup/target.ts";
 import {
   bytes,
   duration,
@@ -92,8 +93,10 @@ export function backupRules(
       .map((name) => [!given.has(name), `--${flagOf(name)} needs --backup-target`]);
   }
   const mistake = mistakeIn(target);
+  const unfit = settings.backupContinuous ? unfitForChains(target) : null;
   return [
     [mistake === null, `--backup-target ${mistake}`],
+    [unfit === null, `--backup-target ${unfit}`],
     ...["backupContinuousDays", "backupSegmentInterval", "backupFeedBytes"].map(
       (name) =>
         [
