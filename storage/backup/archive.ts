@@ -1,9 +1,9 @@
 import { basename } from "node:path";
 import { recoveryJump } from "../../cluster/types.ts";
 import { checkFiles, findBackup, type ListedBackup } from "./catalog.ts";
-import { chainIn, clusterCharacters, type ChainHead } from "./chains.ts";
+import { type Chain, chainIn, clusterCharacters, type ChainHead } from "./chains.ts";
 import { allKeysOf } from "./counts.ts";
-import { ArchiveRefusal, BackupError } from "./failure.ts";
+import { ArchiveRefusal, BackupError, hasCode } from "./failure.ts";
 import { firstBranch, lengthOf, type SegmentPlace } from "./lineage.ts";
 import { formatVersion } from "./manifest.ts";
 import type { Target } from "./target.ts";
@@ -11,6 +11,7 @@ import {
   type Base,
   type ChainSurvey,
   compareBackups,
+  scheduledName,
   surveyChain,
   type SurveyOptions,
   takenAtMs,
@@ -40,8 +41,10 @@ export interface Archive {
 
 /** Options of `surveyArchive`. */
 export interface ArchiveOptions extends SurveyOptions {
-  /** Only the chains of the cluster whose id begins with this are read. */
-  readonly cluster?: string;
+  /** Only the chains of this cluster are read. It is the beginning of an id, or names a branch. */
+  readonly cluster?: string | undefined;
+  /** Receives each chain that the target refuses. Unless it throws, the survey lacks that chain. */
+  readonly onRefused?: (chain: Chain, problem: BackupError) => void;
 }
 
 /** A command's knowledge of the history that it shall use. */
@@ -71,7 +74,7 @@ export async function surveyArchive(
   target: Target,
   options: ArchiveOptions = {},
 ): Promise<Archive> {
-  const { signal, cluster = "" } = options;
+  const { signal, cluster = "", onRefused } = options;
   const folders = ((await target.list(signal))?.folders ?? []).filter((it) => it !== "lost+found");
   const others = folders.filter((name) => chainIn(target, name) === null);
   const found = await eachIn(target, [target, ...others.map((it) => target.below(it))], (folder) =>
@@ -83,7 +86,19 @@ export async function surveyArchive(
     .flatMap((name) => chainIn(target, name) ?? [])
     .filter((chain) => chain.cluster.startsWith(cluster.slice(0, clusterCharacters)))
     .sort((a, b) => a.number - b.number);
-  const chains = await eachIn(target, wanted, (chain) => surveyChain(chain, bases, options));
+  const surveys = await eachIn(target, wanted, (chain) =>
+    surveyChain(chain, bases, options).catch((error: unknown) => {
+      if (!hasCode(error, "target")) {
+        throw error;
+      }
+      if (onRefused === undefined) {
+        throw cluster === "" ? mayBeNeeded(`the chain ${chain.name}`, error, true) : error;
+      }
+      onRefused(chain, error);
+      return [];
+    }),
+  );
+  const chains = surveys.flat();
   return { target, backups, chains, histories: historiesOf(chains, bases) };
 }
 
@@ -105,7 +120,12 @@ export async function eachIn<Item, Result>(
 }
 
 async function checkedBackup(folder: Target, signal?: AbortSignal): Promise<ListedBackup | null> {
-  const found = await findBackup(basename(folder.name), folder, signal);
+  const name = basename(folder.name);
+  const found = await findBackup(name, folder, signal).catch((problem: unknown) =>
+    hasCode(problem, "target")
+      ? { name, target: folder, manifest: null, problem }
+      : Promise.reject(problem),
+  );
   return found?.manifest
     ? { ...found, problem: await checkFiles(folder, found.manifest, "sizes", signal) }
     : found;
@@ -275,6 +295,7 @@ export function chooseHistory(archive: Archive, choice: HistoryChoice): ClusterH
   const candidates = candidatesOf(archive, choice);
   const open = candidates.filter((it) => !candidates.some((other) => succeeds(other, it)));
   const { target, histories } = archive;
+  checkAllKnown(archive, choice, open);
   if (open[0] !== undefined && open.length === 1) {
     return open[0];
   }
@@ -289,16 +310,39 @@ export function chooseHistory(archive: Archive, choice: HistoryChoice): ClusterH
 }
 
 /** Throws if the target has refused to show a backup that may be newer than all others. */
-function checkAllRead({ backups }: Archive, { given }: HistoryChoice): void {
-  const id = shortId(given ?? "");
-  const unread = backups.find(
-    ({ name, manifest, problem }) =>
-      problem?.code === "target" && (manifest?.cluster_id.startsWith(id) ?? name.includes(id)),
-  );
+function checkAllRead({ backups }: Archive, { given, ownId, isWhole }: HistoryChoice): void {
+  const id = shortId(given ?? (isWhole ? "" : (ownId ?? "")));
+  const unread = backups.find(({ name, manifest, problem }) => {
+    const owner = manifest?.cluster_id ?? scheduledName.exec(name)?.[1];
+    const mayBeMeant = owner?.startsWith(id) ?? (given === undefined || name.includes(id));
+    return problem?.code === "target" && mayBeMeant;
+  });
   if (unread?.problem) {
-    const other = given === undefined ? " If it is of another cluster, add --cluster." : "";
-    const advice = `Nothing was changed, because the backup ${unread.name} may be needed.${other}`;
-    throw new BackupError("target", `${unread.problem.message}\n${advice}`);
+    throw mayBeNeeded(`the backup ${unread.name}`, unread.problem, given === undefined);
+  }
+}
+
+function mayBeNeeded(what: string, problem: BackupError, isOpen: boolean): BackupError {
+  const other = isOpen ? " If it is of another cluster, add --cluster." : "";
+  const advice = `Nothing was changed, because ${what} may be needed.${other}`;
+  return new BackupError("target", `${problem.message}\n${advice}`, problem.cause);
+}
+
+/** Throws if a further cluster may be meant, whose last chain has no readable segment. */
+function checkAllKnown(
+  { chains, histories }: Archive,
+  { given, ownId, isWhole }: HistoryChoice,
+  [chosen]: readonly ClusterHistory[],
+): void {
+  const lasts = new Map(chains.map((it) => [it.chain.cluster, it]));
+  for (const [cluster, { head, problems }] of isWhole && given === undefined ? lasts : []) {
+    const [problem] = head === null ? problems.values() : [];
+    if (problem && chosen && ![chosen.clusterId, ownId].some((id) => id?.startsWith(cluster))) {
+      throw refuseSeveral(
+        `the history of the cluster ${cluster} is unknown: ${problem}`,
+        histories,
+      );
+    }
   }
 }
 

@@ -71,6 +71,36 @@ export async function pageOf(
   return { numbers, isCut: listing?.isCut === true && numbers.length > 0 };
 }
 
+/**
+ * Returns the first folder from `low` to `high` that has files, or else `high + 1`. A bucket with
+ * versions may go on listing the folders of expired segments, so this looks into only a few.
+ */
+export async function firstFilled(
+  chain: Chain,
+  low: number,
+  high: number,
+  signal?: AbortSignal,
+): Promise<number> {
+  // Some servers list a folder as a file without a name in itself.
+  const isFilled = async (number: number): Promise<boolean> =>
+    (await segmentTarget(chain, number).list(signal))?.files.some((name) => name !== "") === true;
+  if (low > high || (await isFilled(low))) {
+    return low;
+  }
+  let [empty, filled] = [low, high + 1];
+  while (empty + 1 < filled) {
+    const middle = Math.floor((empty + filled) / 2);
+    [empty, filled] = (await isFilled(middle)) ? [empty, middle] : [middle, filled];
+  }
+  // The search may have found the end of a hole, which segments precede.
+  for (let back = 1; empty - back > low; back += back < 4 ? 1 : back) {
+    if (await isFilled(empty - back)) {
+      return firstFilled(chain, low, empty - back, signal);
+    }
+  }
+  return filled;
+}
+
 /** Returns the last folders of a chain. It searches from `hint` on, and does not list all. */
 async function lastPage(chain: Chain, hint: number, signal?: AbortSignal): Promise<number[]> {
   let [found, low, high] = [new Array<number>(), 0, Infinity];
@@ -94,14 +124,17 @@ export async function readHead(
 ): Promise<ChainHead | null> {
   const sign = await readSign(chain, options);
   const after = Math.max(0, Math.max(hint, sign?.number ?? 0) - 10);
-  for (const number of (await lastPage(chain, after, options.signal)).reverse()) {
-    if (number < (sign?.number ?? 0)) {
+  const numbers = await lastPage(chain, after, options.signal);
+  let lowest = sign?.number;
+  for (const number of numbers.toReversed()) {
+    if (number < (lowest ?? 0)) {
       break;
     }
     const manifest = await segmentManifest(chain, number, options.signal);
     if (!(manifest instanceof BackupError)) {
       return sign && isSameSegment(sign.manifest, manifest) ? sign : headAt(number, manifest);
     }
+    lowest ??= await firstFilled(chain, numbers[0] ?? number, number, options.signal);
   }
   return sign;
 }

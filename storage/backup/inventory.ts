@@ -50,11 +50,11 @@ export interface Inventory {
 
 /** Lists the backups of all clusters in a target and in its folders. It needs no key. */
 export async function takeInventory(parent: Target, signal?: AbortSignal): Promise<Inventory> {
-  return inventoryOf(await surveyArchive(parent, { signal }));
-}
-
-/** Describes an archive for people. */
-export function inventoryOf(archive: Archive): Inventory {
+  const refused: string[] = [];
+  const archive = await surveyArchive(parent, {
+    signal,
+    onRefused: (_, { message }) => refused.push(message),
+  });
   const backups = archive.backups.map(itemOf);
   backups.sort((a, b) => timeOf(a) - timeOf(b) || (a.target < b.target ? -1 : 1));
   const rows = archive.histories.map((history) =>
@@ -68,8 +68,10 @@ export function inventoryOf(archive: Archive): Inventory {
     })),
   );
   const periods = rows.sort((a, b) => ((a[0]?.from ?? "") < (b[0]?.from ?? "") ? -1 : 1)).flat();
-  const problems = archive.chains.flatMap((chain) => [...chain.problems.values()]);
-  const continuous = archive.chains.length > 0 && { continuous: { periods, problems } };
+  const problems = [...refused, ...archive.chains.flatMap((it) => [...it.problems.values()])];
+  const continuous = archive.chains.length + refused.length > 0 && {
+    continuous: { periods, problems },
+  };
   return { backups, suggested: suggestedOf(inOrder(archive, backups)), ...continuous };
 }
 

@@ -2,6 +2,7 @@ import { checkFiles, type ListedBackup } from "./catalog.ts";
 import {
   type Chain,
   type ChainHead,
+  firstFilled,
   pageOf,
   type ReadChain,
   readHead,
@@ -57,6 +58,9 @@ type Run = readonly [first: number, last: number];
 /** Number of the newest segments whose folders are always listed: a day by default. */
 const listedMax = 10_000;
 const pageSize = 1000;
+
+/** The name of a scheduled backup. It has the beginning of its cluster's id, and its number. */
+export const scheduledName = /^\d{8}T\d{6}Z-(.+)-(\d+)$/;
 
 /** Returns the moment that a backup or a segment shows. */
 export function takenAtMs({ taken_at: takenAt }: Manifest): number {
@@ -125,7 +129,7 @@ export async function surveyChain(
   return { chain, head, spans: spansOf(head, stretches[0]), stretches, problems };
 }
 
-/** Returns the folders up to `last`. Those that it does not list count as present. */
+/** Returns the folders from the first filled one to `last`. Unlisted ones count as present. */
 async function listRuns(
   chain: Chain,
   last: number,
@@ -141,8 +145,9 @@ async function listRuns(
   const pages = await Promise.all(
     [...new Set(places)].map(async (after) => ({ after, ...(await pageOf(chain, after, signal)) })),
   );
-  const [first = Infinity] = start.numbers;
-  let runs: Run[] = first < Infinity ? [[first, Math.max(known, last)]] : [];
+  const [[first = Infinity], end] = [start.numbers, Math.max(known, last)];
+  const filled = await firstFilled(chain, first, end, signal);
+  let runs: Run[] = filled <= end ? [[filled, end]] : [];
   for (const { after, numbers, isCut } of [{ ...start, after: first }, ...pages]) {
     let before = after;
     for (const number of isCut ? numbers : [...numbers, Infinity]) {
@@ -196,7 +201,7 @@ function continues(base: Manifest, start: Manifest, end: Manifest): boolean {
 
 /** Returns the number in the name of a scheduled backup, or else NaN. */
 export function scheduledNumber({ name }: Base): number {
-  return Number(/^\d{8}T\d{6}Z-.+-(\d+)$/.exec(name)?.[1]);
+  return Number(scheduledName.exec(name)?.[2]);
 }
 
 /** Sorts the backups of one history, oldest first. Times decide only if nothing else does. */

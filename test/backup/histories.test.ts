@@ -1,8 +1,10 @@
 // Restores from a target with wrong clocks, copies, other clusters and damage.
 import assert from "node:assert/strict";
-import { describe, mock, test } from "node:test";
+import { describe, mock, test, type TestContext } from "node:test";
+import { awaitPoint } from "../../client/cli/restore/point.ts";
 import { StandbySource } from "../../client/cli/restore/standby-source.ts";
 import { chooseHistory, surveyArchive } from "../../storage/backup/archive.ts";
+import { chainIn, segmentTarget } from "../../storage/backup/chains.ts";
 import { expireSegments } from "../../storage/backup/continuous/expiry.ts";
 import { type ChainPosition, nextStep } from "../../storage/backup/continuous/next-step.ts";
 import { BackupError } from "../../storage/backup/failure.ts";
@@ -415,6 +417,105 @@ test("no history is chosen while a backup that may belong to it cannot be read",
   assert.throws(() => choose({}, id), /access denied/);
   assert.throws(() => choose(unknown), /access denied.*--cluster/s);
   assert.equal(choose(unknown, id), id);
+});
+
+describe("Beside a neighbour", () => {
+  /** Makes the target refuse to read the files whose paths have a text. */
+  function refuse(context: TestContext, text: string): void {
+    const { read } = MemoryTarget.prototype;
+    const refusing = function (this: MemoryTarget, file: string) {
+      return this.name.includes(text)
+        ? assert.fail(new BackupError("target", `${this.name}: access denied`))
+        : read.call(this, file);
+    };
+    context.mock.method(MemoryTarget.prototype, "read", refusing);
+  }
+  const troubles: Record<string, (context: TestContext, site: Site) => void> = {
+    "whose chain is refused": (context) => refuse(context, "changes-2c"),
+    "whose files are all refused": (context) => refuse(context, "-2ccc"),
+    "whose manifests are damaged": (_, { target }) =>
+      target
+        .paths()
+        .filter((path) => /-2ccc.*json$/.test(path))
+        .forEach((path) => target.damage(path)),
+  };
+  for (const [name, trouble] of Object.entries(troubles)) {
+    test(`${name}, a history restores if it is named or the own one`, async (context) => {
+      const { site, cluster, store } = await begin();
+      const neighbour = site.found().start();
+      await store(neighbour, "theirs");
+      neighbour.stop();
+      trouble(context, site);
+      const { id } = cluster.disk;
+      const find = (at: string, choice: object) =>
+        awaitPoint(site.target, at, { isWhole: true, ...choice }, []);
+      const { last } = await find("latest", { given: "1" });
+      assert.equal((await find("latest", { ownId: id, isWhole: false })).clusterId, id);
+      assert.equal((await find(`${chain}/${last}`, {})).clusterId, id);
+      await assert.rejects(find("latest", {}), /-2ccc.*add --cluster/s);
+      const standby = { chain, applied: last, applying: last } as never;
+      const promote = (given?: string) =>
+        new StandbySource(site.target, "", [], given).planPromotion(standby, false);
+      assert.equal((await promote("1")).type, "current");
+      await assert.rejects(promote(), /-2ccc.*add --cluster/s);
+      const { continuous } = await takeInventory(site.target);
+      assert.ok(continuous?.periods.some((it) => it.cluster_id === id));
+      assert.match(continuous?.problems.join() ?? "", /changes-2c/);
+    });
+  }
+
+  test("whose chain is refused, a restored cluster begins its own", async (context) => {
+    const { site, cluster, store, content } = await begin();
+    cluster.stop();
+    refuse(context, chain);
+    const heir = site.found();
+    heir.restore("a=1", cluster.disk.revision);
+    await store(heir.start(), "b");
+    assert.equal(heir.status?.hasPoint, true);
+    assert.equal(await content("latest", heir), "a=1 b=1");
+    await assert.rejects(site.restore("latest", cluster), /access denied/);
+  });
+});
+
+describe("Empty folders of expired segments", () => {
+  /** Returns a chain of 200 segments, in which the folders that pass a test are empty. */
+  async function emptied(isEmpty: (number: number) => boolean) {
+    const { site, cluster } = await begin();
+    for (let round = 0; round < 200; round++) {
+      cluster.put("a", `${round}`);
+      await site.run(intervalMs);
+    }
+    cluster.stop();
+    for (const path of site.target.paths().filter((it) => it.startsWith(chain))) {
+      void (isEmpty(Number(path.split("/")[1])) && site.target.lose(path));
+    }
+    const counted = { requests: 0 };
+    const target = site.target.behind(async (_kind, effect) => (counted.requests++, effect()));
+    return { target, counted, id: cluster.disk.id };
+  }
+
+  test("cost few requests, and are no problem", async () => {
+    const { target, counted } = await emptied((number) => number <= 180);
+    const [survey] = (await surveyArchive(target)).chains;
+    assert.deepEqual([survey?.stretches[0]?.first, survey?.problems.size], [181, 0]);
+    assert.ok(counted.requests < 50, `${counted.requests} requests`);
+  });
+
+  test("hide no segments before a hole", async () => {
+    const { target } = await emptied((number) => number <= 20 || (number > 90 && number < 120));
+    assert.equal((await surveyArchive(target)).chains[0]?.stretches[0]?.first, 21);
+  });
+
+  test("of a whole chain cost few requests, also in retention", async () => {
+    const { target, counted, id } = await emptied(() => true);
+    const last = segmentTarget(chainIn(target, chain) ?? assert.fail(), 203);
+    await last.replace("data-0123456789abcdef-000001", Buffer.of(1));
+    const terms = { clusterId: id, branch: 1, keepMs: -1, intervalMs };
+    const work = { signal: new AbortController().signal, onProgress() {} };
+    await expireSegments(await surveyArchive(target), terms, work);
+    assert.equal(await last.list(), null, "an interrupted deletion is completed");
+    assert.ok(counted.requests < 120, `${counted.requests} requests`);
+  });
 });
 
 test("a target that cannot replace the sign of life gets segments instead", async () => {

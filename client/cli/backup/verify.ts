@@ -1,5 +1,11 @@
 import { basename } from "node:path";
-import { type Chain, chainIn, pageOf, readHead } from "../../../storage/backup/chains.ts";
+import {
+  type Chain,
+  chainIn,
+  firstFilled,
+  pageOf,
+  readHead,
+} from "../../../storage/backup/chains.ts";
 import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
 import {
   batchesOf,
@@ -42,7 +48,8 @@ export async function verify(input: Input): Promise<void> {
 /** Checks every segment of a chain, and names all that are missing, damaged or out of place. */
 async function verifyChain(input: Input, chain: Chain): Promise<void> {
   const [key, { numbers }] = [await keyOf(input), await pageOf(chain, 0)];
-  const [first = 1, known] = [numbers[0], (await readHead(chain, {}))?.number ?? 0];
+  const known = (await readHead(chain, {}))?.number ?? 0;
+  const first = await firstFilled(chain, numbers[0] ?? 1, known - 1);
   const last = (await pageOf(chain, known)).numbers.at(-1) ?? known;
   const [problems, progress] = [new Array<string>(), startProgress("Verifying", last - first + 1)];
   let [before, count]: [Manifest | null, number] = [null, 0];

@@ -65,11 +65,14 @@ export async function history(input: Input): Promise<void> {
   const key = Buffer.from(keyArgument(input, input.argument(0)));
   const backupKey = await keyOf(input);
   const sought = { key, namespace: input.text("namespace"), keys: backupKey ? [backupKey] : [] };
-  const archive = await surveyArchive(await openTarget(from, note), { keys: sought.keys });
+  const cluster = input.text("cluster");
+  const archive = await surveyArchive(await openTarget(from, note), { keys: sought.keys, cluster });
   if (archive.chains.length === 0) {
-    throw new Exit(exitCodes.notFound, `${from} has no continuous backup; see --backup-continuous`);
+    const whose = cluster === undefined ? "" : ` of the cluster ${cluster}`;
+    const why = `${from} has no continuous backup${whose}`;
+    throw new Exit(exitCodes.notFound, `${why}; see --backup-continuous`);
   }
-  const line = lineOf(archive, input.text("cluster"));
+  const line = lineOf(archive, cluster);
   const problems = line.flatMap(({ problems }) => problems);
   const all = line.flatMap(({ stretches }) => stretches);
   // A stretch after one that reaches the time is later, even if its clock denies that.

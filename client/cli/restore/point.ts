@@ -2,11 +2,12 @@ import { randomBytes } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { type HistoryChoice, surveyArchive } from "../../../storage/backup/archive.ts";
+import type { HistoryChoice } from "../../../storage/backup/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import {
   findPoint,
   type Point,
+  surveyFor,
   type WantedPoint,
 } from "../../../storage/backup/continuous/points.ts";
 import { DirectoryTarget } from "../../../storage/backup/directory-target.ts";
@@ -39,7 +40,7 @@ export async function awaitPoint(
     throw new Exit(exitCodes.notFound, await explainNoFolder(target));
   }
   for (let looks = 0; ; looks++) {
-    const archive = await surveyArchive(target, { keys });
+    const archive = await surveyFor(target, wanted, choice, { keys });
     try {
       const point = await findPoint(archive, wanted, choice, { keys, showTime: momentText });
       point.warnings.forEach((warning) => note(`Warning: ${warning}`));

@@ -75,7 +75,8 @@ export class StandbySource {
   }
 
   #survey(): Promise<Archive> {
-    return surveyArchive(this.#target, { ...this.#options, damaged: this.#damaged });
+    const options = { ...this.#options, damaged: this.#damaged, cluster: this.#given };
+    return surveyArchive(this.#target, options);
   }
 
   #newestOf(history: ClusterHistory, needsChain: boolean): Point {

@@ -1,6 +1,13 @@
 import { type Archive, succeeds } from "../archive.ts";
 import { checkFiles, deleteBackup } from "../catalog.ts";
-import { type Chain, clusterCharacters, pageOf, segmentTarget, signFile } from "../chains.ts";
+import {
+  type Chain,
+  clusterCharacters,
+  firstFilled,
+  pageOf,
+  segmentTarget,
+  signFile,
+} from "../chains.ts";
 import { lengthOf } from "../lineage.ts";
 import {
   type Base,
@@ -139,7 +146,10 @@ async function basesToKeep(
 async function deleteSegments(chain: Chain, below: number, work: Work): Promise<void> {
   for (let [after, isOver] = [0, false]; !isOver;) {
     const { numbers, isCut } = await pageOf(chain, after, work.signal);
-    for (const number of numbers.filter((each) => each < below)) {
+    const old = numbers.filter((each) => each < below);
+    const filled = await firstFilled(chain, old[0] ?? 1, old.at(-1) ?? 0, work.signal);
+    // In a directory, an interrupted deletion may have left one empty folder.
+    for (const number of old.filter((each) => each >= filled - 1)) {
       await deleteBackup(segmentTarget(chain, number), work.signal);
       work.onProgress();
     }

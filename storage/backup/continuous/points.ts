@@ -9,14 +9,16 @@ import {
   parentOf,
   refuseSeveral,
   revisionOf,
+  surveyArchive,
 } from "../archive.ts";
-import { type Chain, type ReadChain, segmentId, segmentManifest } from "../chains.ts";
+import { type Chain, chainIn, type ReadChain, segmentId, segmentManifest } from "../chains.ts";
 import { allKeysOf } from "../counts.ts";
 import { BackupError, ArchiveRefusal, uncertain } from "../failure.ts";
 import { restorablePeriods } from "../inventory.ts";
 import { comparePlaces, slackMs } from "../lineage.ts";
 import type { Manifest } from "../manifest.ts";
 import { verifyBackup } from "../read.ts";
+import type { Target } from "../target.ts";
 import {
   type Base,
   type Period,
@@ -70,6 +72,22 @@ interface Place {
 
 /** Number of segments on each side of a time whose order is checked, if no lineage vouches. */
 const neighboursMax = 100;
+
+/** Surveys a target for `findPoint`. If the cluster is settled, it reads no chain of another. */
+export async function surveyFor(
+  target: Target,
+  wanted: WantedPoint,
+  { given, ownId, isWhole }: HistoryChoice,
+  options: ReadChain,
+): Promise<Archive> {
+  const chain = typeof wanted === "object" && chainIn(target, wanted.segment.split("/")[0] ?? "");
+  const named = chain ? chain.cluster : given;
+  const cluster = named ?? (isWhole ? undefined : ownId);
+  const archive = await surveyArchive(target, { ...options, cluster });
+  // Without a history of its own, a cluster is offered those of the others.
+  const isForeign = cluster !== named && !archive.histories.some((it) => it.clusterId === ownId);
+  return isForeign ? surveyArchive(target, options) : archive;
+}
 
 /** Returns the point that is meant. Throws an `ArchiveRefusal` unless there is just one. */
 export async function findPoint(
@@ -284,7 +302,8 @@ async function pointOfSegment(
     throw new ArchiveRefusal("absent", `no base and segments reach ${id}. Nothing was changed.`);
   }
   // The name of a segment names its branch, but writing into another cluster needs `--cluster`.
-  const terms = { ...choice, ownBranch: undefined };
+  const given = choice.given ?? (choice.isWhole ? history.clusterId : undefined);
+  const terms = { ...choice, given, ownBranch: undefined };
   chooseHistory({ ...archive, histories: [history] }, terms);
   return point;
 }

@@ -1,8 +1,9 @@
-import { type HistoryChoice, surveyArchive } from "../../../storage/backup/archive.ts";
+import type { HistoryChoice } from "../../../storage/backup/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import {
   findPoint,
   type Point,
+  surveyFor,
   type WantedPoint,
 } from "../../../storage/backup/continuous/points.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
@@ -54,7 +55,8 @@ export class Site implements Surroundings {
     const own = { ownId: into?.disk.id, ownBranch: into?.status?.branch ?? undefined };
     const choice: HistoryChoice = { ...own, given, isWhole: into === null };
     const { target, keys } = this;
-    const point = await findPoint(await surveyArchive(target, { keys }), wanted, choice, { keys });
+    const archive = await surveyFor(target, wanted, choice, { keys });
+    const point = await findPoint(archive, wanted, choice, { keys });
     return { point, ...(await this.fold(point)) };
   }
 

@@ -146,9 +146,14 @@ export class TargetArchive {
     return Math.max(0, ...own.map(({ manifest }) => manifest?.revision ?? 0));
   }
 
-  /** Returns the marks of the ends of all histories in the target. */
+  /** Returns the marks of the ends of the histories, except for foreign ones that are refused. */
   async marks({ signal }: Work): Promise<string[]> {
-    const { histories } = await surveyArchive(this.#parent, { signal });
+    const onRefused = ({ cluster }: Chain, problem: BackupError): void => {
+      if (this.#clusterId.startsWith(cluster)) {
+        throw problem;
+      }
+    };
+    const { histories } = await surveyArchive(this.#parent, { signal, onRefused });
     return histories.flatMap((history) => headOf(history) ?? []).map(markOf);
   }
 
