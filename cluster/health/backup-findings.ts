@@ -8,6 +8,8 @@ const manualBackupMsMax = 2 * 86_400_000;
 /** Number of intervals of continuous backup, and the time of a follower, without progress. */
 const missedSegmentsMax = 6;
 const silenceMsMax = 60_000;
+/** Age of a standby's last whole state, which also grows while a change keeps failing. */
+const lagMsMax = 10 * 60_000;
 
 /** The findings about backups and standbys. */
 export const backupRules = {
@@ -75,6 +77,19 @@ export const backupRules = {
           : `This cluster is a standby of ${standby?.target}, and serves no keys. It has the state of ${standby?.point_at}, ${timeText(standby?.lag_ms ?? 0)} ago.`,
         "To open it, stop the other cluster and run `flotilla promote`.",
       ]),
+  },
+  standby_behind: {
+    level: "risk",
+    meaning: "The last whole state of a standby is more than ten minutes old",
+    alert: "FlotillaStandbyBehind",
+    find: ({ state: { standby } }) => {
+      const { lag_ms: lagMs = 0, applied = 0, applying = 0 } = standby ?? {};
+      const isWhole = applied > 0 && applying === applied;
+      return when(lagMs > lagMsMax, [
+        `This standby is ${timeText(lagMs)} behind${isWhole ? "" : ", and not whole: only its target can complete it"}.`,
+        "Read the output of `flotilla restore TARGET --follow`. If it names no failure, run `flotilla status` against the source.",
+      ]);
+    },
   },
   standby_stalled: {
     level: "problem",

@@ -351,6 +351,18 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
   ],
   "a standby": [standby(1000), "healthy standby", /standby of \/b.*flotilla promote/],
   "a standby without a follower": [standby(61_000), "warning standby_stalled standby", /--follow/],
+  "a standby that is nine minutes behind": [standby(1000, 540_000), "healthy standby"],
+  "a standby whose follower runs without progress": [
+    standby(1000, 660_000),
+    "healthy standby standby_behind",
+    /11 min.*--follow/,
+    /not whole/,
+  ],
+  "a standby whose follower keeps failing in a change": [
+    standby(1000, 660_000, 4),
+    "healthy standby standby_behind",
+    /not whole/,
+  ],
 };
 
 function archive(ageMs: number) {
@@ -358,9 +370,9 @@ function archive(ageMs: number) {
   return { backups: { ...scheduled, lastVerified: { ageMs: 1500 }, continuous } };
 }
 
-function standby(silentMs: number) {
-  const place = { target: "/b", chain: "c", applied: 3, applying: 3, point_at: "noon", lag_ms: 1 };
-  const body = { ...place, follower_silent_ms: silentMs };
+function standby(silentMs: number, lagMs = 1, applying = 3) {
+  const place = { target: "/b", chain: "c", applied: 3, applying, point_at: "noon" };
+  const body = { ...place, lag_ms: lagMs, follower_silent_ms: silentMs };
   return { cluster: () => ({ restoring_backup_id: "b", standby: body }) };
 }
 

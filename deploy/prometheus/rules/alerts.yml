@@ -386,6 +386,15 @@ groups:
           summary: "Continuous backup does not advance"
           description: "The latest changes cannot be restored. `flotilla status` names the reason."
           runbook: docs/runbook.md#flotillacontinuousbackupbehind
+      - alert: FlotillaStandbyBehind
+        expr: max by (job) (flotilla_health_findings{code="standby_behind"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The standby has no recent whole state"
+          description: "Read the output of `flotilla restore TARGET --follow`, and check the source."
+          runbook: docs/runbook.md#flotillastandbybehind
       - alert: FlotillaStandbyStalled
         expr: max by (job) (flotilla_health_findings{code="standby_stalled"}) > 0
         for: 5m

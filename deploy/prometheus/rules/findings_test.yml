@@ -87,6 +87,23 @@ tests:
               summary: "Continuous backup does not advance"
               description: "The latest changes cannot be restored. `flotilla status` names the reason."
               runbook: docs/runbook.md#flotillacontinuousbackupbehind
+  - name: standby_behind fires on any node, after 5m
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="standby_behind"}
+        values: 0 1x10
+      - series: flotilla_health_findings{job="flotilla",instance="n2",code="standby_behind"}
+        values: 0x10
+    alert_rule_test:
+      - { eval_time: 5m, alertname: FlotillaStandbyBehind }
+      - eval_time: 8m
+        alertname: FlotillaStandbyBehind
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: warning }
+            exp_annotations:
+              summary: "The standby has no recent whole state"
+              description: "Read the output of `flotilla restore TARGET --follow`, and check the source."
+              runbook: docs/runbook.md#flotillastandbybehind
   - name: standby_stalled fires on any node, after 5m
     interval: 1m
     input_series:
