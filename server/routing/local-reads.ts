@@ -291,7 +291,7 @@ function bytesOfList(result: QueryResult): number {
   );
 }
 
-/** Returns whether a loading shard answers a query. A recovery asks each shard for its arcs. */
+/** Returns whether a loading shard answers a query. A recovery aligns its arcs with the map. */
 function isAboutLoad(query: Query): boolean {
-  return query.type === "arcs" ? query.wanted === "status" : query.type.startsWith("restore_");
+  return query.type === "arcs" || query.type === "holding" || query.type.startsWith("restore_");
 }

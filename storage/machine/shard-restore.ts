@@ -100,6 +100,10 @@ export class ShardRestore {
       return false;
     }
     const { features } = this.#options;
+    // No arc moves during a restore, but a recovery aligns the shards of a standby with the map.
+    if (type.startsWith("arcs_")) {
+      return !features.has("standby_steps");
+    }
     return type === "revive"
       ? !features.has("closed_revivals")
       : !(collection.has(type) && features.has("standby"));

@@ -130,11 +130,8 @@ export class Settlement {
     if (phase === null || this.#options.jobs().filter(isActive).some(isRingJob)) {
       return unchanged(await this.#marks.read(), seen);
     }
-    const { featureLevel, lastMoves } = this.#options.router.table;
-    // A shard that has other arcs than the map is aligned only when open.
-    const isAligned = shards.every((it) => it.lastMove === (lastMoves.get(it.shard) ?? 0));
-    const staysClosed =
-      seen?.phase === "loading" && isAligned && hasFeature(featureLevel, "standby_steps");
+    const { featureLevel } = this.#options.router.table;
+    const staysClosed = seen?.phase === "loading" && hasFeature(featureLevel, "standby_steps");
     if (phase === "discarding" && staysClosed && seen.standby !== undefined) {
       // The follower applies what the standby has lost. The attempt is one after the recovery.
       const standby = { ...seen.standby, applied: 0 };
@@ -174,7 +171,7 @@ export class Settlement {
     if (mark?.phase === "discarding") {
       const halfwayMs = (clock() + deadlineMs) / 2;
       const hasTime = () => clock() < halfwayMs;
-      // A shard that has other arcs than the map lists no keys, and is aligned only when open.
+      // A shard that has other arcs than the map lists no keys until it is aligned.
       const { lastMoves } = router.table;
       const work = workOn(closed.filter((it) => it.lastMove === (lastMoves.get(it.shard) ?? 0)));
       await work.stage(terms, "closed");
