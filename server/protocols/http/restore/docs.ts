@@ -100,7 +100,10 @@ export function restoreForms(config: Config) {
         max: Number.MAX_SAFE_INTEGER,
       }),
     }),
-    abandon: queryForm(commonParameters(config)),
+    abandon: queryForm({
+      ...commonParameters(config),
+      discard_standby: switchParameter("Needed to give up a standby, from feature level 5 on."),
+    }),
     namespace: queryForm({
       ...load,
       step: wordParameter("The step of the load.", namespaceSteps, "check"),
