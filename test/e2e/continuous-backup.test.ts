@@ -280,7 +280,10 @@ test("a standby follows through restarts and a gap, and is promoted", async (con
   const [content] = [await contentOf(client), await archived()];
   await source.cluster.kill("n1");
 
-  await flotilla(0, standby.endpoints, "promote", "--keep-tokens");
+  const promote = [standby.endpoints, "promote", "--keep-tokens", "--cluster"];
+  assert.match(await flotilla(3, ...promote, "ffffffffffff"), /ffffffffffff.*\n.*is closed/);
+  const [, cluster = ""] = /changes-(\w+)-/.exec((await source.chains()).join()) ?? [];
+  await flotilla(0, ...promote, cluster);
   assert.deepEqual(await contentOf(standby.client), content);
   assert.ok(large.equals(await filmOf(standby.url)));
   assert.deepEqual(await standby.etcd.getAll().strings(), { price: "1" });

@@ -5,8 +5,9 @@ import { NamespaceAdmin } from "../../calls/namespaces.ts";
 import { FlotillaError, hasCode } from "../../errors.ts";
 import { counted } from "../backup/summary.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
+import { asExit } from "./point.ts";
 import { type Change, StandbyDifference } from "./standby-changes.ts";
-import { type Plan, type StandbySource } from "./standby-source.ts";
+import { lookMs, type Plan, type StandbySource } from "./standby-source.ts";
 import {
   isWhole,
   type Place,
@@ -42,7 +43,7 @@ export interface Promotion<Result> {
 export const roles = { follower: "follow-", promotion: "promote-", free: "free-" } as const;
 
 /** Pauses after a round, after one that has failed, and after a difference that has failed. */
-const pausesMs = { look: 1000, failure: 3000, difference: 30_000 };
+const pausesMs = { look: lookMs, failure: 3000, difference: 30_000 };
 const beatMs = 5000;
 /** Time after which a follower takes a silent promotion for dead. */
 const silenceMs = 20_000;
@@ -59,6 +60,7 @@ export class Follower {
   #hasHeld = false;
   #isFailing = false;
   #isInDifference = false;
+  #hasRival = false;
 
   constructor(options: FollowerOptions) {
     this.#options = options;
@@ -126,11 +128,23 @@ export class Follower {
         }
       } else if (plan.type === "current") {
         await this.#confirm(source, standby, plan.atMs);
+        await this.#warnOfRival(source, standby);
         return null;
       } else {
         standby = await this.#carryOut(source, standby, plan);
       }
     }
+  }
+
+  async #warnOfRival(source: StandbySource, standby: Standby): Promise<void> {
+    const reason = await source.rivalry(standby);
+    if (reason && !this.#hasRival) {
+      const text = reason.replace(" Nothing was changed.", "");
+      this.#options.note(
+        `Warning: the standby stays in ${standby.chain}, but \`flotilla promote\` would refuse: ${text}`,
+      );
+    }
+    this.#hasRival = reason === null ? this.#hasRival : reason !== "";
   }
 
   /** Returns whether a promotion has the standby. Throws if this follower must end. */
@@ -377,7 +391,7 @@ export class Follower {
 
   /** Returns a failure that says what the standby has now. */
   async #explained(error: unknown, advice = ""): Promise<Exit> {
-    const { code, text } = describeFailure(error);
+    const { code, text } = describeFailure(asExit(error));
     const state = await this.#steps
       .read()
       .then(stateText, () => "`flotilla status` shows the state of the standby.");

@@ -10,6 +10,7 @@ import {
 import {
   type Chain,
   chainIn,
+  readSign,
   segmentManifest,
   segmentTarget,
 } from "../../../storage/backup/chains.ts";
@@ -28,6 +29,7 @@ import {
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
 import { ArchiveRefusal, BackupError, hasCode } from "../../../storage/backup/failure.ts";
 import { slackMs } from "../../../storage/backup/lineage.ts";
+import type { Manifest } from "../../../storage/backup/manifest.ts";
 import { type Backup, type RecordBatch, verifyBackup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { Target } from "../../../storage/backup/target.ts";
@@ -49,6 +51,19 @@ export type Plan =
 const heldBytesMax = 16 * 1024 * 1024;
 /** Precedes the chain of a standby that a promotion has brought to a backup without segments. */
 const backupChain = "backup-";
+/** Pause of a follower between two looks at its target. */
+export const lookMs = 1000;
+/** The most looks between two searches for a gap, and the looks between two searches for rivals. */
+const searchLooks = { gap: 30, rival: 300 };
+
+/** A standby for which the last search has found nothing to do. */
+interface Idle {
+  readonly place: string;
+  plan: Extract<Plan, { type: "current" | "blocked" }>;
+  /** The looks since the source was last heard of, and the one that searches again. */
+  looks: number;
+  due: number;
+}
 
 /** The target of a standby. It finds and reads what the standby lacks, and changes nothing. */
 export class StandbySource {
@@ -62,6 +77,10 @@ export class StandbySource {
   #settled = "";
   /** The outline of the state at a place. */
   #known: { readonly place: string; readonly outline: readonly BackupRecord[] } | null = null;
+  #idle: Idle | null = null;
+  #looksUntilRivals = 0;
+  /** The highest revision of a backup, if a survey has found only the standby's history. */
+  #backupRevision = Infinity;
 
   /** `given` is the text of `--cluster`. */
   constructor(target: Target, name: string, keys: readonly BackupKey[], given?: string) {
@@ -87,8 +106,67 @@ export class StandbySource {
     return point;
   }
 
-  /** Finds the next step of a follower. */
+  /**
+   * Finds the next step of a follower. Lists cost money in a bucket, so it searches only if a
+   * segment has come, or at growing intervals while the source is silent.
+   */
   async plan(standby: Standby): Promise<Plan> {
+    const place = `${nameOf(standby)}-${standby.applying}@${standby.revision}`;
+    const idle = this.#idle?.place === place ? this.#idle : null;
+    if (idle !== null && !(await this.#look(standby, idle)) && ++idle.looks < idle.due) {
+      return idle.plan;
+    }
+    this.#idle = null;
+    const plan = await this.#search(standby);
+    if (plan.type === "current" || plan.type === "blocked") {
+      const looks = idle?.looks ?? 0;
+      const chain = idle === null && plan.type === "current" ? this.#chainOf(standby) : null;
+      const end = chain && (await segmentManifest(chain, standby.applied));
+      const pause = Math.max(Math.min(looks, searchLooks.gap), quietLooks(end));
+      this.#idle = { place, plan, looks, due: looks + pause };
+    }
+    return plan;
+  }
+
+  /** Notes a new sign of life. Resolves to whether the next segment is there. Lists nothing. */
+  async #look(standby: Standby, idle: Idle): Promise<boolean> {
+    const chain = this.#chainOf(standby);
+    if (chain === null || idle.plan.type !== "current") {
+      return false;
+    }
+    const sign = await readSign(chain, this.#options);
+    const isOwn =
+      sign?.number === standby.applied &&
+      [0, sign.manifest.revision].includes(standby.revision ?? 0);
+    if (isOwn && sign.untilMs !== idle.plan.atMs) {
+      idle.plan = { type: "current", atMs: sign.untilMs };
+      [idle.looks, idle.due] = [0, quietLooks(sign.manifest)];
+    }
+    return !((await segmentManifest(chain, standby.applied + 1)) instanceof BackupError);
+  }
+
+  /**
+   * Resolves to the reason for which a promotion would ask for a choice, to "" if there is none,
+   * or to null if this look has not found out.
+   */
+  async rivalry(standby: Standby): Promise<string | null> {
+    if (this.#looksUntilRivals-- > 0) {
+      return null;
+    }
+    this.#looksUntilRivals = searchLooks.rival;
+    try {
+      await new StandbySource(this.#target, this.name, this.#options.keys, this.#given).#choose(
+        standby,
+        true,
+        false,
+      );
+      return "";
+    } catch (error) {
+      return error instanceof ArchiveRefusal ? error.message : null;
+    }
+  }
+
+  async #search(standby: Standby): Promise<Plan> {
     const plan = await this.#choose(standby, false, false);
     return plan ?? this.#planOnward(standby, false, false);
   }
@@ -114,6 +192,10 @@ export class StandbySource {
     const histories = archive.histories.filter(
       (it) => given !== undefined || isKin(it) || kin.some((each) => succeeds(it, each)),
     );
+    if (kin.length === 1) {
+      const revisions = kin.flatMap((it) => it.backups.map(({ manifest }) => manifest.revision));
+      this.#backupRevision = Math.max(0, ...revisions);
+    }
     const own = histories.find((it) => it.chains.some((each) => each.chain.name === chain?.name));
     const isOther = !(own ? [own] : kin).some((it) => isNamed(it, given));
     if (histories.length > 0 && (isOther || wantsLatest)) {
@@ -142,7 +224,10 @@ export class StandbySource {
 
   /** Finds the next step in the standby's history. It goes back only where that is asked for. */
   async #planOnward(standby: Standby, isPromotion: boolean, allowsOlder: boolean): Promise<Plan> {
-    let plan = await this.#plan(standby, isPromotion);
+    // At a whole segment above all backups, another survey would find nothing.
+    const isAtSegment = isWhole(standby) && !standby.chain.startsWith(backupChain);
+    const isAbove = isAtSegment && (standby.revision || -1) >= this.#backupRevision;
+    let plan = await this.#plan(standby, isPromotion && !isAbove);
     if (plan.type === "blocked" && !plan.isNewest && this.#given !== undefined) {
       const history = chooseHistory(await this.#survey(), { given: this.#given, isWhole: true });
       if (plan.isOtherPast) {
@@ -359,6 +444,12 @@ export class StandbySource {
     }
     return this.#known?.place === nameOf(standby) ? this.#known.outline : null;
   }
+}
+
+/** Returns the number of looks within which a living source stores a segment or a sign of life. */
+function quietLooks(end: Manifest | BackupError | null): number {
+  const intervalMs = end instanceof BackupError ? 0 : (end?.lineage?.interval_ms ?? 0);
+  return Math.max(1, (2 * intervalMs) / lookMs);
 }
 
 function isDamage(error: unknown): boolean {

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { foldBackup } from "../../../storage/backup/continuous/fold.ts";
 import { countRecord, noRecords } from "../../../storage/backup/counts.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
+import type { Lineage } from "../../../storage/backup/lineage.ts";
 import {
   type BackupRecord,
   type BeginRecord,
@@ -22,6 +23,8 @@ export class Origin {
   readonly target: MemoryTarget;
   readonly states: (readonly BackupRecord[])[];
   key: BackupKey | null = null;
+  /** Gives the next segments a lineage, which those of release 0.3.0 lack. */
+  lineage: Lineage | null = null;
   /** The states whose segments a follower cannot use, or could not with a later key. */
   readonly breaks = new Set<number>();
   /** The folders of the intact segments, by their states. */
@@ -70,7 +73,9 @@ export class Origin {
     const name = `changes-${(records[0] as BeginRecord).clusterId.slice(0, 12)}-${chain}`;
     const folder = String(number + 1).padStart(9, "0");
     const stream = encodeRecords(stamped(records, `${name}/${number + 1}`, state));
-    await writeBackup(this.target.below(name).below(folder), stream, { key: this.key });
+    const { key, lineage } = this;
+    const options = { key, ...(lineage && { lineage: () => lineage }) };
+    await writeBackup(this.target.below(name).below(folder), stream, options);
     this.#folders.set(state, `${name}/${folder}`);
     this.#place = { chain, number: number + 1 };
   }

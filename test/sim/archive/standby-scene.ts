@@ -80,6 +80,7 @@ export class Scene {
   static async start(
     writes: Writes,
     { nodes = 1, featureLevel = newestFeatureLevel, key = null as BackupKey | null } = {},
+    prepare: (cluster: ScriptedCluster) => Promise<unknown> = async () => {},
   ) {
     const config = { shards: 2, featureLevel, replaceAfterMs: hourMs };
     const scene = new Scene(await ScriptedCluster.start(nodes, config));
@@ -88,6 +89,7 @@ export class Scene {
       () => cluster.nodes.every((it) => it.meta.map?.featureLevel === featureLevel),
       9000,
     );
+    await prepare(cluster);
     origin.key = key;
     await origin.backUp();
     await scene.write(writes);

@@ -3,11 +3,16 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ApiRequest } from "../../../client/caller.ts";
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
-import { ShardId } from "../../../cluster/types.ts";
+import { NodeId, ShardId } from "../../../cluster/types.ts";
+import type { ClusterOperations } from "../../../server/base/api/operations.ts";
+import { chainIn, segmentManifest, writeSign } from "../../../storage/backup/chains.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
+import type { Lineage } from "../../../storage/backup/lineage.ts";
+import type { Manifest } from "../../../storage/backup/manifest.ts";
 import { isWhole } from "../../../storage/commands/restore-commands.ts";
-import { arrange, freeze, lose, lossOf, on, recover } from "../node/going-back.ts";
+import { arrange, doomed, freeze, lose, lossOf, on, recover } from "../node/going-back.ts";
 import { MemoryTarget } from "../node/memory-target.ts";
+import { ask, ended, place } from "../node/moving.ts";
 import { Origin } from "./origin.ts";
 import { beginOf, Scene, segmentOf, type Writes } from "./standby-scene.ts";
 
@@ -44,8 +49,9 @@ test("after a gap, a standby stays closed, and applies only the difference", asy
   };
   await scene.gap(changes);
   await scene.reaches();
+  assert.deepEqual([...phases], ["loading"], "the standby was open");
+  assert.ok(bytes < 500, `${bytes} bytes`);
   assert.match(follower.notes.join(), /1 key added, 2 replaced, 3 deleted and 2502 untouched/);
-  assert.deepEqual([[...phases], bytes < 500], [["loading"], true]);
   await scene.promotes();
 });
 
@@ -257,13 +263,30 @@ test("a follower continues a standby whose keys were being deleted", async (cont
     Promise.reject(new Error("crash")),
   );
   await assert.rejects(
-    on(cluster, "n1", (_, call) => restorer.abandon(call)),
+    on(cluster, "n1", (_, call) => restorer.abandon(call, true)),
     /crash/,
   );
   crash.mock.restore();
   assert.equal(restorer.mark?.phase, "discarding");
   assert.match(await scene.refusal({ withoutTarget: true }), /not whole/);
   await scene.promotes();
+});
+
+test("only a request that names the standby abandons it, from feature level 5 on", async () => {
+  for (const featureLevel of [4, newestFeatureLevel]) {
+    const { scene, follower } = await Scene.start(start, { featureLevel });
+    follower.kill();
+    const abandon = (query: string) =>
+      scene.ended(
+        scene.send({ method: "POST", path: `/v1/restores/abandon${query}`, kind: "repeatable" }),
+      );
+    if (featureLevel > 4) {
+      assert.match(String(await abandon("")), /nothing was changed.*--follow.*--abandon/);
+      assert.equal(scene.place?.applied, 1);
+    }
+    const query = featureLevel > 4 ? "?discard_standby=true" : "";
+    assert.deepEqual([await abandon(query), scene.place], [{ complete: true }, null]);
+  }
 });
 
 test("the follower reports keys that lose their TTL group", async () => {
@@ -307,6 +330,58 @@ test("a recovery leaves a standby closed, and its follower loads what it has los
   await recover(cluster, await lose(cluster));
   assert.equal(scene.place?.applied, 0);
   assert.match(await scene.promotes(), /0 keys added, [1-9]\d* replaced/);
+});
+
+/** Stops n3, which has the only replica of shard 1 that will survive. */
+async function holdBack(cluster: ScriptedCluster): Promise<void> {
+  for (const id of [0, 1, 2]) {
+    await place(
+      cluster,
+      ShardId(id),
+      (id === 1 ? ["n3", ...doomed] : ["n1", "n2", "n3"]).map(NodeId),
+    );
+  }
+  await cluster.pass(200);
+  cluster.machine("n3").end("killed");
+  await cluster.pass(2000);
+}
+
+async function reshape(
+  cluster: ScriptedCluster,
+  change: Parameters<ClusterOperations["reshape"]>[0],
+) {
+  await ended(cluster, (await ask(cluster, "n1", (it, endMs) => it.reshape(change, endMs))).id);
+}
+
+async function staysClosed(scene: Scene): Promise<void> {
+  const { cluster } = scene;
+  doomed.forEach((name) => cluster.machine(name).end("power"));
+  await cluster.machine("n3").start();
+  await recover(cluster, await lose(cluster));
+  assert.equal(scene.place?.applied, 0);
+  assert.match(await scene.promotes(), /difference was applied/);
+}
+
+test("a standby stays closed if a shard goes back to before another was added", async () => {
+  const { scene, follower } = await Scene.start(numbered(40, "1"), { nodes: 5 }, async (it) => {
+    await holdBack(it);
+    await reshape(it, { type: "add", count: 1, request: "r" });
+  });
+  follower.kill();
+  await staysClosed(scene);
+});
+
+test("a standby stays closed if a shard goes back into a restore before a removal", async () => {
+  const { scene, follower, cluster } = await Scene.start(numbered(40, "1"), { nodes: 5 });
+  follower.kill();
+  await holdBack(cluster);
+  await on(cluster, "n1", ({ restorer }, call) => restorer.abandon(call, true));
+  await reshape(cluster, { type: "remove", shard: ShardId(2) });
+  await scene.write(numbered(30, "2"));
+  const second = scene.follow();
+  await scene.reaches();
+  second.kill();
+  await staysClosed(scene);
 });
 
 test("after a promotion, the plan of a recovery names only the later writes", async () => {
@@ -401,4 +476,73 @@ test("a promotion refuses a backup that need not descend from the segments", asy
   await scene.gap(changes);
   await originOf("5bac58ad5c76", [2000], origin.target);
   assert.match(await scene.refusal(), /another branch.*other/s);
+});
+
+const lineage: Lineage = {
+  ...{ stamp: "s", branch: 1, fork: null, after: [], interval_ms: 10_000, since_ms: 0 },
+  ...{ changes: 1, bases: [], spans: [], lost: [] },
+};
+
+test("a follower warns once of a history for which a promotion would refuse", async () => {
+  const { scene, follower: first, origin, cluster } = await Scene.start(start);
+  first.kill();
+  await originOf("0123456789ab", [7, 8, 9], origin.target);
+  const follower = scene.follow();
+  await cluster.pass(500);
+  assert.equal(follower.notes.join(), "");
+  const rival = new Origin([beginOf(1), ...scene.users], origin.target);
+  rival.gap();
+  rival.lineage = { ...lineage, branch: 2 };
+  await rival.change([beginOf(2), ...scene.users, segmentOf(1, 2)]);
+  await rival.store();
+  await cluster.pass(70_000);
+  assert.equal(follower.notes.length, 1);
+  assert.match(follower.notes.join(), /Warning.*several histories.*--cluster 5bac58ad5c76-2/s);
+  assert.match(await scene.refusal(), /several histories/);
+  await scene.write(changes);
+  await scene.reaches();
+});
+
+test("an idle follower seldom lists its target, and still finds a segment at once", async () => {
+  const { scene, follower, origin, cluster } = await Scene.start(start);
+  follower.kill();
+  let lists = 0;
+  const counted = origin.target.behind(async (kind, effect) => {
+    lists += Number(kind === "list");
+    return effect();
+  });
+  void scene.command(null, counted).follow();
+  await cluster.pass(7000);
+  lists = 0;
+  // The commands of a scene wait a tenth of the time, so these are a hundred looks.
+  await cluster.pass(10_000);
+  assert.ok(lists <= 8, `${lists} lists`);
+  origin.lineage = lineage;
+  await scene.write(changes);
+  await cluster.pass(400);
+  assert.equal(scene.place?.pointMs, 2000);
+  const own = chainIn(origin.target, chain) ?? assert.fail();
+  const manifest = (await segmentManifest(own, 2)) as Manifest;
+  lists = 0;
+  for (let untilMs = 2001; untilMs <= 2010; untilMs++) {
+    const spans = [{ first: 2, last: 2, from_ms: 2000, until_ms: untilMs, kind: "pause" } as const];
+    const terms = { key: null, signal: new AbortController().signal };
+    await writeSign(own, { ...manifest, lineage: { ...lineage, spans } }, terms);
+    await cluster.pass(250);
+    assert.equal(scene.place?.pointMs, untilMs);
+    await cluster.pass(750);
+  }
+  assert.equal(lists, 0, "a source that renews its sign of life has no gap");
+  origin.lineage = null;
+  await scene.gap({ e: "1" });
+  await scene.reaches();
+});
+
+test("a promotion surveys a target with one history once", async (context) => {
+  const { scene, follower, origin } = await Scene.start(start);
+  follower.kill();
+  await scene.write(changes);
+  const below = context.mock.method(origin.target, "below");
+  await scene.promotes();
+  assert.equal(below.mock.calls.filter((call) => call.arguments[0] === "base-0").length, 1);
 });
