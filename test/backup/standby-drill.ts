@@ -1,5 +1,6 @@
 // The long proof of a standby, outside CI: `node --test test/backup/standby-drill.ts`.
 // FLOTILLA_DRILL_SECONDS sets the duration of its load, which is 15 minutes by default.
+// It needs 90 seconds or more.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -31,7 +32,7 @@ function startService(context: TestContext, urls: readonly string[], env: Record
     "--follow",
     `--endpoints=${urls.join()}`,
   ];
-  const service = { said: "", exits: 0, isStopped: false, kill: (): unknown => null };
+  const service = { said: "", exits: 0, isStopped: false, kill: (): boolean => false };
   const run = async (): Promise<void> => {
     for (; !service.isStopped; await delay(1000)) {
       const child = spawn(process.execPath, words, { cwd: root, env });
@@ -48,25 +49,40 @@ function startService(context: TestContext, urls: readonly string[], env: Record
   return service;
 }
 
+/** The statuses and chains that the standby has shown, and its constants at each look. */
+interface Seen {
+  readonly answers: Set<number>;
+  readonly chains: Set<string>;
+  readonly counts: number[];
+}
+
 /** Asks a node of the standby for a key, and for the keys that it holds. */
-async function probe(
-  url: string,
-  seen: { answers: Set<string>; chains: Set<string>; keys: number[] },
-) {
-  const ask = (path: string, method = "GET") =>
-    fetch(`${url}/v1/${path}`, { method, signal: AbortSignal.timeout(5000) });
+async function probe(url: string, seen: Seen): Promise<void> {
+  const ask = (path: string, method = "GET", body?: string) =>
+    fetch(`${url}/v1/${path}`, { method, body, signal: AbortSignal.timeout(5000) });
   for (const method of ["GET", "PUT"]) {
     const response = await ask(`kv/${constants[0]}`, method);
-    seen.answers.add(`${response.status}`);
+    seen.answers.add(response.status);
     await response.arrayBuffer();
   }
   const state = await ask("restores/standby");
   const { standby } = (await state.json()) as { standby?: { run: string; chain: string } };
-  seen.chains.add(state.ok ? (standby?.chain ?? "no standby") : "");
-  // The request fails if the follower has begun another step meanwhile.
-  const page = await ask(`restores/contents?run=${standby?.run}`, "POST");
-  const { items } = (await page.json()) as { items?: unknown[] };
-  seen.keys.push(...(items ? [items.length] : []));
+  if (!state.ok) {
+    return;
+  }
+  seen.chains.add(standby?.chain ?? "no standby");
+  const names: string[] = [];
+  // The constants precede the receipts, so the first page of each shard has them.
+  for (const cursor of ["1.", "2."]) {
+    const page = await ask(`restores/contents?run=${standby?.run}`, "POST", cursor);
+    const { items } = (await page.json()) as { items?: { key64: string }[] };
+    // The request fails if the follower has begun another step meanwhile.
+    if (items === undefined) {
+      return;
+    }
+    names.push(...items.map(({ key64 }) => Buffer.from(key64, "base64url").toString()));
+  }
+  seen.counts.push(names.filter((name) => name.startsWith("constant/")).length);
 }
 
 async function restart({ cluster }: Side, round: number): Promise<void> {
@@ -85,12 +101,12 @@ test("a standby survives kills and a gap", { skip: withoutSeaweed }, async (cont
   const source = await startCluster(context, { shards: 3, flags, env });
   const standby = await startCluster(context, { shards: 2 });
   const flotilla = async (side: Side, ...words: string[]) => {
-    const { code, stderr } = await flotillaWith(folder, env)(
+    const { code, stdout, stderr } = await flotillaWith(folder, env)(
       ...words,
       `--endpoints=${side.urls.join()}`,
     );
     assert.equal(code, 0, stderr);
-    return stderr;
+    return stdout + stderr;
   };
   await using client = new Flotilla({ endpoints: source.urls, timeout: "20s" });
   await client.namespaces.create("shop");
@@ -109,17 +125,22 @@ test("a standby survives kills and a gap", { skip: withoutSeaweed }, async (cont
   );
 
   const endMs = Date.now() + loadMs;
-  // In a short run, the clients go on until the standby has crossed the gap.
-  const isOver = (isFault: boolean): boolean =>
-    Date.now() > endMs + (isFault || service.said.includes("untouched") ? 0 : limits.jobMs);
+  const receipts = new Set<string>();
+  const backups = new Set<string>();
+  const seen: Seen = { answers: new Set(), chains: new Set(), counts: [] };
+  const kills = { source: 0, standby: 0, follower: 0 };
+  const failures: unknown[] = [];
+  let hasGap = false;
+  // In a short run, clients and probes go on until the standby has crossed the gap.
+  const endOf = (pauseMs: number): number =>
+    endMs + (pauseMs < 10_000 && seen.chains.size < 2 ? limits.jobMs : -pauseMs);
+  // A failure ends all loops, so that none starts a node after the test.
   const repeat = async (pauseMs: number, work: (round: number) => Promise<unknown>) => {
-    for (let round = 0; !isOver(pauseMs > 1000); round++) {
-      await delay(pauseMs).then(() => work(round));
+    for (let round = 0; Date.now() < endOf(pauseMs) && failures.length === 0; round++) {
+      await delay(pauseMs);
+      await work(round).catch((error: unknown) => failures.push(error));
     }
   };
-  const receipts = new Set<string>();
-  const seen = { answers: new Set<string>(), chains: new Set<string>(), keys: new Array<number>() };
-  let hasGap = false;
   await Promise.all([
     ...["a", "b"].map((name) =>
       repeat(50, async (at) => {
@@ -130,36 +151,34 @@ test("a standby survives kills and a gap", { skip: withoutSeaweed }, async (cont
         );
       }),
     ),
-    repeat(100, (round) => probe(standby.urls[round % 3] ?? "", seen).catch(() => {})),
-    repeat(13_000, (round) => restart(standby, round)),
-    repeat(29_000, async () => service.kill()),
-    repeat(15_000, async (round) => {
+    repeat(250, (round) => probe(standby.urls[round % 3] ?? "", seen).catch(() => {})),
+    repeat(5000, async () => {
+      const status = await client.backupStatus().catch(() => null);
+      return status?.lastVerified && backups.add(status.lastVerified.target);
+    }),
+    repeat(13_000, () => restart(standby, kills.standby++)),
+    repeat(29_000, async () => (kills.follower += Number(service.kill()))),
+    repeat(15_000, async () => {
       if (hasGap || Date.now() < endMs - 0.8 * loadMs) {
-        return restart(source, round);
+        return restart(source, kills.source++);
       }
       // The restore of a namespace ends the chain.
       await flotilla(source, "restore", target, "--at=latest", "--namespace=shop", "--as=copy");
       hasGap = true;
     }),
   ]);
-  await probe(standby.urls[0] ?? "", seen);
+  const notes = service.said.split("\n").filter((line) => !/^(The standby has the|$)/.test(line));
+  const figures = [
+    `${receipts.size} transfers, ${backups.size} verified backups, kills: ${JSON.stringify(kills)}`,
+    `${seen.counts.length} looks at the keys, ${service.exits} exits of the follower`,
+    `statuses: ${[...seen.answers].join()}; chains: ${[...seen.chains].join()}`,
+  ];
+  [...figures, ...new Set(notes)].forEach((line) => context.diagnostic(line));
+  assert.deepEqual(failures, []);
   await archived();
   await Promise.all(source.cluster.nodes.map(({ id }) => source.cluster.kill(id)));
-  const [exits, lines] = [service.exits, service.said.split("\n")];
   context.diagnostic(await flotilla(standby, "promote"));
 
-  const differences = lines.filter((line) => line.includes("untouched"));
-  context.diagnostic(
-    `${receipts.size} transfers, ${seen.keys.length} looks at the keys, ${exits} exits of the follower`,
-  );
-  differences.forEach((line) => context.diagnostic(line));
-  assert.deepEqual(
-    [...seen.answers].filter((status) => status < "500"),
-    [],
-  );
-  assert.ok(seen.keys.length > 0 && !seen.keys.includes(0), "the standby was empty");
-  assert.equal([...seen.chains].filter((chain) => chain !== "").length, 2, [...seen.chains].join());
-  assert.ok(differences.filter((line) => line.startsWith("No segments")).length <= 1, service.said);
   await using promoted = new Flotilla({ endpoints: standby.urls, timeout: "20s" });
   assert.equal(await totalOf(promoted), 100 * accounts.length);
   const keys = new Set(await Array.fromAsync(promoted.list({ keysOnly: true }), ({ key }) => key));
@@ -171,4 +190,12 @@ test("a standby survives kills and a gap", { skip: withoutSeaweed }, async (cont
     (await promoted.namespaces.list()).map(({ name }) => name),
     ["copy", "shop"],
   );
+  assert.ok(Math.min(...seen.answers) >= 500, "the standby has served a client");
+  assert.deepEqual([...new Set(seen.counts)], [constants.length], "the standby has lacked keys");
+  assert.equal(seen.chains.size, 2, "the follower has not crossed exactly one gap");
+  assert.ok(notes.filter((line) => line.startsWith("No segments")).length <= 1, "a false gap");
+  // The drill proves nothing without its load. A kill can spoil a backup.
+  assert.ok(receipts.size >= loadMs / 1000, "too few transfers");
+  assert.ok(backups.size >= (2 / 3) * (loadMs / 60_000), "too few backups");
+  assert.ok(Math.min(...Object.values(kills)) > 0, "too few kills");
 });
