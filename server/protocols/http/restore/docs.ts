@@ -50,6 +50,8 @@ const sizes = {
   ttl_key_bytes: roomParameter("Size of the names of these groups and keys"),
 };
 
+const discardStandby = switchParameter("Needed to give up a standby, from feature level 5 on.");
+
 /** Returns the query parameters of the routes that restore. */
 export function restoreForms(config: Config) {
   const load = {
@@ -100,10 +102,7 @@ export function restoreForms(config: Config) {
         max: Number.MAX_SAFE_INTEGER,
       }),
     }),
-    abandon: queryForm({
-      ...commonParameters(config),
-      discard_standby: switchParameter("Needed to give up a standby, from feature level 5 on."),
-    }),
+    abandon: queryForm({ ...commonParameters(config), discard_standby: discardStandby }),
     namespace: queryForm({
       ...load,
       step: wordParameter("The step of the load.", namespaceSteps, "check"),
