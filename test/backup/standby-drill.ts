@@ -58,7 +58,7 @@ interface Seen {
 
 /** Asks a node of the standby for a key, and for the keys that it holds. */
 async function probe(url: string, seen: Seen): Promise<void> {
-  const ask = (path: string, method = "GET", body?: string) =>
+  const ask = (path: string, method = "GET", body: string | null = null) =>
     fetch(`${url}/v1/${path}`, { method, body, signal: AbortSignal.timeout(5000) });
   for (const method of ["GET", "PUT"]) {
     const response = await ask(`kv/${constants[0]}`, method);

@@ -13,6 +13,7 @@ import { isWhole } from "../../../storage/commands/restore-commands.ts";
 import { arrange, doomed, freeze, lose, lossOf, on, recover } from "../node/going-back.ts";
 import { MemoryTarget } from "../node/memory-target.ts";
 import { ask, ended, place } from "../node/moving.ts";
+import type { ScriptedCluster } from "../node/scripted-cluster.ts";
 import { Origin } from "./origin.ts";
 import { beginOf, Scene, segmentOf, type Writes } from "./standby-scene.ts";
 
