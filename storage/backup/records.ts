@@ -92,6 +92,9 @@ export interface GroupRecord {
   readonly remainingMs: number;
 }
 
+/** The id of the backup with which every follower begins, so that any other one can go on. */
+export const standbyBackupId = "standby";
+
 /** A key. The jobs of a queue are keys, too. */
 export interface KeyBackupRecord extends MaybeLarge {
   readonly type: "key";

@@ -260,6 +260,11 @@ export function isRestoring(
   return mark !== null && mark.phase !== "done" && mark.phase !== "withdrawn";
 }
 
+/** Returns whether the cluster was a standby, and has been opened with its keys. */
+export function isPromoted(mark: RestoreMark | null): boolean {
+  return mark?.phase === "done" && mark.standby !== undefined;
+}
+
 /** Returns whether a restore has stored records that it still wants to complete. */
 export function hasRecords(
   mark: RestoreMark | null,

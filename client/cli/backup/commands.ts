@@ -50,6 +50,7 @@ export const backupCommands = [
       "--on-conflict <action>": "if such keys have changed: fail (the default), skip or overwrite",
       "--exact": "with --prefix: overwrite changed keys, and delete those that did not exist then",
       "--follow": "keep the cluster closed and up to date, as a standby; see promote",
+      "--after-promotion": "with --follow: close an empty cluster although it has been promoted",
       ...clusterOption,
       "--namespace <name>": "restore only this namespace, while clients use the others",
       "--as <name>": "give that namespace another name",

@@ -53,6 +53,9 @@ const claims = { count: 50, pauseMs: 100 };
 /** Ends a follower, which goes on after all other failures. */
 class Ending extends Error {}
 
+/** Ends a follower whose work is done. */
+export class Promoted extends Ending {}
+
 /** Decides how a standby reaches the newest point of its target, and when it may open. */
 export class Follower {
   readonly #options: FollowerOptions;
@@ -166,7 +169,7 @@ export class Follower {
   /** Takes the standby over as soon as it fits. Resolves to it, also if it never does. */
   async #claim(fits: (standby: Standby) => boolean, tries = 1): Promise<Standby> {
     for (let left = claims.count; ; await this.#options.sleep(claims.pauseMs)) {
-      const standby = (await this.#steps.read()) ?? gone();
+      const standby = (await this.#steps.read()) ?? gone(this.#steps);
       if (!fits(standby)) {
         if (--tries <= 0) {
           return standby;
@@ -188,7 +191,7 @@ export class Follower {
   /** Loads the newest point into an empty cluster. */
   async #begin(source: StandbySource): Promise<Standby> {
     const steps = this.#steps;
-    const point = this.#hasHeld ? gone() : await source.newest(steps.clusterId);
+    const point = this.#hasHeld ? gone(steps) : await source.newest(steps.clusterId);
     return this.#options.withPoint(point, async (backup) => {
       const change = await StandbyDifference.find(backup, async function* () {}, []);
       await steps.begin(change);
@@ -423,7 +426,10 @@ function isFinal(error: unknown): boolean {
   return error instanceof Ending || isDenied || hasFault(error, "key");
 }
 
-function gone(): never {
+function gone({ isPromoted }: StandbyClient): never {
+  if (isPromoted) {
+    throw new Promoted("The cluster is no standby any more: `flotilla promote` has opened it.");
+  }
   throw new Ending(
     "the cluster is no standby any more: `flotilla promote` or `flotilla restore --abandon` has opened it",
   );

@@ -1,7 +1,7 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { StandbyBody } from "../../../cluster/health/cluster-body.ts";
 import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import { type BackupRecord, standbyBackupId } from "../../../storage/backup/records.ts";
 import type { Caller } from "../../caller.ts";
 import { askCluster } from "../../calls/cluster-view.ts";
 import { NamespaceAdmin } from "../../calls/namespaces.ts";
@@ -31,6 +31,8 @@ export interface StepsOptions {
   /** The beginning of the names of this command's runs. */
   readonly name: string;
   readonly skipsSizeCheck: boolean;
+  /** Whether a cluster that has been promoted may become a standby again. */
+  readonly isAfterPromotion?: boolean;
 }
 
 const path = `${paths.restores}/standby`;
@@ -46,6 +48,8 @@ export class StandbyClient {
   hasSteps = false;
   /** Whether this command has begun to change keys. */
   hasChanged = false;
+  /** Whether the last `read` has found a promoted cluster. Needs feature level 5. */
+  isPromoted = false;
   readonly #options: StepsOptions;
   #count = 0;
   /** The run of the last step, if that has reached all shards. */
@@ -84,7 +88,9 @@ export class StandbyClient {
       }
     }
     const { body } = await caller.call({ method: "GET", path, kind: "repeatable" });
-    const answer = parseDocument(body)["standby"] as Document | undefined;
+    const document = parseDocument(body);
+    const answer = document["standby"] as Document | undefined;
+    this.isPromoted = document["promoted"] === true;
     return answer === undefined ? null : (withRevision(answer) as unknown as Standby);
   }
 
@@ -122,11 +128,17 @@ export class StandbyClient {
     const { caller, name } = this.#options;
     await checkRequestSize(caller, change.needs.request.bytes);
     const run = this.#nextRun(name);
-    // With one id for all states, any follower can go on. Only a promotion decides about tokens.
     const outline = change.outline.map((it) =>
-      it.type === "begin" ? { ...it, backupId: "standby" } : it,
+      it.type === "begin" ? { ...it, backupId: standbyBackupId } : it,
     );
-    const query = { run, administrator_hash: "0".repeat(64), ...this.#sizesOf(change, true) };
+    const again = this.hasSteps && this.#options.isAfterPromotion && { after_promotion: true };
+    // Only a promotion decides about tokens.
+    const query = {
+      run,
+      administrator_hash: "0".repeat(64),
+      ...again,
+      ...this.#sizesOf(change, true),
+    };
     noteKept(await post(caller, pathWith(paths.restores, query), bodyOf(outline)));
     this.#run = run;
   }

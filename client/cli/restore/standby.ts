@@ -11,20 +11,23 @@ import { momentText } from "../backup/moment.ts";
 import { type Input, UsageError } from "../input.ts";
 import { formatOf, note, print, report, timeText } from "../output.ts";
 import type { Connection } from "../settings.ts";
-import { Follower, type FollowerOptions, roles } from "./follower.ts";
+import { Follower, type FollowerOptions, Promoted, roles } from "./follower.ts";
 import { asExit, withPoint } from "./point.ts";
 import { post } from "./requests.ts";
 import { StandbySource } from "./standby-source.ts";
 import type { Standby } from "./standby-steps.ts";
 import { finishWhole, termsOf } from "./whole.ts";
 
-/** Makes an empty cluster a standby, or continues one, and keeps it up to date for ever. */
+/** Makes an empty cluster a standby, or continues one. Keeps it up to date until it is promoted. */
 export async function follow(input: Input, caller: Caller): Promise<void> {
   const keys = await keysOf(input);
   const source = sourceOf(input, await targetOf(input, "read"), keys);
   const follower = followerOf(input, caller, keys, roles.follower, (it) => printState(input, it));
   await follower.follow(source).catch((error: unknown) => {
-    throw asExit(error);
+    if (!(error instanceof Promoted)) {
+      throw asExit(error);
+    }
+    note(error.message);
   });
 }
 
@@ -73,6 +76,7 @@ function followerOf(
     ...{ caller, note, onState },
     name: role + randomName(),
     skipsSizeCheck: input.has("skipSizeCheck"),
+    isAfterPromotion: input.has("afterPromotion"),
     withPoint: (point, use) => withPoint(point, keys, use),
     sleep: (ms) => sleep(ms, caller.closing).then(() => caller.closing.throwIfAborted()),
   });

@@ -20,6 +20,8 @@ export interface RestoreRequest {
   readonly isDryRun: boolean;
   /** If given, `begin` refuses a backup that does not fit. */
   readonly size?: RestoreSize;
+  /** Whether `begin` may make a promoted cluster a standby again. */
+  readonly isAfterPromotion?: boolean;
 }
 
 /** A request of the command that follows or promotes a standby; see control/restore. */

@@ -1,9 +1,10 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import { isActive, isRingJob } from "../../../cluster/sharding/jobs.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import { type BackupRecord, standbyBackupId } from "../../../storage/backup/records.ts";
 import type { AccessState } from "../../../storage/access/access.ts";
 import {
   hasRecords,
+  isPromoted,
   isRestoring,
   isWhole,
   type RestoreMark,
@@ -134,6 +135,12 @@ export class Restorer implements Restores<RequestContext> {
       keptRoles: roles.map(({ name }) => name).filter((name) => present.roles.has(name)),
     };
     refuseOtherRecords(found, summary.backupId);
+    const isFollower = summary.backupId === standbyBackupId && !request.isAfterPromotion;
+    if (isFollower && isPromoted(found) && hasFeature(router.table.featureLevel, "standby_steps")) {
+      const detail =
+        "this cluster has been promoted, and serves clients; nothing was changed. Stop the service that runs the follower. To make an empty cluster a standby again, add --after-promotion";
+      throw new ServiceError("cluster_refuses", detail);
+    }
     const job = this.#options.jobs().filter(isActive).find(isRingJob);
     if (job !== undefined && !isRestoring(found)) {
       const detail = `job ${job.id} is changing the shards; nothing was changed. Wait for it, or cancel it`;

@@ -50,6 +50,13 @@ const sizes = {
   ttl_key_bytes: roomParameter("Size of the names of these groups and keys"),
 };
 
+const administratorHash = textParameter({
+  description: "Create the administrator `restore-admin`, whose token has this SHA-256.",
+  allowed: "64 hex digits",
+  otherwise: null,
+  read: (text) => (/^[0-9a-f]{64}$/.test(text) ? Buffer.from(text, "hex") : undefined),
+});
+
 /** Returns the query parameters of the routes that restore. */
 export function restoreForms(config: Config) {
   const load = {
@@ -59,18 +66,14 @@ export function restoreForms(config: Config) {
   const finish = {
     ...load,
     keep_tokens: switchParameter("Make the tokens in the backup valid, even those revoked since."),
-    administrator_hash: textParameter({
-      description: "Create the administrator `restore-admin`, whose token has this SHA-256.",
-      allowed: "64 hex digits",
-      otherwise: null,
-      read: (text) => (/^[0-9a-f]{64}$/.test(text) ? Buffer.from(text, "hex") : undefined),
-    }),
+    administrator_hash: administratorHash,
   };
   return {
     begin: queryForm({
       ...finish,
       ...sizes,
       dry_run: switchParameter("Only check that the restore could begin."),
+      after_promotion: switchParameter("Let a follower close a cluster that has been promoted."),
     }),
     load: queryForm(load),
     finish: queryForm({ ...finish, dry_run: switchParameter("Only check the users and tokens.") }),
@@ -192,8 +195,8 @@ export function standbyDocs(forms: ReturnType<typeof restoreForms>) {
       responses: {
         ...commonProblems,
         200: json(
-          "`standby` is left out if the cluster is none.",
-          Type.Object({ standby: Type.Optional(standby) }),
+          "`standby` is left out if the cluster is none. `promoted` says that it was one.",
+          Type.Object({ standby: Type.Optional(standby), promoted: Type.Optional(Type.Boolean()) }),
         ),
       },
     },

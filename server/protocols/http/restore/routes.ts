@@ -1,6 +1,7 @@
 import type { FastifyRequest } from "fastify";
 import { type BackupRecord, decodeBlock } from "../../../../storage/backup/records.ts";
 import { CodecError } from "../../../../storage/codec/wire-codec.ts";
+import { isPromoted } from "../../../../storage/commands/restore-commands.ts";
 import { jsonStandby } from "../../../base/api/cluster-json.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import {
@@ -40,7 +41,11 @@ export const restoreRoutes: Routes = (app, kit) => {
 
   app.post("/v1/restores", admin(docs.begin), async (request) => {
     const query = forms.begin.parse(queryOf(request));
-    const restore = { ...restoreOf(request, query), size: checkedSize(query, kit) };
+    const restore = {
+      ...restoreOf(request, query),
+      size: checkedSize(query, kit),
+      isAfterPromotion: query.after_promotion,
+    };
     const begun = await restores.begin(restore, await contextOf(request, query.timeout));
     const { needsRecords, keptUsers, keptRoles } = begun;
     return { needs_records: needsRecords, kept_users: keptUsers, kept_roles: keptRoles };
@@ -86,7 +91,9 @@ const standbyRoutes: Routes = (app, kit) => {
   const docs = standbyDocs(forms);
   app.get("/v1/restores/standby", admin(docs.state), async () => {
     const state = await restores.standby();
-    return state === null ? {} : { standby: jsonState(state) };
+    return state === null
+      ? { ...(isPromoted(restores.mark) && { promoted: true }) }
+      : { standby: jsonState(state) };
   });
   app.post("/v1/restores/standby", admin(docs.step), async (request) => {
     const query = forms.standby.parse(queryOf(request));
@@ -143,7 +150,7 @@ export function cursorOf(text: string): ContentsCursor {
 function checkedSize(
   query: Omit<
     ReturnType<ReturnType<typeof restoreForms>["begin"]["parse"]>,
-    "keep_tokens" | "administrator_hash" | "dry_run"
+    "keep_tokens" | "administrator_hash" | "dry_run" | "after_promotion"
   >,
   { config, keyspace }: Parameters<Routes>[1],
 ) {
