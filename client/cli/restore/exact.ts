@@ -51,7 +51,7 @@ export class Difference {
   /** Checks every byte of the backup, and notes its keys. Must be called first. */
   async read(): Promise<void> {
     for await (const record of this.#records("Verified")) {
-      this.#marks.raise(record.key, 0, markOf(entryOf(record, null)));
+      this.#marks.raise(record.key, 0, markOf(entryOf(record, record.remainingMs)));
     }
   }
 
@@ -114,7 +114,9 @@ export class Difference {
   }
 }
 
-function markOf(entry: Entry): number {
-  const content = entry.large?.sha256 ?? hash("sha256", entry.value);
-  return Number.parseInt(hash("sha256", `${entry.contentType} ${content}`).slice(0, 12), 16);
+/** Hashes the content of a key, and how it expires. A list lacks the length of a time to live. */
+function markOf({ large, value, contentType, ttlGroup, expiresInMs }: Entry): number {
+  const content = large?.sha256 ?? hash("sha256", value);
+  const expiry = ttlGroup === undefined ? expiresInMs !== null : hash("sha256", ttlGroup);
+  return Number.parseInt(hash("sha256", `${contentType} ${content} ${expiry}`).slice(0, 12), 16);
 }

@@ -1,6 +1,5 @@
 import type { Backup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
-import type { Caller } from "../../caller.ts";
 import { paths, pathWith } from "../../wire.ts";
 import { advised } from "../advice.ts";
 import { counted } from "../backup/summary.ts";
@@ -27,7 +26,7 @@ const choose = "Add --on-conflict skip to keep them, or --on-conflict overwrite 
 /** Brings the keys with a prefix back into a cluster that serves clients. */
 export async function restorePrefix(
   input: Input,
-  caller: Caller,
+  { caller, client }: Connection,
   backup: Backup,
   { prefix, onConflict }: Selection,
 ): Promise<void> {
@@ -47,8 +46,12 @@ export async function restorePrefix(
     counts = await send(caller, backup, { title: "Compared", path, isWanted });
     refuseConflicts(counts, onConflict, "Nothing was changed.");
     if (onConflict === "overwrite") {
-      const written = counts.written_keys + counts.conflicting_keys;
-      counts = { ...counts, written_keys: written, conflicting_keys: 0 };
+      // The nodes compare only the contents, but an overwrite also restores times to live.
+      const difference = new Difference(client, backup, prefix);
+      await difference.read();
+      const { returning, changing, unchanged } = await difference.preview();
+      const written = returning.count + changing.count;
+      counts = { ...counts, written_keys: written, unchanged_keys: unchanged, conflicting_keys: 0 };
     }
   }
   if (counts === null || !isDryRun) {
@@ -130,11 +133,11 @@ function wanted(prefix: Buffer): (record: BackupRecord) => boolean {
       : record.type === "group" && matches(record.name);
 }
 
-/** Checks every byte of a backup, and counts the wanted records. */
+/** Checks every byte of a backup, and counts the wanted keys. */
 async function countOf(backup: Backup, isWanted: (record: BackupRecord) => boolean) {
   let count = 0;
   for await (const records of recordsOf(backup, "Verified")) {
-    count += records.filter(isWanted).length;
+    count += records.filter((record) => record.type === "key" && isWanted(record)).length;
   }
   return count;
 }
