@@ -226,8 +226,8 @@ export class Node {
   }
 
   /**
-   * Stops accepting requests, hands over leaderships, finishes requests in progress and closes
-   * everything. Later calls return the same promise.
+   * Stops accepting requests, hands over leaderships, finishes requests in progress, waits for a
+   * last segment, and closes everything. Later calls return the same promise.
    */
   stop(): Promise<void> {
     this.#stopped ??= this.#stop();
@@ -249,6 +249,7 @@ export class Node {
     await this.#cluster.handOver(startedMs + shutdownTimeoutMs / 2);
     await this.#http.stop(Math.max(0, startedMs + shutdownTimeoutMs - clock()));
     await etcdStopped;
+    await this.#cluster.archiver.finish(startedMs + shutdownTimeoutMs);
     await this.#cluster.stop();
     await this.#transport.stop();
     await upkept;

@@ -3,11 +3,13 @@ import { metaShard } from "../../../../cluster/types.ts";
 import { jumpMs } from "../../../../storage/backup/lineage.ts";
 import * as field from "../../../../storage/codec/fields.ts";
 import { branchIn } from "../../../../storage/commands/backup-ledger.ts";
+import { isRestoring } from "../../../../storage/commands/restore-commands.ts";
 import type {
   ArchiveMarks,
   ContinuousBackup,
   ContinuousStatus,
 } from "../../../base/api/backups.ts";
+import { pause } from "../../../base/runtime/timers.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import { bytesForm, formOf, type PeerCall } from "../../../routing/peer-calls.ts";
 import { Task } from "../schedule/task.ts";
@@ -33,6 +35,7 @@ interface ArchiveReport extends ArchiveMarks {
 
 const { list, nullable, optional, struct, text, uint } = field;
 
+/** A request that is not empty asks for a round at once. Release 0.3.0 ignores that. */
 const reportCall: PeerCall<Uint8Array, ArchiveReport> = {
   kind: "archive",
   request: bytesForm,
@@ -51,6 +54,8 @@ const askMs = 1000;
 const gapPauseMsMax = 10 * 60_000;
 /** Time for which a replaced large value waits to be stored. */
 const holdMsMax = 3_600_000;
+/** The longest wait of a node that stops for its last segment, and the pause between two looks. */
+const finishMs = { max: 5000, look: 20 };
 
 /** Runs continuous backup on the leader of the meta shard, and follows it on the other nodes. */
 export class Archiver implements ContinuousBackup {
@@ -62,6 +67,7 @@ export class Archiver implements ContinuousBackup {
   #round: Task<void> | null = null;
   /** No round begins while one hangs, because a dead mount would use up the database's threads. */
   #isBusy = false;
+  #isFinishing = false;
   #dueMs = -Infinity;
   #marks: ArchiveMarks = { revision: 0, namespaces: [] };
   /** The moments of `ArchiveReport`, on this node's clock. */
@@ -80,7 +86,12 @@ export class Archiver implements ContinuousBackup {
     this.#options = options;
     this.#feeds = feeds;
     this.#startedMs = core.env.clock();
-    core.peers.serve(reportCall, () => this.#report());
+    core.peers.serve(reportCall, (request) => {
+      if (request.length > 0 && this.#holder !== null) {
+        this.#hurry();
+      }
+      return this.#report();
+    });
   }
 
   status(): ContinuousStatus | null {
@@ -135,6 +146,52 @@ export class Archiver implements ContinuousBackup {
       void this.#ask();
     } else if ((isDue || hasJumped) && this.#holder !== null && !this.#isBusy) {
       this.#begin(this.#holder);
+    }
+  }
+
+  /**
+   * Waits some seconds at most until the chain has all changes acknowledged before the call. Every
+   * node that stops does so, and thus keeps the majority that the last segment needs.
+   */
+  async finish(deadlineMs: number): Promise<void> {
+    const { clock, timers, log } = this.#core.env;
+    const sinceMs = clock();
+    this.#isFinishing = true;
+    while (this.#storedMs < sinceMs && this.#mayAdvance()) {
+      if (clock() >= Math.min(deadlineMs, sinceMs + finishMs.max)) {
+        const reason = this.#obstacle ?? "the time is up";
+        return log.warn({ reason }, "this node stops before continuous backup has its last writes");
+      }
+      this.#hurry();
+      await pause(timers, finishMs.look);
+    }
+  }
+
+  /** Returns whether enough nodes are left to store a segment while this one stops. */
+  #mayAdvance(): boolean {
+    const { env, meta, router, replicas, leaderOf } = this.#core;
+    const { multiRaft } = replicas;
+    if (
+      !env.config.backupContinuous ||
+      this.#options.storeOf === null ||
+      !meta.map?.nodes.some(({ id }) => id === env.nodeId) ||
+      !hasFeature(meta.map.featureLevel, "feed") ||
+      isRestoring(meta.restore)
+    ) {
+      return false;
+    }
+    const voters = router.table.voters.get(metaShard) ?? [];
+    const up = voters.filter((node) => node === env.nodeId || multiRaft.isReachable(node));
+    const mayElect = !multiRaft.areAllLeaving(voters.filter((node) => node !== env.nodeId));
+    return (
+      2 * up.length > voters.length && (mayElect || up.some((it) => it === leaderOf(metaShard)))
+    );
+  }
+
+  /** Makes the next round or question due, but keeps the pause after a failure or a gap. */
+  #hurry(): void {
+    if (this.#holder === null || this.#obstacle === null) {
+      this.#dueMs = -Infinity;
     }
   }
 
@@ -234,8 +291,8 @@ export class Archiver implements ContinuousBackup {
     const { env, peers, leaderOf } = this.#core;
     const [leader, askedMs] = [leaderOf(metaShard), env.clock()];
     this.#dueMs = askedMs + Math.min(askMs, env.config.backupSegmentInterval);
-    const report =
-      leader && (await peers.ask(reportCall, leader, new Uint8Array(0), { timeoutMs: askMs }));
+    const request = new Uint8Array(this.#isFinishing ? 1 : 0);
+    const report = leader && (await peers.ask(reportCall, leader, request, { timeoutMs: askMs }));
     if (this.#holder === null) {
       this.#obstacle = report ? report.obstacle : "the leader of shard 0 does not answer";
     }
