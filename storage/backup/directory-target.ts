@@ -1,7 +1,8 @@
 import { randomBytes } from "node:crypto";
-import { constants } from "node:fs";
+import { constants, type Dirent } from "node:fs";
 import {
   link,
+  lstat,
   mkdir,
   open,
   readdir,
@@ -12,7 +13,7 @@ import {
   unlink,
   type FileHandle,
 } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { measureSpace } from "../directory/disk-space.ts";
 import { syncDirectory } from "../directory/identity-file.ts";
 import { BackupError, causeOf, damaged } from "./failure.ts";
@@ -30,6 +31,11 @@ const noLinks = ["EPERM", "ENOTSUP", "ENOSYS"];
 const lostAnswers = ["EIO", "ETIMEDOUT", "ESTALE", "EINTR"];
 /** Space that a backup leaves free. A node on the same disk ends if one of its writes fails. */
 const spare = { share: 1 / 16, bytesMax: 64 * 1024 * 1024 };
+/**
+ * The names of chains, segments and scheduled backups, which count as folders even if they are
+ * links. A link of another name, such as `latest`, would make retention see one backup twice.
+ */
+const ownFolder = /^(changes-[\w-]+-\d+|\d{9}|\d{8}T\d{6}Z-.+-\d+)$/;
 
 /** A directory as a target. Only the owner may read the files and directories that it creates. */
 export class DirectoryTarget implements Target {
@@ -51,10 +57,14 @@ export class DirectoryTarget implements Target {
     try {
       const entries = await readdir(this.name, { withFileTypes: true });
       return {
-        files: entries.filter((each) => !each.isDirectory()).map(({ name }) => name),
-        folders: entries.filter((each) => each.isDirectory()).map(({ name }) => name),
+        files: entries.filter((each) => !isFolder(each)).map(({ name }) => name),
+        folders: entries.filter(isFolder).map(({ name }) => name),
       };
     } catch (error) {
+      const mayBeLink = codeOf(error) === "ENOENT" && ownFolder.test(basename(this.name));
+      if (mayBeLink && (await lstat(this.name).catch(() => null))?.isSymbolicLink()) {
+        throw new BackupError("target", `${this.name} is a link that leads nowhere`, error);
+      }
       return codeOf(error) === "ENOENT" ? null : fail(this.name, "read")(error);
     }
   }
@@ -146,6 +156,10 @@ export class DirectoryTarget implements Target {
     // The directory stays if it has other files, or is a mount point.
     await rmdir(this.name).catch(() => {});
   }
+}
+
+function isFolder(entry: Dirent): boolean {
+  return entry.isDirectory() || (entry.isSymbolicLink() && ownFolder.test(entry.name));
 }
 
 /**

@@ -296,3 +296,17 @@ test("a directory that cannot be created is refused", async (context) => {
   const target = await openTarget(join(folder, "link/a/b"));
   await assert.rejects(writeBackup(target, sampleStream(1)), /link\/a\/b cannot be created/);
 });
+
+test("a link in place of a chain is a folder, and fails if it leads nowhere", async (context) => {
+  const [folder, chain] = [await temporaryDirectory(context), "changes-5bac58ad5c76-1"];
+  await mkdir(join(folder, "backups"));
+  await mkdir(join(folder, "disk/000000001"), { recursive: true });
+  for (const name of [chain, "latest"]) {
+    await symlink(join(folder, "disk"), join(folder, "backups", name));
+  }
+  const target = await openTarget(join(folder, "backups"));
+  assert.deepEqual(await target.list(), { files: ["latest"], folders: [chain] });
+  assert.deepEqual((await target.below(chain).list())?.folders, ["000000001"]);
+  await rm(join(folder, "disk"), { recursive: true });
+  await assert.rejects(target.below(chain).list(), { code: "target", message: /leads nowhere/ });
+});
