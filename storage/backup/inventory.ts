@@ -4,7 +4,7 @@ import type { ListedBackup } from "./catalog.ts";
 import { allKeysOf } from "./counts.ts";
 import { storedBytesOf } from "./manifest.ts";
 import type { Target } from "./target.ts";
-import { type Period, periodsOf, scheduledNumber, takenAtMs } from "./timeline.ts";
+import { lostStartOf, type Period, periodsOf, scheduledNumber, takenAtMs } from "./timeline.ts";
 
 /** One backup in a target. The properties have the names that they have in JSON. */
 export interface InventoryItem {
@@ -68,7 +68,13 @@ export async function takeInventory(parent: Target, signal?: AbortSignal): Promi
     })),
   );
   const periods = rows.sort((a, b) => ((a[0]?.from ?? "") < (b[0]?.from ?? "") ? -1 : 1)).flat();
-  const problems = [...refused, ...archive.chains.flatMap((it) => [...it.problems.values()])];
+  const problems = [
+    ...refused,
+    ...archive.chains.flatMap((it) => [
+      ...lostStartOf(it, archive.backups),
+      ...it.problems.values(),
+    ]),
+  ];
   const continuous = archive.chains.length + refused.length > 0 && {
     continuous: { periods, problems },
   };

@@ -199,6 +199,23 @@ function continues(base: Manifest, start: Manifest, end: Manifest): boolean {
   );
 }
 
+/** Returns why no base reaches a chain, if that is the loss of its oldest segments. */
+export function lostStartOf(
+  { chain, head, stretches }: ChainSurvey,
+  backups: readonly ListedBackup[],
+): string[] {
+  const [oldest] = stretches;
+  if (oldest === undefined || oldest.first === 1 || stretches.some((it) => it.bases.length > 0)) {
+    return [];
+  }
+  const complete = backups.filter((it): it is Base => it.problem === null).sort(compareBackups);
+  const base = basesOf(complete, head, { ...oldest.start, lowest_revision: 0 }, oldest.end).at(-1);
+  const { name } = segmentTarget(chain, oldest.first);
+  return base
+    ? [`the segments before ${name} are missing, and the base ${base.name} needs them`]
+    : [];
+}
+
 /** Returns the number in the name of a scheduled backup, or else NaN. */
 export function scheduledNumber({ name }: Base): number {
   return Number(scheduledName.exec(name)?.[2]);

@@ -1,4 +1,5 @@
 import { basename } from "node:path";
+import { surveyArchive } from "../../../storage/backup/archive.ts";
 import {
   type Chain,
   chainIn,
@@ -13,10 +14,12 @@ import {
   numbersOf,
   outlineOf,
 } from "../../../storage/backup/continuous/read-segments.ts";
-import { BackupError } from "../../../storage/backup/failure.ts";
+import { BackupError, hasCode } from "../../../storage/backup/failure.ts";
 import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.ts";
+import type { Target } from "../../../storage/backup/target.ts";
+import { lostStartOf } from "../../../storage/backup/timeline.ts";
 import type { Input } from "../input.ts";
-import { report } from "../output.ts";
+import { note, report } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import { keyOf, openBackup, targetOf } from "./arguments.ts";
 import { counted, printSummary } from "./summary.ts";
@@ -27,8 +30,8 @@ export async function verify(input: Input): Promise<void> {
   const folder = await targetOf(input, "read");
   const parent = folder.above();
   const chain = parent && chainIn(parent, basename(folder.name));
-  if (chain !== null) {
-    return verifyChain(input, { ...chain, target: folder });
+  if (parent !== null && chain !== null) {
+    return verifyChain(input, parent, { ...chain, target: folder });
   }
   const { target, backup } = await openBackup(input, "verify");
   const progress = startProgress("Verifying", storedBytesOf(backup.manifest));
@@ -46,12 +49,13 @@ export async function verify(input: Input): Promise<void> {
 }
 
 /** Checks every segment of a chain, and names all that are missing, damaged or out of place. */
-async function verifyChain(input: Input, chain: Chain): Promise<void> {
+async function verifyChain(input: Input, parent: Target, chain: Chain): Promise<void> {
   const [key, { numbers }] = [await keyOf(input), await pageOf(chain, 0)];
   const known = (await readHead(chain, {}))?.number ?? 0;
   const first = await firstFilled(chain, numbers[0] ?? 1, known - 1);
   const last = (await pageOf(chain, known)).numbers.at(-1) ?? known;
-  const [problems, progress] = [new Array<string>(), startProgress("Verifying", last - first + 1)];
+  const problems = first > 1 ? await lostStart(parent, chain) : [];
+  const progress = startProgress("Verifying", last - first + 1);
   let [before, count]: [Manifest | null, number] = [null, 0];
   for (const number of numbersOf({ first, last })) {
     try {
@@ -77,4 +81,18 @@ async function verifyChain(input: Input, chain: Chain): Promise<void> {
   }
   const sentence = `${chain.target.name} has ${counted(count, "segment")}, which are intact and follow each other`;
   report(input, { target: chain.target.name, segments: count }, sentence);
+}
+
+/** Only the bases beside a chain tell whether its oldest segments have expired or are lost. */
+async function lostStart(parent: Target, { name, cluster }: Chain): Promise<string[]> {
+  try {
+    const { chains, backups } = await surveyArchive(parent, { cluster });
+    return chains.flatMap((it) => (it.chain.name === name ? lostStartOf(it, backups) : []));
+  } catch (error) {
+    if (!hasCode(error, "target")) {
+      throw error;
+    }
+    note(`Warning: it is unknown whether a base needs earlier segments: ${error.message}`);
+    return [];
+  }
 }
