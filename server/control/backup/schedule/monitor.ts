@@ -1,6 +1,8 @@
+import { resolve } from "node:path";
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { namespacesOf } from "../../../../cluster/sharding/namespace-changes.ts";
+import { parseTarget } from "../../../../storage/backup/open-target.ts";
 import type { BackupCommand, BackupLedger } from "../../../../storage/commands/backup-ledger.ts";
 import type { MetaOutcome } from "../../../../storage/commands/meta-commands.ts";
 import type {
@@ -126,7 +128,9 @@ export class BackupMonitor implements BackupHistory {
   }
 
   status(): BackupStatus {
-    const { backupTarget: target, backupInterval: intervalMs, backupKeep } = this.#options.config;
+    const { backupTarget: given, backupInterval: intervalMs, backupKeep } = this.#options.config;
+    // Commands that run in other directories use this name.
+    const target = given && parseTarget(given) === null ? resolve(given) : given;
     const { scheduled, manual, running, failure, failuresInRow } = this.#options.ledger();
     const watch = this.#watch;
     const aged = <Event extends { node: string; atMs: number }>(event: Event): Aged<Event> => ({
