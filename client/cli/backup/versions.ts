@@ -13,7 +13,7 @@ import {
   takenAtMs,
 } from "../../../storage/backup/timeline.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
-import { BackupError } from "../../../storage/backup/failure.ts";
+import { BackupError, hasCode } from "../../../storage/backup/failure.ts";
 import {
   type Archive,
   candidatesOf,
@@ -39,7 +39,10 @@ import { entryOf } from "../transfer/backup-entries.ts";
 import { keyOf } from "./arguments.ts";
 import { parseMoment } from "./moment.ts";
 
-/** A state of the key. `backup`: a backup has it, and it may be much older than that. */
+/**
+ * A state of the key. `backup`: a backup has it, and it may be much older than that. `absent`: the
+ * backup after a gap lacks it.
+ */
 interface Version {
   readonly atMs: number;
   readonly change: string;
@@ -74,44 +77,74 @@ export async function history(input: Input): Promise<void> {
   }
   const line = lineOf(archive, cluster);
   const problems = line.flatMap(({ problems }) => problems);
-  const all = line.flatMap(({ stretches }) => stretches);
-  // A stretch after one that reaches the time is later, even if its clock denies that.
-  const start = all.findIndex(({ untilMs }) => untilMs >= sinceMs);
-  const stretches = start === -1 ? [] : all.slice(start);
+  const warnings = line.flatMap(({ warnings }) => warnings);
   const rows: string[][] = [];
   let count = 0;
-  for (const stretch of stretches) {
-    for await (const { atMs, change, revision, entry } of versionsIn(
-      stretch,
-      sought,
-      sinceMs,
-      problems,
-    )) {
-      const [at, clusterId] = [new Date(atMs).toISOString(), stretch.end.cluster_id];
-      count += 1;
-      if (formatOf(input) === "json") {
-        const line = {
-          at,
-          change,
-          cluster_id: clusterId,
-          ...(entry && entryJson(entry)),
-          revision: String(revision),
-          expires_in_ms: undefined,
-        };
-        await write(`${JSON.stringify(line)}\n`);
-      } else {
-        rows.push([at, change, String(revision), entry ? valueText(entry) : ""]);
-      }
+  const stretches = line.flatMap(({ stretches }) => stretches);
+  const versions = versionsSince(stretches, sought, sinceMs, { problems, warnings });
+  for await (const [{ atMs, change, revision, entry }, clusterId] of versions) {
+    const at = new Date(atMs).toISOString();
+    count += 1;
+    if (formatOf(input) === "json") {
+      const line = {
+        at,
+        change,
+        cluster_id: clusterId,
+        ...(entry && entryJson(entry)),
+        revision: String(revision),
+        expires_in_ms: undefined,
+      };
+      await write(`${JSON.stringify(line)}\n`);
+    } else {
+      rows.push([at, change, String(revision), entry ? valueText(entry) : ""]);
     }
   }
   if (rows.length > 0) {
     await printTable(["time", "change", "revision", "value"], rows);
   }
+  warnings.forEach((warning) => note(`Warning: ${warning}.`));
   if (problems.length > 0) {
     throw new Error(["the list may lack versions:", ...problems].join("\n"));
   }
   if (count === 0) {
     throw new Exit(exitCodes.notFound, `the continuous backup has no version of ${keyText(key)}`);
+  }
+}
+
+/** Yields the versions with the ids of their clusters, and notes the times that it cannot show. */
+async function* versionsSince(
+  all: ChainPart["stretches"],
+  sought: Sought,
+  sinceMs: number,
+  { problems, warnings }: Record<"problems" | "warnings", string[]>,
+): AsyncGenerator<readonly [Version, string]> {
+  const textOf = (ms: number): string => new Date(ms).toISOString();
+  // A stretch after one that reaches the time is later, even if its clock denies that.
+  const reaching = all.findIndex(({ untilMs }) => untilMs >= sinceMs);
+  const stretches = all.slice(reaching);
+  if (reaching === -1 && stretches[0] !== undefined) {
+    warnings.push(`the continuous backup ends at ${textOf(stretches[0].untilMs)}, before --since`);
+  }
+  let exists = false;
+  for (const stretch of stretches) {
+    const [before, base] = [all[all.indexOf(stretch) - 1], stretch.bases[0]?.manifest];
+    if (before && base && (stretch !== stretches[0] || takenAtMs(base) > sinceMs)) {
+      const times = `from ${textOf(before.untilMs)} to ${base.taken_at}`;
+      warnings.push(`the continuous backup has a gap ${times}, whose changes are not listed`);
+    }
+    try {
+      for await (const version of versionsIn(stretch, sought, sinceMs, problems)) {
+        if (exists || version.change !== "absent") {
+          yield [version, stretch.end.cluster_id];
+        }
+        exists = version.entry !== null;
+      }
+    } catch (error) {
+      if (!hasCode(error, "key") || stretches.length === 1) {
+        throw error;
+      }
+      problems.push(error.message);
+    }
   }
 }
 
@@ -143,6 +176,7 @@ function lineOf(archive: Archive, given: string | undefined) {
 interface ChainPart {
   readonly stretches: readonly (Stretch & { readonly untilMs: number })[];
   readonly problems: readonly string[];
+  readonly warnings: readonly string[];
 }
 
 function partOf(survey: ChainSurvey, last: number): ChainPart {
@@ -164,7 +198,13 @@ function partOf(survey: ChainSurvey, last: number): ChainPart {
       };
     });
   const problems = [...survey.problems].flatMap(([number, text]) => (number <= last ? text : []));
-  return { stretches: stretches.filter(({ bases }) => bases.length > 0), problems };
+  const warnings = survey.stretches
+    .filter(({ first, bases }) => first <= last && bases.length === 0)
+    .map(
+      ({ chain, first, last }) =>
+        `no base reaches the segments ${first} to ${last} of ${chain.name}, whose changes are not listed`,
+    );
+  return { stretches: stretches.filter(({ bases }) => bases.length > 0), problems, warnings };
 }
 
 /** Returns the last usable base before a time, or else the first, and its version of the key. */
@@ -195,7 +235,7 @@ async function* versionsIn(
   if (base !== stretch.bases[0] && takenAtMs(base.manifest) > sinceMs) {
     problems.push(`the bases before ${base.target.name} cannot be read`);
   }
-  yield* first === null ? [] : [first];
+  yield first;
   const range = { ...stretch, first: await firstSegmentAfter(stretch, base.manifest) };
   const segments = segmentsOf(range, sought.keys);
   const progress = startProgress("Reading segments", segments.last - segments.first + 1);
@@ -215,7 +255,7 @@ async function* versionsIn(
             : state.namespaces.find(({ name }) => name === sought.namespace)?.shard;
         const versions = found.filter(({ namespace }) => namespace === shard).flatMap(versionOf);
         yield* versions
-          .filter((it) => it.revision !== first?.revision)
+          .filter((it) => first.entry === null || it.revision !== first.revision)
           .sort((a, b) => a.revision - b.revision);
         progress.advance(1);
         next += 1;
@@ -231,10 +271,7 @@ async function* versionsIn(
   }
 }
 
-async function versionInBase(
-  base: Base,
-  { key, namespace, keys }: Sought,
-): Promise<Version | null> {
+async function versionInBase(base: Base, { key, namespace, keys }: Sought): Promise<Version> {
   let section: string | undefined;
   const isSought = (record: BackupRecord): boolean =>
     section === namespace && "key" in record && key.equals(record.key);
@@ -252,7 +289,8 @@ async function versionInBase(
       }
     }
   }
-  return null;
+  const { revision } = base.manifest;
+  return { atMs: takenAtMs(base.manifest), change: "absent", revision, entry: null };
 }
 
 function versionOf({ atMs, change }: ChangeRecord): Version[] {
