@@ -14,7 +14,7 @@ import {
   writeFile,
 } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, relative } from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { Etcd3 } from "etcd3";
@@ -51,7 +51,7 @@ async function startSource(context: TestContext) {
   };
   await mkdir(join(folder, "disk")).then(() => mount("disk"));
   await writeFile(keyFile, randomBytes(32).toString("hex"));
-  const flags = [`--backup-target=${target}`, `--backup-key-file=${keyFile}`];
+  const flags = [`--backup-target=${relative(root, target)}`, `--backup-key-file=${keyFile}`];
   flags.push("--backup-continuous", "--backup-segment-interval=200ms", "--backup-feed-bytes=4MiB");
   const node = await startNode(context, 3, flags);
   // After the node has stopped, which would write into it.
@@ -98,6 +98,7 @@ test("With continuous backup,", async (context) => {
     await Promise.all(Array.from({ length: 100 }, (_, at) => client.put(`a/${first + at}`, "old")));
   }
   await client.put("a/7", "newer");
+  await fetch(`${source.url}/v1/ttl-groups/{web}server?ttl=1h`, { method: "PUT" });
   const [before, content] = [await archived(), await contentOf(client)];
 
   await context.test("the command that a deletion prints brings back its keys", async () => {
@@ -106,7 +107,7 @@ test("With continuous backup,", async (context) => {
     const undo = /flotilla (restore .*) --token=TOKEN$/m.exec(said)?.[1] ?? assert.fail(said);
     await Promise.all([client.put("a/1", "later"), client.put("a/new", "1"), client.put("b", "1")]);
     const words = undo.replaceAll("'", "").split(" ");
-    assert.ok(words.includes(endpoints), undo);
+    assert.ok(words.includes(endpoints) && words.includes(target), undo);
     const plain = words.filter((word, at) => ![word, words[at - 1]].includes("--key-file"));
     assert.match(await flotilla(0, ...plain, "--dry-run"), /Europe\/Berlin/);
     assert.deepEqual(await contentOf(client, "a/"), ["a/1=later", "a/new=1"]);
@@ -120,6 +121,28 @@ test("With continuous backup,", async (context) => {
     assert.match(await flotilla(3, ...words, "b"), /no key began with "b"/);
     await flotilla(2, ...words, "");
     assert.equal((await client.get("b"))?.text(), "1");
+  });
+
+  await context.test("a TTL group with the prefix does not count as a key", async () => {
+    await client.put("{web}config", "good");
+    await flotilla(3, endpoints, "restore", target, "--at", before, "--exact", "--prefix={web}");
+    assert.equal((await client.get("{web}config"))?.text(), "good");
+  });
+
+  await context.test("a dry run counts a key that would get its time to live back", async () => {
+    await client.put("session", "alive");
+    const words = [endpoints, "restore", target, "--at", before, "--prefix=session", "-o", "json"];
+    for (const how of ["--exact", "--on-conflict=overwrite"]) {
+      assert.match(await flotilla(0, ...words, how, "--dry-run"), /"written_keys": ?1/, how);
+    }
+    assert.match(await flotilla(0, ...words, "--exact"), /"written_keys": ?1/);
+    assert.match(await flotilla(0, ...words, "--exact", "--dry-run"), /"written_keys": ?0/);
+  });
+
+  await context.test("a restore by prefix brings back a large value", async () => {
+    await client.delete("film");
+    await flotilla(0, endpoints, "restore", target, "--at", before, "--prefix=film");
+    assert.ok(large.equals(await filmOf(source.url)));
   });
 
   await context.test("the history of a key has all its versions", async () => {
@@ -179,6 +202,17 @@ test("With continuous backup,", async (context) => {
     }
   });
 
+  await context.test("the loss of the oldest segments is named", async () => {
+    const [[chain = ""], copy] = [await source.chains(), join(source.folder, "headless")];
+    await cp(target, copy, { recursive: true, filter: (path) => !path.endsWith(".draft") });
+    const numbers = (await readdir(join(copy, chain))).filter((name) => /^\d+$/.test(name));
+    for (const number of numbers.slice(0, -2)) {
+      await rm(join(copy, chain, number), { recursive: true });
+    }
+    assert.match(await flotilla(1, "verify", join(copy, chain)), /segments before .* are missing/);
+    assert.match(await flotilla(0, "backups", copy), /segments before .* are missing/);
+  });
+
   await context.test("an idle cluster stores only its sign of life", async () => {
     await archived();
     const stored = async () =>
@@ -216,15 +250,48 @@ test("With continuous backup,", async (context) => {
     const names = (await client.namespaces.list()).map(({ name }) => name);
     assert.deepEqual(names.sort(), ["old-shop", "shop"]);
   });
+
+  await context.test("a key that is changed leaves the old versions readable", async () => {
+    const old = join(source.folder, "old-key");
+    await archived();
+    await source.cluster.stop("n1");
+    await rename(source.env.FLOTILLA_BACKUP_KEY_FILE, old);
+    await writeFile(source.env.FLOTILLA_BACKUP_KEY_FILE, randomBytes(32).toString("hex"));
+    await source.cluster.restart("n1");
+    await source.cluster.ready(limits.settleMs);
+    await archived();
+    const words = ["history", "a/1", "--from", target, "--output=table"];
+    assert.match(await flotilla(1, ...words, "--key-file", old), /put .* later\n[^]*wrong key/);
+    assert.match(await flotilla(1, ...words), /backup .* old\n[^]*wrong key/);
+  });
+});
+
+test("three nodes that stop together store their last writes", async (context) => {
+  const folder = await mkdtemp(join(tmpdir(), "flotilla-archive-"));
+  const flags = [`--backup-target=${folder}`, "--backup-continuous"];
+  flags.push("--backup-segment-interval=1h");
+  const { cluster, urls } = await startCluster(context, { shards: 2, flags });
+  context.after(() => rm(folder, { recursive: true, force: true }));
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
+  await eventually("a first point", limits.settleMs, async () => {
+    return (await client.backupStatus()).continuous?.pointAt ?? null;
+  });
+  await client.put("last", "word");
+  await Promise.all(["n1", "n2", "n3"].map((node) => cluster.stop(node)));
+  const words = ["history", "last", "--from", folder, "--output=table"];
+  const run = flotillaWith(folder, {});
+  assert.match((await run(...words)).stdout, /put .* word/);
+  const { stdout, stderr } = await run(...words, "--since", new Date().toISOString());
+  assert.match(stdout + stderr, /put .* word[^]*backup ends at/);
 });
 
 /** Starts the command that keeps a standby up to date. */
 function startFollower(
   context: TestContext,
   source: Awaited<ReturnType<typeof startSource>>,
-  endpoints: string,
+  ...options: string[]
 ) {
-  const words = ["client/cli/flotilla.mjs", endpoints, "restore", source.target, "--follow"];
+  const words = ["client/cli/flotilla.mjs", "restore", source.target, "--follow", ...options];
   const env = { ...source.env, FLOTILLA_CONTEXTS: join(source.folder, "contexts.json") };
   const child = spawn(process.execPath, [...words, "--output=json"], { cwd: root, env });
   context.after(() => child.kill("SIGKILL"));
@@ -238,7 +305,7 @@ function startFollower(
       return newest > at ? true : Promise.reject(new Error(said));
     });
   };
-  const ended = once(child, "close").then(() => said);
+  const ended = once(child, "close").then(([code]) => `${said}exit code ${code}`);
   return { catchesUp, ended, kill: () => (child.kill("SIGKILL"), ended) };
 }
 
@@ -247,6 +314,7 @@ test("a standby follows through restarts and a gap, and is promoted", async (con
   const { client, target, flotilla, archived } = source;
   const follow = () => startFollower(context, source, standby.endpoints);
   await client.namespaces.create("shop");
+  await client.put("lost", "1");
   await Promise.all([client.put("gone", "1"), source.etcd.put("gone").value("1")]);
   await archived();
   const first = follow();
@@ -256,6 +324,7 @@ test("a standby follows through restarts and a gap, and is promoted", async (con
 
   // The target is gone until the feed has overflowed.
   await source.mount("key");
+  await client.delete("lost");
   for (let at = 0; at < 1000; at += 20) {
     await Promise.all(Array.from({ length: 20 }, () => client.put("filler", randomBytes(16_000))));
   }
@@ -264,6 +333,8 @@ test("a standby follows through restarts and a gap, and is promoted", async (con
   await archived();
   assert.equal((await source.chains()).length, 2);
   assert.match(await flotilla(0, "backups", target), /GAP/);
+  const versions = await flotilla(0, "history", "lost", "--from", target, "--output=table");
+  assert.match(versions, /put .*\n.* absent [^]*a gap from/);
   await first.catchesUp();
 
   await Promise.all([first.kill(), standby.cluster.kill("n1")]);
@@ -315,4 +386,22 @@ test("a refused promotion leaves the follower running, and another needs no targ
   await using promoted = new Flotilla({ endpoints: standby.url, token });
   assert.deepEqual(await contentOf(promoted), content);
   assert.equal((await fetch(`${standby.url}/v1/kv/mark`)).status, 401);
+});
+
+test("a follower ends well at a promotion, and does not close that cluster again", async (context) => {
+  const [source, standby] = await Promise.all([startSource(context), startNode(context, 1)]);
+  const follower = startFollower(context, source, standby.endpoints);
+  await follower.catchesUp();
+  await source.flotilla(0, standby.endpoints, "promote");
+  await standby.client.delete("mark");
+  const first = await follower.ended;
+  await standby.cluster.kill("n1");
+  await standby.cluster.restart("n1");
+  await standby.cluster.ready(limits.settleMs);
+  const second = startFollower(context, source, standby.endpoints);
+  const said = await Promise.race([second.ended, delay(limits.settleMs, "runs", { ref: false })]);
+  assert.match(said, /--after-promotion[^]*exit code 1$/);
+  assert.equal(await standby.client.get("mark"), null);
+  assert.match(first, /exit code 0$/);
+  await startFollower(context, source, standby.endpoints, "--after-promotion").catchesUp();
 });
