@@ -140,10 +140,9 @@ export interface Restores<Context> {
   finish(request: RestoreRequest, context: Context): Promise<void>;
   /**
    * Deletes the records of an interrupted restore, and opens the cluster. Resolves to false if it
-   * must be called again, because records are left. From feature level 5 on, a standby needs
-   * `discardsStandby`.
+   * must be called again, because records are left.
    */
-  abandon(context: Context, discardsStandby?: boolean): Promise<boolean>;
+  abandon(context: Context): Promise<boolean>;
   /** Like `load`, but while clients work. */
   loadPrefix(request: PrefixRestoreRequest, context: Context): Promise<RestoreCounts>;
   /** Fills a new or empty namespace. Resolves to its shard, or to null if there is none yet. */

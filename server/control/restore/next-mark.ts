@@ -59,7 +59,6 @@ export const noRun = "none";
 export function abandoned(
   now: RestoreMark | null,
   found: RestoreMark | null,
-  sparesStandby: boolean,
 ): Omit<RestoreMark, "step"> {
   if (now === null || now.phase === "done") {
     throw new ServiceError("cluster_refuses", "no restore is in progress; nothing was changed");
@@ -70,12 +69,6 @@ export function abandoned(
   }
   if (now.phase !== "checking" && now.phase !== "loading") {
     return now;
-  }
-  // A follower of release 0.3.0 abandons its standby whenever it suspects a gap.
-  if (sparesStandby && now.standby !== undefined) {
-    const detail =
-      "this request would empty a standby; nothing was changed. Upgrade the command `flotilla`. Then `flotilla restore TARGET --follow` continues the standby, and `flotilla restore --abandon` gives it up, as does the parameter discard_standby=true";
-    throw new ServiceError("cluster_refuses", detail);
   }
   if (now.step !== found?.step) {
     throw new ServiceError("cluster_refuses", "the restore is still running; stop it first");

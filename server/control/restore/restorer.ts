@@ -175,14 +175,11 @@ export class Restorer implements Restores<RequestContext> {
     return { needsRecords: mark.phase === "loading", ...kept };
   }
 
-  async abandon(context: RequestContext, discardsStandby = false): Promise<boolean> {
+  async abandon(context: RequestContext): Promise<boolean> {
     const { router, clock } = this.#options;
-    const found = await this.#settledMark(context);
-    const sparesStandby =
-      !discardsStandby && hasFeature(router.table.featureLevel, "standby_steps");
-    const { silent, later } = await this.#takeOver(found, "", context);
+    const { silent, later } = await this.#takeOver(await this.#settledMark(context), "", context);
     const work = new ShardWork(router, later);
-    let mark = await this.#change((now) => abandoned(now, silent, sparesStandby));
+    let mark = await this.#change((now) => abandoned(now, silent));
     if (mark.phase === "discarding") {
       await work.stage(mark, "closed");
       const halfwayMs = (clock() + later.deadlineMs) / 2;

@@ -273,20 +273,14 @@ test("a follower continues a standby whose keys were being deleted", async (cont
   await scene.promotes();
 });
 
-test("only a request that names the standby abandons it, from feature level 5 on", async () => {
+test("the request of release 0.3.0 abandons a standby at every feature level", async () => {
   for (const featureLevel of [4, newestFeatureLevel]) {
     const { scene, follower } = await Scene.start(start, { featureLevel });
     follower.kill();
-    const abandon = (query: string) =>
-      scene.ended(
-        scene.send({ method: "POST", path: `/v1/restores/abandon${query}`, kind: "repeatable" }),
-      );
-    if (featureLevel > 4) {
-      assert.match(String(await abandon("")), /nothing was changed.*--follow.*--abandon/);
-      assert.equal(scene.place?.applied, 1);
-    }
-    const query = featureLevel > 4 ? "?discard_standby=true" : "";
-    assert.deepEqual([await abandon(query), scene.place], [{ complete: true }, null]);
+    const answer = await scene.ended(
+      scene.send({ method: "POST", path: "/v1/restores/abandon", kind: "repeatable" }),
+    );
+    assert.deepEqual([answer, scene.place], [{ complete: true }, null]);
   }
 });
 

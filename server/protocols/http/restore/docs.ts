@@ -56,7 +56,6 @@ const administratorHash = textParameter({
   otherwise: null,
   read: (text) => (/^[0-9a-f]{64}$/.test(text) ? Buffer.from(text, "hex") : undefined),
 });
-const discardStandby = switchParameter("Needed to give up a standby, from feature level 5 on.");
 
 /** Returns the query parameters of the routes that restore. */
 export function restoreForms(config: Config) {
@@ -104,7 +103,7 @@ export function restoreForms(config: Config) {
         max: Number.MAX_SAFE_INTEGER,
       }),
     }),
-    abandon: queryForm({ ...commonParameters(config), discard_standby: discardStandby }),
+    abandon: queryForm(commonParameters(config)),
     namespace: queryForm({
       ...load,
       step: wordParameter("The step of the load.", namespaceSteps, "check"),

@@ -62,9 +62,8 @@ export const restoreRoutes: Routes = (app, kit) => {
   });
   standbyRoutes(app, kit);
   app.post("/v1/restores/abandon", admin(docs.abandon), async (request) => {
-    const query = forms.abandon.parse(queryOf(request));
-    const context = await contextOf(request, query.timeout);
-    return { complete: await restores.abandon(context, query.discard_standby) };
+    const { timeout } = forms.abandon.parse(queryOf(request));
+    return { complete: await restores.abandon(await contextOf(request, timeout)) };
   });
   app.post("/v1/restores/prefix", admin(docs.prefix), async (request) => {
     const query = forms.prefix.parse(queryOf(request));
