@@ -3,7 +3,7 @@ import { describe, test } from "node:test";
 import { nextEra } from "../../cluster/raft/force.ts";
 import { checkInvariants } from "../../cluster/raft/invariants.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../cluster/raft/membership.ts";
-import type { AppendEntries, Message } from "../../cluster/raft/message.ts";
+import type { AppendEntries, Heartbeat, Message } from "../../cluster/raft/message.ts";
 import type { RaftOptions } from "../../cluster/raft/options.ts";
 import { Raft } from "../../cluster/raft/raft.ts";
 import { LogIndex, NodeId, Term } from "../../cluster/types.ts";
@@ -23,7 +23,12 @@ function entry(index: number, term: number): Entry {
   return { index: LogIndex(index), term: Term(term), type: "command", payload: nothing };
 }
 
-function open(configuration: Configuration, entries: readonly Entry[] = [], term = 0): Raft {
+function open(
+  configuration: Configuration,
+  entries: readonly Entry[] = [],
+  term = 0,
+  isQuarantined = false,
+): Raft {
   return new Raft(options, {
     hardState: { term: Term(term), vote: null, commit: LogIndex(0) },
     compactedIndex: LogIndex(0),
@@ -31,7 +36,7 @@ function open(configuration: Configuration, entries: readonly Entry[] = [], term
     entries,
     appliedIndex: LogIndex(0),
     configuration,
-    isQuarantined: false,
+    isQuarantined,
   });
 }
 
@@ -39,8 +44,8 @@ function open(configuration: Configuration, entries: readonly Entry[] = [], term
  * Returns a replica that leads term 1 and has written everything. No other replicas exist: the test
  * creates their answers.
  */
-function leading(): Raft {
-  const raft = open(members([a, b, c]));
+function leading(configuration = members([a, b, c])): Raft {
+  const raft = open(configuration);
   raft.campaign();
   raft.step({
     type: "RequestPreVoteResponse",
@@ -459,4 +464,282 @@ test("a follower does not commit its own entries behind those that a message has
     commit: LogIndex(3),
   });
   assert.equal(raft.status().commitIndex, 2);
+});
+
+const fromB = { from: b, to: a, term: Term(1) } as const;
+const three = members([a, b, c]);
+
+function heartbeat(commit = 0, ahead = 0): Heartbeat {
+  return { ...fromB, type: "Heartbeat", commit: LogIndex(commit), ahead, round: 1, quiesce: false };
+}
+
+function snapshotAt(index: number, configuration = three): Message {
+  const snapshot = { index: LogIndex(index), term: Term(1), configuration };
+  return { ...fromB, type: "InstallSnapshot", snapshot };
+}
+
+function acceptedBy(from: NodeId, index: number): Message {
+  const result = { type: "accepted", matchIndex: LogIndex(index) } as const;
+  return { ...fromB, from, type: "AppendEntriesResponse", result };
+}
+
+function answered(round: number): Message {
+  return { ...fromB, type: "HeartbeatResponse", round };
+}
+
+function feed(raft: Raft, ...messages: readonly Message[]): readonly Message[] {
+  return messages.flatMap((message) => {
+    raft.step(message);
+    return write(raft);
+  });
+}
+
+function pass(raft: Raft, ticks: number): void {
+  for (let tick = 0; tick < ticks; tick++) {
+    raft.tick(1);
+  }
+}
+
+describe("a vote in a term that the voter has already stored", () => {
+  const request = {
+    ...fromB,
+    type: "RequestVote",
+    from: c,
+    lastIndex: LogIndex(0),
+    lastTerm: Term(0),
+    isTransfer: true,
+  } as const;
+  const grants = (raft: Raft, message: Message): boolean =>
+    feed(raft, message).some((answer) => "granted" in answer && answer.granted);
+
+  test("is synced before it is sent", () => {
+    const raft = open(three, [], 1);
+    raft.step(request);
+    const { messages, write: written } = raft.ready();
+    assert.deepEqual(messages, []);
+    assert.deepEqual(written?.hardState, { term: 1, vote: c, commit: 0 });
+    assert.equal(written.mustSync, true);
+    assert.deepEqual(written.messages, [
+      { type: "RequestVoteResponse", from: a, to: c, term: 1, granted: true },
+    ]);
+  });
+
+  test("is refused for an election timeout after a restart, because a lease may rely on it", () => {
+    const raft = open(three, [], 1);
+    raft.setElectionPriority(1000);
+    pass(raft, options.electionTicks - 1);
+    raft.campaign();
+    assert.equal(raft.role, "follower");
+    assert.equal(grants(raft, { ...request, isTransfer: false }), false);
+    pass(raft, 1);
+    assert.equal(grants(raft, { ...request, isTransfer: false }), true);
+  });
+
+  test("is refused by a replica that knows the leader of the term", () => {
+    const raft = open(three, [], 1);
+    feed(raft, heartbeat());
+    assert.equal(grants(raft, request), false);
+  });
+
+  test("is refused in quarantine, as is a pre-vote", () => {
+    assert.equal(grants(open(three, [], 1, true), request), false);
+    const preVote = { ...request, type: "RequestPreVote" } as const;
+    assert.equal(grants(open(three), preVote), true);
+    assert.equal(grants(open(three, [], 0, true), preVote), false);
+  });
+
+  test("counts as given to the leader whose snapshot ends a quarantine", () => {
+    const raft = open(three, [], 1, true);
+    const asLearner = members([b, c], [a]);
+    feed(raft, snapshotAt(0, asLearner));
+    assert.equal(raft.isQuarantined, true);
+    const other = open(three, [], 1, true);
+    other.step(snapshotAt(5, asLearner));
+    assert.equal(other.ready().write?.hardState?.vote, b);
+  });
+});
+
+describe("a write under way", () => {
+  const first = append([entry(1, 1), entry(2, 1)]);
+  const overwrite = append([entry(2, 2)], { index: 1, term: 1 }, 2);
+
+  test("holds back the answer to a second copy of its entries", () => {
+    const raft = open(three);
+    raft.step(first);
+    raft.ready();
+    raft.step(first);
+    assert.deepEqual(raft.ready().messages, []);
+  });
+
+  test("does not make an entry durable that has replaced one of its own", () => {
+    const raft = open(three);
+    raft.step(first);
+    raft.ready();
+    raft.step(overwrite);
+    assert.equal(raft.persistedIndex, 0);
+    raft.advance();
+    assert.equal(raft.persistedIndex, 1);
+  });
+
+  test("has the unwritten entries before one that was replaced", () => {
+    const raft = open(three);
+    raft.step(first);
+    raft.step(overwrite);
+    assert.deepEqual(raft.ready().write?.entries, [entry(1, 1), entry(2, 2)]);
+  });
+
+  test("does not count as the candidate's own vote in a later term", () => {
+    const raft = open(three);
+    raft.step(first);
+    raft.ready();
+    raft.step({ ...fromB, type: "TimeoutNow" });
+    raft.advance();
+    raft.step({ ...fromB, type: "RequestVoteResponse", term: Term(2), granted: true });
+    assert.equal(raft.role, "candidate");
+    write(raft);
+    assert.equal(raft.role, "leader");
+  });
+});
+
+test("a replica that has accepted a snapshot neither commits, applies nor campaigns", () => {
+  const commit = LogIndex(2);
+  const messages: readonly Message[] = [
+    heartbeat(2),
+    { ...fromB, type: "CommitNotice", commit },
+    { ...fromB, type: "RequestPreVoteResponse", granted: false, commit, commitTerm: Term(1) },
+    { ...append([], { index: 2, term: 1 }), commit },
+    { ...fromB, type: "TimeoutNow" },
+  ];
+  for (const message of messages) {
+    const raft = open(three, [entry(1, 1), entry(2, 1)], 1);
+    raft.step(heartbeat(1));
+    raft.step(snapshotAt(5));
+    raft.step(message);
+    assert.deepEqual([raft.commitIndex, raft.role], [1, "follower"], message.type);
+    assert.deepEqual(raft.ready().committed, []);
+  }
+});
+
+test("a follower knows the highest commit index that was reported, and commits what it has", () => {
+  const raft = open(three, [entry(1, 1)], 1);
+  const known = (message: Message): readonly number[] => {
+    feed(raft, message);
+    return [raft.commitIndex, raft.groupCommitIndex];
+  };
+  assert.deepEqual(known(heartbeat(0, 4)), [0, 4]);
+  assert.deepEqual(known({ ...fromB, type: "CommitNotice", commit: LogIndex(3) }), [1, 4]);
+  assert.deepEqual(known(heartbeat(2)), [1, 4]);
+  assert.deepEqual(known({ ...append([], { index: 6, term: 1 }), commit: LogIndex(7) }), [1, 7]);
+});
+
+test("a forwarded read fails after an election timeout, although the leader is heard", () => {
+  const raft = open(three);
+  feed(raft, heartbeat());
+  raft.readIndex(7);
+  pass(raft, options.electionTicks - 1);
+  raft.step(heartbeat());
+  assert.deepEqual(raft.ready().reads, []);
+  pass(raft, 1);
+  assert.deepEqual(raft.ready().reads, [{ context: 7, index: null }]);
+});
+
+test("two ticks at once count as two, and more as a pause of one tick", () => {
+  const raft = open(three, [], 1);
+  raft.tick(2);
+  raft.tick(3);
+  assert.equal(raft.ticksWithoutLeader, 3);
+});
+
+describe("a lease", () => {
+  function withLease(): Raft {
+    const raft = leading();
+    pass(raft, 1);
+    feed(raft, answered(1));
+    assert.equal(raft.leaseRead(0), null, "the first entry of the term is not committed");
+    feed(raft, acceptedBy(b, 1));
+    assert.equal(raft.leaseRead(0), 1);
+    return raft;
+  }
+
+  test("begins with a commit in the leader's term, and ends when a transfer begins", () => {
+    const raft = withLease();
+    assert.equal(raft.transferLeader(c), true);
+    assert.equal(raft.leaseRead(0), null);
+  });
+
+  test("does not outlast a time in which the group was quiesced", () => {
+    const raft = withLease();
+    feed(raft, acceptedBy(c, 1));
+    assert.equal(raft.quiesce(), true);
+    raft.wake();
+    assert.equal(raft.leaseRead(0), null);
+  });
+
+  test("does not begin with the answer to a round that has not started", () => {
+    const raft = leading();
+    feed(raft, acceptedBy(b, 1), answered(1));
+    pass(raft, 1);
+    assert.equal(raft.leaseRead(0), null);
+  });
+});
+
+describe("a group stays awake", () => {
+  test("for an absent voter, and for a learner that lags unless it is absent", () => {
+    const d = NodeId("d");
+    const raft = leading(members([a, b, c], [d]));
+    feed(raft, acceptedBy(b, 1));
+    assert.equal(
+      raft.quiesce(() => true),
+      false,
+    );
+    feed(raft, acceptedBy(c, 1));
+    assert.equal(raft.quiesce(), false);
+    assert.equal(
+      raft.quiesce((id) => id === d),
+      true,
+    );
+  });
+
+  test("until its entries are applied and its reads are answered", () => {
+    const raft = leading();
+    raft.step(acceptedBy(b, 1));
+    raft.step(acceptedBy(c, 1));
+    assert.equal(raft.quiesce(), false);
+    raft.readIndex(7);
+    write(raft);
+    assert.equal(raft.quiesce(), false);
+    feed(raft, answered(1));
+    assert.equal(raft.quiesce(), true);
+  });
+
+  test("on a follower whose last entry is of an earlier term", () => {
+    const raft = open(three, [entry(1, 1)], 2);
+    feed(raft, { ...heartbeat(1), term: Term(2), quiesce: true });
+    assert.equal(raft.isQuiesced, false);
+  });
+});
+
+test("a quiesced leader wakes for a transfer and for a change of members", () => {
+  for (const act of [
+    (raft: Raft) => raft.transferLeader(b),
+    (raft: Raft) => raft.proposeConfChange({ voters: [a, b], learners: [c] }),
+  ]) {
+    const raft = leading();
+    feed(raft, acceptedBy(b, 1), acceptedBy(c, 1));
+    assert.equal(raft.quiesce(), true);
+    act(raft);
+    assert.equal(raft.isQuiesced, false);
+  }
+});
+
+test("a learner becomes a voter only if it lacks at most 1024 entries", () => {
+  for (const [lag, type] of [
+    [1024, "accepted"],
+    [1025, "refused"],
+  ] as const) {
+    const raft = leading(members([a, b], [c]));
+    feed(raft, acceptedBy(b, 1), acceptedBy(c, 1));
+    raft.propose(Array.from({ length: lag }, () => nothing));
+    assert.equal(raft.proposeConfChange({ voters: [a, b, c], learners: [] }).type, type);
+  }
 });

@@ -61,6 +61,15 @@ describe("the rules for changes of users and roles", () => {
     assert.equal(after(user("bob"), token("bob", 1), user("bob", "admin")).isOn, true);
   });
 
+  it("accepts a role that is exactly at its limits", () => {
+    const { nameLength, grantsOfRole, prefixBytes } = accessLimits;
+    const grant = { ...app, prefix: new Uint8Array(prefixBytes) };
+    const grants = Array.from({ length: grantsOfRole }, () => grant);
+    const role = { type: "put_role", name: "x".repeat(nameLength), grants } as const;
+    assert.equal(refusalOf(secured, role), null);
+    assert.equal(refusalOf(secured, { ...role, name: `${role.name}x` }), "invalid");
+  });
+
   it("keeps the last administrator with a valid token", () => {
     for (const change of [
       user("ann"),

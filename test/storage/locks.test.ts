@@ -151,6 +151,7 @@ describe("a lock", () => {
       harness.run(make.acquire("l", `w${number}`));
     }
     assert.equal(harness.run(make.acquire("l", "last")).type, "lock_queued");
+    assert.equal(harness.run(make.acquire("l", "w1")).type, "lock_queued");
     assert.equal(harness.run(make.acquire("l", "one more")).type, "lock_busy");
     assert.equal(harness.run(make.acquire("l", "last")).type, "lock_queued");
   });
@@ -338,6 +339,28 @@ describe("a request that waits for a lock", () => {
     assert.deepEqual(owners(harness, "l"), ["b", "c", "d", "e"]);
     harness.lead(lockClaimMs + 100);
     assert.deepEqual(owners(harness, "l"), ["d"]);
+  });
+
+  it("loses the lock after a short time to live, and the other requests of its node are told", async () => {
+    const harness = await ShardHarness.create();
+    harness.run(make.acquire("l", "a"));
+    queue(harness, "b", { ttlMs: 1000 });
+    queue(harness, "c");
+    harness.run(release("l", "a", null));
+    assert.equal(harness.machine.deadlineCount, 2);
+    harness.lead(1100);
+    assert.deepEqual(owners(harness, "l"), [null]);
+    assert.deepEqual(harness.wakeups, ["l b", "l c"]);
+    assert.equal(harness.machine.deadlineCount, 0);
+  });
+
+  it("cannot be renewed or ended by another owner that knows its revision", async () => {
+    const harness = await ShardHarness.create();
+    harness.run(make.acquire("l", "a"));
+    const place = queue(harness, "b");
+    assert.equal(harness.run(keepAlive("l", "c", place)).type, "lock_lost");
+    assert.equal(harness.run(release("l", "c", place)).type, "lock_lost");
+    assert.equal(harness.run(keepAlive("free", "b", place)).type, "lock_lost");
   });
 
   it("costs other requests of its node nothing if it claims the lock and lets it expire", async () => {

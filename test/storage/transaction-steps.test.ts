@@ -60,6 +60,7 @@ test("each kind of read waits for exactly the parts that may change its keys", a
     [{ type: "scan", start: key, end: after }, 1],
     [{ type: "scan", start: before, end: null }, 1],
     [{ type: "scan", start: before, end: key }, 0],
+    [{ type: "scan", start: after, end: null }, 0],
     [{ type: "lock", lock: key }, 1],
     [{ type: "locks", prefix: key }, 1],
     [{ type: "txn_recheck", part: part([get]) }, 1],
@@ -98,6 +99,7 @@ test("a shard limits its open transactions, and has room again when one ends", a
   ]) {
     const shard = await ShardHarness.create({ limits });
     const { type } = shard.run(begin("a"));
+    assert.equal(type, begin === open ? "prepared" : "decided");
     assert.equal(shard.run(begin("b")).type, "too_many_transactions");
     assert.equal(shard.run(end, begin("b")).type, type);
   }
@@ -120,4 +122,68 @@ test("the second round of a read notices a key that came and went, and a lost fe
     const second = await shard.machine.query({ type: "txn_recheck", part: read, marks, since });
     assert.equal(second.isUnchanged, isUnchanged, changes[0].type);
   }
+});
+
+const finish = (id: string, revision: number) => ({
+  ...abort(id),
+  commit: { succeeded: true, revision },
+});
+
+test("a part that ends frees its own keys and no others, also over a restart", async () => {
+  for (const end of [abort("a"), finish("a", 1000), decide("a")]) {
+    const shard = await ShardHarness.create();
+    const other = make.put("other", "v");
+    shard.run(prepare("a", part([put])), prepare("b", part([other])));
+    await restart(shard);
+    shard.run(end);
+    for (const when of ["before", "after"]) {
+      assert.equal(shard.run(put).type, "put", `${end.type}, ${when} the restart`);
+      assert.deepEqual(shard.run(other), { type: "key_locked", home: 9 });
+      await restart(shard);
+    }
+  }
+});
+
+test("a repeated prepare gets the first verdict, and a repeated commit writes once", async () => {
+  const shard = await ShardHarness.create();
+  const step = prepare("t", part([put]));
+  assert.deepEqual(shard.run(step), shard.run(step));
+  shard.run(finish("t", 1000), finish("t", 1000));
+  shard.run(step, finish("t", 1000));
+  const record = shard.machine.get(key);
+  assert.deepEqual([record?.version, record?.modRevision], [1, 1000]);
+  assert.ok(shard.run(put).revision > 1000);
+});
+
+test("a home tells its decision until it forgets it, also over a restart", async () => {
+  const shard = await ShardHarness.create();
+  const inquire = { type: "txn_inquire", attempt: attempt("t") };
+  const { succeeded, revision } = shard.run(decide("t"));
+  await restart(shard);
+  assert.deepEqual(shard.run(inquire).commit, { succeeded, revision });
+  shard.run({ type: "txn_forget", ids: ["t", "unknown"] });
+  await restart(shard);
+  assert.equal(shard.run(inquire).commit, null);
+});
+
+test("a commit has a revision above those of all its shards", async () => {
+  for (const revisions of [
+    [1000, 5],
+    [5, 1000],
+  ]) {
+    const shard = await ShardHarness.create();
+    const { verdict } = shard.run(prepare("t", part([])));
+    const others = revisions.map((revision, at) => ({
+      shard: at + 2,
+      verdict: { ...verdict, revision },
+    }));
+    assert.ok(shard.run({ ...decide("t"), others }).revision > 1000);
+  }
+});
+
+test("an expiration that waits keeps no plain read from its key", async () => {
+  const shard = await ShardHarness.create();
+  shard.run({ ...put, ttlMs: 1000 }, prepare("a", part([get])));
+  shard.lead(2000);
+  assert.equal(shard.run(part([get])).type, "transaction");
 });

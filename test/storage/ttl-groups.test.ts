@@ -66,6 +66,44 @@ describe("A TTL group", () => {
     assert.equal(keysOf(harness, "a", "b"), "");
   });
 
+  it("leaves each key to the time to live that it got last, whichever it had before", async () => {
+    const other = bytes("h");
+    const lives = [
+      [null, Infinity],
+      [3000, 3000],
+      [7000, 7000],
+      [ttlMs, 5000],
+      [{ group: other }, 9000],
+    ] as const;
+    const harness = await ShardHarness.create();
+    harness.run(keep(5000), { ...keep(9000), group: other });
+    const ends = new Map<string, number>();
+    for (const [before, beforeMs] of lives) {
+      for (const [after, afterMs] of [...lives, ["keep", beforeMs] as const]) {
+        const key = `k${ends.size}`;
+        harness.run(make.put(key, "1", { ttlMs: before }), make.put(key, "2", { ttlMs: after }));
+        ends.set(key, afterMs);
+      }
+    }
+    for (const nowMs of [2000, 4000, 6000, 8000, 10_000]) {
+      harness.lead(nowMs);
+      const alive = [...ends].filter(([, endMs]) => endMs > nowMs).map(([key]) => key);
+      assert.equal(keysOf(harness, ...ends.keys()), alive.join(" "), `at ${nowMs} ms`);
+    }
+    assert.equal(harness.machine.deadlineCount, 0);
+  });
+
+  it("is not ended by an expiration that was proposed before its renewal", async () => {
+    const harness = await withGroup();
+    harness.lead(4900);
+    harness.nowMs = 5000;
+    const due = harness.machine.dueCommands(10);
+    assert.notEqual(due.length, 0);
+    harness.run(keep(5000));
+    harness.applyDue(due);
+    assert.equal(keysOf(harness, "a", "b"), "a b");
+  });
+
   it("does not take the keys of an earlier group with the same name", async () => {
     const harness = await withGroup();
     harness.run({ type: "group_end", group });
