@@ -4,10 +4,12 @@ import type { MultiRaftEvents, MultiRaftLimits } from "../../cluster/multiraft/o
 import type { Replica } from "../../cluster/multiraft/replica.ts";
 import { LogRetention } from "../../cluster/multiraft/retention.ts";
 import { CopyProgress } from "../../cluster/multiraft/snapshots/copy-progress.ts";
+import type { SnapshotHost } from "../../cluster/multiraft/snapshots/host.ts";
 import { LogHolds } from "../../cluster/multiraft/snapshots/log-holds.ts";
 import { pauseAfterChunk, transferShare } from "../../cluster/multiraft/snapshots/pace.ts";
+import { Receptions } from "../../cluster/multiraft/snapshots/receptions.ts";
 import { Snapshots } from "../../cluster/multiraft/snapshots/transfers.ts";
-import type { Transport } from "../../cluster/multiraft/transport.ts";
+import type { SnapshotHeader, Transport } from "../../cluster/multiraft/transport.ts";
 import type { ProgressStatus } from "../../cluster/raft/status.ts";
 import { LogIndex, metaShard, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import { n1, n2, n3, votersOf } from "../server/lone-groups.ts";
@@ -148,4 +150,60 @@ test("a copy progresses while it flows or waits for its turn, but not while it r
   assert.deepEqual(progressing(), [0, 0]);
   progress.sent(flowing, to, 2000);
   assert.deepEqual(progressing(), [1, 1]);
+});
+
+/** Returns a node of term 2 and epoch 2, and a function that sends it a snapshot of three bytes. */
+function receiver() {
+  const state = { space: "ok", offered: 0 };
+  const writer = { write: async () => {}, finish: async () => ({}), abort: async () => {} };
+  const replica = {
+    raft: { term: 2 },
+    machine: { receiveSnapshot: () => writer },
+    offerSnapshot: () => (state.offered += 1),
+  };
+  const receptions = new Receptions({
+    clock: () => 0,
+    epoch: 2,
+    events: { onSnapshot: () => {} },
+    replica: () => replica,
+    space: () => state.space,
+    wake: () => {},
+  } as unknown as SnapshotHost);
+  const headerWith = (changes: object) =>
+    ({ shard: 1, term: 2, epoch: 2, snapshot: { index: 9 }, ...changes }) as SnapshotHeader;
+  async function* chunks(isBroken: boolean): AsyncGenerator<Uint8Array> {
+    yield new Uint8Array(3);
+    if (isBroken) {
+      throw new Error("the connection broke");
+    }
+  }
+  const send = (changes: object, isBroken = false) =>
+    receptions.receive(n1, headerWith(changes), chunks(isBroken));
+  return { state, send, offsetOf: (changes: object) => receptions.offsetOf(headerWith(changes)) };
+}
+
+test("a receiver refuses an old term, a newer map and a low disk, but takes the cluster map", async () => {
+  const { state, send } = receiver();
+  assert.equal(await send({}), 3);
+  await assert.rejects(send({ term: 1 }), /older than term 2/);
+  await assert.rejects(send({ epoch: 3 }), /cluster map is older/);
+  state.space = "low";
+  await assert.rejects(send({}), /nearly full/);
+  assert.equal(await send({ shard: metaShard, epoch: 3 }), 3);
+  state.space = "full";
+  await assert.rejects(send({ shard: metaShard }), /disk is full/);
+  assert.equal(state.offered, 2);
+});
+
+test("an interrupted snapshot continues only with the same term, index and offset", async () => {
+  for (const other of [{ term: 3 }, { snapshot: { index: 10 } }, { offset: 2 }, null]) {
+    const { send, offsetOf } = receiver();
+    await assert.rejects(send({}, true), /broke/);
+    assert.deepEqual([await offsetOf({}), await offsetOf({ term: 3 })], [3, 0]);
+    if (other === null) {
+      assert.equal(await send({ offset: 3 }), 6);
+    } else {
+      await assert.rejects(send({ offset: 3, ...other }), /does not have the first/);
+    }
+  }
 });

@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { ServiceError } from "../../server/base/api/errors.ts";
 import { ownContext } from "../../server/base/api/service.ts";
 import { TransactionCoordinator } from "../../server/data/transactions/coordinator.ts";
 import { Finisher } from "../../server/data/transactions/finisher.ts";
@@ -15,17 +17,22 @@ const gets = (count: number) =>
   transaction(Array.from({ length: count }, (_, at) => ({ type: "get", key: bytes(`${at}`) })));
 const puts = transaction([make.put("0", "12345"), make.put("1", "12345"), make.put("2", "1")]);
 
-/** Creates a coordinator of three shards without Raft. The `silent` ones answer no step. */
-async function start() {
+/**
+ * Creates a coordinator of three shards without Raft. The `silent` ones answer no step. `deliver`
+ * stands between the coordinator and the others.
+ */
+async function start(deliver = (_shard, _command, apply) => apply()) {
   const limits = { transactionAnswerBytesMax: 10 };
   const shards = await Promise.all(
     [0, 1, 2].map((shard) => ShardHarness.create({ limits, shard: shard + 1 })),
   );
   const silent = new Set<number>();
-  const executeShard = (shard, command, _context, idempotency = null) =>
+  const executeShard = async (shard, command, _context, idempotency = null) =>
     silent.has(shard)
       ? Promise.reject(outcomeUnknown(shard, null))
-      : Promise.resolve({ value: shards[shard].apply([{ ...plain(command), idempotency }])[0] });
+      : deliver(shard, command, () => ({
+          value: shards[shard].apply([{ ...plain(command), idempotency }])[0],
+        }));
   const queryShard = async (shard, query) => ({ value: await shards[shard].machine.query(query) });
   const router = { featureLevel: newestFeatureLevel, shardOf, executeShard, queryShard };
   const common = { router, origin: "n1/2/i", clock: () => 0 };
@@ -69,4 +76,68 @@ test("a prepare without an answer means that nothing was done", async () => {
     shards.map(({ machine }) => machine.ledger.parts.size),
     [0, 0, 0],
   );
+});
+
+const outcomeOn = (shards) =>
+  shards.map(({ machine }, at) => [
+    machine.get(bytes(`${at}`)) !== null,
+    machine.ledger.parts.size,
+  ]);
+
+test("a decision that was refused, lost or not answered ends alike on all shards", async () => {
+  for (const [isApplied, error] of [
+    [false, new ServiceError("overloaded", "nothing was done")],
+    [false, outcomeUnknown(0, null)],
+    [true, outcomeUnknown(0, null)],
+  ]) {
+    const { shards, run } = await start((_shard, { type }, apply) => {
+      const served = type !== "txn_decide" || isApplied ? apply() : null;
+      return type === "txn_decide" ? Promise.reject(error) : served;
+    });
+    await assert.rejects(run(puts), { code: error.code });
+    await setImmediate();
+    assert.deepEqual(
+      outcomeOn(shards),
+      [0, 1, 2].map(() => [isApplied, 0]),
+    );
+  }
+});
+
+test("a step that is applied, but whose answer was not kept, aborts no part", async () => {
+  for (const step of ["txn_prepare", "txn_decide"]) {
+    let isFirst = true;
+    const { shards, run } = await start((_shard, { type }, apply) => {
+      const { value } = apply();
+      const isLost = type === step && isFirst;
+      isFirst &&= !isLost;
+      return { value: isLost ? { ...value, result: { type: "answer_not_kept" } } : value };
+    });
+    await run(puts);
+    await setImmediate();
+    assert.deepEqual(
+      outcomeOn(shards),
+      [0, 1, 2].map(() => [true, 0]),
+      step,
+    );
+  }
+});
+
+test("an attempt that comes too late for its home is repeated above the horizon", async () => {
+  const { shards, run } = await start();
+  for (const [home, shard] of shards.entries()) {
+    shard.run({ type: "txn_inquire", attempt: { id: "other", stamp: 50, home } });
+  }
+  assert.equal((await run(puts)).result.type, "transaction");
+});
+
+test("a client has at most 512 transactions under way, and room again when they end", async () => {
+  const { promise, reject } = Promise.withResolvers();
+  let isHeld = true;
+  const { run } = await start((_shard, _command, apply) => (isHeld ? promise : apply()));
+  const codeOf = () => run(puts).catch(({ code }) => code);
+  const codes = Array.from({ length: 513 }, codeOf);
+  isHeld = false;
+  reject(new ServiceError("overloaded", "nothing was done"));
+  assert.equal((await Promise.all(codes)).indexOf("client_limit"), 512);
+  assert.equal((await run(puts)).result.type, "transaction");
 });

@@ -10,6 +10,8 @@ import {
   type WatchAnswer,
   type WatchPoll,
 } from "../../server/data/watch/codec.ts";
+import { remembersSince, type WatchedMove } from "../../server/data/watch/moves.ts";
+import { pastMovesMax } from "../../storage/arcs/ownership.ts";
 import { decodePositions, encodePositions, positionAt } from "../../server/data/watch/positions.ts";
 import { CodecError } from "../../storage/codec/wire-codec.ts";
 import { bytes } from "../support/shard-harness.ts";
@@ -121,4 +123,11 @@ describe("Polls and their answers", () => {
       }
     }
   });
+});
+
+test("a watch cannot continue from before a move that its shard may have forgotten", () => {
+  const moves = Array.from({ length: pastMovesMax }, (_, at) => ({ id: 10 + at }) as WatchedMove);
+  assert.equal(remembersSince(moves, 9), true);
+  assert.equal(remembersSince(moves, 8), false);
+  assert.equal(remembersSince(moves.slice(1), 0), true);
 });

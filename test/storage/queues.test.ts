@@ -67,6 +67,23 @@ describe("A queue", () => {
     assert.equal((await free(harness)).length, 10);
   });
 
+  it("offers a smaller key that has arrived in a snapshot", async () => {
+    const harness = await withKeys("q/5");
+    await free(harness);
+    const leader = await withKeys("q/1", "q/5", "q/6");
+    await leader.persist();
+    await leader.sendSnapshot(harness);
+    assert.deepEqual(await free(harness), ["q/1", "q/5", "q/6"]);
+  });
+
+  it("does not offer a key that is deleted during the search", async () => {
+    const harness = await withKeys("q/1", "q/2");
+    await harness.persist();
+    const searching = free(harness);
+    harness.run(make.delete("q/1"));
+    assert.deepEqual(await searching, ["q/2"]);
+  });
+
   it("gives a key to one taker only", async () => {
     const harness = await withKeys("q/1");
     const result = harness.run(take("q/1"));

@@ -83,6 +83,10 @@ describe("A TTL group", () => {
         const key = `k${ends.size}`;
         harness.run(make.put(key, "1", { ttlMs: before }), make.put(key, "2", { ttlMs: after }));
         ends.set(key, afterMs);
+        if (after === null || typeof after === "number") {
+          harness.run(make.put(`${key}t`, "1", { ttlMs: before }), make.touch(`${key}t`, after));
+          ends.set(`${key}t`, afterMs);
+        }
       }
     }
     for (const nowMs of [2000, 4000, 6000, 8000, 10_000]) {
