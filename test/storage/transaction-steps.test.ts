@@ -130,7 +130,7 @@ const finish = (id: string, revision: number) => ({
 });
 
 test("a part that ends frees its own keys and no others, also over a restart", async () => {
-  for (const end of [abort("a"), finish("a", 1000), decide("a")]) {
+  for (const end of [abort("a"), finish("a", 1000), { ...decide("a"), part: part([put]) }]) {
     const shard = await ShardHarness.create();
     const other = make.put("other", "v");
     shard.run(prepare("a", part([put])), prepare("b", part([other])));
@@ -186,4 +186,20 @@ test("an expiration that waits keeps no plain read from its key", async () => {
   shard.run({ ...put, ttlMs: 1000 }, prepare("a", part([get])));
   shard.lead(2000);
   assert.equal(shard.run(part([get])).type, "transaction");
+});
+
+test("a part that has ended leaves no row, and no lock in a replica that gets a snapshot", async () => {
+  const [leader, replica] = [await ShardHarness.create(), await ShardHarness.create()];
+  for (const shard of [leader, replica]) {
+    shard.run(prepare("t", part([put])));
+    await restart(shard);
+  }
+  leader.run(abort("t"));
+  await leader.persist();
+  const untouched = await ShardHarness.create();
+  untouched.run(abort("t"));
+  await untouched.persist();
+  assert.deepEqual(await leader.rows(), await untouched.rows());
+  await leader.sendSnapshot(replica);
+  assert.equal(replica.run(put).type, "put");
 });
