@@ -1,12 +1,16 @@
 import assert from "node:assert/strict";
 import { createPrivateKey, X509Certificate } from "node:crypto";
-import { readFile } from "node:fs/promises";
+import { once } from "node:events";
+import { cp, readFile } from "node:fs/promises";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { test } from "node:test";
 import { parseAllDocuments } from "yaml";
 import { Authority } from "../../scripts/lib/authority.ts";
 import { plainManifests } from "../../scripts/manifests.ts";
 import { readConfig } from "../../server/base/config/config.ts";
 import { whyMissing } from "../ecosystem/support/programs.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 import { allValues, helm, helmPath } from "./helm.ts";
 import { chart } from "./release.ts";
 
@@ -275,6 +279,38 @@ test("each switch removes only its own objects, and secrets are kept", { skip },
   }
   const kept = { metadata: { annotations: { "helm.sh/resource-policy": "keep" } } };
   assert.partialDeepStrictEqual(usual, { "Secret/N": kept, "Secret/N-ca": kept });
+});
+
+test("an upgrade keeps the token and the authority that it finds", { skip }, async (context) => {
+  const data = { found: "eWVz" };
+  const secrets = { name: "secrets", kind: "Secret", namespaced: true };
+  const answers: Readonly<Record<string, object>> = {
+    "/version": { major: "1", minor: "34", gitVersion: "v1.34.0" },
+    "/api": { kind: "APIVersions", versions: ["v1"] },
+    "/apis": { kind: "APIGroupList", groups: [] },
+    "/api/v1": { kind: "APIResourceList", groupVersion: "v1", resources: [secrets] },
+    "/api/v1/namespaces/default/secrets/flotilla": { kind: "Secret", apiVersion: "v1", data },
+    "/api/v1/namespaces/default/secrets/flotilla-ca": { kind: "Secret", apiVersion: "v1", data },
+  };
+  const kubernetes = createServer((request, response) => {
+    const answer = answers[request.url?.split("?")[0] ?? ""];
+    response.writeHead(answer ? 200 : 404, { "content-type": "application/json" });
+    response.end(JSON.stringify(answer ?? {}));
+  }).listen(0, "127.0.0.1");
+  context.after(() => kubernetes.close());
+  await once(kubernetes, "listening");
+  const { port } = kubernetes.address() as AddressInfo;
+  // The stand-in for Kubernetes knows only secrets, so the copy of the chart has nothing else.
+  const copy = await temporaryDirectory(context);
+  const filter = (path: string) => !/templates\/(?!_|secrets)/.test(path);
+  await cp(chart, copy, { recursive: true, filter });
+  const text = await helm(
+    ...["template", "flotilla", copy, "--is-upgrade", "--dry-run=server"],
+    ...["--kubeconfig=/dev/null", `--kube-apiserver=http://127.0.0.1:${port}`],
+    "--disable-openapi-validation",
+  );
+  const kept = parseAllDocuments(text).map((document) => (document.toJS() as Rendered).data);
+  assert.deepEqual(kept, [data, data]);
 });
 
 test("certificates have the names of all pods, from each source", { skip }, async () => {

@@ -174,6 +174,17 @@ const commits: Cases = {
 };
 
 const others: Cases = {
+  async "a worker that stops in the middle of a job gives it back"({ client }) {
+    await client.enqueue("{stop}jobs/", "half done");
+    const stop = new AbortController();
+    await client.work("{stop}jobs/", { ttl: "1h", signal: stop.signal }, async (job) => {
+      stop.abort();
+      job.signal.throwIfAborted();
+    });
+    const { value: left } = await client.list({ prefix: "{stop}jobs/" }).next();
+    assert.equal(await client.holder(left?.key ?? assert.fail("the job is gone")), null);
+  },
+
   async "the events of a transaction have its id"({ client }) {
     await client.put("w/old", "x");
     const events = client.watch({ prefix: "w/" });
