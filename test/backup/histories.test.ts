@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { describe, mock, test, type TestContext } from "node:test";
 import { awaitPoint } from "../../client/cli/restore/point.ts";
 import { StandbySource } from "../../client/cli/restore/standby-source.ts";
+import { findDescent } from "../../server/control/backup/continuous/descent.ts";
 import { chooseHistory, surveyArchive } from "../../storage/backup/archive.ts";
 import { chainIn, segmentTarget } from "../../storage/backup/chains.ts";
 import { expireSegments } from "../../storage/backup/continuous/expiry.ts";
@@ -560,4 +561,20 @@ test("many restarts cost the times of expired moments, not of recent ones", () =
     spans.slice(-3).map(({ first }) => first),
     [98, 99, 100],
   );
+});
+
+test("a segment of a dead holder that arrives between two requests is no gap", async () => {
+  const claimAt = (number: number) => ({ chain: 1, branch: 1, number, stamp: `s${number}` });
+  const manifestOf = (number: number) => ({ revision: number, lineage: claimAt(number) });
+  for (const requestsBefore of [0, 1, 2]) {
+    let requests = 0;
+    const newest = (): number => (requests++ < requestsBefore ? 8 : 9);
+    const store = {
+      ends: async (number = newest()) => [{ ...claimAt(number), manifest: manifestOf(number) }],
+      manifestAt: async ({ number }) => (number <= newest() ? manifestOf(number) : null),
+    };
+    const claims = { stored: claimAt(8), pending: [claimAt(9)] };
+    const { ancestor, end, isOvertaken } = await findDescent(store, claims, undefined);
+    assert.deepEqual([end?.number, isOvertaken], [ancestor?.number, false]);
+  }
 });

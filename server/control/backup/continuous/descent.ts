@@ -30,16 +30,21 @@ export async function findDescent(
   { stored, pending }: SegmentClaims,
   work: Work,
 ): Promise<Descent> {
+  // A segment of the previous holder can arrive at any time. The ends are read last, so that they
+  // include each segment that has been found.
+  const found = new Set<SegmentClaim>();
+  for (const claim of pending) {
+    if ((await store.manifestAt(claim, work))?.lineage?.stamp === claim.stamp) {
+      found.add(claim);
+    }
+  }
   const ends = await store.ends(work);
   const isAt = (claim: SegmentClaim | null, end: ChainEnd): boolean =>
     claim !== null && comparePlaces(claim, end) === 0 && claim.stamp === claimOf(end).stamp;
-  let ancestor = stored;
-  for (const claim of pending.toSorted(comparePlaces)) {
-    const isStored =
-      ends.some((end) => isAt(claim, end)) ||
-      (await store.manifestAt(claim, work))?.lineage?.stamp === claim.stamp;
-    ancestor = isStored ? claim : ancestor;
-  }
+  let ancestor =
+    pending
+      .toSorted(comparePlaces)
+      .findLast((claim) => found.has(claim) || ends.some((end) => isAt(claim, end))) ?? stored;
   const newest = ends.at(-1);
   // A segment without a lineage has no stamp. Only its revision can show that it is foreign.
   if (!ancestor?.stamp && newest !== undefined && newest.manifest.lineage === undefined) {
