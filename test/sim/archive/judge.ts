@@ -53,7 +53,9 @@ export class Judge {
   }
 
   get isSettled(): boolean {
-    const isCurrent = ({ status }: ModelCluster) => status?.hasPoint && status.ageMs <= intervalMs;
+    // The point ages for one interval, and then until the next round has ended.
+    const isCurrent = ({ status }: ModelCluster) =>
+      status?.hasPoint && status.ageMs <= 1.5 * intervalMs;
     const calmMs = Math.max(this.#damagedMs + patrolMs, this.#brokenMs + 6 * intervalMs);
     return this.#site.now > calmMs && this.running.every(isCurrent);
   }
@@ -87,7 +89,8 @@ export class Judge {
 
   look(): void {
     for (const [cluster, known] of this.#clusters) {
-      const pointMs = this.#site.now - (cluster.status?.ageMs ?? 0);
+      // A point lacks the changes of its own millisecond that have followed its round.
+      const pointMs = this.#site.now - (cluster.status?.ageMs ?? 0) - 1;
       if (cluster.status?.hasPoint && cluster.contentAt(pointMs) !== "") {
         known.dataMs = pointMs;
       }
