@@ -115,6 +115,11 @@ export function branchIn({ segments }: BackupLedger): number | null {
   return (segments?.pending.at(-1) ?? segments?.stored)?.branch ?? null;
 }
 
+/** Returns whether the cluster has claimed a new branch, which the target need not show yet. */
+export function isBranching(ledger: BackupLedger): boolean {
+  return (branchIn(ledger) ?? 1) !== (ledger.segments?.stored?.branch ?? 1);
+}
+
 /** Adds what a writer of segments knows. A late or repeated call takes nothing back. */
 export function withClaims(
   claims: SegmentClaims,

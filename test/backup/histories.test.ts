@@ -171,6 +171,41 @@ describe("A copy of the directories", () => {
     assert.equal(await content(oldMs, copy, "1ccccccccccc-1"), "a=1 old=1");
   });
 
+  test("takes no backup before the target shows its branch", async () => {
+    const { site, cluster, store, content } = await begin((it) => {
+      it.settings.backupInterval = 8000;
+    });
+    const clone = cluster.copy();
+    await store(cluster, "original");
+    Array.from({ length: 50 }, () => clone.put("clone", "1"));
+    const { gate } = site;
+    site.gate = (kind, effect) =>
+      kind === "write" && isSegmentDue() ? new Promise(() => {}) : gate(kind, effect);
+    let held = 0;
+    const isSegmentDue = () => clone.status?.branch === 2 && held++ === 0;
+    cluster.stop();
+    clone.start();
+    await site.run(2 * intervalMs);
+    assert.ok(held > 0);
+    assert.equal(await content("latest", cluster.start()), "a=1 original=1");
+  });
+
+  test("that overtakes its original makes it branch at once, also soon after a gap", async () => {
+    const { site, cluster, store } = await begin();
+    cluster.put("lost", "1");
+    cluster.overflow();
+    await store(cluster, "after the gap");
+    const clone = cluster.copy();
+    clone.put("clone", "1");
+    clone.start();
+    for (let second = 0; !/older copy/.test(cluster.events.join()); second++) {
+      assert.ok(second < 30, "the original notices nothing");
+      await site.run(1000);
+    }
+    await site.run(2000);
+    assert.notEqual(cluster.status?.branch, clone.status?.branch);
+  });
+
   test("that runs beside its original takes no base, follower or backup of it", async () => {
     const { site, cluster, store, content } = await begin((it) => {
       it.settings.backupInterval = 30_000;

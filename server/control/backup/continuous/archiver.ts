@@ -223,7 +223,7 @@ export class Archiver implements ContinuousBackup {
       } catch (error) {
         // A chain that has ended is no longer inspected.
         this.#hasPoint &&= !(error instanceof Gap);
-        return error instanceof Gap ? this.#gap(error.message) : Promise.reject(error);
+        return error instanceof Gap ? this.#gap(error) : Promise.reject(error);
       }
     });
     void this.#round.returned.then(() => (this.#isBusy = false));
@@ -260,11 +260,12 @@ export class Archiver implements ContinuousBackup {
     this.#obstacle = reason;
   }
 
-  #gap(reason: string): void {
+  #gap({ message: reason, isFork }: Gap): void {
     const { clock, config, log, onEvent, nodeId } = this.#core.env;
     const { count, pauseMs, atMs } = this.#gaps;
     const intervalMs = config.backupSegmentInterval;
-    const isRepeated = clock() - atMs < 2 * pauseMs + 6 * intervalMs;
+    // Until a copy has claimed its own branch, an undo would read the one that it has left.
+    const isRepeated = !isFork && clock() - atMs < 2 * pauseMs + 6 * intervalMs;
     const nextMs = isRepeated ? Math.min(gapPauseMsMax, Math.max(intervalMs, 2 * pauseMs)) : 0;
     this.#gaps = { count: count + 1, pauseMs: nextMs, atMs: clock() };
     this.#dueMs = clock() + nextMs;

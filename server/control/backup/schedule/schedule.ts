@@ -6,6 +6,7 @@ import {
   type BackupCommand,
   type BackupLedger,
   branchIn,
+  isBranching,
   type RecordedBackup,
 } from "../../../../storage/commands/backup-ledger.ts";
 import type { ContinuousBackup } from "../../../base/api/backups.ts";
@@ -165,16 +166,19 @@ export class Schedule {
    * The node of the last success goes first, so backups stay together if the nodes do not share
    * their target. After a failure that node goes last, because the fault may be its own.
    */
-  #isDue({ scheduled, failure, failuresInRow }: BackupLedger): boolean {
-    const { watch, intervalMs, nodeId, obstacle } = this.#options;
-    if (this.#tasks > 0 || obstacle() !== null) {
+  #isDue(ledger: BackupLedger): boolean {
+    const { scheduled, failure, failuresInRow } = ledger;
+    const { watch, intervalMs, nodeId, obstacle, continuous } = this.#options;
+    // A backup that precedes the first segment of its branch looks like one of the old branch.
+    const isEarly = isBranching(ledger) && continuous.status() !== null && !continuous.needsBase();
+    if (this.#tasks > 0 || obstacle() !== null || isEarly) {
       return false;
     }
     if (failure !== null && failuresInRow > 0) {
       const pauseMs = Math.min(retryMs.first * 2 ** (failuresInRow - 1), retryMs.max, intervalMs);
       return watch.ageMs(failure) >= pauseMs + (failure.node === nodeId ? courtesyMs : 0);
     }
-    if (scheduled === null || this.#options.continuous.needsBase()) {
+    if (scheduled === null || continuous.needsBase()) {
       return true;
     }
     const isPreferred = scheduled.node === nodeId;
