@@ -228,6 +228,10 @@ test("a chain of 92 days is listed and continued with few requests", async (cont
       response.writeHead(body ? 200 : 404, { "content-length": body?.length ?? 0 });
       return void response.end(body ?? "");
     }
+    if (/\/\d{9}\/$/.test(prefix)) {
+      const file = `<Contents><Key>${prefix}manifest.json</Key></Contents>`;
+      return void response.end(`<ListBucketResult>${file}</ListBucketResult>`);
+    }
     const start = query.get("continuation-token") ?? query.get("start-after") ?? "";
     const after = Number(start.slice(prefix.length, prefix.length + 9));
     const numbers = Array.from(
