@@ -1,0 +1,57 @@
+/** Names of keys, times to live and callbacks, as all adapters use them. */
+import { createHash } from "node:crypto";
+
+/** Options of every adapter. */
+export interface AdapterOptions {
+  /** The beginning of all keys of the adapter. It must end with a slash. */
+  readonly prefix?: string | undefined;
+}
+
+/** A callback in the style of Node.js. */
+export type Callback<Result> = (error: Error | null, result?: Result) => void;
+
+/** Longest time to live that a node accepts in milliseconds: ten years. */
+export const ttlMsMax: number = 3650 * 86_400_000;
+
+/** Two segments and a prefix of 200 bytes fit into the default limit for keys. */
+const segmentBytesMax = 400;
+const digestMark = "%#";
+
+/** Returns the prefix of an adapter. The final slash keeps `cache/` apart from `cache2/`. */
+export function prefixOf({ prefix }: AdapterOptions, standard: string): string {
+  if (prefix !== undefined && !(typeof prefix === "string" && prefix.endsWith("/"))) {
+    throw new TypeError(`the prefix must be a text that ends with a slash, such as "${standard}"`);
+  }
+  return prefix ?? standard;
+}
+
+/**
+ * Returns the part of a key that stands for any text. It has no separator (`/` or `|`), and no
+ * brace that would begin a tag. A long text is replaced by its digest.
+ */
+export function segmentOf(text: string): string {
+  const escaped = text.replace(/[%/|{\p{Surrogate}]/gu, (c) => `%${c.charCodeAt(0).toString(16)}`);
+  return Buffer.byteLength(escaped) <= segmentBytesMax
+    ? escaped
+    : digestMark + createHash("sha256").update(escaped).digest("hex");
+}
+
+/** Returns the text that a segment stands for, or null if the segment is a digest. */
+export function textOfSegment(segment: string): string | null {
+  return segment.startsWith(digestMark)
+    ? null
+    : segment.replace(/%(d...|..)/g, (_, hex: string) => String.fromCharCode(parseInt(hex, 16)));
+}
+
+/** Returns the nearest time to live that a node accepts. */
+export function ttlOf(ms: number): number {
+  return Math.min(Math.max(Math.ceil(ms), 1), ttlMsMax);
+}
+
+/** Calls `callback` once with the outcome of `work`, even if the callback throws. */
+export function report<Result>(work: Promise<Result>, callback?: Callback<Result>): void {
+  work.then(
+    (result) => callback?.(null, result),
+    (error: Error) => callback?.(error),
+  );
+}

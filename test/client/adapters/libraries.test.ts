@@ -1,0 +1,23 @@
+import { test } from "node:test";
+import { Flotilla } from "../../../client/index.ts";
+import { startCluster } from "../../support/cluster.ts";
+import { limits } from "../../support/limits.ts";
+import { runCacheCases, runKeyvCases, runKeyvSuite } from "./keyv-cases.ts";
+import { runCountCases, runWindowCases } from "./rate-limit-cases.ts";
+import { runExpress, runSessionCases } from "./session-cases.ts";
+
+test("The adapters, with their libraries and a real node", async (context) => {
+  const { urls } = await startCluster(context, { nodes: 1, shards: 2, replicationFactor: 1 });
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.stepMs });
+
+  await context.test("@keyv/test-suite", (each) => runKeyvSuite(each, client));
+  await context.test("Keyv 5", (each) => runKeyvCases(each, client, 5));
+  await context.test("Keyv 6", (each) => runKeyvCases(each, client, 6));
+  await context.test("caches", (each) => runCacheCases(each, client, urls[0] ?? ""));
+  await context.test("sessions", (each) => runSessionCases(each, client));
+  await context.test("express-session saves, touches, loads, regenerates and destroys", (each) =>
+    runExpress(each, client),
+  );
+  await context.test("windows of rate limits", (each) => runWindowCases(each, client));
+  await context.test("counts of rate limits", (each) => runCountCases(each, client));
+});
