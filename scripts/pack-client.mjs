@@ -20,7 +20,7 @@ const manifest = { name, version, description, license, type, exports, engines: 
 writeFileSync(join(folder, "package.json"), `${JSON.stringify(manifest, null, 2)}\n`);
 // The sections from "The command" on describe the sources, which this package does not have.
 const [manual] = read("client/README.md").split("\n## The command\n");
-writeFileSync(join(folder, "README.md"), manual.replaceAll('from "flotilla"', `from "${name}"`));
+writeFileSync(join(folder, "README.md"), manual.replaceAll(/(?<=from ")flotilla(?=["/])/g, name));
 cpSync(join(root, "LICENSE"), join(folder, "LICENSE"));
 
 const { status } = spawnSync("npm", ["pack", folder, ...process.argv.slice(2)], {

@@ -36,6 +36,10 @@ export const programs: Readonly<
 > = {
   start: { summary: "run a node; `flotilla start --help` lists all settings", path: "server/main" },
   dev: { summary: "run a cluster of three nodes on this machine", path: "scripts/start" },
+  temporary: {
+    summary: "run a node for tests, and delete it afterwards",
+    path: "scripts/temporary",
+  },
   certs: { summary: "create TLS certificates for the nodes of a cluster", path: "scripts/certs" },
 };
 

@@ -45,6 +45,10 @@ function followLauncher() {
  * the same check in server/base/runtime/compile-cache.ts.
  */
 function enableCache() {
+  // This command promises to leave no file behind.
+  if (process.argv[2] === "temporary") {
+    return;
+  }
   const user = process.getuid?.();
   const folder = `${tmpdir()}/flotilla-cache-${user ?? "own"}`;
   try {
