@@ -16,6 +16,7 @@ export type {
   PutOptions,
   ReadOptions,
   TransactionOptions,
+  UpdateJsonOptions,
 } from "./calls/options.ts";
 export type { Announcement, GroupTtl } from "./announce.ts";
 export type { BackupEvent, BackupStatus, StoredBackup, StoredBackups } from "./calls/backups.ts";
@@ -35,6 +36,7 @@ export type { Job, TakeOptions } from "./queue.ts";
 export type { Progress, TransferOptions } from "./large/attempts.ts";
 export type { Download, DownloadOptions } from "./large/download.ts";
 export type { ByteStream, StreamedValue } from "./large/source.ts";
+export type { JsonChange } from "./json.ts";
 export type { Lock, LockHolder, LockOptions } from "./lock.ts";
 export type { Mirror, MirrorOptions } from "./mirror.ts";
 export type { Compaction, CompactOptions } from "./calls/compaction.ts";
@@ -43,4 +45,5 @@ export type { Duration } from "./time.ts";
 export type { OpenTransaction } from "./transactions/attempt.ts";
 export type { TlsOptions } from "./transport.ts";
 export type { Entry, Key, LargeValue, Value } from "./values.ts";
+export type { View } from "./view.ts";
 export type { WatchEvent, WatchOptions } from "./watch.ts";

@@ -14,6 +14,7 @@ import type {
   PutOptions,
   ReadOptions,
   TransactionOptions,
+  UpdateJsonOptions,
 } from "./calls/options.ts";
 import { PageSize } from "./calls/page-size.ts";
 import { putValue } from "./calls/put.ts";
@@ -31,6 +32,7 @@ import { ClusterAdmin } from "./calls/cluster-admin.ts";
 import { NamespaceAdmin } from "./calls/namespaces.ts";
 import { TerraformStates } from "./calls/terraform.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
+import { JsonUpdates, parseEntry, type JsonChange } from "./json.ts";
 import { download, type Download, type DownloadOptions } from "./large/download.ts";
 import { getEntry, loadAll, loadNewest } from "./large/load.ts";
 import type { StreamedValue } from "./large/source.ts";
@@ -53,10 +55,12 @@ import type {
   TransactionResult,
   Ttl,
 } from "./operations.ts";
+import { wholeEntry } from "./scope.ts";
 import type { Duration } from "./time.ts";
 import type { OpenTransaction } from "./transactions/attempt.ts";
 import { Transact } from "./transactions/transact.ts";
-import { Entry, fixedKey, keyBytes, type Key, type Value } from "./values.ts";
+import { Entry, fixedKey, jsonOf, jsonType, keyBytes, type Key, type Value } from "./values.ts";
+import { PrefixView, type View } from "./view.ts";
 import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
 import * as wire from "./wire.ts";
 
@@ -77,12 +81,22 @@ export class FlotillaClient implements AsyncDisposable {
   /** Lists the versions of Terraform states, and brings one back. */
   readonly terraform: TerraformStates;
   readonly #caller: Caller;
+  readonly #updates: JsonUpdates;
 
   constructor(caller: Caller) {
     this.#caller = caller;
+    this.#updates = new JsonUpdates(caller);
     this.cluster = new ClusterAdmin(caller);
     this.namespaces = new NamespaceAdmin(caller);
     this.terraform = new TerraformStates(caller);
+  }
+
+  /**
+   * Returns a view of the keys, locks, queues and TTL groups whose names begin with `prefix`. Its
+   * methods take and return names without the prefix. It ends when this client is closed.
+   */
+  within(prefix: string): View {
+    return new PrefixView(this, this.#caller, prefix);
   }
 
   /** Returns an entry, or null if there is no such key. */
@@ -97,17 +111,40 @@ export class FlotillaClient implements AsyncDisposable {
   }
 
   /**
+   * Returns a value that is stored as JSON, or undefined if there is no such key. The type `T` is
+   * only an assumption. Rejects with a SyntaxError if the value is not JSON.
+   */
+  async getJson<T = unknown>(
+    key: Key,
+    options: ReadOptions & { readonly wait?: Duration } = {},
+  ): Promise<T | undefined> {
+    const fixed = fixedKey(key);
+    return parseEntry<T>(await getEntry(this.#caller, fixed, checkOptions("getJson", options)));
+  }
+
+  /**
    * Reads a value of any size as a stream, or returns null if there is no such key. For an entry,
    * reads exactly its value, or rejects with `value_gone`.
    */
   async download(what: Key | Entry, options: DownloadOptions = {}): Promise<Download | null> {
-    const fixed = what instanceof Entry ? what : fixedKey(what);
+    const fixed = what instanceof Entry ? wholeEntry(what) : fixedKey(what);
     return download(this.#caller, fixed, checkOptions("download", options));
   }
 
   /** Stores a value, whether or not the key exists. A stream or a Blob is read as it is sent. */
-  async put(key: Key, value: Value | StreamedValue, options: PutOptions = {}): Promise<PutResult> {
-    return putValue(this.#caller, key, value, checkOptions("put", options));
+  async put<T = Value>(
+    key: Key,
+    value: T | Value | StreamedValue,
+    options: PutOptions = {},
+  ): Promise<PutResult> {
+    return putValue(this.#caller, key, value as Value, checkOptions("put", options));
+  }
+
+  /** Stores a value as JSON, also a string. A value that JSON cannot hold is a TypeError. */
+  async putJson<T>(key: Key, value: T, given: PutOptions = {}): Promise<PutResult> {
+    const options = checkOptions("putJson", given);
+    const contentType = options.contentType ?? jsonType;
+    return putValue(this.#caller, key, jsonOf(value), { ...options, contentType });
   }
 
   /**
@@ -150,6 +187,19 @@ export class FlotillaClient implements AsyncDisposable {
         return stored;
       }
     }
+  }
+
+  /**
+   * Replaces a JSON value with the value that `change` computes from it, and returns that value.
+   * After a conflict, calls `change` again, so it should have no other effects. Fails like
+   * `transaction`. The key keeps its time to live, unless `ttl` is set.
+   */
+  async updateJson<T>(
+    key: Key,
+    change: JsonChange<T>,
+    options: UpdateJsonOptions = {},
+  ): Promise<T> {
+    return this.#updates.run(fixedKey(key), change, checkOptions("updateJson", options));
   }
 
   /** Deletes a key. Succeeds even if there is no such key. */
@@ -237,9 +287,6 @@ export class FlotillaClient implements AsyncDisposable {
     body: (tx: OpenTransaction) => Result | Promise<Result>,
     options: TransactionOptions = {},
   ): Promise<Result> {
-    if (typeof body !== "function") {
-      throw new TypeError("transaction needs a function; txn takes comparisons and operations");
-    }
     return new Transact(this.#caller, body, checkOptions("transaction", options)).run();
   }
 

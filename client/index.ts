@@ -1,6 +1,6 @@
 /** The client for Node.js. */
 import { Caller, type FlotillaOptions } from "./caller.ts";
-import { checkOptions } from "./calls/checks.ts";
+import { checkClientOptions } from "./calls/checks.ts";
 import { FlotillaClient } from "./flotilla.ts";
 import { NodeTransport } from "./node-transport.ts";
 import type { TlsOptions } from "./transport.ts";
@@ -10,7 +10,7 @@ export * from "./exports.ts";
 /** A client for a Flotilla cluster. See `FlotillaClient` for its methods. */
 export class Flotilla extends FlotillaClient {
   constructor(options: FlotillaOptions & { readonly tls?: TlsOptions }) {
-    checkOptions("Flotilla", options);
+    checkClientOptions(options);
     super(new Caller(new NodeTransport(options.tls), options));
   }
 }

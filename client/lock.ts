@@ -40,6 +40,8 @@ export class Lock implements Claim, AsyncDisposable {
   readonly name: string;
   /** The exact name if it is not UTF-8, as the key of a job may be. */
   readonly nameBytes: Uint8Array | undefined;
+  /** The prefix of the view that has acquired the lock. It is not part of `name`. */
+  readonly viewPrefix: string = "";
   readonly owner: string;
   /** Fencing token: a number that grows with each new holder. */
   readonly token: string;

@@ -3,6 +3,7 @@ import { changedKey, idOf } from "./calls/key-names.ts";
 import { callSafely, logError, type ConnectionState } from "./connection.ts";
 import { NotDoneError } from "./errors.ts";
 import { MirrorLoader } from "./large/mirror-loader.ts";
+import type { Scope } from "./scope.ts";
 import { keyBytes, textOf, type Entry, type Key } from "./values.ts";
 import { watch, type WatchOptions } from "./watch.ts";
 
@@ -42,7 +43,7 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
   }
 
   /** Resolves when the copy is complete. Applications call `Flotilla.mirror` instead. */
-  static async open(caller: Caller, options: MirrorOptions): Promise<Mirror> {
+  static async open(caller: Caller, options: MirrorOptions, scope?: Scope): Promise<Mirror> {
     const { signal } = options;
     const mirror = new Mirror(options);
     const close = (): void => mirror.#closing.abort();
@@ -57,7 +58,7 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
         resolve();
       };
       mirror.#following = mirror
-        .#follow(caller, onSynced)
+        .#follow(caller, onSynced, scope)
         .catch((error: unknown) => {
           mirror.#failure = error instanceof Error ? error : new Error(String(error));
           onFailure(error);
@@ -114,7 +115,7 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
     return this.#entries;
   }
 
-  async #follow(caller: Caller, onSynced: () => void): Promise<void> {
+  async #follow(caller: Caller, onSynced: () => void, scope?: Scope): Promise<void> {
     /** The state that arrives after a reset. It replaces the current one when it is complete. */
     let arriving: Map<string, Entry> | null = new Map();
     let isComplete = false;
@@ -143,14 +144,16 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
         arriving = null;
         onSynced();
       } else {
-        const entry = await loader.entryAfter(event);
-        if (entry === undefined) {
+        const whole = await loader.entryAfter(event);
+        if (whole === undefined) {
           continue;
         }
+        const entry = scope?.result(whole) ?? whole;
+        const changed = scope?.shortKey(changedKey(event)) ?? changedKey(event);
         if (arriving === null) {
-          this.#set(changedKey(event), entry);
+          this.#set(changed, entry);
         } else if (entry === null) {
-          arriving.delete(idOf(changedKey(event)));
+          arriving.delete(idOf(changed));
         } else {
           arriving.set(idOf(entry.keyBytes), entry);
         }

@@ -18,6 +18,8 @@ export interface Fence {
   readonly name: string;
   /** The exact name if it is not UTF-8, as the key of a job may be. */
   readonly nameBytes?: Uint8Array | undefined;
+  /** The prefix before the name. Without it, a view that gets the fence adds its own. */
+  readonly viewPrefix?: string | undefined;
   readonly token: string;
 }
 

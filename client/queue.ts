@@ -9,6 +9,7 @@ import { hasCode } from "./errors.ts";
 import { load } from "./large/load.ts";
 import { Lock } from "./lock.ts";
 import type { Operation } from "./operations.ts";
+import { Scope } from "./scope.ts";
 import { keyBytes, textOf, type Entry } from "./values.ts";
 import {
   documentOf,
@@ -50,13 +51,15 @@ export class Job extends Lock {
 
   /**
    * Deletes the job, and applies `writes` in the same atomic step. Rejects with the code
-   * `lock_lost` if another worker may have the job now.
+   * `lock_lost` if another worker may have the job now. The keys of `writes` are those of the view
+   * that has taken the job.
    */
   async finish(writes: readonly Operation[] = []): Promise<void> {
     checkOperations("writes", writes);
-    const { keyBytes: key } = this.entry;
+    const key = keyBytes(lockKey(this));
     if (writes.length > 0) {
-      const json = transactionJson({ success: [{ op: "delete", key }, ...writes] });
+      const whole = new Scope(this.viewPrefix).operations(writes);
+      const json = transactionJson({ success: [{ op: "delete", key }, ...whole] });
       await runTransaction(this.#caller, json, { fence: this }, true);
       Job.markFinished(this);
     } else if (!this.#isCommitted) {

@@ -3,7 +3,7 @@ import { NotDoneError, type FlotillaError } from "./errors.ts";
 /**
  * A value to store. Text is stored as UTF-8, an ArrayBuffer or a view of one as its bytes, and
  * everything else as JSON. A value that JSON would change, such as a Map or NaN, is a TypeError. To
- * store a string as JSON, with quotes, use `JSON.stringify`.
+ * store a string as JSON, with quotes, use `putJson`.
  */
 export type Value = string | Uint8Array | number | boolean | object | null;
 
@@ -29,11 +29,30 @@ export function encodeValue(value: Value): EncodedValue {
   if (bytes !== null) {
     return { bytes: copyOf(bytes), contentType: "application/octet-stream" };
   }
-  const json: unknown = JSON.stringify(value, refuseLoss);
+  return { bytes: encoder.encode(stringify(value, refuseLoss)), contentType: jsonType };
+}
+
+/** The content type of JSON. */
+export const jsonType = "application/json";
+
+/** Returns any value as JSON. Unlike `encodeValue`, it also refuses bytes and functions. */
+export function jsonOf(value: unknown): string {
+  return stringify(value, function (name, json) {
+    const isCode = typeof json === "function" || typeof json === "symbol";
+    const given: unknown = Reflect.get(this as object, name);
+    if (isCode || ArrayBuffer.isView(given)) {
+      throw lossError(isCode ? `a ${typeof json}` : "bytes", name);
+    }
+    return refuseLoss.call(this, name, json);
+  });
+}
+
+function stringify(value: unknown, replacer: typeof refuseLoss): string {
+  const json: unknown = JSON.stringify(value, replacer);
   if (typeof json !== "string") {
     throw new TypeError(`${typeof value} cannot be stored: it has no JSON form`);
   }
-  return { bytes: encoder.encode(json), contentType: "application/json" };
+  return json;
 }
 
 /** Small copies share a block, because a buffer of their own would slow down a put. */
@@ -63,11 +82,15 @@ const adviceByLoss: Readonly<Record<string, string>> = {
 function refuseLoss(this: unknown, name: string, value: unknown): unknown {
   const lost = lossOf(Reflect.get(this as object, name), value, Array.isArray(this));
   if (lost !== null) {
-    const where = name === "" ? "" : ` in "${name}"`;
-    const advice = adviceByLoss[lost.replace("a value of the type ", "")] ?? "convert it first";
-    throw new TypeError(`${lost}${where} cannot be stored as JSON: ${advice}`);
+    throw lossError(lost, name);
   }
   return value;
+}
+
+function lossError(lost: string, name: string): TypeError {
+  const where = name === "" ? "" : ` in "${name}"`;
+  const advice = adviceByLoss[lost.replace("a value of the type ", "")] ?? "convert it first";
+  return new TypeError(`${lost}${where} cannot be stored as JSON: ${advice}`);
 }
 
 /** Names a value that has no JSON form. `json` is the value after its method `toJSON`. */
@@ -165,6 +188,13 @@ export function keyBytes(key: Key): Uint8Array {
 /** Returns a key that the program cannot change any more. */
 export function fixedKey(key: Key): Key {
   return typeof key === "string" ? key : keyBytes(key).slice();
+}
+
+/** Returns a key with a text before it. */
+export function prefixedKey(prefix: string, key: Key): Key {
+  return typeof key === "string"
+    ? prefix + key
+    : Uint8Array.from([...keyBytes(prefix), ...keyBytes(key)]);
 }
 
 function utf8Of(text: string, what: string): Uint8Array {

@@ -21,6 +21,7 @@ import {
   encodeValue,
   Entry,
   goneError,
+  jsonType,
   keyBytes,
   settleValue,
   textOf,
@@ -93,8 +94,6 @@ export const paths = {
   metrics: "/metrics",
   ready: "/readyz",
 } as const;
-
-const jsonType = "application/json";
 
 /** Returns the path of a key. */
 export function keyPath(key: Key, query: Query = {}): string {

@@ -75,10 +75,13 @@ const client: Members<FlotillaOptions> = {
 const optionsByMethod = {
   Flotilla: { ...client, tls: "any" },
   get: { ...read, wait: "any" },
+  getJson: { ...read, wait: "any" },
   download: { ...read, range: "any", onProgress: "function" },
   put,
+  putJson: put,
   cas: put,
   update: put,
+  updateJson: { ...read, fence: "any", ttl: "any" },
   enqueue: put,
   delete: { ...write, ifRevision: "any", previous: "boolean" },
   deletePrefix: { ...read, fence: "any", onDeleted: "function" },
@@ -157,9 +160,12 @@ const optionNames = new Set(
  */
 const misleadingByMethod: Readonly<Partial<Record<Method, readonly string[]>>> = {
   get: ["range"],
+  getJson: ["range"],
   download: ["ifRevision"],
   put: ["ifRevision", "range"],
+  putJson: ["ifRevision", "range"],
   update: ["ifRevision"],
+  updateJson: ["ifRevision", "idempotencyKey", "sha256"],
   enqueue: ["ifRevision"],
   increment: ["ifRevision", "value"],
   append: ["ifRevision", "sha256"],
@@ -198,7 +204,8 @@ export function fixedFence(fence: Fence): Fence {
   }
   const name = checkName("the name of the fence", fence.name);
   const nameBytes = fence.nameBytes && Uint8Array.from(fence.nameBytes);
-  return { name, nameBytes, token: headerText("the token of the fence", fence.token) };
+  const token = headerText("the token of the fence", fence.token);
+  return { name, nameBytes, viewPrefix: fence.viewPrefix, token };
 }
 
 /**
@@ -222,6 +229,39 @@ export function checkOptions<Given extends object>(method: Method, given: Given)
     }
   }
   return copy as Given;
+}
+
+/** The unknown options of clients about which this program has been warned. */
+const warned = new Set<string>();
+
+/** Advice for the options that the clients of other stores have. */
+const adviceByOption: readonly (readonly [RegExp, string])[] = [
+  [/prefix|namespace/i, 'use client.within("prefix/") for the keys with a prefix'],
+  [/^(ur[il]|host|hostname|port|node|server|address)(e?s)?$/i, 'did you mean "endpoints"?'],
+  [/^(auth|password|apiKey)/i, 'did you mean "token"?'],
+  [/^(ssl|key)$/i, 'did you mean "tls"?'],
+];
+
+/** Checks the options of a client, and warns once about each option that it ignores. */
+export function checkClientOptions(given: FlotillaOptions): void {
+  checkOptions("Flotilla", given);
+  const known = Object.keys(optionsByMethod.Flotilla);
+  for (const [name, value] of Object.entries(given)) {
+    if (value !== undefined && !known.includes(name) && !warned.has(name)) {
+      warned.add(name);
+      const letters = (text: string): string => [...text.toLowerCase()].sort().join("");
+      const nearest = known.find(
+        (each) =>
+          name.toLowerCase().includes(each.toLowerCase()) || letters(name) === letters(each),
+      );
+      const advice =
+        adviceByOption.find(([pattern]) => pattern.test(name))?.[1] ??
+        (nearest === undefined
+          ? `the options are ${known.join(", ")}`
+          : `did you mean "${nearest}"?`);
+      console.warn(`flotilla: the client ignores the unknown option "${name}"; ${advice}`);
+    }
+  }
 }
 
 /** Returns whether two names differ only in letter case, or in one missing letter. */

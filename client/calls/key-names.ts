@@ -1,7 +1,7 @@
 /** Keys that are not UTF-8. Their text has U+FFFD in place of bytes, so it does not name them. */
 import { toBase64 } from "../encoding.ts";
 import type { Fence } from "../operations.ts";
-import { textOf, type Key } from "../values.ts";
+import { prefixedKey, textOf, type Key } from "../values.ts";
 
 const strict = new TextDecoder("utf-8", { fatal: true });
 
@@ -25,15 +25,16 @@ export function idOf(key: Key): string {
 }
 
 /** Returns the exact name of a lock. */
-export function lockKey({ name, nameBytes }: Omit<Fence, "token">): Key {
-  return nameBytes ?? name;
+export function lockKey({ name, nameBytes, viewPrefix }: Omit<Fence, "token">): Key {
+  return viewPrefix ? prefixedKey(viewPrefix, nameBytes ?? name) : (nameBytes ?? name);
 }
 
 /** Returns the exact name of a lock with percent-encoding. */
-export function encodedLockKey({ name, nameBytes }: Fence): string {
-  return nameBytes === undefined
+export function encodedLockKey(fence: Fence): string {
+  const name = lockKey(fence);
+  return typeof name === "string"
     ? encodeURIComponent(name)
-    : Array.from(nameBytes, (byte) => `%${byte.toString(16).padStart(2, "0")}`).join("");
+    : Array.from(name, (byte) => `%${byte.toString(16).padStart(2, "0")}`).join("");
 }
 
 /** Returns the exact key that an event of a watch is about. */

@@ -63,6 +63,12 @@ export interface DeleteOptions extends KeyOptions {
 /** Options of `transaction`. The time limit is for all attempts together. */
 export interface TransactionOptions extends CallOptions, LoadOptions, Pick<KeyOptions, "fence"> {}
 
+/** Options of `updateJson`. The time limit is for all attempts together. */
+export interface UpdateJsonOptions extends TransactionOptions {
+  /** Time to live. Without it, the key keeps the one that it has, and a new key has none. */
+  readonly ttl?: Ttl;
+}
+
 /** The result of a compare-and-set. */
 export type CasResult =
   | { readonly swapped: true; readonly revision: string; readonly previous?: Entry | null }

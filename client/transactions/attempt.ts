@@ -11,6 +11,7 @@ import type {
   PutOperation,
 } from "../operations.ts";
 import { Job } from "../queue.ts";
+import type { Scope } from "../scope.ts";
 import { fixedKey, keyBytes, type Entry, type Key, type Value } from "../values.ts";
 import type { Document } from "../wire.ts";
 import { draftOf, entryAfter, replaces, type Draft, type Write } from "./draft.ts";
@@ -65,6 +66,8 @@ const partsMax = 10_000;
 /** Records the reads and writes of one run of a transaction's function. */
 export class TransactionRun implements OpenTransaction {
   readonly #read: Reader;
+  /** The names of the view that runs the transaction, if any. */
+  readonly #scope: Scope | undefined;
   /** The keys that were asked for, by `nameOf`. Each key is read once. */
   readonly #entries = new Map<string, Promise<Entry | null>>();
   readonly #compare: Comparison[] = [];
@@ -75,8 +78,9 @@ export class TransactionRun implements OpenTransaction {
   #job: Job | null = null;
   #hasEnded = false;
 
-  constructor(read: Reader, fence: Fence | undefined) {
+  constructor(read: Reader, fence: Fence | undefined, scope?: Scope) {
     this.#read = read;
+    this.#scope = scope;
     this.#fence = fence;
   }
 
@@ -89,7 +93,8 @@ export class TransactionRun implements OpenTransaction {
       throw new TypeError("get of a transaction takes one key, or one array of keys");
     }
     const isList = Array.isArray(keys);
-    const wanted = ((isList ? keys : [keys]) as readonly Key[]).map(fixedKey).map((key) => {
+    const wanted = ((isList ? keys : [keys]) as readonly Key[]).map((given) => {
+      const key = this.#scope?.key(given) ?? fixedKey(given);
       const name = nameOf(key);
       const drafts = this.#drafts.get(name) ?? [];
       return { key, name, drafts, isKnown: drafts.some(replaces) };
@@ -99,7 +104,11 @@ export class TransactionRun implements OpenTransaction {
     const entries = await Promise.all(
       wanted.map(async ({ key, name, drafts, isKnown }) => {
         const stored = isKnown ? null : ((await this.#entries.get(name)) ?? null);
-        return drafts.reduce((entry, draft) => entryAfter(keyBytes(key), entry, draft), stored);
+        const entry = drafts.reduce(
+          (last, draft) => entryAfter(keyBytes(key), last, draft),
+          stored,
+        );
+        return this.#scope?.result(entry) ?? entry;
       }),
     );
     return isList ? entries : entries[0];
@@ -123,7 +132,7 @@ export class TransactionRun implements OpenTransaction {
 
   fence(lock: Fence): void {
     this.#requireRoom(0);
-    const given = fixedFence(lock);
+    const given = this.#scope?.fence(fixedFence(lock)) ?? fixedFence(lock);
     const fence = this.#fence ?? given;
     const { name, token } = fence;
     if (idOf(lockKey(fence)) !== idOf(lockKey(given)) || token !== given.token) {
@@ -137,7 +146,8 @@ export class TransactionRun implements OpenTransaction {
       throw new TypeError("finish needs a job from take or work");
     }
     this.fence(job);
-    this.delete(job.entry.keyBytes);
+    this.#requireRoom(1);
+    this.#add({ op: "delete", key: lockKey(job) });
     this.#job = job;
   }
 
@@ -179,8 +189,13 @@ export class TransactionRun implements OpenTransaction {
   #write(write: Write, options: object): void {
     this.#requireRoom(1);
     checkWriteOptions(write.op, options);
+    const given = { ...options, ...write };
+    this.#add(this.#scope?.operations([given])[0] ?? given);
+  }
+
+  #add(write: Write): void {
     const name = nameOf(write.key);
-    const draft = draftOf({ ...options, ...write });
+    const draft = draftOf(write);
     this.#drafts.set(name, [...(this.#drafts.get(name) ?? []), draft]);
     this.#writes.push(draft.json);
   }

@@ -4,6 +4,7 @@ import { runTransaction } from "../calls/transaction.ts";
 import { hasCode, NotDoneError, OutcomeUnknownError } from "../errors.ts";
 import { getEntry } from "../large/load.ts";
 import { Job } from "../queue.ts";
+import type { Scope } from "../scope.ts";
 import { after, milliseconds, now, onAbort } from "../time.ts";
 import type { Entry, Key } from "../values.ts";
 import { transactionJson } from "../wire.ts";
@@ -19,6 +20,7 @@ export class Transact<Result> {
   readonly #caller: Caller;
   readonly #body: (tx: OpenTransaction) => Result | Promise<Result>;
   readonly #options: TransactionOptions;
+  readonly #scope: Scope | undefined;
   readonly #timeoutMs: number;
   readonly #deadlineMs: number;
   readonly #signal: AbortSignal;
@@ -29,7 +31,12 @@ export class Transact<Result> {
     caller: Caller,
     body: (tx: OpenTransaction) => Result | Promise<Result>,
     options: TransactionOptions,
+    scope?: Scope,
   ) {
+    if (typeof body !== "function") {
+      throw new TypeError("transaction needs a function; txn takes comparisons and operations");
+    }
+    this.#scope = scope;
     this.#caller = caller;
     this.#body = body;
     this.#options = options;
@@ -61,10 +68,27 @@ export class Transact<Result> {
     }
   }
 
+  /** Like `run`, but first waits for other calls. The wait counts toward the time limit. */
+  async runAfter(earlier: Promise<unknown>): Promise<Result> {
+    const time = this.#limit(this.#deadlineMs - now());
+    const isTurn = await Promise.race([earlier.then(() => true), time.over]);
+    time.end();
+    this.#throwIfAborted();
+    if (isTurn === null || now() >= this.#deadlineMs) {
+      const message = `earlier updates of the key by this client have not ended within ${this.#timeoutMs} ms; nothing was done`;
+      throw new NotDoneError({ code: "timeout", message });
+    }
+    return this.run();
+  }
+
   /** Resolves to null after a conflict. */
   async #attempt(): Promise<{ readonly value: Result } | null> {
     this.#throwIfAborted();
-    const attempt = new TransactionRun((keys) => this.#read(keys), this.#options.fence);
+    const attempt = new TransactionRun(
+      (keys) => this.#read(keys),
+      this.#options.fence,
+      this.#scope,
+    );
     const time = this.#limit(this.#deadlineMs + graceMs - now());
     const running = async () => ({ value: await this.#body(attempt) });
     const ended = await Promise.race([running().catch((error: unknown) => ({ error })), time.over]);

@@ -1,0 +1,56 @@
+/** Values that are always JSON, and their read-modify-write. */
+import type { Caller } from "./caller.ts";
+import { idOf } from "./calls/key-names.ts";
+import type { UpdateJsonOptions } from "./calls/options.ts";
+import type { OpenTransaction } from "./transactions/attempt.ts";
+import { Transact } from "./transactions/transact.ts";
+import { jsonOf, jsonType, type Entry, type Key } from "./values.ts";
+
+/** Computes a value from the current one, which is undefined if there is no such key. */
+export type JsonChange<T> = (current: T | undefined) => T | Promise<T>;
+
+/** Returns the value of an entry, or undefined without one. Throws if the value is not JSON. */
+export function parseEntry<T>(entry: Entry | null): T | undefined {
+  try {
+    return entry?.json<T>();
+  } catch (cause) {
+    const message = `the value of ${entry?.key} is not JSON: store it with putJson, or use get`;
+    throw cause instanceof SyntaxError ? new SyntaxError(message, { cause }) : cause;
+  }
+}
+
+/**
+ * Runs the calls of `updateJson` of one client. Those for the same key take turns, because only one
+ * of them could succeed at a time. Their time limits bound the queue.
+ */
+export class JsonUpdates {
+  readonly #caller: Caller;
+  /** The end of all calls so far, for each key that has any. */
+  readonly #ends = new Map<string, Promise<unknown>>();
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
+  /** Resolves to the value that was stored. */
+  run<T>(key: Key, change: JsonChange<T>, options: UpdateJsonOptions): Promise<T> {
+    const body = async (tx: OpenTransaction): Promise<T> => {
+      const entry = await tx.get(key);
+      const value = await change(parseEntry<T>(entry));
+      const wanted = options.ttl ?? "keep";
+      // A node refuses `keep` for a new key.
+      const ttl = wanted === "keep" && entry === null ? "none" : wanted;
+      tx.put(key, jsonOf(value), { contentType: jsonType, ttl });
+      return value;
+    };
+    const id = idOf(key);
+    const earlier = this.#ends.get(id);
+    const transact = new Transact(this.#caller, body, options);
+    const result = earlier === undefined ? transact.run() : transact.runAfter(earlier);
+    const end: Promise<unknown> = Promise.allSettled([earlier, result]).then(
+      () => this.#ends.get(id) === end && this.#ends.delete(id),
+    );
+    this.#ends.set(id, end);
+    return result;
+  }
+}

@@ -1,0 +1,283 @@
+import type { Announcement, GroupTtl } from "./announce.ts";
+import type { Caller, CallOptions } from "./caller.ts";
+import { checkName, checkOperations, checkOptions, checkTransaction } from "./calls/checks.ts";
+import { changedKey } from "./calls/key-names.ts";
+import type * as calls from "./calls/options.ts";
+import type { FlotillaError } from "./errors.ts";
+import type { JsonChange } from "./json.ts";
+import type { Download, DownloadOptions } from "./large/download.ts";
+import type { StreamedValue } from "./large/source.ts";
+import type { Lock, LockHolder, LockOptions } from "./lock.ts";
+import { Mirror, type MirrorOptions } from "./mirror.ts";
+import type {
+  Comparison,
+  DeleteResult,
+  Operation,
+  PutResult,
+  ResultsOf,
+  Transaction,
+  TransactionResult,
+  Ttl,
+} from "./operations.ts";
+import type { Job, TakeOptions } from "./queue.ts";
+import { Scope, wholeEntry } from "./scope.ts";
+import type { Duration } from "./time.ts";
+import type { OpenTransaction } from "./transactions/attempt.ts";
+import { Transact } from "./transactions/transact.ts";
+import { Entry, textOf, type Key, type Value } from "./values.ts";
+import type { WatchEvent, WatchOptions } from "./watch.ts";
+import { keysOf } from "./wire.ts";
+
+/** The methods for keys, locks and queues. Both a client and the result of `within` have them. */
+export interface View extends Pick<PrefixView, keyof PrefixView> {}
+
+/**
+ * The methods of a client for the names with one prefix. Each translates its arguments, calls the
+ * method of the client, and translates the result. `FlotillaClient` describes the methods.
+ */
+export class PrefixView {
+  readonly #client: View;
+  readonly #caller: Caller;
+  readonly #scope: Scope;
+
+  /** Do not call this constructor. `Flotilla.within` returns views. */
+  constructor(client: View, caller: Caller, prefix: string) {
+    // Only the first "{" of a key counts, so names with the same tag could be on different shards.
+    if (/^[^{]*\{(\}|[^}]*$)/.test(checkName("the prefix of a view", prefix))) {
+      throw new TypeError(`the first "{" in the prefix ${prefix} must begin a whole {tag}`);
+    }
+    this.#client = client;
+    this.#caller = caller;
+    this.#scope = new Scope(prefix);
+  }
+
+  within(prefix: string): View {
+    return new PrefixView(this.#client, this.#caller, this.#name(prefix));
+  }
+
+  async get(
+    key: Key,
+    options: calls.ReadOptions & { readonly wait?: Duration } = {},
+  ): Promise<Entry | null> {
+    return this.#scope.result(await this.#client.get(this.#scope.key(key), options));
+  }
+
+  async getJson<T = unknown>(
+    key: Key,
+    options: calls.ReadOptions & { readonly wait?: Duration } = {},
+  ): Promise<T | undefined> {
+    return this.#client.getJson<T>(this.#scope.key(key), options);
+  }
+
+  async download(what: Key | Entry, options: DownloadOptions = {}): Promise<Download | null> {
+    const whole = what instanceof Entry ? wholeEntry(what) : this.#scope.key(what);
+    const keyBytes = this.#scope.shortKey(whole instanceof Entry ? whole.keyBytes : whole);
+    const download = await this.#client.download(whole, options);
+    return download && { ...download, key: textOf(keyBytes), keyBytes };
+  }
+
+  async put<T = Value>(
+    key: Key,
+    value: T | Value | StreamedValue,
+    given: calls.PutOptions = {},
+  ): Promise<PutResult> {
+    const options = this.#options("put", given);
+    return this.#scope.result(await this.#client.put(this.#scope.key(key), value, options));
+  }
+
+  async putJson<T>(key: Key, value: T, given: calls.PutOptions = {}): Promise<PutResult> {
+    const options = this.#options("putJson", given);
+    return this.#scope.result(await this.#client.putJson(this.#scope.key(key), value, options));
+  }
+
+  async cas(
+    key: Key,
+    revision: string | null,
+    value: Value | StreamedValue,
+    given: calls.PutOptions = {},
+  ): Promise<calls.CasResult> {
+    const options = this.#options("cas", given);
+    const result = await this.#client.cas(this.#scope.key(key), revision, value, options);
+    return this.#scope.result(result);
+  }
+
+  async update(
+    key: Key,
+    change: (entry: Entry | null) => Value | Promise<Value>,
+    given: calls.PutOptions & calls.LoadOptions = {},
+  ): Promise<Omit<PutResult, "created">> {
+    const scope = this.#scope;
+    const changeShort = (entry: Entry | null) => change(scope.result(entry));
+    const options = this.#options("update", given);
+    return scope.result(await this.#client.update(scope.key(key), changeShort, options));
+  }
+
+  async updateJson<T>(
+    key: Key,
+    change: JsonChange<T>,
+    given: calls.UpdateJsonOptions = {},
+  ): Promise<T> {
+    const options = this.#options("updateJson", given);
+    return this.#client.updateJson(this.#scope.key(key), change, options);
+  }
+
+  async delete(key: Key, given: calls.DeleteOptions = {}): Promise<DeleteResult> {
+    const options = this.#options("delete", given);
+    return this.#scope.result(await this.#client.delete(this.#scope.key(key), options));
+  }
+
+  async deletePrefix(prefix: string, given: calls.DeletePrefixOptions = {}): Promise<number> {
+    return this.#client.deletePrefix(this.#name(prefix), this.#options("deletePrefix", given));
+  }
+
+  async increment(
+    key: Key,
+    given: calls.KeyOptions & { readonly by?: number | bigint; readonly ttl?: Ttl } = {},
+  ): Promise<bigint> {
+    return this.#client.increment(this.#scope.key(key), this.#options("increment", given));
+  }
+
+  async append(
+    key: Key,
+    value: string | Uint8Array,
+    given: calls.KeyOptions & { readonly ttl?: Ttl } = {},
+  ): Promise<{ readonly revision: string }> {
+    return this.#client.append(this.#scope.key(key), value, this.#options("append", given));
+  }
+
+  async touch(key: Key, ttl: Duration | "none", given: calls.KeyOptions = {}): Promise<boolean> {
+    return this.#client.touch(this.#scope.key(key), ttl, this.#options("touch", given));
+  }
+
+  async *list(given: calls.ListOptions = {}): AsyncGenerator<Entry> {
+    const options = checkOptions("list", given);
+    const prefix = this.#name(options.prefix ?? "");
+    for await (const entry of this.#client.list({ ...options, prefix })) {
+      yield this.#scope.entry(entry);
+    }
+  }
+
+  watch(given: WatchOptions = {}): AsyncGenerator<WatchEvent> {
+    return this.#events(this.#client.watch(this.#followed(checkOptions("watch", given))));
+  }
+
+  async mirror(given: MirrorOptions = {}): Promise<Mirror> {
+    return Mirror.open(this.#caller, this.#followed(checkOptions("mirror", given)), this.#scope);
+  }
+
+  async transaction<Result>(
+    body: (tx: OpenTransaction) => Result | Promise<Result>,
+    given: calls.TransactionOptions = {},
+  ): Promise<Result> {
+    return new Transact(this.#caller, body, this.#options("transaction", given), this.#scope).run();
+  }
+
+  async txn<
+    const Success extends readonly Operation[],
+    const Failure extends readonly Operation[] = [],
+  >(
+    transaction: Transaction<Success, Failure>,
+    given: calls.KeyOptions & calls.LoadOptions = {},
+  ): Promise<TransactionResult<Success, Failure>> {
+    checkTransaction(transaction);
+    const scope = this.#scope;
+    const { compare, success, failure } = transaction;
+    const whole = {
+      compare: (compare ?? []).map((each): Comparison => ({ ...each, key: scope.key(each.key) })),
+      success: scope.operations<readonly Operation[]>(success),
+      failure: scope.operations<readonly Operation[]>(failure ?? []),
+    };
+    const result = await this.#client.txn(whole, this.#options("txn", given));
+    const results = result.results.map((each) => scope.result(each));
+    return { ...result, results } as unknown as TransactionResult<Success, Failure>;
+  }
+
+  async batch<const Operations extends readonly Operation[]>(
+    operations: Operations,
+    given: calls.KeyOptions & calls.LoadOptions = {},
+  ): Promise<{ readonly [At in keyof Operations]: ResultsOf<Operations>[At] | FlotillaError }> {
+    checkOperations("operations", operations);
+    const whole = this.#scope.operations<readonly Operation[]>(operations);
+    const results = await this.#client.batch(whole, this.#options("batch", given));
+    return results.map((each) => this.#scope.result(each)) as never;
+  }
+
+  async lock(name: string, options: LockOptions = {}): Promise<Lock> {
+    return this.#scope.claim(await this.#client.lock(this.#name(name), options));
+  }
+
+  async elect(
+    name: string,
+    options: LockOptions,
+    lead: (leadership: Lock) => Promise<void>,
+  ): Promise<void> {
+    return this.#client.elect(this.#name(name), options, (lock) => lead(this.#scope.claim(lock)));
+  }
+
+  async holder(name: string, options: CallOptions = {}): Promise<LockHolder | null> {
+    return this.#client.holder(this.#name(name), options);
+  }
+
+  async enqueue(
+    prefix: string,
+    value: Value | StreamedValue,
+    given: calls.PutOptions = {},
+  ): Promise<string> {
+    const options = this.#options("enqueue", given);
+    const key = await this.#client.enqueue(this.#name(prefix), value, options);
+    return key.slice(this.#scope.prefix.length);
+  }
+
+  async take(prefix: string, options: TakeOptions = {}): Promise<Job> {
+    return this.#scope.claim(await this.#client.take(this.#name(prefix), options));
+  }
+
+  async work(
+    prefix: string,
+    options: TakeOptions,
+    run: (job: Job) => Promise<void>,
+  ): Promise<void> {
+    return this.#client.work(this.#name(prefix), options, (job) => run(this.#scope.claim(job)));
+  }
+
+  async announce(key: string, value: Value, ttl?: Duration): Promise<Announcement> {
+    return this.#client.announce(this.#scope.key(key) as string, value, ttl);
+  }
+
+  async announceAll(
+    name: string,
+    ttl: Duration,
+    store: (ttl: GroupTtl) => Promise<void>,
+  ): Promise<Announcement> {
+    return this.#client.announceAll(this.#name(name), ttl, () => store(`group:${name}`));
+  }
+
+  #name(name: string): string {
+    return this.#scope.prefix + checkName("a name or a prefix", name);
+  }
+
+  #options<Given extends object>(method: Parameters<typeof checkOptions>[0], given: Given): Given {
+    return this.#scope.options(checkOptions(method, given));
+  }
+
+  /** Translates the keys of a watch or a mirror. If it names none, it gets all keys of the view. */
+  #followed<Given extends Pick<WatchOptions, "prefix" | "key">>(options: Given): Given {
+    const key = keysOf(options.key).map((each) => this.#scope.key(each));
+    const prefix = [options.prefix ?? []].flat().map((each) => this.#name(each));
+    return { ...options, key, prefix: key.length + prefix.length > 0 ? prefix : this.#name("") };
+  }
+
+  async *#events(events: AsyncGenerator<WatchEvent>): AsyncGenerator<WatchEvent> {
+    for await (const event of events) {
+      if (event.type === "put") {
+        const entry = this.#scope.entry(event.entry);
+        yield { ...event, key: entry.key, entry };
+      } else if ("key" in event) {
+        const keyBytes = this.#scope.shortKey(changedKey(event));
+        yield { ...event, key: textOf(keyBytes), ...(event.keyBytes && { keyBytes }) };
+      } else {
+        yield event;
+      }
+    }
+  }
+}
