@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../../client/index.ts";
 import { startCluster } from "../../support/cluster.ts";
+import { collect } from "./support.ts";
 
 const max = 300;
 const requests = 400;
@@ -31,7 +32,7 @@ test("Two Fastify processes share sessions and one exact limit while a node is k
 
   const answers = [await get(0, "/limited")];
   await using client = new Flotilla({ endpoints: urls });
-  const [counter] = await Array.fromAsync(client.list({ prefix: "rate-limits/" }));
+  const [counter] = await collect(client.list({ prefix: "rate-limits/" }));
   assert.ok(counter);
   const served = await fetch(`${urls[0]}/v1/kv/${encodeURIComponent(counter.key)}`);
   const leader = served.headers.get("flotilla-served-by");

@@ -1,5 +1,4 @@
 import assert from "node:assert/strict";
-import { randomUUID } from "node:crypto";
 import type { TestContext } from "node:test";
 import keyvTestSuite, { keyvIteratorTests } from "@keyv/test-suite";
 import { createCache } from "cache-manager";
@@ -9,6 +8,7 @@ import { KeyvFlotilla } from "../../../client/adapters/keyv.ts";
 import { Flotilla } from "../../../client/index.ts";
 import { eventually } from "../../support/eventually.ts";
 import { limits } from "../../support/limits.ts";
+import { collect, fresh } from "./support.ts";
 
 type Step = (context: { readonly expect: unknown }) => unknown;
 
@@ -70,18 +70,19 @@ interface Cache {
   iterator?(argument?: unknown): AsyncIterable<unknown[]>;
 }
 
+function openKeyv(client: Flotilla, version: 5 | 6, prefix: string, namespace?: string): Cache {
+  const store = new KeyvFlotilla(client, { prefix });
+  const options = namespace === undefined ? {} : { namespace };
+  return version === 5 ? new Keyv(store, options) : new Keyv6(store, options);
+}
+
 /** Runs the cases that the suite lacks, with one version of Keyv. */
 export async function runKeyvCases(
   context: TestContext,
   client: Flotilla,
   version: 5 | 6,
 ): Promise<void> {
-  const open = (prefix: string, namespace?: string): Cache => {
-    const store = new KeyvFlotilla(client, { prefix });
-    const options = namespace === undefined ? {} : { namespace };
-    return version === 5 ? new Keyv(store, options) : new Keyv6(store, options);
-  };
-  const fresh = (): string => `${randomUUID()}/`;
+  const open = openKeyv.bind(null, client, version);
 
   await context.test("clear leaves similar namespaces and prefixes alone", async () => {
     const prefix = fresh();
@@ -103,7 +104,7 @@ export async function runKeyvCases(
     const odd = ["a/../b", "/", "%2f", "%#", "{t}", "\ud800", "\udc00", "😀", "\0 ?#", "\ufeff"];
     const items = [...odd, long, `${long}x`].map((key, value) => ({ key, value }));
     await keyv.setMany(items);
-    const pairs = await Array.fromAsync(keyv.iterator?.() ?? []);
+    const pairs = await collect(keyv.iterator?.() ?? []);
     assert.deepEqual(
       pairs.toSorted((a, b) => Number(a[1]) - Number(b[1])),
       items.map(({ key, value }) => [key, value]),
@@ -127,7 +128,7 @@ export async function runKeyvCases(
       assert.equal(await keyv.set(`t${ttl}`, 1, ttl), true, `${ttl} ms`);
     }
     const left = await eventually("three keys have expired", limits.stepMs, async () => {
-      const entries = await Array.fromAsync(client.list({ prefix }));
+      const entries = await collect(client.list({ prefix }));
       return entries.length <= 5 ? entries : null;
     });
     assert.deepEqual(
@@ -141,17 +142,9 @@ export async function runKeyvCases(
       ],
     );
   });
-
-  await context.test("a value may exceed the limit for ordinary values", async () => {
-    const keyv = open(fresh());
-    const value = "x".repeat(1_200_000);
-    assert.equal(await keyv.set("large", value, 60_000), true);
-    assert.equal(await keyv.has("large"), true);
-    assert.ok((await keyv.get("large")) === value);
-  });
 }
 
-/** Checks cache-manager, and the refusals of the store. */
+/** Checks cache-manager, large values, views, and the refusals of the store. */
 export async function runCacheCases(
   context: TestContext,
   client: Flotilla,
@@ -167,6 +160,25 @@ export async function runCacheCases(
     assert.deepEqual(await first.mget(["a", "user"]), [1, undefined]);
     await second.clear();
     assert.equal(await first.get("a"), undefined);
+  });
+
+  await context.test("a value may exceed the limit for ordinary values", async () => {
+    const value = "x".repeat(1_200_000);
+    for (const version of [5, 6] as const) {
+      const keyv = openKeyv(client, version, fresh());
+      assert.equal(await keyv.set("large", value, 60_000), true);
+      assert.equal(await keyv.has("large"), true);
+      assert.ok((await keyv.get("large")) === value);
+    }
+  });
+
+  await context.test("a store on a view lists and clears only the keys of the view", async () => {
+    const open = (view: string) => new Keyv6(new KeyvFlotilla(client.within(view)));
+    const [first, second] = [open("first/"), open("second/")];
+    await Promise.all([first.set("k", 1), second.set("k", 2)]);
+    await first.clear();
+    assert.deepEqual(await collect(first.iterator()), []);
+    assert.deepEqual(await collect(second.iterator()), [["k", 2]]);
   });
 
   await context.test("a failure of the client reaches Keyv", async () => {

@@ -1,5 +1,4 @@
 import assert from "node:assert/strict";
-import { randomUUID } from "node:crypto";
 import type { TestContext } from "node:test";
 import rateLimit, { type RateLimitPluginOptions } from "@fastify/rate-limit";
 import Fastify from "fastify";
@@ -7,16 +6,17 @@ import { rateLimitStore } from "../../../client/adapters/rate-limit.ts";
 import type { Flotilla } from "../../../client/index.ts";
 import { eventually } from "../../support/eventually.ts";
 import { limits } from "../../support/limits.ts";
+import { collect, fresh } from "./support.ts";
 
 const hourMs = 3_600_000;
 
 async function open(client: Flotilla, options: RateLimitPluginOptions) {
-  const prefix = `${randomUUID()}/`;
-  const store = rateLimitStore(client, { prefix });
+  const prefix = fresh();
+  const store = rateLimitStore(client.within(prefix));
   const app = Fastify();
   await app.register(rateLimit, { max: 1, timeWindow: hourMs, store, ...options });
   app.get("/", () => "passed");
-  const counters = () => Array.fromAsync(client.list({ prefix }));
+  const counters = () => collect(client.list({ prefix }));
   return {
     app,
     counters,

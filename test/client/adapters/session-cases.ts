@@ -7,7 +7,8 @@ import { promisify } from "node:util";
 import type { Request, Response } from "express";
 import session from "express-session";
 import { expressSessionStore, fastifySessionStore } from "../../../client/adapters/session.ts";
-import { Flotilla } from "../../../client/index.ts";
+import type { Flotilla } from "../../../client/index.ts";
+import { collect } from "./support.ts";
 
 declare module "express-session" {
   interface SessionData {
@@ -138,7 +139,7 @@ export async function runExpress(context: TestContext, client: Flotilla): Promis
     cookie = answer.headers.get("set-cookie")?.split(";")[0] ?? cookie;
     return answer.text();
   };
-  const stored = () => Array.fromAsync(client.list({ prefix: "express/" }));
+  const stored = () => collect(client.list({ prefix: "express/" }));
 
   assert.deepEqual([await get("/visit"), await get("/visit"), await get("/")], ["1", "2", "2"]);
   const [entry] = await stored();
