@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { runWell } from "../ops/support/run.ts";
@@ -48,6 +48,18 @@ test("The package with the client alone", async (context) => {
     // A browser project resolves imports by different rules.
     const browser = { module: "preserve", target: "es2022", lib: ["es2022", "dom"] };
     await compile(project, { ...browser, rootDir: "src", outDir: "out" });
+  });
+
+  await context.test("finds the command for a temporary node, or says how to get it", async () => {
+    const program = `const { startNode } = require("${name}/testing");
+      startNode({ flags: ["--shard=1"] }).catch(({ message }) => console.log(message));`;
+    const options = { cwd: project, env: { PATH: folder }, timeoutMs: limits.jobMs };
+    const start = () => runWell(process.execPath, ["-e", program], options);
+    assert.match(await start(), /ENOENT\. Install the package flotilla/);
+    const installed = join(project, "node_modules/flotilla");
+    await symlink(root, installed);
+    // Only the server knows its flags.
+    assert.match(await start().finally(() => rm(installed)), /did you mean --shards\?/);
   });
 
   const text = await readFile(readme, "utf8");

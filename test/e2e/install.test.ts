@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
-import { cp, readFile, symlink, writeFile } from "node:fs/promises";
+import { cp, readdir, readFile, symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
@@ -19,7 +19,7 @@ import {
   shellWith,
   triesAll,
 } from "../support/packages.ts";
-import { temporaryDirectory } from "../support/temporary.ts";
+import { assertNothingLeft, temporaryDirectory } from "../support/temporary.ts";
 
 const npmScripts = /npm (start|run|ci)\b/;
 
@@ -44,6 +44,7 @@ test("Flotilla works outside of its repository", { timeout: 8 * limits.jobMs }, 
       const global = { command: join(prefix, "bin/flotilla"), cwd, env: shellWith() };
       const url = await tryEverything(inner, global);
       await symlink(join(prefix, "lib/node_modules"), join(cwd, "node_modules"));
+      await tryTesting(inner, global);
       await tryOldNode({ ...global, env: shellWith(await nodeOfVersion(20, folder)) }, url);
     });
     if (triesAll) {
@@ -52,6 +53,7 @@ test("Flotilla works outside of its repository", { timeout: 8 * limits.jobMs }, 
         await npm(cwd, "install", source);
         const local = { command: join(cwd, "node_modules/.bin/flotilla"), cwd, env: shellWith() };
         await tryImport(local, await tryEverything(inner, local));
+        await tryTesting(inner, local);
       });
     }
   }
@@ -98,7 +100,7 @@ function serve(context: TestContext, { command, cwd, env }: Installation, args: 
 async function tryEverything(context: TestContext, flotilla: Installation): Promise<string> {
   const { version } = JSON.parse(await readFile(join(root, "package.json"), "utf8"));
   assert.equal(await invoke(flotilla, "--version"), `${version}\n`);
-  for (const program of ["start", "dev", "certs"]) {
+  for (const program of ["start", "dev", "temporary", "certs"]) {
     assert.doesNotMatch(await invoke(flotilla, program, "--help"), npmScripts);
   }
   await invoke(flotilla, "certs", "--out", "certs", "--nodes", "n1");
@@ -157,6 +159,26 @@ async function tryImport({ cwd, env }: Installation, url: string): Promise<void>
     await runWell("node", ["program.js", url], { cwd, env, timeoutMs: limits.jobMs }),
     "stored\n",
   );
+}
+
+/** A test file with `flotilla/testing` passes, and leaves no process and no file. */
+async function tryTesting(context: TestContext, { cwd, env }: Installation): Promise<void> {
+  const program = `import assert from "node:assert/strict";
+    import { createRequire } from "node:module";
+    import { test } from "node:test";
+    import { startNode } from "flotilla/testing";
+    test("a key is stored", async () => {
+      assert.equal(createRequire(import.meta.url)("flotilla/testing").startNode, startNode);
+      await using node = await startNode();
+      await node.client.put("greeting", "hello");
+      assert.equal((await node.client.get("greeting")).text(), "hello");
+    });`;
+  await writeFile(join(cwd, "own.test.js"), program);
+  const [folder, before] = [await temporaryDirectory(context), await readdir(cwd)];
+  const options = { cwd, env: { ...env, TMPDIR: folder }, timeoutMs: limits.jobMs };
+  assert.match(await runWell("node", ["--test", "own.test.js"], options), /pass 1\n/);
+  await assertNothingLeft(folder);
+  assert.deepEqual(await readdir(cwd), before);
 }
 
 /** On Node.js 20, the client and the command work, and the other programs say what they need. */

@@ -28,6 +28,7 @@ const killing = "tests/test_with_kills.py";
 const cacheHome = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
 // The tools of scripts/install-python.sh come first, but only for this test.
 process.env["PATH"] = [join(cacheHome, "flotilla/python/bin"), process.env["PATH"]].join(delimiter);
+process.env["TEST_COMMAND"] = join(root, "client/cli/flotilla.mjs");
 
 const modules = ["flit_core", "httpx", "mypy", "pip", "pytest"];
 const probe = `import importlib.util as u; assert all(map(u.find_spec, ${JSON.stringify(modules)}))`;

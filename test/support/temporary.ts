@@ -1,4 +1,5 @@
-import { mkdtemp, rm } from "node:fs/promises";
+import assert from "node:assert/strict";
+import { mkdtemp, readdir, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
@@ -18,4 +19,23 @@ export async function temporaryLevel(context: TestContext): Promise<Database> {
   const database = await LevelDatabase.open(join(path, "store"), { createIfMissing: true });
   context.after(() => database.close());
   return database;
+}
+
+/** Returns the running processes whose TMPDIR is in this folder. Finds them only on Linux. */
+export async function processesUsing(folder: string): Promise<readonly number[]> {
+  const names = process.platform === "linux" ? await readdir("/proc") : [];
+  const found: number[] = [];
+  for (const pid of names.map(Number).filter(Number.isInteger)) {
+    const variables = await readFile(`/proc/${pid}/environ`, "utf8").catch(() => "");
+    if (variables.includes(`TMPDIR=${folder}`)) {
+      found.push(pid);
+    }
+  }
+  return found;
+}
+
+/** Checks that the programs with this temporary folder have left no process and no file. */
+export async function assertNothingLeft(folder: string): Promise<void> {
+  assert.deepEqual(await processesUsing(folder), []);
+  assert.deepEqual(await readdir(folder), []);
 }

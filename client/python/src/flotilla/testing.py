@@ -1,0 +1,179 @@
+"""Fixtures for pytest, which loads this module as a plugin. `flotilla temporary` runs the node."""
+
+import base64
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+import time
+import uuid
+import weakref
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Any, cast
+from urllib.parse import quote
+
+import httpx
+import pytest
+
+from ._client import Client
+
+# This is longer than the command's own limit, after which it reports the log of the node.
+_START_SECONDS = 90
+_STOP_SECONDS = 30
+_EMPTY_SECONDS = 60
+
+#: The standard inputs of running commands. A command ends when no process has its pipe any more.
+_inputs: weakref.WeakSet[IO[bytes]] = weakref.WeakSet()
+
+
+def _close_inputs() -> None:
+    for pipe in _inputs:
+        pipe.close()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_close_inputs)
+
+
+@dataclass(frozen=True)
+class TemporaryNode:
+    """A running node."""
+
+    #: The address for clients, such as `http://127.0.0.1:41234`.
+    url: str
+
+
+@contextmanager
+def start_node(flags: Sequence[str] = ()) -> Iterator[TemporaryNode]:
+    """Runs a new node on free ports, with further flags of `flotilla start`.
+
+    The node and its data disappear at the end of the block, or when this process is killed.
+    """
+    kept = {k: v for k, v in os.environ.items() if not k.startswith(("FLOTILLA_", "NODE_"))}
+    with tempfile.TemporaryFile() as errors:
+        # In a session of its own, the command survives a signal to our group, and can clean up.
+        command = subprocess.Popen(
+            [*_command_line(), "temporary", *flags],
+            bufsize=0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=errors,
+            env=kept,
+            start_new_session=True,
+        )
+        stdin, stdout = cast(IO[bytes], command.stdin), cast(IO[bytes], command.stdout)
+        _inputs.add(stdin)
+        try:
+            if url := _address(stdout):
+                yield TemporaryNode(url)
+        finally:
+            # The pipe is closed already in a forked child, which must leave the node alone.
+            if not stdin.closed:
+                _end(command, stdin)
+            stdout.close()
+        if command.returncode or not url:
+            errors.seek(0)
+            text = errors.read().decode(errors="replace").strip()
+            what = "has failed" if url else "did not start"
+            raise RuntimeError(f"flotilla temporary {what}: {text or command.returncode}")
+
+
+def _command_line() -> list[str]:
+    """Returns the words that run the command `flotilla`."""
+    here = Path.cwd()
+    script = "node_modules/flotilla/client/cli/flotilla.mjs"
+    installed = (str(each / script) for each in (here, *here.parents) if (each / script).exists())
+    command = os.environ.get("FLOTILLA_COMMAND") or next(installed, "flotilla")
+    program, *rest = ["node", command] if command.endswith(".mjs") else [command]
+    if found := shutil.which(program):
+        return [found, *rest]
+    raise RuntimeError(
+        f"there is no program {program}. Install Node.js, and the npm package flotilla in this "
+        "project. Or put its command on the PATH, or set FLOTILLA_COMMAND to its path."
+    )
+
+
+def _address(stdout: IO[bytes]) -> str | None:
+    """Returns the address that the command prints, or None if it ends without one."""
+    # A thread reads, because Windows cannot wait for a pipe with a time limit.
+    reader = ThreadPoolExecutor(1)
+    lines = (line for line in stdout if line.startswith(b'{"url":'))
+    try:
+        line = reader.submit(next, lines, b"").result(_START_SECONDS)
+    except TimeoutError:
+        raise TimeoutError(f"flotilla temporary did not start in {_START_SECONDS} s") from None
+    finally:
+        reader.shutdown(wait=False)
+    return json.loads(line)["url"] if line else None
+
+
+def _end(command: subprocess.Popen[bytes], stdin: IO[bytes]) -> None:
+    # A line ends the command even if a child that was forked by C code still has the pipe.
+    with stdin, suppress(OSError):
+        stdin.write(b"\n")
+    try:
+        command.wait(_STOP_SECONDS)
+    except subprocess.TimeoutExpired:
+        command.kill()
+        raise
+
+
+def _empty(url: str) -> None:
+    """Deletes all keys, and releases all locks."""
+    deadline = time.monotonic() + _EMPTY_SECONDS
+    # Without `verify`, httpx would load the authorities of the system, which is slow.
+    with httpx.Client(base_url=url, timeout=_EMPTY_SECONDS, trust_env=False, verify=False) as http:
+
+        def items(path: str) -> Any:
+            return http.get(path).raise_for_status().json()["items"]
+
+        while time.monotonic() < deadline:
+            keys, locks = items("/v1/kv?keys_only=true"), items("/v1/locks")
+            if not keys and not locks:
+                return
+            # A node refuses the empty prefix.
+            for first in {_name(key)[:1] for key in keys}:
+                http.delete(f"/v1/kv?prefix={quote(first)}").raise_for_status()
+            for lock in locks:
+                key64 = base64.urlsafe_b64encode(_name(lock)).decode().rstrip("=")
+                for party in filter(None, [*lock["waiters"], lock["holder"]]):
+                    # This fails if the lock has just expired. The next round shows what is left.
+                    http.delete("/v1/locks", params={"key64": key64, "owner": party["owner"]})
+    raise TimeoutError("the store does not become empty: does an earlier test still write to it?")
+
+
+def _name(item: dict[str, str]) -> bytes:
+    return item["key"].encode() if "key" in item else base64.urlsafe_b64decode(item["key64"] + "==")
+
+
+@pytest.fixture(scope="session")
+def flotilla_session_node() -> Iterator[TemporaryNode]:
+    """The node that all tests of this process share. Override this fixture to give it flags."""
+    with start_node() as node:
+        yield node
+
+
+@pytest.fixture
+def flotilla_node(flotilla_session_node: TemporaryNode) -> Iterator[TemporaryNode]:
+    """A node without keys and locks. During the test, clients without arguments connect to it."""
+    _empty(flotilla_session_node.url)
+    with pytest.MonkeyPatch.context() as patch:
+        for name in list(os.environ):
+            if name.startswith("FLOTILLA_") and name != "FLOTILLA_COMMAND":
+                patch.delenv(name)
+        patch.setenv("FLOTILLA_ENDPOINTS", flotilla_session_node.url)
+        missing = Path(tempfile.gettempdir(), f"flotilla-{uuid.uuid4()}.json")
+        patch.setenv("FLOTILLA_CONTEXTS", str(missing))
+        yield flotilla_session_node
+
+
+@pytest.fixture
+def flotilla_client(flotilla_node: TemporaryNode) -> Iterator[Client]:
+    """A blocking client of `flotilla_node`."""
+    with Client(flotilla_node.url) as client:
+        yield client

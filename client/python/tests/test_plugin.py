@@ -1,0 +1,114 @@
+"""The fixtures of `flotilla.testing`, as the tests of another project use them."""
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from flotilla.testing import start_node
+
+SETTLE_SECONDS = 45
+#: Each start of a node from its sources takes seconds, so the gate starts only one.
+full_run_only = pytest.mark.skipif(
+    os.environ.get("FLOTILLA_TEST_RUN") == "gate", reason="the full run has this test"
+)
+
+TESTS = """
+import httpx, pytest, flotilla
+
+@pytest.mark.parametrize("turn", range(3))
+def test_empty(flotilla_node, flotilla_client, turn):
+    assert list(flotilla_client.list()) == []
+    assert flotilla_client.holder("lock") is None
+    flotilla_client.txn([flotilla.Put(f"{n}", "1") for n in range(120)])
+    for key in (b"\\xff", "/", "+", "\\u00e4"):
+        flotilla_client.put(key, "1")
+    flotilla_client.put("large", bytes(2 << 20))
+    taken = {"owner": "earlier", "ttl": "1h"}
+    httpx.post(f"{flotilla_node.url}/v1/locks/lock", json=taken, trust_env=False).raise_for_status()
+    with flotilla.Client() as own:
+        assert own.get("/") is not None
+"""
+
+FORKING = """
+import os, time
+from flotilla.testing import start_node
+
+with start_node() as node:
+    if os.fork() == 0:
+        print(flush=True)
+    time.sleep(600)
+"""
+
+
+@pytest.fixture
+def temporary(tmp_path, monkeypatch):
+    """Gives the programs of a test the command, and a temporary folder, which it returns."""
+    folder = tmp_path / "temporary"
+    folder.mkdir()
+    monkeypatch.setenv("TMPDIR", str(folder))
+    monkeypatch.setenv("FLOTILLA_COMMAND", os.environ["TEST_COMMAND"])
+    return folder
+
+
+def test_each_test_has_an_empty_store_whatever_the_settings_of_its_user(tmp_path, temporary):
+    (tmp_path / "test_own.py").write_text(TESTS)
+    Path(os.environ["FLOTILLA_CONTEXTS"]).write_text("broken")
+    settings = {
+        "FLOTILLA_DATA": str(temporary / "data"),
+        "FLOTILLA_SHARDS": "broken",
+        "FLOTILLA_CONTEXT": "production",
+        "FLOTILLA_TOKEN": "@missing",
+        "NODE_OPTIONS": "--require=missing",
+    }
+    ended = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", "-Werror", "test_own.py"],
+        cwd=tmp_path,
+        env=os.environ | settings,
+        capture_output=True,
+        text=True,
+        timeout=4 * SETTLE_SECONDS,
+    )
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    assert "3 passed" in ended.stdout
+    assert list(temporary.iterdir()) == []
+
+
+@full_run_only
+def test_the_node_disappears_with_a_killed_process_whose_forked_child_lives_on(temporary):
+    program = [sys.executable, "-c", FORKING]
+    with subprocess.Popen(program, stdout=subprocess.PIPE, start_new_session=True) as parent:
+        try:
+            assert parent.stdout.readline() == b"\n"
+            assert list(temporary.iterdir()) != []
+            parent.kill()
+            deadline = time.monotonic() + SETTLE_SECONDS
+            while any(temporary.iterdir()) and time.monotonic() < deadline:
+                time.sleep(0.05)
+            assert list(temporary.iterdir()) == []
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(parent.pid, signal.SIGKILL)
+
+
+@full_run_only
+def test_a_failed_start_reports_the_log_of_the_node(temporary):
+    with pytest.raises(RuntimeError, match="did you mean --shards"), start_node(["--shard=1"]):
+        pass
+    assert list(temporary.iterdir()) == []
+
+
+def test_a_missing_command_gives_advice(monkeypatch, tmp_path):
+    monkeypatch.setenv("FLOTILLA_COMMAND", str(tmp_path / "missing"))
+    with pytest.raises(RuntimeError, match="npm package flotilla"), start_node():
+        pass
+
+
+def test_the_client_does_not_import_pytest():
+    program = "import sys, flotilla; assert 'pytest' not in sys.modules"
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=SETTLE_SECONDS)
