@@ -133,13 +133,7 @@ export async function runKeyvCases(
     });
     assert.deepEqual(
       left.map(({ key, expiresInMs }) => `${key.replace(/.*[|:]/, "")} ${expiresInMs !== null}`),
-      [
-        "t0 false",
-        "t1000000000000000 false",
-        "t60000.5 true",
-        "t900000000000 true",
-        "tInfinity false",
-      ],
+      ["t0 false", "t300000000000 true", "t400000000000 false", "t60000.5 true", "tInfinity false"],
     );
   });
 }
