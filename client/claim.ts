@@ -1,12 +1,12 @@
 import type { Caller } from "./caller.ts";
 import { lockKey } from "./calls/key-names.ts";
-import { lockJson } from "./calls/lock-documents.ts";
+import { holderOf, lockJson } from "./calls/lock-documents.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
 import { FlotillaError, hasCode, moreInformative } from "./errors.ts";
 import type { Fence } from "./operations.ts";
 import { milliseconds, now, sleep, type Duration } from "./time.ts";
-import { keyBytes } from "./values.ts";
-import { jsonBody, lockPath } from "./wire.ts";
+import { keyBytes, textOf } from "./values.ts";
+import { jsonBody, keyOf, listOf, lockPath, parseDocument, paths, pathWith, text } from "./wire.ts";
 
 /** A lock with its owner. A job that was taken from a queue is a lock with the name of its key. */
 export interface Claim extends Fence {
@@ -40,6 +40,8 @@ export interface Ask {
 const waitMsMax = 10_000;
 /** Time for the answer to a request, beyond the time that the request waits. */
 export const answerMsMax = 10_000;
+/** Time that the client spends at least on releasing a claim or leaving its queue. */
+export const leaveMsMin = 2000;
 /** Shortest pause between two attempts while no node can be reached. */
 export const pauseMsMin = 100;
 /** Shortest time after which a renewal without an answer is sent to another node. */
@@ -68,7 +70,7 @@ export function ttlOf({ ttl = "10s" }: ClaimOptions): number {
 
 /**
  * Asks for a claim until `ask` succeeds or the wait is over. Returns the result with the time until
- * which nobody else can have the claim.
+ * which nobody else can have the claim. If it rejects, the claim may have been granted.
  */
 export async function waitForClaim<Result extends { readonly claim: Claim }>(
   caller: Caller,
@@ -82,6 +84,8 @@ export async function waitForClaim<Result extends { readonly claim: Claim }>(
   void checkNodes(caller, options.onConnection === undefined ? null : reporter, waiting.signal);
   try {
     const result = await askUntilGranted(caller, options, ask);
+    options.signal?.throwIfAborted();
+    caller.closing.throwIfAborted();
     reporter.connected();
     void caller.endpoints.discover();
     return result;
@@ -191,4 +195,33 @@ export async function leave(
   const how = { attemptMs: timeout / 4, isCleanUp: true, isUrgent: true };
   const leaving = caller.call({ ...request, ...how }, { timeout });
   await caller.beforeClose(leaving).catch((_error: unknown) => {});
+}
+
+/**
+ * Releases the claims of an owner below a prefix, whose names were lost with their answers. Ignores
+ * errors like `leave`.
+ */
+export async function leaveAll(caller: Caller, prefix: string, owner: string): Promise<void> {
+  const endMs = now() + leaveMsMin;
+  const how = {
+    kind: "repeatable",
+    attemptMs: leaveMsMin / 4,
+    isCleanUp: true,
+    isUrgent: true,
+  } as const;
+  let cursor: string | undefined;
+  do {
+    const path = pathWith(paths.locks, { prefix, cursor });
+    const page = await caller
+      .call({ method: "GET", path, ...how }, { timeout: Math.max(0, endMs - now()) })
+      .then(({ body }) => parseDocument(body))
+      .catch((_error: unknown) => null);
+    const own = listOf(page?.["items"]).filter((item) => holderOf(item)?.owner === owner);
+    await Promise.all(
+      own
+        .map(keyOf)
+        .map((name) => leave(caller, { name: textOf(name), nameBytes: name, owner }, leaveMsMin)),
+    );
+    cursor = page?.["more"] === true ? text(page["next_cursor"]) : undefined;
+  } while (cursor !== undefined && now() < endMs);
 }

@@ -1,16 +1,13 @@
 import { randomName } from "./encoding.ts";
 import type { Caller, CallOptions } from "./caller.ts";
 import { holderOf, lockJson } from "./calls/lock-documents.ts";
-import { leave, pauseMsMin, renew, ttlOf, waitForClaim } from "./claim.ts";
+import { leave, leaveMsMin, pauseMsMin, renew, ttlOf, waitForClaim } from "./claim.ts";
 import type { Claim, ClaimOptions } from "./claim.ts";
 import { callSafely } from "./connection.ts";
 import { FlotillaError, hasCode, moreInformative, NotDoneError } from "./errors.ts";
 import { after, now, type Timer } from "./time.ts";
 import { keyBytes, type Value } from "./values.ts";
 import { jsonBody, lockPath, parseDocument, text } from "./wire.ts";
-
-/** Time that the client spends at least on releasing a lock or leaving its queue. */
-const leaveMsMin = 2000;
 
 /** How to acquire a lock. */
 export interface LockOptions extends ClaimOptions {

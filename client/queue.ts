@@ -4,8 +4,8 @@ import { checkOperations } from "./calls/checks.ts";
 import { isText, lockKey } from "./calls/key-names.ts";
 import type { LoadOptions } from "./calls/options.ts";
 import { runTransaction } from "./calls/transaction.ts";
-import { ttlOf, waitForClaim, type Claim, type ClaimOptions } from "./claim.ts";
-import { hasCode } from "./errors.ts";
+import { leaveAll, ttlOf, waitForClaim, type Claim, type ClaimOptions } from "./claim.ts";
+import { hasCode, NotDoneError } from "./errors.ts";
 import { load } from "./large/load.ts";
 import { Lock } from "./lock.ts";
 import type { Operation } from "./operations.ts";
@@ -74,7 +74,13 @@ export class Job extends Lock {
  * Takes the first job that no other worker has taken. Rejects with the code `queue_empty` if no job
  * is available before `wait` is over.
  */
-export async function take(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
+export function take(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
+  return caller.beforeClose(takeOrLeave(caller, prefix, options));
+}
+
+async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
+  options.signal?.throwIfAborted();
+  caller.closing.throwIfAborted();
   const owner = `client-${randomName()}`;
   const ttlMs = ttlOf(options);
   const { entry, claim, validUntilMs } = await waitForClaim(
@@ -96,7 +102,14 @@ export async function take(caller: Caller, prefix: string, options: TakeOptions)
         claim: { name: textOf(name), nameBytes, owner, token: text(document["token"]) },
       };
     },
-  );
+  ).catch(async (error: unknown) => {
+    // A node may have granted a job whose answer has not arrived. It would stay taken.
+    const isRefused = error instanceof NotDoneError && error.code !== "closed";
+    if (!isRefused) {
+      await leaveAll(caller, prefix, owner);
+    }
+    throw error;
+  });
   // The job renews its claim while a large value is loaded.
   const job = new Job(caller, entry, claim, ttlMs, validUntilMs);
   try {

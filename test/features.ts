@@ -40,6 +40,7 @@ export const features: Readonly<Record<string, Feature>> = {
   },
   access: { pattern: /^security\/|access|audit|token|tls|certificate/, gate: ["e2e/access"] },
   command: { pattern: /command|^diagnosis\/|transfer|advice/, gate: ["client/command"] },
+  typescript: { pattern: /^client\//, gate: ["client/applications"] },
   python: { pattern: /python/, gate: ["python/python"] },
   dashboard: { pattern: /dashboard|page\b|pages\b|sign-in/, gate: ["e2e/dashboard"] },
   monitoring: { pattern: /^ops\/|^health\//, gate: ["ops/deploy"] },

@@ -72,7 +72,7 @@ async function readOnce(
   sizeBytes: number | null,
   signals: readonly AbortSignal[],
 ): Promise<Source> {
-  const chunks = chunksOf(stream);
+  const chunks = chunksOf(stream, sizeBytes === 0);
   const { close } = chunks;
   let head = new Uint8Array(0);
   let length = 0;

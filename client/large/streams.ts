@@ -17,6 +17,9 @@ const taken = new WeakSet<object>();
 /** The iterables that have yielded bytes. Some can start again, and the others are empty now. */
 const drained = new WeakSet<object>();
 
+/** The iterables of which a call has read a part. Some start again, and the others continue. */
+const abandoned = new WeakSet<object>();
+
 /** Returns whether a value is a stream. */
 export function isStream(value: unknown): value is ByteStream {
   return (
@@ -28,10 +31,12 @@ export function isStream(value: unknown): value is ByteStream {
 
 /**
  * Begins to read a stream. The program may have read its beginning, but a stream of which nothing
- * is left is a TypeError, because it would replace a value with 0 bytes.
+ * is left is a TypeError, because it would replace a value with 0 bytes. `isWhole` says
+ * that the stream is new, or is announced as empty.
  */
-export function chunksOf(stream: ByteStream): Chunks {
-  if (taken.has(stream) || Reflect.get(stream, "locked") === true) {
+export function chunksOf(stream: ByteStream, isWhole = true): Chunks {
+  const mayContinue = !isWhole && abandoned.has(stream);
+  if (mayContinue || taken.has(stream) || Reflect.get(stream, "locked") === true) {
     throw usedError();
   }
   const wasRead = drained.has(stream) || isDisturbed(stream);
@@ -44,14 +49,24 @@ export function chunksOf(stream: ByteStream): Chunks {
   taken.add(single);
   let isEmpty = true;
   let isOver = false;
+  let mayBeFinished = !isWhole && Object.is(iterator, stream);
   return {
     next: async () => {
-      const next = await iterator.next();
+      const reading = iterator.next();
+      // A finished generator answers at once. One that finds its source empty has waited for it.
+      const isFinished = mayBeFinished && (await Promise.race([reading, null]))?.done === true;
+      mayBeFinished = false;
+      const next = await reading;
       if (next.done === true) {
         isOver = true;
         taken.delete(single);
         if (isEmpty && isOpenFile) {
           throw new TypeError("the file has been read already: give its stream { start: 0 }");
+        }
+        if (isFinished && !wasRead) {
+          throw new TypeError(
+            "the generator has been read already; if it is empty, set sizeBytes: 0",
+          );
         }
         return isEmpty && wasRead ? Promise.reject(usedError()) : null;
       }
@@ -65,6 +80,9 @@ export function chunksOf(stream: ByteStream): Chunks {
     close: () => {
       if (!isOver) {
         isOver = true;
+        if (!isEmpty) {
+          abandoned.add(stream);
+        }
         (stream as { destroy?: () => void }).destroy?.();
         Promise.resolve(iterator.return?.()).catch(() => {});
       }

@@ -116,7 +116,13 @@ test("The client", async (context) => {
       [again, "abc"],
       [Readable.from([]), ""],
       [again, "abc"],
-      [generate(), ""],
+      [generate(""), ""],
+      [
+        (async function* () {
+          yield* Readable.from([]);
+        })(),
+        "",
+      ],
       [streams.web, "abc"],
       [new Blob([]).stream(), ""],
       [begun, "c"],
