@@ -42,6 +42,7 @@ export const features: Readonly<Record<string, Feature>> = {
   command: { pattern: /command|^diagnosis\/|transfer|advice/, gate: ["client/command"] },
   adapters: { pattern: /adapters/, gate: ["client/adapters/libraries"] },
   testing: { pattern: /^client\/testing/, gate: ["client/testing"] },
+  typescript: { pattern: /^client\//, gate: ["client/applications"] },
   python: { pattern: /python/, gate: ["python/python"] },
   dashboard: { pattern: /dashboard|page\b|pages\b|sign-in/, gate: ["e2e/dashboard"] },
   monitoring: { pattern: /^ops\/|^health\//, gate: ["ops/deploy"] },
