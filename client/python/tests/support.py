@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import signal
 import socket
 import threading
 import time
@@ -45,12 +46,29 @@ def until(condition: Callable[[], object]) -> None:
         time.sleep(0.005)
 
 
+@contextlib.contextmanager
+def signals(handler):
+    """Installs a handler, and yields a function with which any thread sends its signal."""
+    before = signal.signal(signal.SIGUSR1, handler)
+    try:
+        yield lambda: signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+
+
+def waiters(key: str) -> list[object]:
+    """Returns the queue of a lock."""
+    answer = httpx.get(f"{urls()[0]}/v1/locks/{key}", verify=False, trust_env=False)
+    return answer.json()["waiters"]
+
+
 class Proxy:
     """Passes connections on to a node. `change` gets each piece of an answer. None hangs up."""
 
     def __init__(self, url: str):
         self.change: Callable[[bytes], bytes | None] = lambda piece: piece
         self.requests: list[bytes] = []
+        self.connections = 0
         self._node = ("127.0.0.1", httpx.URL(url).port)
         self._listener = socket.create_server(("127.0.0.1", 0))
         self._sockets = [self._listener]
@@ -81,6 +99,7 @@ class Proxy:
                 near, _ = self._listener.accept()
                 far = socket.create_connection(self._node)
                 self._sockets += [near, far]
+                self.connections += 1
                 for way in (near, far, self._note), (far, near, lambda piece: self.change(piece)):
                     threading.Thread(target=_copy, args=way, daemon=True).start()
 

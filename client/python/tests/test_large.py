@@ -4,9 +4,13 @@ import asyncio
 import hashlib
 import io
 import itertools
+import os
 import random
+import threading
+import time
 
 import pytest
+from support import PATIENCE
 
 import flotilla
 
@@ -87,3 +91,100 @@ def test_get_refuses_a_value_above_its_limit(client, key, monkeypatch):
     monkeypatch.setattr("flotilla._io.http.ANSWER_BYTES_MAX", 1999)
     with pytest.raises(flotilla.NotDoneError, match="use download"):
         client.get(key)
+
+
+def pieces_of(data):
+    for at in range(0, len(data), 100_000):
+        yield data[at : at + 100_000]
+
+
+class Continuing:
+    """Looks as if it began anew with each iteration."""
+
+    def __init__(self, data):
+        self._pieces = pieces_of(data)
+
+    def __iter__(self):
+        for piece in self._pieces:  # noqa: UP028 (`yield from` would close them)
+            yield piece
+
+
+def test_a_file_is_whole_when_its_upload_is_repeated(connect, client, refusing, key):
+    file = io.BytesIO(DATA)
+    file.seek(5)
+    with pytest.raises(flotilla.NotDoneError):
+        connect(refusing).upload(key, file, timeout=0.05)
+    with pytest.raises(flotilla.ConditionFailedError):
+        client.upload(key, file, if_revision=7)
+    client.upload(key, file)
+    with pytest.raises(ValueError, match="at its end"):
+        client.upload(key, file)
+    assert client.get(key).value == DATA[5:]
+    client.upload(key, io.BytesIO())
+    assert client.get(key).value == b""
+
+
+@pytest.mark.parametrize("make", [pieces_of, lambda data: iter([data[:9], data[9:]]), Continuing])
+def test_a_source_that_was_read_is_refused(client, key, make):
+    failed, stored = make(DATA[:200_000]), make(DATA[:200_000])
+    with pytest.raises(flotilla.ConditionFailedError):
+        client.upload(key, failed, if_revision=7)
+    client.upload(key, stored)
+    for source in failed, stored, failed, stored:
+        with pytest.raises((ValueError, flotilla.NotDoneError), match="again"):
+            client.upload(key, source)
+    assert client.get(key).value == DATA[:200_000]
+
+
+def test_a_source_that_is_unread_or_begins_anew_can_be_repeated(connect, client, refusing, key):
+    unread, again = pieces_of(b"ab"), [b"a", b"b"]
+    with pytest.raises(flotilla.NotDoneError):
+        connect(refusing).upload(key, unread, timeout=0.05)
+    for source, expected in (unread, b"ab"), (again, b"ab"), (again, b"ab"), (pieces_of(b""), b""):
+        client.upload(key, source)
+        assert client.get(key).value == expected
+
+
+def test_a_silent_pipe_does_not_outlast_the_timeout(client, key):
+    ends = os.pipe()
+    with open(ends[0], "rb") as pipe, open(ends[1], "wb", 0) as writer:
+        writer.write(b"a")
+        (closing := threading.Timer(PATIENCE, writer.close)).start()
+        try:
+            with pytest.raises(flotilla.NotDoneError, match="no bytes in time"):
+                client.upload(key, pipe, timeout=0.2)
+        finally:
+            closing.cancel()
+        with pytest.raises(ValueError, match="again"):
+            client.upload(key, pipe)
+    assert client.get(key) is None
+
+
+def test_a_pipe_is_stored_with_what_its_buffer_holds(client, key):
+    ends = os.pipe()
+    with open(ends[0], "rb") as pipe:
+        with open(ends[1], "wb") as writer:
+            writer.write(b"head\nrest")
+        pipe.readline()
+        client.upload(key, pipe)
+    assert client.get(key).value == b"rest"
+
+
+def test_a_cancelled_upload_does_not_wait_for_a_blocking_read(key):
+    reading, freed = threading.Event(), threading.Event()
+
+    def pieces():
+        reading.set()
+        freed.wait(PATIENCE)
+        yield b"a"
+
+    async def main():
+        async with flotilla.AsyncClient() as client:
+            upload = asyncio.create_task(client.upload(key, pieces()))
+            await asyncio.to_thread(reading.wait, PATIENCE)
+            upload.cancel()
+
+    began = time.monotonic()
+    asyncio.run(main())
+    freed.set()
+    assert time.monotonic() - began < PATIENCE

@@ -2,10 +2,11 @@
 
 import asyncio
 import itertools
-import threading
+import select
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support import begin_at, urls
+from support import PATIENCE, begin_at, until, urls
 
 import flotilla
 from flotilla._core.watch import EventParser
@@ -66,8 +67,7 @@ def test_a_watch_is_not_idle_if_an_event_arrives_after_a_cancelled_wait(key):
             await interrupted(events)
             await asyncio.sleep(0.1)
             await client.put(key, "1")
-            while b"put" not in b"".join(events._streams[0]._pieces._queue):  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+            assert select.select([events._exchange._stream[1].socket], [], [], PATIENCE)[0]
             assert (await anext(events)).entry.text == "1"
 
     asyncio.run(main())
@@ -126,13 +126,14 @@ def test_a_watch_gives_up(connect, proxy, refusing, key):
             next(events)
 
 
-def test_the_end_of_the_block_ends_the_thread(key):
-    with flotilla.Client() as client:
-        before = set(threading.enumerate())
-        with client.watch(key=key):
-            [reader] = set(threading.enumerate()) - before
-        reader.join(5)
-        assert not reader.is_alive()
+def test_the_end_of_the_block_ends_the_loop_of_another_thread(key):
+    with flotilla.Client() as client, ThreadPoolExecutor() as pool:
+        with client.watch(key=key, idle=2 * PATIENCE) as events:
+            _, connection = events._exchange._stream
+            waiting = pool.submit(next, events, "ended")
+            until(lambda: events._is_busy)
+        assert waiting.result(PATIENCE) == "ended"
+        assert connection.socket.fileno() == -1
 
 
 def test_events_may_be_split_anywhere():

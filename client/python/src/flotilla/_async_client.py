@@ -2,10 +2,11 @@
 
 import asyncio
 import functools
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Coroutine, Iterable
+import inspect
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from dataclasses import dataclass
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
 
 from ._core import claims, keys, large, several
 from ._core import watch as watches
@@ -13,7 +14,8 @@ from ._core.calls import Cluster
 from ._core.operations import Operation
 from ._core.steps import Flow, Plan, Upload
 from ._core.values import Entry, Event, Key
-from ._io.asynchronous import AsyncDriver
+from ._io.asynchronous import AsyncDriver, Delay, Items
+from ._io.connections import Pool
 from ._io.settings import Endpoints, Options, resolve
 from ._io.source import Source
 
@@ -38,14 +40,20 @@ class AsyncLock(claims.Held):
             self.lost.set()
 
     async def _complete(self) -> None:
-        await self._driver.run(claims.release(self._cluster, self._claim, check=True))
+        await self._release(check=True)
 
     async def release(self) -> None:
         """Gives the lock or the job back before the end of its block."""
-        try:
-            await self._driver.run(claims.release(self._cluster, self._claim, check=False))
-        finally:
-            self._keeper.cancel()
+        await self._release(check=False)
+
+    async def _release(self, *, check: bool) -> None:
+        self._claim.check_process()
+        self._keeper.cancel()
+        if not self._claim.is_over:
+            plan = claims.release(self._cluster, self._claim, check=check)
+            with Delay() as delay:
+                await self._driver.run(plan, delay)
+        if not self._keeper.done():
             await asyncio.wait([self._keeper], timeout=1)
 
 
@@ -63,6 +71,43 @@ class AsyncJob(AsyncLock):
     async def _complete(self) -> None:
         if not self._claim.is_over:
             await self.finish()
+
+
+class _Block(claims.Block, Generic[L]):
+    def __init__(
+        self, client: "AsyncClient", plan: Callable[[], Plan[claims.Claim]], kind: type[L]
+    ):
+        super().__init__(plan)
+        self._client, self._kind = client, kind
+
+    async def __aenter__(self) -> L:
+        driver, cluster = self._client._driver, self._client._cluster
+        with Delay() as delay:
+            claim = await driver.run(self._use(), delay)
+            if delay.is_cancelled():
+                await driver.run(claims.release(cluster, claim, check=False), delay)
+        self._held = self._kind(self._client, claim)
+        return self._held
+
+    async def __aexit__(self, failure: object, *_: object) -> None:
+        try:
+            if failure is None:
+                await self._held._complete()
+        finally:
+            if not self._held._claim.is_inherited:
+                await self._held.release()
+
+    def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+        """Holds the lock during each call of an `async def`."""
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError("a lock cannot decorate a generator: use `async with` in its body")
+
+        @functools.wraps(function)
+        async def locked(*args: P.args, **kwargs: P.kwargs) -> T:
+            async with _Block(self._client, self._plan, self._kind):
+                return await function(*args, **kwargs)
+
+        return locked
 
 
 @dataclass(frozen=True)
@@ -89,7 +134,7 @@ def _iterator(
     flow: Callable[Concatenate[Cluster, P], Flow[T]],
 ) -> Callable[Concatenate["AsyncClient", P], AsyncIterator[T]]:
     def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
-        return self._driver.iterate(flow(self._cluster, *args, **kwargs))
+        return Items(self._driver, flow(self._cluster, *args, **kwargs))
 
     return functools.wraps(flow)(method)
 
@@ -105,7 +150,8 @@ def _upload(
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> T:
-        return await self._driver.run(plan(self._cluster, key, Source(source), *args, **kwargs))
+        with Source(source, may_block=False) as body:
+            return await self._driver.run(plan(self._cluster, key, body, *args, **kwargs))
 
     return functools.wraps(plan)(method)
 
@@ -116,7 +162,7 @@ def _stream(
     """The block begins with the first item. `wrap` gets that item, and the others."""
 
     async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
-        async with aclosing(self._driver.iterate(flow(self._cluster, *args, **kwargs))) as items:
+        async with aclosing(Items(self._driver, flow(self._cluster, *args, **kwargs))) as items:
             yield wrap(await anext(items), items)
 
     return functools.wraps(flow)(asynccontextmanager(method))
@@ -125,15 +171,10 @@ def _stream(
 def _claim(
     plan: Callable[Concatenate[Cluster, P], Plan[claims.Claim]], kind: type[L]
 ) -> Callable[Concatenate["AsyncClient", P], AbstractAsyncContextManager[L]]:
-    async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[L]:
-        held = kind(self, await self._driver.run(plan(self._cluster, *args, **kwargs)))
-        try:
-            yield held
-            await held._complete()
-        finally:
-            await held.release()
+    def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> _Block[L]:
+        return _Block(self, lambda: plan(self._cluster, *args, **kwargs), kind)
 
-    return functools.wraps(plan)(asynccontextmanager(method))
+    return functools.wraps(plan)(method)
 
 
 def _events(_start: None, events: AsyncIterator[Event]) -> AsyncIterator[Event]:
@@ -141,7 +182,7 @@ def _events(_start: None, events: AsyncIterator[Event]) -> AsyncIterator[Event]:
 
 
 class AsyncClient:
-    """A connection to a cluster. The tasks of one event loop may share it.
+    """A connection to a cluster. Tasks and event loops may share it, also after a fork.
 
     What the arguments leave open comes from `FLOTILLA_ENDPOINTS`, `FLOTILLA_TOKEN` and the other
     variables of the command `flotilla`, or from its saved context.
@@ -150,11 +191,11 @@ class AsyncClient:
     def __init__(self, endpoints: Endpoints = None, **options: Unpack[Options]):
         settings = resolve(endpoints, options)
         self._cluster = Cluster(settings.urls, options.get("timeout", 10))
-        self._driver = AsyncDriver(settings)
+        self._driver = AsyncDriver(Pool(settings))
 
     async def close(self) -> None:
-        """Closes all connections. Running watches raise, and locks are no longer renewed."""
-        await self._driver.close()
+        """Closes all connections. Calls and watches raise, and locks are no longer renewed."""
+        self._driver.pool.close()
 
     async def __aenter__(self) -> Self:
         return self

@@ -1,11 +1,11 @@
 """The blocking client. Its methods are the plans of the core, with their arguments and docs."""
 
 import functools
-import threading
+import inspect
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass
-from typing import Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
+from typing import Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
 
 from ._core import claims, keys, large, several
 from ._core import watch as watches
@@ -13,7 +13,8 @@ from ._core.calls import Cluster
 from ._core.operations import Operation
 from ._core.steps import Flow, Plan, Upload
 from ._core.values import Entry, Event, Key
-from ._io.blocking import Driver
+from ._io.blocking import Items, Keeper, run
+from ._io.connections import Pool
 from ._io.settings import Endpoints, Options, resolve
 from ._io.source import Source
 
@@ -25,27 +26,21 @@ L = TypeVar("L", bound="Lock")
 class Lock(claims.Held):
     """A lock that a thread renews. Pass it to writes as `fence`."""
 
-    def __init__(self, client: "Client", claim: claims.Claim):
+    def __init__(self, keeper: Keeper, claim: claims.Claim):
         super().__init__(claim)
-        self._driver, self._cluster = client._driver, client._cluster
+        self._pool, self._cluster, self._keeper = keeper.pool, keeper.cluster, keeper
         #: Is set when the lock is lost. Stop the work then.
-        self.lost = threading.Event()
-        self._ended = threading.Event()
-        threading.Thread(target=self._keep, daemon=True).start()
-
-    def _keep(self) -> None:
-        if self._driver.run(claims.keep(self._cluster, self._claim), self._ended):
-            self.lost.set()
+        self.lost = keeper.lost
 
     def _complete(self) -> None:
-        self._driver.run(claims.release(self._cluster, self._claim, check=True))
+        run(self._pool, claims.release(self._cluster, self._claim, check=True))
 
     def release(self) -> None:
         """Gives the lock or the job back before the end of its block."""
         try:
-            self._driver.run(claims.release(self._cluster, self._claim, check=False))
+            run(self._pool, claims.release(self._cluster, self._claim, check=False))
         finally:
-            self._ended.set()
+            self._keeper.end()
 
 
 class Job(Lock):
@@ -57,11 +52,59 @@ class Job(Lock):
 
     def finish(self, writes: Iterable[Operation] = ()) -> None:
         """Deletes the job and applies `writes` in one step, or raises `LockLostError`."""
-        self._driver.run(claims.finish(self._cluster, self._claim, writes))
+        run(self._pool, claims.finish(self._cluster, self._claim, writes))
 
     def _complete(self) -> None:
         if not self._claim.is_over:
             self.finish()
+
+
+class _Block(claims.Block, Generic[L]):
+    def __init__(self, client: "Client", plan: Callable[[], Plan[claims.Claim]], kind: type[L]):
+        super().__init__(plan)
+        self._client, self._kind = client, kind
+
+    def __enter__(self) -> L:
+        plan = self._use()
+        keeper = self._keeper = Keeper(self._client._pool, self._client._cluster, self)
+        try:
+            self._held = self._kind(keeper, keeper.obtain(plan))
+            return self._held
+        except BaseException:
+            keeper.end()
+            raise
+
+    def __exit__(self, failure: object, *_: object) -> None:
+        try:
+            if failure is None:
+                self._held._complete()
+            elif not self._held._claim.is_inherited:
+                self._held.release()
+            self._keeper.end()
+        except BaseException:
+            self._keeper.end()
+            raise
+
+    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+        """Holds the lock during each call of a function."""
+        mistake = (
+            "the lock would be released before the body of a generator or an `async def` runs: "
+            "use a `with` block in the body, or AsyncClient for an `async def`"
+        )
+        tests = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
+        if any(test(function) for test in tests):
+            raise TypeError(mistake)
+
+        @functools.wraps(function)
+        def locked(*args: P.args, **kwargs: P.kwargs) -> T:
+            with _Block(self._client, self._plan, self._kind):
+                result = function(*args, **kwargs)
+                if inspect.iscoroutine(result):  # Another decorator has hidden the `async def`.
+                    result.close()
+                    raise TypeError(mistake)
+                return result
+
+        return locked
 
 
 @dataclass(frozen=True)
@@ -79,7 +122,7 @@ def _call(
     plan: Callable[Concatenate[Cluster, P], Plan[T]],
 ) -> Callable[Concatenate["Client", P], T]:
     def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return self._driver.run(plan(self._cluster, *args, **kwargs))
+        return run(self._pool, plan(self._cluster, *args, **kwargs))
 
     return functools.wraps(plan)(method)
 
@@ -88,7 +131,7 @@ def _iterator(
     flow: Callable[Concatenate[Cluster, P], Flow[T]],
 ) -> Callable[Concatenate["Client", P], Iterator[T]]:
     def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
-        return self._driver.iterate(flow(self._cluster, *args, **kwargs))
+        return Items(self._pool, flow(self._cluster, *args, **kwargs))
 
     return functools.wraps(flow)(method)
 
@@ -104,7 +147,8 @@ def _upload(
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> T:
-        return self._driver.run(plan(self._cluster, key, Source(source), *args, **kwargs))
+        with Source(source) as body:
+            return run(self._pool, plan(self._cluster, key, body, *args, **kwargs))
 
     return functools.wraps(plan)(method)
 
@@ -115,7 +159,7 @@ def _stream(
     """The block begins with the first item. `wrap` gets that item, and the others."""
 
     def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
-        with closing(self._driver.iterate(flow(self._cluster, *args, **kwargs))) as items:
+        with closing(Items(self._pool, flow(self._cluster, *args, **kwargs))) as items:
             yield wrap(next(items), items)
 
     return functools.wraps(flow)(contextmanager(method))
@@ -124,15 +168,10 @@ def _stream(
 def _claim(
     plan: Callable[Concatenate[Cluster, P], Plan[claims.Claim]], kind: type[L]
 ) -> Callable[Concatenate["Client", P], AbstractContextManager[L]]:
-    def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[L]:
-        held = kind(self, self._driver.run(plan(self._cluster, *args, **kwargs)))
-        try:
-            yield held
-            held._complete()
-        finally:
-            held.release()
+    def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> _Block[L]:
+        return _Block(self, lambda: plan(self._cluster, *args, **kwargs), kind)
 
-    return functools.wraps(plan)(contextmanager(method))
+    return functools.wraps(plan)(method)
 
 
 def _events(_start: None, events: Iterator[Event]) -> Iterator[Event]:
@@ -140,7 +179,7 @@ def _events(_start: None, events: Iterator[Event]) -> Iterator[Event]:
 
 
 class Client:
-    """A connection to a cluster. Threads may share it.
+    """A connection to a cluster. Threads may share it, and it stays usable after a fork.
 
     What the arguments leave open comes from `FLOTILLA_ENDPOINTS`, `FLOTILLA_TOKEN` and the other
     variables of the command `flotilla`, or from its saved context.
@@ -149,11 +188,11 @@ class Client:
     def __init__(self, endpoints: Endpoints = None, **options: Unpack[Options]):
         settings = resolve(endpoints, options)
         self._cluster = Cluster(settings.urls, options.get("timeout", 10))
-        self._driver = Driver(settings)
+        self._pool = Pool(settings)
 
     def close(self) -> None:
-        """Closes all connections. Running watches raise, and locks are no longer renewed."""
-        self._driver.close()
+        """Closes all connections. Calls and watches raise, and locks are no longer renewed."""
+        self._pool.close()
 
     def __enter__(self) -> Self:
         return self

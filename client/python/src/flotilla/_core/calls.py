@@ -1,7 +1,9 @@
 """Chooses nodes, repeats requests, and knows what is certain after a failure."""
 
 import json
+import os
 import random
+import secrets
 import uuid
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -24,6 +26,15 @@ FINAL = ("not_found", "precondition_failed", "lock_lost", "not_a_number")
 # These come from the shard. Another node would not do better.
 _SHARD_CODES = ("no_leader", "key_locked", "key_moving")
 
+_forks: list[None] = []
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=lambda: _forks.append(None))
+
+
+def this_process() -> tuple[int, int]:
+    """Differs after a fork, even if a process id is used again or the fork skips Python's hooks."""
+    return os.getpid(), len(_forks)
+
 
 class Cluster:
     """The addresses of the nodes, and which of them is in use. Threads may share it."""
@@ -31,8 +42,15 @@ class Cluster:
     def __init__(self, urls: Sequence[str], timeout: Duration):
         self.urls = tuple(urls)
         self.current = random.randrange(len(urls))
+        self._process = this_process()
         self._timeout = timeout
         self.timeout(None)
+
+    def first(self) -> int:
+        """Returns the node to ask first. The children of one process spread over the nodes."""
+        if self._process != this_process():
+            self._process, self.current = this_process(), secrets.randbelow(len(self.urls))
+        return self.current
 
     def timeout(self, given: Duration | None) -> float:
         result = seconds(self._timeout if given is None else given)
@@ -59,6 +77,7 @@ class Request:
     wait: float = 0
     silence: float = SILENCE_MIN
     urgent: bool = False
+    parting: bool = False
 
     def once(self, idempotency_key: str | None) -> "Request":
         """Returns this request as a write that is applied once, however often it is sent."""
@@ -69,9 +88,9 @@ class Request:
 class Attempts:
     """The attempts of one call: the node for the next one, the pause before it, and the end."""
 
-    def __init__(self, cluster: Cluster, timeout: float, wait: float = 0):
-        self._cluster = cluster
-        self._at = cluster.current
+    def __init__(self, cluster: Cluster, timeout: float, wait: float = 0, parting: bool = False):
+        self._cluster, self._parting = cluster, parting
+        self._at = cluster.first()
         self.restart(timeout, wait)
 
     def restart(self, timeout: float, wait: float = 0) -> None:
@@ -86,6 +105,11 @@ class Attempts:
     @property
     def url(self) -> str:
         return self._cluster.urls[self._at]
+
+    def follow(self) -> None:
+        """Turns to the node in use. Other calls may have left a silent one in the meantime."""
+        if self._failures == 0:
+            self._at = self._cluster.current
 
     def silence(self, first: float, wait: float = 0) -> float:
         """Returns the seconds for which the next node may be silent, beyond `wait`."""
@@ -120,7 +144,7 @@ class Attempts:
         if now + pause >= self._last_start:
             return self._best
         if pause > 0:
-            yield Sleep(pause)
+            yield Sleep(pause, self._parting)
         # In a busy program, the pause can last much longer.
         return self._best if monotonic() >= self._last_start else None
 
@@ -128,12 +152,16 @@ class Attempts:
 def call(cluster: Cluster, request: Request, timeout: Duration | None = None) -> Plan[Answer]:
     """Asks one node after another. Returns a successful answer, or raises a `FlotillaError`."""
     limit = cluster.timeout(timeout)
-    attempts = Attempts(cluster, limit, request.wait)
+    attempts = Attempts(cluster, limit, request.wait, request.parting)
     wait_end = monotonic() + request.wait
     headers, body = _encode(request)
     upload = None if body is None or isinstance(body, bytes) else body
-    unknown, sendings = False, 0
-    while True:
+
+    def again() -> Send:
+        attempts.follow()
+        return attempt()
+
+    def attempt() -> Send:
         query = dict(request.query)
         wait = max(0.0, wait_end - monotonic())
         silence, deadline = attempts.silence(request.silence, wait), attempts.deadline
@@ -146,9 +174,12 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
             query["wait"] = duration_text(wait)
         url = attempts.url + target(request.path, query.items())
         urgent = request.urgent or upload is not None
-        outcome = yield Send(
-            request.method, url, headers, body, wait + silence, deadline, urgent=urgent
-        )
+        step = Send(request.method, url, headers, body, wait + silence, deadline, waits=wait > 0)
+        return replace(step, urgent=urgent, parting=request.parting, again=again)
+
+    unknown, sendings = False, 0
+    while True:
+        outcome = yield attempt()
         miss = miss_of(outcome) or _unless_from_node(outcome, request)
         if miss is None:
             answer: Answer = outcome

@@ -4,12 +4,12 @@ import itertools
 import time
 import uuid
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from time import monotonic
 
 from . import keys
-from .calls import Cluster, Request, call
-from .errors import FlotillaError, LockedError, LockLostError, QueueEmptyError
+from .calls import Cluster, Request, call, this_process
+from .errors import FlotillaError, LockedError, LockLostError, OutcomeUnknownError, QueueEmptyError
 from .operations import Delete, Operation
 from .several import txn
 from .steps import Plan, Sleep
@@ -53,14 +53,27 @@ class Claim:
     loss: str | None = None
     is_finishing: bool = False
     is_over: bool = False
+    #: Whether the release or the finish has run to its end. An interrupted one must be repeated.
+    is_settled: bool = False
+    process: object = field(default_factory=this_process)
+
+    @property
+    def is_inherited(self) -> bool:
+        return self.process != this_process()
+
+    def check_process(self) -> None:
+        if self.is_inherited:
+            message = f"the lock {self.name!r} was taken before a fork, and belongs to the parent"
+            raise LockLostError(message, "forked")
 
     @property
     def remaining(self) -> float:
-        if self.is_over or self.loss is not None:
+        if self.is_over or self.loss is not None or self.is_inherited:
             return 0
         return max(0, self.renewed + _TRUSTED * self.ttl - monotonic())
 
     def check(self) -> None:
+        self.check_process()
         if self.remaining == 0:
             reason = self.loss or ("it has ended" if self.is_over else "it was not renewed in time")
             raise LockLostError(f"the lock {self.name!r} is lost: {reason}", "lock_lost")
@@ -86,6 +99,22 @@ class Held:
         self._claim.check()
 
 
+class Block:
+    """The result of `lock` and `take` in both clients. It serves one `with` block."""
+
+    def __init__(self, plan: Callable[[], Plan[Claim]]):
+        self._plan = plan
+        self._unused = [plan]
+
+    def _use(self) -> Plan[Claim]:
+        try:
+            plan = self._unused.pop()
+        except IndexError:
+            message = "this lock object was entered before: call lock() or take() for each block"
+            raise RuntimeError(message) from None
+        return plan()
+
+
 def acquire(
     cluster: Cluster,
     name: Key,
@@ -102,7 +131,11 @@ def acquire(
     owner = owner or f"python-{uuid.uuid4()}"
     body = {"owner": owner, "ttl": duration_text(ttl), **value_json(value or "")}
 
+    requests = 0
+
     def ask(is_last: bool) -> Request:
+        nonlocal requests
+        requests += 1
         # `stay` keeps the place in the queue until the next request.
         query = {"key64": key64(name), "stay": None if is_last else "true"}
         return Request("POST", "/v1/locks", query, body=body)
@@ -111,7 +144,8 @@ def acquire(
         return (yield from _obtain(cluster, ask, seconds(ttl), seconds(wait)))
     except FlotillaError as error:
         # A place in the queue may remain, or a lock whose answer was lost.
-        if error.retryable or isinstance(error, LockedError):
+        has_sent = requests > 1 or isinstance(error, OutcomeUnknownError)
+        if error.retryable or error.code == "locked" or (error.code == "closed" and has_sent):
             yield from _leave(cluster, key_text(name), owner, None, _LEAVE_SECONDS)
         raise
 
@@ -142,7 +176,7 @@ def _obtain(
             claim = _claim_of((yield from call(cluster, request)).json(), ttl, sent)
             # After a wait, the client does not know when the time to live has begun.
             if monotonic() - sent > ttl / 3:
-                yield from _renew(cluster, claim, cluster.timeout(None))
+                yield from _confirm(cluster, claim)
             return claim
         except FlotillaError as error:
             is_busy = isinstance(error, LockedError | QueueEmptyError | LockLostError)
@@ -151,6 +185,15 @@ def _obtain(
             has_answered = True
         if monotonic() - sent < step / 2:
             yield Sleep(0.1)  # A node at its limit of waiting requests answers at once.
+
+
+def _confirm(cluster: Cluster, claim: Claim) -> Plan[None]:
+    try:
+        yield from _renew(cluster, claim, cluster.timeout(None))
+    except FlotillaError as error:
+        if error.code == "closed":
+            yield from _leave(cluster, claim.name, claim.owner, claim.token, _LEAVE_SECONDS)
+        raise
 
 
 def _claim_of(document: Document, ttl: float, sent: float) -> Claim:
@@ -189,14 +232,16 @@ def keep(cluster: Cluster, claim: Claim) -> Plan[bool]:
 
 def release(cluster: Cluster, claim: Claim, *, check: bool) -> Plan[None]:
     """Ends a claim. With `check`, raises if it was lost before."""
-    if claim.is_over:
+    claim.check_process()
+    if claim.is_settled:
         return
-    if claim.remaining == 0:
+    if claim.remaining == 0 and not claim.is_over:
         claim.loss = claim.loss or "it was not renewed in time"
     # After its remaining time, the lock is free without a release.
     timeout = min(cluster.timeout(None), max(claim.remaining, _LEAVE_SECONDS))
     claim.is_over = True
     refusal = yield from _leave(cluster, claim.name, claim.owner, claim.token, timeout)
+    claim.is_settled = True
     claim.loss = claim.loss or refusal
     if check and claim.loss is not None:
         claim.check()
@@ -209,7 +254,7 @@ def _leave(
     query: Document = {"key64": key64(name), "owner": owner, "token": token}
     request = Request("DELETE", "/v1/locks", query, changes=True, silence=1, urgent=True)
     try:
-        yield from call(cluster, request, timeout)
+        yield from call(cluster, replace(request, parting=True), timeout)
     except FlotillaError as error:
         return str(error) if isinstance(error, LockLostError) else None
     return None
@@ -217,6 +262,7 @@ def _leave(
 
 def finish(cluster: Cluster, claim: Claim, writes: Iterable[Operation] = ()) -> Plan[None]:
     """Deletes a job, and applies `writes` in the same step, unless the job is no longer ours."""
+    claim.check_process()
     claim.is_finishing = True
     try:
         if operations := list(writes):
@@ -224,7 +270,7 @@ def finish(cluster: Cluster, claim: Claim, writes: Iterable[Operation] = ()) -> 
         else:
             query: Document = {"key64": key64(claim.name), "token": claim.token}
             yield from call(cluster, Request("DELETE", "/v1/queues", query, urgent=True).once(None))
-        claim.is_over = True
+        claim.is_over = claim.is_settled = True
     finally:
         claim.is_finishing = False
 

@@ -114,26 +114,32 @@ def update(
     if isinstance(keys, str | bytes):
         raise TypeError("update takes a list of keys")
     reads = [Get(key) for key in keys]
-    deadline = monotonic() + cluster.timeout(timeout)
-    pause = 0.005
-    while monotonic() < deadline:
-        entries = (yield from txn(cluster, reads, timeout=timeout)).results
+    limit = cluster.timeout(timeout)
+    deadline = monotonic() + limit
+    # A write without time for its answer would turn "not done" into "unknown".
+    reserve = min(0.5, limit / 4)
+    pause, has_conflict = 0.005, False
+    while (left := deadline - monotonic()) > reserve:
+        entries = (yield from txn(cluster, reads, timeout=left)).results
+        if (left := deadline - monotonic()) < reserve:
+            break
         unchanged = [
             Compare(read.key, "revision", "=", entry.revision if isinstance(entry, Entry) else 0)
             for read, entry in zip(reads, entries, strict=True)
         ]
         writes = decide(*entries)
         try:
-            result = yield from txn(
-                cluster, writes, compare=unchanged, fence=fence, timeout=timeout
-            )
+            result = yield from txn(cluster, writes, compare=unchanged, fence=fence, timeout=left)
         except OutcomeUnknownError as error:
             error.idempotency_key = None  # Another call would read again, and be another request.
             raise
         if result.succeeded:
             return result
+        has_conflict = True
         pause = min(pause * 3, 1, max(0, deadline - monotonic()) / 4)
         yield Sleep(random.uniform(0, pause))
+    if not has_conflict:
+        raise Miss("timeout", "reading the keys has left no time to write").error(False)
     raise NotDoneError("others have changed the keys in every attempt", "conflict")
 
 

@@ -5,7 +5,7 @@ asyncio, and sends back their results. So every rule exists once for both client
 """
 
 import json
-from collections.abc import Generator, Mapping
+from collections.abc import Callable, Generator, Mapping
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeAlias, TypeVar
 
@@ -44,6 +44,12 @@ class Send:
     stream: bool = False
     #: Passes the calls that wait for their turn in the client.
     urgent: bool = False
+    #: Whether the node may hold the request until a lock or a job is free.
+    waits: bool = False
+    #: Gives something back, and so is sent even after the client was closed.
+    parting: bool = False
+    #: Returns the step anew after a wait for a turn, with the node and the time that apply then.
+    again: Callable[[], "Send"] | None = None
 
 
 @dataclass(frozen=True)
@@ -56,6 +62,8 @@ class Read:
 @dataclass(frozen=True)
 class Sleep:
     seconds: float
+    #: Lies between parting requests, so closing the client does not shorten it.
+    parting: bool = False
 
 
 @dataclass(frozen=True)

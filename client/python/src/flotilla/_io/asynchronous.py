@@ -1,124 +1,122 @@
-"""Carries out plans with asyncio."""
+"""Carries out plans with asyncio, in whichever event loop is running."""
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+import threading
+from collections.abc import AsyncIterator
+from dataclasses import replace
 from time import monotonic
 from typing import Any, TypeVar
 
-import httpx
-
+from .._core.calls import this_process
 from .._core.errors import Miss
-from .._core.steps import Answer, Emit, Flow, Outcome, Plan, Read, Send, Sleep, Step
-from . import http
-from .settings import Settings
-from .source import SourceError
+from .._core.steps import Emit, Flow, Outcome, Plan, Read, Send, Step
+from .connections import Pool
+from .exchange import Exchange
+from .waits import Pull, Wait
 
 T = TypeVar("T")
 
+#: Ordinary requests that a client sends at a time from one event loop.
+_TURNS = 32
 #: A call that has got its turn needs this time for its answer. Otherwise it is better not sent.
 _ANSWER_SECONDS = 0.25
+#: The longest time for which giving back a claim delays a cancellation.
+_DELAY_SECONDS = 3.0
 _UNSENT = Miss("timeout", "the call has waited too long behind others of this client")
 
 
-class _Stream:
-    """Reads a body in a task, because a timeout of httpx would end the connection."""
+class Delay:
+    """Holds back cancellations during its block, and raises one at the end.
 
-    def __init__(self, step: Send, response: httpx.Response):
-        self._response = response
-        self._pieces: asyncio.Queue[bytes | Miss] = asyncio.Queue(4)
-        self._task = asyncio.create_task(self._pump(step))
+    A task in the background would not do: the event loop may end with the cancelled task.
+    """
 
-    async def _pump(self, step: Send) -> None:
-        end = http.ENDED
+    def __init__(self) -> None:
+        self._cancellation: asyncio.CancelledError | None = None
+        self._end = float("inf")
+
+    def __enter__(self) -> "Delay":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._cancellation is not None:
+            raise self._cancellation from None
+
+    def is_cancelled(self) -> bool:
+        return self._cancellation is not None
+
+    async def wait(self, wait: Wait) -> None:
         try:
-            async for piece in self._response.aiter_raw():
-                await self._pieces.put(piece)
-        except http.NETWORK_ERRORS as error:
-            end = http.miss_of(step, error)
-        await self._pieces.put(end)
-
-    async def read(self, seconds: float) -> bytes | Miss | None:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                return await self._pieces.get()
-        return None
-
-    def poll(self) -> bytes | Miss | None:
-        return None if self._pieces.empty() else self._pieces.get_nowait()
-
-    async def close(self) -> None:
-        self._task.cancel()
-        await asyncio.wait([self._task], timeout=1)
-        await self._response.aclose()
+            await _wait(wait)
+        except asyncio.CancelledError as error:
+            # A scope of anyio repeats its cancellation, which has a message. Others come once.
+            if self._cancellation is None or not error.args:
+                self._cancellation = error
+            self._end = min(self._end, monotonic() + _DELAY_SECONDS)
+        if monotonic() > self._end:
+            self.__exit__()
 
 
-class Items(AsyncIterator[T]):
-    """The items of a flow. Each step is a task, so a cancelled wait neither ends nor skips it."""
+async def _wait(wait: Wait) -> None:
+    if wait.descriptor is None:
+        return await asyncio.sleep(wait.seconds)
+    loop, process = asyncio.get_running_loop(), this_process()
+    woken = loop.create_future()
 
-    def __init__(
-        self, flow: Flow[T], perform: Callable[[Step, list[_Stream]], Coroutine[Any, Any, Outcome]]
-    ):
-        self._flow, self._perform = flow, perform
-        self._streams: list[_Stream] = []
-        self._running: tuple[Step, asyncio.Task[Outcome]] | None = None
-        self._turn = asyncio.Lock()
+    def wake() -> None:
+        if not woken.done():
+            woken.set_result(None)
 
-    async def __anext__(self) -> T:
-        async with self._turn:
+    try:
+        (loop.add_writer if wait.is_write else loop.add_reader)(wait.descriptor, wake)
+    except NotImplementedError:  # The default loop of Windows cannot watch a socket.
+        return await asyncio.sleep(0.002)
+    timer = loop.call_later(wait.seconds, wake)
+    try:
+        await woken
+    finally:
+        timer.cancel()
+        # A child that collects this coroutine shares the selector with its parent.
+        if process == this_process():
+            (loop.remove_writer if wait.is_write else loop.remove_reader)(wait.descriptor)
+
+
+async def _pull(pull: Pull) -> bytes | None:
+    with contextlib.suppress(StopAsyncIteration):
+        async with asyncio.timeout(pull.seconds):
+            return bytes(memoryview(await anext(pull.pieces)))
+    return None
+
+
+async def _perform(exchange: Exchange, step: Step, delay: Delay | None = None) -> Outcome:
+    with contextlib.closing(exchange.perform(step)) as waits:
+        try:
+            wait = next(waits)
             while True:
-                outcome = await self._outcome(*self._running) if self._running else None
-                self._running = None
+                if isinstance(wait, Wait):
+                    await (delay.wait if delay else _wait)(wait)
+                    wait = next(waits)
+                    continue
                 try:
-                    step = self._flow.send(outcome)
-                except StopIteration:
-                    raise StopAsyncIteration from None
-                if isinstance(step, Emit):
-                    return step.item
-                self._running = step, asyncio.create_task(self._perform(step, self._streams))
-
-    async def _outcome(self, step: Step, task: asyncio.Task[Outcome]) -> Outcome:
-        await asyncio.wait([task])
-        if self._running is None:
-            return None  # Another task has closed the flow.
-        # After a cancelled wait, the read may have given up long ago.
-        return task.result() or (self._streams[0].poll() if isinstance(step, Read) else None)
-
-    async def aclose(self) -> None:
-        self._flow.close()
-        if self._running is not None:
-            (_, task), self._running = self._running, None
-            task.cancel()
-            await asyncio.wait([task], timeout=1)
-        while self._streams:
-            await self._streams.pop().close()
-
-
-def _closer() -> Callable[[str, dict[str, Any]], Awaitable[None]]:
-    """Returns a `trace` that closes the socket of a cancelled handshake, as httpcore does not."""
-    opened = []
-
-    async def trace(event: str, details: dict[str, Any]) -> None:
-        if event == "connection.connect_tcp.complete":
-            opened.append(details["return_value"])
-        elif event == "connection.start_tls.failed":
-            await opened.pop().aclose()
-
-    return trace
+                    piece = await _pull(wait)
+                except Exception as error:
+                    wait = waits.throw(error)
+                else:
+                    wait = waits.send(piece)
+        except StopIteration as end:
+            outcome: Outcome = end.value
+            return outcome
 
 
 class AsyncDriver:
-    def __init__(self, settings: Settings):
-        self._settings = settings
-        self._transport = httpx.AsyncHTTPTransport(**http.transport_options(settings))
-        self._turns = asyncio.Semaphore(http.CONNECTIONS)
-        self._is_closed = False
+    def __init__(self, pool: Pool):
+        self.pool = pool
+        self._local = threading.local()
 
-    async def close(self) -> None:
-        self._is_closed = True
-        await self._transport.aclose()
-
-    async def run(self, plan: Plan[T]) -> T:
+    async def run(self, plan: Plan[T], delay: Delay | None = None) -> T:
+        """With `delay`, a cancellation only stops the plan, which can still give things back."""
+        exchange = Exchange(self.pool, delay.is_cancelled if delay else bool)
         outcome: Outcome = None
         while True:
             try:
@@ -126,53 +124,99 @@ class AsyncDriver:
             except StopIteration as end:
                 result: T = end.value
                 return result
-            outcome = await self._perform(step, [])
+            outcome = await self.perform(exchange, step, delay)
 
-    def iterate(self, flow: Flow[T]) -> Items[T]:
-        return Items(flow, self._perform)
-
-    async def _perform(self, step: Step, streams: list[_Stream]) -> Outcome:
-        if isinstance(step, Sleep):
-            await asyncio.sleep(step.seconds)
-            return None
-        if isinstance(step, Read):
-            return http.CLOSED if self._is_closed else await streams[0].read(step.seconds)
-        if step.stream and streams:
-            await streams.pop().close()
-        needs_turn = not (step.urgent or step.stream)
-        if needs_turn and not await self._get_turn(step):
+    async def perform(self, exchange: Exchange, step: Step, delay: Delay | None = None) -> Outcome:
+        if not _needs_turn(step):
+            return await _perform(exchange, step, delay)
+        assert isinstance(step, Send)
+        turns = self._turns()
+        has_waited = turns.locked()
+        try:
+            async with asyncio.timeout(step.deadline - monotonic() - _ANSWER_SECONDS):
+                await turns.acquire()
+        except TimeoutError:
             return _UNSENT
         try:
-            return http.CLOSED if self._is_closed else await self._send(step, streams)
-        except http.NETWORK_ERRORS as error:
-            return http.miss_of(step, error)
-        except SourceError as error:
-            return http.source_miss(error)
+            return await _perform(exchange, step.again() if has_waited and step.again else step)
         finally:
-            if needs_turn:
-                self._turns.release()
+            turns.release()
 
-    async def _get_turn(self, step: Send) -> bool:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(step.deadline - monotonic() - _ANSWER_SECONDS):
-                return await self._turns.acquire()
-        return False
+    def _turns(self) -> asyncio.Semaphore:
+        """A thread runs one loop at a time, and a semaphore serves only one loop."""
+        loop = asyncio.get_running_loop()
+        if getattr(self._local, "loop", None) is not loop:
+            self._local.loop, self._local.turns = loop, asyncio.Semaphore(_TURNS)
+        turns: asyncio.Semaphore = self._local.turns
+        return turns
 
-    async def _send(self, step: Send, streams: list[_Stream]) -> Answer | Miss:
-        request = http.request_of(step, self._settings, is_async=True)
-        if isinstance(request, Miss):
-            return request
-        if request.url.scheme == "https":
-            request.extensions["trace"] = _closer()
-        response = await self._transport.handle_async_request(request)
-        if http.is_stream(step, request, response):
-            streams.append(_Stream(step, response))
-            return http.answer_of(response, [])
-        pieces, received = [], 0
-        async with contextlib.aclosing(response):
-            async for piece in response.aiter_raw():
-                pieces.append(piece)
-                received += len(piece)
-                if miss := http.excess(step, response, received):
-                    return miss
-        return http.answer_of(response, pieces)
+
+def _needs_turn(step: Step) -> bool:
+    return isinstance(step, Send) and not (step.urgent or step.stream)
+
+
+class Items(AsyncIterator[T]):
+    """The items of a flow. Each step is a task, so a cancelled wait neither ends nor skips it.
+
+    No block ends a list. So its request ends with the wait, and the next wait sends it again.
+    """
+
+    def __init__(self, driver: AsyncDriver, flow: Flow[T]):
+        self._driver, self._flow = driver, flow
+        self._exchange = Exchange(driver.pool)
+        self._process = this_process()
+        self._running: tuple[Step, float, asyncio.Task[Outcome]] | None = None
+        self._turn = asyncio.Lock()
+
+    async def __anext__(self) -> T:
+        self._exchange.check_process()
+        async with self._turn:
+            while True:
+                outcome = await self._outcome()
+                self._running = None
+                try:
+                    step = self._flow.send(outcome)
+                except StopIteration:
+                    raise StopAsyncIteration from None
+                if isinstance(step, Emit):
+                    return step.item
+                self._start(step)
+
+    def _start(self, step: Step) -> None:
+        task = asyncio.create_task(self._driver.perform(self._exchange, step))
+        self._running = step, monotonic(), task
+
+    async def _outcome(self) -> Outcome:
+        while self._running is not None:
+            step, began, task = self._running
+            if task.cancelled():
+                if isinstance(step, Send):
+                    step = replace(step, deadline=step.deadline + monotonic() - began, again=None)
+                self._start(step)
+            elif task.done():
+                if task.result() is None and isinstance(step, Read):
+                    # After a cancelled wait, the read may have given up long ago.
+                    return await _perform(self._exchange, Read(0))
+                return task.result()
+            elif task.get_loop() is not asyncio.get_running_loop():
+                raise RuntimeError("another event loop is waiting for the next item")
+            else:
+                try:
+                    await asyncio.wait([task])
+                except asyncio.CancelledError:
+                    if _needs_turn(step):
+                        task.cancel()
+                    raise
+        return None
+
+    async def aclose(self) -> None:
+        self._flow.close()
+        running, self._running = self._running, None
+        task: asyncio.Task[Any] | None = running[2] if running else None
+        if task is None or task.done() or self._process != this_process():
+            self._exchange.close()
+            return
+        # The socket must leave the selector before it is closed, even if this wait is cancelled.
+        task.add_done_callback(lambda _: self._exchange.close())
+        task.cancel()
+        await asyncio.wait([task], timeout=1)

@@ -2,130 +2,154 @@
 
 import contextlib
 import queue
-import socket
 import threading
-from collections.abc import Generator
-from typing import Any, TypeVar
+import time
+import weakref
+from collections.abc import Callable, Iterator
+from typing import TypeVar
 
-import httpx
-
-from .._core.errors import Miss
-from .._core.steps import Answer, Emit, Flow, Outcome, Plan, Read, Send, Sleep, Step
-from . import http
-from .settings import Settings
-from .source import SourceError
+from .._core import claims
+from .._core.calls import Cluster, this_process
+from .._core.errors import FlotillaError, NotDoneError
+from .._core.steps import Emit, Flow, Outcome, Plan, Step
+from .connections import Pool
+from .exchange import Exchange
+from .waits import SLICE_SECONDS, Wait, start_thread
 
 T = TypeVar("T")
 
 
-class _Stream:
-    """Reads a body in a thread, because a timeout of httpx would end the connection."""
+def run(pool: Pool, plan: Plan[T]) -> T:
+    return _run(Exchange(pool), plan, time.sleep)
 
-    def __init__(self, step: Send, response: httpx.Response):
-        self._socket: socket.socket = response.extensions["network_stream"].get_extra_info("socket")
-        self._pieces: queue.Queue[bytes | Miss] = queue.Queue(4)
-        self._is_closed = False
-        self._thread = threading.Thread(target=self._pump, args=(step, response), daemon=True)
-        self._thread.start()
 
-    def _pump(self, step: Send, response: httpx.Response) -> None:
-        end = http.ENDED
+def _run(exchange: Exchange, plan: Plan[T], pause: Callable[[float], None]) -> T:
+    outcome: Outcome = None
+    while True:
         try:
-            for piece in response.iter_raw():
-                if self._is_closed:
-                    return
-                self._pieces.put(piece)
-        except http.NETWORK_ERRORS as error:
-            end = http.miss_of(step, error)
-        finally:
-            response.close()
-            if not self._is_closed:
-                self._pieces.put(end)
+            step = plan.send(outcome)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        outcome = _perform(exchange, step, pause)
 
-    def read(self, seconds: float) -> bytes | Miss | None:
+
+def _perform(exchange: Exchange, step: Step, pause: Callable[[float], None]) -> Outcome:
+    with contextlib.closing(exchange.perform(step)) as waits:
+        while True:
+            try:
+                wait = next(waits)
+            except StopIteration as end:
+                outcome: Outcome = end.value
+                return outcome
+            assert isinstance(wait, Wait)
+            if wait.descriptor is not None:
+                wait.block()
+            elif wait.seconds > 0:
+                pause(wait.seconds)
+
+
+class Items(Iterator[T]):
+    """The items of a flow. After an interruption it raises, because an item may have been lost."""
+
+    def __init__(self, pool: Pool, flow: Flow[T]):
+        self._flow = flow
+        self._closed = closed = list[None]()
+        self._exchange = Exchange(pool, lambda: bool(closed))
+        self._is_busy = False
+
+    def __next__(self) -> T:
+        self._exchange.check_process()
+        if self._closed:
+            raise StopIteration
+        if self._is_busy:
+            message = "the wait for an earlier item was interrupted, or runs in another thread"
+            raise NotDoneError(message, "interrupted")
+        self._is_busy = True
         try:
-            return self._pieces.get(timeout=seconds)
+            outcome: Outcome = None
+            while not isinstance(step := self._flow.send(outcome), Emit):
+                outcome = _perform(self._exchange, step, time.sleep)
+                if self._closed:
+                    raise StopIteration
+        except BaseException as error:
+            self._is_busy = not isinstance(error, StopIteration | FlotillaError)
+            self._exchange.close()
+            raise
+        self._is_busy = False
+        return step.item
+
+    def close(self) -> None:
+        """A thread that waits for an item closes the connection itself."""
+        self._closed.append(None)
+        if not self._is_busy:
+            self._exchange.close()
+
+
+class Keeper:
+    """Obtains, renews and gives back a claim in a thread, where no signal handler can interrupt.
+
+    The program only puts something into a queue to end the claim, which is one step of Python. If
+    an interruption prevents even that, the claim ends when `block` is collected.
+    """
+
+    def __init__(self, pool: Pool, cluster: Cluster, block: object):
+        self.pool, self.cluster = pool, cluster
+        self.lost = threading.Event()
+        self._process = this_process()
+        self._ends = queue.SimpleQueue[object]()
+        self._results = queue.SimpleQueue[claims.Claim | BaseException | None]()
+        self._block = weakref.ref(block, self._ends.put)
+        self._claim: claims.Claim | None = None
+        self._is_running = self._has_ended = False
+
+    def obtain(self, plan: Plan[claims.Claim]) -> claims.Claim:
+        start_thread(lambda: self._work(plan))
+        while (result := self._next_result()) is None:
+            if self._process != this_process():
+                raise NotDoneError("the wait has begun before a fork", "forked")
+        if isinstance(result, BaseException):
+            raise result
+        return result
+
+    def end(self) -> None:
+        """Returns when nothing is held any more, or when no node has taken the release."""
+        if self._process == this_process():
+            self._ends.put(None)
+            while self._is_running and not (self._claim and self._claim.is_settled):
+                self._next_result()
+
+    def _next_result(self) -> claims.Claim | BaseException | None:
+        try:
+            return self._results.get(timeout=SLICE_SECONDS)
         except queue.Empty:
             return None
 
-    def close(self) -> None:
-        """Wakes the thread, whether it waits for the node or for room in the queue."""
-        self._is_closed = True
-        with contextlib.suppress(OSError):
-            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
-        self.read(0)
-        self._thread.join(1)
-
-
-class Driver:
-    def __init__(self, settings: Settings):
-        self._settings = settings
-        self._transport = httpx.HTTPTransport(**http.transport_options(settings))
-        self._closed = threading.Event()
-
-    def close(self) -> None:
-        self._closed.set()
-        self._transport.close()
-
-    def run(self, plan: Plan[T], wake: threading.Event | None = None) -> T:
-        """Returns the result of a plan. `wake` ends its pauses."""
-        outcome: Outcome = None
-        while True:
-            try:
-                step = plan.send(outcome)
-            except StopIteration as end:
-                result: T = end.value
-                return result
-            outcome = self._perform(step, [], wake)
-
-    def iterate(self, flow: Flow[T]) -> Generator[T, Any, None]:
-        outcome: Outcome = None
-        streams: list[_Stream] = []
+    def _work(self, plan: Plan[claims.Claim]) -> None:
+        self._is_running = True
         try:
-            while True:
-                try:
-                    step = flow.send(outcome)
-                except StopIteration:
-                    return
-                if isinstance(step, Emit):
-                    outcome = None
-                    yield step.item
-                else:
-                    outcome = self._perform(step, streams, None)
+            if not self._is_ending():
+                self._hold(Exchange(self.pool, self._is_ending), plan)
+        except BaseException as error:
+            self._results.put(error)
         finally:
-            for stream in streams:
-                stream.close()
+            self._is_running = False
+            self._results.put(None)
 
-    def _perform(self, step: Step, streams: list[_Stream], wake: threading.Event | None) -> Outcome:
-        if isinstance(step, Sleep):
-            (wake or self._closed).wait(step.seconds)
-            return None
-        if self._closed.is_set():
-            return http.CLOSED
-        if isinstance(step, Read):
-            return streams[0].read(step.seconds)
-        if step.stream and streams:
-            streams.pop().close()
-        try:
-            return self._send(step, streams)
-        except http.NETWORK_ERRORS as error:
-            return http.miss_of(step, error)
-        except SourceError as error:
-            return http.source_miss(error)
+    def _hold(self, exchange: Exchange, plan: Plan[claims.Claim]) -> None:
+        claim = self._claim = _run(exchange, plan, self._pause)
+        self._results.put(claim)
+        is_lost = _run(exchange, claims.keep(self.cluster, claim), self._pause)
+        if is_lost and not self._is_ending():
+            self.lost.set()
+        while not (self._is_ending() or claim.is_settled):
+            self._pause(claim.ttl)
+        run(self.pool, claims.release(self.cluster, claim, check=False))
 
-    def _send(self, step: Send, streams: list[_Stream]) -> Answer | Miss:
-        request = http.request_of(step, self._settings, is_async=False)
-        if isinstance(request, Miss):
-            return request
-        response = self._transport.handle_request(request)
-        if http.is_stream(step, request, response):
-            streams.append(_Stream(step, response))
-            return http.answer_of(response, [])
-        pieces, received = [], 0
-        with contextlib.closing(response):
-            for piece in response.iter_raw():
-                pieces.append(piece)
-                received += len(piece)
-                if miss := http.excess(step, response, received):
-                    return miss
-        return http.answer_of(response, pieces)
+    def _is_ending(self) -> bool:
+        return self._has_ended or not self._ends.empty()
+
+    def _pause(self, seconds: float) -> None:
+        with contextlib.suppress(queue.Empty):
+            self._ends.get(timeout=seconds)
+            self._has_ended = True

@@ -1,84 +1,74 @@
-"""What both drivers know about httpx: how to build a request, and what its errors mean."""
+"""The head of a request and of an answer, and the meaning of errors of the network."""
 
 import re
 import ssl
-from time import monotonic
-from typing import Any
+from urllib.parse import SplitResult
 
+import h11
 import httpx
 
 from .._core.errors import Miss
 from .._core.steps import Answer, Send
 from .settings import Settings
 from .source import Source, SourceError
+from .waits import pass_signal
 
 #: Larger values need `download`.
 ANSWER_BYTES_MAX = 64 << 20
-#: Ordinary requests that an asyncio client sends at a time, and connections that a client keeps.
-CONNECTIONS = 32
-_CONNECT_SECONDS = 3.0
-#: The core gives up on a silent stream earlier.
-_STREAM_SECONDS = 60.0
 
 #: With TLS 1.3, the client hears only after its request that its certificate was refused.
 _REFUSAL = re.compile(r"\[SSL: \w+_ALERT_\w*(CERTIFICATE|UNKNOWN_CA)")
 
-NETWORK_ERRORS = (httpx.HTTPError, OSError)
 CLOSED = Miss("closed", "the client is closed", retryable=False)
+ABANDONED = Miss("closed", "the client is closed", unknown=True, retryable=False)
 ENDED = Miss("unreachable", "the node has ended the stream")
 
 
-def transport_options(settings: Settings) -> dict[str, Any]:
-    # A limit here would make the renewal of a lock wait behind other calls.
-    limits = httpx.Limits(max_connections=None, max_keepalive_connections=2 * CONNECTIONS)
-    return {"verify": settings.tls, "limits": limits, "trust_env": False}
-
-
-def request_of(step: Send, settings: Settings, *, is_async: bool) -> httpx.Request | Miss:
-    headers = {"accept": "*/*; deprecated=no", "user-agent": "flotilla-python", **step.headers}
-    content: Any = step.body
+def head_of(step: Send, url: SplitResult, settings: Settings) -> h11.Request | Miss:
+    headers = {"host": url.netloc, "accept": "*/*; deprecated=no", "user-agent": "flotilla-python"}
+    headers |= step.headers
     if isinstance(source := step.body, Source):
         source.rewind()
-        content = source.async_pieces() if is_async else source.pieces()
-        if source.size is not None:
+        if source.size is None:
+            headers["transfer-encoding"] = "chunked"
+        else:
             headers["content-length"] = str(source.size)
+    elif step.body or step.method in ("POST", "PUT"):
+        headers["content-length"] = str(len(step.body) if isinstance(step.body, bytes) else 0)
     try:
         token = settings.token().strip()
     except Exception as error:
+        pass_signal(error)
         return Miss("no_token", f"the token cannot be read: {error}", retryable=False)
     if not all("!" <= each <= "~" for each in token):
         return Miss("no_token", "the token has characters that no token has", retryable=False)
     if token:
         headers["authorization"] = f"Bearer {token}"
     if step.stream:
-        headers["connection"] = "close"  # The driver may shut this socket down at any time.
-    silence = max(0.01, min(step.silence, step.deadline - monotonic()))
-    timeout = httpx.Timeout(silence, connect=min(silence, _CONNECT_SECONDS)).as_dict()
-    return httpx.Request(
-        step.method, step.url, headers=headers, content=content, extensions={"timeout": timeout}
-    )
+        headers["connection"] = "close"
+    target = f"{url.path}?{url.query}" if url.query else url.path
+    return h11.Request(method=step.method, target=target, headers=list(headers.items()))
 
 
-def is_stream(step: Send, request: httpx.Request, response: httpx.Response) -> bool:
-    """Returns whether the body is left to `Read`, and then lifts the short limit of the head."""
-    if not (step.stream and response.is_success):
-        return False
-    request.extensions["timeout"]["read"] = _STREAM_SECONDS
-    return True
+def answer_of(response: h11.Response) -> Answer:
+    """Returns the answer without its body."""
+    headers = {name.decode(): _text(value) for name, value in response.headers}
+    return Answer(response.status_code, headers, b"")
 
 
-def excess(step: Send, response: httpx.Response, received: int) -> Miss | None:
-    """Checks the size and the duration of an answer that is collected in memory."""
-    if max(received, int(response.headers.get("content-length", 0))) > ANSWER_BYTES_MAX:
+def _text(value: bytes) -> str:
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        return value.decode("latin-1")
+
+
+def excess(answer: Answer, received: int) -> Miss | None:
+    """Checks the size of an answer that is collected in memory."""
+    if max(received, int(answer.headers.get("content-length", 0))) > ANSWER_BYTES_MAX:
         message = "the answer is larger than 64 MiB: use download"
         return Miss("value_too_large", message, unknown=True, retryable=False)
-    if monotonic() > step.deadline:
-        return Miss("timeout", f"{_node(step)} has not completed its answer in time", unknown=True)
     return None
-
-
-def answer_of(response: httpx.Response, pieces: list[bytes]) -> Answer:
-    return Answer(response.status_code, dict(response.headers), b"".join(pieces))
 
 
 def miss_of(step: Send, error: Exception) -> Miss:
@@ -100,7 +90,7 @@ def miss_of(step: Send, error: Exception) -> Miss:
 
 
 def source_miss(error: SourceError) -> Miss:
-    cause = error.args[0]  # httpcore removes `__cause__`.
+    cause = error.args[0]
     message = f"the source of the upload has failed: {cause!r}"
     return Miss("source_failed", message, retryable=False, cause=cause)
 

@@ -1,0 +1,87 @@
+"""Connections, and the pool of those that are idle.
+
+A socket never blocks and belongs to no event loop, and there is no mutex. A request takes its
+connection out of the pool, and gives it back only after a complete answer. So whatever interrupts
+a request, and whenever the process forks, the pool has only connections that are fit for use.
+"""
+
+import contextlib
+import socket
+from collections import deque
+from time import monotonic
+from typing import NoReturn
+
+import h11
+
+from .._core.calls import this_process
+from .settings import Settings
+from .waits import Wait, pass_signal
+
+_IDLE_MAX = 64
+_IDLE_SECONDS = 5.0
+
+
+class Connection:
+    def __init__(self, opened: socket.socket):
+        self.socket = opened
+        self.http = h11.Connection(h11.CLIENT, max_incomplete_event_size=100 << 10)
+        self.used = monotonic()
+        self._process = this_process()
+
+    @property
+    def is_fit(self) -> bool:
+        if self._process != this_process() or monotonic() - self.used > _IDLE_SECONDS:
+            return False
+        # An idle connection can be read only if the node has closed it.
+        return not Wait(0, self.socket.fileno()).block()
+
+    def shut_down(self, how: int) -> None:
+        """Tells the node, although a child may have a copy of the socket. A child tells nothing."""
+        if self._process == this_process():
+            try:
+                socket.socket.shutdown(self.socket, how)
+            except OSError as error:
+                pass_signal(error)
+
+    def close(self) -> None:
+        with self.socket:
+            self.shut_down(socket.SHUT_RDWR)
+
+
+class Pool:
+    """The idle connections of a client, for each node."""
+
+    def __init__(self, settings: Settings):
+        self.settings = settings
+        self.is_closed = False
+        self._idle: dict[str, deque[Connection]] = {}
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            "a client of Flotilla cannot be pickled, nor can its locks and watches: create the "
+            "client in the other process, or at the top level of a module"
+        )
+
+    def take(self, node: str) -> Connection | None:
+        with contextlib.suppress(KeyError, IndexError):
+            while not (connection := self._idle[node].pop()).is_fit:
+                connection.close()
+            return connection
+        return None
+
+    def give_back(self, node: str, connection: Connection) -> None:
+        connection.http.start_next_cycle()
+        connection.used = monotonic()
+        idle = self._idle.setdefault(node, deque())
+        idle.append(connection)
+        self._trim(idle)
+
+    def close(self) -> None:
+        self.is_closed = True
+        for idle in list(self._idle.values()):
+            self._trim(idle)
+
+    def _trim(self, idle: deque[Connection]) -> None:
+        with contextlib.suppress(IndexError):
+            while self.is_closed or len(idle) > _IDLE_MAX:
+                idle.popleft().close()

@@ -1,0 +1,93 @@
+"""The waits that the drivers carry out for the code that they share."""
+
+import _thread
+import contextlib
+import contextvars
+import select
+import socket
+import traceback
+from collections.abc import AsyncIterator, Callable, Generator
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Any, TypeAlias, TypeVar
+
+T = TypeVar("T")
+
+#: No wait is longer. So `close` only sets a flag, which is safe in any thread and signal handler.
+SLICE_SECONDS = 0.2
+
+
+class StoppedError(Exception):
+    """The client was closed, or the program no longer wants the result."""
+
+
+@dataclass(frozen=True)
+class Wait:
+    """Waits until a descriptor is ready, or only for `seconds`. It may end early."""
+
+    seconds: float
+    descriptor: int | None = None
+    is_write: bool = False
+
+    def block(self) -> bool:
+        """Returns whether the descriptor is ready."""
+        assert self.descriptor is not None
+        if not hasattr(select, "poll"):  # Windows
+            own = [self.descriptor]
+            reads, writes = ([], own) if self.is_write else (own, [])
+            return any(select.select(reads, writes, own, self.seconds))
+        poll = select.poll()
+        poll.register(self.descriptor, select.POLLOUT if self.is_write else select.POLLIN)
+        return bool(poll.poll(self.seconds * 1000))
+
+
+@dataclass(frozen=True)
+class Pull:
+    """Awaits the next piece. The result is None at the end, or the driver throws the error."""
+
+    pieces: AsyncIterator[bytes]
+    seconds: float
+
+
+Waiting: TypeAlias = Generator[Wait | Pull, Any, T]
+#: Waits until a descriptor can be read. Raises if the call must end first.
+Readable: TypeAlias = Callable[[int], Waiting[None]]
+
+
+def in_thread(work: Callable[[], T], readable: Readable) -> Waiting[T]:
+    """Does blocking work in a thread that nobody has to wait for, not even `asyncio.run`."""
+    results: list[T] = []
+    errors: list[BaseException] = []
+
+    def run() -> None:
+        try:
+            results.append(work())
+        except BaseException as error:
+            errors.append(error)
+        with far, contextlib.suppress(OSError):
+            far.send(b".")
+
+    near, far = socket.socketpair()
+    with near:
+        start_thread(run)
+        yield from readable(near.fileno())
+    if errors:
+        raise errors.pop()
+    return results[0]
+
+
+def start_thread(run: Callable[[], None]) -> None:
+    """Starts a daemon in one step. An interruption can leave `Thread.start` with a locked mutex."""
+    _thread.start_new_thread(contextvars.copy_context().run, (run,))
+
+
+def pass_signal(error: BaseException) -> None:
+    """Raises an exception again if it comes from a signal handler: it is no failure of the call.
+
+    Python calls a handler with the frame that it has interrupted.
+    """
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    for interrupted, handler in pairwise(frames):
+        for value in list(handler.f_locals.values()):
+            if any(each is interrupted for each in (value if type(value) is tuple else [value])):
+                raise error
