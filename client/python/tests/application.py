@@ -8,8 +8,16 @@ import flotilla
 
 KEY = os.environ["TEST_KEY"]
 client, async_client = flotilla.Client(timeout=60), flotilla.AsyncClient(timeout=60)
-# The trial kills the first node.
-client._cluster.current = async_client._cluster.current = 0
+
+
+def begin_at_the_victim():
+    for each in client, async_client:
+        each._cluster.first()
+        each._cluster.current = 0
+
+
+begin_at_the_victim()
+os.register_at_fork(after_in_child=begin_at_the_victim)
 client.get(KEY)
 # uvicorn imports this module within its loop.
 warming = threading.Thread(target=lambda: asyncio.run(async_client.get(KEY)))

@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import io
 import itertools
+import json
 import os
 import random
 import threading
@@ -38,6 +39,12 @@ def test_files_and_iterables_of_any_size_come_back(client, key):
         read(client, entry)
     with pytest.raises(flotilla.NotFoundError):
         read(client, key + "missing")
+
+
+def test_a_large_value_passes_through_tls(connect, key):
+    client = connect(**json.loads(os.environ["TEST_SECURE"]), timeout=PATIENCE)
+    client.upload(key, DATA * 3)
+    assert read(client, key) == DATA * 3
 
 
 def test_an_asynchronous_iterable_is_stored(key):

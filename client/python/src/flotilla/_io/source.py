@@ -130,10 +130,10 @@ class Source:
             return self._count(piece)
         except StoppedError:
             raise
-        except httpx.TimeoutException as error:
-            raise SourceError(TimeoutError("it has given no bytes in time")) from error
         except Exception as error:
             pass_signal(error)
+            if type(error) is httpx.TimeoutException:  # A source would raise a subclass.
+                raise SourceError(TimeoutError("it has given no bytes in time")) from error
             raise SourceError(error) from error
 
     def _begin(self) -> None:

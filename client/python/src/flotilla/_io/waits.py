@@ -5,6 +5,7 @@ import contextlib
 import contextvars
 import select
 import socket
+import sys
 import traceback
 from collections.abc import AsyncIterator, Callable, Generator
 from dataclasses import dataclass
@@ -56,6 +57,8 @@ Readable: TypeAlias = Callable[[int], Waiting[None]]
 
 def in_thread(work: Callable[[], T], readable: Readable) -> Waiting[T]:
     """Does blocking work in a thread that nobody has to wait for, not even `asyncio.run`."""
+    if sys.is_finalizing():
+        return work()
     results: list[T] = []
     errors: list[BaseException] = []
 
@@ -69,7 +72,11 @@ def in_thread(work: Callable[[], T], readable: Readable) -> Waiting[T]:
 
     near, far = socket.socketpair()
     with near:
-        start_thread(run)
+        try:
+            start_thread(run)
+        except RuntimeError as error:  # Python 3.12 starts no thread in `atexit`.
+            pass_signal(error)
+            run()
         yield from readable(near.fileno())
     if errors:
         raise errors.pop()
