@@ -55,7 +55,8 @@ export class Endpoints {
 
   constructor(urls: readonly string[], ask: Ask) {
     this.#ask = ask;
-    this.#endpoints = [...new Set(urls.map(normalUrl))].map(endpointAt);
+    const given = urls.filter((url) => url.trim() !== "");
+    this.#endpoints = [...new Set(given.map(normalUrl))].map(endpointAt);
     const [first] = this.#endpoints;
     if (first === undefined) {
       throw new TypeError("a client needs the address of at least one node");
@@ -251,6 +252,9 @@ function endpointAt(url: string): Endpoint {
   return { url, nodeId: null, avoidUntilMs: 0 };
 }
 
+/** The Python client has the same pattern. The group is the port. */
+const urlPattern = /^https?:\/\/(?:[^/]*@)?(?:\[[^\]]+\]|[^\s"'/:@[\]]+)(?::(\d+))?(?:\/.*)?$/i;
+
 /** Accepts `host:port` as well as complete URLs, also with a path prefix. */
 function normalUrl(url: string): string {
   const trimmed = url.trim();
@@ -258,5 +262,11 @@ function normalUrl(url: string): string {
     // The path of every request would become part of the query or the fragment.
     throw new TypeError(`the address of a node cannot contain ? or #: ${trimmed}`);
   }
-  return (/^https?:\/\//.test(trimmed) ? trimmed : `http://${trimmed}`).replace(/\/+$/, "");
+  const whole = trimmed.includes("://") ? trimmed : `http://${trimmed}`;
+  const match = urlPattern.exec(whole);
+  if (match === null || Number(match[1] ?? 0) > 65_535) {
+    const shown = trimmed.replace(/(:\/\/|^)[^/]*@/, "$1");
+    throw new TypeError(`${shown} is not the address of a node: write [https://]host:port[/path]`);
+  }
+  return whole.replace(/^https?/i, (scheme) => scheme.toLowerCase()).replace(/\/+$/, "");
 }

@@ -4,6 +4,7 @@ import type { LookupFunction, Socket } from "node:net";
 import {
   connectionFault,
   tlsExpected,
+  type ConnectionFault,
   type ConnectionSettings,
 } from "../cluster/diagnosis/connection.ts";
 import { after, sleep } from "./time.ts";
@@ -43,7 +44,8 @@ export class NodeTransport implements Transport {
   #hasAnswer = false;
 
   constructor(tls: TlsOptions = {}, settings: TlsSettings = optionNames) {
-    this.#tls = tls;
+    const { ca, cert, key } = { ...tls };
+    this.#tls = { ...tls, ca: plainPem(ca), cert: plainPem(cert), key: plainPem(key) };
     this.#settings = settings;
   }
 
@@ -127,7 +129,7 @@ export class NodeTransport implements Transport {
   async #explained(error: unknown, url: URL): Promise<unknown> {
     const hasCertificate = this.#tls.cert !== undefined;
     const settings = { ...this.#settings, url: url.href, hasCertificate };
-    let fault = connectionFault(error, settings);
+    let fault = connectionFault(error, settings) ?? pemFault(error, this.#settings);
     const isClosed = /^(ECONNRESET|EPIPE)$/.test(String(Reflect.get(Object(error), "code")));
     if (isClosed && url.protocol === "http:" && !this.#hasAnswer) {
       const probe = this.#probes.get(url.origin) ?? speaksOnlyTls(url);
@@ -168,6 +170,26 @@ export class NodeTransport implements Transport {
     }
     return agent;
   }
+}
+
+/** Removes the indents and byte order marks that OpenSSL stops at, as the command does. */
+function plainPem(pem: string | undefined): string | undefined {
+  // An encrypted key of the old form needs its blank line.
+  return typeof pem === "string" && !pem.includes("DEK-Info")
+    ? pem.replace(/^\s+|\s*[\r\n]\s*/g, "\n")
+    : pem;
+}
+
+/** Returns a permanent fault if OpenSSL cannot read the client's certificate or key. */
+function pemFault(error: unknown, { certificateSetting }: TlsSettings): ConnectionFault | null {
+  const inner = error instanceof ConnectError ? error.cause : error;
+  return String(Reflect.get(Object(inner), "code")).startsWith("ERR_OSSL_")
+    ? {
+        cause: "the client certificate or its key cannot be read",
+        advice: `Give ${certificateSetting} in the PEM format, without a password.`,
+        isPermanent: true,
+      }
+    : null;
 }
 
 /** Writes a body to a request, until it ends or the node answers. */

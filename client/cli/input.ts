@@ -72,10 +72,11 @@ export class Input {
     return value;
   }
 
-  /** Returns an option that is a duration, in milliseconds. */
+  /** Returns an option that is a duration, in milliseconds. An empty variable counts as not set. */
   duration(name: string): number | undefined {
     const value = this.text(name);
-    return value === undefined ? undefined : durationOf(value, `--${name}`);
+    const isSet = value !== undefined && (value !== "" || this.isTyped(name));
+    return isSet ? durationOf(value, `--${name}`) : undefined;
   }
 }
 

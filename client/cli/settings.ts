@@ -41,6 +41,9 @@ export async function connectTo(input: Input): Promise<Connection> {
  * Options and environment variables take precedence over the context.
  */
 export async function callerFor(input: Input): Promise<Caller> {
+  if (input.isTyped("endpoints") && !input.text("endpoints")) {
+    throw new UsageError("--endpoints needs the address of at least one node");
+  }
   // An empty variable counts as not set, as it does for a node.
   const given: Context = Object.fromEntries(
     contextMembers.flatMap((name) => (input.text(name) ? [[name, input.text(name)]] : [])),
@@ -48,12 +51,13 @@ export async function callerFor(input: Input): Promise<Caller> {
   const settings = { ...(await savedFor(given, input.text("context") || undefined)), ...given };
   const endpoints = urlsOf(settings.endpoints ?? (await localEndpoint()), settings.ca);
   checkTls(input, settings, endpoints);
+  const files: Context = endpoints.some(isSecure) ? settings : {};
   const caller = new Caller(
     new NodeTransport(
       {
-        ca: readPem(settings.ca, "certificate"),
-        cert: readPem(settings.cert, "certificate"),
-        key: readPem(settings.key, "private key"),
+        ca: readPem(files.ca, "certificate"),
+        cert: readPem(files.cert, "certificate"),
+        key: readPem(files.key, "private key"),
       },
       { caSetting: "--ca", certificateSetting: "--cert and --key" },
     ),
@@ -92,10 +96,14 @@ function urlsOf(endpoints: string, ca: string | undefined): readonly string[] {
     .map((each) => (each.includes("://") ? each : `${scheme}://${each}`));
 }
 
+function isSecure(url: string): boolean {
+  return /^https:/i.test(url);
+}
+
 /** Refuses certificates that would have no effect. */
 function checkTls(input: Input, { cert, key }: Context, urls: readonly string[]): void {
   const typed = ["ca", "cert", "key"].find((name) => input.isTyped(name) && input.text(name));
-  if (typed !== undefined && !urls.some((url) => /^https:/i.test(url))) {
+  if (typed !== undefined && !urls.some(isSecure)) {
     throw new UsageError(`--${typed} needs TLS, but ${urls.join(",")} is without: write https://`);
   }
   if (typed !== undefined && (cert === undefined) !== (key === undefined)) {
@@ -137,12 +145,15 @@ async function savedFor(given: Context, chosen: string | undefined): Promise<Con
 }
 
 function plainUrl(url: string): string {
-  return url.toLowerCase().replace(/\/+$/, "").replace("//localhost:", "//127.0.0.1:");
+  return (URL.canParse(url) ? new URL(url).href : url)
+    .toLowerCase()
+    .replace(/\/+$/, "")
+    .replace(/\/\/localhost(?=[:/]|$)/, "//127.0.0.1");
 }
 
 /** Returns whether all addresses use TLS, and one shows a certificate of this authority. */
 async function isSignedBy(ca: string | undefined, urls: readonly string[]): Promise<boolean> {
-  if (ca === undefined || !urls.every((url) => url.startsWith("https:"))) {
+  if (ca === undefined || !urls.every(isSecure)) {
     return false;
   }
   const transport = new NodeTransport({ ca: readPem(ca, "certificate") });
@@ -170,7 +181,14 @@ async function isSignedBy(ca: string | undefined, urls: readonly string[]): Prom
  * of the nodes that `flotilla dev` starts.
  */
 async function localEndpoint(): Promise<string> {
-  const usual = `localhost:${process.env["FLOTILLA_HTTP_PORT"] ?? 8080}`;
+  if (contextPath().startsWith("~")) {
+    throw new UsageError(`${contextPath()} begins with ~, which only a shell replaces`);
+  }
+  const port = process.env["FLOTILLA_HTTP_PORT"]?.trim() || "8080";
+  if (!/^\d+$/.test(port) || Number(port) > 65_535) {
+    throw new UsageError(`FLOTILLA_HTTP_PORT must be the number of a port, not ${port}`);
+  }
+  const usual = `localhost:${port}`;
   const others = ["localhost:8081", "localhost:8082", "localhost:8083"];
   return (await firstOpen([usual, ...others])) ?? usual;
 }
