@@ -149,7 +149,7 @@ class AsyncClient:
 
     def __init__(self, endpoints: Endpoints = None, **options: Unpack[Options]):
         settings = resolve(endpoints, options)
-        self._cluster = Cluster(settings.urls, options.get("timeout", 10))
+        self._cluster = Cluster(settings.urls, settings.timeout)
         self._driver = AsyncDriver(settings)
 
     async def close(self) -> None:

@@ -148,7 +148,7 @@ class Client:
 
     def __init__(self, endpoints: Endpoints = None, **options: Unpack[Options]):
         settings = resolve(endpoints, options)
-        self._cluster = Cluster(settings.urls, options.get("timeout", 10))
+        self._cluster = Cluster(settings.urls, settings.timeout)
         self._driver = Driver(settings)
 
     def close(self) -> None:

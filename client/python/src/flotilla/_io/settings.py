@@ -1,10 +1,13 @@
 """Finds addresses, the token and TLS files where the command `flotilla` finds them."""
 
+import contextlib
 import json
 import os
+import re
 import socket
 import ssl
-from collections.abc import Callable, Iterable
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeAlias, TypedDict
@@ -14,6 +17,13 @@ import httpx
 from .._core.values import Duration
 
 _MEMBERS = ("endpoints", "token", "ca", "cert", "key")
+#: The command also takes a byte order mark for a blank.
+_BLANKS = " \t\n\v\f\r\xa0\ufeff"
+#: The TypeScript client has the same pattern. The group is the port.
+_URL = re.compile(r"""https?://(?:\[[^\]]+\]|[^\s"'/:@\[\]]+)(?::([0-9]+))?(?:/.*)?""", re.I)
+_PORT_MAX = 65_535
+_PEM_BLOCK = re.compile(rb"^-----BEGIN .*?^-----END [^\n]*", re.M | re.S)
+_UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 Endpoints: TypeAlias = str | Iterable[str] | None
 
 
@@ -28,7 +38,7 @@ class Options(TypedDict, total=False):
     key: str | os.PathLike[str] | None
     #: The name of a cluster that `flotilla context` has saved.
     context: str | None
-    #: The time limit of a call, including its retries. The default is 10 seconds.
+    #: The time limit of a call, including its retries. The default is `FLOTILLA_TIMEOUT` or 10 s.
     timeout: Duration
 
 
@@ -37,6 +47,7 @@ class Settings:
     urls: list[str]
     token: Callable[[], str] = field(repr=False)
     tls: ssl.SSLContext
+    timeout: Duration
 
 
 def resolve(endpoints: Endpoints, options: Options) -> Settings:
@@ -52,60 +63,112 @@ def resolve(endpoints: Endpoints, options: Options) -> Settings:
     given |= {name: os.fspath(path) for name, path in files.items() if path}
     chosen = options.get("context") or os.environ.get("FLOTILLA_CONTEXT")
     found = _saved(chosen, given.get("endpoints")) | given
-    urls = _urls(found["endpoints"] if "endpoints" in found else _local(), "ca" in found)
+    addresses = _addresses(found["endpoints"] if "endpoints" in found else _local(), "ca" in found)
+    urls = list(dict.fromkeys(map(_url, addresses)))
     if not urls:
         raise ValueError("a client needs the address of at least one node")
     has_tls = any(url.startswith("https:") for url in urls)
     if any(files.values()) and not has_tls:
         raise ValueError("ca, cert and key need addresses with https://")
-    if has_tls and ("cert" in found) != ("key" in found):
+    if any(files.values()) and ("cert" in found) != ("key" in found):
         raise ValueError("cert and key work only together")
     # Loading the authorities of the system is slow, and useless without TLS.
     tls = _tls(found) if has_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    return Settings(urls, _token(options.get("token") or found.get("token", "")), tls)
+    token = _token(options.get("token") or found.get("token", ""))
+    return Settings(urls, token, tls, options["timeout"] if "timeout" in options else _timeout())
 
 
 def _saved(chosen: str | None, endpoints: str | None) -> dict[str, str]:
-    folder = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
-    path = Path(os.environ.get("FLOTILLA_CONTEXTS") or Path(folder, "flotilla", "contexts.json"))
-    try:
-        text = path.read_text("utf-8-sig").strip() if os.path.exists(path) else ""
-        file = json.loads(text or "{}")
-        name = chosen or file.get("current")
-        context = file.get("contexts", {}).get(name)
-        saved = {each: context[each] for each in _MEMBERS if context and context.get(each)}
-    except (ValueError, AttributeError) as error:
-        raise ValueError(f"{path} is not a file of contexts: {error}") from None
-    if context is None and name and (chosen or endpoints is None):
-        raise ValueError(f"there is no context {name} in {path}")
+    current, contexts = _contexts()
+    name = chosen or current
+    if name is None:
+        return {}
     if chosen or endpoints is None:
-        return saved
+        if name not in contexts:
+            raise ValueError(f"there is no context {name} in {_contexts_path()}")
+        return contexts[name]
     # The token of the context in use belongs to its cluster. Other addresses must not get it.
+    saved = contexts.get(name, {})
     own, asked = (
-        {url.replace("//localhost:", "//127.0.0.1:") for url in _urls(each, "ca" in saved)}
+        set(map(_plain_url, _addresses(each, "ca" in saved)))
         for each in (saved.get("endpoints", ""), endpoints)
     )
     return saved if asked <= own else {}
 
 
-def _urls(endpoints: str, has_ca: bool) -> list[str]:
-    urls = []
-    for address in filter(None, map(str.strip, endpoints.split(","))):
-        text = address if "://" in address else f"{'https' if has_ca else 'http'}://{address}"
-        try:
-            url = httpx.URL(text)
-        except httpx.InvalidURL as error:
-            raise ValueError(f"{address!r} is not the address of a node: {error}") from None
-        if url.scheme not in ("http", "https") or not url.host or set(text) & set("?#@"):
-            raise ValueError("the address of a node has the form [https://]host:port[/path]")
-        urls.append(str(url).rstrip("/"))
-    return list(dict.fromkeys(urls))
+def _contexts_path() -> str:
+    folder = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    return os.environ.get("FLOTILLA_CONTEXTS") or os.path.join(folder, "flotilla", "contexts.json")
+
+
+def _contexts() -> tuple[str | None, dict[str, dict[str, str]]]:
+    """Returns the name of the context in use, and all contexts. Refuses a mistake in any."""
+    path = _contexts_path()
+    text = _read(path) if os.path.exists(path) else ""
+    try:
+        # An object becomes a tuple of pairs, which keeps a member that is given twice.
+        parsed = json.loads(text, object_pairs_hook=tuple) if text.strip(_BLANKS) else ()
+        file = _object(parsed, ("current", "contexts"))
+        saved = _object(file.pop("contexts", ()), None)
+        contexts = {name: _texts(_object(each, _MEMBERS)) for name, each in saved.items()}
+        return _texts(file).get("current"), contexts
+    except ValueError as error:
+        raise ValueError(f"{path} is not a file of contexts: {error}") from None
+
+
+def _object(pairs: object, names: tuple[str, ...] | None) -> dict[str, object]:
+    if not isinstance(pairs, tuple):
+        raise ValueError("expected a JSON object")
+    members: dict[str, object] = {}
+    for name, value in pairs:
+        if name in members:
+            raise ValueError(f'"{name}" is given twice')
+        if names is not None and name not in names:
+            raise ValueError(f'unknown member "{name}"; use {", ".join(names)}')
+        members[name] = value
+    return members
+
+
+def _texts(members: dict[str, object]) -> dict[str, str]:
+    for name, value in members.items():
+        if not isinstance(value, str | None):
+            raise ValueError(f'expected text in double quotes for "{name}"')
+    return {name: value for name, value in members.items() if isinstance(value, str)}
+
+
+def _addresses(endpoints: str, has_ca: bool) -> list[str]:
+    addresses = filter(None, (each.strip(_BLANKS) for each in endpoints.split(",")))
+    scheme = "https" if has_ca else "http"
+    return [each if "://" in each else f"{scheme}://{each}" for each in addresses]
+
+
+def _url(address: str) -> str:
+    if "@" in address:
+        raise ValueError("the address of a node cannot contain a user or a password: give `token`")
+    if set(address) & set("?#"):
+        raise ValueError("the address of a node cannot contain ? or #")
+    match = _URL.fullmatch(address)
+    if match and int(match[1] or 0) <= _PORT_MAX:
+        with contextlib.suppress(httpx.InvalidURL):
+            return str(httpx.URL(address)).rstrip("/")
+    form = "[https://]host:port[/path]"
+    raise ValueError(f"{address!r} is not the address of a node, which has the form {form}")
+
+
+def _plain_url(address: str) -> str:
+    with contextlib.suppress(ValueError):
+        address = _url(address)
+    return re.sub(r"//localhost(?=[:/]|$)", "//127.0.0.1", address.lower())
 
 
 def _local() -> str:
     """Returns the default port of this machine if it is open, or else one of `flotilla dev`."""
-    usual = int(os.environ.get("FLOTILLA_HTTP_PORT") or 8080)
-    for port in (usual, 8081, 8082, 8083):
+    if _contexts_path().startswith("~") and os.path.expanduser("~") != "~":
+        raise ValueError(f"{_contexts_path()} begins with ~, which only a shell replaces")
+    usual = os.environ.get("FLOTILLA_HTTP_PORT", "").strip(_BLANKS) or "8080"
+    if not re.fullmatch("[0-9]+", usual) or int(usual) > _PORT_MAX:
+        raise ValueError(f"FLOTILLA_HTTP_PORT must be the number of a port, not {usual}")
+    for port in (int(usual), 8081, 8082, 8083):
         try:
             socket.create_connection(("localhost", port), 0.3).close()
         except OSError:
@@ -114,24 +177,94 @@ def _local() -> str:
     return f"localhost:{usual}"
 
 
+def _timeout() -> float:
+    text = os.environ.get("FLOTILLA_TIMEOUT") or "10s"
+    if not (match := re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)", text)):
+        raise ValueError(f"FLOTILLA_TIMEOUT must be a duration such as 500ms or 30s, not {text!r}")
+    return float(match[1]) * _UNITS_MS[match[2]] / 1000
+
+
 def _tls(found: dict[str, str]) -> ssl.SSLContext:
     try:
-        tls = ssl.create_default_context(cafile=found.get("ca"))
-        if "cert" in found:
-            # Without a password, OpenSSL would ask for one on the terminal.
-            tls.load_cert_chain(found["cert"], found["key"], password="")
-    except OSError as error:
+        tls = _trusting(found["ca"]) if "ca" in found else ssl.create_default_context()
+        # Python 3.13 would refuse a root without `keyUsage`, which openssl creates by default.
+        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        if "cert" in found and "key" in found:
+            with _pem_file(found["cert"]) as cert, _pem_file(found["key"]) as key:
+                # Without this function, OpenSSL would ask for a password on the terminal.
+                tls.load_cert_chain(cert, key, password=_refuse_password)
+        else:
+            # One of the two has no effect, but the command does not ignore a wrong name either.
+            for name in found.keys() & {"cert", "key"}:
+                os.stat(found[name])
+    except (OSError, ValueError) as error:
         names = ", ".join(found[name] for name in ("ca", "cert", "key") if name in found)
         raise ValueError(f"the TLS files {names} cannot be used: {error}") from error
     return tls
+
+
+def _trusting(ca: str) -> ssl.SSLContext:
+    """Trusts only the certificates in a file, even if they are not roots."""
+    with _pem_file(ca) as path:
+        try:
+            tls = ssl.create_default_context(cafile=path)
+        except ssl.SSLError:
+            # As in Node.js, the certificates before a damaged one count.
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            with contextlib.suppress(ssl.SSLError, ValueError):
+                tls.load_verify_locations(cadata=Path(path).read_text("ascii", "ignore"))
+            if not tls.cert_store_stats()["x509"]:
+                raise
+    tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    return tls
+
+
+def _refuse_password() -> str:
+    raise ValueError("the key has a password; write a copy without one: openssl pkey -in FILE")
+
+
+@contextlib.contextmanager
+def _pem_file(path: str) -> Iterator[str]:
+    """Yields the path, or that of a private copy in a form that OpenSSL can read."""
+    # A pipe can be read only once.
+    if os.path.exists(path) and not os.path.isfile(path):
+        yield path
+        return
+    lines = (line.strip(_BLANKS) for line in re.split("[\r\n]", _read(path, "replace")))
+    pem = "".join(f"{line}\n" for line in lines if line).encode()
+    blocks = _PEM_BLOCK.findall
+    if blocks(pem) == blocks(Path(path).read_bytes().replace(b"\r\n", b"\n")) or b"DEK-Info" in pem:
+        yield path
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        copy = Path(folder, "copy.pem")
+        copy.write_bytes(pem)
+        yield str(copy)
 
 
 def _token(token: str | Callable[[], str]) -> Callable[[], str]:
     if callable(token):
         return token
     if not token.startswith("@"):
-        return lambda: token
-    path = Path(token[1:]).absolute()
-    first = path.read_text("utf-8-sig")
+        return lambda: token.strip(_BLANKS)
+    path = str(Path(token[1:]).absolute())
+    first = _read(path).strip(_BLANKS)
     # A pipe can be read only once.
-    return (lambda: path.read_text("utf-8-sig")) if path.is_file() else (lambda: first)
+    return (lambda: _read(path).strip(_BLANKS)) if os.path.isfile(path) else (lambda: first)
+
+
+def _read(path: str, errors: str = "strict") -> str:
+    """Reads UTF-8 or UTF-16. Without a byte order mark, UTF-16 shows in its zero bytes."""
+    with open(path, "rb") as file:
+        data = file.read()
+    head = data[:64]
+    if head.startswith(b"\xfe\xff") or head[0::2].count(0) > len(head) / 8:
+        encoding = "UTF-16BE"
+    elif head.startswith(b"\xff\xfe") or head[1::2].count(0) > len(head) / 8:
+        encoding = "UTF-16LE"
+    else:
+        encoding = "UTF-8"
+    try:
+        return data.decode(encoding, errors).lstrip("\ufeff")
+    except UnicodeDecodeError:
+        raise ValueError(f"{path} is not valid {encoding}; save the file as UTF-8") from None
