@@ -39,7 +39,10 @@ export const features: Readonly<Record<string, Feature>> = {
     gate: ["e2e/restore", "e2e/continuous-backup"],
   },
   access: { pattern: /^security\/|access|audit|token|tls|certificate/, gate: ["e2e/access"] },
-  command: { pattern: /command|^diagnosis\/|transfer|advice/, gate: ["client/command"] },
+  command: {
+    pattern: /command|^diagnosis\/|transfer|advice|agreement/,
+    gate: ["client/command", "client/agreement/agreement"],
+  },
   python: { pattern: /python/, gate: ["python/python"] },
   dashboard: { pattern: /dashboard|page\b|pages\b|sign-in/, gate: ["e2e/dashboard"] },
   monitoring: { pattern: /^ops\/|^health\//, gate: ["ops/deploy"] },
