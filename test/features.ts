@@ -39,7 +39,10 @@ export const features: Readonly<Record<string, Feature>> = {
     gate: ["e2e/restore", "e2e/continuous-backup"],
   },
   access: { pattern: /^security\/|access|audit|token|tls|certificate/, gate: ["e2e/access"] },
-  command: { pattern: /command|^diagnosis\/|transfer|advice/, gate: ["client/command"] },
+  command: {
+    pattern: /command|^diagnosis\/|transfer|advice|agreement/,
+    gate: ["client/command", "client/agreement/agreement"],
+  },
   adapters: { pattern: /adapters/, gate: ["client/adapters/libraries"] },
   testing: { pattern: /^client\/testing/, gate: ["client/testing"] },
   typescript: { pattern: /^client\//, gate: ["client/applications"] },
