@@ -36,13 +36,16 @@ export function after(ms: number, run: () => void): Timer {
   return { cancel: () => clearTimeout(timer) };
 }
 
+/** Taken at import, because the fake timers of a test would hold back concurrent calls. */
+const immediate = typeof setImmediate === "function" ? setImmediate : undefined;
+
 /**
  * Calls `run` after the program has handled the input that it already has. Browsers get no timer,
  * because they delay the timers of hidden pages by up to a minute.
  */
 export function soon(run: () => void): void {
-  if (typeof setImmediate === "function") {
-    setImmediate(run);
+  if (immediate !== undefined) {
+    immediate(run);
   } else {
     queueMicrotask(run);
   }

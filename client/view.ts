@@ -203,7 +203,7 @@ export class PrefixView {
   }
 
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
-    return this.#scope.claim(await this.#client.lock(this.#name(name), options));
+    return this.#scope.claim(await this.#client.lock(this.#filledName(name), options));
   }
 
   async elect(
@@ -211,11 +211,13 @@ export class PrefixView {
     options: LockOptions,
     lead: (leadership: Lock) => Promise<void>,
   ): Promise<void> {
-    return this.#client.elect(this.#name(name), options, (lock) => lead(this.#scope.claim(lock)));
+    return this.#client.elect(this.#filledName(name), options, (lock) =>
+      lead(this.#scope.claim(lock)),
+    );
   }
 
   async holder(name: string, options: CallOptions = {}): Promise<LockHolder | null> {
-    return this.#client.holder(this.#name(name), options);
+    return this.#client.holder(this.#filledName(name), options);
   }
 
   async enqueue(
@@ -224,12 +226,12 @@ export class PrefixView {
     given: calls.PutOptions = {},
   ): Promise<string> {
     const options = this.#options("enqueue", given);
-    const key = await this.#client.enqueue(this.#name(prefix), value, options);
+    const key = await this.#client.enqueue(this.#filledName(prefix), value, options);
     return key.slice(this.#scope.prefix.length);
   }
 
   async take(prefix: string, options: TakeOptions = {}): Promise<Job> {
-    return this.#scope.claim(await this.#client.take(this.#name(prefix), options));
+    return this.#scope.claim(await this.#client.take(this.#filledName(prefix), options));
   }
 
   async work(
@@ -237,7 +239,9 @@ export class PrefixView {
     options: TakeOptions,
     run: (job: Job) => Promise<void>,
   ): Promise<void> {
-    return this.#client.work(this.#name(prefix), options, (job) => run(this.#scope.claim(job)));
+    return this.#client.work(this.#filledName(prefix), options, (job) =>
+      run(this.#scope.claim(job)),
+    );
   }
 
   async announce(key: string, value: Value, ttl?: Duration): Promise<Announcement> {
@@ -249,11 +253,19 @@ export class PrefixView {
     ttl: Duration,
     store: (ttl: GroupTtl) => Promise<void>,
   ): Promise<Announcement> {
-    return this.#client.announceAll(this.#name(name), ttl, () => store(`group:${name}`));
+    return this.#client.announceAll(this.#filledName(name), ttl, () => store(`group:${name}`));
   }
 
   #name(name: string): string {
     return this.#scope.prefix + checkName("a name or a prefix", name);
+  }
+
+  /** The client cannot see that a name was empty. As a queue, it would cover the whole view. */
+  #filledName(name: string): string {
+    if (name === "") {
+      throw new TypeError("the name of a queue, a lock or a TTL group must not be empty");
+    }
+    return this.#name(name);
   }
 
   #options<Given extends object>(method: Parameters<typeof checkOptions>[0], given: Given): Given {

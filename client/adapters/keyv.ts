@@ -2,6 +2,7 @@
 import type { FlotillaClient } from "../flotilla.ts";
 import type { Entry } from "../values.ts";
 import {
+  checkArguments,
   prefixOf,
   segmentOf,
   textOfSegment,
@@ -21,6 +22,8 @@ interface Item {
 /** Calls that one `getMany`, `setMany`, `hasMany` or `deleteMany` has in progress. */
 const callsMax = 256;
 
+const ownStore = "each Keyv needs a store of its own";
+
 /**
  * A store for Keyv 5 and 6, and so for cache-manager. Each Keyv needs a store of its own, because
  * it writes its namespace into the store. The default prefix is `cache/`.
@@ -34,8 +37,12 @@ export class KeyvFlotilla {
   readonly #client: Client;
   readonly #prefix: string;
   #isKeyv5 = false;
+  #hasKeyv = false;
+  /** The namespaces of the Keyvs that had this store before the last one. */
+  readonly #earlier = new Set<string | undefined>();
 
   constructor(client: Client, options: AdapterOptions = {}) {
+    checkArguments(client, ["get", "put", "delete", "deletePrefix", "list"], options);
     this.#client = client;
     this.#prefix = prefixOf(options, "cache/");
   }
@@ -49,8 +56,19 @@ export class KeyvFlotilla {
     return { dialect: "etcd" };
   }
 
-  /** Does nothing: the store has no events, and reports each error to its caller. */
-  on(): this {
+  /**
+   * The store has no events, but each Keyv calls this once before it sets its namespace. Keyv 5
+   * also puts the namespace into each key, and its test suite shares a store, so only its `clear`
+   * is refused then.
+   */
+  on(event?: string): this {
+    if (event === "error" && this.#hasKeyv) {
+      if (!this.#isKeyv5) {
+        throw new TypeError(`${ownStore}; listen for errors on the Keyv, not on the store`);
+      }
+      this.#earlier.add(this.namespace);
+    }
+    this.#hasKeyv ||= event === "error";
     return this;
   }
 
@@ -113,6 +131,9 @@ export class KeyvFlotilla {
 
   /** Deletes the keys of this namespace, and no others. */
   async clear(): Promise<void> {
+    if ([...this.#earlier].some((namespace) => namespace !== this.namespace)) {
+      throw new TypeError(`${ownStore}: clear could delete the keys of another one`);
+    }
     await this.#client.deletePrefix(this.#scope());
   }
 

@@ -1,6 +1,7 @@
 /** The entry point `flotilla/rate-limit`. */
 import type { FlotillaClient } from "../flotilla.ts";
 import {
+  checkArguments,
   prefixOf,
   report,
   segmentOf,
@@ -36,7 +37,11 @@ interface Settings {
   readonly groupId?: string;
   readonly max?: unknown;
   readonly timeWindow?: unknown;
-  readonly routeInfo?: { readonly method?: string | string[]; readonly url?: string };
+  readonly routeInfo?: {
+    readonly method?: string | string[];
+    readonly url?: string;
+    readonly constraints?: object;
+  };
 }
 
 /**
@@ -47,14 +52,28 @@ export function rateLimitStore(
   client: Client,
   options: AdapterOptions = {},
 ): new (settings: object) => RateLimitStore {
+  checkArguments(client, ["get", "increment", "txn"], options);
   const prefix = prefixOf(options, "rate-limits/");
+  const names = new Set<string>();
   return class Store implements RateLimitStore {
     readonly #settings: Settings;
+    readonly #name: string;
     readonly #scope: string;
 
-    constructor(settings: Settings) {
+    constructor(settings: Settings, parent?: string) {
+      const name = limitNameOf(settings);
       this.#settings = settings;
-      this.#scope = `${prefix}${segmentOf(limitNameOf(settings))}|`;
+      this.#name = parent === undefined ? name : `${parent}, ${name}`;
+      this.#scope = `${prefix}${segmentOf(this.#name)}|`;
+      // A group shares its count on purpose, and Fastify keeps routes apart.
+      if (names.has(this.#name) && !settings.groupId && settings.routeInfo?.url === undefined) {
+        const advice =
+          parent === undefined
+            ? "give each registration a rateLimitStore with its own prefix"
+            : "give each its own groupId, or the same one to share a count";
+        throw new TypeError(`two rate limits of ${name} ms cannot be told apart: ${advice}`);
+      }
+      names.add(this.#name);
     }
 
     incr(key: string, callback: Callback<Count>, windowMs: number, max: number): void {
@@ -70,7 +89,7 @@ export function rateLimitStore(
     }
 
     child(settings: Settings): RateLimitStore {
-      return new Store(settings);
+      return new Store(settings, this.#name);
     }
 
     /** A `keyGenerator` may also return a number. */
@@ -80,35 +99,40 @@ export function rateLimitStore(
   };
 }
 
-/** Returns a name of a limit that is the same in all processes. The global limit has none. */
+/** Returns a name of a limit that is the same in all processes, in whatever order they start. */
 function limitNameOf({ routeInfo, groupId, max, timeWindow }: Settings): string {
-  if (routeInfo === undefined) {
-    return "";
-  }
   if (groupId) {
     return `group ${groupId}`;
   }
-  if (routeInfo.url !== undefined) {
-    return `${String(routeInfo.method)} ${routeInfo.url}`;
+  if (routeInfo?.url !== undefined) {
+    const constraints = Object.entries(routeInfo.constraints ?? {}).map(([name, value]) =>
+      JSON.stringify([name, value instanceof RegExp ? String(value) : value]),
+    );
+    return [String(routeInfo.method), routeInfo.url, ...constraints.sort()].join(" ");
   }
-  // Only their numbers tell the limits of `createRateLimit` and `rateLimit` apart.
-  return [max, timeWindow].map((each) => (typeof each === "number" ? each : "any")).join(" in ");
+  // Other limits have only their numbers, or the source text of their functions.
+  return `${String(max)} in ${String(timeWindow)}`;
 }
 
 async function count(
   client: Client,
   key: string,
-  { continueExceeding, exponentialBackoff }: Settings,
+  { continueExceeding, exponentialBackoff, timeWindow }: Settings,
   windowMs: number,
   max: number,
 ): Promise<Count> {
+  // Version 9 passes the limit in the place of the window.
+  if (typeof timeWindow === "number" && timeWindow !== windowMs) {
+    throw new TypeError("this store needs @fastify/rate-limit 10 or later");
+  }
   const ttl = ttlOf(windowMs);
   // Only a read tells when the window ends. If it fails, the request is counted all the same.
   const reading = client.get(key).catch(() => null);
-  const inWindow = async (sum: bigint): Promise<Count> => ({
-    current: Number(sum),
-    ttl: sum === 1n ? ttl : ((await reading)?.expiresInMs ?? ttl),
-  });
+  const inWindow = async (sum: bigint): Promise<Count> => {
+    const leftMs = (await reading)?.expiresInMs ?? ttl;
+    // The read can see the end of the previous window.
+    return { current: Number(sum), ttl: sum === 1n && leftMs === 0 ? ttl : leftMs };
+  };
   if (!(continueExceeding || exponentialBackoff) || !Number.isFinite(max)) {
     return inWindow(await client.increment(key, { ttl: `new:${ttl}ms` }));
   }

@@ -4,6 +4,7 @@ import { NotDoneError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import { milliseconds, type Duration } from "../time.ts";
 import {
+  checkArguments,
   prefixOf,
   report,
   segmentOf,
@@ -33,7 +34,10 @@ export interface SessionStore {
   get<Data>(id: string, callback: Callback<Data | null>): void;
   /** Stores a session until its cookie expires. */
   set(id: string, session: Session, callback?: Callback<void>): void;
-  /** Stores a session unless it was destroyed or regenerated, which is the error `ENOENT`. */
+  /**
+   * Stores a session unless it was destroyed or regenerated, which is the error `ENOENT`. Of an
+   * unchanged session, it stores only the cookie.
+   */
   compareAndSet(id: string, generation: string, session: Session, callback?: Callback<void>): void;
   /** Stores only the cookie of a session, and only if the session exists. */
   touch(id: string, session: Session, callback?: Callback<void>): void;
@@ -66,14 +70,17 @@ export function expressSessionStore<Store extends object>(
   client: Client,
   options: SessionStoreOptions = {},
 ): Store & SessionStore {
+  if (typeof expressSession?.Store !== "function") {
+    throw new TypeError("the first argument must be the module express-session");
+  }
   const store = Reflect.construct(expressSession.Store, []) as Store;
   return Object.assign(store, fastifySessionStore(client, options));
 }
 
-/** Races after which a changed session gives way to the other writes of its generation. */
-const saveAttemptsMax = 10;
-/** Races after which a regeneration fails. */
-const regenerateAttemptsMax = 100;
+/** Races after which a changed session gives way to another change of its generation. */
+const racesBeforeGivingWay = 10;
+/** Races after which a save fails. */
+const saveAttemptsMax = 100;
 
 class Sessions {
   readonly #client: Client;
@@ -81,6 +88,7 @@ class Sessions {
   readonly #ttlMs: number;
 
   constructor(client: Client, options: SessionStoreOptions) {
+    checkArguments(client, ["get", "put", "cas", "delete"], options, ["prefix", "ttl"]);
     this.#client = client;
     this.#prefix = prefixOf(options, "sessions/");
     this.#ttlMs = milliseconds(options.ttl ?? "1d");
@@ -97,23 +105,29 @@ class Sessions {
   async compareAndSet(id: string, generation: string, session: Session): Promise<void> {
     const text = JSON.stringify(session);
     const isRegenerated = generationOf(id, session) !== generation;
-    const saveAttempts = session.isModified?.() === false ? 1 : saveAttemptsMax;
-    for (let lost = 0; lost < regenerateAttemptsMax; lost++) {
+    const isTouch = !isRegenerated && session.isModified?.() === false;
+    let firstData: string | undefined;
+    for (let lost = 0; lost < saveAttemptsMax; lost++) {
       const stored = await this.#read(id);
       if (stored === null || generationOf(id, stored.session) !== generation) {
         const error = new Error("the session has been destroyed or regenerated");
         throw Object.assign(error, { code: "ENOENT" });
       }
-      // The last write wins, and this one counts as made just before the one that has beaten it.
-      if (!isRegenerated && lost >= saveAttempts) {
+      const data = JSON.stringify({ ...stored.session, cookie: undefined });
+      firstData ??= data;
+      // The last write wins, and this one counts as made just before one that has replaced it.
+      // Every write replaces a touch, but a touch does not replace a change.
+      const isReplaced = isTouch ? lost > 0 : lost >= racesBeforeGivingWay && data !== firstData;
+      if (isReplaced && !isRegenerated) {
         return;
       }
+      const value = isTouch ? touched(stored.session, session) : text;
       const options = this.#optionsOf(session);
-      if ((await this.#client.cas(this.#keyOf(id), stored.revision, text, options)).swapped) {
+      if ((await this.#client.cas(this.#keyOf(id), stored.revision, value, options)).swapped) {
         return;
       }
     }
-    const message = "the session was not regenerated, because other requests keep saving it";
+    const message = "the session was not saved, because other requests keep saving it";
     throw new NotDoneError({ code: "conflict", message });
   }
 
@@ -121,7 +135,7 @@ class Sessions {
     const stored = await this.#read(id);
     if (stored !== null) {
       // A write that wins against this one has destroyed the session, or has set its own expiry.
-      const text = JSON.stringify({ ...stored.session, cookie: session.cookie });
+      const text = touched(stored.session, session);
       await this.#client.cas(this.#keyOf(id), stored.revision, text, this.#optionsOf(session));
     }
   }
@@ -152,6 +166,11 @@ class Sessions {
   #keyOf(id: string): string {
     return this.#prefix + segmentOf(id);
   }
+}
+
+/** Returns the text of a stored session with the cookie of a request. */
+function touched(stored: Session, { cookie }: Session): string {
+  return JSON.stringify({ ...stored, cookie });
 }
 
 /** `@fastify/session` keeps the id when it regenerates a session, and changes the generation. */

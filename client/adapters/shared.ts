@@ -1,4 +1,4 @@
-/** Names of keys, times to live and callbacks, as all adapters use them. */
+/** Arguments, names of keys, times to live and callbacks, as all adapters use them. */
 import { createHash } from "node:crypto";
 
 /** Options of every adapter. */
@@ -16,6 +16,26 @@ export const ttlMsMax: number = 3650 * 86_400_000;
 /** Two segments and a prefix of 200 bytes fit into the default limit for keys. */
 const segmentBytesMax = 400;
 const digestMark = "%#";
+
+/** Throws unless the client has these methods, and the options have only these names. */
+export function checkArguments<Client, Options extends AdapterOptions>(
+  client: Client,
+  methods: readonly (keyof Client)[],
+  options: Options,
+  names: readonly (keyof Options & string)[] = ["prefix"],
+): void {
+  if (!methods.every((method) => typeof client?.[method] === "function")) {
+    throw new TypeError("the store needs a Flotilla client or a view, and then its options");
+  }
+  if (typeof options !== "object" || options === null) {
+    throw new TypeError('the options of the store must be an object, such as { prefix: "a/" }');
+  }
+  for (const [name, value] of Object.entries(options)) {
+    if (value !== undefined && !names.some((known) => known === name)) {
+      throw new TypeError(`the options of the store: unknown "${name}"; use ${names.join(", ")}`);
+    }
+  }
+}
 
 /** Returns the prefix of an adapter. The final slash keeps `cache/` apart from `cache2/`. */
 export function prefixOf({ prefix }: AdapterOptions, standard: string): string {

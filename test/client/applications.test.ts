@@ -375,3 +375,21 @@ test("an unknown option of a client causes one warning with advice", (context) =
     assert.match(String(warn.mock.calls[0]?.arguments[0]), advice);
   }
 });
+
+test("a view refuses an empty name for a queue, a lock or a TTL group", async () => {
+  await using client = new Flotilla({ endpoints: "http://127.0.0.1:1" });
+  await client.close();
+  const view = client.within("shop/");
+  const run = async () => {};
+  for (const call of [
+    () => view.take(""),
+    () => view.work("", {}, run),
+    () => view.enqueue("", "job"),
+    () => view.lock(""),
+    () => view.elect("", {}, run),
+    () => view.holder(""),
+    () => view.announceAll("", "5s", run),
+  ]) {
+    await assert.rejects(call, /must not be empty/);
+  }
+});

@@ -74,6 +74,15 @@ describe("A temporary node", { concurrency: 2 }, () => {
     await assertNothingLeft(folder);
   });
 
+  test("and its client work with fake timers", full, async (context) => {
+    const program = `
+      (await import("node:test")).mock.timers.enable();
+      const { client, stop } = await startNode();
+      console.log(await Promise.all([..."abc"].map((key) => client.get(key))));
+      await stop();`;
+    assert.equal((await runProgram(context, program)).output, "[ null, null, null ]\n");
+  });
+
   test("that is forgotten lets its program end, and disappears", full, async (context) => {
     const program = `
       const nodes = await Promise.all([startNode(), startNode()]);

@@ -76,7 +76,8 @@ function textOf(node: JsonNode | undefined): string | undefined {
   if (node.type !== "text") {
     throw new FileError(contextPath(), node.line, "expected text in double quotes");
   }
-  return node.value;
+  // An empty text counts as not set, like an empty variable.
+  return node.value || undefined;
 }
 
 /**

@@ -1,4 +1,9 @@
+import assert from "node:assert/strict";
 import { test } from "node:test";
+import session from "express-session";
+import { KeyvFlotilla } from "../../../client/adapters/keyv.ts";
+import { rateLimitStore } from "../../../client/adapters/rate-limit.ts";
+import { expressSessionStore, fastifySessionStore } from "../../../client/adapters/session.ts";
 import { Flotilla } from "../../../client/index.ts";
 import { startCluster } from "../../support/cluster.ts";
 import { limits } from "../../support/limits.ts";
@@ -20,4 +25,22 @@ test("The adapters, with their libraries and a real node", async (context) => {
   );
   await context.test("windows of rate limits", (each) => runWindowCases(each, client));
   await context.test("counts of rate limits", (each) => runCountCases(each, client));
+});
+
+test("The adapters refuse wrong arguments", async () => {
+  await using client = new Flotilla({ endpoints: "http://127.0.0.1:1" });
+  const adapters: ((client: never, options?: never) => unknown)[] = [
+    (...all) => new KeyvFlotilla(...all),
+    (...all) => expressSessionStore(session, ...all),
+    fastifySessionStore,
+    rateLimitStore,
+  ];
+  for (const create of adapters) {
+    for (const wrong of [{ client }, "http://127.0.0.1:1", undefined, new Map()]) {
+      assert.throws(() => create(wrong as never), /needs a Flotilla client/);
+    }
+    assert.throws(() => create(client as never, { prefx: "a/" } as never), /"prefx"; use prefix/);
+    assert.throws(() => create(client as never, "a/" as never), /must be an object/);
+  }
+  assert.throws(() => expressSessionStore(client as never, client), /module express-session/);
 });

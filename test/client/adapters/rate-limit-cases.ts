@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import type { TestContext } from "node:test";
+import { promisify } from "node:util";
 import rateLimit, { type RateLimitPluginOptions } from "@fastify/rate-limit";
 import Fastify from "fastify";
 import { rateLimitStore } from "../../../client/adapters/rate-limit.ts";
@@ -48,6 +49,24 @@ export async function runWindowCases(context: TestContext, client: Flotilla): Pr
     assert.equal(await get(), "200 5 5");
   });
 
+  await context.test("the window goes on after a refund to zero", async () => {
+    const { app, get, setWindow } = await open(client, { timeWindow: 5 * hourMs });
+    const limit = app.createRateLimit();
+    app.get("/refund", { config: { rateLimit: false } }, (request) =>
+      limit(request, { refund: true }),
+    );
+    await get();
+    await setWindow(2 * hourMs);
+    await app.inject("/refund");
+    assert.equal(await get(), "200 2 2");
+  });
+
+  await context.test("the arguments of version 9 of the plugin are refused", async () => {
+    const store = new (rateLimitStore(client.within(fresh())))({ max: 5, timeWindow: hourMs });
+    const count = promisify((done: (error: Error | null) => void) => store.incr("k", done, 5, -1));
+    await assert.rejects(count, /10 or later/);
+  });
+
   await context.test("continueExceeding restarts the window only above the limit", async () => {
     const { get, setWindow } = await open(client, { max: 2, continueExceeding: true });
     await get();
@@ -89,6 +108,46 @@ export async function runCountCases(context: TestContext, client: Flotilla): Pro
       statuses.push((await app.inject(url)).statusCode);
     }
     assert.deepEqual(statuses, [200, 429, 200, 200, 429, 200, 429]);
+  });
+
+  await context.test("scopes, constraints and functions keep limits apart", async () => {
+    const store = rateLimitStore(client.within(fresh()));
+    const app = Fastify();
+    const config = { rateLimit: false as const };
+    for (const hours of [1, 2]) {
+      await app.register(async (scope) => {
+        await scope.register(rateLimit, { max: 1, timeWindow: hours * hourMs, store });
+        scope.get(`/scope${hours}`, () => "");
+        const constraints = { host: new RegExp(`^h${hours}$`) };
+        scope.get("/host", { constraints, config: { rateLimit: {} } }, () => "");
+        if (hours === 1) {
+          scope.get("/host", { config: { rateLimit: {} } }, () => "");
+          scope.get("/f", { config, preHandler: scope.rateLimit({ max: () => 1 }) }, () => "");
+          scope.get("/g", { config, preHandler: scope.rateLimit({ max: () => 1.5 }) }, () => "");
+        }
+      });
+    }
+    const requests = ["/scope1", "/scope2", "/f", "/g", "/host"].map((url) => ({ url }));
+    const hosts = ["h1", "h2"].map((host) => ({ url: "/host", headers: { host } }));
+    for (const expected of [200, 429]) {
+      for (const request of [...requests, ...hosts]) {
+        assert.equal((await app.inject(request)).statusCode, expected, JSON.stringify(request));
+      }
+    }
+  });
+
+  await context.test("limits that cannot be told apart are refused", async () => {
+    const { app } = await open(client, {});
+    const limitTo = (max: number) => app.rateLimit({ max: () => max });
+    limitTo(1);
+    assert.throws(() => limitTo(2), /groupId/);
+    app.rateLimit({ max: 3 });
+    assert.throws(() => app.rateLimit({ max: 3 }), /groupId/);
+    app.rateLimit({ max: 3, groupId: "g" });
+    app.rateLimit({ max: 3, groupId: "g" });
+    const Store = rateLimitStore(client);
+    assert.ok(new Store({ max: 1 }));
+    assert.throws(() => new Store({ max: 1 }), /its own prefix/);
   });
 
   await context.test("a look counts nothing, and a refund stops at zero", async () => {

@@ -36,14 +36,14 @@ function open(client: Parameters<typeof fastifySessionStore>[0]) {
   };
 }
 
-/** Returns a store that runs `rival` once, between its read and its write. */
-function racing(client: Flotilla, rival: () => Promise<unknown>) {
-  let rivalled: Promise<unknown> | undefined;
+/** Returns a store that runs `rival` between its read and its write, in the first `times` tries. */
+function racing(client: Flotilla, rival: () => Promise<unknown>, times = 1) {
+  let races = 0;
   return open({
     get: client.get.bind(client),
     put: client.put.bind(client),
     delete: client.delete.bind(client),
-    cas: (...all) => (rivalled ??= rival()).then(() => client.cas(...all)),
+    cas: (...all) => (races++ < times ? rival() : Promise.resolve()).then(() => client.cas(...all)),
   });
 }
 
@@ -100,6 +100,21 @@ export async function runSessionCases(context: TestContext, client: Flotilla): P
     };
     const names = [await save(false, "g1"), await save(true, "g1"), await save(false, "g2")];
     assert.deepEqual(names, ["rival", "mine", "mine"]);
+  });
+
+  await context.test("a request that only reads saves only its cookie", async () => {
+    await store.set("s", sessionOf("new", 1));
+    await store.compareAndSet("s", "g1", { ...sessionOf("old", 3), isModified: () => false });
+    assert.deepEqual([await store.nameOf("s"), await hoursOf("s")], ["new", 3]);
+  });
+
+  await context.test("a change that loses only to touches is stored, or fails", async () => {
+    const touch = () => store.touch("l", sessionOf("", 2));
+    await store.set("l", sessionOf("Ada", 1));
+    await racing(client, touch, 12).compareAndSet("l", "g1", sessionOf("Ben", 1));
+    assert.equal(await store.nameOf("l"), "Ben");
+    const starved = racing(client, touch, Infinity).compareAndSet("l", "g1", sessionOf("Cy", 1));
+    await assert.rejects(starved, { code: "conflict" });
   });
 
   await context.test("a session without a JSON form is one call of the callback", async () => {
