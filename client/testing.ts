@@ -5,6 +5,7 @@ import type { Socket } from "node:net";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Flotilla } from "./index.ts";
+import { afterRealTime } from "./time.ts";
 
 /** Options of `startNode`. */
 export interface StartNodeOptions {
@@ -30,9 +31,6 @@ const stopMaxMs = 30_000;
 const outputLengthMax = 16_000;
 /** Oldest major version of Node.js that can run a node. */
 const nodeVersionMin = 22;
-
-/** Taken at import, because a fake timer neither keeps this process alive nor ends a wait. */
-const { setTimeout, clearTimeout } = globalThis;
 
 const advice =
   "Install the package flotilla in this project, put its command on the PATH, or set " +
@@ -113,12 +111,12 @@ class TemporaryCommand {
 
   #within<Result>(ms: number, verb: string, work: Promise<Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
-      const timer = setTimeout(() => {
+      const timer = afterRealTime(ms, () => {
         this.#child.stdin.destroy();
         this.#child.kill();
         reject(new Error(`flotilla temporary did not ${verb} within ${ms} ms`));
-      }, ms);
-      void work.then(resolve, reject).finally(() => clearTimeout(timer));
+      });
+      void work.then(resolve, reject).finally(() => timer.cancel());
     });
   }
 }

@@ -36,8 +36,15 @@ export function after(ms: number, run: () => void): Timer {
   return { cancel: () => clearTimeout(timer) };
 }
 
-/** Taken at import, because the fake timers of a test would hold back concurrent calls. */
+/** Taken at import, before a test can replace them with fake timers. */
+const { setTimeout: setRealTimeout, clearTimeout: clearRealTimeout } = globalThis;
 const immediate = typeof setImmediate === "function" ? setImmediate : undefined;
+
+/** Calls `run` after `ms`, and keeps the process alive until then, also under fake timers. */
+export function afterRealTime(ms: number, run: () => void): Timer {
+  const timer = setRealTimeout(run, ms);
+  return { cancel: () => clearRealTimeout(timer) };
+}
 
 /**
  * Calls `run` after the program has handled the input that it already has. Browsers get no timer,

@@ -45,7 +45,10 @@ export function readContexts(): ContextFile {
   }
   const file = membersOf(parseJson(text, path), ["current", "contexts"]);
   const saved = [...membersOf(file.get("contexts"), null)].map(([name, node]) => {
-    const members = [...membersOf(node, contextMembers)];
+    const members = [...membersOf(node, contextMembers)].filter(
+      // Empty endpoints stay an error, because the default is another cluster.
+      ([each, { value }]) => value !== "" || each === "endpoints",
+    );
     return [
       name,
       Object.fromEntries(members.map(([each, value]) => [each, textOf(value)])),
@@ -76,8 +79,7 @@ function textOf(node: JsonNode | undefined): string | undefined {
   if (node.type !== "text") {
     throw new FileError(contextPath(), node.line, "expected text in double quotes");
   }
-  // An empty text counts as not set, like an empty variable.
-  return node.value || undefined;
+  return node.value;
 }
 
 /**

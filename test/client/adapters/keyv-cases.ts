@@ -76,6 +76,20 @@ function openKeyv(client: Flotilla, version: 5 | 6, prefix: string, namespace?: 
   return version === 5 ? new Keyv(store, options) : new Keyv6(store, options);
 }
 
+async function share(client: Flotilla, version: 5 | 6): Promise<void> {
+  const store = new KeyvFlotilla(client, { prefix: fresh() });
+  if (version === 6) {
+    assert.ok(new Keyv6(store, { namespace: "a" }));
+    assert.throws(() => new Keyv6(store, { namespace: "b" }), /a store of its own/);
+    return;
+  }
+  const first = new Keyv(store, { namespace: "a", throwOnErrors: true });
+  const second = new Keyv(store, { namespace: "b" });
+  await second.set("k", 1);
+  await assert.rejects(first.clear(), /a store of its own/);
+  assert.equal(await second.get("k"), 1);
+}
+
 /** Runs the cases that the suite lacks, with one version of Keyv. */
 export async function runKeyvCases(
   context: TestContext,
@@ -98,19 +112,9 @@ export async function runKeyvCases(
     assert.equal((await client.get(`${prefix}a`))?.text(), "foreign");
   });
 
-  await context.test("Keyvs that share a store cannot clear each other", async () => {
-    const store = new KeyvFlotilla(client, { prefix: fresh() });
-    if (version === 6) {
-      assert.ok(new Keyv6(store, { namespace: "a" }));
-      assert.throws(() => new Keyv6(store, { namespace: "b" }), /a store of its own/);
-      return;
-    }
-    const first = new Keyv(store, { namespace: "a", throwOnErrors: true });
-    const second = new Keyv(store, { namespace: "b" });
-    await second.set("k", 1);
-    await assert.rejects(first.clear(), /a store of its own/);
-    assert.equal(await second.get("k"), 1);
-  });
+  await context.test("Keyvs that share a store cannot clear each other", () =>
+    share(client, version),
+  );
 
   await context.test("odd and long keys stay apart, and the iterator returns them", async () => {
     const keyv = open(fresh(), "n".repeat(2000));

@@ -9,7 +9,7 @@ import { startCluster } from "../../support/cluster.ts";
 import { limits } from "../../support/limits.ts";
 import { runCacheCases, runKeyvCases, runKeyvSuite } from "./keyv-cases.ts";
 import { runCountCases, runWindowCases } from "./rate-limit-cases.ts";
-import { runExpress, runSessionCases } from "./session-cases.ts";
+import { runExpress, runRaceCases, runSessionCases } from "./session-cases.ts";
 
 test("The adapters, with their libraries and a real node", async (context) => {
   const { urls } = await startCluster(context, { nodes: 1, shards: 2, replicationFactor: 1 });
@@ -20,6 +20,7 @@ test("The adapters, with their libraries and a real node", async (context) => {
   await context.test("Keyv 6", (each) => runKeyvCases(each, client, 6));
   await context.test("caches", (each) => runCacheCases(each, client, urls[0] ?? ""));
   await context.test("sessions", (each) => runSessionCases(each, client));
+  await context.test("races of sessions", (each) => runRaceCases(each, client));
   await context.test("express-session saves, touches, loads, regenerates and destroys", (each) =>
     runExpress(each, client),
   );

@@ -74,6 +74,34 @@ export async function runSessionCases(context: TestContext, client: Flotilla): P
     assert.equal(await client.get("sessions/t"), null);
   });
 
+  await context.test("a request that only reads saves only its cookie", async () => {
+    await store.set("s", sessionOf("new", 1));
+    await store.compareAndSet("s", "g1", { ...sessionOf("old", 3), isModified: () => false });
+    assert.deepEqual([await store.nameOf("s"), await hoursOf("s")], ["new", 3]);
+  });
+
+  await context.test("a change that loses only to touches is stored, or fails", async () => {
+    const touch = () => store.touch("l", sessionOf("", 2));
+    await store.set("l", sessionOf("Ada", 1));
+    await racing(client, touch, 12).compareAndSet("l", "g1", sessionOf("Ben", 1));
+    assert.equal(await store.nameOf("l"), "Ben");
+    const starved = racing(client, touch, Infinity).compareAndSet("l", "g1", sessionOf("Cy", 1));
+    await assert.rejects(starved, { code: "conflict" });
+  });
+
+  await context.test("a session without a JSON form is one call of the callback", async () => {
+    const errors: unknown[] = [];
+    const data = { cookie: {}, count: 1n };
+    fastifySessionStore(client).set("j", data, (error) => errors.push(error?.name));
+    assert.equal(await store.nameOf("j"), undefined);
+    assert.deepEqual(errors, ["TypeError"]);
+  });
+}
+
+/** Checks saves that race with other writes. */
+export async function runRaceCases(context: TestContext, client: Flotilla): Promise<void> {
+  const store = open(client);
+
   await context.test("a save loses against a regeneration and against a logout", async () => {
     const regenerate = () => store.compareAndSet("c", "g1", sessionOf("new", 1, "g2"));
     await store.set("c", sessionOf("Ada", 1));
@@ -100,29 +128,6 @@ export async function runSessionCases(context: TestContext, client: Flotilla): P
     };
     const names = [await save(false, "g1"), await save(true, "g1"), await save(false, "g2")];
     assert.deepEqual(names, ["rival", "mine", "mine"]);
-  });
-
-  await context.test("a request that only reads saves only its cookie", async () => {
-    await store.set("s", sessionOf("new", 1));
-    await store.compareAndSet("s", "g1", { ...sessionOf("old", 3), isModified: () => false });
-    assert.deepEqual([await store.nameOf("s"), await hoursOf("s")], ["new", 3]);
-  });
-
-  await context.test("a change that loses only to touches is stored, or fails", async () => {
-    const touch = () => store.touch("l", sessionOf("", 2));
-    await store.set("l", sessionOf("Ada", 1));
-    await racing(client, touch, 12).compareAndSet("l", "g1", sessionOf("Ben", 1));
-    assert.equal(await store.nameOf("l"), "Ben");
-    const starved = racing(client, touch, Infinity).compareAndSet("l", "g1", sessionOf("Cy", 1));
-    await assert.rejects(starved, { code: "conflict" });
-  });
-
-  await context.test("a session without a JSON form is one call of the callback", async () => {
-    const errors: unknown[] = [];
-    const data = { cookie: {}, count: 1n };
-    fastifySessionStore(client).set("j", data, (error) => errors.push(error?.name));
-    assert.equal(await store.nameOf("j"), undefined);
-    assert.deepEqual(errors, ["TypeError"]);
   });
 }
 
