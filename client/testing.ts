@@ -5,7 +5,7 @@ import type { Socket } from "node:net";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Flotilla } from "./index.ts";
-import { after } from "./time.ts";
+import { afterRealTime } from "./time.ts";
 
 /** Options of `startNode`. */
 export interface StartNodeOptions {
@@ -111,7 +111,7 @@ class TemporaryCommand {
 
   #within<Result>(ms: number, verb: string, work: Promise<Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
-      const timer = after(ms, () => {
+      const timer = afterRealTime(ms, () => {
         this.#child.stdin.destroy();
         this.#child.kill();
         reject(new Error(`flotilla temporary did not ${verb} within ${ms} ms`));
