@@ -79,6 +79,34 @@ def test_each_test_has_an_empty_store_whatever_the_settings_of_its_user(tmp_path
     assert list(temporary.iterdir()) == []
 
 
+def run_pytest(folder, conftest, test, *flags):
+    (folder / "conftest.py").write_text(conftest)
+    (folder / "test_own.py").write_text(test)
+    command = [sys.executable, "-m", "pytest", "-q", "-Werror", *flags, "test_own.py"]
+    ended = subprocess.run(
+        command, cwd=folder, capture_output=True, text=True, timeout=4 * SETTLE_SECONDS
+    )
+    assert "1 passed" in ended.stdout, ended.stdout + ended.stderr
+
+
+def test_a_project_may_name_the_plugin(tmp_path):
+    run_pytest(tmp_path, 'pytest_plugins = ["flotilla.testing"]', "def test(): pass")
+
+
+@full_run_only
+def test_the_flag_leads_the_client_of_a_module_to_the_node(tmp_path, temporary):
+    test = """
+from conftest import client
+
+def test(flotilla_client):
+    with client:
+        client.put("module", "1")
+    assert flotilla_client.get("module")
+"""
+    run_pytest(tmp_path, "import flotilla; client = flotilla.Client()", test, "--flotilla")
+    assert list(temporary.iterdir()) == []
+
+
 @full_run_only
 def test_the_node_disappears_with_a_killed_process_whose_forked_child_lives_on(temporary):
     program = [sys.executable, "-c", FORKING]

@@ -11,7 +11,7 @@ import uuid
 import weakref
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, cast
@@ -151,24 +151,53 @@ def _name(item: dict[str, str]) -> bytes:
     return item["key"].encode() if "key" in item else base64.urlsafe_b64decode(item["key64"] + "==")
 
 
+@contextmanager
+def _variables(node: TemporaryNode) -> Iterator[None]:
+    """Leads clients without arguments to a node, and hides the settings of the user."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name in list(os.environ):
+            if name.startswith("FLOTILLA_") and name != "FLOTILLA_COMMAND":
+                patch.delenv(name)
+        patch.setenv("FLOTILLA_ENDPOINTS", node.url)
+        missing = Path(tempfile.gettempdir(), f"flotilla-{uuid.uuid4()}.json")
+        patch.setenv("FLOTILLA_CONTEXTS", str(missing))
+        yield
+
+
+_early_node = pytest.StashKey[TemporaryNode]()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    text = "lead all clients without arguments to a temporary node, also those of modules"
+    parser.addoption("--flotilla", action="store_true", help=text)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    if early_config.known_args_namespace.flotilla:
+        stack = ExitStack()
+        early_config.add_cleanup(stack.close)
+        node = early_config.stash[_early_node] = stack.enter_context(start_node())
+        stack.enter_context(_variables(node))
+
+
+def pytest_sessionstart(session: pytest.Session) -> None:
+    if session.config.getoption("flotilla") and _early_node not in session.config.stash:
+        raise pytest.UsageError("--flotilla needs its plugin earlier: add -p flotilla.testing")
+
+
 @pytest.fixture(scope="session")
-def flotilla_session_node() -> Iterator[TemporaryNode]:
+def flotilla_session_node(pytestconfig: pytest.Config) -> Iterator[TemporaryNode]:
     """The node that all tests of this process share. Override this fixture to give it flags."""
-    with start_node() as node:
-        yield node
+    with ExitStack() as stack:
+        yield pytestconfig.stash.get(_early_node, None) or stack.enter_context(start_node())
 
 
 @pytest.fixture
 def flotilla_node(flotilla_session_node: TemporaryNode) -> Iterator[TemporaryNode]:
     """A node without keys and locks. During the test, clients without arguments connect to it."""
     _empty(flotilla_session_node.url)
-    with pytest.MonkeyPatch.context() as patch:
-        for name in list(os.environ):
-            if name.startswith("FLOTILLA_") and name != "FLOTILLA_COMMAND":
-                patch.delenv(name)
-        patch.setenv("FLOTILLA_ENDPOINTS", flotilla_session_node.url)
-        missing = Path(tempfile.gettempdir(), f"flotilla-{uuid.uuid4()}.json")
-        patch.setenv("FLOTILLA_CONTEXTS", str(missing))
+    with _variables(flotilla_session_node):
         yield flotilla_session_node
 
 
