@@ -70,6 +70,28 @@ def test_arguments_count_before_variables_and_those_before_the_context(monkeypat
     assert found("c:1", token="argument") == ("http://c:1", "argument")
 
 
+@pytest.mark.parametrize("text", ["30", "0s"])
+def test_a_wrong_variable_for_the_timeout_only_warns(monkeypatch, text):
+    monkeypatch.setenv("FLOTILLA_TIMEOUT", text)
+    with pytest.warns(UserWarning, match="FLOTILLA_TIMEOUT"):
+        assert resolve(None, {}).timeout == 10
+
+
+def test_a_wrong_member_only_warns_a_client_with_addresses(monkeypatch):
+    save({"endpoints": "a:1", "token": "saved", "note": 1})
+    with pytest.warns(UserWarning, match='"note"'):
+        assert resolve("a:1", {}).token() == "saved"
+    monkeypatch.delenv("FLOTILLA_ENDPOINTS")
+    for endpoints, context in (None, None), ("a:1", "saved"):
+        with pytest.raises(ValueError, match='"note"'):
+            resolve(endpoints, {"context": context})
+
+
+def test_an_empty_member_counts_as_not_set():
+    save({"endpoints": "a:1", "ca": ""})
+    assert resolve("a:1", {"context": "saved"}).urls == ["http://a:1"]
+
+
 def test_other_addresses_get_the_saved_token_only_on_request(connect, proxy, refusing, key):
     save({"endpoints": refusing, "token": "secret"})
     connect(proxy.url).get(key)

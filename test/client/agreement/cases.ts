@@ -104,6 +104,7 @@ const contextFiles: Cases = {
   "a mistake in another context": contexts(two.replace('"token": "work"', '"tokn": "x"'), /"tokn"/),
   "a mistake, and given addresses": contexts(fileOf({ endpoint: "a:1" }), /"endpoint"/, {
     given: { endpoints: "c:1" },
+    except: { python: { urls: ["http://c:1"] } },
   }),
   "a member twice": contexts(usual.replace('"token"', '"endpoints"'), /is given twice/),
   "a list as the file": contexts("[]", wrongType),
@@ -115,11 +116,15 @@ const contextFiles: Cases = {
   "a number as the token": contexts(fileOf({ ...home, token: 0 }), wrongType),
   "false as the context in use": contexts(fileOf(home, { current: false }), wrongType),
   "null as a member": contexts(fileOf({ ...home, ca: null }), saved),
-  "empty endpoints": contexts(fileOf({ endpoints: "" }), noNode),
-  "an empty name of a file": contexts(fileOf({ ...home, ca: "" }), missing),
+  "empty endpoints": contexts(fileOf({ endpoints: "" }), noNode, { except: { python: local } }),
+  "an empty name of a file": contexts(fileOf({ ...home, ca: "" }), missing, {
+    except: { python: saved },
+  }),
   "only a token": contexts(fileOf({ token: "saved" }), { ...local, token: "saved" }),
   "a missing context in use": contexts(fileOf(home, { current: "gone" }), /no context gone/),
-  "an empty name in use": contexts(fileOf(home, { current: "" }), /no context/),
+  "an empty name in use": contexts(fileOf(home, { current: "" }), /no context/, {
+    except: { python: local },
+  }),
   "a missing context in use, and given addresses": contexts(fileOf(home, { current: "x" }), atA, {
     given: { endpoints: "a:1" },
   }),
@@ -295,6 +300,12 @@ const variable = (name: string, text: string, outcome: Outcome): Case => ({
   outcome,
 });
 
+/** Python warns, and uses its default. */
+const wrongTimeout = (text: string): Case => ({
+  ...variable("TIMEOUT", text, /a duration/),
+  except: { python: reached },
+});
+
 const values: Cases = {
   "a token with blanks and CR": variable("TOKEN", " secret\r", secret),
   "a token with a byte order mark": variable("TOKEN", "\ufeffsecret", secret),
@@ -307,13 +318,13 @@ const values: Cases = {
   "a timeout in milliseconds": variable("TIMEOUT", "45000ms", { timeoutMs: 45_000 }),
   "a timeout with a fraction": variable("TIMEOUT", "1.5m", { timeoutMs: 90_000 }),
   "a timeout in days": variable("TIMEOUT", "1d", { timeoutMs: 86_400_000 }),
-  "a timeout without a unit": variable("TIMEOUT", "30", /a duration/),
-  "a timeout with CR": variable("TIMEOUT", "30s\r", /a duration/),
-  "a negative timeout": variable("TIMEOUT", "-1s", /a duration/),
+  "a timeout without a unit": wrongTimeout("30"),
+  "a timeout with CR": wrongTimeout("30s\r"),
+  "a negative timeout": wrongTimeout("-1s"),
   "a timeout of 0": {
     env: { FLOTILLA_ENDPOINTS: "a:1", FLOTILLA_TIMEOUT: "0s" },
     outcome: { ...atA, timeoutMs: 0 },
-    except: { python: /above 0/ },
+    except: { python: atA },
   },
   "a given timeout before a wrong variable": {
     ...variable("TIMEOUT", "soon", { timeoutMs: 30_000 }),

@@ -7,6 +7,7 @@ import re
 import socket
 import ssl
 import tempfile
+import warnings
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -79,7 +80,13 @@ def resolve(endpoints: Endpoints, options: Options) -> Settings:
 
 
 def _saved(chosen: str | None, endpoints: str | None) -> dict[str, str]:
-    current, contexts = _contexts()
+    try:
+        current, contexts = _contexts()
+    except ValueError as error:
+        if chosen or endpoints is None or (usable := _usable_context()) is None:
+            raise
+        warnings.warn(f"{error}. A token or a certificate in it may be ignored.", stacklevel=4)
+        current, contexts = "usable", {"usable": usable}
     name = chosen or current
     if name is None:
         return {}
@@ -116,6 +123,17 @@ def _contexts() -> tuple[str | None, dict[str, dict[str, str]]]:
         raise ValueError(f"{path} is not a file of contexts: {error}") from None
 
 
+def _usable_context() -> dict[str, str] | None:
+    """Returns the right members of the context in use, or None if the file has no structure."""
+    try:
+        file = json.loads(_read(_contexts_path()))
+        context = file.get("contexts", {}).get(file.get("current")) or {}
+        members = {name: context.get(name) for name in _MEMBERS}
+    except (ValueError, AttributeError, TypeError):
+        return None
+    return {name: value for name, value in members.items() if value and isinstance(value, str)}
+
+
 def _object(pairs: object, names: tuple[str, ...] | None) -> dict[str, object]:
     if not isinstance(pairs, tuple):
         raise ValueError("expected a JSON object")
@@ -133,7 +151,7 @@ def _texts(members: dict[str, object]) -> dict[str, str]:
     for name, value in members.items():
         if not isinstance(value, str | None):
             raise ValueError(f'expected text in double quotes for "{name}"')
-    return {name: value for name, value in members.items() if isinstance(value, str)}
+    return {name: value for name, value in members.items() if value and isinstance(value, str)}
 
 
 def _addresses(endpoints: str, has_ca: bool) -> list[str]:
@@ -179,9 +197,12 @@ def _local() -> str:
 
 def _timeout() -> float:
     text = os.environ.get("FLOTILLA_TIMEOUT") or "10s"
-    if not (match := re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)", text)):
-        raise ValueError(f"FLOTILLA_TIMEOUT must be a duration such as 500ms or 30s, not {text!r}")
-    return float(match[1]) * _UNITS_MS[match[2]] / 1000
+    match = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)", text)
+    if match and float(match[1]) > 0:
+        return float(match[1]) * _UNITS_MS[match[2]] / 1000
+    message = f"FLOTILLA_TIMEOUT is ignored: {text!r} is not a duration above 0, such as 30s"
+    warnings.warn(message, stacklevel=4)
+    return 10.0
 
 
 def _tls(found: dict[str, str]) -> ssl.SSLContext:
