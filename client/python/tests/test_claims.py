@@ -4,6 +4,7 @@ import asyncio
 import math
 import threading
 import time
+from contextlib import asynccontextmanager, contextmanager
 
 import pytest
 from support import PATIENCE, until
@@ -135,3 +136,18 @@ def test_a_job_that_was_given_back_cannot_be_finished(client, key):
             with pytest.raises(flotilla.LockLostError):
                 job.finish(writes)
     assert [entry.key for entry in client.list(key)] == [name]
+
+
+def test_a_lock_refuses_a_generator_behind_another_decorator(key):
+    def body():
+        yield
+
+    async def asynchronous():
+        yield
+
+    hidden = contextmanager(body), asynccontextmanager(asynchronous), lambda: body()
+    with flotilla.Client() as client:
+        for function in hidden:
+            with pytest.raises(TypeError, match="released before the body"):
+                client.lock(key)(function)()
+        assert list(client.lock(key)(lambda: (each for each in "a"))()) == ["a"]

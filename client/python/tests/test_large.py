@@ -152,19 +152,82 @@ def test_a_source_that_is_unread_or_begins_anew_can_be_repeated(connect, client,
         assert client.get(key).value == expected
 
 
-def test_a_silent_pipe_does_not_outlast_the_timeout(client, key):
-    ends = os.pipe()
+class Measured(Continuing):
+    """Looks like a collection, as a progress bar does."""
+
+    def __len__(self):
+        return 2
+
+    def __contains__(self, piece):
+        return False
+
+
+@pytest.mark.parametrize("kind", [Continuing, Measured])
+def test_a_wrapper_with_equal_pieces_is_refused_after_a_failure(client, key, kind):
+    def pieces():
+        yield b"a"
+        yield "no bytes"
+        yield b"a"
+
+    source = kind(b"")
+    source._pieces = pieces()
+    with pytest.raises(flotilla.NotDoneError):
+        client.upload(key, source)
+    with pytest.raises(ValueError, match="again"):
+        client.upload(key, source)
+    assert client.get(key) is None
+
+
+def test_a_download_that_is_read_after_its_block_raises(client, key):
+    client.upload(key, DATA)
+    for count in 0, 1:
+        with client.download(key) as download:
+            list(itertools.islice(download, count))
+        with pytest.raises(flotilla.NotDoneError, match="bytes early"):
+            list(download)
+
+
+@pytest.mark.skipif(not os.path.exists("/proc/version"), reason="needs /proc")
+@pytest.mark.parametrize("path", ["/proc/version", "/proc/self/cmdline"])
+def test_a_file_without_a_size_is_stored_whole(client, key, path):
+    with open(path, "rb") as file, open(path, "rb") as same:
+        with pytest.raises(flotilla.ConditionFailedError):
+            client.upload(key, file, if_revision=7)
+        client.upload(key, file)
+        assert client.get(key).value == same.read()
+
+
+def test_a_pause_of_a_pipe_does_not_count_and_ends_with_the_client(connect, client, silent, key):
+    ends, waiting = os.pipe(), connect(silent)
+    pool = getattr(waiting, "_driver", None)
     with open(ends[0], "rb") as pipe, open(ends[1], "wb", 0) as writer:
         writer.write(b"a")
-        (closing := threading.Timer(PATIENCE, writer.close)).start()
-        try:
-            with pytest.raises(flotilla.NotDoneError, match="no bytes in time"):
-                client.upload(key, pipe, timeout=0.2)
-        finally:
-            closing.cancel()
+        threading.Timer(1, (pool.pool if pool else waiting._pool).close).start()
+        with pytest.raises(flotilla.NotDoneError, match="client is closed"):
+            waiting.upload(key, pipe, timeout=0.2)
         with pytest.raises(ValueError, match="again"):
             client.upload(key, pipe)
-    assert client.get(key) is None
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_a_pause_of_an_asynchronous_source_lasts_until_it_is_stopped(silent, key, is_closed):
+    async def pieces():
+        yield b"a"
+        await asyncio.sleep(PATIENCE)
+
+    async def main():
+        async with flotilla.AsyncClient(silent) as client:
+            upload = asyncio.create_task(client.upload(key, pieces(), timeout=0.2))
+            await asyncio.wait([upload], timeout=0.6)
+            assert not upload.done()
+            if is_closed:
+                await client.close()
+            else:
+                upload.cancel()
+            with pytest.raises(flotilla.NotDoneError if is_closed else asyncio.CancelledError):
+                await asyncio.wait_for(upload, PATIENCE / 2)
+
+    asyncio.run(main())
 
 
 def test_a_pipe_is_stored_with_what_its_buffer_holds(client, key):

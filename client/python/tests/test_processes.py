@@ -7,6 +7,7 @@ import json
 import os
 import pickle
 import signal
+import socket
 import threading
 import traceback
 from concurrent.futures import ThreadPoolExecutor
@@ -72,6 +73,9 @@ def test_a_child_leaves_the_locks_jobs_and_watches_of_its_parent_alone(key):
         for refused in lock.check, lock.release, job.finish, lambda: next(events):
             with pytest.raises(flotilla.NotDoneError, match="before a fork"):
                 refused()
+        for fence in lock, job:
+            with pytest.raises(flotilla.LockLostError, match="before a fork"):
+                client.put(key, "child", fence=fence)
         with pytest.raises(SystemExit), stack:
             raise SystemExit
 
@@ -85,6 +89,44 @@ def test_a_child_leaves_the_locks_jobs_and_watches_of_its_parent_alone(key):
         client.put(key, "1", fence=lock)
         assert client.holder(job.name).token == job.token
         assert next(events).entry.text == "1"
+
+
+def test_a_daemon_keeps_the_files_that_have_the_numbers_of_inherited_sockets(key):
+    def daemon():
+        numbers = range(3, 200)
+        os.closerange(numbers.start, numbers.stop)
+        files = [os.open(os.devnull, os.O_WRONLY) for _ in numbers]
+        client.get(key)
+        stack.close()
+        for file in files:
+            os.write(file, b"log")
+
+    with contextlib.ExitStack() as stack:
+        client = stack.enter_context(flotilla.Client(urls()[0]))
+        stack.enter_context(client.watch(key=key))
+        client.get(key)
+        fork(daemon)()
+
+
+def test_sockets_may_be_wrappers_as_in_eventlet(monkeypatch, key):
+    plain = socket.socket
+
+    class Green:
+        def __init__(self, *args):
+            self._inner = plain(*args)
+
+        def __getattr__(self, name):
+            return getattr(self._inner, name)
+
+        def __enter__(self):
+            return self
+
+        def __exit__(self, *_):
+            self._inner.close()
+
+    monkeypatch.setattr(socket, "socket", Green)
+    with flotilla.Client() as client:
+        assert client.increment(key) == 1
 
 
 def test_a_fork_may_come_while_other_threads_use_the_client(key):

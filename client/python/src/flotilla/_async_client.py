@@ -110,6 +110,20 @@ class _Block(claims.Block, Generic[L]):
         return locked
 
 
+class _Pieces(AsyncIterator[bytes]):
+    def __init__(self, items: Items[bytes], size: int):
+        self._items, self._missing, self.aclose = items, size, items.aclose
+
+    async def __anext__(self) -> bytes:
+        try:
+            piece = await anext(self._items)
+        except StopAsyncIteration:
+            large.check_whole(self._missing)
+            raise
+        self._missing -= len(piece)
+        return piece
+
+
 @dataclass(frozen=True)
 class AsyncDownload:
     """The properties of a value, and its bytes in pieces. Iterate over it once."""
@@ -181,6 +195,10 @@ def _events(_start: None, events: AsyncIterator[Event]) -> AsyncIterator[Event]:
     return events
 
 
+def _download(entry: Entry, items: Items[bytes]) -> AsyncDownload:
+    return AsyncDownload(entry, _Pieces(items, cast(int, entry.size)))
+
+
 class AsyncClient:
     """A connection to a cluster. Tasks and event loops may share it, also after a fork.
 
@@ -222,4 +240,4 @@ class AsyncClient:
     enqueue = _call(claims.enqueue)
     take = _claim(claims.take, AsyncJob)
     upload = _upload(large.upload)
-    download = _stream(large.download, AsyncDownload)
+    download = _stream(large.download, _download)

@@ -3,7 +3,13 @@
 import functools
 import inspect
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import (
+    AbstractContextManager,
+    AsyncContextDecorator,
+    ContextDecorator,
+    closing,
+    contextmanager,
+)
 from dataclasses import dataclass
 from typing import Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
 
@@ -102,9 +108,32 @@ class _Block(claims.Block, Generic[L]):
                 if inspect.iscoroutine(result):  # Another decorator has hidden the `async def`.
                     result.close()
                     raise TypeError(mistake)
+                if _is_deferred(result):
+                    raise TypeError(mistake)
                 return result
 
         return locked
+
+
+def _is_deferred(result: object) -> bool:
+    """Recognizes the result of a generator behind `contextmanager` or another decorator."""
+    if isinstance(result, ContextDecorator | AsyncContextDecorator):
+        result = getattr(result, "gen", None)
+    if inspect.isgenerator(result):
+        return result.gi_code.co_name != "<genexpr>" and not result.gi_suspended
+    return inspect.isasyncgen(result)
+
+
+class _Pieces(Iterator[bytes]):
+    def __init__(self, items: Items[bytes], size: int):
+        self._items, self._missing, self.close = items, size, items.close
+
+    def __next__(self) -> bytes:
+        if (piece := next(self._items, None)) is None:
+            large.check_whole(self._missing)
+            raise StopIteration
+        self._missing -= len(piece)
+        return piece
 
 
 @dataclass(frozen=True)
@@ -178,6 +207,10 @@ def _events(_start: None, events: Iterator[Event]) -> Iterator[Event]:
     return events
 
 
+def _download(entry: Entry, items: Items[bytes]) -> Download:
+    return Download(entry, _Pieces(items, cast(int, entry.size)))
+
+
 class Client:
     """A connection to a cluster. Threads may share it, and it stays usable after a fork.
 
@@ -219,4 +252,4 @@ class Client:
     enqueue = _call(claims.enqueue)
     take = _claim(claims.take, Job)
     upload = _upload(large.upload)
-    download = _stream(large.download, Download)
+    download = _stream(large.download, _download)

@@ -91,6 +91,13 @@ def download(
             raise last.error(False)
 
 
+def check_whole(missing: int) -> None:
+    """The pieces of a download also end when it is closed, which must not pass for its end."""
+    if missing > 0:
+        message = f"the download has ended {missing} bytes early: read it within its `with` block"
+        raise NotDoneError(message, "closed")
+
+
 def _misfit(answer: Answer, done: int) -> Miss | None:
     headers = answer.headers
     fits = done == 0 or headers.get("content-range", "").startswith(f"bytes {done}-")

@@ -166,6 +166,7 @@ def write_headers(if_revision: int | None, fence: Fence | None) -> dict[str, str
     elif if_revision is not None:
         headers["if-match"] = f'"{if_revision:d}"'
     if fence is not None:
+        getattr(fence, "_check_process", bool)()  # A program may have fences of its own.
         headers["flotilla-fence"] = f"{quote(key_bytes(fence.name), safe='')}={fence.token:d}"
     return headers
 

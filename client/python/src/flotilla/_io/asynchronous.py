@@ -13,7 +13,7 @@ from .._core.errors import Miss
 from .._core.steps import Emit, Flow, Outcome, Plan, Read, Send, Step
 from .connections import Pool
 from .exchange import Exchange
-from .waits import Pull, Wait
+from .waits import SLICE_SECONDS, Pull, StoppedError, Wait
 
 T = TypeVar("T")
 
@@ -83,10 +83,29 @@ async def _wait(wait: Wait) -> None:
 
 
 async def _pull(pull: Pull) -> bytes | None:
-    with contextlib.suppress(StopAsyncIteration):
-        async with asyncio.timeout(pull.seconds):
+    """The source runs in the task of the program, because it may have scopes of that task open."""
+    loop, limit = asyncio.get_running_loop(), asyncio.timeout(None)
+    timer: asyncio.TimerHandle
+
+    def look() -> None:
+        nonlocal timer
+        if pull.must_stop():
+            limit.reschedule(0)
+        else:
+            timer = loop.call_later(SLICE_SECONDS, look)
+
+    timer = loop.call_later(SLICE_SECONDS, look)
+    try:
+        async with limit:
             return bytes(memoryview(await anext(pull.pieces)))
-    return None
+    except StopAsyncIteration:
+        return None
+    except TimeoutError:
+        if limit.expired():
+            raise StoppedError from None
+        raise
+    finally:
+        timer.cancel()
 
 
 async def _perform(exchange: Exchange, step: Step, delay: Delay | None = None) -> Outcome:

@@ -5,8 +5,11 @@ connection out of the pool, and gives it back only after a complete answer. So w
 a request, and whenever the process forks, the pool has only connections that are fit for use.
 """
 
+import _socket
 import contextlib
+import os
 import socket
+import weakref
 from collections import deque
 from time import monotonic
 from typing import NoReturn
@@ -20,6 +23,21 @@ from .waits import Wait, pass_signal
 _IDLE_MAX = 64
 _IDLE_SECONDS = 5.0
 
+#: A WeakSet runs Python code at each removal, where the exception of a signal would get lost.
+_connections: set["weakref.ref[Connection]"] = set()
+
+
+def _close_inherited() -> None:
+    """Runs at once, because a daemon closes all descriptors and then uses their numbers again."""
+    for reference in list(_connections):
+        if connection := reference():
+            with contextlib.suppress(OSError):
+                connection.socket.close()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_close_inherited)
+
 
 class Connection:
     def __init__(self, opened: socket.socket):
@@ -27,6 +45,7 @@ class Connection:
         self.http = h11.Connection(h11.CLIENT, max_incomplete_event_size=100 << 10)
         self.used = monotonic()
         self._process = this_process()
+        _connections.add(weakref.ref(self, _connections.discard))
 
     @property
     def is_fit(self) -> bool:
@@ -39,13 +58,23 @@ class Connection:
         """Tells the node, although a child may have a copy of the socket. A child tells nothing."""
         if self._process == this_process():
             try:
-                socket.socket.shutdown(self.socket, how)
+                # The method of a TLS socket would also end the decryption. The plain sockets of
+                # eventlet are wrappers, whose class lacks the method.
+                kind = _socket.socket if isinstance(self.socket, _socket.socket) else socket.socket
+                if hasattr(kind, "shutdown"):
+                    kind.shutdown(self.socket, how)
+                else:
+                    self.socket.shutdown(how)
             except OSError as error:
                 pass_signal(error)
 
     def close(self) -> None:
-        with self.socket:
-            self.shut_down(socket.SHUT_RDWR)
+        if self._process == this_process():
+            with self.socket:
+                self.shut_down(socket.SHUT_RDWR)
+        elif self.socket.fileno() >= 0:
+            # The fork has skipped Python's hooks. The number may belong to another file by now.
+            self.socket.detach()
 
 
 class Pool:

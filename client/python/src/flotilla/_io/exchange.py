@@ -2,6 +2,7 @@
 
 import errno
 import functools
+import math
 import os
 import socket
 import ssl
@@ -134,7 +135,9 @@ class Exchange:
         try:
             if isinstance(body, Source):
                 yield from self._write(connection, encode(head))
-                while (piece := (yield from body.next(self._readable, step.silence))) is not None:
+                # The time limit is for the node. A source may pause for as long as it likes.
+                readable = functools.partial(self._ready, is_write=False, silence=math.inf)
+                while (piece := (yield from body.next(readable, self._must_stop))) is not None:
                     if self._must_stop():
                         raise StoppedError
                     yield from self._write(connection, encode(h11.Data(piece)))
@@ -257,8 +260,8 @@ class Exchange:
     def _readable(self, descriptor: int) -> Waiting[None]:
         return self._ready(descriptor, is_write=False)
 
-    def _ready(self, descriptor: int, *, is_write: bool) -> Waiting[None]:
-        end = min(monotonic() + self._silence, self._deadline)
+    def _ready(self, descriptor: int, *, is_write: bool, silence: float = 0) -> Waiting[None]:
+        end = min(monotonic() + (silence or self._silence), self._deadline)
         # The last look comes after the end, so a program that was stalled still gets its answer.
         while not Wait(0, descriptor, is_write).block():
             if self._must_stop():

@@ -10,16 +10,17 @@ import io
 import os
 import sys
 import weakref
-from collections.abc import AsyncIterable, Collection, Iterable, Iterator
+from collections import deque
+from collections.abc import AsyncIterable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Self
-
-import httpx
 
 from .waits import Pull, Readable, StoppedError, Waiting, in_thread, pass_signal
 
 _PIECE_BYTES = 256 << 10
 _KEPT_MAX = 1000
+#: Only these are known to begin anew each time. A subclass or a wrapper may continue instead.
+_REPEATABLE = (list, tuple, deque, set, frozenset, dict, type({0: 0}.values()))
 _USED = "an earlier upload has read from this source, so bytes would be missing: open it again"
 
 
@@ -32,7 +33,7 @@ class _Use:
     """An upload that has begun to read a source."""
 
     start: int
-    first_digest: bytes | None = None
+    has_bytes: bool = False
     is_stored: bool = False
     is_reading: bool = False
 
@@ -70,15 +71,16 @@ class Source:
         self._earlier = _uses.get(id(given), (None, None))[1]
         self._use = _Use(0)
         self._pieces: Any = None
-        #: Known only for a file that can seek.
+        self._can_seek = isinstance(given, Iterable) and getattr(given, "seekable", bool)()
+        #: Known only for a file that can seek to its end.
         self.size: int | None = None
         if self._earlier is not None and self._earlier.is_reading:
             raise ValueError("an earlier upload is still reading from this source")
-        if isinstance(given, Iterable) and getattr(given, "seekable", bool)():
+        if self._can_seek:
             self._measure()
         elif any(getattr(given, name, True) is None for name in ("gi_frame", "ag_frame")):
             raise ValueError("the generator has finished, so it has no bytes: create it again")
-        elif self._earlier and not self._earlier.is_stored and _only_continues(given):
+        elif self._earlier and not self._earlier.is_stored:
             raise ValueError(_USED)
         self._is_async = not may_block and self.size is None and isinstance(given, AsyncIterable)
         self.rewind()
@@ -87,9 +89,18 @@ class Source:
         start = self._use.start = self._given.tell()
         if self._earlier is not None and start > self._earlier.start:
             raise ValueError(_USED)
+        self._earlier = None
         _remember(self._given, self._use)
-        self._given.seek(0, io.SEEK_END)
-        self.size = max(0, self._given.tell() - start)
+        try:
+            self._given.seek(0, io.SEEK_END)
+            self.size = max(0, self._given.tell() - start)
+        except OSError as error:
+            pass_signal(error)
+        if not self.size:
+            # A file in /proc has bytes, but no size.
+            self._given.seek(start)
+            self.size = None if self._given.read(1) else 0
+            self._given.seek(start)
         if self.size == 0 and start > 0:
             self.__exit__(ValueError)
             raise ValueError("the file is at its end, so it has no bytes: call seek(0) first")
@@ -99,7 +110,7 @@ class Source:
 
     def __exit__(self, failure: object, *_: object) -> None:
         self._use.is_stored = failure is None
-        if self.size is None or self._use.is_reading:
+        if not self._can_seek or self._use.is_reading:
             return
         try:
             if failure is not None:
@@ -121,31 +132,29 @@ class Source:
         self.has_begun, self.is_complete = False, self.size == 0
         self._digest, self._done = hashlib.sha256(), 0
 
-    def next(self, readable: Readable, seconds: float) -> Waiting[bytes | None]:
+    def next(self, readable: Readable, must_stop: Callable[[], bool]) -> Waiting[bytes | None]:
         """Returns the next piece, or None at the end."""
         try:
             if not self.has_begun:
                 self._begin()
-            piece = yield from self._fetch(readable, seconds)
+            piece = yield from self._fetch(readable, must_stop)
             return self._count(piece)
         except StoppedError:
             raise
         except Exception as error:
             pass_signal(error)
-            if type(error) is httpx.TimeoutException:  # A source would raise a subclass.
-                raise SourceError(TimeoutError("it has given no bytes in time")) from error
             raise SourceError(error) from error
 
     def _begin(self) -> None:
         self.has_begun = True
-        if self.size is None and not isinstance(self._given, Collection):
+        if self.size is None and type(self._given) not in _REPEATABLE:
             _remember(self._given, self._use)
         self._pieces = aiter(self._given) if self._is_async else self._read()
 
-    def _fetch(self, readable: Readable, seconds: float) -> Waiting[bytes | None]:
+    def _fetch(self, readable: Readable, must_stop: Callable[[], bool]) -> Waiting[bytes | None]:
         piece: bytes | None
         if self._is_async:
-            piece = yield Pull(self._pieces, seconds)
+            piece = yield Pull(self._pieces, must_stop)
         elif self.size is None and _is_pipe(self._given):
             yield from readable(self._given.fileno())
             piece = getattr(self._given, "read1", self._given.read)(_PIECE_BYTES) or None
@@ -178,13 +187,11 @@ class Source:
 
     def _count(self, piece: bytes | None) -> bytes | None:
         self._digest.update(piece or b"")
-        if self.size is None and self._done == 0 and piece != b"":
-            # An iterable may begin anew each time, or only continue. Its first piece shows which.
-            earlier, self._use.first_digest = self._earlier, piece and self._digest.digest()
-            is_other = earlier and earlier.first_digest not in (None, self._use.first_digest)
-            if earlier and is_other and (piece is None or not earlier.is_stored):
-                _remember(self._given, earlier)
-                raise ValueError(_USED)
+        self._use.has_bytes |= bool(piece)
+        if piece is None and self._done == 0 and self._earlier and self._earlier.has_bytes:
+            # The earlier upload has used the source up.
+            _remember(self._given, self._earlier)
+            raise ValueError(_USED)
         self._done += len(piece or b"")
         self.is_complete = piece is None or self._done == self.size
         return None if piece is None else bytes(piece)
@@ -193,10 +200,6 @@ class Source:
 def _checked(piece: bytes) -> bytes:
     """None, as from a stream that does not block, must not pass for the end."""
     return bytes(memoryview(piece))
-
-
-def _only_continues(given: object) -> bool:
-    return any(hasattr(given, name) for name in ("read", "__next__", "__anext__"))
 
 
 def _is_pipe(given: Any) -> bool:

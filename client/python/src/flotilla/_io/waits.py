@@ -47,7 +47,7 @@ class Pull:
     """Awaits the next piece. The result is None at the end, or the driver throws the error."""
 
     pieces: AsyncIterator[bytes]
-    seconds: float
+    must_stop: Callable[[], bool]
 
 
 Waiting: TypeAlias = Generator[Wait | Pull, Any, T]
