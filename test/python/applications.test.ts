@@ -5,8 +5,9 @@ import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { run } from "../ops/support/run.ts";
+import { run, runWell } from "../ops/support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
+import { root } from "../tiers.ts";
 import { prepare, programsOf } from "./support.ts";
 
 const trialsMs = process.env["FLOTILLA_TEST_PYTHON"] === "full" ? 1_800_000 : 600_000;
@@ -31,3 +32,12 @@ for (const name of ["python-3.11-apps", "python-3.13"]) {
     stdout.match(/^figure: .*|^\d+ passed.*/gm)?.forEach((line) => context.diagnostic(line));
   });
 }
+
+const recent = join(programsOf("python-3.13"), "python3");
+const withoutRecent = !existsSync(recent) && "run scripts/install-python.sh full";
+
+test("The client agrees with the command in python-3.13", { skip: withoutRecent }, async () => {
+  const env = { PATH: process.env["PATH"], FLOTILLA_TEST_INTERPRETER: recent };
+  const table = ["--test", "test/client/agreement/agreement.test.ts"];
+  await runWell(process.execPath, table, { cwd: root, env, timeoutMs: trialsMs });
+});

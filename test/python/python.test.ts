@@ -6,6 +6,7 @@ import { delimiter, join } from "node:path";
 import { test } from "node:test";
 import { run } from "../ops/support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
+import { root } from "../tiers.ts";
 import { check, prepare, programsOf, source } from "./support.ts";
 
 const testsMs = process.env["FLOTILLA_TEST_PYTHON"] === "full" ? 1_800_000 : 600_000;
