@@ -116,15 +116,11 @@ const contextFiles: Cases = {
   "a number as the token": contexts(fileOf({ ...home, token: 0 }), wrongType),
   "false as the context in use": contexts(fileOf(home, { current: false }), wrongType),
   "null as a member": contexts(fileOf({ ...home, ca: null }), saved),
-  "empty endpoints": contexts(fileOf({ endpoints: "" }), noNode, { except: { python: local } }),
-  "an empty name of a file": contexts(fileOf({ ...home, ca: "" }), missing, {
-    except: { python: saved },
-  }),
+  "empty endpoints": contexts(fileOf({ endpoints: "" }), noNode),
+  "an empty name of a file": contexts(fileOf({ ...home, ca: "" }), saved),
   "only a token": contexts(fileOf({ token: "saved" }), { ...local, token: "saved" }),
   "a missing context in use": contexts(fileOf(home, { current: "gone" }), /no context gone/),
-  "an empty name in use": contexts(fileOf(home, { current: "" }), /no context/, {
-    except: { python: local },
-  }),
+  "an empty name in use": contexts(fileOf(home, { current: "" }), /no context/),
   "a missing context in use, and given addresses": contexts(fileOf(home, { current: "x" }), atA, {
     given: { endpoints: "a:1" },
   }),

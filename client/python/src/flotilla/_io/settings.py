@@ -151,7 +151,10 @@ def _texts(members: dict[str, object]) -> dict[str, str]:
     for name, value in members.items():
         if not isinstance(value, str | None):
             raise ValueError(f'expected text in double quotes for "{name}"')
-    return {name: value for name, value in members.items() if value and isinstance(value, str)}
+    # If these two counted as not set, the client would write to a node on this machine.
+    kept = ("endpoints", "current")
+    texts = {name: value for name, value in members.items() if isinstance(value, str)}
+    return {name: text for name, text in texts.items() if text or name in kept}
 
 
 def _addresses(endpoints: str, has_ca: bool) -> list[str]:
