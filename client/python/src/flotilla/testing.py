@@ -22,6 +22,8 @@ import pytest
 
 from ._client import Client
 
+__all__ = ["TemporaryNode", "start_node"]
+
 # This is longer than the command's own limit, after which it reports the log of the node.
 _START_SECONDS = 90
 _STOP_SECONDS = 30
