@@ -116,6 +116,30 @@ def test_a_cancelled_task_releases_its_lock(key):
         until(lambda: client.holder(key) is None)
 
 
+def test_a_cancelled_take_gives_back_a_job_whose_answer_does_not_arrive(proxy, key):
+    is_granted, is_over = threading.Event(), threading.Event()
+
+    def hold_back(piece):
+        if b'"record"' in piece:
+            is_granted.set()
+            is_over.wait(PATIENCE)
+        return piece
+
+    async def cancel():
+        async with flotilla.AsyncClient(proxy.url, timeout=PATIENCE) as client:
+            task = asyncio.create_task(client.take(key, ttl=600).__aenter__())
+            assert await asyncio.to_thread(is_granted.wait, PATIENCE)
+            task.cancel()
+            await asyncio.wait([task])
+
+    with flotilla.Client() as client:
+        name = client.enqueue(key, "a")
+        proxy.change = hold_back
+        asyncio.run(cancel())
+        is_over.set()
+        until(lambda: client.holder(name) is None)
+
+
 def test_jobs_come_in_order_and_return_after_an_exception(client, key):
     names = [client.enqueue(key, value) for value in "ab"]
     with pytest.raises(ZeroDivisionError), client.take(key):

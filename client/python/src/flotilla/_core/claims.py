@@ -23,6 +23,7 @@ from .values import (
     duration_text,
     entry_of,
     key64,
+    key_bytes,
     key_of,
     key_text,
     seconds,
@@ -155,9 +156,22 @@ def take(cluster: Cluster, prefix: Key, *, ttl: Duration = 10, wait: Duration = 
 
     The end of the block finishes the job. An exception gives it back to the queue.
     """
-    query = {"key64": key64(prefix), "ttl": duration_text(ttl), "owner": f"python-{uuid.uuid4()}"}
-    request = Request("POST", "/v1/queues", query)
-    return (yield from _obtain(cluster, lambda _: request, seconds(ttl), seconds(wait)))
+    owner = f"python-{uuid.uuid4()}"
+    query = {"key64": key64(prefix), "ttl": duration_text(ttl), "owner": owner}
+    requests = 0
+
+    def ask(_is_last: bool) -> Request:
+        nonlocal requests
+        requests += 1
+        return Request("POST", "/v1/queues", query)
+
+    try:
+        return (yield from _obtain(cluster, ask, seconds(ttl), seconds(wait)))
+    except FlotillaError as error:
+        # A node may have granted a job whose answer has not arrived.
+        if isinstance(error, OutcomeUnknownError) or (error.code == "closed" and requests > 1):
+            yield from _leave_all(cluster, prefix, owner)
+        raise
 
 
 def _obtain(
@@ -258,6 +272,23 @@ def _leave(
     except FlotillaError as error:
         return str(error) if isinstance(error, LockLostError) else None
     return None
+
+
+def _leave_all(cluster: Cluster, prefix: Key, owner: str) -> Plan[None]:
+    """Ends the claims of an owner below a prefix. After a failure, they expire by themselves."""
+    end, cursor = monotonic() + _LEAVE_SECONDS, None
+    while (left := end - monotonic()) > 0:
+        query = {"prefix": key_bytes(prefix), "cursor": cursor}
+        request = Request("GET", "/v1/locks", query, silence=1, urgent=True, parting=True)
+        try:
+            page = (yield from call(cluster, request, left)).json()
+        except FlotillaError:
+            return
+        for item in page["items"]:
+            if item["holder"] and item["holder"]["owner"] == owner:
+                yield from _leave(cluster, key_of(item), owner, None, _LEAVE_SECONDS)
+        if (cursor := page.get("next_cursor")) is None:
+            return
 
 
 def finish(cluster: Cluster, claim: Claim, writes: Iterable[Operation] = ()) -> Plan[None]:
