@@ -206,8 +206,10 @@ test("With continuous backup,", async (context) => {
     const [[chain = ""], copy] = [await source.chains(), join(source.folder, "headless")];
     await cp(target, copy, { recursive: true, filter: (path) => !path.endsWith(".draft") });
     const numbers = (await readdir(join(copy, chain))).filter((name) => /^\d+$/.test(name));
-    for (const number of numbers.slice(0, -2)) {
-      await rm(join(copy, chain, number), { recursive: true });
+    // The cluster may have taken an early base meanwhile, which would not need the lost segments.
+    const [, ...laterBases] = (await readdir(copy)).filter((name) => /^\d/.test(name)).sort();
+    for (const path of [...laterBases, ...numbers.slice(0, -2).map((it) => join(chain, it))]) {
+      await rm(join(copy, path), { recursive: true });
     }
     assert.match(await flotilla(1, "verify", join(copy, chain)), /segments before .* are missing/);
     assert.match(await flotilla(0, "backups", copy), /segments before .* are missing/);
