@@ -77,7 +77,7 @@ test("the commands tell the truth in an incident", async (context) => {
     );
     assert.equal(forwarded.headers.get("flotilla-served-by"), voters[0]);
     const check = when(/majority_lost/, ...voters.slice(1));
-    await check("flotilla get k --timeout 2s", 5, /until more of its nodes are back/);
+    await check("flotilla get k --timeout 5s", 5, /until more of its nodes are back/);
     await check("flotilla doctor", 0, /Problem: .*\n +Next: .*recover plan/);
   });
 });
