@@ -293,8 +293,7 @@ async function main(): Promise<void> {
       error instanceof Error ? error.message : String(error),
     );
   };
-  process.on("SIGINT", () => void stop());
-  process.on("SIGTERM", () => void stop());
+  ["SIGINT", "SIGTERM", "SIGHUP"].forEach((signal) => process.on(signal, () => void stop()));
   console.log(`starting ${nodes === 1 ? "a node" : `${nodes} nodes`} ...`);
   await cluster.start();
   try {

@@ -1,4 +1,5 @@
 import { performance } from "node:perf_hooks";
+import type { Activity } from "../cluster/daemon/service-manager.ts";
 import type { NodeState } from "../cluster/sharding/cluster-map.ts";
 import type { PeerCredentials } from "../cluster/transport/credentials.ts";
 import { GrpcTransport } from "../cluster/transport/grpc-transport.ts";
@@ -19,6 +20,8 @@ import {
 } from "./base/config/certificates.ts";
 import type { EtcdServer } from "./protocols/etcd/server.ts";
 import { readCredentials } from "./node/membership/identify.ts";
+import { blameSetting } from "./node/membership/refusal.ts";
+import { enteringActivity, memberActivity } from "./node/process/activity.ts";
 import { type NodeParts, openParts } from "./node/process/parts.ts";
 import { DiskUpkeep } from "./node/process/upkeep.ts";
 import { EventLog } from "./telemetry/event-log.ts";
@@ -29,6 +32,7 @@ import { Opening } from "./protocols/http/opening.ts";
 import { HttpServer } from "./protocols/http/server.ts";
 import type { Log } from "./base/runtime/log.ts";
 import { GroupMetrics } from "./telemetry/group-metrics.ts";
+import { openingText } from "./telemetry/health.ts";
 import { Insight } from "./telemetry/insight.ts";
 import { isRestoring } from "../storage/commands/restore-commands.ts";
 import { measureLoad } from "./telemetry/load-meter.ts";
@@ -46,6 +50,19 @@ import { WorkMetrics } from "./telemetry/work-metrics.ts";
 const clock = (): number => performance.now();
 
 const diskMeasureTicks = 200;
+
+/** The operations on a node that work during its start, too. */
+export interface NodeControls {
+  readonly activity: () => Activity;
+  /** Reads the certificates at once. The log reports the result. */
+  readonly reloadCertificates: () => void;
+}
+
+/** The parts that a node receives from its process. */
+export type NodeHost = Pick<NodeParts, "version" | "outputs" | "logsRequests" | "onFatal"> & {
+  /** Called before the node opens its data directory. */
+  readonly onControls: (controls: NodeControls) => void;
+};
 
 /**
  * One server process: a ClusterNode on a real disk, network and clock, with HTTP, metrics and
@@ -78,6 +95,7 @@ export class Node {
   #etcd: EtcdServer | null = null;
   #lastTickMs: number | null = null;
   #ticks = 0;
+  #hasEntered = false;
   #stopped: Promise<void> | null = null;
 
   private constructor(parts: NodeParts) {
@@ -141,7 +159,7 @@ export class Node {
     this.#backups = backupMonitorOf(this.#cluster, parts.backupStore);
     this.#observation = this.#makeObservation();
     this.#examiner = this.#makeExaminer();
-    this.#insight = this.#makeInsight();
+    this.#insight = this.#makeInsight(parts.logsRequests);
     this.#http = this.#makeHttp(parts.version);
   }
 
@@ -149,19 +167,21 @@ export class Node {
    * Opens the data directory and starts all parts. Resolves when this node takes part in its
    * cluster. Rejects with a StoreFailure when the directory cannot be used.
    */
-  static async start(
-    config: Config,
-    log: Log,
-    version: string,
-    onFatal: (error: Error) => void,
-  ): Promise<Node> {
+  static async start(config: Config, { onControls, ...host }: NodeHost): Promise<Node> {
+    const { log } = host.outputs;
     const startedMs = clock();
-    const certificates = await openCertificates(config, log);
+    const certificates = await openCertificates(config, log).catch(blameSetting);
     const credentials = await readCredentials(config, certificates.forNodes);
     const opening = new Opening({ config, certificate: certificates.forClients, credentials, log });
     let node: Node | null = null;
+    const folders = new Set([certificates.forClients, certificates.forNodes]);
+    onControls({
+      activity: () =>
+        node === null ? { type: "working", text: openingText(opening.progress) } : node.#activity(),
+      reloadCertificates: () => folders.forEach((folder) => void folder?.reload()),
+    });
     try {
-      const given = { config, certificates, credentials, log, version, onFatal };
+      const given = { ...host, config, certificates, credentials, log };
       const parts = await openParts(given, opening.progress);
       opening.opened();
       node = new Node(parts);
@@ -201,12 +221,33 @@ export class Node {
     await this.#transport.start(this.#cluster.transportHandlers());
     if (await this.#cluster.start()) {
       this.#metrics.instruments.startReplaySeconds.set((clock() - startedMs) / 1000);
-      const http = `${schemeOf(this.#config)}://${this.#http.address}`;
-      const addresses = { http, peer: this.#peerAddress() };
+      this.#hasEntered = true;
+      const addresses = { http: this.#url(), peer: this.#peerAddress() };
       this.#log.info(addresses, "node started");
       const { nodeId } = this.#config;
       this.#eventLog.add({ kind: "node_started", detail: `${nodeId} has started`, nodeId });
     }
+  }
+
+  #url(): string {
+    return `${schemeOf(this.#config)}://${this.#http.address}`;
+  }
+
+  #activity(): Activity {
+    const { member, meta, multiRaft } = this.#cluster;
+    const { clusterId, founders } = this.#directory.identity;
+    if (!this.#hasEntered) {
+      return clusterId === null
+        ? enteringActivity(this.#config, member.absentFounders)
+        : { type: "working", text: "reading its log" };
+    }
+    const ids = meta.newestMap?.nodes.map(({ id }) => id) ?? [...founders.keys()];
+    return memberActivity({
+      url: this.#url(),
+      readiness: this.#insight.readiness(),
+      health: this.#observation.health(),
+      absent: ids.filter((id) => id !== this.#config.nodeId && !multiRaft.isConnected(id)),
+    });
   }
 
   /** Opens the ports for clients of etcd. Without such a port, their code is not loaded. */
@@ -304,8 +345,9 @@ export class Node {
     });
   }
 
-  #makeInsight(): Insight {
+  #makeInsight(logsRequests: () => boolean): Insight {
     return new Insight({
+      logsRequests,
       config: this.#config,
       log: this.#log,
       metrics: this.#metrics,

@@ -1,11 +1,24 @@
 import { readFileSync } from "node:fs";
+import { resolve } from "node:path";
+import {
+  type Activity,
+  finalExitCode,
+  isManaged,
+  ServiceManager,
+} from "../cluster/daemon/service-manager.ts";
+import { handleSignals } from "../cluster/daemon/signals.ts";
 import { NodeId } from "../cluster/types.ts";
-import { type Config, readConfig } from "./base/config/config.ts";
+import { parseTarget } from "../storage/backup/open-target.ts";
+import { type Config, type ConfigReading, readConfig } from "./base/config/config.ts";
 import { deprecationWarnings } from "./base/config/deprecated.ts";
-import { isRemoval, rejoinText } from "./node/membership/refusal.ts";
-import type { Node } from "./node.ts";
+import { isRemoval, MembershipRefusal, rejoinText } from "./node/membership/refusal.ts";
+import { enteringActivity } from "./node/process/activity.ts";
+import { Outputs } from "./node/process/outputs.ts";
+import { reloadSettings } from "./node/process/reload.ts";
+import { isLasting } from "./node/process/start-failures.ts";
+import type { Node, NodeControls } from "./node.ts";
 import { warmUpQuickly } from "./base/runtime/engine.ts";
-import { createLog, type Log } from "./base/runtime/log.ts";
+import type { Log } from "./base/runtime/log.ts";
 import { systemTimers } from "./base/runtime/timers.ts";
 
 /**
@@ -20,10 +33,10 @@ process.on("SIGINT", (signal) => onSignal(signal));
  * If the node has not stopped this long after `shutdownTimeoutMs`, the process exits with an error.
  */
 const stopGraceMs = 5000;
+const version = packageVersion();
 
 async function main(): Promise<void> {
-  const version = packageVersion();
-  const reading = readConfig(process.argv.slice(2), process.env, version);
+  const reading = readSettings();
   if (reading.type === "print") {
     console.log(reading.text);
     return;
@@ -34,99 +47,185 @@ async function main(): Promise<void> {
     process.exitCode = 2;
     return;
   }
-  const { config: settings } = reading;
-  const { isNamed, join, logLevel: level, logFormat: format } = settings;
-  // A node that joins might not know its id yet.
-  const name = isNamed || join.length === 0 ? settings.nodeId : NodeId("new");
-  let log = createLog({ node: name, level, format });
-  deprecationWarnings(settings.given).forEach((warning) => log.warn({}, warning));
-  exitAtSignal(() => log);
-  const onUnexpected = (error: unknown) => die(log, error, "unexpected error: the node stops");
-  process.on("uncaughtException", onUnexpected);
-  process.on("unhandledRejection", onUnexpected);
-  const { identify } = await import("./node/membership/identify.ts");
-  const config = await identify(settings, log).catch((error: unknown) =>
-    die(log, error, "the node could not start"),
-  );
-  log = createLog({ node: config.nodeId, level, format });
-  // V8 uses cached code only with the options that it was compiled with, so all nodes load their
-  // modules before their options begin to differ.
-  await import("./node.ts");
-  if (join.length > 0) {
-    warmUpQuickly(systemTimers);
+  // Other users get no access to new files. The group keeps what the operator's mask gives it,
+  // because a volume of Kubernetes may be shared through its group.
+  process.umask(process.umask(0o077) | 0o007);
+  await new Program(reading.config).start();
+}
+
+function readSettings(): ConfigReading {
+  return readConfig(process.argv.slice(2), process.env, version);
+}
+
+/** Runs a node, and connects it to the signals, the outputs and the service manager. */
+class Program {
+  readonly #outputs: Outputs;
+  readonly #log: Log;
+  readonly #manager: ServiceManager;
+  /** The settings in force, without the id that the node may learn during its start. */
+  #settings: Config;
+  #node: NodeControls = without({ type: "working", text: "starting" });
+  #isEnding = false;
+
+  constructor(settings: Config) {
+    const { isNamed, join, logLevel: level, logFormat: format } = settings;
+    // A node that joins might not know its id yet.
+    const node = isNamed || join.length === 0 ? settings.nodeId : NodeId("new");
+    this.#settings = settings;
+    this.#outputs = new Outputs({ node, level, format }, settings.auditLog);
+    this.#log = this.#outputs.log;
+    this.#manager = new ServiceManager({
+      activity: () => this.#node.activity(),
+      onWaiting: (state) =>
+        this.#log.info({ state }, "the service has started, but does not serve"),
+      onFailure: (reason) => this.#log.warn({ reason }, "the service manager cannot be notified"),
+    });
   }
-  await run(config, log, version);
-}
 
-/** Runs the node until a signal arrives, or until the cluster has removed it. */
-async function run(config: Config, log: Log, version: string): Promise<void> {
-  const removed = Promise.withResolvers<void>();
-  const onFatal = (error: unknown, what: string): null => {
-    if (!config.idleWhenRemoved || !isRemoval(error)) {
-      die(log, error, what);
-    }
-    removed.resolve();
-    return null;
-  };
-  const { Node } = await import("./node.ts");
-  const node = await Node.start(config, log, version, (error) =>
-    onFatal(error, "the node can no longer keep its promises and stops"),
-  ).catch((error: unknown) => onFatal(error, "the node could not start"));
-  let isEnding = false;
-  onSignal = (reason) => {
-    isEnding = true;
-    void stop(node, reason, config, log).then(() => process.exit(0));
-  };
-  void node?.damaged.then(async () => {
-    // The check at the start removes the damaged files, and the other nodes restore their data.
-    await stop(node, "starting again to repair a damaged file", config, log);
-    if (!isEnding) {
-      exitAtSignal(() => log);
-      await run(config, log, version);
-    }
-  });
-  void node?.removed.then(removed.resolve);
-  void removed.promise.then(async () => {
-    isEnding = true;
-    await stop(node, "removed from the cluster", config, log);
-    if (!config.idleWhenRemoved) {
-      log.info({}, `this node was removed from its cluster. ${rejoinText}`);
-      process.exit(0);
-    }
-    log.warn(
-      {},
-      `this node was removed from its cluster, and idles until you stop it. ${rejoinText}`,
+  async start(): Promise<void> {
+    const [settings, log] = [this.#settings, this.#log];
+    this.#exitAtSignal();
+    handleSignals(
+      () => this.#reload(),
+      (signal) => log.info({ signal }, "ignoring a signal"),
     );
-    onSignal = () => process.exit(0);
+    log.info({ version, data: resolve(settings.data), backups: targetOf(settings) }, "starting");
+    deprecationWarnings(settings.given).forEach((warning) => log.warn({}, warning));
+    const onUnexpected = (error: unknown) => this.#die(error, "unexpected error: the node stops");
+    process.on("uncaughtException", onUnexpected);
+    process.on("unhandledRejection", onUnexpected);
+    const { identify } = await import("./node/membership/identify.ts");
+    const starting = this.#node;
+    this.#node = settings.join.length > 0 ? without(enteringActivity(settings, [])) : starting;
+    const config = await identify(settings, log).catch((error: unknown) =>
+      this.#die(error, "the node could not start", isLasting(error, settings)),
+    );
+    this.#node = starting;
+    this.#outputs.configure({ node: config.nodeId });
+    // V8 uses cached code only with the options that it was compiled with, so all nodes load their
+    // modules before their options begin to differ.
+    await import("./node.ts");
+    if (settings.join.length > 0) {
+      warmUpQuickly(systemTimers);
+    }
+    await this.#run(config);
+  }
+
+  /** Runs the node until a signal arrives, or until the cluster has removed it. */
+  async #run(config: Config): Promise<void> {
+    const removed = Promise.withResolvers<void>();
+    const onFatal = (error: unknown, what: string, isFinal: boolean): null => {
+      if (!config.idleWhenRemoved || !isRemoval(error)) {
+        this.#die(error, what, isFinal);
+      }
+      removed.resolve();
+      return null;
+    };
+    const { Node } = await import("./node.ts");
+    const node = await Node.start(config, {
+      version,
+      outputs: this.#outputs,
+      logsRequests: () => this.#settings.logRequests,
+      onControls: (controls) => (this.#node = controls),
+      onFatal: (error) => {
+        const what = "the node can no longer keep its promises and stops";
+        onFatal(error, what, error instanceof MembershipRefusal);
+      },
+    }).catch((error: unknown) =>
+      onFatal(error, "the node could not start", isLasting(error, config)),
+    );
+    if (this.#isEnding) {
+      return;
+    }
+    onSignal = (reason) => this.#exitAfter(this.#stop(node, reason));
+    void node?.damaged.then(async () => {
+      // The check at the start removes the damaged files, and the other nodes restore their data.
+      await this.#stop(node, "starting again to repair a damaged file");
+      if (!this.#isEnding) {
+        this.#exitAtSignal();
+        await this.#run(config);
+      }
+    });
+    void node?.removed.then(removed.resolve);
+    void removed.promise.then(() => this.#leave(node));
+  }
+
+  async #leave(node: Node | null): Promise<void> {
+    this.#isEnding = true;
+    await this.#stop(node, "removed from the cluster");
+    if (!this.#settings.idleWhenRemoved) {
+      this.#log.info({}, `this node was removed from its cluster. ${rejoinText}`);
+      this.#exitAfter(Promise.resolve());
+      return;
+    }
+    const text = "this node was removed from its cluster, and idles until you stop it";
+    this.#log.warn({}, `${text}. ${rejoinText}`);
+    this.#node = without({ type: "waiting", text });
+    onSignal = () => this.#exitAfter(Promise.resolve());
     idle();
-  });
+  }
+
+  #reload(): void {
+    const log = this.#log;
+    log.info({ signal: "SIGHUP" }, "reloading");
+    this.#settings = reloadSettings(this.#settings, readSettings(), this.#outputs);
+    this.#node.reloadCertificates();
+    this.#outputs
+      .openAudit()
+      .catch((error: unknown) => log.error({ error }, "the audit log cannot be opened"));
+  }
+
+  #exitAtSignal(): void {
+    onSignal = (reason) => {
+      this.#log.info({ reason }, "stopping before the node has started");
+      this.#exitAfter(Promise.resolve());
+    };
+  }
+
+  /**
+   * Ends the process when `stopped` resolves. A further signal does not hurry it, because Ctrl-C
+   * often arrives twice: from the terminal, and through the program that has started the node.
+   */
+  #exitAfter(stopped: Promise<void>): void {
+    this.#isEnding = true;
+    onSignal = (signal) => this.#log.info({ signal }, "already stopping");
+    const told = this.#manager.stopping(this.#settings.shutdownTimeoutMs + 2 * stopGraceMs);
+    void Promise.all([stopped, told]).then(() => process.exit(0));
+  }
+
+  /** Stops the node in order. Ends the process with an error if that fails or takes too long. */
+  async #stop(node: Node | null, reason: string): Promise<void> {
+    this.#log.info({ reason }, "stopping");
+    this.#node = without({ type: "working", text: reason });
+    const timer = systemTimers.after(this.#settings.shutdownTimeoutMs + stopGraceMs, () =>
+      this.#die(null, "the node did not stop in time"),
+    );
+    await node
+      ?.stop()
+      .catch((error: unknown) => this.#die(error, "the node could not stop in order"));
+    timer.cancel();
+  }
+
+  /** `isFinal` says that a restart would not help. */
+  #die(error: unknown, what: string, isFinal = false): never {
+    this.#log.fatal({ error }, what);
+    process.exit(isFinal && isManaged() ? finalExitCode : 1);
+  }
 }
 
-function exitAtSignal(log: () => Log): void {
-  onSignal = (reason) => {
-    log().info({ reason }, "stopping before the node has started");
-    process.exit(0);
-  };
+/** Returns the controls for a time in which no node runs. */
+function without(activity: Activity): NodeControls {
+  return { activity: () => activity, reloadCertificates: () => {} };
 }
 
-/** Stops the node in order. Ends the process with an error if that fails or takes too long. */
-async function stop(node: Node | null, reason: string, config: Config, log: Log): Promise<void> {
-  log.info({ reason }, "stopping");
-  const timer = systemTimers.after(config.shutdownTimeoutMs + stopGraceMs, () =>
-    die(log, null, "the node did not stop in time"),
-  );
-  await node?.stop().catch((error: unknown) => die(log, error, "the node could not stop in order"));
-  timer.cancel();
+/** Returns the backup target for the log. The settings refuse an address with credentials. */
+function targetOf({ backupTarget: target }: Config): string {
+  return target === null ? "none" : parseTarget(target) === null ? resolve(target) : target;
 }
 
 /** Keeps the process alive. */
 function idle(): void {
   systemTimers.after(3_600_000, idle);
-}
-
-function die(log: Log, error: unknown, what: string): never {
-  log.fatal({ error }, what);
-  process.exit(1);
 }
 
 function packageVersion(): string {

@@ -23,6 +23,8 @@ const timerFiles: Readonly<Record<string, string>> = {
   "cluster/transport/socket-messages.ts":
     "a caller that is silent, or does not prove itself in time",
   "storage/directory/file-witness.ts": "many turns are noted with one write",
+  "cluster/daemon/line-output.ts": "tries again when a slow reader may have room",
+  "cluster/daemon/service-manager.ts": "looks at the state that systemd shows",
   "server/base/runtime/timers.ts": "the timers that a server hands to whoever has deadlines",
 };
 

@@ -10,6 +10,11 @@ import { fileURLToPath } from "node:url";
 const sources = new URL("./main.ts", import.meta.url);
 const compiled = new URL("../../dist/client/cli/main.js", import.meta.url);
 const ownNode = fileURLToPath(new URL("../../node_modules/.bin/node", import.meta.url));
+const words = process.argv.slice(2);
+/** Whether the command is a node or a follower, which SIGHUP must not end. */
+const isDaemon =
+  words[0] === "start" ||
+  (words.includes("restore") && words.includes("--follow") && !words.includes("--"));
 
 /** Runs the command in a child process, passes signals to it, and ends as it does. */
 async function relaunch() {
@@ -34,7 +39,7 @@ function followLauncher() {
     const timer = setInterval(() => {
       if (String(process.ppid) !== launcher) {
         clearInterval(timer);
-        process.kill(process.pid, "SIGHUP");
+        process.kill(process.pid, isDaemon ? "SIGTERM" : "SIGHUP");
       }
     }, 100).unref();
   }
@@ -62,6 +67,9 @@ function enableCache() {
   }
 }
 
+if (isDaemon) {
+  process.on("SIGHUP", () => {});
+}
 followLauncher();
 if (!existsSync(sources) && !existsSync(compiled)) {
   console.error("flotilla was installed without its build script: allow it, or install a tarball");

@@ -52,20 +52,29 @@ function addCommand(program: Command, description: (typeof commands)[number]): v
       command.optsWithGlobals(),
       new Set(typed.keys()),
     );
-    checkFormat(input, description);
-    if ("loadLocal" in description) {
-      const run = await description.loadLocal();
-      return run(input);
-    }
-    const { connectTo } = await import("./settings.ts");
-    const connection = await connectTo(input);
-    try {
-      const run = await description.load();
-      await run(input, connection);
-    } finally {
-      await connection.client.close();
-    }
+    await runCommand(input, description).catch(async (error: unknown) => {
+      const isFollower = command.name() === "restore" && input.has("follow");
+      throw isFollower
+        ? (await import("./restore/follower-process.ts")).forServiceManager(error)
+        : error;
+    });
   });
+}
+
+async function runCommand(input: Input, description: (typeof commands)[number]): Promise<void> {
+  checkFormat(input, description);
+  if ("loadLocal" in description) {
+    const run = await description.loadLocal();
+    return run(input);
+  }
+  const { connectTo } = await import("./settings.ts");
+  const connection = await connectTo(input);
+  try {
+    const run = await description.load();
+    await run(input, connection);
+  } finally {
+    await connection.client.close();
+  }
 }
 
 /** Returns the parent command for all commands with the same first word, such as `user`. */

@@ -355,6 +355,16 @@ export const rules = {
       ]),
     ),
   },
+  audit_lines_lost: {
+    level: "risk",
+    meaning: "A node could not write lines of its audit log since its start",
+    find: ofFacts(({ lostAuditLines = 0 }, id) =>
+      when(lostAuditLines > 0, [
+        `${id} has lost lines of its audit log (${lostAuditLines}) since its start.`,
+        `Check the disk or the reader of its \`--audit-log\`. A restart of ${id} ends this finding.`,
+      ]),
+    ),
+  },
   replicas_differed: {
     level: "risk",
     meaning: "A node has found replicas with different contents since its start",

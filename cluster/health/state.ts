@@ -108,6 +108,8 @@ export interface NodeFacts {
   readonly damagedFiles: number;
   /** How often it has found replicas with different contents since its start. */
   readonly digestMismatches: number;
+  /** Lines that its audit log has lost since its start. Release 0.3.0 does not count them. */
+  readonly lostAuditLines?: number;
   /** Shards of which it should have a replica, and has no complete one. */
   readonly incompleteShards: readonly number[];
   /** The nodes that run on the other side of a split. */

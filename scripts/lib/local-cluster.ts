@@ -79,6 +79,10 @@ export interface LocalClusterOptions {
   readonly onExit?: (id: string, how: string, expected: boolean) => void;
 }
 
+/** Loaded into each node, so that it stops when this program has ended in any way. */
+const tether =
+  "data:text/javascript,process.stdin.on('close',()=>process.kill(process.pid)).resume().unref()";
+
 /** A node with its addresses. `pid` is the id of its process, or null if the node does not run. */
 export interface LocalNode {
   readonly id: string;
@@ -272,9 +276,9 @@ export class LocalCluster {
     const { env, nodeFlagsOf, mainFileOf } = this.#options;
     const ownFlags = nodeFlagsOf?.(node.id) ?? [];
     const main = mainFileOf?.(node.id) ?? mainFile;
-    const args = [...nodeFlags, ...ownFlags, main, ...this.#flags(running)];
+    const args = [...nodeFlags, ...ownFlags, `--import=${tether}`, main, ...this.#flags(running)];
     const child = spawn(process.execPath, args, {
-      stdio: ["ignore", "pipe", "pipe"],
+      stdio: "pipe",
       env: { NODE_COMPILE_CACHE: compileCache, ...allocatorEnvironment(), ...process.env, ...env },
     });
     running.child = child;

@@ -39,6 +39,7 @@ export interface NodeInsight {
 export interface InsightOptions {
   readonly config: Config;
   readonly log: Log;
+  readonly logsRequests: () => boolean;
   readonly metrics: Metrics;
   readonly observation: Observation;
   readonly observer: ShardObserver;
@@ -128,11 +129,11 @@ export class Insight implements NodeInsight, RequestObserver {
   }
 
   onAnswer(answer: FinishedRequest): void {
-    const { metrics, config, log } = this.#options;
+    const { metrics, logsRequests, log } = this.#options;
     metrics.instruments.httpRequestsInFlight.inc(-1);
     metrics.httpRequest(answer.method, answer.route, answer.code, answer.durationMs / 1000);
     this.#slow.note(answer.durationMs, () => describeSlow(answer));
-    if (config.logRequests) {
+    if (logsRequests()) {
       const { method, route, code, requestId } = answer;
       const traceId = traceIdOf(answer);
       const durationMs = Number(answer.durationMs.toFixed(3));

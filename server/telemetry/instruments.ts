@@ -50,6 +50,11 @@ function declareProcess(declare: Declarations) {
       "Delay of ticks, caused by a blocked event loop or a paused process.",
       [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5],
     ),
+    lostLines: declare.counter(
+      "log_lost_lines_total",
+      "Lines that could not be written, by log: node or audit.",
+      ["log"],
+    ),
     traceSpans: declare.counter(
       "trace_spans_total",
       "Trace spans by result: exported, failed (the collector refused them or was not reachable).",

@@ -1,4 +1,4 @@
-import { mkdir, readdir, stat } from "node:fs/promises";
+import { chmod, mkdir, readdir, stat } from "node:fs/promises";
 import { dirname } from "node:path";
 import { StoreFailure, storeFailure } from "../disk/failure.ts";
 
@@ -11,7 +11,9 @@ import { StoreFailure, storeFailure } from "../disk/failure.ts";
  */
 export async function makeDirectory(path: string): Promise<void> {
   try {
-    await makeWithParents(path);
+    if (await makeWithParents(path)) {
+      await closeToGroup(path);
+    }
   } catch (error) {
     throw storeFailure(`making the directory ${path}`, error);
   }
@@ -47,21 +49,35 @@ const shownMax = 3;
  */
 const ownNames = /^(flotilla\.json\..*new|store|witness|reserve|lost\+found)$/;
 
-/** Other processes may create the same parents at the same time. */
-async function makeWithParents(path: string, hasParent = false): Promise<void> {
+/**
+ * Leaves a new directory to its owner, because a group such as `users` may contain everybody. The
+ * group keeps its access below a directory that is made for it, as a volume with `fsGroup` is.
+ */
+async function closeToGroup(path: string): Promise<void> {
+  const { mode } = await stat(dirname(path));
+  const isForGroup = (mode & 0o2000) !== 0 || (mode & 0o022) === 0o020;
+  if (!isForGroup) {
+    // Some file systems have no modes.
+    await chmod(path, 0o700).catch(() => {});
+  }
+}
+
+/** Returns false if the path exists. Other processes may create the same parents meanwhile. */
+async function makeWithParents(path: string, hasParent = false): Promise<boolean> {
   try {
     await mkdir(path);
+    return true;
   } catch (error) {
     const code = error instanceof Error && "code" in error ? error.code : null;
     if (code === "EEXIST") {
-      return;
+      return false;
     }
     const parent = dirname(path);
     if (code !== "ENOENT" || parent === path || hasParent) {
       throw error;
     }
     await makeWithParents(parent);
-    await makeWithParents(path, true);
+    return makeWithParents(path, true);
   }
 }
 

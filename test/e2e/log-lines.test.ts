@@ -32,7 +32,11 @@ test("nodes log one line for each event that a person cares about", async (conte
     );
   for (const { id } of cluster.nodes) {
     await logged(id, "node started");
-    assert.deepEqual(linesOf(id), ["info: founding the cluster", "info: node started"]);
+    assert.deepEqual(linesOf(id), [
+      "info: starting",
+      "info: founding the cluster",
+      "info: node started",
+    ]);
   }
 
   const othersThan = (id: string): readonly string[] =>
@@ -51,7 +55,7 @@ test("nodes log one line for each event that a person cares about", async (conte
       "info: a lost node is back",
     ]);
   }
-  assert.deepEqual(linesOf(killed), ["info: node started"]);
+  assert.deepEqual(linesOf(killed), ["info: starting", "info: node started"]);
 
   const { id: stopped } = busiestLeader(await clusterSeenBy(urls[0] ?? ""));
   lines.length = 0;
@@ -63,6 +67,6 @@ test("nodes log one line for each event that a person cares about", async (conte
     // its loss can vary.
     assert.match(linesOf(id).join(), /^info: lost a node; [^,]+,info: a lost node is back$/);
   }
-  const own = ["info: stopping", "info: node stopped", "info: node started"];
+  const own = ["info: stopping", "info: node stopped", "info: starting", "info: node started"];
   assert.deepEqual(linesOf(stopped), own);
 });

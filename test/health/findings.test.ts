@@ -308,6 +308,7 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     /n2 expires in 2 h/,
   ],
   "an expired certificate": [{ facts: { certificateMs: -1 } }, "warning certificate_expired"],
+  "lost audit lines": [{ facts: { lostAuditLines: 3 } }, "healthy audit_lines_lost", /n2 .*\(3\)/],
   damage: [
     {
       facts: factsOf(

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { mkdir, readFile, rename, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { describe, test, type TestContext } from "node:test";
+import { LostLines } from "../../cluster/daemon/line-output.ts";
 import { AuditFile } from "../../server/base/access/audit-file.ts";
 import { AuditLog } from "../../server/base/access/audit-log.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";
@@ -9,6 +10,13 @@ import { systemTimers as timers } from "../../server/base/runtime/timers.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { MemoryAccess } from "./memory-access.ts";
 import { startServer } from "./support.ts";
+
+async function openFile(path: string): Promise<readonly [AuditFile, LostLines]> {
+  const lost = new LostLines({ onEnd: () => {} });
+  const file = new AuditFile(path, lost);
+  await file.create();
+  return [file, lost];
+}
 
 async function start(context: TestContext, withData: boolean) {
   const lines: string[] = [];
@@ -305,7 +313,7 @@ describe("the audit log", () => {
   test("goes on in a new file when its file was renamed", async (context) => {
     const folder = await temporaryDirectory(context);
     const path = join(folder, "audit.log");
-    const file = await AuditFile.open(path, assert.ifError);
+    const [file] = await openFile(path);
     file.write("1\n");
     file.write("2\n");
     await file.flush();
@@ -320,7 +328,7 @@ describe("the audit log", () => {
   test("keeps the lines of an earlier run, for its owner only", async (context) => {
     const path = join(await temporaryDirectory(context), "audit.log");
     for (const requestId of ["first", "second"]) {
-      const output = await AuditFile.open(path, assert.ifError);
+      const [output] = await openFile(path);
       const audit = new AuditLog({ output, withData: false, onDenied: () => {}, timers });
       const entry = { principal: null, operation: "put", targets: [], client: "", requestId };
       audit.record({ ...entry, outcome: "ok" });
@@ -333,9 +341,8 @@ describe("the audit log", () => {
   });
 
   test("lets at most 4 MiB wait for the disk, and then has room again", async (context) => {
-    const failures: unknown[] = [];
     const path = join(await temporaryDirectory(context), "audit.log");
-    const file = await AuditFile.open(path, (error) => failures.push(error));
+    const [file, lost] = await openFile(path);
     // The first line does not wait.
     for (const lines of [6, 1]) {
       Array<string>(lines)
@@ -343,19 +350,18 @@ describe("the audit log", () => {
         .forEach(file.write);
       await file.flush();
     }
-    assert.deepEqual([failures.length, (await stat(path)).size], [1, 6 << 20]);
+    assert.deepEqual([lost.total, (await stat(path)).size], [1, 6 << 20]);
   });
 
   test("reports lines that could not be written", async (context) => {
     const folder = await temporaryDirectory(context);
-    await assert.rejects(AuditFile.open(folder, assert.ifError), /EISDIR/);
-    const failures: unknown[] = [];
+    await assert.rejects(openFile(folder), /EISDIR/);
     const path = join(folder, "audit.log");
-    const file = await AuditFile.open(path, (error) => failures.push(error));
+    const [file, lost] = await openFile(path);
     await rm(path);
     await mkdir(path);
     file.write("lost\n");
     await file.flush();
-    assert.equal(failures.length, 1);
+    assert.equal(lost.total, 1);
   });
 });

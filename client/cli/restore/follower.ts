@@ -26,6 +26,8 @@ export interface FollowerOptions extends StepsOptions {
   readonly note: (text: string) => void;
   /** Receives the standby whenever this command has brought it to a whole state. */
   readonly onState: (standby: Standby) => void;
+  /** Receives what a follower waits for after each round, or null. */
+  readonly onRound?: (obstacle: string | null) => void;
 }
 
 /** The options of `flotilla promote`. */
@@ -95,6 +97,7 @@ export class Follower {
       if (obstacle !== null && obstacle !== complaint) {
         note(obstacle);
       }
+      this.#options.onRound?.(obstacle);
       [complaint, this.#isInDifference] = [obstacle ?? "", false];
       this.#isFailing = pauseMs > pausesMs.look;
       await sleep(pauseMs);

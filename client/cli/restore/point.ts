@@ -76,12 +76,14 @@ export function asExit(error: unknown): unknown {
 
 /**
  * Calls `use` with a backup of the point. It folds one in a temporary folder, encrypted with a key
- * that only this process has, so even a killed command leaves nothing readable.
+ * that only this process has, so even a killed command leaves nothing readable. `signals` are
+ * those that end the command.
  */
 export async function withPoint<T>(
   point: Point,
   keys: readonly BackupKey[],
   use: (backup: Backup) => Promise<T>,
+  signals: readonly NodeJS.Signals[] = restoreSignals,
 ): Promise<T> {
   if (point.chain === null && point.bases[0] !== undefined) {
     return use(await readBackup(point.bases[0].target, { keys }));
@@ -95,7 +97,7 @@ export async function withPoint<T>(
       process.kill(process.pid, signal);
     }
   };
-  restoreSignals.forEach((signal) => process.once(signal, onSignal));
+  signals.forEach((signal) => process.once(signal, onSignal));
   try {
     const [folded, own] = [
       new DirectoryTarget(folder),
@@ -110,7 +112,7 @@ export async function withPoint<T>(
       .finally(() => progress.end());
     return await use(await readBackup(folded, { key: own }));
   } finally {
-    restoreSignals.forEach((signal) => process.off(signal, onSignal));
+    signals.forEach((signal) => process.off(signal, onSignal));
     remove();
   }
 }

@@ -9,9 +9,10 @@ import { paths, pathWith } from "../../wire.ts";
 import { keyOf, targetOf } from "../backup/arguments.ts";
 import { momentText } from "../backup/moment.ts";
 import { type Input, UsageError } from "../input.ts";
-import { formatOf, note, print, report, timeText } from "../output.ts";
+import { formatOf, note, report, timeText } from "../output.ts";
 import type { Connection } from "../settings.ts";
 import { Follower, type FollowerOptions, Promoted, roles } from "./follower.ts";
+import { FollowerProcess, followerSignals } from "./follower-process.ts";
 import { asExit, withPoint } from "./point.ts";
 import { post } from "./requests.ts";
 import { StandbySource } from "./standby-source.ts";
@@ -20,14 +21,25 @@ import { finishWhole, termsOf } from "./whole.ts";
 
 /** Makes an empty cluster a standby, or continues one. Keeps it up to date until it is promoted. */
 export async function follow(input: Input, caller: Caller): Promise<void> {
+  const own = new FollowerProcess();
   const keys = await keysOf(input);
   const source = sourceOf(input, await targetOf(input, "read"), keys);
-  const follower = followerOf(input, caller, keys, roles.follower, (it) => printState(input, it));
-  await follower.follow(source).catch((error: unknown) => {
+  const follower = new Follower({
+    ...optionsOf(input, caller, keys, roles.follower),
+    note: own.note,
+    withPoint: (point, use) => own.loading(() => withPoint(point, keys, use, followerSignals)),
+    onState: (standby) => {
+      own.print(stateLine(input, standby));
+      own.report(source.name, null);
+    },
+    onRound: (obstacle) => own.report(source.name, obstacle),
+  });
+  await follower.follow(source).catch(async (error: unknown) => {
+    await own.stopping();
     if (!(error instanceof Promoted)) {
       throw asExit(error);
     }
-    note(error.message);
+    own.note(error.message);
   });
 }
 
@@ -45,7 +57,7 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
     ...termsOf(input, randomName(), recoversAdministrator ? "" : null),
     dry_run: true,
   };
-  const follower = followerOf(input, caller, keys, roles.promotion, () => {});
+  const follower = new Follower(optionsOf(input, caller, keys, roles.promotion));
   const { standby, result } = await follower.promote({
     source: input.has("withoutTarget") ? null : open,
     allowsOlder: input.has("allowOlder"),
@@ -65,21 +77,20 @@ async function keysOf(input: Input): Promise<readonly BackupKey[]> {
   return key === null ? [] : [key];
 }
 
-function followerOf(
+function optionsOf(
   input: Input,
   caller: Caller,
   keys: readonly BackupKey[],
   role: string,
-  onState: FollowerOptions["onState"],
-): Follower {
-  return new Follower({
-    ...{ caller, note, onState },
+): FollowerOptions {
+  return {
+    ...{ caller, note, onState: () => {} },
     name: role + randomName(),
     skipsSizeCheck: input.has("skipSizeCheck"),
     isAfterPromotion: input.has("afterPromotion"),
     withPoint: (point, use) => withPoint(point, keys, use),
     sleep: (ms) => sleep(ms, caller.closing).then(() => caller.closing.throwIfAborted()),
-  });
+  };
 }
 
 function sourceOf(input: Input, target: Target, keys: readonly BackupKey[]): StandbySource {
@@ -87,11 +98,9 @@ function sourceOf(input: Input, target: Target, keys: readonly BackupKey[]): Sta
   return new StandbySource(target, name, keys, input.text("cluster"));
 }
 
-function printState(input: Input, { point_at: at, applied }: Standby): void {
+function stateLine(input: Input, { point_at: at, applied }: Standby): string {
   const lagMs = Math.max(0, Date.now() - Date.parse(at));
-  print(
-    formatOf(input) === "json"
-      ? JSON.stringify({ point_at: at, lag_ms: lagMs, segment: applied })
-      : `The standby has the state of ${at}, ${timeText(lagMs)} ago.`,
-  );
+  return formatOf(input) === "json"
+    ? JSON.stringify({ point_at: at, lag_ms: lagMs, segment: applied })
+    : `The standby has the state of ${at}, ${timeText(lagMs)} ago.`;
 }

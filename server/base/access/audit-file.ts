@@ -1,7 +1,9 @@
-import { appendFile } from "node:fs/promises";
+import { appendFile, open } from "node:fs/promises";
+import type { LostLines } from "../../../cluster/daemon/line-output.ts";
 
 /** Maximum number of characters that wait for a slow disk. */
 const waitingCharactersMax = 4 * 1024 * 1024;
+const mode = 0o600;
 
 /** Receives the lines of an audit log. */
 export interface AuditOutput {
@@ -11,39 +13,36 @@ export interface AuditOutput {
   readonly flush: () => Promise<void>;
 }
 
-/** Writes lines to standard output. */
-export const standardOutput: AuditOutput = {
-  write: (line) => void process.stdout.write(line),
-  flush: () => Promise.resolve(),
-};
-
 /**
  * Appends lines to a file. The file is opened for each write, so it can be rotated by renaming it.
  */
 export class AuditFile implements AuditOutput {
   readonly #path: string;
-  readonly #onFailure: (error: unknown) => void;
+  readonly #lost: LostLines;
   #waiting: string[] = [];
   #waitingCharacters = 0;
   #writing: Promise<void> | null = null;
+  /** Whether the last write has left a part of a line. */
+  #isTorn = false;
 
-  private constructor(path: string, onFailure: (error: unknown) => void) {
+  /** `lost` counts the lines that cannot be written. */
+  constructor(path: string, lost: LostLines) {
     this.#path = path;
-    this.#onFailure = onFailure;
+    this.#lost = lost;
   }
 
-  /**
-   * Creates the file if it does not exist. Rejects if it cannot be written. Calls `onFailure` when
-   * lines are lost later.
-   */
-  static async open(path: string, onFailure: (error: unknown) => void): Promise<AuditFile> {
-    await appendFile(path, "", { mode: 0o600 });
-    return new AuditFile(path, onFailure);
+  /** Creates the file if it is missing. Rejects if it cannot be written, except on a full disk. */
+  async create(): Promise<void> {
+    await appendFile(this.#path, "", { mode }).catch((error: NodeJS.ErrnoException) => {
+      if (error.code !== "ENOSPC" && error.code !== "EDQUOT") {
+        throw error;
+      }
+    });
   }
 
   readonly write = (line: string): void => {
     if (this.#waitingCharacters + line.length > waitingCharactersMax) {
-      this.#onFailure(new Error("the disk is too slow for the audit log"));
+      this.#lost.add(1, "the disk is too slow for the audit log");
       return;
     }
     this.#waiting.push(line);
@@ -57,11 +56,38 @@ export class AuditFile implements AuditOutput {
 
   async #writeAll(): Promise<void> {
     while (this.#waiting.length > 0) {
-      const text = this.#waiting.join("");
+      const bytes = Buffer.from(this.#waiting.join(""));
       this.#waiting = [];
       this.#waitingCharacters = 0;
-      await appendFile(this.#path, text, { mode: 0o600 }).catch(this.#onFailure);
+      const lostBefore = this.#lost.total;
+      await this.#append(bytes);
+      if (this.#lost.total === lostBefore) {
+        this.#lost.end();
+      }
     }
     this.#writing = null;
+  }
+
+  async #append(bytes: Buffer): Promise<void> {
+    let at = 0;
+    try {
+      const file = await open(this.#path, "a", mode);
+      try {
+        if (this.#isTorn && (await file.stat()).size > 0) {
+          await file.write("\n");
+        }
+        this.#isTorn = false;
+        while (at < bytes.length) {
+          at += (await file.write(bytes, at)).bytesWritten;
+        }
+      } finally {
+        await file.close();
+      }
+    } catch (error) {
+      this.#isTorn ||= at > 0 && bytes[at - 1] !== 0x0a;
+      // A network file system may report a failure only at the close. Then no line is certain.
+      const rest = bytes.toString("latin1", at < bytes.length ? at : 0);
+      this.#lost.add(rest.split("\n").length - 1, error);
+    }
   }
 }

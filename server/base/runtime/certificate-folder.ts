@@ -81,14 +81,19 @@ export class CertificateFolder {
     this.#timer?.cancel();
   }
 
-  async #look(): Promise<void> {
+  /** Reads the files at once, and logs again if they cannot be used. Never rejects. */
+  reload(): Promise<void> {
+    return this.#look(true);
+  }
+
+  async #look(isForced = false): Promise<void> {
     const { path, log } = this.#options;
     const files = await readFiles(path).catch((error: unknown) => String(error));
     const content = JSON.stringify(files);
     // The files may be written one after another. So wait until two checks find the same content.
     const isSettled = content === this.#seen;
     this.#seen = content;
-    if (!isSettled || content === this.#handled) {
+    if (!isForced && (!isSettled || content === this.#handled)) {
       return;
     }
     this.#handled = content;
@@ -99,7 +104,10 @@ export class CertificateFolder {
       this.#current = checked(files, this.#options);
       this.#listeners.forEach((listener) => listener(this.#current));
       const expires = new Date(this.#current.expiresMs).toISOString();
-      log.info({ path, expires }, "using the new certificate");
+      log.info(
+        { path, expires },
+        isForced ? "reloaded the certificate" : "using the new certificate",
+      );
     } catch (error) {
       log.error({ path, error }, "the new certificate cannot be used; the old one stays in use");
     }

@@ -25,10 +25,7 @@ export interface LogOptions {
   readonly node: NodeId;
   readonly level: LogLevel;
   readonly format: LogFormat;
-  /**
-   * Destination of the lines. By default, standard output, written synchronously so that no line is
-   * lost in a crash.
-   */
+  /** Destination of the lines. By default, standard output, written synchronously. */
   readonly destination?: DestinationStream;
 }
 

@@ -12,6 +12,7 @@ import { advertised } from "../../base/config/addresses.ts";
 import { certifiedId } from "../../base/config/certificates.ts";
 import { type Config, withNodeId } from "../../base/config/config.ts";
 import { askForNodeId } from "./naming.ts";
+import { blameSetting } from "./refusal.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
 
@@ -32,7 +33,7 @@ export async function identify(config: Config, log: Log): Promise<Config> {
   if (stored !== null) {
     return withNodeId(config, stored);
   }
-  const certified = await certifiedId(config, log);
+  const certified = await certifiedId(config, log).catch(blameSetting);
   if (certified !== null) {
     await nameDirectory(config.data, certified);
     return withNodeId(config, certified);
@@ -47,7 +48,10 @@ export async function readCredentials(
 ): Promise<PeerCredentials> {
   const { clusterSecretFile, peerInsecure } = config;
   const isRequired = !peerInsecure;
-  const secret = clusterSecretFile === null ? null : await ClusterSecret.read(clusterSecretFile);
+  const secret =
+    clusterSecretFile === null
+      ? null
+      : await ClusterSecret.read(clusterSecretFile).catch(blameSetting);
   return peerCredentials(
     secret && { secret, isRequired },
     certificate && { certificate, isRequired },

@@ -1,7 +1,6 @@
 import type { PeerCredentials } from "../../../cluster/transport/credentials.ts";
 import { DataDirectory } from "../../../storage/directory/data-directory.ts";
 import type { CheckProgress } from "../../../storage/directory/store-check.ts";
-import { AuditFile, standardOutput } from "../../base/access/audit-file.ts";
 import { AuditLog } from "../../base/access/audit-log.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
 import type { BackupStore } from "../../control/backup/schedule/store.ts";
@@ -14,6 +13,8 @@ import { systemTimers as timers } from "../../base/runtime/timers.ts";
 import { Metrics } from "../../telemetry/metrics.ts";
 import { startTracing, type Tracing } from "../../base/tracing/tracing-start.ts";
 import type { ArchiverOptions } from "../../control/backup/continuous/archiver.ts";
+import { blameSetting } from "../membership/refusal.ts";
+import type { Outputs } from "./outputs.ts";
 
 /** The parts that exist before the node itself. */
 export interface NodeParts {
@@ -26,6 +27,9 @@ export interface NodeParts {
   readonly backupStore: BackupStore | null;
   readonly archive: ArchiverOptions["storeOf"];
   readonly log: Log;
+  readonly outputs: Outputs;
+  /** Returns the value of `--log-requests`, which a reload can change. */
+  readonly logsRequests: () => boolean;
   readonly directory: DataDirectory;
   /** What has happened while the directory was opened. */
   readonly events: readonly ClusterEvent[];
@@ -38,18 +42,25 @@ export interface NodeParts {
 
 type GivenParts = Pick<
   NodeParts,
-  "config" | "certificates" | "credentials" | "log" | "version" | "onFatal"
+  | "config"
+  | "certificates"
+  | "credentials"
+  | "log"
+  | "outputs"
+  | "logsRequests"
+  | "version"
+  | "onFatal"
 >;
 
 /** Opens the data directory and the other parts. `progress` follows the check of the directory. */
 export async function openParts(given: GivenParts, progress: CheckProgress): Promise<NodeParts> {
   const { config, log, version } = given;
-  const bootstrapHash = await readBootstrapToken(config, log);
+  const bootstrapHash = await readBootstrapToken(config, log).catch(blameSetting);
   const stores = await openBackupStores(config);
   const metrics = new Metrics();
   metrics.observeProcess();
   metrics.describeBuild(version, process.env["GIT_COMMIT"] ?? "unknown");
-  const audit = await openAuditLog(config, log, metrics);
+  const audit = await openAuditLog(config, given.outputs, metrics);
   const events: ClusterEvent[] = [];
   const directory = await DataDirectory.open({
     path: config.data,
@@ -98,7 +109,7 @@ async function openBackupStores({
   }
   const { openStore } = await import("../../control/backup/schedule/target-store.ts");
   const { TargetArchive } = await import("../../control/backup/continuous/target-archive.ts");
-  const backupStore = await openStore(backupTarget, backupKeyFile);
+  const backupStore = await openStore(backupTarget, backupKeyFile).catch(blameSetting);
   return {
     backupStore,
     archive: (clusterId) => new TargetArchive(backupStore.parent, backupStore.key, clusterId),
@@ -106,15 +117,15 @@ async function openBackupStores({
 }
 
 /** Opens the audit log that the settings ask for. Rejects if its file cannot be written. */
-async function openAuditLog(config: Config, log: Log, metrics: Metrics): Promise<AuditLog> {
-  const { auditLog: path, auditData: withData } = config;
-  const onFailure = (error: unknown): void =>
-    log.error({ error }, "lines of the audit log were lost");
-  const output =
-    path === null ? null : path === "-" ? standardOutput : await AuditFile.open(path, onFailure);
+async function openAuditLog(config: Config, outputs: Outputs, metrics: Metrics): Promise<AuditLog> {
+  await outputs.openAudit().catch(blameSetting);
+  for (const [log, lost] of Object.entries(outputs.lost)) {
+    lost.onLost = (lines) => metrics.instruments.lostLines.inc({ log }, lines);
+    lost.onLost(lost.total);
+  }
   return new AuditLog({
-    output,
-    withData,
+    output: outputs.audit,
+    withData: config.auditData,
     onDenied: (code) => metrics.instruments.httpRejected.inc({ code }, 1),
     timers,
   });

@@ -127,6 +127,7 @@ function measuredFacts(from: Instruments): Omit<NodeFacts, "incompleteShards" | 
     damagedReplicas: sum(from.damagedReplicas.samples({})),
     damagedFiles: sum(from.damagedFiles.samples({})),
     digestMismatches: sum(from.digestMismatches.samples()),
+    lostAuditLines: sum(from.lostLines.samples().filter(({ shared }) => shared["log"] === "audit")),
   };
 }
 
@@ -139,7 +140,7 @@ export function isReport(value: unknown): value is Report {
   const counts = [rest["damagedReplicas"], rest["damagedFiles"], rest["digestMismatches"]];
   return (
     typeof release === "string" &&
-    isListOf("number", [certificateMs ?? 0, ...counts]) &&
+    isListOf("number", [certificateMs ?? 0, rest["lostAuditLines"] ?? 0, ...counts]) &&
     isListOf("number", incompleteShards) &&
     isListOf("string", splitFrom)
   );

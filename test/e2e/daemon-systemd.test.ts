@@ -1,0 +1,168 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { chmod, mkdir, rename, writeFile } from "node:fs/promises";
+import { type AddressInfo, createServer } from "node:net";
+import { join } from "node:path";
+import { describe, test } from "node:test";
+import { isUnmounted } from "../../server/node/process/start-failures.ts";
+import { isReady } from "../support/cluster-view.ts";
+import { freePorts } from "../support/cluster.ts";
+import { type Machine, newMachine, startDaemon, startNode } from "../support/daemon.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
+
+const managed = { isManaged: true };
+
+describe("a node under a service manager", () => {
+  test("is ready when it serves, and announces its stop", async (context) => {
+    const node = await startNode(await newMachine(context), [], managed);
+    const messages = await node.notifies(/READY=1/);
+    assert.ok(await isReady(node.url));
+    assert.match(messages, /^EXTEND_TIMEOUT_USEC=\d+ STATUS=/);
+    assert.ok(messages.endsWith(`READY=1 STATUS=serving at ${node.url}\n`), messages);
+    node.child.kill("SIGTERM");
+    assert.equal(await node.ended, 0);
+    assert.match(await node.messages(), /\nSTOPPING=1 .*\n$/);
+  });
+
+  test("names the nodes that it waits for, and keeps its status current", async (context) => {
+    const [machine, port] = [await newMachine(context), await freePorts(2)];
+    const founders = `--initial-cluster=n1=127.0.0.1:${port},n2=127.0.0.1:${port + 1}`;
+    const start = (at: number) =>
+      startNode(machine, [founders, `--node-id=n${at + 1}`, `--peer-port=${port + at}`], managed);
+    const first = await start(0);
+    await first.notifies(/READY=1 STATUS=waiting for n2 to found the cluster\n$/);
+    await first.says(/does not serve +state=waiting for n2/);
+    const second = await start(1);
+    await first.notifies(/\nSTATUS=serving at [^;]+\n$/);
+    second.child.kill("SIGKILL");
+    await first.notifies(/\nSTATUS=waiting for n2: no shard has a leader\n$/);
+    first.child.kill("SIGKILL");
+    await first.ended;
+    await (await start(0)).notifies(/READY=1 STATUS=waiting for n2: no shard has a leader\n$/);
+  });
+
+  test("does not hold up the boot while nobody answers at --join", async (context) => {
+    const address = `127.0.0.1:${await freePorts(1)}`;
+    const node = await startNode(await newMachine(context), [`--join=${address}`], managed);
+    await node.notifies(new RegExp(`READY=1 STATUS=waiting for ${address} to admit this node`));
+  });
+
+  test("serves without systemd-notify", async (context) => {
+    const machine = await newMachine(context);
+    const node = await startNode(machine, [], { ...managed, env: { PATH: machine.folder } });
+    await node.says(/the service manager cannot be notified.*ENOENT/);
+    await node.ready();
+  });
+
+  test("exits with 2 only if a restart cannot help", async (context) => {
+    const machine = await newMachine(context);
+    const owner = await startNode(machine, ["--data=owned"]);
+    await owner.ready();
+    const listener = createServer().listen(0, "127.0.0.1");
+    context.after(() => listener.close());
+    await once(listener, "listening");
+    const cases: readonly (readonly [flags: string, code: number, said: RegExp])[] = [
+      ["--tls-dir=absent", 2, /certificate in absent/],
+      ["--tls-dir=absent --node-id=n1", 2, /certificate in absent/],
+      ["--bootstrap-token-file=absent", 2, /first administrator/],
+      ["--cluster-secret-file=absent", 2, /cluster secret/],
+      ["--backup-target=backups --backup-key-file=absent", 2, /key file/],
+      ["--audit-log=absent/audit.log", 2, /absent\/audit.log/],
+      ["--data=owned --node-id=n2", 2, /belongs to node n1/],
+      ["--data=owned", 1, /another process uses/],
+      [`--http-port=${(listener.address() as AddressInfo).port}`, 1, /EADDRINUSE|in use/],
+    ];
+    for (const [flags, code, said] of cases) {
+      const node = await startNode(machine, flags.split(" "), managed);
+      assert.equal(await node.ended, code, node.output());
+      assert.match(node.output(), said);
+    }
+    assert.equal(await (await startNode(machine, ["--tls-dir=absent"])).ended, 1);
+  });
+
+  test("tells a directory without permission from a late mount", async (context) => {
+    const machine = await newMachine(context);
+    await mkdir(join(machine.folder, "closed"));
+    await chmod(join(machine.folder, "closed"), 0o555);
+    const user = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : {};
+    const env = { TMPDIR: machine.folder };
+    for (const [data, code] of Object.entries({ closed: 2, "closed/data": 1 })) {
+      const node = await startNode(machine, [`--data=${data}`], { ...managed, ...user, env });
+      assert.equal(await node.ended, code, node.output());
+      assert.match(node.output(), /this user may not write there/);
+    }
+  });
+
+  test("knows the file systems of fstab that are not mounted", async (context) => {
+    const { folder } = await newMachine(context);
+    const [planned, mounted] = [join(folder, "fstab"), join(folder, "mounts")];
+    await writeFile(planned, "# a /old\na / ext4\nb\t/data/ xfs\nc /my\\040disk xfs\nd /var xfs\n");
+    await writeFile(mounted, "a / ext4\nd /var xfs\n");
+    const paths = ["/data", "/data/n1", "/my disk/n1", "/database", "/old/n1", "/var/lib"];
+    const late = paths.filter((path) => isUnmounted(path, planned, mounted));
+    assert.deepEqual(late, paths.slice(0, 3));
+  });
+});
+
+function command(machine: Machine, words: string, options = {}) {
+  return startDaemon(machine, ["client/cli/flotilla.mjs", ...words.split(" ")], options);
+}
+
+describe("a follower", () => {
+  test("survives signals and closed outputs, and reports its state", async (context) => {
+    const machine = await newMachine(context);
+    const target = join(machine.folder, "target");
+    const backups = ["--backup-continuous", "--backup-segment-interval=200ms"];
+    const source = await startNode(machine, ["--data=a", `--backup-target=${target}`, ...backups]);
+    const standby = await startNode(machine, ["--data=b"]);
+    await Promise.all([source.ready(), standby.ready()]);
+    await eventually("the target has a moment", limits.settleMs, async () => {
+      const metrics = await (await fetch(`${source.url}/metrics`)).text();
+      return /^flotilla_backup_point_age_seconds 0\.\d/m.test(metrics) || null;
+    });
+    const words = `restore ${target} --follow --endpoints=${standby.url}`;
+    const first = await command(machine, words, managed);
+    await first.notifies(/READY=1[^]*STATUS=following \S+target\n$/);
+    for (const signal of ["SIGHUP", "SIGUSR1", "SIGUSR2"] as const) {
+      first.child.kill(signal);
+      await first.says(new RegExp(signal));
+    }
+    assert.doesNotMatch(first.output(), /Debugger/);
+    [first.child.stdout, first.child.stderr].forEach((stream) => stream?.destroy());
+    first.child.kill("SIGHUP");
+    source.child.kill("SIGSTOP");
+    await rename(target, `${target}-away`);
+    await first.notifies(/STATUS=(Waiting|Trying again).*\n$/);
+    await rename(`${target}-away`, target);
+    source.child.kill("SIGCONT");
+    await first.notifies(/STATUS=following \S+\n$/);
+
+    // Two services must not take the standby from each other for ever.
+    const second = await command(machine, words, managed);
+    assert.equal(await first.ended, 2);
+    await second.notifies(/READY=1/);
+    second.child.kill("SIGTERM");
+    assert.equal(await second.ended, "SIGTERM");
+    assert.match(await second.messages(), /\nSTOPPING=1 /);
+  });
+
+  test("exits with 2 only under a service manager, if a restart cannot help", async (context) => {
+    const machine = await newMachine(context);
+    const standby = await startNode(machine);
+    await standby.ready();
+    const words = `restore target --follow --timeout=5s --endpoints=${standby.url}`;
+    const nobody = `restore target --follow --timeout=1s --endpoints=127.0.0.1:${await freePorts(1)}`;
+    const cases = [
+      [`${words} --token=@absent`, 2],
+      [`${words} --key-file=absent`, 2],
+      [words, 3],
+      [nobody, 5],
+    ] as const;
+    for (const [line, code] of cases) {
+      const follower = await command(machine, line, managed);
+      assert.equal(await follower.ended, code, follower.output());
+    }
+    assert.equal(await (await command(machine, `${words} --key-file=absent`)).ended, 1);
+  });
+});
