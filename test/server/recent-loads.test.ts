@@ -76,8 +76,12 @@ test("a node that uses all the time of its container is saturated on an idle mac
   assert.deepEqual(useAt(0.125), { eventLoop: 0.25, idleProcessors: 0.75, leaderships: 0 });
 });
 
-test("the limit of a container is the lowest one of its groups", async (context) => {
+test("the limit of a container is the lowest one of its groups and its cpuset", async (context) => {
   const v1 = "sys/fs/cgroup/cpu/cpu.cfs";
+  const allowed = (list: string) => ({
+    "proc/self/status": `Cpus_allowed:\tf\nCpus_allowed_list:\t${list}\n`,
+    "proc/stat": "cpu  4\ncpu0 1\ncpu1 1\ncpu2 1\ncpu3 1\nintr 0\n",
+  });
   for (const [groups, files, limit] of [
     ["0::/\n", { "sys/fs/cgroup/cpu.max": "max 100000\n" }, null],
     ["0::/a/b\n", { "sys/fs/cgroup/a/cpu.max": "5 10\n", "sys/fs/cgroup/a/b/cpu.max": "9 3" }, 0.5],
@@ -88,6 +92,11 @@ test("the limit of a container is the lowest one of its groups", async (context)
     ],
     ["1:cpu:/\n", { [`${v1}_quota_us`]: "-1\n", [`${v1}_period_us`]: "100\n" }, null],
     ["", {}, null],
+    ["0::/\n", allowed("0,2-3"), 3],
+    ["0::/\n", allowed("0-3"), null],
+    ["0::/\n", allowed("0-127"), null],
+    ["0::/\n", { ...allowed("1"), "sys/fs/cgroup/cpu.max": "2 1" }, 1],
+    ["0::/\n", { ...allowed("1"), "sys/fs/cgroup/cpu.max": "1 2" }, 0.5],
   ] as const) {
     const root = await temporaryDirectory(context);
     for (const [path, text] of Object.entries({ ...files, "proc/self/cgroup": groups })) {

@@ -27,7 +27,21 @@ function read(path: string): string {
   }
 }
 
-/** Returns the processors to which a container limits this process, such as 0.5, or null. */
+/**
+ * Returns the number of processors on which this process may run, if the machine has more. Linux
+ * lists them in one place for cpusets of both versions of cgroups and for an affinity.
+ */
+function allowedProcessors(root: string): number {
+  const list = /^Cpus_allowed_list:\s*(\S+)/m.exec(read(join(root, "proc/self/status")))?.[1];
+  const allowed = (list?.split(",") ?? []).reduce((sum, range) => {
+    const [first = 0, last = first] = range.split("-").map(Number);
+    return sum + last - first + 1;
+  }, 0);
+  const all = read(join(root, "proc/stat")).match(/^cpu\d/gm)?.length ?? 0;
+  return allowed < all ? allowed : Infinity;
+}
+
+/** Returns the processors to which quotas and cpusets limit this process, such as 0.5, or null. */
 export function processorLimit(root = "/"): number | null {
   const groups = read(join(root, "proc/self/cgroup"));
   const limits = quotaFiles.flatMap(({ line, folder, names }) => {
@@ -39,7 +53,7 @@ export function processorLimit(root = "/"): number | null {
       return Number(quota) / Number(period);
     });
   });
-  const limit = Math.min(...limits.filter((each) => each > 0));
+  const limit = Math.min(...[...limits, allowedProcessors(root)].filter((each) => each > 0));
   return Number.isFinite(limit) ? limit : null;
 }
 
