@@ -404,13 +404,16 @@ function lastMoveOf(map: ClusterMap | null): number {
 
 /**
  * Returns the space that all files below a directory occupy on the disk. It skips files that the
- * store deletes while this function runs.
+ * store deletes while this function runs, and folders that cannot be read, such as `lost+found`.
  */
 export async function sizeOfFiles(directory: string): Promise<number> {
   let bytes = 0;
-  for (const entry of await readdir(directory, { recursive: true, withFileTypes: true })) {
-    if (entry.isFile()) {
-      const found = await stat(join(entry.parentPath, entry.name)).catch(() => null);
+  for (const entry of await readdir(directory, { withFileTypes: true })) {
+    const path = join(directory, entry.name);
+    if (entry.isDirectory()) {
+      bytes += await sizeOfFiles(path).catch(() => 0);
+    } else if (entry.isFile()) {
+      const found = await stat(path).catch(() => null);
       bytes += 512 * (found?.blocks ?? 0);
     }
   }

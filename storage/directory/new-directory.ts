@@ -1,5 +1,5 @@
-import { mkdir, readdir, stat } from "node:fs/promises";
-import { dirname } from "node:path";
+import { constants, mkdir, open, readdir, stat } from "node:fs/promises";
+import { dirname, join } from "node:path";
 import { StoreFailure, storeFailure } from "../disk/failure.ts";
 
 /**
@@ -22,13 +22,19 @@ export async function makeDirectory(path: string): Promise<void> {
 
 /**
  * Rejects with StoreFailure `foreign` if a directory without an identity contains files that are
- * not Flotilla's.
+ * not Flotilla's. Entries that the node may not read count as those of the file system, such as
+ * its snapshots or quotas.
  */
 export async function refuseForeignFiles(path: string): Promise<void> {
   const names = await readdir(path).catch((error: unknown) => {
     throw storeFailure(`reading ${path}`, error);
   });
-  const foreign = names.filter((name) => !ownNames.test(name)).sort();
+  const foreign: string[] = [];
+  for (const name of names.filter((each) => !ownNames.test(each)).sort()) {
+    if (!(await isForbidden(join(path, name)))) {
+      foreign.push(name);
+    }
+  }
   if (foreign.length > 0) {
     const more = foreign.length > shownMax ? ` and ${foreign.length - shownMax} more` : "";
     throw new StoreFailure(
@@ -63,6 +69,13 @@ async function makeWithParents(path: string, hasParent = false): Promise<void> {
     await makeWithParents(parent);
     await makeWithParents(path, true);
   }
+}
+
+function isForbidden(path: string): Promise<boolean> {
+  return open(path, constants.O_RDONLY | constants.O_NONBLOCK).then(
+    (file) => file.close().then(() => false),
+    (error: NodeJS.ErrnoException) => error.code === "EACCES",
+  );
 }
 
 function isDirectory(path: string): Promise<boolean> {

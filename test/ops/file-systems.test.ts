@@ -3,9 +3,10 @@ import fs from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
+import { sizeOfFiles } from "../../server/telemetry/observation.ts";
 import { DiskSpace } from "../../storage/directory/disk-space.ts";
 import { syncDirectory } from "../../storage/directory/identity-file.ts";
-import { makeDirectory } from "../../storage/directory/new-directory.ts";
+import { makeDirectory, refuseForeignFiles } from "../../storage/directory/new-directory.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 /** Replaces a function of `node:fs/promises` until the end of the test. */
@@ -66,6 +67,34 @@ test("a directory is created although another process creates its parent at that
   await makeDirectory(join(parent, "n1"));
   assert.deepEqual(await fs.readdir(parent), ["n1"]);
 });
+
+test(
+  "a folder that the node may not read is not foreign, and does not hide the used space",
+  { skip: process.platform === "win32" },
+  async (t) => {
+    const path = await temporaryDirectory(t);
+    await fs.chmod(path, 0o755);
+    await fs.mkdir(join(path, "store"));
+    await fs.writeFile(join(path, "store", "1.ldb"), Buffer.alloc(8192, 1), { flush: true });
+    const bytes = await sizeOfFiles(path);
+    assert.ok(bytes > 0);
+    await fs.mkdir(join(path, "lost+found"), 0);
+    await fs.mkdir(join(path, ".snapshots"), 0);
+    // Root may read everything.
+    const isRoot = process.geteuid?.() === 0;
+    if (isRoot) {
+      process.seteuid?.(65_534);
+    }
+    try {
+      assert.equal(await sizeOfFiles(path), bytes);
+      await refuseForeignFiles(path);
+    } finally {
+      if (isRoot) {
+        process.seteuid?.(0);
+      }
+    }
+  },
+);
 
 test("Windows, which refuses to sync a directory, is not asked to", async (t) => {
   replace(t, "open", () => failure("EPERM"));
