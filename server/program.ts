@@ -39,7 +39,7 @@ async function main(): Promise<void> {
   // A node that joins might not know its id yet.
   const name = isNamed || join.length === 0 ? settings.nodeId : NodeId("new");
   let log = createLog({ node: name, level, format });
-  deprecationWarnings(settings.given).forEach((warning) => log.warn({}, warning));
+  [...deprecationWarnings(settings.given), ...reading.warnings].forEach((it) => log.warn({}, it));
   exitAtSignal(() => log);
   const onUnexpected = (error: unknown) => die(log, error, "unexpected error: the node stops");
   process.on("uncaughtException", onUnexpected);

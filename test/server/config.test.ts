@@ -1,12 +1,16 @@
 import assert from "node:assert/strict";
+import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
+import { commonOptions } from "../../client/cli/commands.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { advertised } from "../../server/base/config/addresses.ts";
 import { readConfig, type Config } from "../../server/base/config/config.ts";
 import { identify } from "../../server/node/membership/identify.ts";
 import { createLog } from "../../server/base/runtime/log.ts";
+import { createUnnamed } from "../../storage/directory/unnamed-directory.ts";
 import { newCertificates } from "../support/certificates.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 
 function configOf(argv: readonly string[], env: Record<string, string> = {}): Config {
   const reading = readConfig(argv, env, "1.2.3");
@@ -53,6 +57,59 @@ test("a flag takes its value after = or as the next argument", () => {
   assert.equal(configOf(["--shards=16"]).shards, 16);
   assert.equal(configOf(["--log-requests"]).logRequests, true);
   assert.equal(configOf(["--log-requests=false"]).logRequests, false);
+});
+
+test("a switch takes true or false as the next argument, and no other word", () => {
+  assert.equal(configOf(["--audit-data", "true", "--audit-log", "-"]).auditData, true);
+  assert.equal(configOf(["--audit-data", "false"]).auditData, false);
+  assert.equal(configOf(["--log-requests", "--shards", "2"]).logRequests, true);
+  assert.match(errorsOf(["--insecure", "no"]).join(), /is "no"; it must be true or false/);
+});
+
+test("an unknown variable gets a warning, unless it is one of a client, a tool or Kubernetes", () => {
+  const others = [
+    ...Object.keys(commonOptions).map((flags) => /--(\w+)/.exec(flags)?.[1]?.toUpperCase()),
+    ..."CONTEXTS LOCK_TOKEN TEST_RUN IMAGE HTTP_PORT_2 SERVICE_HOST SERVICE_PORT_HTTP".split(" "),
+    ..."PORT_8080_TCP PORT_8080_TCP_ADDR PEERS_SERVICE_PORT PEERS_PORT_7080_TCP_PROTO".split(" "),
+  ];
+  const env = {
+    ...Object.fromEntries(others.map((name) => [`FLOTILLA_${name}`, "1"])),
+    FLOTILLA_PEERS_PORT: "tcp://10.0.0.1:7080",
+    FLOTILLA_EMPTY: "",
+    FLOTILLA_BACKUP_TARGT: "/backups",
+    FLOTILLA_PASSWORD: "secret",
+  };
+  const reading = readConfig([], env, "");
+  assert.deepEqual(reading.type === "config" && reading.warnings, [
+    "FLOTILLA_BACKUP_TARGT is not a setting, and has no effect; did you mean FLOTILLA_BACKUP_TARGET?",
+    "FLOTILLA_PASSWORD is not a setting, and has no effect; --help lists all settings",
+  ]);
+  assert.match(errorsOf(["--backup-keep=2"], env).join(), /needs --backup-target.*_TARGT/);
+});
+
+test("a node creates nothing at a mistaken path, but opens what is there", async (context) => {
+  for (const path of [
+    "~/data",
+    "$HOME/data",
+    '"/data"',
+    "/data\r",
+    "s3://b/x",
+    "nas:/x",
+    "FOLDER",
+  ]) {
+    assert.match(errorsOf([], { FLOTILLA_DATA: path }).join(), /^--data (?!.*s3:)/, path);
+    assert.match(errorsOf([`--audit-log=${path}`]).join(), /^--audit-log /, path);
+  }
+  const data = join(await temporaryDirectory(context), "$HOME");
+  await mkdir(data);
+  assert.match(errorsOf([`--data=${data}`]).join(), /has a variable/);
+  await createUnnamed(data);
+  await writeFile(join(data, "audit"), "");
+  assert.equal(configOf([`--data=${data}`, `--audit-log=${join(data, "audit")}`]).data, data);
+});
+
+test("an error does not repeat the password of an address", () => {
+  assert.match(errorsOf(["--backup-target=s3://id:se/cret@b"]).join(), /"s3:\/\/\.\.\.@b"/);
 });
 
 test("sizes may have units", () => {

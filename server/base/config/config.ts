@@ -12,7 +12,10 @@ import { etcdSettings } from "./etcd.ts";
 import { type LogFormat, logFormats, type LogLevel, logLevels } from "../runtime/log.ts";
 import { type MemoryPlan, planMemory } from "./memory-plan.ts";
 import { deprecatedSettings, effectiveValues } from "./deprecated.ts";
+import { pathRules } from "./paths.ts";
 import { readSettings, type SettingValues } from "./read-settings.ts";
+import { exportVariables, readSettingsFile, type SettingsFile } from "./settings-file.ts";
+import { type Environment, libraryVariables, unknownVariables } from "./variables.ts";
 import {
   bytes,
   choice,
@@ -26,6 +29,7 @@ import {
   flagOf,
   helpText,
   duration,
+  variableOf,
 } from "./setting-kinds.ts";
 
 const node = "This node";
@@ -58,6 +62,13 @@ const table = {
     help: "Data directory",
     otherwise: ".data/<node-id>, or .data/port-<peer-port> with --join and without --node-id",
     allowed: "the path of a directory",
+    check: (written) => written.length > 0,
+  }),
+  config: optionalText({
+    section: node,
+    help: "Settings file, with a line NAME=VALUE for each variable. Flags and the environment take precedence",
+    otherwise: "none",
+    allowed: "the path of a file",
     check: (written) => written.length > 0,
   }),
   abandonInstance: optionalText({
@@ -397,13 +408,13 @@ export type Config = Omit<ValuesOf<typeof table>, "data" | "nodeId"> &
     readonly nodeId: NodeId;
     /** Whether `--node-id` is set. Otherwise, `identify` decides which id the node has. */
     readonly isNamed: boolean;
-    /** Names of the settings that were given as a flag or a variable. */
+    /** Names of the settings that were given as a flag, as a variable or in the file. */
     readonly given: ReadonlySet<string>;
   };
 
 /** The result of reading the command line. */
 export type ConfigReading =
-  | { readonly type: "config"; readonly config: Config }
+  | { readonly type: "config"; readonly config: Config; readonly warnings: readonly string[] }
   /** The command line has `--help`, `--version` or `--print-config`: print `text` and exit. */
   | { readonly type: "print"; readonly text: string }
   /** Some settings are not valid. Each line describes one error. */
@@ -413,32 +424,40 @@ const allSettings = { ...table, ...deprecatedSettings };
 const commands = ["help", "version", "print-config"] as const;
 
 /**
- * Reads the settings from flags and `FLOTILLA_*` variables. A flag takes precedence over a
- * variable. Returns all errors together.
+ * Reads the settings from flags, `FLOTILLA_*` variables and the file of `--config`, in this order
+ * of precedence. Returns all errors together. If the node can start, the file's variables for S3
+ * and tracing are added to `env`, where their libraries look for them.
  */
 export function readConfig(
   argv: readonly string[],
-  env: Readonly<Record<string, string | undefined>>,
+  env: Environment,
   version: string,
 ): ConfigReading {
-  const reading = readSettings(allSettings, commands, argv, env);
-  if (reading.commands.has("help")) {
+  const withoutFile = readSettings(allSettings, commands, argv, env);
+  if (withoutFile.commands.has("help")) {
     return { type: "print", text: usage() };
   }
-  if (reading.commands.has("version")) {
+  if (withoutFile.commands.has("version")) {
     return { type: "print", text: version };
   }
-  if (reading.errors.length > 0) {
-    return { type: "errors", lines: reading.errors };
+  const path = withoutFile.values.get("config");
+  const file: SettingsFile =
+    typeof path === "string" ? readSettingsFile(path, allSettings) : { variables: {}, errors: [] };
+  const reading = readSettings(allSettings, commands, argv, env, file.variables);
+  const warnings = unknownVariables(env, Object.keys(allSettings).map(variableOf));
+  if (file.errors.length + reading.errors.length > 0) {
+    return { type: "errors", lines: [...file.errors, ...reading.errors, ...warnings] };
   }
   const config = configOf(reading);
   const lines = contradictions(config);
   if (lines.length > 0) {
-    return { type: "errors", lines };
+    return { type: "errors", lines: [...lines, ...warnings] };
   }
-  return reading.commands.has("print-config")
-    ? { type: "print", text: printed(reading) }
-    : { type: "config", config };
+  if (reading.commands.has("print-config")) {
+    return { type: "print", text: printed(reading, file, env) };
+  }
+  const error = exportVariables(file, env);
+  return error === null ? { type: "config", config, warnings } : { type: "errors", lines: [error] };
 }
 
 /** Returns the output of `--help`. */
@@ -456,10 +475,14 @@ function usage(): string {
 }
 
 /** Returns the output of `--print-config`. It has deprecated settings only if they are given. */
-function printed(reading: SettingValues): string {
+function printed(reading: SettingValues, file: SettingsFile, env: Environment): string {
+  const ofLibraries = libraryVariables
+    .filter((name) => name in file.variables)
+    .map((name) => `${name} = (not shown)  # ${env[name] ? "environment" : "file"}`);
   return [...reading.texts]
     .filter(([name, { source }]) => source !== "default" || !(name in deprecatedSettings))
     .map(([name, { text, source }]) => `${flagOf(name)} = ${text}  # ${source}`)
+    .concat(ofLibraries)
     .join("\n");
 }
 
@@ -521,6 +544,7 @@ function contradictions(config: Config): readonly string[] {
   const rules: readonly (readonly [holds: boolean, otherwise: string])[] = [
     ...accessRules(config),
     ...backupRules(config),
+    ...pathRules(config),
     [
       config.role !== "reader" || config.join.length > 0,
       "--role=reader needs --join: a reader never votes, so it cannot found a cluster or be listed in --initial-cluster",

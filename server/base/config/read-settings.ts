@@ -1,7 +1,7 @@
 import { flagOf, variableOf, type SettingsTable } from "./setting-kinds.ts";
 
 /** Where the value of a setting comes from. */
-export type SettingSource = "flag" | "environment" | "default";
+export type SettingSource = "flag" | "environment" | "file" | "default";
 
 /** The values of all settings, and the errors that were found while reading them. */
 export interface SettingValues {
@@ -15,14 +15,15 @@ export interface SettingValues {
 }
 
 /**
- * Reads all settings of a table. A flag takes precedence over an environment variable, and a
- * variable over the default. Returns all errors, not only the first.
+ * Reads all settings of a table. A flag takes precedence over an environment variable, and that
+ * over a variable of the settings file. Returns all errors, not only the first.
  */
 export function readSettings(
   table: SettingsTable,
   commands: readonly string[],
   argv: readonly string[],
   env: Readonly<Record<string, string | undefined>>,
+  file: Readonly<Record<string, string>> = {},
 ): SettingValues {
   const errors: string[] = [];
   const given = readFlags(table, commands, argv, errors);
@@ -32,18 +33,21 @@ export function readSettings(
     const flag = given.flags.get(name);
     // An empty variable counts as not set, because `${NAME:-}` in a compose file produces one.
     const variable = env[variableOf(name)] === "" ? undefined : env[variableOf(name)];
-    const written = flag ?? variable;
+    const written = flag ?? variable ?? file[variableOf(name)];
     if (written === undefined) {
       values.set(name, row.parse(row.defaultText)?.value ?? null);
       texts.set(name, { text: row.defaultText, source: "default" });
       continue;
     }
     const result = row.parse(written);
-    const source: SettingSource = flag === undefined ? "environment" : "flag";
+    const source: SettingSource =
+      flag !== undefined ? "flag" : variable !== undefined ? "environment" : "file";
     if (result === null) {
       const by = source === "flag" ? `--${flagOf(name)}` : variableOf(name);
       const other = source === "flag" ? variableOf(name) : `--${flagOf(name)}`;
-      errors.push(`${by} (${other}) is ${JSON.stringify(written)}; it must be ${row.allowed}`);
+      // An address may have a password in it.
+      const shown = JSON.stringify(written.replace(/:\/\/.*@/s, "://...@"));
+      errors.push(`${by} (${other}) is ${shown}; it must be ${row.allowed}`);
     } else {
       values.set(name, result.value);
     }
@@ -92,27 +96,37 @@ function readFlags(
       errors.push(`--${flag} is given twice`);
     }
     const next = argv[at + 1];
+    const hasValue = next !== undefined && !next.startsWith("--");
     if (match?.[2] !== undefined) {
       flags.set(name, before + match[2]);
-    } else if (table[name]?.isSwitch === true) {
-      flags.set(name, "true");
-    } else if (next === undefined || next.startsWith("--")) {
-      errors.push(`--${flag} has no value; it must be ${table[name]?.allowed}`);
-    } else {
+    } else if (hasValue) {
       flags.set(name, before + next);
       at += 1;
+    } else if (table[name]?.isSwitch === true) {
+      flags.set(name, "true");
+    } else {
+      errors.push(`--${flag} has no value; it must be ${table[name]?.allowed}`);
     }
   }
   return { flags, commands };
 }
 
 function unknownFlag(flag: string, known: readonly string[]): string {
-  const [closest] = known
-    .map((name) => ({ name, distance: editDistance(flag, name) }))
-    .sort((a, b) => a.distance - b.distance);
-  const isClose = closest !== undefined && closest.distance <= Math.max(2, flag.length / 3);
-  const hint = isClose ? `did you mean --${closest.name}?` : "--help lists all flags";
+  const meant = nearest(flag, known);
+  const hint = meant === null ? "--help lists all flags" : `did you mean --${meant}?`;
   return `--${flag} is not a flag of this program; ${hint}`;
+}
+
+/** Returns the known name that a mistyped one is closest to, or null if none is close. */
+export function nearest(
+  typed: string,
+  known: readonly string[],
+  distanceMax = Math.max(2, typed.length / 3),
+): string | null {
+  const [closest] = known
+    .map((name) => ({ name, distance: editDistance(typed, name) }))
+    .sort((a, b) => a.distance - b.distance);
+  return closest !== undefined && closest.distance <= distanceMax ? closest.name : null;
 }
 
 /** Returns the Levenshtein distance of two strings. Keeps only one row of the matrix at a time. */

@@ -5,7 +5,10 @@ export interface Setting<Value> {
   readonly section: string;
   readonly help: string;
   readonly unit: string;
-  /** Describes the allowed values, for error messages and docs. */
+  /**
+   * Describes the allowed values, for error messages and docs. If it begins with "the path of", a
+   * relative value in a settings file begins at the folder of that file.
+   */
   readonly allowed: string;
   /** The default value as text, as a user would write it. */
   readonly defaultText: string;

@@ -6,7 +6,11 @@ import { fileKindOf } from "../../../cluster/diagnosis/file-kind.ts";
  * UTF-16. Rejects a known kind of binary file with a message that names the kind.
  */
 export async function readText(path: string): Promise<string> {
-  const bytes = await readFile(path);
+  return decodeText(await readFile(path), path);
+}
+
+/** Does the same as `readText` for the bytes of a file that has been read. */
+export function decodeText(bytes: Buffer, path: string): string {
   const kind = fileKindOf(bytes, path);
   if (kind !== null) {
     throw new Error(`${path} is ${kind.name}. ${kind.advice}`);

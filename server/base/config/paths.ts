@@ -1,0 +1,33 @@
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { mistakeIn } from "../../../storage/backup/open-target.ts";
+
+/** Returns why a text is probably not meant as a path, as the end of a sentence, or null. */
+export function mistakeInPath(text: string): string | null {
+  if (/^[a-z][a-z0-9+.-]+:\//i.test(text)) {
+    return "is an address, but must be a path on this machine";
+  }
+  // The advice to use S3 holds only for backups.
+  return mistakeIn(text)?.replace(/\. [^.]*(\.\/.*)?s3:\/\/.*/, "") ?? null;
+}
+
+/**
+ * Returns whether the node may create each of its paths, and the error if not. A data directory or
+ * a file that exists is used whatever its name is.
+ */
+export function pathRules(settings: {
+  readonly data: string;
+  readonly auditLog: string | null;
+}): readonly (readonly [holds: boolean, otherwise: string])[] {
+  const rule = (setting: string, path: string, proof: string) => {
+    const mistake = mistakeInPath(path);
+    return [mistake === null || existsSync(proof), `${setting} ${mistake}`] as const;
+  };
+  const { data, auditLog } = settings;
+  return [
+    rule("--data (FLOTILLA_DATA)", data, join(data, "flotilla.json")),
+    ...(auditLog === null || auditLog === "-"
+      ? []
+      : [rule("--audit-log (FLOTILLA_AUDIT_LOG)", auditLog, auditLog)]),
+  ];
+}
