@@ -50,7 +50,7 @@ async function main(): Promise<void> {
   // Other users get no access to new files. The group keeps what the operator's mask gives it,
   // because a volume of Kubernetes may be shared through its group.
   process.umask(process.umask(0o077) | 0o007);
-  await new Program(reading.config).start();
+  await new Program(reading.config).start(reading.warnings);
 }
 
 function readSettings(): ConfigReading {
@@ -82,7 +82,7 @@ class Program {
     });
   }
 
-  async start(): Promise<void> {
+  async start(warnings: readonly string[]): Promise<void> {
     const [settings, log] = [this.#settings, this.#log];
     this.#exitAtSignal();
     handleSignals(
@@ -90,7 +90,7 @@ class Program {
       (signal) => log.info({ signal }, "ignoring a signal"),
     );
     log.info({ version, data: resolve(settings.data), backups: targetOf(settings) }, "starting");
-    deprecationWarnings(settings.given).forEach((warning) => log.warn({}, warning));
+    [...deprecationWarnings(settings.given), ...warnings].forEach((it) => log.warn({}, it));
     const onUnexpected = (error: unknown) => this.#die(error, "unexpected error: the node stops");
     process.on("uncaughtException", onUnexpected);
     process.on("unhandledRejection", onUnexpected);
