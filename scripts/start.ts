@@ -293,6 +293,8 @@ async function main(): Promise<void> {
       error instanceof Error ? error.message : String(error),
     );
   };
+  // After SIGHUP, the terminal is gone.
+  process.stdout.on("error", () => {});
   ["SIGINT", "SIGTERM", "SIGHUP"].forEach((signal) => process.on(signal, () => void stop()));
   console.log(`starting ${nodes === 1 ? "a node" : `${nodes} nodes`} ...`);
   await cluster.start();

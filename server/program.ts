@@ -11,6 +11,7 @@ import { NodeId } from "../cluster/types.ts";
 import { parseTarget } from "../storage/backup/open-target.ts";
 import { type Config, type ConfigReading, readConfig } from "./base/config/config.ts";
 import { deprecationWarnings } from "./base/config/deprecated.ts";
+import type { Environment } from "./base/config/variables.ts";
 import { isRemoval, MembershipRefusal, rejoinText } from "./node/membership/refusal.ts";
 import { enteringActivity } from "./node/process/activity.ts";
 import { Outputs } from "./node/process/outputs.ts";
@@ -34,9 +35,11 @@ process.on("SIGINT", (signal) => onSignal(signal));
  */
 const stopGraceMs = 5000;
 const version = packageVersion();
+/** The environment without the variables that the settings file adds to it. */
+const givenEnvironment = { ...process.env };
 
 async function main(): Promise<void> {
-  const reading = readSettings();
+  const reading = readSettings(process.env);
   if (reading.type === "print") {
     console.log(reading.text);
     return;
@@ -53,8 +56,8 @@ async function main(): Promise<void> {
   await new Program(reading.config).start(reading.warnings);
 }
 
-function readSettings(): ConfigReading {
-  return readConfig(process.argv.slice(2), process.env, version);
+function readSettings(env: Environment): ConfigReading {
+  return readConfig(process.argv.slice(2), env, version);
 }
 
 /** Runs a node, and connects it to the signals, the outputs and the service manager. */
@@ -168,7 +171,8 @@ class Program {
   #reload(): void {
     const log = this.#log;
     log.info({ signal: "SIGHUP" }, "reloading");
-    this.#settings = reloadSettings(this.#settings, readSettings(), this.#outputs);
+    const env = { ...givenEnvironment };
+    this.#settings = reloadSettings(this.#settings, readSettings(env), env, this.#outputs);
     this.#node.reloadCertificates();
     this.#outputs
       .openAudit()

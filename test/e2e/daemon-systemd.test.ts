@@ -4,6 +4,7 @@ import { chmod, mkdir, rename, writeFile } from "node:fs/promises";
 import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import { describe, test } from "node:test";
+import { Flotilla } from "../../client/index.ts";
 import { isUnmounted } from "../../server/node/process/start-failures.ts";
 import { isReady } from "../support/cluster-view.ts";
 import { freePorts } from "../support/cluster.ts";
@@ -117,10 +118,10 @@ describe("a follower", () => {
     const source = await startNode(machine, ["--data=a", `--backup-target=${target}`, ...backups]);
     const standby = await startNode(machine, ["--data=b"]);
     await Promise.all([source.ready(), standby.ready()]);
-    await eventually("the target has a moment", limits.settleMs, async () => {
-      const metrics = await (await fetch(`${source.url}/metrics`)).text();
-      return /^flotilla_backup_point_age_seconds 0\.\d/m.test(metrics) || null;
-    });
+    const client = new Flotilla({ endpoints: [source.url] });
+    context.after(() => client.close());
+    const hasMoment = async () => (await client.backupStatus()).continuous?.pointAt ?? null;
+    await eventually("the target has a moment", limits.settleMs, hasMoment);
     const words = `restore ${target} --follow --endpoints=${standby.url}`;
     const first = await command(machine, words, managed);
     await first.notifies(/READY=1[^]*STATUS=following \S+target\n$/);

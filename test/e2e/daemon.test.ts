@@ -59,6 +59,31 @@ describe("signals", () => {
     assert.match(await readFile(audit, "utf8"), /"operation":"put"/);
   });
 
+  test("SIGHUP applies a settings file, unless it is wrong", async (context) => {
+    const machine = await newMachine(context);
+    const file = join(machine.folder, "flotilla.conf");
+    await writeFile(file, "AWS_SECRET_ACCESS_KEY=first-secret\nAWS_REGION=here\n");
+    const node = await startNode(machine, [`--config=${file}`]);
+    const reload = async (...lines: string[]): Promise<void> => {
+      await writeFile(file, ["AWS_REGION=here", "FLOTILLA_LOG_REQUESTS=true", ...lines].join("\n"));
+      node.child.kill("SIGHUP");
+    };
+    await node.ready();
+    await reload("FLOTILLA_LOG_LEVL=debug");
+    await node.says(/the settings are wrong.*flotilla.conf:3/);
+    await put(node.url);
+    await reload("FLOTILLA_LOG_FORMAT=json", "FLOTILLA_ZONE=b", "AWS_SECRET_ACCESS_KEY=new-secret");
+    await node.says(/"settings":\["--zone","AWS_SECRET_ACCESS_KEY"\],"msg":".*need a restart/);
+    assert.doesNotMatch(node.output(), /request answered|-secret/);
+    await put(node.url);
+    await node.says(/"msg":"request answered"/);
+    await reload("FLOTILLA_LOG_LEVEL=error");
+    await node.says(/"msg":"reloading"/);
+    node.child.kill("SIGTERM");
+    assert.equal(await node.ended, 0);
+    assert.doesNotMatch(node.output(), /node stopped/);
+  });
+
   test("SIGHUP during the start reloads certificates, and keeps a good one", async (context) => {
     const [machine, certificates] = [await newMachine(context), await newCertificates(context)];
     const [folder, port] = [join(certificates.folder, "n1"), await freePorts(2)];

@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { type Config, type ConfigReading, settingsTable } from "../../base/config/config.ts";
 import { flagOf } from "../../base/config/setting-kinds.ts";
+import { type Environment, libraryVariables } from "../../base/config/variables.ts";
 import type { Outputs } from "./outputs.ts";
 
 /** The settings that a running node can change. */
@@ -8,9 +9,15 @@ const reloadable: readonly string[] = ["logLevel", "logFormat", "logRequests"];
 
 /**
  * Applies a new reading to the log, and reports the changes. Returns the settings that are in force
- * now. If any setting is wrong, nothing changes.
+ * now. If any setting is wrong, nothing changes. `env` is the environment that the reading has
+ * completed.
  */
-export function reloadSettings(inForce: Config, reading: ConfigReading, outputs: Outputs): Config {
+export function reloadSettings(
+  inForce: Config,
+  reading: ConfigReading,
+  env: Environment,
+  outputs: Outputs,
+): Config {
   const { log } = outputs;
   if (reading.type !== "config") {
     const problems = reading.type === "errors" ? reading.lines : [];
@@ -22,13 +29,15 @@ export function reloadSettings(inForce: Config, reading: ConfigReading, outputs:
     .filter(([name, value]) => name in settingsTable && !isDeepStrictEqual(value, before.get(name)))
     .map(([name]) => name);
   const applied = changed.filter((name) => reloadable.includes(name));
-  const waiting = changed.filter((name) => !applied.includes(name));
+  const settings = [
+    ...changed.filter((name) => !applied.includes(name)).map((name) => `--${flagOf(name)}`),
+    ...libraryVariables.filter((name) => env[name] !== process.env[name]),
+  ];
   const { logLevel, logFormat, logRequests } = reading.config;
   outputs.configure({ level: logLevel, format: logFormat });
   // The lines name no values, so that they cannot show a secret.
   log.info({ changed: applied.map((name) => `--${flagOf(name)}`) }, "reloaded the settings");
-  if (waiting.length > 0) {
-    const settings = waiting.map((name) => `--${flagOf(name)}`);
+  if (settings.length > 0) {
     log.warn({ settings }, "these settings have changed, and need a restart");
   }
   return { ...inForce, logLevel, logFormat, logRequests };
