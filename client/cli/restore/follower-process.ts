@@ -83,7 +83,7 @@ export function forServiceManager(error: unknown): unknown {
     : error;
 }
 
-/** Returns whether the next start would fail in the same way, or would displace another follower. */
+/** Returns whether the next start would fail in the same way, or displace another follower. */
 function isLasting(error: unknown): boolean {
   if (error instanceof BackupError) {
     return ["key", "newer", "foreign"].includes(error.code);
