@@ -26,6 +26,7 @@ async function start(context: TestContext, folder: string, lines: readonly strin
   for (const stream of [child.stdout, child.stderr]) {
     stream.setEncoding("utf8").on("data", (text: string) => (run.output += text));
   }
+  context.after(() => context.diagnostic(run.output));
   return run;
 }
 

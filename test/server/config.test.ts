@@ -61,7 +61,7 @@ test("a flag takes its value after = or as the next argument", () => {
 
 test("a switch takes true or false as the next argument, and no other word", () => {
   assert.equal(configOf(["--audit-data", "true", "--audit-log", "-"]).auditData, true);
-  assert.equal(configOf(["--audit-data", "false"]).auditData, false);
+  assert.equal(configOf(["--audit-data", "False"]).auditData, false);
   assert.equal(configOf(["--log-requests", "--shards", "2"]).logRequests, true);
   assert.match(errorsOf(["--insecure", "no"]).join(), /is "no"; it must be true or false/);
 });

@@ -154,9 +154,9 @@ export function toggle(row: Common & { default: boolean }): Setting<boolean> {
     isSwitch: true,
     defaultText: String(row.default),
     parse: (text) =>
-      text === "true" || text === "1"
+      /^(true|1)$/i.test(text)
         ? { value: true }
-        : text === "false" || text === "0"
+        : /^(false|0)$/i.test(text)
           ? { value: false }
           : null,
   };
