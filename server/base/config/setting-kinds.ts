@@ -5,7 +5,10 @@ export interface Setting<Value> {
   readonly section: string;
   readonly help: string;
   readonly unit: string;
-  /** Describes the allowed values, for error messages and docs. */
+  /**
+   * Describes the allowed values, for error messages and docs. If it begins with "the path of", a
+   * relative value in a settings file begins at the folder of that file.
+   */
   readonly allowed: string;
   /** The default value as text, as a user would write it. */
   readonly defaultText: string;
@@ -151,9 +154,9 @@ export function toggle(row: Common & { default: boolean }): Setting<boolean> {
     isSwitch: true,
     defaultText: String(row.default),
     parse: (text) =>
-      text === "true" || text === "1"
+      /^(true|1)$/i.test(text)
         ? { value: true }
-        : text === "false" || text === "0"
+        : /^(false|0)$/i.test(text)
           ? { value: false }
           : null,
   };
