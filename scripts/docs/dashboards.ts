@@ -198,7 +198,7 @@ export const shards: Dashboard = {
   uid: "flotilla-shards",
   title: "Flotilla: shards",
   description: "Leaders, slow followers and outages of each shard.",
-  variables: [choice("shard", "Shard", "label_values(flotilla_raft_term, shard)")],
+  variables: [choice("shard", "Shard", "flotilla_raft_term")],
   rows: [
     row(
       "Leaders",
@@ -331,7 +331,7 @@ export const node: Dashboard = {
   uid: "flotilla-node",
   title: "Flotilla: node",
   description: "A single process with its machine, its disk and its connections to other nodes.",
-  variables: [choice("instance", "Node", "label_values(flotilla_build_info, instance)")],
+  variables: [choice("instance", "Node", "flotilla_build_info")],
   rows: [
     row(
       "Process",

@@ -73,8 +73,8 @@ export function byNode(expr: string): Query {
 }
 
 /** Returns a menu at the top of a dashboard. */
-export function choice(name: string, label: string, query: string): Variable {
-  return { name, label, query };
+export function choice(name: string, label: string, metric: string): Variable {
+  return { name, label, metric };
 }
 
 /** Returns the colour of a number that is neither good nor bad. */

@@ -15,8 +15,8 @@ export interface Dashboard {
 export interface Variable {
   readonly name: string;
   readonly label: string;
-  /** Grafana query for the values, such as `label_values(metric, label)`. */
-  readonly query: string;
+  /** The menu offers the values that the label `name` has in this metric. */
+  readonly metric: string;
 }
 
 /** A heading with panels side by side below it. All panels of a row have the same width. */
@@ -38,7 +38,10 @@ export interface Panel {
   readonly steps?: readonly Step[];
 }
 
-/** A PromQL query, with the names of the lines that it draws. */
+/**
+ * A PromQL query, with the names of the lines that it draws. `renderDashboard` limits it to the
+ * chosen cluster.
+ */
 export interface Query {
   readonly expr: string;
   /** Name of each line. It may contain labels, such as `{{instance}}`. */
@@ -60,6 +63,13 @@ const gridColumns = 24;
 const panelHeights = { stat: 4, timeseries: 8, table: 8, "state-timeline": 10 } as const;
 const neutral: readonly Step[] = [{ from: null, color: "green" }];
 
+/** The labels that identify a cluster, as in deploy/prometheus/rules, with the titles of menus. */
+const clusterLabels = { job: "Job", namespace: "Kubernetes namespace", cluster: "Cluster" };
+/** A menu without values yields the empty string, which matches series without that label. */
+const clusterMatchers = Object.keys(clusterLabels).map((name) => `${name}="$${name}"`);
+/** A metric's name, and the brace that opens its matchers if it has any. */
+const selector = /\b((?:flotilla|process|nodejs)[_:][\w:]+|up|ALERTS)\b(\{)?/g;
+
 /** Returns the JSON document that Grafana loads. */
 export function renderDashboard(dashboard: Dashboard): object {
   return {
@@ -73,26 +83,50 @@ export function renderDashboard(dashboard: Dashboard): object {
     refresh: "5s",
     time: { from: "now-30m", to: "now" },
     timezone: "browser",
-    links: [{ type: "dashboards", tags: ["flotilla"], title: "Flotilla", asDropdown: false }],
-    templating: { list: dashboard.variables.map(renderVariable) },
+    links: [
+      {
+        type: "dashboards",
+        tags: ["flotilla"],
+        title: "Flotilla",
+        asDropdown: false,
+        includeVars: true,
+      },
+    ],
+    templating: { list: [...clusterMenus(), ...dashboard.variables.map(renderVariable)] },
     panels: renderRows(dashboard.rows),
   };
 }
 
-function renderVariable({ name, label, query }: Variable): object {
+function ofChosenCluster(expr: string): string {
+  return expr.replaceAll(
+    selector,
+    (_, metric: string, brace?: string) =>
+      `${metric}{${clusterMatchers.join()}${brace === undefined ? "}" : ","}`,
+  );
+}
+
+/** Returns the menus that choose exactly one cluster. Each narrows the choices of the next one. */
+function clusterMenus(): object[] {
+  // The first metric needs no recording rules. The second one stays while a cluster is down.
+  const nodes = '__name__=~"flotilla_build_info|flotilla:up"';
+  return Object.entries(clusterLabels).map(([name, label], at) =>
+    renderMenu(name, label, `{${[nodes, ...clusterMatchers.slice(0, at)].join()}}`),
+  );
+}
+
+function renderVariable({ name, label, metric }: Variable): object {
   return {
-    type: "query",
-    name,
-    label,
-    datasource,
-    query: { query, refId: name },
-    refresh: 2,
+    ...renderMenu(name, label, ofChosenCluster(metric)),
     includeAll: true,
     multi: true,
     allValue: ".*",
     current: { text: "All", value: "$__all" },
-    sort: 3,
   };
+}
+
+function renderMenu(name: string, label: string, series: string): object {
+  const query = { query: `label_values(${series}, ${name})`, refId: name };
+  return { type: "query", name, label, datasource, query, refresh: 2, sort: 3 };
 }
 
 function renderRows(rows: readonly Row[]): object[] {
@@ -124,7 +158,7 @@ function renderPanel(panel: Panel): object {
     targets: panel.queries.map(({ expr, legend }, at) => ({
       refId: String.fromCharCode("A".charCodeAt(0) + at),
       datasource,
-      expr,
+      expr: ofChosenCluster(expr),
       legendFormat: legend,
       ...(isTable ? { format: "table", instant: true } : {}),
     })),

@@ -225,6 +225,8 @@ test("each value reaches the objects that it is meant for", { skip }, async () =
       interval: "9s",
       authorization: { credentials: { name: "scrape" } },
       tlsConfig: { ca: { secret: { name: "own-tls" } }, serverName: name },
+      // The alerts need the same job for voters and readers.
+      relabelings: [{ targetLabel: "instance" }, { targetLabel: "job", replacement: "N-peers" }],
     };
     has(`ServiceMonitor/${name}`, {
       metadata: { labels: { team: "a" } },

@@ -15,9 +15,9 @@ import {
 import { variableOf } from "../../server/base/config/setting-kinds.ts";
 import { Metrics } from "../../server/telemetry/metrics.ts";
 import { whyNoProgram } from "./support/debian-program.ts";
+import { rules, rulesFolder } from "./support/rules.ts";
 
 const root = new URL("../../", import.meta.url);
-const rulesFolder = new URL("deploy/prometheus/rules/", root);
 
 /** Files with which operators start nodes. */
 const operatorFiles = [
@@ -30,25 +30,6 @@ const operatorFiles = [
 function read(path: string): string {
   return readFileSync(new URL(path, root), "utf8");
 }
-
-/** The parts of a Prometheus rule file that the tests read. */
-interface RuleFile {
-  groups: { rules: Rule[] }[];
-}
-
-interface Rule {
-  record?: string;
-  alert?: string;
-  expr: string;
-  annotations?: Record<string, string>;
-  labels?: Record<string, string>;
-}
-
-const rules = ["recording.yml", "alerts.yml"].flatMap((file) =>
-  (parse(read(`deploy/prometheus/rules/${file}`)) as RuleFile).groups.flatMap(
-    (group) => group.rules,
-  ),
-);
 
 /**
  * Returns all names that a query may use: the metrics of a node, the results of recording rules,
@@ -92,9 +73,7 @@ function metricNames(expr: string): string[] {
 /** Returns all queries of a dashboard, including the queries for its variables. */
 function dashboardQueries(text: string): string[] {
   const exprs = [...text.matchAll(/"expr": ("(?:[^"\\]|\\.)*")/g)].map(([, json]) => json ?? "");
-  const labels = [...text.matchAll(/"query": "label_values\((\w+), \w+\)"/g)].map(
-    ([, n]) => n ?? "",
-  );
+  const labels = [...text.matchAll(/"query": "label_values\((\w+)\{/g)].map(([, n]) => n ?? "");
   return [...exprs.map((json) => JSON.parse(json) as string), ...labels];
 }
 
@@ -130,6 +109,59 @@ test("a metric that does not exist would be found", async () => {
   );
   assert.deepEqual(names, ["flotilla_no_such_thing_total"]);
   assert.ok(!(await knownNames()).has("flotilla_no_such_thing_total"));
+});
+
+const clusterLabels = ["job", "namespace", "cluster"];
+
+/** Returns the parts of a PromQL expression that can combine the series of different clusters. */
+function mixingParts(expr: string): string[] {
+  const lists = [...expr.matchAll(/\b(?:by|on) ?\(([^)]*)\)/g)]
+    .filter(([, list = ""]) => !clusterLabels.every((name) => list.split(/, ?/).includes(name)))
+    .map(([part]) => part);
+  const withoutLabels =
+    /\b(?:sum|min|max|avg|count|count_values|group|quantile|topk|bottomk|stddev|stdvar|absent\w*|scalar|vector|without|ignoring) ?\(/g;
+  return [...lists, ...(expr.match(withoutLabels) ?? [])];
+}
+
+test("every aggregation and join of a rule keeps the labels of its cluster", () => {
+  for (const { alert, record, expr } of rules) {
+    assert.deepEqual(mixingParts(expr), [], alert ?? record);
+  }
+  const mixing = "sum(a) unless on (job, cluster) b or absent(c)";
+  assert.deepEqual(mixingParts(mixing), ["on (job, cluster)", "sum(", "absent("]);
+});
+
+test("no metric has a label that Prometheus gives to the target", () => {
+  for (const { name, labels } of new Metrics().definitions) {
+    for (const label of [...clusterLabels, "instance", "pod", "service", "endpoint", "container"]) {
+      assert.ok(!labels.includes(label), `${name} has the label ${label}`);
+    }
+  }
+});
+
+test("every query of a dashboard reads only the one cluster that its menus choose", () => {
+  const filter = 'job="$job",namespace="$namespace",cluster="$cluster"';
+  for (const [file, text] of dashboardFiles()) {
+    const { templating, panels } = JSON.parse(text) as {
+      templating: {
+        list: { name: string; multi?: true; includeAll?: true; query: { query: string } }[];
+      };
+      panels: { targets?: { expr: string }[] }[];
+    };
+    const single = templating.list.filter(({ multi, includeAll }) => !(multi ?? includeAll));
+    assert.deepEqual(
+      single.map(({ name }) => name),
+      clusterLabels,
+      file,
+    );
+    for (const { query } of templating.list.slice(single.length)) {
+      assert.ok(query.query.includes(`{${filter}}`), `${file}: ${query.query}`);
+    }
+    for (const { expr } of panels.flatMap(({ targets = [] }) => targets)) {
+      const filtered = expr.split(`{${filter}`).length - 1;
+      assert.ok(filtered > 0 && filtered === metricNames(expr).length, `${file}: ${expr}`);
+    }
+  }
 });
 
 test("every alert has a description, a link to the runbook, and a unit test in which it fires", () => {

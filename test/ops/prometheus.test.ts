@@ -48,6 +48,8 @@ function dashboardQueries(): readonly { readonly dashboard: string; readonly exp
         dashboard,
         expr: expr
           .replaceAll("$__rate_interval", "15s")
+          .replaceAll("$job", "flotilla")
+          .replaceAll(/\$(namespace|cluster)/g, "")
           .replaceAll("$instance", ".*")
           .replaceAll("$shard", ".*"),
       })),

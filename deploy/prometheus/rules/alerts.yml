@@ -1,13 +1,16 @@
 # Critical alerts mean that the cluster cannot serve a part of the requests. Warnings mean that this
 # may happen soon. docs/runbook.md says what to do about each alert. The files *_test.yml have
 # unit tests.
+#
+# The labels job, namespace and cluster together identify a cluster, so every `by` and `on` names
+# all three. Only job must exist.
 groups:
   - name: flotilla-alerts
     rules:
       # The other nodes also miss a node whose target has vanished, but not one that was removed.
       - alert: FlotillaNodeDown
         expr: >-
-          (flotilla:up == 0 or on (job, instance) flotilla:peer_up:max == 0) unless on (job, instance) (flotilla:up == 1 or flotilla:peer_up:max == 1)
+          (flotilla:up == 0 or on (job, namespace, cluster, instance) flotilla:peer_up:max == 0) unless on (job, namespace, cluster, instance) (flotilla:up == 1 or flotilla:peer_up:max == 1)
         for: 1m
         labels:
           severity: warning
@@ -16,7 +19,7 @@ groups:
           description: "Prometheus cannot scrape the node. FlotillaQuorumAtRisk lists the shards that cannot lose another replica."
           runbook: docs/runbook.md#flotillanodedown
       - alert: FlotillaQuorumAtRisk
-        expr: min by (job, shard) (flotilla_shard_spare_voters) == 0
+        expr: min by (job, namespace, cluster, shard) (flotilla_shard_spare_voters) == 0
         for: 1m
         labels:
           severity: warning
@@ -37,7 +40,7 @@ groups:
       # Prometheus cannot tell a cluster that is down from one that refuses its token.
       - alert: FlotillaClusterUnreachable
         expr: >-
-          (count by (job) (flotilla:up) or flotilla:last_scrape:timestamp_seconds) unless on (job) flotilla:up == 1
+          (count by (job, namespace, cluster) (flotilla:up) or flotilla:last_scrape:timestamp_seconds) unless on (job, namespace, cluster) flotilla:up == 1
         for: 1m
         labels:
           severity: critical
@@ -47,7 +50,7 @@ groups:
           runbook: docs/runbook.md#flotillaclusterunreachable
       - alert: FlotillaScrapeFailing
         expr: >-
-          max by (job) (flotilla_cluster_members{state="connected"}) - count by (job) (flotilla:up == 1) > 0
+          max by (job, namespace, cluster) (flotilla_cluster_members{state="connected"}) - count by (job, namespace, cluster) (flotilla:up == 1) > 0
         for: 5m
         labels:
           severity: warning
@@ -59,7 +62,7 @@ groups:
       # isolated node knows no leaders.
       - alert: FlotillaShardWithoutLeader
         expr: >-
-          count by (job, shard) (flotilla_shard_leaderless == 1) >= on (job) group_left () count by (job) (flotilla:up == 1)
+          count by (job, namespace, cluster, shard) (flotilla_shard_leaderless == 1) >= on (job, namespace, cluster) group_left () count by (job, namespace, cluster) (flotilla:up == 1)
         for: 15s
         labels:
           severity: critical
@@ -69,7 +72,7 @@ groups:
           runbook: docs/runbook.md#flotillashardwithoutleader
       # Leaders that hand over, as in a restart, a move or a drain, do not count.
       - alert: FlotillaLeaderFlapping
-        expr: sum by (job, shard) (increase(flotilla_raft_unplanned_elections_total[15m])) > 4
+        expr: sum by (job, namespace, cluster, shard) (increase(flotilla_raft_unplanned_elections_total[15m])) > 4
         for: 1m
         labels:
           severity: warning
@@ -81,7 +84,7 @@ groups:
         # Counts outages from 3 to 10 seconds. Longer outages are usually caused by the loss of a
         # majority, for which FlotillaQuorumLost fires.
         expr: >-
-          sum by (job) (increase(flotilla_shard_leaderless_seconds_bucket{le=~"10(.0)?"}[15m])) - sum by (job) (increase(flotilla_shard_leaderless_seconds_bucket{le=~"3(.0)?"}[15m])) > 1
+          sum by (job, namespace, cluster) (increase(flotilla_shard_leaderless_seconds_bucket{le=~"10(.0)?"}[15m])) - sum by (job, namespace, cluster) (increase(flotilla_shard_leaderless_seconds_bucket{le=~"3(.0)?"}[15m])) > 1
         for: 1m
         labels:
           severity: warning
@@ -90,7 +93,7 @@ groups:
           description: "Within 15 minutes, {{ $value | humanize }} times a shard had no leader for 3 to 10 seconds, summed over its replicas."
           runbook: docs/runbook.md#flotillafailoverslow
       - alert: FlotillaDigestMismatch
-        expr: sum by (job, shard) (increase(flotilla_digest_mismatches_total[1h])) > 0
+        expr: sum by (job, namespace, cluster, shard) (increase(flotilla_digest_mismatches_total[1h])) > 0
         labels:
           severity: critical
         annotations:
@@ -109,7 +112,7 @@ groups:
       - alert: FlotillaDiskDamaged
         # After scrubbing has found damage, a node starts again within the same process.
         expr: >-
-          (flotilla_storage_damaged_replicas_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600)
+          (flotilla_storage_damaged_replicas_total > 0 and on (job, namespace, cluster, instance) time() - process_start_time_seconds < 3600)
           or (flotilla_storage_damaged_replicas_total > flotilla_storage_damaged_replicas_total offset 1h)
         labels:
           severity: warning
@@ -130,8 +133,8 @@ groups:
         # Ignores nodes that no other node can reach. FlotillaNodeDown covers them. Also
         # ignores nodes that receive replicas for a job.
         expr: >-
-          max by (job, shard, peer) (flotilla_raft_follower_lag_seconds) > 30 and on (job, peer) max by (job, peer) (flotilla_peer_up) == 1
-          unless on (job, peer) (label_replace(flotilla_snapshots_in_progress{op="receive"} > 0, "peer", "$1", "instance", "(.*)") and on (job) flotilla_jobs{state="active"} > 0)
+          max by (job, namespace, cluster, shard, peer) (flotilla_raft_follower_lag_seconds) > 30 and on (job, namespace, cluster, peer) max by (job, namespace, cluster, peer) (flotilla_peer_up) == 1
+          unless on (job, namespace, cluster, peer) (label_replace(flotilla_snapshots_in_progress{op="receive"} > 0, "peer", "$1", "instance", "(.*)") and on (job, namespace, cluster) flotilla_jobs{state="active"} > 0)
         for: 1m
         labels:
           severity: warning
@@ -168,7 +171,7 @@ groups:
           runbook: docs/runbook.md#flotillacommitslow
       - alert: FlotillaDiskFilling
         expr: >-
-          flotilla_storage_disk_free_bytes / flotilla_storage_disk_size_bytes < 0.2 unless on (job, instance) flotilla_storage_disk_low == 1
+          flotilla_storage_disk_free_bytes / flotilla_storage_disk_size_bytes < 0.2 unless on (job, namespace, cluster, instance) flotilla_storage_disk_low == 1
         for: 5m
         labels:
           severity: warning
@@ -178,7 +181,7 @@ groups:
           runbook: docs/runbook.md#flotilladiskfilling
       - alert: FlotillaDiskFullSoon
         expr: >-
-          predict_linear(flotilla_storage_disk_free_bytes[1h], 4 * 3600) < 0 unless on (job, instance) flotilla_storage_disk_low == 1
+          predict_linear(flotilla_storage_disk_free_bytes[1h], 4 * 3600) < 0 unless on (job, namespace, cluster, instance) flotilla_storage_disk_low == 1
         for: 15m
         labels:
           severity: critical
@@ -205,7 +208,7 @@ groups:
           description: "Answers with 5xx: no leader, overload, or an unknown outcome."
           runbook: docs/runbook.md#flotillaerrors
       - alert: FlotillaEventLoopBlocked
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(flotilla_tick_delay_seconds_bucket[5m]))) > 0.25
+        expr: histogram_quantile(0.99, sum by (job, namespace, cluster, instance, le) (rate(flotilla_tick_delay_seconds_bucket[5m]))) > 0.25
         for: 5m
         labels:
           severity: warning
@@ -215,7 +218,7 @@ groups:
           runbook: docs/runbook.md#flotillaeventloopblocked
       - alert: FlotillaPeerUnreachable
         # Fires only if another node can reach the peer. Otherwise, the peer is down.
-        expr: flotilla_peer_up == 0 and on (job, peer) max by (job, peer) (flotilla_peer_up) == 1
+        expr: flotilla_peer_up == 0 and on (job, namespace, cluster, peer) max by (job, namespace, cluster, peer) (flotilla_peer_up) == 1
         for: 1m
         labels:
           severity: warning
@@ -224,7 +227,7 @@ groups:
           description: "The stream between the two nodes is down although both may answer clients."
           runbook: docs/runbook.md#flotillapeerunreachable
       - alert: FlotillaRestarting
-        expr: changes(process_start_time_seconds[15m]) > 2 and on (job, instance) flotilla:up
+        expr: changes(process_start_time_seconds[15m]) > 2 and on (job, namespace, cluster, instance) flotilla:up
         labels:
           severity: warning
         annotations:
@@ -252,7 +255,7 @@ groups:
           description: "After that, {{ $labels.use }} refuse connections to this node."
           runbook: docs/runbook.md#flotillacertificateexpiring
       - alert: FlotillaJobWaiting
-        expr: max by (job) (flotilla_jobs{state="waiting"}) > 0
+        expr: max by (job, namespace, cluster) (flotilla_jobs{state="waiting"}) > 0
         for: 15m
         labels:
           severity: warning
@@ -263,7 +266,7 @@ groups:
       # A refused move is tried again and again, so FlotillaJobWaiting can miss it.
       - alert: FlotillaArcMoveStalled
         expr: >-
-          max by (job) (flotilla_job_arc_moves{state="open"}) > 0 unless on (job) changes(flotilla_job_arc_moves{state="done"}[5m]) > 0
+          max by (job, namespace, cluster) (flotilla_job_arc_moves{state="open"}) > 0 unless on (job, namespace, cluster) changes(flotilla_job_arc_moves{state="done"}[5m]) > 0
         for: 1h
         labels:
           severity: warning
@@ -274,7 +277,7 @@ groups:
       # Scrapes can meet the short pauses of several moves in a row.
       - alert: FlotillaKeysBetweenShards
         expr: >-
-          max by (job) (flotilla_arc_move_released) > 0 unless on (job) changes(flotilla_job_arc_moves{state="done"}[1m]) > 0
+          max by (job, namespace, cluster) (flotilla_arc_move_released) > 0 unless on (job, namespace, cluster) changes(flotilla_job_arc_moves{state="done"}[1m]) > 0
         for: 1m
         labels:
           severity: critical
@@ -283,7 +286,7 @@ groups:
           description: "Requests for these keys fail with key_moving. `flotilla jobs` shows what the move waits for."
           runbook: docs/runbook.md#flotillakeysbetweenshards
       - alert: FlotillaShardsRecommended
-        expr: max by (job) (flotilla_recommended_new_shards) > 0
+        expr: max by (job, namespace, cluster) (flotilla_recommended_new_shards) > 0
         for: 1h
         labels:
           severity: warning
@@ -292,7 +295,7 @@ groups:
           description: "Run `flotilla shards add {{ $value }}`. `flotilla status` shows the reason."
           runbook: docs/runbook.md#flotillashardsrecommended
       - alert: FlotillaNamespaceFull
-        expr: max by (job, name) (flotilla_namespace_used_bytes / flotilla_namespace_quota_bytes) > 0.8
+        expr: max by (job, namespace, cluster, name) (flotilla_namespace_used_bytes / flotilla_namespace_quota_bytes) > 0.8
         for: 5m
         labels:
           severity: warning
@@ -302,7 +305,7 @@ groups:
           runbook: docs/runbook.md#flotillanamespacefull
       # While all shards work, a transaction keeps its key locks for about ten seconds at most.
       - alert: FlotillaKeysLocked
-        expr: max by (job, shard) (flotilla_key_lock_age_seconds) > 30
+        expr: max by (job, namespace, cluster, shard) (flotilla_key_lock_age_seconds) > 30
         for: 1m
         labels:
           severity: warning
@@ -311,7 +314,7 @@ groups:
           description: "A transaction has been open for {{ $value | humanizeDuration }}. Requests for its keys fail with key_locked."
           runbook: docs/runbook.md#flotillakeyslocked
       - alert: FlotillaRequestsDenied
-        expr: sum by (job) (rate(flotilla_http_rejected_total{code=~"unauthenticated|forbidden"}[5m])) > 1
+        expr: sum by (job, namespace, cluster) (rate(flotilla_http_rejected_total{code=~"unauthenticated|forbidden"}[5m])) > 1
         for: 5m
         labels:
           severity: warning
@@ -322,7 +325,7 @@ groups:
       # `unless` makes both alerts fire without any age, too: then no backup has ever succeeded.
       - alert: FlotillaBackupOverdue
         expr: >-
-          max by (job) (flotilla_backup_interval_seconds) > 0 unless min by (job) (flotilla_backup_age_seconds{kind="scheduled"}) < 1.5 * max by (job) (flotilla_backup_interval_seconds)
+          max by (job, namespace, cluster) (flotilla_backup_interval_seconds) > 0 unless min by (job, namespace, cluster) (flotilla_backup_age_seconds{kind="scheduled"}) < 1.5 * max by (job, namespace, cluster) (flotilla_backup_interval_seconds)
         for: 30m
         labels:
           severity: warning
@@ -332,7 +335,7 @@ groups:
           runbook: docs/runbook.md#flotillabackupoverdue
       - alert: FlotillaBackupMissing
         expr: >-
-          max by (job) (flotilla_backup_interval_seconds) == 0 unless min by (job) (flotilla_backup_age_seconds) < 2 * 86400
+          max by (job, namespace, cluster) (flotilla_backup_interval_seconds) == 0 unless min by (job, namespace, cluster) (flotilla_backup_age_seconds) < 2 * 86400
         for: 1h
         labels:
           severity: warning
@@ -342,7 +345,7 @@ groups:
           runbook: docs/runbook.md#flotillabackupmissing
       # These alerts follow findings of docs/health.md that no alert above covers.
       - alert: FlotillaClusterSplit
-        expr: max by (job) (flotilla_health_findings{code="cluster_split"}) > 0
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="cluster_split"}) > 0
         for: 30s
         labels:
           severity: critical
@@ -351,7 +354,7 @@ groups:
           description: "Two sides run with different data. `flotilla status` names them."
           runbook: docs/runbook.md#flotillaclustersplit
       - alert: FlotillaReplicasMissing
-        expr: max by (job) (flotilla_health_findings{code="replicas_missing"}) > 0
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="replicas_missing"}) > 0
         for: 15m
         labels:
           severity: warning
@@ -360,7 +363,7 @@ groups:
           description: "`flotilla status` names the shards and the next step."
           runbook: docs/runbook.md#flotillareplicasmissing
       - alert: FlotillaWritesRefused
-        expr: max by (job) (flotilla_health_findings{code="writes_refused"}) > 0
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="writes_refused"}) > 0
         for: 30s
         labels:
           severity: critical
@@ -369,7 +372,7 @@ groups:
           description: "`flotilla status` says how much space each node needs."
           runbook: docs/runbook.md#flotillawritesrefused
       - alert: FlotillaRestoreIncomplete
-        expr: max by (job) (flotilla_health_findings{code="restore_incomplete"}) > 0
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="restore_incomplete"}) > 0
         for: 1h
         labels:
           severity: critical
@@ -378,7 +381,7 @@ groups:
           description: "No key can be used until it ends or is abandoned."
           runbook: docs/runbook.md#flotillarestoreincomplete
       - alert: FlotillaContinuousBackupBehind
-        expr: max by (job) (flotilla_health_findings{code="continuous_backup_behind"}) > 0
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="continuous_backup_behind"}) > 0
         for: 5m
         labels:
           severity: warning
@@ -387,7 +390,7 @@ groups:
           description: "The latest changes cannot be restored. `flotilla status` names the reason."
           runbook: docs/runbook.md#flotillacontinuousbackupbehind
       - alert: FlotillaStandbyBehind
-        expr: max by (job) (flotilla_health_findings{code="standby_behind"}) > 0
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="standby_behind"}) > 0
         for: 5m
         labels:
           severity: warning
@@ -396,7 +399,7 @@ groups:
           description: "Read the output of `flotilla restore TARGET --follow`, and check the source."
           runbook: docs/runbook.md#flotillastandbybehind
       - alert: FlotillaStandbyStalled
-        expr: max by (job) (flotilla_health_findings{code="standby_stalled"}) > 0
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="standby_stalled"}) > 0
         for: 5m
         labels:
           severity: warning
@@ -405,7 +408,7 @@ groups:
           description: "Run `flotilla restore TARGET --follow` again, or read its output."
           runbook: docs/runbook.md#flotillastandbystalled
       - alert: FlotillaNamespaceLoading
-        expr: max by (job) (flotilla_health_findings{code="namespace_loading"}) > 0
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="namespace_loading"}) > 0
         for: 1h
         labels:
           severity: critical
@@ -414,7 +417,7 @@ groups:
           description: "The namespace refuses clients. `flotilla status` names it."
           runbook: docs/runbook.md#flotillanamespaceloading
       - alert: FlotillaNodeStarting
-        expr: max by (job, instance) (flotilla_health_findings{code="node_starting"}) > 0
+        expr: max by (job, namespace, cluster, instance) (flotilla_health_findings{code="node_starting"}) > 0
         for: 15m
         labels:
           severity: warning
@@ -424,7 +427,7 @@ groups:
           runbook: docs/runbook.md#flotillanodestarting
       - alert: FlotillaReplicationImpaired
         # FlotillaPeerUnreachable and FlotillaFollowerLagging fire earlier, for some causes.
-        expr: max by (job, code) (flotilla_health_findings{code=~"nodes_disagree|replicas_behind"}) > 0
+        expr: max by (job, namespace, cluster, code) (flotilla_health_findings{code=~"nodes_disagree|replicas_behind"}) > 0
         for: 15m
         labels:
           severity: warning

@@ -1,4 +1,5 @@
 # Expressions that several dashboards and alerts use, computed once. Names: level:metric:operation.
+# As in alerts.yml, the labels job, namespace and cluster identify a cluster.
 groups:
   - name: flotilla-recording
     rules:
@@ -6,48 +7,54 @@ groups:
       # name of the job does not matter. The rule reads its own results to remember this.
       - record: flotilla:up
         expr: >-
-          up and on (job, instance) (last_over_time(flotilla_build_info[1d]) or last_over_time(flotilla:up[1h]))
-      # The time of the last successful scrape of any node. It is kept for a week, also if the job
-      # has no targets any more.
+          up and on (job, namespace, cluster, instance) (last_over_time(flotilla_build_info[1d]) or last_over_time(flotilla:up[1h]))
+      # The time of the last successful scrape of a voting node. It is kept for a week, also if the
+      # cluster has no targets any more. Readers alone are no cluster, so their job may vanish.
+      - record: flotilla:last_voter_scrape:timestamp_seconds
+        expr: >-
+          max by (job, namespace, cluster) (timestamp(flotilla_build_info) unless on (job, namespace, cluster, instance) flotilla_node_role{role="reader"} == 1)
+          or max by (job, namespace, cluster) (last_over_time(flotilla:last_voter_scrape:timestamp_seconds[1h])) > time() - 7 * 86400
+      # The same for any node. This rule must not read its own results: those of earlier releases
+      # have only the label job, and would look like a cluster that has lost its targets.
       - record: flotilla:last_scrape:timestamp_seconds
         expr: >-
-          max by (job) (timestamp(flotilla_build_info)) or max by (job) (last_over_time(flotilla:last_scrape:timestamp_seconds[1h])) > time() - 7 * 86400
+          max by (job, namespace, cluster) (timestamp(flotilla_build_info)) or flotilla:last_voter_scrape:timestamp_seconds
 
       # The nodes' own view, which does not depend on the targets of Prometheus: whether any node
       # reaches each node, and the largest share of the voting nodes that one node reaches. Earlier
       # releases have no readers, and report only their members.
       - record: flotilla:peer_up:max
         expr: >-
-          max by (job, instance) (label_replace(max by (job, peer) (flotilla_peer_up), "instance", "$1", "peer", "(.*)"))
+          max by (job, namespace, cluster, instance) (label_replace(max by (job, namespace, cluster, peer) (flotilla_peer_up), "instance", "$1", "peer", "(.*)"))
       - record: flotilla:connected_nodes:ratio
         expr: >-
-          max by (job) (flotilla_cluster_voters{state="connected"}) / max by (job) (sum by (job, instance) (flotilla_cluster_voters))
-          or max by (job) (flotilla_cluster_members{state="connected"}) / max by (job) (sum by (job, instance) (flotilla_cluster_members))
+          max by (job, namespace, cluster) (flotilla_cluster_voters{state="connected"}) / max by (job, namespace, cluster) (sum by (job, namespace, cluster, instance) (flotilla_cluster_voters))
+          or max by (job, namespace, cluster) (flotilla_cluster_members{state="connected"}) / max by (job, namespace, cluster) (sum by (job, namespace, cluster, instance) (flotilla_cluster_members))
 
       # A shard is available while at least one replica knows its leader. Replicas that are cut off
       # report longer outages, so the shortest reported outage counts.
       - record: flotilla:shard_availability:ratio_rate5m
-        expr: 1 - min by (job, shard) (rate(flotilla_shard_unavailable_seconds_total[5m]))
+        expr: 1 - min by (job, namespace, cluster, shard) (rate(flotilla_shard_unavailable_seconds_total[5m]))
       - record: flotilla:availability:ratio_rate5m
-        expr: avg by (job) (flotilla:shard_availability:ratio_rate5m)
+        expr: avg by (job, namespace, cluster) (flotilla:shard_availability:ratio_rate5m)
 
       # How long shards were without a leader, as measured by all nodes.
       - record: flotilla:recovery_seconds:p50_1h
-        expr: histogram_quantile(0.5, sum by (job, le) (increase(flotilla_shard_leaderless_seconds_bucket[1h])))
+        expr: histogram_quantile(0.5, sum by (job, namespace, cluster, le) (increase(flotilla_shard_leaderless_seconds_bucket[1h])))
       - record: flotilla:recovery_seconds:p99_1h
-        expr: histogram_quantile(0.99, sum by (job, le) (increase(flotilla_shard_leaderless_seconds_bucket[1h])))
+        expr: histogram_quantile(0.99, sum by (job, namespace, cluster, le) (increase(flotilla_shard_leaderless_seconds_bucket[1h])))
 
       - record: flotilla:http_requests:rate1m
-        expr: sum by (job, method) (rate(flotilla_http_requests_total[1m]))
+        expr: sum by (job, namespace, cluster, method) (rate(flotilla_http_requests_total[1m]))
       # Only 5xx responses count as errors. 4xx responses are expected, for example when a condition
       # fails.
       - record: flotilla:http_errors:ratio_rate5m
         expr: >-
-          (sum by (job) (rate(flotilla_http_requests_total{code=~"5.."}[5m])) or sum by (job) (rate(flotilla_http_requests_total[5m])) * 0)
-          / (sum by (job) (rate(flotilla_http_requests_total[5m])) > 0)
+          (sum by (job, namespace, cluster) (rate(flotilla_http_requests_total{code=~"5.."}[5m])) or sum by (job, namespace, cluster) (rate(flotilla_http_requests_total[5m])) * 0)
+          / (sum by (job, namespace, cluster) (rate(flotilla_http_requests_total[5m])) > 0)
       - record: flotilla:http_request_seconds:p99_5m
-        expr: histogram_quantile(0.99, sum by (job, method, le) (rate(flotilla_http_request_duration_seconds_bucket[5m])))
+        expr: histogram_quantile(0.99, sum by (job, namespace, cluster, method, le) (rate(flotilla_http_request_duration_seconds_bucket[5m])))
       - record: flotilla:commit_seconds:p99_5m
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(flotilla_raft_commit_duration_seconds_bucket[5m])))
+        expr: histogram_quantile(0.99, sum by (job, namespace, cluster, instance, le) (rate(flotilla_raft_commit_duration_seconds_bucket[5m])))
       - record: flotilla:sync_seconds:p99_5m
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(flotilla_storage_sync_duration_seconds_bucket[5m])))
+        expr: histogram_quantile(0.99, sum by (job, namespace, cluster, instance, le) (rate(flotilla_storage_sync_duration_seconds_bucket[5m])))

@@ -26,5 +26,7 @@ spec:
       relabelings:
         # `instance` is the name of the node, as in the dashboards.
         - { sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance }
+        # The rules need one `job` for voters and readers. By default, it is the service's name.
+        - { targetLabel: job, replacement: {{ $name }}-peers }
 {{- end }}
 {{- end }}
