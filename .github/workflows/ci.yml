@@ -44,6 +44,8 @@ jobs:
     if: github.ref_type == 'tag'
     runs-on: ubuntu-24.04
     timeout-minutes: 60
+    outputs:
+      image: ${{ steps.release.outputs.image }}
     steps:
       - uses: actions/checkout@v5
         with: { fetch-depth: 0, persist-credentials: false }
@@ -51,7 +53,12 @@ jobs:
         with: { node-version: 24 }
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none }
-      - run: npm run release -- --tag "$GITHUB_REF_NAME" --out "$RUNNER_TEMP/release"
+      - id: release
+        run: |
+          image=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/flotilla
+          echo "image=$image" >>"$GITHUB_OUTPUT"
+          npm run release -- --tag "$GITHUB_REF_NAME" --out "$RUNNER_TEMP/release" \
+            --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --image "$image"
       - uses: actions/upload-artifact@v4
         with: { name: release, path: "${{ runner.temp }}/release", if-no-files-found: error }
 
@@ -65,6 +72,7 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
       GH_REPO: ${{ github.repository }}
+      IMAGE: ${{ needs.build.outputs.image }}
     steps:
       - uses: actions/download-artifact@v5
         with: { name: release }
@@ -72,14 +80,13 @@ jobs:
       - name: Push the image and the chart
         run: |
           version=${GITHUB_REF_NAME#v}
-          registry=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}
           docker load --input "flotilla-image-$version.tar.gz"
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          docker tag "flotilla:$version" "$registry/flotilla:$version"
-          docker push "$registry/flotilla:$version"
+          docker tag "flotilla:$version" "$IMAGE:$version"
+          docker push "$IMAGE:$version"
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          helm push "flotilla-chart-$version.tgz" "oci://$registry/charts"
-      - name: Create the release
+          helm push "flotilla-chart-$version.tgz" "oci://${IMAGE%/*}/charts"
+      - name: Create the release with all files
         run: gh release create "$GITHUB_REF_NAME" ./* --verify-tag --notes "See CHANGELOG.md."
 
   publish-packages:

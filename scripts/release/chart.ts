@@ -1,5 +1,5 @@
 import { generateKeyPairSync, randomUUID } from "node:crypto";
-import { mkdir, rename, writeFile } from "node:fs/promises";
+import { mkdir, readFile, rename, writeFile } from "node:fs/promises";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { freePorts } from "../lib/free-ports.ts";
@@ -10,8 +10,23 @@ const cache = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
 const helm = join(cache, "flotilla/ecosystem/kubernetes-helm/bin/helm");
 const apiServer = join(cache, "flotilla/ecosystem/kubernetes-server/bin/kube-apiserver");
 
+/** Makes the image that will be pushed the default of the chart in the clone. */
+export async function nameImage({ source, image }: Release): Promise<void> {
+  if (image === undefined) {
+    return;
+  }
+  if (!/^([a-z\d.-]+(:\d+)?\/)?[a-z\d][a-z\d._/-]*$/.test(image)) {
+    throw new Error(`--image must be a name in lower case and without a tag, not "${image}"`);
+  }
+  const path = join(source, "deploy/helm/flotilla/values.yaml");
+  const values = await readFile(path, "utf8");
+  await writeFile(path, values.replace(/^( {2}repository:) flotilla$/m, `$1 ${image}`));
+}
+
 /** Packs the Helm chart, and returns the path of its archive. */
-export async function buildChart({ source, out, scratch, version }: Release): Promise<string> {
+export async function buildChart(release: Release): Promise<string> {
+  const { source, out, scratch, version } = release;
+  await nameImage(release);
   await run(source, "scripts/install-ecosystem.sh", "kubernetes-helm", "kubernetes-server");
   await run(source, helm, "package", "deploy/helm/flotilla", `--destination=${scratch}`);
   // Helm chooses the same name as npm does for the server's package.
@@ -35,7 +50,7 @@ export async function tryChart(release: Release, archive: string, etcdUrl: strin
   await server.until(() => succeeds(ask("list")));
   await ask("install", "flotilla", archive, "--create-namespace", "--no-hooks");
   const [, image] = /image: "?([^"\s]+)/.exec(await ask("get", "manifest", "flotilla")) ?? [];
-  expectEqual("the image of the chart", image, `flotilla:${release.version}`);
+  expectEqual("the image of the chart", image, `${release.image ?? "flotilla"}:${release.version}`);
 }
 
 async function writeCredentials(folder: string, port: number): Promise<void> {

@@ -22,17 +22,21 @@ export async function startEngine({ source }: Release): Promise<AsyncDisposable>
   };
 }
 
-/** Builds the image `flotilla:VERSION`, and returns the path of its archive. */
-export async function buildImage({ source, out, version, commit }: Release): Promise<string> {
+/**
+ * Builds the image `flotilla:VERSION`, and returns the path of its archive. `client` is the program
+ * `docker`.
+ */
+export async function buildImage(release: Release, client = docker): Promise<string> {
+  const { source, out, version, commit, repository } = release;
   const dockerfile = readFileSync(join(source, "Dockerfile"), "utf8");
   const [, base = ""] = /^ARG NODE_IMAGE=(.*)/m.exec(dockerfile) ?? [];
-  await run(source, "scripts/container-engine.sh", "image", base);
-  // Only an image from a registry has a digest. A replacement contains this machine's npm settings,
-  // so its archive gets a name that the workflow does not publish.
-  const digests = await run(source, docker, "inspect", "--format={{len .RepoDigests}}", base);
-  const isReplaced = digests === "0";
+  // Only a pull proves the origin of the base: the containerd store gives digests to local images,
+  // too. A replacement contains this machine's npm settings, so its archive gets a name that the
+  // workflow does not publish.
+  const isReplaced = !(await succeeds(run(source, "timeout", "300", client, "pull", base)));
   if (isReplaced) {
-    console.warn(`  ${base} is not from a registry. Do not publish this image.`);
+    console.warn(`  ${base} cannot be pulled. Do not publish this image.`);
+    await run(source, "scripts/container-engine.sh", "image", base);
   }
   const archive = join(out, `flotilla-image-${version}${isReplaced ? "-do-not-publish" : ""}.tar`);
   const options = [
@@ -40,9 +44,10 @@ export async function buildImage({ source, out, version, commit }: Release): Pro
     `--build-arg=COMMIT=${commit}`,
     `--label=org.opencontainers.image.version=${version}`,
     `--label=org.opencontainers.image.revision=${commit}`,
+    ...(repository === undefined ? [] : [`--label=org.opencontainers.image.source=${repository}`]),
   ];
-  await run(source, docker, "build", "--network=host", ...options, ".");
-  await run(source, docker, "save", `--output=${archive}`, `flotilla:${version}`);
+  await run(source, client, "build", "--network=host", ...options, ".");
+  await run(source, client, "save", `--output=${archive}`, `flotilla:${version}`);
   await run(source, "gzip", archive);
   return `${archive}.gz`;
 }

@@ -21,6 +21,9 @@ const help = `npm run release -- [options]: builds and tries the files of a rele
 
   --out DIR    a new folder for the files                  (release-files/VERSION)
   --tag TAG    refuse unless TAG is v and the version
+  --repository URL
+               the repository's address; npm publishes with provenance only if it is right
+  --image NAME where you will push the image, for the chart  (flotilla)
 
 It needs Linux, git, Docker and micromamba, and publishes nothing.`;
 
@@ -65,13 +68,19 @@ async function buildAndTry(release: Release): Promise<void> {
 
 await runProgram(async () => {
   const { values } = parseArgs({
-    options: { out: { type: "string" }, tag: { type: "string" }, help: { type: "boolean" } },
+    options: {
+      out: { type: "string" },
+      tag: { type: "string" },
+      repository: { type: "string" },
+      image: { type: "string" },
+      help: { type: "boolean" },
+    },
   });
   if (values.help === true) {
     console.log(help);
     return;
   }
-  const release = await prepare();
+  const release = { ...(await prepare()), repository: values.repository, image: values.image };
   const { version, commit } = release;
   if (values.tag !== undefined && values.tag !== `v${version}`) {
     throw new Error(`The tag ${values.tag} does not name the version: it must be v${version}`);

@@ -12,8 +12,25 @@ export interface TrialCluster extends AsyncDisposable {
   readonly etcdUrl: string;
 }
 
+/** Adds the repository to the clone's package.json. npm compares it with the provenance. */
+export async function nameRepository({ source, repository }: Release): Promise<void> {
+  if (repository === undefined) {
+    return;
+  }
+  if (!/^https:\/\/[^/@]+\/./.test(repository)) {
+    throw new Error("--repository must have the form https://HOST/PATH, without credentials");
+  }
+  const path = join(source, "package.json");
+  const manifest = JSON.parse(await readFile(path, "utf8")) as object;
+  const url = `git+${repository.replace(/(\.git)?\/?$/, ".git")}`;
+  const named = { ...manifest, repository: { type: "git", url } };
+  await writeFile(path, `${JSON.stringify(named, null, 2)}\n`);
+}
+
 /** Builds the packages `flotilla` and `flotilla-client`. */
-export async function buildNpmPackages({ source, out }: Release): Promise<void> {
+export async function buildNpmPackages(release: Release): Promise<void> {
+  const { source, out } = release;
+  await nameRepository(release);
   await run(source, "npm", "pack", "--pack-destination", out);
   await run(source, "npm", "run", "pack:client", "--", "--pack-destination", out);
 }

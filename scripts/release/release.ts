@@ -8,4 +8,8 @@ export interface Release {
   readonly out: string;
   /** A temporary folder for trial installations. */
   readonly scratch: string;
+  /** The https address of the repository, which the packages and the image name. */
+  readonly repository?: string | undefined;
+  /** The name under which the image will be pushed, without a tag. The chart names it. */
+  readonly image?: string | undefined;
 }

@@ -1,11 +1,110 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { existsSync } from "node:fs";
+import { cp, mkdir, readdir, readFile, writeFile } from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
+import { test, type TestContext } from "node:test";
+import { parse } from "yaml";
+import { nameImage } from "../../scripts/release/chart.ts";
+import { writeChecksums } from "../../scripts/release/checksums.ts";
+import { buildImage } from "../../scripts/release/image.ts";
+import { nameRepository } from "../../scripts/release/npm-packages.ts";
+import type { Release } from "../../scripts/release/release.ts";
 import { pathOf, whyMissing } from "../ecosystem/support/programs.ts";
-import { run } from "../ops/support/run.ts";
+import { run, runWell } from "../ops/support/run.ts";
 import { limits } from "../support/limits.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
+
+const { jobs } = parse(await readFile(join(root, ".github/workflows/ci.yml"), "utf8")) as {
+  jobs: Record<string, { steps: { run?: string }[] }>;
+};
+
+/** Returns a release whose clone has only these files of the repository. */
+async function releaseWith(context: TestContext, ...files: string[]): Promise<Release> {
+  const scratch = await temporaryDirectory(context);
+  const [source, out] = [join(scratch, "source"), join(scratch, "out")];
+  await mkdir(out);
+  for (const file of files) {
+    await cp(join(root, file), join(source, file));
+  }
+  return { version: "1.2.3", commit: "abc", source, out, scratch };
+}
+
+async function writeScript(path: string, body: string): Promise<void> {
+  await mkdir(dirname(path), { recursive: true });
+  await writeFile(path, `#!/bin/sh\n${body}\n`, { mode: 0o755 });
+}
+
+/** Runs the commands of a job in `out`, with stand-ins that publish nothing. Returns their calls. */
+async function callsOf(job: string, { scratch, out }: Release, env: object): Promise<string> {
+  for (const program of ["npm", "docker", "helm", "gh"]) {
+    await writeScript(join(scratch, "bin", program), `echo ${program} "$@"`);
+  }
+  const script = jobs[job]?.steps.map((step) => step.run ?? "").join("\n") ?? assert.fail(job);
+  return runWell("bash", ["-euc", script], {
+    cwd: out,
+    env: { ...env, PATH: `${scratch}/bin:/usr/bin:/bin`, GITHUB_REF_NAME: "v1.2.3" },
+    timeoutMs: limits.settleMs,
+  });
+}
 
 test("actionlint accepts the workflows", { skip: whyMissing("actionlint") }, async () => {
   const ended = await run(pathOf("actionlint"), [], { cwd: root, timeoutMs: limits.settleMs });
   assert.equal(ended.code, 0, ended.stdout + ended.stderr);
+});
+
+test("the workflow pushes the image that the chart names, and attaches all files", async (context) => {
+  const values = "deploy/helm/flotilla/values.yaml";
+  const release = await releaseWith(context, values);
+  const outputs = join(release.scratch, "outputs");
+  const built = await callsOf("build", release, {
+    GITHUB_SERVER_URL: "https://example.org",
+    GITHUB_REPOSITORY: "Owner/Name",
+    GITHUB_REPOSITORY_OWNER: "Owner",
+    GITHUB_OUTPUT: outputs,
+    RUNNER_TEMP: release.scratch,
+  });
+  assert.match(built, / --repository https:\/\/example\.org\/Owner\/Name /);
+  await nameImage({ ...release, image: /--image (\S+)/.exec(built)?.[1] });
+  const { image } = parse(await readFile(join(release.source, values), "utf8"));
+
+  for (const name of ["flotilla-chart-1.2.3.tgz", "flotilla_1.2.3_amd64.deb"]) {
+    await writeFile(join(release.out, name), name);
+  }
+  await writeChecksums(release.out);
+  const IMAGE = /^image=(.*)/.exec(await readFile(outputs, "utf8"))?.[1];
+  const calls = await callsOf("publish", release, { IMAGE, GITHUB_ACTOR: "a", GH_TOKEN: "t" });
+  assert.equal(/^docker push (.*)/m.exec(calls)?.[1], `${image.repository}:1.2.3`);
+  assert.match(calls, /^helm push flotilla-chart-1\.2\.3\.tgz oci:\/\/[^/]+\/owner\/charts$/m);
+  const attached = /^gh release create .*/m.exec(calls)?.[0].match(/(?<= \.\/)\S+/g);
+  assert.deepEqual(attached?.sort(), (await readdir(release.out)).sort());
+  await assert.rejects(nameImage({ ...release, image: "example.org/flotilla:1" }), /without a tag/);
+});
+
+test("the manifest of a release names its repository", async (context) => {
+  const release = await releaseWith(context, "package.json");
+  for (const ending of ["", ".git", "/"]) {
+    await nameRepository({ ...release, repository: `https://example.org/Owner/Name${ending}` });
+    const { repository } = JSON.parse(await readFile(join(release.source, "package.json"), "utf8"));
+    assert.deepEqual(repository, { type: "git", url: "git+https://example.org/Owner/Name.git" });
+  }
+  const repository = "https://user:secret@example.org/Owner/Name";
+  await assert.rejects(nameRepository({ ...release, repository }), /without credentials/);
+});
+
+test("an image is for publishing only if its base was pulled, whatever its digests", async (context) => {
+  const release = await releaseWith(context, "Dockerfile");
+  await writeScript(join(release.source, "scripts/container-engine.sh"), "");
+  const docker = join(release.scratch, "docker");
+  for (const [pullStatus, name] of [
+    [0, "flotilla-image-1.2.3.tar.gz"],
+    [1, "flotilla-image-1.2.3-do-not-publish.tar.gz"],
+  ]) {
+    // As with the containerd store, every image has a digest.
+    const answers = `pull) exit ${pullStatus};; inspect) echo 1;; save) : >"\${2#--output=}";;`;
+    await writeScript(docker, `case $1 in ${answers} esac`);
+    const archive = await buildImage(release, docker);
+    assert.equal(basename(archive), name);
+    assert.ok(existsSync(archive));
+  }
 });
