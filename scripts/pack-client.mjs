@@ -14,13 +14,19 @@ process.on("exit", () => rmSync(folder, { recursive: true, force: true }));
 compile("scripts/tsconfig.client.json", "--noCheck", "--outDir", join(folder, "dist"));
 rmSync(join(folder, "dist/client/cli"), { recursive: true });
 rmSync(join(folder, "dist/storage"), { recursive: true, force: true });
-const { version, license, type, exports } = JSON.parse(read("package.json"));
+const { version, license, repository, type, exports } = JSON.parse(read("package.json"));
 const description = "The client for Flotilla, a replicated key-value store.";
-const manifest = { name, version, description, license, type, exports, engines: { node: ">=20" } };
+const engines = { node: ">=20" };
+const manifest = { name, version, description, license, repository, type, exports, engines };
 writeFileSync(join(folder, "package.json"), `${JSON.stringify(manifest, null, 2)}\n`);
 // The sections from "The command" on describe the sources, which this package does not have.
 const [manual] = read("client/README.md").split("\n## The command\n");
-writeFileSync(join(folder, "README.md"), manual.replaceAll(/(?<=from ")flotilla(?=["/])/g, name));
+const renamed = manual.replaceAll(/(?<=from ")flotilla(?=["/])/g, name);
+writeFileSync(join(folder, "README.md"), renamed.replaceAll("](../docs/", "](docs/"));
+cpSync(join(root, "docs"), join(folder, "docs"), {
+  recursive: true,
+  filter: (path) => path !== join(root, "docs/images"),
+});
 cpSync(join(root, "LICENSE"), join(folder, "LICENSE"));
 
 const { status } = spawnSync("npm", ["pack", folder, ...process.argv.slice(2)], {

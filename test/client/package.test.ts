@@ -7,9 +7,11 @@ import { startServer } from "../server/support.ts";
 import { limits } from "../support/limits.ts";
 import {
   emptyProject,
+  missingPages,
   nodeOfVersion,
   npm,
   root,
+  shellWith,
   timeoutMs,
   triesAll,
 } from "../support/packages.ts";
@@ -34,6 +36,10 @@ test("The package with the client alone", async (context) => {
       files.filter((file) => /^(server|storage|client\/cli)\b/.test(file)),
       [],
     );
+  });
+
+  await context.test("has the pages that its README names", async () => {
+    assert.deepEqual(await missingPages(join(project, "node_modules", name)), []);
   });
 
   await context.test("has types that fit the examples, with and without Node.js", async () => {
@@ -68,8 +74,13 @@ test("The package with the client alone", async (context) => {
   const recipes = text.slice(text.indexOf("## Recipes"));
   assert.doesNotMatch(recipes, /^```ts/m, "recipes must run without a compiler");
   for (const version of triesAll ? versions : versions.slice(0, 1)) {
-    await context.test(`runs the examples of its README on Node.js ${version}`, async () => {
-      await runExamples(project, await nodeOfVersion(Number(version), folder));
+    await context.test(`installs, and runs its examples on Node.js ${version}`, async () => {
+      const node = await nodeOfVersion(Number(version), folder);
+      // With this flag, npm fails where it would warn about engines.
+      const install = ["install", "--engine-strict", "--no-audit", join(folder, packed.trim())];
+      const cwd = await emptyProject(join(folder, `project-${version}`));
+      await runWell("npm", install, { cwd, env: shellWith(node), timeoutMs });
+      await runExamples(project, node);
     });
   }
 });

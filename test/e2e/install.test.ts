@@ -13,6 +13,7 @@ import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import {
   emptyProject,
+  missingPages,
   nodeOfVersion,
   npm,
   root,
@@ -43,6 +44,8 @@ test("Flotilla works outside of its repository", { timeout: 8 * limits.jobMs }, 
       await npm(await emptyProject(cwd), "install", "--global", "--prefix", prefix, source);
       const global = { command: join(prefix, "bin/flotilla"), cwd, env: shellWith() };
       const url = await tryEverything(inner, global);
+      const help = await invoke(global, "start", "--help");
+      assert.deepEqual(await missingPages(join(prefix, "lib/node_modules/flotilla"), help), []);
       await symlink(join(prefix, "lib/node_modules"), join(cwd, "node_modules"));
       await tryTesting(inner, global);
       await tryOldNode({ ...global, env: shellWith(await nodeOfVersion(20, folder)) }, url);

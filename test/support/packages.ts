@@ -1,4 +1,5 @@
-import { mkdir, writeFile } from "node:fs/promises";
+import { existsSync } from "node:fs";
+import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { delimiter, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { runWell } from "../ops/support/run.ts";
@@ -37,6 +38,14 @@ export async function emptyProject(folder: string, manifest: object = {}): Promi
   await mkdir(folder, { recursive: true });
   await writeFile(join(folder, "package.json"), JSON.stringify({ type: "module", ...manifest }));
   return folder;
+}
+
+/** Returns the files that an installed package lacks, of those that its README or `help` names. */
+export async function missingPages(installed: string, help = ""): Promise<readonly string[]> {
+  const readme = await readFile(join(installed, "README.md"), "utf8");
+  const links = readme.match(/(?<=\]\(|src=")(?!https?:)[^)#"]+/g) ?? [];
+  const pages = [...links, ...(help.match(/\bdocs\/[\w-]+\.md/g) ?? [])];
+  return pages.filter((page) => !existsSync(join(installed, page)));
 }
 
 /** Returns the program of a major version of Node.js. Installs it below `folder` if necessary. */
