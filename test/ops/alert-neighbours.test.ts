@@ -66,6 +66,9 @@ const healthyNode = {
   'flotilla_http_requests_total{method="PUT",code="200"}': "0+900",
   'flotilla_http_request_duration_seconds_bucket{method="PUT",le="0.01"}': "0+900",
   'flotilla_http_request_duration_seconds_bucket{method="PUT",le="+Inf"}': "0+900",
+  'flotilla_shard_leaderless_seconds_bucket{le="3"}': "0+1",
+  'flotilla_shard_leaderless_seconds_bucket{le="10"}': "0+1",
+  'flotilla_shard_leaderless_seconds_bucket{le="+Inf"}': "0+1",
   'flotilla_snapshots_total{op="send"}': "0+1",
   'flotilla_job_arc_moves{state="done"}': "0+1",
   "flotilla_storage_disk_free_bytes{}": "900+0",
@@ -176,7 +179,7 @@ function unitTestOf({ evaluationInterval, interval, seconds, clusters }: Batch):
   };
 }
 
-/** Returns the results by setting and cluster, such as `job-0`, without the labels of the cluster. */
+/** Returns the results by setting and cluster, such as `job-0`, without the cluster's labels. */
 async function replay(batch: Batch, file: string): Promise<ReadonlyMap<string, string[]>> {
   await writeFile(file, stringify(unitTestOf(batch)));
   // The queries expect no samples, so promtool prints all that it finds.

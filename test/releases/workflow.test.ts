@@ -35,7 +35,7 @@ async function writeScript(path: string, body: string): Promise<void> {
   await writeFile(path, `#!/bin/sh\n${body}\n`, { mode: 0o755 });
 }
 
-/** Runs the commands of a job in `out`, with stand-ins that publish nothing. Returns their calls. */
+/** Runs the commands of a job in `out`, with stand-ins for its programs. Returns their calls. */
 async function callsOf(job: string, { scratch, out }: Release, env: object): Promise<string> {
   for (const program of ["npm", "docker", "helm", "gh"]) {
     await writeScript(join(scratch, "bin", program), `echo ${program} "$@"`);
