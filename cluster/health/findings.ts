@@ -358,6 +358,7 @@ export const rules = {
   audit_lines_lost: {
     level: "risk",
     meaning: "A node could not write lines of its audit log since its start",
+    alert: "FlotillaAuditLinesLost",
     find: ofFacts(({ lostAuditLines = 0 }, id) =>
       when(lostAuditLines > 0, [
         `${id} has lost lines of its audit log (${lostAuditLines}) since its start.`,

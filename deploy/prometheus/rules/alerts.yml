@@ -425,6 +425,15 @@ groups:
           summary: "{{ $labels.instance }} has not founded or joined a cluster"
           description: "The node serves no key. Its log says what it waits for."
           runbook: docs/runbook.md#flotillanodestarting
+      - alert: FlotillaAuditLinesLost
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="audit_lines_lost"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "An audit log has a gap"
+          description: "A node could not write some lines. `flotilla status` names it."
+          runbook: docs/runbook.md#flotillaauditlineslost
       - alert: FlotillaReplicationImpaired
         # FlotillaPeerUnreachable and FlotillaFollowerLagging fire earlier, for some causes.
         expr: max by (job, namespace, cluster, code) (flotilla_health_findings{code=~"nodes_disagree|replicas_behind"}) > 0

@@ -138,6 +138,21 @@ tests:
               summary: "A restore or an import into a namespace has not ended"
               description: "The namespace refuses clients. `flotilla status` names it."
               runbook: docs/runbook.md#flotillanamespaceloading
+  - name: audit_lines_lost fires on any node, after 1m
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="audit_lines_lost"}
+        values: 0 1x5
+    alert_rule_test:
+      - { eval_time: 1m, alertname: FlotillaAuditLinesLost }
+      - eval_time: 4m
+        alertname: FlotillaAuditLinesLost
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: warning }
+            exp_annotations:
+              summary: "An audit log has a gap"
+              description: "A node could not write some lines. `flotilla status` names it."
+              runbook: docs/runbook.md#flotillaauditlineslost
   - name: node_starting fires for its node, after 15m
     interval: 1m
     input_series:
