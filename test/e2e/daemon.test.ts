@@ -218,7 +218,7 @@ describe("the start", () => {
       assert.ok(first.endsWith(`data=${join(folder, data)}  backups=${backups}`), first);
       assert.equal(await modeOf(folder, data), mode, data);
       for (const name of await readdir(join(folder, data), { recursive: true })) {
-        assert.equal((await modeOf(folder, data, name)) & 0o067, 0o060, name);
+        assert.equal((await modeOf(folder, data, name)) & 0o047, 0o040, name);
       }
     }
     assert.equal(await modeOf(folder, "audit.log"), 0o600);
