@@ -103,7 +103,11 @@ jobs:
         with: { node-version: 24 }
       - name: Publish to npm
         run: |
-          npm publish "./flotilla-${GITHUB_REF_NAME#v}.tgz"
-          npm publish "./flotilla-client-${GITHUB_REF_NAME#v}.tgz"
+          version=${GITHUB_REF_NAME#v}
+          for name in flotilla flotilla-client; do
+            # npm refuses a version twice, which would end a repeated job here.
+            [[ $(npm view "$name@$version" version) == "$version" ]] ||
+              npm publish "./$name-$version.tgz"
+          done
       - run: mkdir dist && mv ./*.whl dist
       - uses: pypa/gh-action-pypi-publish@release/v1

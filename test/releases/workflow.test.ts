@@ -81,6 +81,17 @@ test("the workflow pushes the image that the chart names, and attaches all files
   await assert.rejects(nameImage({ ...release, image: "example.org/flotilla:1" }), /without a tag/);
 });
 
+test("a repeated job publishes only the packages that npm lacks", async (context) => {
+  const { scratch } = await releaseWith(context);
+  const answers =
+    'case "$*" in "view flotilla@"*) echo 1.2.3;; view*) exit 1;; *) echo "$@";; esac';
+  await writeScript(join(scratch, "npm"), answers);
+  const script = jobs["publish-packages"]?.steps.find(({ run }) => run?.includes("npm"))?.run;
+  const env = { PATH: `${scratch}:/usr/bin:/bin`, GITHUB_REF_NAME: "v1.2.3" };
+  const calls = await runWell("bash", ["-euc", script ?? ""], { env, timeoutMs: limits.stepMs });
+  assert.equal(calls.trim(), "publish ./flotilla-client-1.2.3.tgz");
+});
+
 test("the manifest of a release names its repository", async (context) => {
   const release = await releaseWith(context, "package.json");
   for (const ending of ["", ".git", "/"]) {
