@@ -48,7 +48,8 @@ COPY --from=dependencies /src/node_modules node_modules
 COPY --from=build /src/dist dist
 COPY client/cli/flotilla.mjs client/cli/
 RUN ln -s /opt/flotilla/client/cli/flotilla.mjs /usr/local/bin/flotilla
-USER node
+# The user `node`. Kubernetes accepts only a number as proof that it is not root.
+USER 1000:1000
 VOLUME /var/lib/flotilla
 EXPOSE 8080 7080
 # Liveness only: a node without a quorum is healthy and must not be restarted for it. Slim images
