@@ -16,7 +16,7 @@ import { isRemoval, MembershipRefusal, rejoinText } from "./node/membership/refu
 import { enteringActivity } from "./node/process/activity.ts";
 import { Outputs } from "./node/process/outputs.ts";
 import { reloadSettings } from "./node/process/reload.ts";
-import { isLasting } from "./node/process/start-failures.ts";
+import { checkMounts, isLasting } from "./node/process/start-failures.ts";
 import type { Node, NodeControls } from "./node.ts";
 import { warmUpQuickly } from "./base/runtime/engine.ts";
 import type { Log } from "./base/runtime/log.ts";
@@ -97,6 +97,11 @@ class Program {
     const onUnexpected = (error: unknown) => this.#die(error, "unexpected error: the node stops");
     process.on("uncaughtException", onUnexpected);
     process.on("unhandledRejection", onUnexpected);
+    try {
+      checkMounts(settings, log);
+    } catch (error) {
+      this.#die(error, "the node could not start");
+    }
     const { identify } = await import("./node/membership/identify.ts");
     const starting = this.#node;
     this.#node = settings.join.length > 0 ? without(enteringActivity(settings, [])) : starting;

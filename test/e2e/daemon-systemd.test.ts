@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { chmod, mkdir, rename, writeFile } from "node:fs/promises";
+import { chmod, mkdir, readdir, rename, symlink, writeFile } from "node:fs/promises";
 import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import { describe, test } from "node:test";
@@ -103,6 +103,29 @@ describe("a node under a service manager", () => {
     const paths = ["/data", "/data/n1", "/my disk/n1", "/database", "/old/n1", "/var/lib"];
     const late = paths.filter((path) => isUnmounted(path, planned, mounted));
     assert.deepEqual(late, paths.slice(0, 3));
+  });
+
+  test("creates no directory in the place of a disk that is not mounted", async (context) => {
+    const machine = await newMachine(context);
+    const at = (name: string) => join(machine.folder, name);
+    await mkdir(at("disk"));
+    await symlink("disk", at("link"));
+    await writeFile(
+      at("fstab.mjs"),
+      `import fs from "node:fs";
+      import { syncBuiltinESMExports } from "node:module";
+      const read = fs.readFileSync;
+      fs.readFileSync = (path, ...rest) =>
+        path === "/etc/fstab" ? "a ${at("disk")} xfs" : read(path, ...rest);
+      syncBuiltinESMExports();`,
+    );
+    const options = { ...managed, env: { NODE_OPTIONS: `--import=${at("fstab.mjs")}` } };
+    const node = await startNode(machine, ["--data=link/n1"], options);
+    await node.says(/link\/n1 is on a file system of \/etc\/fstab that is not mounted/);
+    assert.equal(await node.ended, 1);
+    assert.deepEqual(await readdir(at("disk")), []);
+    const other = await startNode(machine, ["--data=n1", "--backup-target=disk/backups"], options);
+    await other.says(/the backup target is on a file system of \/etc\/fstab/);
   });
 });
 

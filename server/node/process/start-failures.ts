@@ -1,7 +1,9 @@
-import { existsSync, readdirSync, readFileSync } from "node:fs";
-import { dirname, resolve } from "node:path";
+import { existsSync, readdirSync, readFileSync, realpathSync } from "node:fs";
+import { basename, dirname, join, resolve } from "node:path";
+import { parseTarget } from "../../../storage/backup/open-target.ts";
 import { StoreFailure, type StoreFailureCode } from "../../../storage/disk/failure.ts";
 import type { Config } from "../../base/config/config.ts";
+import type { Log } from "../../base/runtime/log.ts";
 import { MembershipRefusal, WrongSetting } from "../membership/refusal.ts";
 
 /** Failures of a data directory that stay until an operator acts. */
@@ -35,6 +37,20 @@ export function isLasting(error: unknown, config: Config): boolean {
   return error instanceof MembershipRefusal || /\blisten EACCES\b/.test(messagesOf(error));
 }
 
+/**
+ * Throws if the data directory would be created in the place of a disk that is not mounted. The
+ * cluster would take it for a new disk, and refuse the real one from then on.
+ */
+export function checkMounts({ data, backupTarget }: Config, log: Log): void {
+  const text = "is on a file system of /etc/fstab that is not mounted";
+  if (isUnmounted(data) && !existsSync(join(data, "flotilla.json"))) {
+    throw new Error(`${resolve(data)} ${text}. Mount it, or remove its line there`);
+  }
+  if (backupTarget !== null && parseTarget(backupTarget) === null && isUnmounted(backupTarget)) {
+    log.warn({ backups: resolve(backupTarget) }, `the backup target ${text}`);
+  }
+}
+
 function messagesOf(error: unknown): string {
   return error instanceof Error ? `${error.message} ${messagesOf(error.cause)}` : "";
 }
@@ -65,10 +81,20 @@ export function isUnmounted(
   planned = "/etc/fstab",
   mounted = "/proc/self/mounts",
 ): boolean {
-  const present = mountPointsIn(mounted);
-  return mountPointsIn(planned).some(
-    (point) => `${resolve(path)}/`.startsWith(`${point}/`) && !present.includes(point),
-  );
+  const [present, real] = [mountPointsIn(mounted), realPathOf(resolve(path))];
+  return mountPointsIn(planned)
+    .filter((point) => !present.includes(point))
+    .map(realPathOf)
+    .some((point) => `${real}/`.startsWith(`${point}/`) && !present.includes(point));
+}
+
+/** Follows the symbolic links in an absolute path, whose end need not exist. */
+function realPathOf(path: string): string {
+  try {
+    return realpathSync(path);
+  } catch {
+    return path === dirname(path) ? path : join(realPathOf(dirname(path)), basename(path));
+  }
 }
 
 function mountPointsIn(table: string): readonly string[] {
