@@ -7,6 +7,7 @@ import { parseArgs } from "node:util";
 import { runProgram } from "../lib/program.ts";
 import { buildChart, tryChart } from "./chart.ts";
 import { writeChecksums } from "./checksums.ts";
+import { buildDebianPackage, tryDebianPackage } from "./debian.ts";
 import { installDependencies, writeDependencyList } from "./dependency-list.ts";
 import { buildImage, startEngine, tryImage } from "./image.ts";
 import { buildNpmPackages, tryClientPackage, tryGitUrl, tryServerPackage } from "./npm-packages.ts";
@@ -22,7 +23,7 @@ const help = `npm run release -- [options]: builds and tries the files of a rele
   --out DIR    a new folder for the files                  (release-files/VERSION)
   --tag TAG    refuse unless TAG is v and the version
 
-It needs Linux, git, Docker and micromamba, and publishes nothing.`;
+It needs Linux, git, dpkg, Docker and micromamba, and publishes nothing.`;
 
 function step<Result>(what: string, work: () => Promise<Result>): Promise<Result> {
   console.log(`${what} ...`);
@@ -58,6 +59,8 @@ async function buildAndTry(release: Release): Promise<void> {
     await step("Trying the chart", () => tryChart(release, chart, cluster.etcdUrl));
   }
   await step("Trying the git URL", () => tryGitUrl(release));
+  const debian = await step("Building the Debian package", () => buildDebianPackage(release));
+  await step("Trying it", () => tryDebianPackage(release, debian));
   const image = await step("Building the image", () => buildImage(release));
   await step("Trying the image", () => tryImage(release, image));
   await writeChecksums(release.out);
