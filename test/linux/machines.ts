@@ -8,6 +8,7 @@ import { connect, type Server } from "node:net";
 import { homedir, tmpdir } from "node:os";
 import { basename, dirname, join } from "node:path";
 import { pipeline } from "node:stream";
+import { setTimeout as delay } from "node:timers/promises";
 import { type Ended, run, runWell } from "../ops/support/run.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
@@ -97,7 +98,7 @@ export class Machine {
         return null;
       }
       const { stdout } = await this.attempt("systemctl is-system-running --wait");
-      return /^(running|degraded)/.test(stdout) || null;
+      return /^(running|degraded)/.test(stdout) || delay(300, null);
     });
   }
 }

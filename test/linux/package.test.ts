@@ -233,7 +233,10 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
     await n3.attempt("sudo systemctl reboot");
     await n3.booted(before);
     assert.equal(await show(n3, "ActiveState"), "active");
-    assert.match(await n3.run("sudo journalctl -u flotilla -n 1 -g Deactivated"), /successfully/);
+    assert.match(
+      await n3.run("sudo journalctl -u flotilla -b -1 -n 4"),
+      /Deactivated successfully/,
+    );
   });
 
   await underLoad("a node fills an empty disk", async () => {
