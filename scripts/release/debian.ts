@@ -90,7 +90,7 @@ export async function collectProgram(source: string, tree: string): Promise<void
   symlinkSync("../lib/flotilla/client/cli/flotilla.mjs", join(tree, "usr/bin/flotilla"));
 }
 
-/** Adds the version and Debian's files to a tree of `collectProgram`. Returns the package's path. */
+/** Adds the version and Debian's files to a tree of `collectProgram`. Returns the package. */
 export async function packTree(
   { source, out, version, commit }: Omit<Release, "scratch">,
   tree: string,

@@ -21,7 +21,7 @@ mount --bind "$network" /run/network
 mount -t proc proc /proc
 mkdir "$folder"/{work,root,disk}
 mount -t overlay overlay -o "lowerdir=$base,upperdir=$folder/files,workdir=$folder/work" "$folder/root"
-chroot "$folder/root" useradd --uid 1000 admin
+chroot "$folder/root" useradd --uid 1000 --home-dir /opt/admin admin
 
 boot() {
   # A boot needs a cgroup without children. The last one has left its own behind.
@@ -32,7 +32,7 @@ boot() {
     exec systemd-nspawn --boot --directory="$folder/root" --machine="$name" --register=no \
       --keep-unit --network-namespace-path=/run/network --console=read-only --link-journal=no \
       --resolv-conf=off --timezone=off --settings=no \
-      --bind="$folder/home:/home/admin" --bind="$folder/disk:/mnt/disk" \
+      --bind="$folder/home:/opt/admin" --bind="$folder/disk:/mnt/disk" \
       --bind-ro="$repository:/opt/repository"
   )
 }

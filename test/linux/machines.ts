@@ -71,7 +71,7 @@ export class Machine {
   /** Returns the arguments with which nsenter runs a script as `admin`, until a command fails. */
   entering(script: string): string[] {
     const user = ["setpriv", "--reuid=1000", "--regid=1000", "--init-groups"];
-    const env = ["env", "-i", "-C", "/home/admin", `PATH=${path}`, "HOME=/home/admin"];
+    const env = ["env", "-i", "-C", "/opt/admin", `PATH=${path}`, "HOME=/opt/admin"];
     const shell = ["bash", "-e", "-o", "pipefail", "-c", script];
     return [`--target=${this.init()}`, "--all", "--root", ...user, ...env, ...shell];
   }
