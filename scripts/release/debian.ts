@@ -40,10 +40,11 @@ const pages = [
   "deploy/{README.md,grafana,prometheus,proxies}",
 ];
 
-/** Files of dependencies that a node never loads: types, maps, and code for other systems. */
+/** Files of dependencies that a node never loads: types, maps, tests, code for other systems. */
 const unused = [
   "**/*.{d.ts,d.cts,d.mts,map}",
   "**/.*",
+  "{fastify,pino}/{docs,index.html,integration,test}",
   "@node-rs/*-musl",
   "classic-level/deps/**/*.{c,cc,h}",
   `classic-level/prebuilds/!(linux-${process.arch})`,
