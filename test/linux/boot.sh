@@ -29,7 +29,7 @@ boot() {
   mkdir "$own"
   (
     echo 0 >"$own/cgroup.procs"
-    exec systemd-nspawn --boot --directory="$folder/root" --machine="$name" --register=no \
+    exec systemd-nspawn -q --boot --directory="$folder/root" --machine="$name" --register=no \
       --keep-unit --network-namespace-path=/run/network --console=read-only --link-journal=no \
       --resolv-conf=off --timezone=off --settings=no \
       --bind="$folder/home:/opt/admin" --bind="$folder/disk:/mnt/disk" \

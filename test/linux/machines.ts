@@ -93,12 +93,17 @@ export class Machine {
 
   /** Waits until a systemd other than `before` has started all its units. */
   async booted(before: string | null = null): Promise<void> {
-    await eventually(`the boot of ${this.name}`, limits.jobMs, async () => {
+    await eventually(`the boot of ${this.name}`, limits.settleMs, async () => {
       if ([before, null].includes(this.init())) {
         return null;
       }
-      const { stdout } = await this.attempt("systemctl is-system-running --wait");
-      return /^(running|degraded)/.test(stdout) || delay(300, null);
+      await delay(300);
+      // With --wait, systemctl can miss the end of a boot during which it has connected.
+      const { stdout } = await this.attempt("systemctl is-system-running || systemctl list-jobs");
+      if (!/^(running|degraded)/.test(stdout)) {
+        throw new Error(stdout);
+      }
+      return true;
     });
   }
 }
@@ -214,6 +219,7 @@ async function configure(folder: string, name: string, hosts: string): Promise<v
     "etc/machine-id": `${createHash("md5").update(name).digest("hex")}\n`,
     "etc/sudoers.d/admin": "Defaults !use_pty\nadmin ALL=(ALL) NOPASSWD: ALL\n",
     "etc/apt/apt.conf.d/yes": "APT::Get::Assume-Yes true;\n",
+    "etc/dpkg/dpkg.cfg.d/quick": "force-unsafe-io\n",
   };
   await mkdir(join(folder, "files/etc/systemd/system"), { recursive: true });
   for (const [file, text] of Object.entries(files)) {
