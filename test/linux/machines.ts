@@ -93,14 +93,16 @@ export class Machine {
 
   /** Waits until a systemd other than `before` has started all its units. */
   async booted(before: string | null = null): Promise<void> {
-    await eventually(`the boot of ${this.name}`, limits.settleMs, async () => {
+    await eventually(`the boot of ${this.name}`, limits.jobMs, async () => {
       if ([before, null].includes(this.init())) {
         return null;
       }
       await delay(300);
-      // With --wait, systemctl can miss the end of a boot during which it has connected.
-      const { stdout } = await this.attempt("systemctl is-system-running || systemctl list-jobs");
-      if (!/^(running|degraded)/.test(stdout)) {
+      // The state of the whole system has been seen at `starting` with no job left.
+      const { stdout } = await this.attempt(
+        "systemctl is-active multi-user.target || systemctl list-jobs",
+      );
+      if (!stdout.startsWith("active")) {
         throw new Error(stdout);
       }
       return true;
