@@ -7,6 +7,7 @@ import { parseArgs } from "node:util";
 import { runProgram } from "../lib/program.ts";
 import { buildChart, tryChart } from "./chart.ts";
 import { writeChecksums } from "./checksums.ts";
+import { buildDebianPackage, tryDebianPackage } from "./debian.ts";
 import { installDependencies, writeDependencyList } from "./dependency-list.ts";
 import { buildImage, startEngine, tryImage } from "./image.ts";
 import { buildNpmPackages, tryClientPackage, tryGitUrl, tryServerPackage } from "./npm-packages.ts";
@@ -25,7 +26,7 @@ const help = `npm run release -- [options]: builds and tries the files of a rele
                the repository's address; npm publishes with provenance only if it is right
   --image NAME where you will push the image, for the chart  (flotilla)
 
-It needs Linux, git, Docker and micromamba, and publishes nothing.`;
+It needs Linux, git, dpkg, Docker and micromamba, and publishes nothing.`;
 
 function step<Result>(what: string, work: () => Promise<Result>): Promise<Result> {
   console.log(`${what} ...`);
@@ -61,6 +62,8 @@ async function buildAndTry(release: Release): Promise<void> {
     await step("Trying the chart", () => tryChart(release, chart, cluster.etcdUrl));
   }
   await step("Trying the git URL", () => tryGitUrl(release));
+  const debian = await step("Building the Debian package", () => buildDebianPackage(release));
+  await step("Trying it", () => tryDebianPackage(release, debian));
   const image = await step("Building the image", () => buildImage(release));
   await step("Trying the image", () => tryImage(release, image));
   await writeChecksums(release.out);
