@@ -18,6 +18,7 @@ const places: Readonly<Record<string, string>> = {
   "flotilla.conf": "etc/flotilla/flotilla.conf",
   "follower.conf": "etc/flotilla/follower.conf",
   logrotate: "etc/logrotate.d/flotilla",
+  needrestart: "etc/needrestart/conf.d/flotilla.conf",
   "flotilla.service": "usr/lib/systemd/system/flotilla.service",
   "flotilla-follower.service": "usr/lib/systemd/system/flotilla-follower.service",
   "flotilla.1": "usr/share/man/man1/flotilla.1.gz",

@@ -162,6 +162,13 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
     await until(own, "sudo find /mnt/disk/backups", /manifest\.json/);
   });
 
+  await step("an installation fails if the node cannot start, and can be repeated", async () => {
+    await own.run(`echo FLOTILLA_WRONG=1 | sudo tee -a ${settings}`);
+    assert.notEqual((await own.attempt("sudo dpkg --install flotilla_*.deb")).code, 0);
+    await own.run(`sudo sed -i /FLOTILLA_WRONG/d ${settings}; sudo dpkg --configure -a`);
+    assert.equal(await own.run("flotilla get greeting"), "hello");
+  });
+
   await step("data and keys outlive a removal and a purge", async () => {
     await own.run("sudo install -m 640 -g flotilla /dev/null /etc/flotilla/tls.key");
     await own.run("sudo systemctl enable flotilla; sudo apt remove flotilla");
@@ -225,7 +232,11 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
   await underLoad("a node moves to a new disk", async () => {
     await n3.run(page.block("A new disk"));
     await logged(n3, /starting.*\/mnt\/disk\/flotilla/);
-    assert.equal(await n3.run("sudo ls -A /var/lib/flotilla"), "");
+    const pid = await show(n3, "MainPID");
+    assert.notEqual((await n3.attempt(page.block("A new disk"))).code, 0, "no second copy");
+    assert.equal(await show(n3, "MainPID"), pid);
+    const old = "flotilla start --node-id n3 --data /var/lib/flotilla --http-port 0 --peer-port 0";
+    assert.equal((await n3.attempt(`sudo -u flotilla timeout 30 ${old}`)).code, 1);
   });
 
   await underLoad("a node stops in order at a reboot, and returns", async () => {
@@ -277,7 +288,7 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
     const alone = cluster(1).replace(/n1=n1.*/, "own=own:7080");
     await own.run("flotilla certs --out certs --nodes own; cp -r certs/own .");
     await own.run(`cp certs/{administrator,backup.key} own\n${alone}${cluster(3)}`);
-    await own.run(page.block("A standby"));
+    await own.run(`cp certs/administrator follower.token\n${page.block("A standby")}`);
     hand(own, newPackage);
     assert.match(await own.run(page.block("Upgrade", 1)), /Starting flotilla-follower/);
     await own.run("sudo systemctl reload flotilla-follower");
