@@ -20,7 +20,6 @@ import {
 } from "./base/config/certificates.ts";
 import type { EtcdServer } from "./protocols/etcd/server.ts";
 import { readCredentials } from "./node/membership/identify.ts";
-import { blameSetting } from "./node/membership/refusal.ts";
 import { enteringActivity, memberActivity } from "./node/process/activity.ts";
 import { type NodeParts, openParts } from "./node/process/parts.ts";
 import { DiskUpkeep } from "./node/process/upkeep.ts";
@@ -170,7 +169,7 @@ export class Node {
   static async start(config: Config, { onControls, ...host }: NodeHost): Promise<Node> {
     const { log } = host.outputs;
     const startedMs = clock();
-    const certificates = await openCertificates(config, log).catch(blameSetting);
+    const certificates = await openCertificates(config, log);
     const credentials = await readCredentials(config, certificates.forNodes);
     const opening = new Opening({ config, certificate: certificates.forClients, credentials, log });
     let node: Node | null = null;

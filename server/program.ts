@@ -15,8 +15,8 @@ import type { Environment } from "./base/config/variables.ts";
 import { isRemoval, MembershipRefusal, rejoinText } from "./node/membership/refusal.ts";
 import { enteringActivity } from "./node/process/activity.ts";
 import { Outputs } from "./node/process/outputs.ts";
-import { reloadSettings } from "./node/process/reload.ts";
-import { checkMounts, isLasting } from "./node/process/start-failures.ts";
+import { Reloader } from "./node/process/reload.ts";
+import { checkMounts, checkOwner, explained, isLasting } from "./node/process/start-failures.ts";
 import type { Node, NodeControls } from "./node.ts";
 import { warmUpQuickly } from "./base/runtime/engine.ts";
 import type { Log } from "./base/runtime/log.ts";
@@ -65,8 +65,7 @@ class Program {
   readonly #outputs: Outputs;
   readonly #log: Log;
   readonly #manager: ServiceManager;
-  /** The settings in force, without the id that the node may learn during its start. */
-  #settings: Config;
+  readonly #reloader: Reloader;
   #node: NodeControls = without({ type: "working", text: "starting" });
   #isEnding = false;
 
@@ -74,15 +73,22 @@ class Program {
     const { isNamed, join, logLevel: level, logFormat: format } = settings;
     // A node that joins might not know its id yet.
     const node = isNamed || join.length === 0 ? settings.nodeId : NodeId("new");
-    this.#settings = settings;
     this.#outputs = new Outputs({ node, level, format }, settings.auditLog);
     this.#log = this.#outputs.log;
+    this.#reloader = new Reloader(settings, this.#outputs);
     this.#manager = new ServiceManager({
-      activity: () => this.#node.activity(),
+      activity: () => {
+        const { type, text } = this.#node.activity();
+        return { type, text: text + this.#reloader.notice };
+      },
       onWaiting: (state) =>
         this.#log.info({ state }, "the service has started, but does not serve"),
       onFailure: (reason) => this.#log.warn({ reason }, "the service manager cannot be notified"),
     });
+  }
+
+  get #settings(): Config {
+    return this.#reloader.settings;
   }
 
   async start(warnings: readonly string[]): Promise<void> {
@@ -99,14 +105,15 @@ class Program {
     process.on("unhandledRejection", onUnexpected);
     try {
       checkMounts(settings, log);
+      checkOwner(settings, log);
     } catch (error) {
-      this.#die(error, "the node could not start");
+      this.#die(error, "the node could not start", isLasting(error, settings));
     }
     const { identify } = await import("./node/membership/identify.ts");
     const starting = this.#node;
     this.#node = settings.join.length > 0 ? without(enteringActivity(settings, [])) : starting;
     const config = await identify(settings, log).catch((error: unknown) =>
-      this.#die(error, "the node could not start", isLasting(error, settings)),
+      this.#die(explained(error, settings), "the node could not start", isLasting(error, settings)),
     );
     this.#node = starting;
     this.#outputs.configure({ node: config.nodeId });
@@ -129,6 +136,7 @@ class Program {
       removed.resolve();
       return null;
     };
+    this.#reloader.starting(config);
     const { Node } = await import("./node.ts");
     const node = await Node.start(config, {
       version,
@@ -140,7 +148,7 @@ class Program {
         onFatal(error, what, error instanceof MembershipRefusal);
       },
     }).catch((error: unknown) =>
-      onFatal(error, "the node could not start", isLasting(error, config)),
+      onFatal(explained(error, config), "the node could not start", isLasting(error, config)),
     );
     if (this.#isEnding) {
       return;
@@ -177,7 +185,7 @@ class Program {
     const log = this.#log;
     log.info({ signal: "SIGHUP" }, "reloading");
     const env = { ...givenEnvironment };
-    this.#settings = reloadSettings(this.#settings, readSettings(env), env, this.#outputs);
+    void this.#reloader.reload(readSettings(env), env);
     this.#node.reloadCertificates();
     this.#outputs
       .openAudit()

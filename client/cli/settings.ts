@@ -52,7 +52,7 @@ export async function callerFor(input: Input): Promise<Caller> {
   const endpoints = urlsOf(settings.endpoints ?? (await localEndpoint()), settings.ca);
   checkTls(input, settings, endpoints);
   const files: Context = endpoints.some(isSecure) ? settings : {};
-  const caller = new Caller(
+  const caller = newCaller(
     new NodeTransport(
       {
         ca: readPem(files.ca, "certificate"),
@@ -71,6 +71,15 @@ export async function callerFor(input: Input): Promise<Caller> {
   );
   caller.onRetry = process.stderr.isTTY ? retryNotes() : null;
   return caller;
+}
+
+/** The client refuses an argument with a TypeError. Here, that is the user's fault, and no bug. */
+function newCaller(...parts: ConstructorParameters<typeof Caller>): Caller {
+  try {
+    return new Caller(...parts);
+  } catch (error) {
+    throw error instanceof TypeError ? new Error(error.message) : error;
+  }
 }
 
 /** Returns a function that tells a waiting person of each kind of failure that lasts, once. */

@@ -1,16 +1,15 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { chmod, mkdir, readdir, rename, symlink, writeFile } from "node:fs/promises";
+import { chmod, chown, mkdir, readdir, rename, symlink, writeFile } from "node:fs/promises";
 import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import { describe, test } from "node:test";
-import { Flotilla } from "../../client/index.ts";
-import { isUnmounted } from "../../server/node/process/start-failures.ts";
+import { defaultConfig } from "../../server/base/config/config.ts";
+import type { Log } from "../../server/base/runtime/log.ts";
+import { checkOwner, isUnmounted } from "../../server/node/process/start-failures.ts";
 import { isReady } from "../support/cluster-view.ts";
 import { freePorts } from "../support/cluster.ts";
 import { type Machine, newMachine, startDaemon, startNode } from "../support/daemon.ts";
-import { eventually } from "../support/eventually.ts";
-import { limits } from "../support/limits.ts";
 
 const managed = { isManaged: true };
 
@@ -60,6 +59,7 @@ describe("a node under a service manager", () => {
     const machine = await newMachine(context);
     const owner = await startNode(machine, ["--data=owned"]);
     await owner.ready();
+    await symlink("gone/data", join(machine.folder, "link"));
     const listener = createServer().listen(0, "127.0.0.1");
     context.after(() => listener.close());
     await once(listener, "listening");
@@ -68,11 +68,12 @@ describe("a node under a service manager", () => {
       ["--tls-dir=absent --node-id=n1", 2, /certificate in absent/],
       ["--bootstrap-token-file=absent", 2, /first administrator/],
       ["--cluster-secret-file=absent", 2, /cluster secret/],
-      ["--backup-target=backups --backup-key-file=absent", 2, /key file/],
-      ["--audit-log=absent/audit.log", 2, /absent\/audit.log/],
+      ["--backup-target=backups --backup-key-file=absent", 2, /--backup-key-file .*key file/],
+      ["--audit-log=absent/audit.log", 2, /--audit-log .*absent\/audit.log/],
+      ["--data=link", 1, /link is a link to gone\/data, which does not exist/],
       ["--data=owned --node-id=n2", 2, /belongs to node n1/],
       ["--data=owned", 1, /another process uses/],
-      [`--http-port=${(listener.address() as AddressInfo).port}`, 1, /EADDRINUSE|in use/],
+      [`--http-port=${(listener.address() as AddressInfo).port}`, 1, /--http-port .*EADDRINUSE/],
     ];
     for (const [flags, code, said] of cases) {
       const node = await startNode(machine, flags.split(" "), managed);
@@ -91,8 +92,26 @@ describe("a node under a service manager", () => {
     for (const [data, code] of Object.entries({ closed: 2, "closed/data": 1 })) {
       const node = await startNode(machine, [`--data=${data}`], { ...managed, ...user, env });
       assert.equal(await node.ended, code, node.output());
-      assert.match(node.output(), /this user may not write there/);
+      const isOfRoot = "uid" in user && data === "closed";
+      const said = isOfRoot
+        ? /closed belongs to root.*chown -R 65534:65534/
+        : /may not write there/;
+      assert.match(node.output(), said);
     }
+  });
+
+  test("keeps root out of the data directory of another user", async (context) => {
+    if (process.getuid?.() !== 0) {
+      return context.skip("needs root");
+    }
+    const { folder } = await newMachine(context);
+    await chown(folder, 65_534, 65_534);
+    const warnings: string[] = [];
+    const log = { warn: (_: object, text: string) => void warnings.push(text) } as Log;
+    assert.throws(() => checkOwner(defaultConfig({ data: folder, config: "a" }), log), /sudo -u/);
+    checkOwner(defaultConfig({ data: folder }), log);
+    checkOwner(defaultConfig({ data: join(folder, "new"), config: "a" }), log);
+    assert.match(warnings.join("\n"), /^.*sudo -u \S+$/);
   });
 
   test("knows the file systems of fstab that are not mounted", async (context) => {
@@ -138,15 +157,16 @@ describe("a follower", () => {
     const machine = await newMachine(context);
     const target = join(machine.folder, "target");
     const backups = ["--backup-continuous", "--backup-segment-interval=200ms"];
-    const source = await startNode(machine, ["--data=a", `--backup-target=${target}`, ...backups]);
     const standby = await startNode(machine, ["--data=b"]);
-    await Promise.all([source.ready(), standby.ready()]);
-    const client = new Flotilla({ endpoints: [source.url] });
-    context.after(() => client.close());
-    const hasMoment = async () => (await client.backupStatus()).continuous?.pointAt ?? null;
-    await eventually("the target has a moment", limits.settleMs, hasMoment);
+    await standby.ready();
     const words = `restore ${target} --follow --endpoints=${standby.url}`;
-    const first = await command(machine, words, managed);
+    const first = await command(machine, words, {
+      ...managed,
+      env: { FLOTILLA_BACKUP_KEYFILE: "a" },
+    });
+    await first.says(/did you mean FLOTILLA_BACKUP_KEY_FILE\?/);
+    await first.notifies(/STATUS=Waiting: \S+ has no complete backup/);
+    const source = await startNode(machine, ["--data=a", `--backup-target=${target}`, ...backups]);
     await first.notifies(/READY=1[^]*STATUS=following \S+target\n$/);
     for (const signal of ["SIGHUP", "SIGUSR1", "SIGUSR2"] as const) {
       first.child.kill(signal);
@@ -180,7 +200,7 @@ describe("a follower", () => {
     const cases = [
       [`${words} --token=@absent`, 2],
       [`${words} --key-file=absent`, 2],
-      [words, 3],
+      ["restore target --follow --endpoints=127.0.0.1:99999", 2],
       [nobody, 5],
     ] as const;
     for (const [line, code] of cases) {
@@ -188,5 +208,12 @@ describe("a follower", () => {
       assert.equal(await follower.ended, code, follower.output());
     }
     assert.equal(await (await command(machine, `${words} --key-file=absent`)).ended, 1);
+    assert.equal(await (await command(machine, words)).ended, 3);
+    await mkdir(join(machine.folder, "target"), { mode: 0 });
+    const user = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : {};
+    const env = { TMPDIR: machine.folder };
+    const denied = await command(machine, words, { ...managed, ...user, env });
+    assert.equal(await denied.ended, 2, denied.output());
+    assert.match(denied.output(), /target cannot be read: permission denied/);
   });
 });

@@ -63,7 +63,10 @@ describe("signals", () => {
     const machine = await newMachine(context);
     const file = join(machine.folder, "flotilla.conf");
     await writeFile(file, "AWS_SECRET_ACCESS_KEY=first-secret\nAWS_REGION=here\n");
-    const node = await startNode(machine, [`--config=${file}`]);
+    const secret = join(machine.folder, "secret");
+    await writeFile(secret, "a".repeat(64));
+    const files = ["--cluster-secret-file=secret", "--backup-target=b", "--backup-key-file=secret"];
+    const node = await startNode(machine, [`--config=${file}`, ...files], { isManaged: true });
     const reload = async (...lines: string[]): Promise<void> => {
       await writeFile(file, ["AWS_REGION=here", "FLOTILLA_LOG_REQUESTS=true", ...lines].join("\n"));
       node.child.kill("SIGHUP");
@@ -74,11 +77,21 @@ describe("signals", () => {
     await put(node.url);
     await reload("FLOTILLA_LOG_FORMAT=json", "FLOTILLA_ZONE=b", "AWS_SECRET_ACCESS_KEY=new-secret");
     await node.says(/"settings":\["--zone","AWS_SECRET_ACCESS_KEY"\],"msg":".*need a restart/);
-    assert.doesNotMatch(node.output(), /request answered|-secret/);
+    assert.doesNotMatch(node.output(), /request answered|(first|new)-secret/);
     await put(node.url);
     await node.says(/"msg":"request answered"/);
     await reload("FLOTILLA_LOG_LEVEL=error");
-    await node.says(/"msg":"reloading"/);
+    await node.says(/reloaded the settings +changed=\["--log-level"/);
+    await rm(secret);
+    await reload("FLOTILLA_BOOTSTRAP_TOKEN_FILE=a", "FLOTILLA_AUDIT_LOG=a/b", "FLOTILLA_TLS_DIR=a");
+    await node.says(
+      /would fail.*--tls-dir.*--cluster-secret.*--bootstrap.*--backup-key.*--audit-log/,
+    );
+    await node.notifies(/STATUS=serving at \S+ the next start would fail: .*\n$/);
+    await writeFile(secret, "b".repeat(64));
+    await reload("FLOTILLA_LOG_LEVEL=error");
+    await node.says(/need a restart.*the content of --backup-key-file/);
+    await node.notifies(/needs a restart for the content of --cluster-secret-file.*\n$/);
     node.child.kill("SIGTERM");
     assert.equal(await node.ended, 0);
     assert.doesNotMatch(node.output(), /node stopped/);
@@ -139,7 +152,9 @@ describe("outputs", () => {
   });
 
   test("a reader that pauses loses only whole lines, and learns how many", async (context) => {
-    const node = await startNode(await newMachine(context), [...audited, "--log-format=json"]);
+    // The output of a child is a socket, which this path cannot open.
+    const flags = ["--audit-log=/dev/stdout", "--audit-data", "--log-format=json"];
+    const node = await startNode(await newMachine(context), flags);
     await node.ready();
     node.child.stdout?.pause();
     const key = "k".repeat(1000);

@@ -249,3 +249,26 @@ test("--value-bytes-max limits all values, unless large values have a limit of t
   assert.equal(limitOf("--value-bytes-max=1MiB"), 0);
   assert.equal(limitOf("--value-bytes-max=1MiB", "--large-value-bytes-max=1GiB"), 1024 ** 3);
 });
+
+test("listeners of one node are refused only if they cannot share their port", () => {
+  const isRefused = (flags: string): boolean => {
+    const reading = readConfig([...flags.split(" "), "--insecure"], {}, "");
+    return reading.type === "errors" && /a port of its own/.test(reading.lines.join());
+  };
+  const colliding = [
+    "--etcd-listen=8080",
+    "--etcd-listen=a=7080",
+    "--http-shared-port=8080",
+    "--peer-port=8080",
+  ];
+  const onLinux = ["--http-port=7080 --http-host=0.0.0.0", "--http-port=7080 --http-host=::"];
+  const apart = [
+    "--http-port=0 --peer-port=0 --etcd-listen=0",
+    "--http-port=7080 --http-host=127.0.0.2",
+    "--http-port=7080 --http-host=0.0.0.0 --peer-host=::1",
+  ];
+  assert.deepEqual([...colliding, ...onLinux, ...apart].filter(isRefused), [
+    ...colliding,
+    ...(process.platform === "linux" ? onLinux : []),
+  ]);
+});

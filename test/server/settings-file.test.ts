@@ -55,7 +55,7 @@ test("a file is read as editors and shells save it", async (context) => {
     plain.replaceAll("\n", "\r\n"),
     plain.replaceAll("\n", "\r"),
     Buffer.concat([Buffer.from("# für\n", "latin1"), Buffer.from(plain)]),
-    "; old\n\texport FLOTILLA_ZONE = a \n\nAWS_PROFILE=ü=\t#it's $5",
+    "; old FLOTILLA_ZONE=b\n#FLOTILLA_ZONE=c\n\texport FLOTILLA_ZONE = a \n\nAWS_PROFILE=ü=\t#it's $5",
     `FLOTILLA_ZONE="a" # "b"\nAWS_PROFILE= 'ü='\nAWS_REGION= # none\nFLOTILLA_DATA=""`,
   ]) {
     assert.deepEqual(readSettingsFile(await saved(context, content), settingsTable), {
@@ -100,6 +100,8 @@ test("a wrong or ambiguous line is refused with its number, and without its valu
     [/no escapes/, ...values("hush\\", '"hush\\n"')],
     [/may begin a comment/, ...values("hush#x", "#hush", "hush #2")],
     [/do not enclose/, ...values('"hush', "'hush'x", "hush'")],
+    [/runs into another/, "FLOTILLA_DATA=/hushFLOTILLA_NODE_ID=n1", ...values("AWS_REGION=hush")],
+    [/runs into another/, "#AWS_REGION=FLOTILLA_DATA=hush", "AWS_REGION=a # hushFLOTILLA_DATA=d"],
     [/typographic/, ...values("“hush”", "‘hush’")],
     [/invisible/, ...values("hush\u200b", "hush\u00a0x")],
     [/space/, ...values("hush A=b", "hush;", "hush // x", "=hush", "<hush>", '"hush "')],

@@ -7,6 +7,7 @@ import {
   ServiceManager,
 } from "../../../cluster/daemon/service-manager.ts";
 import { handleSignals } from "../../../cluster/daemon/signals.ts";
+import { unknownVariables } from "../../../cluster/daemon/unknown-names.ts";
 import { BackupError } from "../../../storage/backup/failure.ts";
 import { FlotillaError } from "../../errors.ts";
 import { TlsError } from "../../transport.ts";
@@ -32,6 +33,8 @@ export class FollowerProcess {
       onWaiting: (text) => note(`The service has started, but does not follow yet: ${text}`),
       onFailure: (reason) => note(`Warning: the service manager cannot be notified: ${reason}`),
     });
+    const settings = ["FLOTILLA_BACKUP_KEY_FILE", "FLOTILLA_HTTP_PORT"];
+    unknownVariables(process.env, settings).forEach((text) => note(`Warning: ${text}`));
     handleSignals(
       () => note("SIGHUP: going on. A new key, certificate or option needs a restart."),
       (signal) => note(`Ignoring ${signal}.`),
@@ -86,7 +89,7 @@ export function forServiceManager(error: unknown): unknown {
 /** Returns whether the next start would fail in the same way, or displace another follower. */
 function isLasting(error: unknown): boolean {
   if (error instanceof BackupError) {
-    return ["key", "newer", "foreign"].includes(error.code);
+    return ["key", "newer", "foreign"].includes(error.code) || isForbidden(error);
   }
   const isPlain = describeFailure(error).code === exitCodes.error;
   if (error instanceof FlotillaError) {
@@ -99,4 +102,15 @@ function isLasting(error: unknown): boolean {
   return isOfFiles
     ? isLasting(error.cause)
     : isPlain && !isBug && error instanceof Error && !("syscall" in error);
+}
+
+/** Returns whether a folder of the target is closed to this user, or is a file. */
+function isForbidden(error: unknown): boolean {
+  return (
+    error instanceof Error &&
+    (("code" in error &&
+      (error.code === "EACCES" || error.code === "ENOTDIR") &&
+      "path" in error) ||
+      isForbidden(error.cause))
+  );
 }

@@ -28,6 +28,8 @@ export interface FollowerOptions extends StepsOptions {
   readonly onState: (standby: Standby) => void;
   /** Receives what a follower waits for after each round, or null. */
   readonly onRound?: (obstacle: string | null) => void;
+  /** Whether a new follower waits for a target that has nothing to follow yet. */
+  readonly awaitsBackup?: boolean;
 }
 
 /** The options of `flotilla promote`. */
@@ -78,6 +80,12 @@ export class Follower {
     for (let complaint = ""; ;) {
       let pauseMs = pausesMs.look;
       const obstacle = await this.#round(source).catch(async (error: unknown) => {
+        const { code, text } = describeFailure(asExit(error));
+        const isEarly = code === exitCodes.notFound && !(error instanceof FlotillaError);
+        if (isEarly && !this.#hasHeld && this.#options.awaitsBackup) {
+          pauseMs = pausesMs.failure;
+          return `Waiting: ${text}`;
+        }
         if (!this.#hasHeld || isFinal(error) || caller.closing.aborted) {
           const advice = hasCode(error, "unauthenticated")
             ? "Perhaps `flotilla promote` has opened the standby, and turned access control on."
@@ -89,8 +97,7 @@ export class Follower {
         if (hasCode(error, "cluster_refuses") && (await this.#isTaken())) {
           return null;
         }
-        const mayPass =
-          describeFailure(error).code === exitCodes.unavailable || hasFault(error, "target");
+        const mayPass = code === exitCodes.unavailable || hasFault(error, "target");
         pauseMs = this.#isInDifference && !mayPass ? pausesMs.difference : pausesMs.failure;
         return `Trying again: ${(await this.#explained(error)).message}`;
       });
@@ -99,7 +106,7 @@ export class Follower {
       }
       this.#options.onRound?.(obstacle);
       [complaint, this.#isInDifference] = [obstacle ?? "", false];
-      this.#isFailing = pauseMs > pausesMs.look;
+      this.#isFailing = this.#hasHeld && pauseMs > pausesMs.look;
       await sleep(pauseMs);
     }
   }

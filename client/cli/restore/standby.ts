@@ -1,4 +1,5 @@
 import { resolve } from "node:path";
+import { isManaged } from "../../../cluster/daemon/service-manager.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
 import { openTarget, parseTarget } from "../../../storage/backup/open-target.ts";
 import type { Target } from "../../../storage/backup/target.ts";
@@ -27,6 +28,7 @@ export async function follow(input: Input, caller: Caller): Promise<void> {
   const follower = new Follower({
     ...optionsOf(input, caller, keys, roles.follower),
     note: own.note,
+    awaitsBackup: isManaged(),
     withPoint: (point, use) => own.loading(() => withPoint(point, keys, use, followerSignals)),
     onState: (standby) => {
       own.print(stateLine(input, standby));

@@ -62,6 +62,14 @@ export function advertised(
   return formatAddress(first?.address ?? "::1", port);
 }
 
+/** Returns whether it is certain that listeners on two hosts cannot have the same port. */
+export function overlap(a: string, b: string): boolean {
+  const covers = (all: string, one: string): boolean =>
+    isAllIpv6(all) || (all === "0.0.0.0" && isIP(one) === 4);
+  // Other systems let a listener on one address stand beside one on all addresses.
+  return a === b || (process.platform === "linux" && (covers(a, b) || covers(b, a)));
+}
+
 function isAllIpv6(host: string): boolean {
   return isIP(host) === 6 && /^[0:]+$/.test(host);
 }

@@ -4,6 +4,7 @@ import { CertificateFolder } from "../runtime/certificate-folder.ts";
 import type { Log } from "../runtime/log.ts";
 import type { Timers } from "../runtime/timers.ts";
 import type { Config } from "./config.ts";
+import { blame } from "./paths.ts";
 
 /**
  * The certificates of a node. Both are the same object if the node uses one certificate for clients
@@ -26,11 +27,13 @@ export async function openCertificates(config: Config, log: Log): Promise<Certif
           path: tlsDir,
           check: (certificate) => checkNode(certificate, nodeId),
           log,
-        });
+        }).catch(blame("tlsDir"));
   const forClients =
     httpTlsDir === null
       ? forNodes
-      : await CertificateFolder.open({ path: httpTlsDir, check: () => {}, log });
+      : await CertificateFolder.open({ path: httpTlsDir, check: () => {}, log }).catch(
+          blame("httpTlsDir"),
+        );
   return { forClients, forNodes };
 }
 

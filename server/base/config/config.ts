@@ -1,3 +1,4 @@
+import { unknownVariables } from "../../../cluster/daemon/unknown-names.ts";
 import {
   featureLevels,
   firstFeatureLevel,
@@ -6,7 +7,14 @@ import {
 } from "../../../cluster/feature-level.ts";
 import { isNodeId, NodeId } from "../../../cluster/types.ts";
 import { accessRules, accessSettings } from "./access.ts";
-import { isAddress, isHost, isLoopback, parseAddresses, parseInitialCluster } from "./addresses.ts";
+import {
+  isAddress,
+  isHost,
+  isLoopback,
+  overlap,
+  parseAddresses,
+  parseInitialCluster,
+} from "./addresses.ts";
 import { backupRules, backupSettings } from "./backups.ts";
 import { etcdSettings } from "./etcd.ts";
 import { type LogFormat, logFormats, type LogLevel, logLevels } from "../runtime/log.ts";
@@ -15,7 +23,7 @@ import { deprecatedSettings, effectiveValues } from "./deprecated.ts";
 import { pathRules } from "./paths.ts";
 import { readSettings, type SettingValues } from "./read-settings.ts";
 import { exportVariables, readSettingsFile, type SettingsFile } from "./settings-file.ts";
-import { type Environment, libraryVariables, unknownVariables } from "./variables.ts";
+import { type Environment, libraryVariables } from "./variables.ts";
 import {
   bytes,
   choice,
@@ -545,6 +553,7 @@ function contradictions(config: Config): readonly string[] {
     ...accessRules(config),
     ...backupRules(config),
     ...pathRules(config),
+    ...portRules(config),
     [
       config.role !== "reader" || config.join.length > 0,
       "--role=reader needs --join: a reader never votes, so it cannot found a cluster or be listed in --initial-cluster",
@@ -596,6 +605,28 @@ function contradictions(config: Config): readonly string[] {
     ],
   ];
   return rules.filter(([holds]) => !holds).map(([, otherwise]) => otherwise);
+}
+
+/** Returns for each pair of listeners whether both can listen, and the error if not. */
+function portRules(config: Config): readonly (readonly [holds: boolean, otherwise: string])[] {
+  const { httpHost: host } = config;
+  const listeners = [
+    { flag: "--http-port", host, port: config.httpPort },
+    { flag: "--http-shared-port", host, port: config.httpSharedPort },
+    ...config.etcdListen.map(({ port }) => ({ flag: "--etcd-listen", host, port })),
+    { flag: "--peer-port", host: config.peerHost, port: config.peerPort },
+  ].filter(({ port }) => port > 0);
+  return listeners.flatMap((a, at) =>
+    listeners
+      .slice(at + 1)
+      .map(
+        (b) =>
+          [
+            a.port !== b.port || !overlap(a.host, b.host),
+            `${a.flag} and ${b.flag} are both ${a.port}: each needs a port of its own`,
+          ] as const,
+      ),
+  );
 }
 
 function milliseconds(section: string, help: string, standard: number, min: number, max: number) {

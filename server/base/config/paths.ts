@@ -1,6 +1,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { mistakeIn } from "../../../storage/backup/open-target.ts";
+import { flagOf, variableOf } from "./setting-kinds.ts";
 
 /** Returns why a text is probably not meant as a path, as the end of a sentence, or null. */
 export function mistakeInPath(text: string): string | null {
@@ -30,4 +31,19 @@ export function pathRules(settings: {
       ? []
       : [rule("--audit-log (FLOTILLA_AUDIT_LOG)", auditLog, auditLog)]),
   ];
+}
+
+/** Thrown at the start if a setting names something that cannot be used. */
+export class WrongSetting extends Error {}
+
+/** Returns the flag and the variable of a setting, for messages. */
+export function labelOf(name: string): string {
+  return `--${flagOf(name)} (${variableOf(name)})`;
+}
+
+/** Returns a function that throws an error again, as the fault of a setting. */
+export function blame(name: string): (error: Error) => never {
+  return ({ message, cause }) => {
+    throw new WrongSetting(`${labelOf(name)}: ${message}`, { cause });
+  };
 }

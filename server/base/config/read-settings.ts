@@ -1,3 +1,4 @@
+import { nearest } from "../../../cluster/daemon/unknown-names.ts";
 import { flagOf, variableOf, type SettingsTable } from "./setting-kinds.ts";
 
 /** Where the value of a setting comes from. */
@@ -115,30 +116,4 @@ function unknownFlag(flag: string, known: readonly string[]): string {
   const meant = nearest(flag, known);
   const hint = meant === null ? "--help lists all flags" : `did you mean --${meant}?`;
   return `--${flag} is not a flag of this program; ${hint}`;
-}
-
-/** Returns the known name that a mistyped one is closest to, or null if none is close. */
-export function nearest(
-  typed: string,
-  known: readonly string[],
-  distanceMax = Math.max(2, typed.length / 3),
-): string | null {
-  const [closest] = known
-    .map((name) => ({ name, distance: editDistance(typed, name) }))
-    .sort((a, b) => a.distance - b.distance);
-  return closest !== undefined && closest.distance <= distanceMax ? closest.name : null;
-}
-
-/** Returns the Levenshtein distance of two strings. Keeps only one row of the matrix at a time. */
-function editDistance(a: string, b: string): number {
-  let above = Array.from({ length: b.length + 1 }, (_, at) => at);
-  for (let i = 1; i <= a.length; i++) {
-    const row = [i];
-    for (let j = 1; j <= b.length; j++) {
-      const replaced = (above[j - 1] ?? 0) + (a[i - 1] === b[j - 1] ? 0 : 1);
-      row.push(Math.min(replaced, (above[j] ?? 0) + 1, (row[j - 1] ?? 0) + 1));
-    }
-    above = row;
-  }
-  return above[b.length] ?? 0;
 }

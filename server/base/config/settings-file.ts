@@ -1,17 +1,16 @@
 import { readFileSync, statSync } from "node:fs";
 import { dirname, isAbsolute, resolve } from "node:path";
 import tls from "node:tls";
+import { clientVariables, nearestVariable } from "../../../cluster/daemon/unknown-names.ts";
 import { mistakeIn } from "../../../storage/backup/open-target.ts";
 import { decodeText } from "../runtime/text-file.ts";
 import { mistakeInPath } from "./paths.ts";
 import { type Setting, type SettingsTable, variableOf } from "./setting-kinds.ts";
 import {
   authoritiesVariable,
-  clientVariables,
   type Environment,
   isLibraryPath,
   libraryVariables,
-  nearestVariable,
 } from "./variables.ts";
 
 /** The content of the file of `--config`. */
@@ -24,6 +23,11 @@ export interface SettingsFile {
 
 const fileKiBMax = 256;
 const errorsMax = 20;
+/** The beginning of a line that was appended to a file without a final line end. */
+const appended = /(FLOTILLA|AWS|OTEL|NODE_EXTRA)_[A-Z\d_]+=/;
+/** A comment may mention a variable, but not in the middle of a word or as the value of another. */
+const appendedToComment = new RegExp(`(^\\s*[#;]|\\s#).*([A-Za-z\\d./]|[A-Z]=)${appended.source}`);
+const appendedText = "runs into another variable. Put each on a line of its own";
 
 /** The reason why a line is refused. */
 class Refusal extends Error {}
@@ -46,7 +50,8 @@ export function readSettingsFile(path: string, table: SettingsTable): SettingsFi
   const errors: string[] = [];
   const seen = new Map<string, number>();
   for (const [at, line] of lines.entries()) {
-    if (/^\s*([#;]|$)/.test(line)) {
+    const hidesVariable = appendedToComment.test(line);
+    if (/^\s*([#;]|$)/.test(line) && !hidesVariable) {
       continue;
     }
     if (errors.length === errorsMax) {
@@ -54,6 +59,9 @@ export function readSettingsFile(path: string, table: SettingsTable): SettingsFi
       break;
     }
     try {
+      if (hidesVariable) {
+        throw new Refusal(`a comment ${appendedText}`);
+      }
       const [name, written] = partsOf(line, known);
       if (seen.has(name)) {
         throw new Refusal(`${name} is given twice, first in line ${seen.get(name)}`);
@@ -134,6 +142,7 @@ function unquoted(name: string, written: string): string {
     [true, /\ufffd/, "has bytes that are not UTF-8. Save the file as UTF-8"],
     [true, /\p{Cc}|\p{Cf}|[^\S ]/u, "has a tab or another invisible character"],
     [true, /^[‘’‚“”„«»]|[‘’“”«»]$/, `has typographic quotes. Use ' or "`],
+    [isBare, appended, appendedText],
     [isBare, /["']/, "has quotes that do not enclose the whole value on one line"],
     [!isBare, /^ | $/, "begins or ends with a space"],
     [single === undefined, /[$`]/, `has $ or \`, but this file replaces no variables. ${quote}`],

@@ -1,5 +1,3 @@
-import { nearest } from "./read-settings.ts";
-
 /** Variables by name, as in `process.env`. */
 export type Environment = Record<string, string | undefined>;
 
@@ -40,45 +38,4 @@ export const libraryVariables: readonly string[] = [
 /** Returns whether the value of a variable in `libraryVariables` is a path. */
 export function isLibraryPath(name: string): boolean {
   return /_(FILE|CERTS|CERTIFICATE|CLIENT_KEY)$/.test(name);
-}
-
-/** Variables that the command and the clients read, or set for the programs that they run. */
-export const clientVariables = named(
-  "FLOTILLA_",
-  `ENDPOINTS OUTPUT TIMEOUT CONTEXT CONTEXTS TOKEN CA CERT KEY COMMAND LOCK LOCK_TOKEN LOCK_RUNS
-  JOB JOB64 LAUNCHER_PID`,
-);
-
-/** Variables of the compose file, the scripts and the tests. */
-const ofTools =
-  /^FLOTILLA_(IMAGE|HTTP_PORT_\d+|ETCD_PORT|ENGINE_STATE|TEST_\w+|DRILL_SECONDS|(TTL|UNDO)_KEYS)$/;
-
-/** Kubernetes sets these for each service. It also sets NAME_PORT, to a value like tcp://… */
-const ofServices = /_(SERVICE_(HOST|PORT(_\w+)?)|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)$/;
-
-/** Returns a warning for each `FLOTILLA_` variable that nothing reads. */
-export function unknownVariables(env: Environment, settings: readonly string[]): string[] {
-  const known = [...settings, ...clientVariables];
-  return Object.entries(env)
-    .filter(([name, value]) => name.startsWith("FLOTILLA_") && value && !known.includes(name))
-    .filter(([name]) => !ofTools.test(name) && !ofServices.test(name))
-    .filter(([name, value = ""]) => !(name.endsWith("_PORT") && /^(tcp|udp|sctp):/.test(value)))
-    .map(([name]) => {
-      const meant = nearestVariable(name, known);
-      const hint = meant === null ? "--help lists all settings" : `did you mean ${meant}?`;
-      return `${name} is not a setting, and has no effect; ${hint}`;
-    });
-}
-
-/** Returns the variable that a name probably means. The name may also be written like a flag. */
-export function nearestVariable(name: string, known: readonly string[]): string | null {
-  // The common prefix would make all short names seem close to each other.
-  const bare = (text: string): string =>
-    text
-      .toUpperCase()
-      .replace(/[-. ]/g, "_")
-      .replace(/^_*(FLOTILLA_)?/, "");
-  const ends = known.map(bare);
-  const end = nearest(bare(name), ends);
-  return end === null ? nearest(name, known, 2) : (known[ends.indexOf(end)] ?? null);
 }

@@ -11,8 +11,8 @@ import {
 import { advertised } from "../../base/config/addresses.ts";
 import { certifiedId } from "../../base/config/certificates.ts";
 import { type Config, withNodeId } from "../../base/config/config.ts";
+import { blame } from "../../base/config/paths.ts";
 import { askForNodeId } from "./naming.ts";
-import { blameSetting } from "./refusal.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
 
@@ -33,7 +33,7 @@ export async function identify(config: Config, log: Log): Promise<Config> {
   if (stored !== null) {
     return withNodeId(config, stored);
   }
-  const certified = await certifiedId(config, log).catch(blameSetting);
+  const certified = await certifiedId(config, log).catch(blame("tlsDir"));
   if (certified !== null) {
     await nameDirectory(config.data, certified);
     return withNodeId(config, certified);
@@ -51,7 +51,7 @@ export async function readCredentials(
   const secret =
     clusterSecretFile === null
       ? null
-      : await ClusterSecret.read(clusterSecretFile).catch(blameSetting);
+      : await ClusterSecret.read(clusterSecretFile).catch(blame("clusterSecretFile"));
   return peerCredentials(
     secret && { secret, isRequired },
     certificate && { certificate, isRequired },

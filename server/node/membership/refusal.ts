@@ -14,11 +14,3 @@ export const rejoinText =
 export function isRemoval(error: unknown): boolean {
   return error instanceof MembershipRefusal && error.message.includes(rejoinText);
 }
-
-/** Thrown at the start if a setting names a file that cannot be used. */
-export class WrongSetting extends Error {}
-
-/** Throws an error again, as the fault of a setting. */
-export function blameSetting(error: unknown): never {
-  throw error instanceof Error ? new WrongSetting(error.message, { cause: error.cause }) : error;
-}

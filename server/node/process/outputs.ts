@@ -5,6 +5,17 @@ import { createLog, type Log, type LogOptions } from "../../base/runtime/log.ts"
 /** The options of the log that can change while the process runs. */
 export type LogSettings = Omit<LogOptions, "destination">;
 
+/** Paths of the standard streams, which cannot be opened if they are sockets, as under systemd. */
+const streams: ReadonlyMap<string, "stdout" | "stderr"> = new Map([
+  ["-", "stdout"],
+  ["/dev/stdout", "stdout"],
+  ["/dev/fd/1", "stdout"],
+  ["/proc/self/fd/1", "stdout"],
+  ["/dev/stderr", "stderr"],
+  ["/dev/fd/2", "stderr"],
+  ["/proc/self/fd/2", "stderr"],
+]);
+
 /**
  * The log and the audit log of a process. Neither can stop the node or make it wait. Lines that
  * cannot be written are dropped, counted, and reported when their output works again.
@@ -41,14 +52,16 @@ export class Outputs {
     process.stderr.on("error", () => {});
     this.#settings = settings;
     this.#current = this.#createLog();
+    const stream = streams.get(auditPath ?? "");
+    const output = stream === "stderr" ? new LineOutput(stream) : this.#standard;
     const standard: AuditOutput = {
-      write: (line) => this.#standard.write(line, this.lost.audit),
+      write: (line) => output.write(line, this.lost.audit),
       flush: () => Promise.resolve(),
     };
     this.audit =
       auditPath === null
         ? null
-        : auditPath === "-"
+        : stream !== undefined
           ? standard
           : new AuditFile(auditPath, this.lost.audit);
   }

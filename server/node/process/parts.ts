@@ -1,4 +1,5 @@
 import type { PeerCredentials } from "../../../cluster/transport/credentials.ts";
+import { hasCode } from "../../../storage/backup/failure.ts";
 import { DataDirectory } from "../../../storage/directory/data-directory.ts";
 import type { CheckProgress } from "../../../storage/directory/store-check.ts";
 import { AuditLog } from "../../base/access/audit-log.ts";
@@ -8,12 +9,12 @@ import { planFiles } from "../../base/budget/open-files.ts";
 import { readBootstrapToken } from "../../base/config/bootstrap-token.ts";
 import type { Certificates } from "../../base/config/certificates.ts";
 import type { Config } from "../../base/config/config.ts";
+import { blame } from "../../base/config/paths.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { systemTimers as timers } from "../../base/runtime/timers.ts";
 import { Metrics } from "../../telemetry/metrics.ts";
 import { startTracing, type Tracing } from "../../base/tracing/tracing-start.ts";
 import type { ArchiverOptions } from "../../control/backup/continuous/archiver.ts";
-import { blameSetting } from "../membership/refusal.ts";
 import type { Outputs } from "./outputs.ts";
 
 /** The parts that exist before the node itself. */
@@ -55,7 +56,7 @@ type GivenParts = Pick<
 /** Opens the data directory and the other parts. `progress` follows the check of the directory. */
 export async function openParts(given: GivenParts, progress: CheckProgress): Promise<NodeParts> {
   const { config, log, version } = given;
-  const bootstrapHash = await readBootstrapToken(config, log).catch(blameSetting);
+  const bootstrapHash = await readBootstrapToken(config, log).catch(blame("bootstrapTokenFile"));
   const stores = await openBackupStores(config);
   const metrics = new Metrics();
   metrics.observeProcess();
@@ -109,7 +110,9 @@ async function openBackupStores({
   }
   const { openStore } = await import("../../control/backup/schedule/target-store.ts");
   const { TargetArchive } = await import("../../control/backup/continuous/target-archive.ts");
-  const backupStore = await openStore(backupTarget, backupKeyFile).catch(blameSetting);
+  const backupStore = await openStore(backupTarget, backupKeyFile).catch((error: Error) =>
+    blame(hasCode(error, "key") ? "backupKeyFile" : "backupTarget")(error),
+  );
   return {
     backupStore,
     archive: (clusterId) => new TargetArchive(backupStore.parent, backupStore.key, clusterId),
@@ -118,7 +121,7 @@ async function openBackupStores({
 
 /** Opens the audit log that the settings ask for. Rejects if its file cannot be written. */
 async function openAuditLog(config: Config, outputs: Outputs, metrics: Metrics): Promise<AuditLog> {
-  await outputs.openAudit().catch(blameSetting);
+  await outputs.openAudit().catch(blame("auditLog"));
   for (const [log, lost] of Object.entries(outputs.lost)) {
     lost.onLost = (lines) => metrics.instruments.lostLines.inc({ log }, lines);
     lost.onLost(lost.total);
