@@ -160,7 +160,7 @@ export class Node {
     this.#observation = this.#makeObservation();
     this.#examiner = this.#makeExaminer();
     this.#insight = this.#makeInsight(parts.logsRequests);
-    this.#http = this.#makeHttp(parts.version);
+    this.#http = this.#makeHttp(parts);
   }
 
   /**
@@ -361,7 +361,7 @@ export class Node {
     });
   }
 
-  #makeHttp(version: string): HttpServer {
+  #makeHttp({ version, nodeToken }: NodeParts): HttpServer {
     const insight = this.#insight;
     return new HttpServer({
       config: this.#config,
@@ -373,6 +373,7 @@ export class Node {
       certificate: this.#certificates.forClients,
       access: this.#cluster.access,
       audit: this.#audit,
+      nodeToken,
       budget: this.#cluster.budget,
       observer: insight,
       tracer: this.#tracing?.tracer ?? null,

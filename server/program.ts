@@ -118,7 +118,7 @@ class Program {
   async #run(config: Config): Promise<void> {
     const removed = Promise.withResolvers<void>();
     const onFatal = (error: unknown, what: string, isFinal: boolean): null => {
-      if (!config.idleWhenRemoved || !isRemoval(error)) {
+      if (!(config.idleWhenRemoved || rejoins(config)) || !isRemoval(error)) {
         this.#die(error, what, isFinal);
       }
       removed.resolve();
@@ -150,12 +150,21 @@ class Program {
       }
     });
     void node?.removed.then(removed.resolve);
-    void removed.promise.then(() => this.#leave(node));
+    void removed.promise.then(() => this.#leave(node, config));
   }
 
-  async #leave(node: Node | null): Promise<void> {
+  async #leave(node: Node | null, config: Config): Promise<void> {
     this.#isEnding = true;
     await this.#stop(node, "removed from the cluster");
+    if (rejoins(config)) {
+      const { setAside } = await import("../storage/directory/new-directory.ts");
+      const folder = await setAside(config.data).catch((error: unknown) =>
+        this.#die(error, "the files of the removed node could not be moved aside"),
+      );
+      this.#log.info({ folder }, "this node was removed, and joins as a new one at its next start");
+      this.#exitAfter(Promise.resolve());
+      return;
+    }
     if (!this.#settings.idleWhenRemoved) {
       this.#log.info({}, `this node was removed from its cluster. ${rejoinText}`);
       this.#exitAfter(Promise.resolve());
@@ -215,6 +224,11 @@ class Program {
     this.#log.fatal({ error }, what);
     process.exit(isFinal && isManaged() ? finalExitCode : 1);
   }
+}
+
+/** A founder cannot join again, because it would ask to replace a member that no longer exists. */
+function rejoins({ rejoinWhenRemoved, join }: Config): boolean {
+  return rejoinWhenRemoved && join.length > 0;
 }
 
 /** Returns the controls for a time in which no node runs. */

@@ -1,3 +1,4 @@
+import { mkdirSync, renameSync } from "node:fs";
 import { chmod, constants, mkdir, open, readdir, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { StoreFailure, storeFailure } from "../disk/failure.ts";
@@ -47,13 +48,34 @@ export async function refuseForeignFiles(path: string): Promise<void> {
   }
 }
 
+/**
+ * Moves the files of a closed directory into a new folder inside it, and returns that folder. The
+ * directory then counts as empty. It may be a mount point, so it is not renamed itself.
+ */
+export async function setAside(path: string): Promise<string> {
+  const names: string[] = [];
+  for (const name of await readdir(path)) {
+    const stays = /^(flotilla\.json|removed-\d+|lost\+found)$/.test(name);
+    if (!stays && !(await isForbidden(join(path, name)))) {
+      names.push(name);
+    }
+  }
+  // These steps are synchronous, so that no signal ends the process halfway.
+  const folder = join(path, `removed-${Date.now()}`);
+  mkdirSync(folder);
+  for (const name of [...names, "flotilla.json"]) {
+    renameSync(join(path, name), join(folder, name));
+  }
+  return folder;
+}
+
 const shownMax = 3;
 
 /**
- * Names of files that an interrupted first start leaves behind, and of the folder that file systems
- * have in their root.
+ * Names of files that an interrupted first start or `setAside` leaves behind, and of the folder
+ * that file systems have in their root.
  */
-const ownNames = /^(flotilla\.json\..*new|store|witness|reserve|lost\+found)$/;
+const ownNames = /^(flotilla\.json\..*new|store|witness|reserve|removed-\d+|lost\+found)$/;
 
 /**
  * Leaves a new directory to its owner, because a group such as `users` may contain everybody. The

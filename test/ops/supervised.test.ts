@@ -1,9 +1,11 @@
 import assert from "node:assert/strict";
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { readFile, rm } from "node:fs/promises";
+import { readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
+import { NodeId } from "../../cluster/types.ts";
+import { NodeToken } from "../../server/base/access/node-token.ts";
 import { untilFindings } from "../support/calm.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
@@ -83,4 +85,77 @@ test("with --idle-when-removed, a removed node idles, also after a restart, and 
   await rm(join(directory, "n2"), { recursive: true });
   await cluster.restart("n2");
   await cluster.ready(limits.settleMs);
+});
+
+test("a program beside a node removes it with the node's token, and the node joins again", async (t) => {
+  const folder = await temporaryDirectory(t);
+  const first = "a".repeat(32);
+  await writeFile(join(folder, "first"), first);
+  const { cluster, urls, lines, directory } = await startCluster(t, {
+    nodes: 2,
+    founders: 1,
+    shards: 1,
+    replicationFactor: 1,
+    flags: ["--rejoin-when-removed", `--bootstrap-token-file=${join(folder, "first")}`],
+    flagsOf: (id) => [`--node-token-file=${join(folder, id)}`],
+  });
+  const own = (await readFile(join(folder, "n2"), "utf8")).trim();
+  assert.equal((await stat(join(folder, "n2"))).mode & 0o777, 0o600);
+  const send = (request: string, token = own, url = urls[1]): Promise<Response> => {
+    const [method = "", path] = request.split(" ");
+    return fetch(`${url}${path}`, { method, headers: { authorization: `Bearer ${token}` } });
+  };
+  for (const request of [
+    "GET /v1/kv/a",
+    "PUT /v1/kv/a",
+    "GET /v1/users",
+    "DELETE /v1/jobs/1",
+    "DELETE /v1/nodes/n1",
+    "POST /v1/nodes/n1/drain",
+  ]) {
+    assert.equal((await send(request)).status, 401, request);
+  }
+  assert.equal((await send("GET /v1/cluster", own, urls[0])).status, 401);
+  assert.equal((await send("GET /v1/cluster", `${own}a`)).status, 401);
+  for (const request of [
+    "GET /v1/cluster",
+    "GET /v1/nodes/can-stop?id=n2",
+    "POST /v1/nodes/n2/drain",
+    "GET /v1/jobs/1",
+    "POST /v1/nodes/n2/undrain",
+    "DELETE /v1/nodes/n2",
+  ]) {
+    assert.ok((await send(request)).ok, request);
+  }
+  const untilMembers = (count: number) =>
+    eventually(`${count} members`, limits.settleMs, async () => {
+      const answer = await send("GET /v1/cluster", first, urls[0]);
+      return ((await answer.json()) as { nodes: unknown[] }).nodes.length === count || null;
+    });
+  await untilMembers(1);
+  await eventually("the end of n2", limits.settleMs, () =>
+    Promise.resolve(lines.includes("n2 ended: exit code 0") || null),
+  );
+  const [aside = "", ...rest] = await readdir(join(directory, "n2"));
+  assert.deepEqual(rest, []);
+  await stat(join(directory, "n2", aside, "store/CURRENT"));
+  await cluster.restart("n2");
+  await untilMembers(2);
+  assert.equal((await send("GET /v1/cluster")).status, 401);
+
+  // A node that was removed while it was stopped learns that at its next start.
+  await cluster.stop("n2");
+  assert.ok((await send("DELETE /v1/nodes/n2", first, urls[0])).ok);
+  await untilMembers(1);
+  await cluster.restart("n2");
+  await eventually("a second folder with old files", limits.settleMs, async () =>
+    /^removed-\d+,removed-\d+$/.exec((await readdir(join(directory, "n2"))).join()),
+  );
+});
+
+test("the token of a node replaces no other file", async (t) => {
+  const path = join(await temporaryDirectory(t), "token");
+  await writeFile(path, "another secret");
+  await assert.rejects(NodeToken.write(path, NodeId("n1")), /contains something else/);
+  assert.equal(await readFile(path, "utf8"), "another secret");
 });

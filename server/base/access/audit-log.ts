@@ -1,7 +1,7 @@
 import { isUtf8 } from "node:buffer";
 import { clientOf } from "../api/client-name.ts";
 import type { ErrorCode } from "../api/errors.ts";
-import type { Principal } from "../api/principal.ts";
+import { nodeTokenHolder, type Principal } from "../api/principal.ts";
 import type { Timer, Timers } from "../runtime/timers.ts";
 import type { AuditOutput } from "./audit-file.ts";
 import { NameTally } from "./name-tally.ts";
@@ -152,6 +152,7 @@ function lineOf(entry: AuditEntry) {
   return {
     user: principal?.user ?? null,
     ...(principal?.kind === "bootstrap" ? { bootstrap: true } : {}),
+    ...(principal === nodeTokenHolder ? { node_token: true } : {}),
     ...(principal?.token ? { token_id: String(principal.token.id) } : {}),
     operation,
     on: targets.slice(0, targetsMax).map(jsonTarget),

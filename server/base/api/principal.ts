@@ -9,7 +9,7 @@ export interface Principal {
    * - `user`: has sent a valid token of a user, or a certificate with the name of a user.
    * - `bootstrap`: has sent the token of `--bootstrap-token-file`.
    * - `open`: has sent no token, and the cluster does not need one yet.
-   * - `node`: this node itself. Only its own requests have this kind.
+   * - `node`: this node itself, or a request that its `NodeToken` allows.
    */
   readonly kind: "user" | "bootstrap" | "open" | "node";
   /** Name of the user. Null for the other kinds. */
@@ -66,3 +66,6 @@ export const nodeItself: Principal = {
   epoch: 0,
   rights: allRights,
 };
+
+/** A program beside the node that has sent the token of `--node-token-file`. */
+export const nodeTokenHolder: Principal = { ...nodeItself };

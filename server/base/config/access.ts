@@ -79,6 +79,13 @@ export const accessSettings = {
     help: "Accept the token of --bootstrap-token-file on this node even if the cluster has administrators. Use this when the tokens of all administrators are lost",
     default: false,
   }),
+  nodeTokenFile: optionalText({
+    section,
+    help: "File to which the node writes a new token at each start. Only this node accepts it, and only to show the cluster or a job, for can-stop, and to drain, undrain or remove itself",
+    otherwise: "none",
+    allowed: "the path of a file",
+    check: (written) => written.length > 0,
+  }),
   auditLog: optionalText({
     section,
     help: "File to which denied requests and changes of the cluster are appended, one JSON object per line; - is standard output",

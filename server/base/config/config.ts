@@ -152,6 +152,11 @@ const table = {
     help: "Let the process of a removed node idle instead of exiting, so that nothing restarts it in a loop",
     default: false,
   }),
+  rejoinWhenRemoved: toggle({
+    section: node,
+    help: "Let a removed node move its files to a folder removed-N in its data directory before it exits, so that its next start joins as a new node. No effect on a founder",
+    default: false,
+  }),
   featureLevel: integer({
     section: node,
     help: "Highest feature level that this node agrees to. A lower level lets nodes of the previous release rejoin; see docs/upgrade.md",

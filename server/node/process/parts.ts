@@ -5,6 +5,7 @@ import { AuditLog } from "../../base/access/audit-log.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
 import type { BackupStore } from "../../control/backup/schedule/store.ts";
 import { planFiles } from "../../base/budget/open-files.ts";
+import { NodeToken } from "../../base/access/node-token.ts";
 import { readBootstrapToken } from "../../base/config/bootstrap-token.ts";
 import type { Certificates } from "../../base/config/certificates.ts";
 import type { Config } from "../../base/config/config.ts";
@@ -24,6 +25,7 @@ export interface NodeParts {
   readonly credentials: PeerCredentials;
   /** SHA-256 of the token of the first administrator, or null. */
   readonly bootstrapHash: string | null;
+  readonly nodeToken: NodeToken | null;
   readonly backupStore: BackupStore | null;
   readonly archive: ArchiverOptions["storeOf"];
   readonly log: Log;
@@ -77,6 +79,12 @@ export async function openParts(given: GivenParts, progress: CheckProgress): Pro
       events.push({ kind: "directory_converted", detail, nodeId });
     },
   });
+  // Comes after the lock of the directory, so a second process cannot replace the first's token.
+  const { nodeTokenFile, nodeId } = config;
+  const nodeToken =
+    nodeTokenFile === null
+      ? null
+      : await NodeToken.write(nodeTokenFile, nodeId).catch(blameSetting);
   const { limits } = directory.space;
   const logRetainedBytes = Math.min(config.logRetainedBytes, limits.logRetainedBytes);
   const fitted = { ...config, logRetainedBytes };
@@ -90,6 +98,7 @@ export async function openParts(given: GivenParts, progress: CheckProgress): Pro
     ...given,
     config: fitted,
     bootstrapHash,
+    nodeToken,
     ...stores,
     directory,
     events,

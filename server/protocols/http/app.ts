@@ -5,6 +5,7 @@ import fastify, { type FastifyInstance, type FastifyRequest } from "fastify";
 import type { LiveCertificate } from "../../../cluster/transport/certificate.ts";
 import type { AccessControl } from "../../base/access/access-control.ts";
 import type { AuditLog } from "../../base/access/audit-log.ts";
+import type { NodeToken } from "../../base/access/node-token.ts";
 import type { Budget } from "../../base/budget/budget.ts";
 import type { Config } from "../../base/config/config.ts";
 import { type ErrorCode, ServiceError } from "../../base/api/errors.ts";
@@ -65,6 +66,7 @@ export interface AppOptions {
   /** Checks the tokens and the rights of clients. */
   readonly access: AccessControl;
   readonly audit: AuditLog;
+  readonly nodeToken?: NodeToken | null;
   readonly config: Config;
   readonly log: Log;
   readonly version: string;
@@ -123,7 +125,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
   });
   const app = createFastify(options, brokenRequests, connections);
   const { keyspace, service, access, audit } = options;
-  const gate = new Gate(access, keyspace.openGrants, audit);
+  const gate = new Gate(access, keyspace.openGrants, audit, options.nodeToken);
   const kit: RouteKit = {
     keyspace,
     service,

@@ -9,9 +9,10 @@ import {
   notSureYet,
   refusalOf,
 } from "../../../base/access/authorize.ts";
+import type { NodeToken } from "../../../base/access/node-token.ts";
 import { TokenWait } from "../../../base/access/token-wait.ts";
 import type { OpenGrant, OpenGrants } from "../../../data/keyspace/open-grants.ts";
-import type { Principal } from "../../../base/api/principal.ts";
+import { nodeTokenHolder, type Principal } from "../../../base/api/principal.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { decodePercent, splitTarget } from "../forms/percent.ts";
 import type { RouteAccess } from "./route-access.ts";
@@ -30,8 +31,15 @@ export class Gate {
   readonly #audit: AuditLog;
   readonly #changes = new WeakMap<FastifyRequest, object>();
   readonly #tokenWait: TokenWait;
+  readonly #nodeToken: NodeToken | null;
 
-  constructor(access: AccessControl, openGrants: OpenGrants, audit: AuditLog) {
+  constructor(
+    access: AccessControl,
+    openGrants: OpenGrants,
+    audit: AuditLog,
+    nodeToken: NodeToken | null = null,
+  ) {
+    this.#nodeToken = nodeToken;
     this.#access = access;
     this.#openGrants = openGrants;
     this.#audit = audit;
@@ -57,6 +65,10 @@ export class Gate {
     const principal = this.#access.principalOf(token);
     if (principal !== null || (token === null && !this.#access.isUnsure)) {
       return this.#check(request, rule, principal);
+    }
+    const { path } = splitTarget(request.raw.url ?? "");
+    if (token !== null && this.#nodeToken?.allows(token, request.method, path) === true) {
+      return this.#check(request, rule, nodeTokenHolder);
     }
     return this.#tokenWait
       .next()
