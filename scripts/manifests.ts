@@ -1,25 +1,28 @@
-// Writes the plain manifests in deploy/kubernetes from the Helm chart. Needs `helm` on the PATH.
+// Writes the chart's list of variables, and then the plain manifests in deploy/kubernetes from the
+// chart. Needs `helm` on the PATH.
 import { execFileSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { settingsTable } from "../server/base/config/config.ts";
+import { variableOf } from "../server/base/config/setting-kinds.ts";
+import { clientVariables } from "../server/base/config/variables.ts";
 import { formatted } from "./lib/formatted.ts";
 import { runProgram } from "./lib/program.ts";
 
 const deploy = join(import.meta.dirname, "../deploy");
 
-/** Without Helm, nothing can create secrets or run hooks. */
+/** Without Helm, nothing can create secrets. */
 const values = [
   "image.tag=local",
   "tls.source=cert-manager",
   "token.existingSecret=flotilla",
   "monitoring.enabled=true",
-  "rollout.enabled=false",
 ];
 
 const manifests = [
   {
     name: "flotilla.yml",
-    templates: ["services", "network-policy", "disruption-budget", "stateful-sets"],
+    templates: ["services", "network-policy", "disruption-budget", "stateful-sets", "guard"],
     header: `A three-node cluster with TLS and tokens. Set \`image\` to the image that you have pushed. Then
 create the first administrator's token, the certificates (with cert-manager) and the cluster:
 
@@ -35,7 +38,7 @@ Clients use https://flotilla:8080. docs/security.md explains users, roles and re
     templates: ["certificates"],
     header: `Creates a private authority and the secret \`flotilla-tls\` with cert-manager, which also renews the
 certificate. Nodes use a renewed certificate without a restart. All pods share the certificate, so
-it must contain the names and URIs of all nodes. Before you add nodes, add their names and URIs
+it must contain the names and URIs of all nodes. Before you add nodes, add their two names
 here. Replace \`default\` if you use another namespace. If you have an authority, use only the last
 document of this file, and set its issuer.`,
   },
@@ -51,6 +54,12 @@ Prometheus needs a token of its own:
     --from-literal token="$(kubectl exec flotilla-0 -- flotilla token create prometheus)"`,
   },
 ];
+
+/** The file with the FLOTILLA_ variables that the chart accepts: those of nodes and clients. */
+export const variablesFile = {
+  path: join(deploy, "helm/flotilla/variables.txt"),
+  text: `${[...Object.keys(settingsTable).map(variableOf), ...clientVariables].sort().join("\n")}\n`,
+};
 
 /** Returns the text of each plain manifest by its path. `helm` is the path of that program. */
 export async function plainManifests(helm: string): Promise<ReadonlyMap<string, string>> {
@@ -79,6 +88,7 @@ export async function plainManifests(helm: string): Promise<ReadonlyMap<string, 
 
 if (import.meta.main) {
   await runProgram(async () => {
+    writeFileSync(variablesFile.path, variablesFile.text);
     for (const [path, text] of await plainManifests("helm")) {
       writeFileSync(path, text);
     }

@@ -63,7 +63,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
     "storage/backup/",
   ],
   "scripts/": ["client/", "cluster/", "proto/", "server/", "storage/"],
-  "deploy/helm/flotilla/hooks/": [],
+  "deploy/helm/flotilla/guard/": [],
   "test/": [""],
 };
 

@@ -46,11 +46,13 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports: [{ port: http }]
-    # Only nodes may call the peer port.
+    # Only nodes may call the peer port. The last reader still needs it when it leaves.
     - ports: [{ port: peers }]
       from:
         - podSelector:
             matchLabels: { app.kubernetes.io/name: flotilla }
+        - podSelector:
+            matchLabels: { app.kubernetes.io/name: flotilla-reader }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -77,8 +79,9 @@ spec:
   # one node after another, would never get past the first node.
   podManagementPolicy: Parallel
   # With `Parallel`, a rolling update can delete a working pod while another one is down, whatever
-  # the disruption budget says. So the chart's hook or restart.sh replaces the pods.
-  updateStrategy: { type: OnDelete }
+  # the disruption budget says. The hook `preStop` then keeps that pod running. Without a partition,
+  # a broken pod that is replaced out of order would get the old settings again.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
   minReadySeconds: 5
   # Keep the data of a node when its pod is deleted, because it contains acknowledged writes.
   persistentVolumeClaimRetentionPolicy: { whenDeleted: Retain, whenScaled: Retain }
@@ -88,9 +91,10 @@ spec:
     metadata:
       labels: { app.kubernetes.io/name: flotilla }
     spec:
-      # Time to hand over leaderships and to finish requests in progress.
-      terminationGracePeriodSeconds: 60
-      automountServiceAccountToken: false
+      # The longest wait of the guard, and a minute to hand over leaderships and finish requests.
+      terminationGracePeriodSeconds: 86460
+      serviceAccountName: "flotilla"
+      automountServiceAccountToken: true
       # Otherwise, Kubernetes sets variables for each service. For a service called `flotilla-http`,
       # these include FLOTILLA_HTTP_PORT, which nodes read as a setting.
       enableServiceLinks: false
@@ -138,14 +142,15 @@ spec:
             - name: FLOTILLA_ZONE
               valueFrom:
                 { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
-            - name: FLOTILLA_HTTP_ADVERTISE
-              value: $(FLOTILLA_NODE_ID).flotilla-peers:8080
-            # Additional host names that clients may use: those of the service. If you use an
-            # ingress, add its host names.
             - name: NAMESPACE
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            # The certificate must have this name.
+            - name: FLOTILLA_HTTP_ADVERTISE
+              value: $(FLOTILLA_NODE_ID).flotilla-peers.$(NAMESPACE).svc:8080
+            # Additional host names that clients may use: those of the services. If you use an
+            # ingress, add its host names.
             - name: FLOTILLA_HTTP_ALLOWED_HOSTS
-              value: flotilla,flotilla.$(NAMESPACE),.svc,.cluster.local
+              value: flotilla,flotilla.$(NAMESPACE),.flotilla-peers,.svc,.cluster.local
             # All addresses of the pod, whether they are IPv6 or IPv4.
             - name: FLOTILLA_HTTP_HOST
               value: "::"
@@ -155,6 +160,11 @@ spec:
               value: /run/flotilla/tls
             - name: FLOTILLA_BOOTSTRAP_TOKEN_FILE
               value: /run/flotilla/keys/token
+            # The guard asks its node with this token. A later pod of a node that has left joins as a new node.
+            - name: FLOTILLA_NODE_TOKEN_FILE
+              value: /tmp/node-token
+            - name: FLOTILLA_REJOIN_WHEN_REMOVED
+              value: "true"
             # For the command `flotilla` in this container.
             - name: FLOTILLA_CA
               value: /run/flotilla/tls/ca.crt
@@ -174,6 +184,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 150
+            terminationGracePeriodSeconds: 60
           # This check must not depend on a quorum, because a restart does not help a node that
           # cannot reach its peers.
           livenessProbe:
@@ -181,15 +192,23 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 5
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet: { path: /readyz, port: http, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
           lifecycle:
-            # Keep serving while Kubernetes removes the pod from the endpoints of the service.
-            # Clients still send requests during this time.
-            preStop: { sleep: { seconds: 3 } }
+            # If the node keeps running with its settings, it repairs a cluster of broken pods.
+            postStart:
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - (sleep 30; node /run/flotilla/guard/main.ts start flotilla) >/dev/null 2>&1 &
+            # Waits until the shards can do without this node; see docs/kubernetes.md.
+            preStop:
+              exec: { command: [node, /run/flotilla/guard/main.ts, stop, flotilla] }
           resources:
             requests: { "cpu": "500m", "memory": "512Mi" }
             limits: { memory: 1Gi }
@@ -198,6 +217,7 @@ spec:
             - { name: keys, mountPath: /run/flotilla/keys, readOnly: true }
             - { name: tls, mountPath: /run/flotilla/tls, readOnly: true }
             - { name: tmp, mountPath: /tmp }
+            - { name: guard, mountPath: /run/flotilla/guard, readOnly: true }
       volumes:
         # Pods wait until the secrets exist.
         - name: keys
@@ -206,8 +226,776 @@ spec:
           secret: { secretName: flotilla-tls, defaultMode: 0440 }
         - name: tmp
           emptyDir: {}
+        - name: guard
+          configMap: { name: flotilla-guard }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
         accessModes: [ReadWriteOnce]
         resources: { requests: { storage: 10Gi } }
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: "flotilla"
+  labels: { app.kubernetes.io/name: flotilla }
+---
+# Pods that are about to stop record that here, so that each counts the others as stopped.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: flotilla-turns
+  labels: { app.kubernetes.io/name: flotilla }
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: flotilla-guard
+  labels: { app.kubernetes.io/name: flotilla }
+data:
+  api.ts: |
+    import type { IncomingMessage } from "node:http";
+    import { request, type RequestOptions } from "node:https";
+    import { text } from "node:stream/consumers";
+
+    /** The answer to an HTTP request. */
+    export interface Answer {
+      readonly status: number;
+      readonly body: string;
+    }
+
+    /** Sends a request to Kubernetes or to Flotilla. Rejects if no answer arrives. */
+    export type Api = (method: string, path: string, body?: object) => Promise<Answer>;
+
+    /** Thrown if a server does not accept the token of a request. */
+    export class Denial extends Error {}
+
+    const requestMs = 15_000;
+
+    /** Returns an API that asks for its token before each request, because tokens are renewed. */
+    export function httpsApi(url: string, tls: RequestOptions, readToken: () => string): Api {
+      return async (method, path, body) => {
+        const type = method === "PATCH" ? "application/merge-patch+json" : "application/json";
+        const headers = {
+          authorization: `Bearer ${readToken().trim()}`,
+          accept: "application/json",
+          ...(body === undefined ? {} : { "content-type": type }),
+        };
+        const signal = AbortSignal.timeout(requestMs);
+        const options = { ...tls, method, headers, agent: false, signal };
+        const response = await new Promise<IncomingMessage>((resolve, reject) => {
+          request(`${url}${path}`, options, resolve)
+            .on("error", reject)
+            .end(body === undefined ? undefined : JSON.stringify(body));
+        });
+        return { status: response.statusCode ?? 0, body: await text(response) };
+      };
+    }
+
+    /** Returns the JSON of an answer, or null for 404. Throws for other failures. */
+    export function bodyOf<Body>(answer: Answer): Body | null {
+      return answer.status === 404 ? null : successOf<Body>(answer);
+    }
+
+    /** Returns the JSON of an answer. Throws for every failure. */
+    export function successOf<Body>({ status, body }: Answer): Body {
+      if (status >= 300) {
+        throw new (status === 401 || status === 403 ? Denial : Error)(`status ${status}: ${body}`);
+      }
+      return JSON.parse(body) as Body;
+    }
+  guard.ts: |
+    import { type Api, bodyOf, Denial, successOf } from "./api.ts";
+    import { Kubernetes, ordinalOf, type Place, type Pod, setOf, type View } from "./kubernetes.ts";
+
+    /** The surroundings of a guard. */
+    export interface World {
+      readonly place: Place;
+      readonly kubernetes: Api;
+      /** The node in the same pod. */
+      readonly node: Api;
+      /** Resolves to true if the DNS says that the name of this pod no longer leads to it. */
+      isNameGone(): Promise<boolean>;
+      /** Returns the time of day in milliseconds. */
+      now(): number;
+      /** Waits for a second. */
+      pause(): Promise<void>;
+      log(line: string): void;
+    }
+
+    type Verdict = { readonly stopsAs: string } | { readonly waitsFor: string };
+
+    interface Cluster {
+      readonly nodes: readonly { readonly node_id: string; readonly role?: string }[];
+      readonly shards: readonly {
+        readonly shard: number;
+        readonly voters: readonly string[];
+        readonly leader: string | null;
+      }[];
+    }
+
+    interface Job {
+      readonly job_id: number;
+      readonly state: string;
+      readonly waiting?: string | null;
+    }
+
+    interface Readiness {
+      readonly checks: readonly { name: string; ok: boolean; required: boolean }[];
+    }
+
+    /** Pauses in which Kubernetes removes the pod from its service. Clients still send requests. */
+    const firstPauses = 3;
+    /** Number of rounds after which a failure of a shard, the node or Kubernetes counts as lasting. */
+    const patienceRounds = 10;
+    /** The end of the grace period, which the node needs to stop in order. */
+    const shutdownMs = 30_000;
+    /** These pods create the cluster, and could not join it again. */
+    const founderCount = 3;
+    /** Without Kubernetes, nodes take turns by the clock, and stop only early in their turn. */
+    const clockTurn = { lengthMs: 15_000, openMs: 4000 };
+    /** Least time between two reports of a wait, and the time after which one is repeated. */
+    const reports = { apartMs: 10_000, againMs: 600_000 };
+
+    /**
+     * Delays the stop of a pod until no shard loses its majority by it, and first removes the node of a
+     * pod that will not return. The node keeps working meanwhile.
+     */
+    export class Guard {
+      readonly #world: World;
+      readonly #id: string;
+      readonly #kubernetes: Kubernetes;
+      #view: View | null = null;
+      #blindRounds = 0;
+      #brokenRounds = 0;
+      #leaderlessRounds = new Map<number, number>();
+      #hasBegunDrain = false;
+      #drain: number | null = null;
+
+      constructor(world: World) {
+        this.#world = world;
+        this.#id = world.place.pod;
+        this.#kubernetes = new Kubernetes(world.kubernetes, world.place);
+      }
+
+      /** Resolves when the node may stop. */
+      async beforeStop(): Promise<void> {
+        const world = this.#world;
+        for (let count = 0; count < firstPauses; count += 1) {
+          await world.pause();
+        }
+        let last = { line: "", atMs: -Infinity };
+        for (;;) {
+          const verdict = await this.#round().catch((error: unknown): Verdict => ({
+            waitsFor: `an answer (${String(error)})`,
+          }));
+          if ("stopsAs" in verdict) {
+            // An event would take time, in which the verdict could become wrong.
+            world.log(`Stopping, because ${verdict.stopsAs}`);
+            return;
+          }
+          const line = `Waiting for ${verdict.waitsFor}`;
+          if (world.now() - last.atMs >= (line === last.line ? reports.againMs : reports.apartMs)) {
+            last = { line, atMs: world.now() };
+            await this.#say(line);
+          }
+          await world.pause();
+        }
+      }
+
+      /**
+       * Replaces the outdated pods if none is ready. A rolling update would wait for this pod to become
+       * ready, which needs a majority. Call this when the node has run for a while with its settings.
+       */
+      async afterStart(): Promise<void> {
+        const view = await this.#kubernetes.look();
+        this.#view = view;
+        const pods = [view.own, ...view.others.values()];
+        if (view.own?.isOutdated === false && !pods.some((pod) => pod?.isReady)) {
+          await this.#replaceBroken(view);
+        }
+      }
+
+      async #round(): Promise<Verdict> {
+        const view = await this.#kubernetes.look().catch(String);
+        if (typeof view === "string") {
+          return this.#withoutKubernetes(view);
+        }
+        this.#view = view;
+        this.#blindRounds = 0;
+        const { own } = view;
+        if (view.isEnding) {
+          return { stopsAs: "all pods are meant to stop" };
+        }
+        if (own === null || own.endMs === null) {
+          return { stopsAs: "the kubelet ends the container, for example after a failed probe" };
+        }
+        if (this.#world.now() >= own.endMs - shutdownMs) {
+          return { stopsAs: "the grace period ends. Shards may lack a majority until the pod returns" };
+        }
+        if (view.isSurplus) {
+          return this.#leave();
+        }
+        if (this.#hasBegunDrain) {
+          successOf(await this.#world.node("POST", `/v1/nodes/${this.#id}/undrain`));
+          this.#hasBegunDrain = false;
+          this.#drain = null;
+        }
+        return (await this.#ifNotNeeded()) ?? this.#inTurn(view, own);
+      }
+
+      /** Returns the verdict for a reader or a broken node, and null for a voter that works. */
+      async #ifNotNeeded(): Promise<Verdict | null> {
+        if (this.#isReader) {
+          return { stopsAs: "a reader has no vote" };
+        }
+        // A node that still catches up may already be needed by some of its shards.
+        const failure = (await this.#failures()).find((name) => name !== "start");
+        this.#brokenRounds = failure === undefined ? 0 : this.#brokenRounds + 1;
+        if (this.#brokenRounds >= patienceRounds) {
+          return { stopsAs: `the node does not serve (check "${failure}")` };
+        }
+        return failure === undefined ? null : { waitsFor: `the node, whose check "${failure}" fails` };
+      }
+
+      /**
+       * Stops if the shards can do without this node, without those that have got their turn before,
+       * and without those that are not ready. The turn is taken only if nobody else took one meanwhile.
+       */
+      async #inTurn(view: View, own: Pod): Promise<Verdict> {
+        const down = [...view.others]
+          .filter(([, pod]) => pod === null || (!pod.isReady && pod.endMs === null))
+          .map(([name]) => name);
+        const absent = [...new Set([...down, ...view.stopping])];
+        const objection = await this.#objection(absent).catch((error: unknown) => {
+          if (!(error instanceof Denial)) {
+            throw error;
+          }
+          // The node of an older image may accept no token. Then all other pods must be ready.
+          const areReady = [...view.others.values()].every((pod) => pod?.isReady);
+          return areReady && absent.length === 0 ? null : "the node accepts no token to tell more";
+        });
+        if (objection === null) {
+          return (await this.#kubernetes.takeTurn(own, view.version))
+            ? { stopsAs: "every shard keeps its majority" }
+            : { waitsFor: "another pod that stops" };
+        }
+        await this.#replaceBroken(view);
+        return { waitsFor: `${absent.join(", ") || "the other nodes"}: ${objection}` };
+      }
+
+      /** Returns why this node must not stop while `absent` are away, or null. */
+      async #objection(absent: readonly string[]): Promise<string | null> {
+        const { node } = this.#world;
+        const { nodes, shards } = successOf<Cluster>(await node("GET", "/v1/cluster"));
+        const members = absent.filter((id) => nodes.some((each) => each.node_id === id));
+        const query = [this.#id, ...members].map((id) => `id=${id}`).join("&");
+        const { objections } = successOf<{ objections: { shard: number; detail: string }[] }>(
+          await node("GET", `/v1/nodes/can-stop?${query}`),
+        );
+        const before = this.#leaderlessRounds;
+        this.#leaderlessRounds = new Map(
+          shards.map(({ shard, leader }) => [
+            shard,
+            leader === null ? (before.get(shard) ?? 0) + 1 : 0,
+          ]),
+        );
+        const isLost = (shard: number): boolean => (before.get(shard) ?? 0) >= patienceRounds;
+        // No wait helps a shard with one or two replicas, or one that has lost its majority already.
+        const hopeless = shards
+          .filter(({ shard, voters, leader }) => voters.length < 3 || (!leader && isLost(shard)))
+          .map(({ shard }) => shard);
+        const first = objections.find(({ shard }) => !hopeless.includes(shard));
+        return first === undefined ? null : `shard ${first.shard}: ${first.detail}`;
+      }
+
+      /** Evicts outdated pods that are not ready, which a rolling update might never reach. */
+      async #replaceBroken({ others }: View): Promise<void> {
+        for (const pod of others.values()) {
+          if (pod !== null && pod.isOutdated && !pod.isReady && pod.endMs === null) {
+            await this.#kubernetes.evict(pod);
+            await this.#say(`Replacing ${pod.name}, which is outdated and not ready`);
+          }
+        }
+      }
+
+      /** Drains and removes the node. Also a broken node waits, because nothing replaces its data. */
+      async #leave(): Promise<Verdict> {
+        if (!this.#isReader && ordinalOf(this.#id) < founderCount) {
+          return { waitsFor: `a StatefulSet of at least ${founderCount} replicas: scale it up again` };
+        }
+        this.#brokenRounds = (await this.#failures()).includes("map") ? this.#brokenRounds + 1 : 0;
+        if (this.#brokenRounds >= patienceRounds) {
+          return { stopsAs: "the node has not joined the cluster" };
+        }
+        try {
+          const obstacle = this.#isReader ? null : await this.#drainStep();
+          if (obstacle !== null) {
+            return { waitsFor: obstacle };
+          }
+          bodyOf(await this.#world.node("DELETE", `/v1/nodes/${this.#id}`));
+          return { stopsAs: "the node has left the cluster" };
+        } catch (error) {
+          if (error instanceof Denial) {
+            return { waitsFor: `an administrator to run \`flotilla remove ${this.#id}\`` };
+          }
+          throw error;
+        }
+      }
+
+      /** Begins or follows the drain. Returns what it waits for, or null when it is done. */
+      async #drainStep(): Promise<string | null> {
+        const { node } = this.#world;
+        const path = `/v1/nodes/${this.#id}/drain`;
+        const job =
+          this.#drain === null ? null : bodyOf<Job>(await node("GET", `/v1/jobs/${this.#drain}`));
+        if (job?.state === "done") {
+          return null;
+        }
+        if (job?.state === "running") {
+          return `its replicas to move (job ${job.job_id}${job.waiting ? `: ${job.waiting}` : ""})`;
+        }
+        const { waiting } = successOf<Job>(await node("POST", `${path}?dry_run=1`));
+        if (typeof waiting === "string") {
+          return `a place for its replicas: ${waiting}`;
+        }
+        // The request may take effect although it fails.
+        this.#hasBegunDrain = true;
+        this.#drain = successOf<Job>(await node("POST", path)).job_id;
+        return `its replicas to move (job ${this.#drain})`;
+      }
+
+      /** Decides while Kubernetes does not answer, or no longer knows the account of this pod. */
+      async #withoutKubernetes(failure: string): Promise<Verdict> {
+        const world = this.#world;
+        if (await world.isNameGone()) {
+          return { stopsAs: "its service or its pod no longer exists" };
+        }
+        this.#blindRounds += 1;
+        if (this.#blindRounds < patienceRounds) {
+          return { waitsFor: `an answer of Kubernetes (${failure})` };
+        }
+        if (this.#view?.isSurplus === true) {
+          return this.#leave();
+        }
+        return (await this.#ifNotNeeded()) ?? this.#byClock();
+      }
+
+      async #byClock(): Promise<Verdict> {
+        const answer = await this.#world.node("GET", "/v1/cluster");
+        if (answer.status === 401) {
+          return { stopsAs: "neither Kubernetes nor the node accepts a token" };
+        }
+        const voters = successOf<Cluster>(answer).nodes.filter(({ role }) => role !== "reader");
+        const ids = voters.map((each) => each.node_id).sort();
+        const objection = await this.#objection([]);
+        const nowMs = this.#world.now();
+        const isOwnTurn =
+          ids[Math.floor(nowMs / clockTurn.lengthMs) % ids.length] === this.#id &&
+          nowMs % clockTurn.lengthMs < clockTurn.openMs;
+        return objection === null && isOwnTurn
+          ? { stopsAs: "every shard keeps its majority" }
+          : { waitsFor: objection === null ? "its turn" : `the other nodes: ${objection}` };
+      }
+
+      /** Returns the names of the checks because of which the node is not ready. */
+      async #failures(): Promise<readonly string[]> {
+        try {
+          const { body } = await this.#world.node("GET", "/readyz?verbose");
+          const { checks } = JSON.parse(body) as Readiness;
+          return checks.filter(({ ok, required }) => required && !ok).map(({ name }) => name);
+        } catch {
+          return ["answer"];
+        }
+      }
+
+      get #isReader(): boolean {
+        return setOf(this.#id) !== this.#world.place.voters;
+      }
+
+      async #say(line: string): Promise<void> {
+        this.#world.log(line);
+        const uid = this.#view?.own?.uid;
+        if (uid !== undefined && this.#blindRounds === 0) {
+          await this.#kubernetes.report(uid, line, this.#world.now()).catch(() => {});
+        }
+      }
+    }
+  kubernetes.ts: |
+    import { type Api, bodyOf, successOf } from "./api.ts";
+
+    /** The names of the pod in which the guard runs. */
+    export interface Place {
+      readonly namespace: string;
+      /** The StatefulSet of the voters. A reader's pod belongs to another set. */
+      readonly voters: string;
+      readonly pod: string;
+    }
+
+    /** A pod of the release. */
+    export interface Pod {
+      readonly name: string;
+      readonly uid: string;
+      readonly isReady: boolean;
+      /** Whether its replacement would get other settings or another image. */
+      readonly isOutdated: boolean;
+      /** The time at which its grace period ends. Null unless it is being deleted. */
+      readonly endMs: number | null;
+    }
+
+    /** The state of the release at one moment. */
+    export interface View {
+      /** Whether all pods are meant to stop. */
+      readonly isEnding: boolean;
+      /** Whether the StatefulSet has become too small for this pod. */
+      readonly isSurplus: boolean;
+      readonly own: Pod | null;
+      /** The other voters by name, with null for a pod that should exist and does not. */
+      readonly others: ReadonlyMap<string, Pod | null>;
+      /** The other pods that have got their turn to stop, and still exist. */
+      readonly stopping: readonly string[];
+      /** The version of the list of turns. */
+      readonly version: string;
+    }
+
+    interface Metadata {
+      readonly uid: string;
+      readonly generation?: number;
+      readonly resourceVersion: string;
+      readonly labels?: Readonly<Record<string, string>>;
+      readonly deletionTimestamp?: string;
+    }
+
+    interface Resource {
+      readonly metadata: Metadata;
+      readonly data?: Readonly<Record<string, string>>;
+      readonly spec?: {
+        readonly replicas?: number;
+        readonly updateStrategy?: { readonly rollingUpdate?: { readonly partition?: number } };
+      };
+      readonly status?: {
+        readonly observedGeneration?: number;
+        readonly updateRevision?: string;
+        readonly conditions?: readonly { readonly type: string; readonly status: string }[];
+      };
+    }
+
+    /** Returns the name of a pod's StatefulSet. */
+    export function setOf(pod: string): string {
+      return pod.slice(0, pod.lastIndexOf("-"));
+    }
+
+    /** Returns the number of a pod in its StatefulSet. */
+    export function ordinalOf(pod: string): number {
+      return Number(pod.slice(pod.lastIndexOf("-") + 1));
+    }
+
+    /** The requests of one pod to the API of Kubernetes. */
+    export class Kubernetes {
+      readonly #api: Api;
+      readonly #place: Place;
+      readonly #core: string;
+      /** A ConfigMap with the unique id that each pod had when it last got its turn to stop. */
+      readonly #turns: string;
+
+      constructor(api: Api, place: Place) {
+        this.#api = api;
+        this.#place = place;
+        this.#core = `/api/v1/namespaces/${place.namespace}`;
+        this.#turns = `${this.#core}/configmaps/${place.voters}-turns`;
+      }
+
+      /** Reads the state of the release. */
+      async look(): Promise<View> {
+        const { namespace, voters, pod } = this.#place;
+        const sets = `/apis/apps/v1/namespaces/${namespace}/statefulsets`;
+        const main = await this.#get(`${sets}/${voters}`);
+        // Kubernetes deletes the pods of a namespace first, and its other objects when they are gone.
+        const count = isLive(await this.#get(this.#core)) ? countOf(main) : 0;
+        if (count === 0) {
+          const nothing = { own: null, others: new Map(), stopping: [], version: "" };
+          return { isEnding: true, isSurplus: false, ...nothing };
+        }
+        const set = setOf(pod) === voters ? main : await this.#get(`${sets}/${setOf(pod)}`);
+        const { data: turns = {}, metadata } = successOf<Resource>(await this.#api("GET", this.#turns));
+        const wanted = Array.from({ length: count }, (_, at) => `${voters}-${at}`);
+        const others = new Map<string, Pod | null>();
+        for (const name of new Set([...wanted, ...Object.keys(turns)])) {
+          const other = name === pod ? null : await this.#pod(name, main);
+          if (name !== pod && (other !== null || wanted.includes(name))) {
+            others.set(name, other);
+          }
+        }
+        return {
+          isEnding: false,
+          isSurplus: ordinalOf(pod) >= countOf(set),
+          own: await this.#pod(pod, set),
+          others,
+          stopping: Object.keys(turns).filter((name) => others.get(name)?.uid === turns[name]),
+          version: metadata.resourceVersion,
+        };
+      }
+
+      /** Records that a pod stops now. Resolves to false if another pod has done so since `version`. */
+      async takeTurn({ name, uid }: Pod, version: string): Promise<boolean> {
+        const change = { metadata: { resourceVersion: version }, data: { [name]: uid } };
+        const answer = await this.#api("PATCH", this.#turns, change);
+        return answer.status !== 409 && successOf(answer) !== null;
+      }
+
+      /** Lets the StatefulSet replace a pod. The disruption budget and the pod's own guard apply. */
+      async evict({ name, uid }: Pod): Promise<void> {
+        const answer = await this.#api("POST", `${this.#core}/pods/${name}/eviction`, {
+          apiVersion: "policy/v1",
+          kind: "Eviction",
+          metadata: { name },
+          deleteOptions: { preconditions: { uid } },
+        });
+        successOf(answer);
+      }
+
+      /** Adds an event to this pod, which `kubectl describe` shows. */
+      async report(uid: string, message: string, nowMs: number): Promise<void> {
+        const { namespace, pod: name } = this.#place;
+        const time = new Date(nowMs).toISOString();
+        await this.#api("POST", `${this.#core}/events`, {
+          metadata: { generateName: `${name}.guard-` },
+          involvedObject: { apiVersion: "v1", kind: "Pod", namespace, name, uid },
+          source: { component: "flotilla-guard" },
+          type: "Normal",
+          reason: "Guard",
+          message,
+          firstTimestamp: time,
+          lastTimestamp: time,
+        });
+      }
+
+      async #get(path: string): Promise<Resource | null> {
+        return bodyOf<Resource>(await this.#api("GET", path));
+      }
+
+      async #pod(name: string, set: Resource | null): Promise<Pod | null> {
+        const pod = await this.#get(`${this.#core}/pods/${name}`);
+        if (pod === null) {
+          return null;
+        }
+        const { uid, labels, deletionTimestamp } = pod.metadata;
+        const ready = pod.status?.conditions?.find(({ type }) => type === "Ready");
+        const isOutdated =
+          set?.status?.observedGeneration === set?.metadata.generation &&
+          set?.status?.updateRevision !== labels?.["controller-revision-hash"] &&
+          ordinalOf(name) >= (set?.spec?.updateStrategy?.rollingUpdate?.partition ?? 0);
+        const endMs = deletionTimestamp === undefined ? null : Date.parse(deletionTimestamp);
+        return { name, uid, isReady: ready?.status === "True", isOutdated, endMs };
+      }
+    }
+
+    function isLive(object: Resource | null): boolean {
+      return object !== null && object.metadata.deletionTimestamp === undefined;
+    }
+
+    function countOf(set: Resource | null): number {
+      return isLive(set) ? (set?.spec?.replicas ?? 0) : 0;
+    }
+  main.ts: |
+    // The hooks of a pod: main.ts start|stop VOTERS, where VOTERS names the StatefulSet of the voters.
+    // The program needs only Node.js, so it runs in the image of any release.
+    import { lookup } from "node:dns/promises";
+    import { appendFileSync, existsSync, readFileSync } from "node:fs";
+    import { isIPv6 } from "node:net";
+    import { networkInterfaces } from "node:os";
+    import { setTimeout as delay } from "node:timers/promises";
+    import { httpsApi } from "./api.ts";
+    import { Guard } from "./guard.ts";
+    import { setOf } from "./kubernetes.ts";
+
+    const account = "/var/run/secrets/kubernetes.io/serviceaccount";
+    const [task, voters = ""] = process.argv.slice(2);
+    const { env } = process;
+    const { FLOTILLA_NODE_ID: pod = "", NAMESPACE: namespace = "" } = env;
+    const { KUBERNETES_SERVICE_HOST: host = "", KUBERNETES_SERVICE_PORT: port } = env;
+
+    /** Nodes of 0.3.0 and earlier write no token of their own. */
+    function readNodeToken(): string {
+      const files = [env["FLOTILLA_NODE_TOKEN_FILE"] ?? "", "/run/flotilla/admin/token"];
+      return readFileSync(files.find(existsSync) ?? "/run/flotilla/keys/token", "utf8");
+    }
+
+    async function isNameGone(): Promise<boolean> {
+      const own = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
+      return lookup(`${pod}.${setOf(pod)}-peers`, { all: true }).then(
+        (found) => !found.some(({ address }) => own.some((each) => each.address === address)),
+        (error: NodeJS.ErrnoException) => error.code === "ENOTFOUND",
+      );
+    }
+
+    /** Writes to the log of the container, because Kubernetes drops the output of a hook. */
+    function log(line: string): void {
+      const [time, msg] = [new Date().toISOString(), `guard: ${line}`];
+      const json = JSON.stringify({ level: "info", time, node: pod, msg });
+      const text = env["FLOTILLA_LOG_FORMAT"] === "json" ? json : `${time} INFO  ${pod}: ${msg}`;
+      try {
+        appendFileSync("/proc/1/fd/1", `${text}\n`);
+      } catch {
+        // The guard must go on without its log.
+      }
+    }
+
+    const guard = new Guard({
+      place: { namespace, voters, pod },
+      kubernetes: (...request) =>
+        httpsApi(
+          `https://${isIPv6(host) ? `[${host}]` : host}:${port}`,
+          { ca: readFileSync(`${account}/ca.crt`) },
+          () => readFileSync(`${account}/token`, "utf8"),
+        )(...request),
+      // The request stays inside the pod, and the certificate need not be valid for this address.
+      node: httpsApi("https://127.0.0.1:8080", { rejectUnauthorized: false }, readNodeToken),
+      isNameGone,
+      now: Date.now,
+      pause: () => delay(1000),
+      log,
+    });
+    await (task === "start" ? guard.afterStart() : guard.beforeStop());
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: flotilla-guard
+  labels: { app.kubernetes.io/name: flotilla }
+rules:
+  # A role can allow this only for its own namespace.
+  - { apiGroups: [""], resources: [namespaces], verbs: [get] }
+  - { apiGroups: [""], resources: [events], verbs: [create] }
+  - {
+      apiGroups: [""],
+      resources: [configmaps],
+      verbs: [get, patch],
+      resourceNames: [flotilla-turns],
+    }
+  - {
+      apiGroups: [apps],
+      resources: [statefulsets],
+      verbs: [get],
+      resourceNames: [flotilla, flotilla-reader],
+    }
+  - {
+      apiGroups: [""],
+      resources: [pods],
+      verbs: [get],
+      resourceNames:
+        [
+          "flotilla-0",
+          "flotilla-1",
+          "flotilla-2",
+          "flotilla-3",
+          "flotilla-4",
+          "flotilla-5",
+          "flotilla-6",
+          "flotilla-7",
+          "flotilla-8",
+          "flotilla-9",
+          "flotilla-10",
+          "flotilla-11",
+          "flotilla-12",
+          "flotilla-13",
+          "flotilla-14",
+          "flotilla-15",
+          "flotilla-16",
+          "flotilla-17",
+          "flotilla-18",
+          "flotilla-19",
+          "flotilla-20",
+          "flotilla-21",
+          "flotilla-22",
+          "flotilla-23",
+          "flotilla-24",
+          "flotilla-25",
+          "flotilla-26",
+          "flotilla-27",
+          "flotilla-28",
+          "flotilla-29",
+          "flotilla-30",
+          "flotilla-31",
+          "flotilla-reader-0",
+          "flotilla-reader-1",
+          "flotilla-reader-2",
+          "flotilla-reader-3",
+          "flotilla-reader-4",
+          "flotilla-reader-5",
+          "flotilla-reader-6",
+          "flotilla-reader-7",
+          "flotilla-reader-8",
+          "flotilla-reader-9",
+          "flotilla-reader-10",
+          "flotilla-reader-11",
+          "flotilla-reader-12",
+          "flotilla-reader-13",
+          "flotilla-reader-14",
+          "flotilla-reader-15",
+          "flotilla-reader-16",
+          "flotilla-reader-17",
+          "flotilla-reader-18",
+          "flotilla-reader-19",
+          "flotilla-reader-20",
+          "flotilla-reader-21",
+          "flotilla-reader-22",
+          "flotilla-reader-23",
+          "flotilla-reader-24",
+          "flotilla-reader-25",
+          "flotilla-reader-26",
+          "flotilla-reader-27",
+          "flotilla-reader-28",
+          "flotilla-reader-29",
+          "flotilla-reader-30",
+          "flotilla-reader-31",
+        ],
+    }
+  - {
+      apiGroups: [""],
+      resources: [pods/eviction],
+      verbs: [create],
+      resourceNames:
+        [
+          "flotilla-0",
+          "flotilla-1",
+          "flotilla-2",
+          "flotilla-3",
+          "flotilla-4",
+          "flotilla-5",
+          "flotilla-6",
+          "flotilla-7",
+          "flotilla-8",
+          "flotilla-9",
+          "flotilla-10",
+          "flotilla-11",
+          "flotilla-12",
+          "flotilla-13",
+          "flotilla-14",
+          "flotilla-15",
+          "flotilla-16",
+          "flotilla-17",
+          "flotilla-18",
+          "flotilla-19",
+          "flotilla-20",
+          "flotilla-21",
+          "flotilla-22",
+          "flotilla-23",
+          "flotilla-24",
+          "flotilla-25",
+          "flotilla-26",
+          "flotilla-27",
+          "flotilla-28",
+          "flotilla-29",
+          "flotilla-30",
+          "flotilla-31",
+        ],
+    }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: flotilla-guard
+  labels: { app.kubernetes.io/name: flotilla }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: flotilla-guard }
+subjects: [{ kind: ServiceAccount, name: "flotilla" }]

@@ -12,8 +12,8 @@ export const target = "s3://backups/flotilla";
 export const accounts = Array.from({ length: 20 }, (_, at) => `account/${at}`);
 
 /** Starts SeaweedFS with a bucket, and returns the variables that lead to it. */
-export async function startBucket(context: TestContext, folder: string) {
-  const endpoint = `http://127.0.0.1:${await startSeaweed(context)}`;
+export async function startBucket(context: TestContext, folder: string, host = "127.0.0.1") {
+  const endpoint = `http://${host}:${await startSeaweed(context, host)}`;
   const { accessKey: accessKeyId, secretKey: secretAccessKey } = credentials;
   const access = { accessKeyId, secretAccessKey };
   const s3 = new S3Client({

@@ -14,8 +14,8 @@ export const withoutSeaweed =
 
 export const credentials = { accessKey: "test-id", secretKey: "test-secret" };
 
-/** Starts SeaweedFS on loopback until the end of the test. Returns the port for S3. */
-export async function startSeaweed(context: TestContext): Promise<number> {
+/** Starts SeaweedFS on `host` until the end of the test. Returns the port for S3. */
+export async function startSeaweed(context: TestContext, host = "127.0.0.1"): Promise<number> {
   const folder = await mkdtemp(join(tmpdir(), "flotilla-s3-"));
   const identity = { name: "test", credentials: [credentials], actions: ["Admin"] };
   await writeFile(join(folder, "s3.json"), JSON.stringify({ identities: [identity] }));
@@ -25,7 +25,7 @@ export async function startSeaweed(context: TestContext): Promise<number> {
     `-${part}.port.grpc=${first + 2 * at + 1}`,
   ]);
   const flags = [
-    ...["-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", `-dir=${folder}`],
+    ...[`-ip=${host}`, `-ip.bind=${host}`, "-master.telemetry=false", `-dir=${folder}`],
     ...["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock"],
     ...["-filer.localSocket=filer.sock", "-master.volumeSizeLimitMB=256", "-volume.max=32"],
     ...["-master.raftHashicorp", "-volume.minFreeSpace=0"],

@@ -21,6 +21,7 @@ readers:
 etcd: { ports: [{ namespace: default, port: 2379 }, { namespace: other, port: 2479 }] }
 networkPolicy: { clients: [{ podSelector: { matchLabels: { app: shop } } }] }
 settings: { FLOTILLA_LOG_FORMAT: json, FLOTILLA_LOG_DISK_BYTES: 2000000000, FLOTILLA_ZONE: near }
+serviceAccount: { name: store, annotations: { role: backups } }
 nodeSelector: { disk: fast }
 tolerations: [{ key: store, operator: Exists }]
 podAnnotations: { team: shop }

@@ -1,121 +1,159 @@
 import assert from "node:assert/strict";
 import type { TestContext } from "node:test";
-import { bodyOf } from "../../deploy/helm/flotilla/hooks/api.ts";
+import { startBucket } from "../backup/drill.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 import { tags } from "./images.ts";
+import { address } from "./machine.ts";
 import type { Release } from "./release.ts";
 import { Scene } from "./scene.ts";
 import { lostOf } from "./writer.ts";
 
-interface Cluster {
-  readonly nodes: readonly { readonly node_id: string; readonly role: string }[];
-  readonly shards: readonly { readonly voters: readonly string[] }[];
-}
+const firstStep = "the chart and the image of 0.3.0 are upgraded, and rolled back";
+const target = "s3://backups/scheduled";
 
-/** Both releases mount the claim `backups`. */
-const backups = "--set=backups.existingClaim=backups";
-
-/** The life of a release of the chart. `copy` is the release into which its backup is restored. */
+/** The life of a release of the chart. Each step leaves three pods of the current image. */
 export async function chartScenario(
   t: TestContext,
   release: Release,
-  copy: Release,
+  steps: RegExp,
 ): Promise<void> {
-  await release.helm(`--set=image.tag=${tags.current}`, backups);
+  const folder = await temporaryDirectory(t);
+  const variables = await startBucket(t, folder, address);
+  await release.createSecret("flotilla-backups", { ...variables, AWS_REGION: "us-east-1" });
+  release.values.set("settings.FLOTILLA_SHARDS", 2);
+  if (steps.test(firstStep)) {
+    // The level must stay for the rollback.
+    const values = { "image.tag": tags.previous, "settings.FLOTILLA_FEATURE_LEVEL": 4 };
+    await release.upgrade(values, await release.previousChart(folder));
+  } else {
+    await release.upgrade({ "image.tag": tags.current });
+  }
   await release.untilHealthy(3);
-  const scene = new Scene(t, release, await release.client("flotilla-ca"));
-  await scene.step("the chart is installed, and needs a token", async () => {
-    await assert.rejects(release.flotilla("get", "any", "--token=wrong"), /token/);
-  });
-  await scene.step("a deleted pod returns", async () => {
-    await release.kubectl("delete", "pod", "flotilla-1");
-    await release.untilHealthy(3);
-  });
+  const scene = new Scene(t, release, await release.client("flotilla-ca"), steps);
   await upgrades(scene);
-  await growth(scene);
-  await scene.step("a backup is restored into a second release", () => restore(scene, copy));
-}
-
-async function clusterOf({ api }: Scene): Promise<Cluster> {
-  return bodyOf<Cluster>(await api("GET", "/v1/cluster")) ?? assert.fail();
+  await scene.step("a client in another namespace reaches each node", () => visit(scene));
+  await repairs(scene);
+  await scene.step("a reader joins and leaves", () => addReader(scene));
+  await scene.step("a backup in S3 is restored into a second release", () => restore(scene));
+  await scene.lastStep("helm uninstall stops all pods", async () => {
+    await release.helm("uninstall", release.name, "--wait");
+    await scene.untilGone();
+  });
 }
 
 async function upgrades(scene: Scene): Promise<void> {
   const { release } = scene;
-  await scene.step("helm upgrade turns on backups and etcd", async () => {
-    await release.helm(
-      "--set=backups.target=/var/backups/flotilla/scheduled",
-      '--set-json=etcd.ports=[{"namespace":"default","port":2379}]',
-    );
-    await scene.assertImage(tags.current);
-    await release.untilHealthy(3);
-    const etcd = await release.client("flotilla-ca", "flotilla", 2379);
-    assert.equal((await etcd("GET", "/readyz")).status, 200);
-    await eventually("a scheduled backup", limits.jobMs, async () =>
-      /complete/.exec(await release.flotilla("backups", "/var/backups/flotilla/scheduled")),
-    );
-  });
-  await scene.step("an upgrade to a wrong image changes nothing", async () => {
+  /** Tries a wrong image, which must break only the first pod that gets it. */
+  const fail = async (): Promise<void> => {
     const before = await release.pods();
-    const { code } = await release.tryHelm(`--set=image.tag=${tags.missing}`, "--timeout=10s");
-    assert.notEqual(code, 0);
-    assert.deepEqual(await release.pods(), before);
+    const flags = await release.flagsFor({ "image.tag": tags.missing });
+    await assert.rejects(release.helm(...flags, "--wait", "--timeout=10s"), /UPGRADE FAILED/);
+    await scene.untilBroken(1);
+    assert.deepEqual((await release.pods()).slice(0, 2), before.slice(0, 2));
+    release.values.set("image.tag", tags.current);
+  };
+  await scene.step(firstStep, async () => {
+    await release.install("--reuse-values", `--set=image.tag=${tags.current}`, "--wait");
+    await scene.assertImage(tags.current);
+    await release.helm("rollback", release.name, "1", "--wait", "--timeout=10m");
+    await scene.assertImage(tags.previous);
+  });
+  await scene.step(
+    "a failed upgrade is repeated, and turns on backups to S3 and etcd",
+    async () => {
+      release.values.delete("settings.FLOTILLA_FEATURE_LEVEL");
+      release.values.set("backups.target", target);
+      release.values.set("etcd.ports", [{ namespace: "default", port: 2379 }]);
+      await fail();
+      await release.upgrade({});
+      await scene.assertImage(tags.current);
+      await release.untilHealthy(3);
+      assert.ok((await scene.cluster()).feature_level > 4);
+      const etcd = await release.client("flotilla-ca", "flotilla", 2379);
+      assert.equal((await etcd("GET", "/readyz")).status, 200);
+      await eventually("a scheduled backup", limits.jobMs, async () =>
+        /\bcomplete/.exec(await release.flotilla("backups", target)),
+      );
+    },
+  );
+  await scene.step("helm rollback takes a failed upgrade back", async () => {
+    await fail();
+    await release.helm("rollback", release.name, "--wait");
+    await scene.assertImage(tags.current);
+  });
+}
+
+async function repairs(scene: Scene): Promise<void> {
+  const { release } = scene;
+  const breakPod = (name: string): Promise<string> =>
+    release.kubectl("set", "image", `pod/${name}`, `flotilla=flotilla:${tags.missing}`);
+  const breakFirst = async (): Promise<void> => {
+    await breakPod("flotilla-0");
+    await scene.untilBroken(1);
+  };
+  await scene.step("a pod is down", breakFirst, { isOutage: true });
+  await scene.step("a roll while a pod is down waits, and replaces that pod first", async () => {
+    await release.upgrade({ "settings.FLOTILLA_LOG_FORMAT": "json" });
+    await scene.assertImage(tags.current);
+    const events = await release.kubectl("events", "--for=pod/flotilla-2");
+    assert.match(events, /Replacing flotilla-0/);
+    assert.match(events, /Waiting for flotilla-0: shard/);
   });
   const repair = async (): Promise<void> => {
-    await release.helm(`--set=image.tag=${tags.missing}`, "--no-hooks");
-    await scene.breakAllPods();
-    await release.helm(`--set=image.tag=${tags.current}`);
+    await Promise.all([0, 1, 2].map((at) => breakPod(`flotilla-${at}`)));
+    await scene.untilBroken(3);
+    await release.upgrade({ "podAnnotations.repaired": "yes" });
     await scene.assertImage(tags.current);
     await release.untilHealthy(3);
   };
-  await scene.step("helm upgrade repairs a wrong image on all pods", repair, { isOutage: true });
+  await scene.step("an upgrade repairs pods that are all broken", repair, { isOutage: true });
 }
 
-async function growth(scene: Scene): Promise<void> {
+/** Runs the command in another namespace, against the address that each node advertises. */
+async function visit(scene: Scene): Promise<void> {
   const { release } = scene;
-  const resize = async (count: number, readers = 0): Promise<void> => {
-    const founders = (await release.pods()).slice(0, 3);
-    await release.helm(`--set=nodes=${count},readers.count=${readers}`);
-    await release.untilHealthy(count);
-    await eventually(`replicas on exactly ${count} of the nodes`, limits.jobMs, async () => {
-      const { nodes, shards } = await clusterOf(scene);
-      const holders = new Set(shards.flatMap((shard) => shard.voters));
-      return nodes.length === count + readers && holders.size === count ? true : null;
-    });
-    await release.untilHealthy(count);
-    assert.deepEqual((await release.pods()).slice(0, 3), founders);
-  };
-  await scene.step("three nodes grow to five", () => resize(5));
-  await scene.step("without a valid token, no node is removed", async () => {
-    await release.kubectl("create", "secret", "generic", "wrong", "--from-literal=token=wrong");
-    const { code, stderr } = await release.tryHelm("--set=nodes=3,token.adminSecret=wrong");
-    assert.notEqual(code, 0);
-    assert.match(stderr, /--set token\.adminSecret=/);
-    await release.untilHealthy(5);
-  });
-  await scene.step("five nodes shrink to three", () => resize(3));
-  await scene.step("a removed node joins again, and so does a reader", async () => {
-    await resize(4, 1);
-    const reader = await release.client("flotilla-ca", "flotilla-reader");
-    assert.deepEqual(await lostOf(reader, scene.writer.acknowledged), []);
-    const readers = (await clusterOf(scene)).nodes.filter(({ role }) => role === "reader");
-    assert.deepEqual(
-      readers.map((node) => node.node_id),
-      ["flotilla-reader-0"],
-    );
-  });
-  await scene.step("both leave", () => resize(3));
+  const kubectl = (...args: string[]): Promise<string> =>
+    release.run("kubectl", "--namespace=default", ...args);
+  const pod = `client-of-${release.namespace}`;
+  await kubectl(
+    ...["run", pod, `--image=flotilla:${tags.current}`, "--image-pull-policy=Never"],
+    `--env=FLOTILLA_TOKEN=${await release.secret("flotilla", "token")}`,
+    `--env=AUTHORITY=${btoa(await release.secret("flotilla-ca", "ca\\.crt"))}`,
+    ...["--env=FLOTILLA_CA=/tmp/ca.crt", "--command", "--", "sleep", "infinity"],
+  );
+  await kubectl("wait", `pod/${pod}`, "--for=condition=Ready", `--timeout=${limits.jobMs}ms`);
+  const script = 'echo "$AUTHORITY" | base64 -d >/tmp/ca.crt; FLOTILLA_ENDPOINTS=$0 flotilla "$@"';
+  for (const { http_address: own } of (await scene.cluster()).nodes) {
+    await kubectl("exec", pod, "--", "sh", "-c", script, `https://${own}`, "put", "visit", own);
+    assert.equal((await scene.api("GET", "/v1/kv/visit")).body, own);
+  }
+  await kubectl("delete", "pod", pod, "--now");
 }
 
-async function restore({ release, writer }: Scene, copy: Release): Promise<void> {
-  const folder = "/var/backups/flotilla/whole";
+async function addReader(scene: Scene): Promise<void> {
+  const { release } = scene;
+  const before = await release.pods();
+  await release.upgrade({ "readers.count": 1 });
+  await scene.untilSize(3, 1);
+  const reader = await release.client("flotilla-ca", "flotilla-reader");
+  assert.deepEqual(await lostOf(reader, scene.writer.acknowledged), []);
+  await release.upgrade({ "readers.count": 0 });
+  await scene.untilSize(3);
+  assert.deepEqual(await release.pods(), before);
+}
+
+async function restore({ release, writer }: Scene): Promise<void> {
+  const copy = release.beside("flotilla-copy");
   const before = [...writer.acknowledged];
-  await release.flotilla("backup", folder);
-  await copy.helm(`--set=image.tag=${tags.current}`, backups);
+  await release.flotilla("backup", "s3://backups/whole");
+  const values = { "image.tag": tags.current, "backups.environmentSecret": "flotilla-backups" };
+  await copy.upgrade({ ...values, "settings.FLOTILLA_SHARDS": 2 });
   await copy.untilHealthy(3);
   const api = await copy.client(`${copy.name}-ca`);
   assert.deepEqual(await lostOf(api, before), before, "the second release must begin empty");
-  await copy.flotilla("restore", folder);
+  await copy.flotilla("restore", "s3://backups/whole");
   assert.deepEqual(await lostOf(api, before), []);
+  await copy.helm("uninstall", copy.name);
 }

@@ -1,13 +1,14 @@
 import assert from "node:assert/strict";
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { once } from "node:events";
-import { cp, readFile } from "node:fs/promises";
+import { cp, readFile, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
+import { join } from "node:path";
 import { test } from "node:test";
-import { parseAllDocuments } from "yaml";
+import { parse, parseAllDocuments } from "yaml";
 import { Authority } from "../../scripts/lib/authority.ts";
-import { plainManifests } from "../../scripts/manifests.ts";
+import { plainManifests, variablesFile } from "../../scripts/manifests.ts";
 import { readConfig } from "../../server/base/config/config.ts";
 import { whyMissing } from "../ecosystem/support/programs.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -56,6 +57,58 @@ test("the plain manifests are those that scripts/manifests.ts generates", { skip
   }
 });
 
+test("the chart knows the variables that nodes know", async () => {
+  assert.equal(
+    await readFile(variablesFile.path, "utf8"),
+    variablesFile.text,
+    "run scripts/manifests.ts",
+  );
+});
+
+test("each section of the values is refused by its name if it is empty", { skip }, async () => {
+  const values = parse(await readFile(join(chart, "values.yaml"), "utf8")) as object;
+  const sections = Object.entries(values).filter(([, value]) => typeof value === "object");
+  // The values of 0.3.0 lack this section, so its absence means its defaults.
+  for (const [name] of sections.filter(([each]) => each !== "serviceAccount")) {
+    await assert.rejects(render("", `--set=${name}=null`), new RegExp(`\`${name}:\` is empty`));
+  }
+});
+
+test("values that 0.3.0 lacks may be absent, as with --reuse-values", { skip }, async (t) => {
+  const copy = await temporaryDirectory(t);
+  await cp(chart, copy, { recursive: true });
+  const { serviceAccount, fixedUser, allowUnknownSettings, ...values } = parse(
+    await readFile(join(chart, "values.yaml"), "utf8"),
+  );
+  delete values.rollout.waitSeconds;
+  delete values.tls.hasLongNames;
+  await writeFile(join(copy, "values.yaml"), JSON.stringify(values));
+  const flags = "--set=tls.source=secret,token.existingSecret=own";
+  assert.equal(await helm("template", "a", copy, flags), await helm("template", "a", chart, flags));
+});
+
+test(
+  "other variables are accepted, and unknown ones of Flotilla on request",
+  { skip },
+  async () => {
+    await render("", "--set=settings.AWS_REGION=a,settings.FLOTILLA_TIMEOUT=9s");
+    await render("", "--set=settings.FLOTILLA_NEWER=a,allowUnknownSettings=true");
+  },
+);
+
+test("the ids and the account of the pods can be left to others", { skip }, async () => {
+  const objects = await objectsOf({
+    fixedUser: false,
+    serviceAccount: { create: false, name: "own" },
+  });
+  assert.doesNotMatch(JSON.stringify(objects["StatefulSet/N"]), /runAsUser|runAsGroup|fsGroup/);
+  assert.doesNotMatch(Object.keys(objects).join(), /ServiceAccount/);
+  assert.partialDeepStrictEqual(objects, {
+    "StatefulSet/N": { spec: { template: { spec: { serviceAccountName: "own" } } } },
+    "RoleBinding/N-guard": { subjects: [{ name: "own" }] },
+  });
+});
+
 test("values that cannot work are refused", { skip }, async () => {
   const cases = [
     ["nodes=2", /nodes/],
@@ -66,7 +119,11 @@ test("values that cannot work are refused", { skip }, async () => {
     ["tls.existingSecret=own", /needs tls.source=secret/],
     ["tls.issuerRef.name=own", /needs tls.source=cert-manager/],
     ["backups.keySecret=own", /need backups.target/],
-    ["memory=256Mi", /lower requests.memory/],
+    ["memory=256Mi,requests.memory=128Mi", /at least 512Mi/],
+    ["memory=65Gi", /at most 64Gi/],
+    ["requests.memory=2Gi", /lower requests.memory/],
+    ["settings.FLOTILLA_BACKUP_TARGT=a", /settings has FLOTILLA_BACKUP_TARGT, which nodes/],
+    ["serviceAccount.create=false", /needs serviceAccount.name/],
     ["image.repository=example.test:5000/flotilla:0.3.0", /image.tag/],
     ["settings.FLOTILLA_HTTP_ALLOWED_HOSTS=a.test", /chart decides FLOTILLA_HTTP_ALLOWED_HOSTS/],
     ["settings.FLOTILLA_HTTP_PORT=9000", /chart decides FLOTILLA_HTTP_PORT/],
@@ -100,7 +157,10 @@ test(
 test("cert-manager gets an IP address as such", { skip }, async () => {
   const values = "--set=tls.source=cert-manager,tls.extraNames={10.0.0.1,a.test}";
   const text = JSON.stringify((await render("Certificate", values)).at(-1));
-  assert.match(text, /"dnsNames":\[[^\]]*-peers","a.test"\],"ipAddresses":\["10.0.0.1"\]/);
+  assert.match(
+    text,
+    /"dnsNames":\[[^\]]*-peers.default.svc","a.test"\],"ipAddresses":\["10.0.0.1"\]/,
+  );
 });
 
 test("voters and readers get the values as their settings", { skip }, async () => {
@@ -137,7 +197,8 @@ test("voters and readers get the values as their settings", { skip }, async () =
 test("the chart's authority can issue the certificate of a pod", { skip }, async () => {
   const { data } = (await render("Secret")).find((each) => "ca.key" in each.data) ?? assert.fail();
   const key = createPrivateKey(atob(data["ca.key"] ?? "")).export({ type: "pkcs8", format: "pem" });
-  const authority = await Authority.open({ certificate: atob(data["ca.crt"] ?? ""), key });
+  const files = { certificate: atob(data["ca.crt"] ?? ""), key: String(key) };
+  const authority = await Authority.open(files);
   const { certificate } = await authority.issue({ names: ["flotilla"], nodes: [], days: 1 });
   const issuer = new X509Certificate(authority.certificate);
   assert.ok(new X509Certificate(certificate).checkIssued(issuer));
@@ -169,7 +230,8 @@ test("each value reaches the objects that it is meant for", { skip }, async () =
     etcd: { ports: [{ namespace: "a", port: 2479 }] },
     monitoring: { enabled: true, interval: "9s", labels: { team: "a" }, existingSecret: "scrape" },
     networkPolicy: { clients: [client] },
-    rollout: { stepSeconds: 123 },
+    rollout: { waitSeconds: 100, stepSeconds: 123 },
+    serviceAccount: { annotations: { role: "backups" } },
     podAnnotations: { note: "a" },
   });
   const has = (name: string, expected: object) =>
@@ -186,6 +248,7 @@ test("each value reaches the objects that it is meant for", { skip }, async () =
       ...image,
       ports: [{ name: "etcd-2479", containerPort: 2479 }],
       envFrom: [{ secretRef: { name: "cloud" } }],
+      lifecycle: { preStop: { exec: { command: ["stop", "N"] } } },
       resources: { requests, limits: { memory: "4Gi" } },
       volumeMounts: [
         { name: "backups", mountPath: "/var/backups/flotilla" },
@@ -195,14 +258,24 @@ test("each value reaches the objects that it is meant for", { skip }, async () =
     const volumes = [
       { name: "keys", secret: { secretName: "first" } },
       { name: "tls", secret: { secretName: "own-tls" } },
+      { name: "guard", configMap: { name: "N-guard" } },
+      { name: "admin", secret: { secretName: "admin" } },
       { name: "backups", persistentVolumeClaim: { claimName: "claim" } },
       { name: "backup-key", secret: { secretName: "key" } },
     ];
-    const pod = { ...placed(place), imagePullSecrets, containers: [container], volumes };
+    const guarded = { serviceAccountName: "N", terminationGracePeriodSeconds: 183 };
+    const pod = {
+      ...placed(place),
+      ...guarded,
+      imagePullSecrets,
+      containers: [container],
+      volumes,
+    };
     const claim = { storageClassName: "fast", resources: { requests: { storage: "77Gi" } } };
     has(`StatefulSet/${name}`, {
       spec: {
         replicas,
+        updateStrategy: { type: "RollingUpdate", rollingUpdate: { partition: 0 } },
         serviceName: `${name}-peers`,
         selector: podsOf(name),
         template: { metadata: { annotations: { note: "a" } }, spec: pod },
@@ -234,36 +307,21 @@ test("each value reaches the objects that it is meant for", { skip }, async () =
   has("PodDisruptionBudget/N", { spec: { maxUnavailable: 1, selector: podsOf("N") } });
   assert.doesNotMatch(Object.keys(objects).join(), /Secret|Certificate|Issuer/);
 
-  const pods = (set: string, from: number, to: number) =>
-    Array.from({ length: to - from }, (_, at) => `${set}-${from + at}`);
-  const surplus = [...pods("data-N", 5, 32), ...pods("data-N-reader", 2, 32)];
-  const staying = [...pods("N", 0, 5), ...pods("N-reader", 0, 2)];
-  const evictions = { resources: ["pods/eviction"], verbs: ["create"], resourceNames: staying };
-  has("Role/N-roll", { rules: [evictions] });
-  for (const [task, when, verbs] of [
-    ["drain", "pre", ["patch"]],
-    ["roll", "post", ["get", "delete"]],
-  ] as const) {
-    const phases = `${when}-install,${when}-upgrade,${when}-rollback`;
-    const sources = [{ secret: { name: "admin" } }, { secret: { name: "own-tls" } }];
-    const pod = {
-      ...placed("voters"),
-      imagePullSecrets,
-      containers: [{ ...image, command: [task, "123", "N=5", "N-reader=2"] }],
-      volumes: [{ projected: { sources } }],
-    };
-    has(`Job/N-${task}`, {
-      metadata: { annotations: { "helm.sh/hook": phases } },
-      spec: { template: { spec: pod } },
-    });
-    // A hook must have no right to the volume of a node that stays.
-    assert.deepEqual(objects[`Role/N-${task}`]?.rules.at(-1), {
-      apiGroups: [""],
-      resources: ["persistentvolumeclaims"],
-      verbs,
-      resourceNames: surplus,
-    });
-  }
+  has("ServiceAccount/N", { metadata: { annotations: { role: "backups" } } });
+  const pods = (set: string) => Array.from({ length: 32 }, (_, at) => `${set}-${at}`);
+  const rule = (resource: string, verbs: string[], resourceNames?: string[], group = "") => ({
+    ...{ apiGroups: [group], resources: [resource], verbs },
+    ...(resourceNames && { resourceNames }),
+  });
+  // A pod must have no right to volumes, secrets, or the pods of others.
+  assert.deepEqual(objects["Role/N-guard"]?.rules, [
+    rule("namespaces", ["get"]),
+    rule("events", ["create"]),
+    rule("configmaps", ["get", "patch"], ["N-turns"]),
+    rule("statefulsets", ["get"], ["N", "N-reader"], "apps"),
+    rule("pods", ["get"], [...pods("N"), ...pods("N-reader")]),
+    rule("pods/eviction", ["create"], pods("N")),
+  ]);
 });
 
 test("each switch removes only its own objects, and secrets are kept", { skip }, async () => {
@@ -271,12 +329,18 @@ test("each switch removes only its own objects, and secrets are kept", { skip },
   for (const [part, gone] of [
     ["networkPolicy", /^NetworkPolicy/],
     ["disruptionBudget", /^PodDisruptionBudget/],
-    ["rollout", /-(drain|roll)$/],
+    ["rollout", /-(guard|turns)$/],
   ] as const) {
     const names = Object.keys(usual).filter((name) => !gone.test(name));
     assert.ok(names.length < Object.keys(usual).length, part);
     assert.deepEqual(Object.keys(await objectsOf({ [part]: { enabled: false } })), names);
   }
+  const unguarded = (await objectsOf({ rollout: { enabled: false } }))["StatefulSet/N"];
+  assert.partialDeepStrictEqual(unguarded?.spec, {
+    updateStrategy: { type: "OnDelete" },
+    template: { spec: { terminationGracePeriodSeconds: 60, automountServiceAccountToken: false } },
+  });
+  assert.doesNotMatch(JSON.stringify(usual), /helm.sh\/hook/);
   const kept = { metadata: { annotations: { "helm.sh/resource-policy": "keep" } } };
   assert.partialDeepStrictEqual(usual, { "Secret/N": kept, "Secret/N-ca": kept });
 });
@@ -320,30 +384,49 @@ test("certificates have the names of all pods, from each source", { skip }, asyn
   const issuerRef = { name: "company", kind: "ClusterIssuer" };
   const managed = await objectsOf({ ...values, tls: { source: "cert-manager", issuerRef } });
   assert.doesNotMatch(Object.keys(managed).join(), /Issuer|authority|N-ca/);
-  const pods = ["N-0", "N-1", "N-2", "N-3", "N-reader-0"];
+  // Pods beyond the numbers in the values may be about to leave.
+  const pods = ["N-0", "N-3", "N-31", "N-reader-0", "N-reader-31"];
   assert.partialDeepStrictEqual(managed["Certificate/N-tls"]?.spec, {
     secretName: "N-tls",
     issuerRef,
-    dnsNames: [...namesOf("N"), "N-3.N-peers", ...namesOf("N-reader"), "N-reader-0.N-reader-peers"],
+    dnsNames: [
+      ...namesOf("N"),
+      "N-3.N-peers",
+      "N-3.N-peers.sales.svc",
+      ...namesOf("N-reader"),
+      "N-reader-0.N-reader-peers",
+    ],
     uris: pods.map((pod) => `flotilla://flotilla/node/${pod}`),
   });
 
   const own = await objectsOf({ ...values, tls: { extraNames: ["a.test"] } });
   for (const set of ["N", "N-reader"]) {
     const names = [...namesOf(set), ...namesOf(`$(POD).${set}-peers`), "a.test"];
-    const hosts = `${set},${set}.$(NAMESPACE),.svc,.own.test,a.test`;
+    const hosts = `${set},${set}.$(NAMESPACE),.${set}-peers,.svc,.own.test,a.test`;
     assert.partialDeepStrictEqual(own[`StatefulSet/${set}`]?.spec.template.spec, {
       initContainers: [{ env: [{ name: "NAMES", value: names.join() }] }],
       containers: [
         {
           env: [
-            { name: "FLOTILLA_HTTP_ADVERTISE", value: `$(FLOTILLA_NODE_ID).${set}-peers:8080` },
+            {
+              name: "FLOTILLA_HTTP_ADVERTISE",
+              value: `$(FLOTILLA_NODE_ID).${set}-peers.$(NAMESPACE).svc:8080`,
+            },
             { name: "FLOTILLA_HTTP_ALLOWED_HOSTS", value: hosts },
             { name: "FLOTILLA_PEER_ADVERTISE", value: `$(FLOTILLA_NODE_ID).${set}-peers:7080` },
           ],
         },
       ],
     });
+  }
+  for (const [hasLongNames, end] of [
+    [false, ""],
+    [true, ".$(NAMESPACE).svc"],
+  ] as const) {
+    const given = await objectsOf({ tls: { source: "secret", hasLongNames } });
+    assert.partialDeepStrictEqual(given["StatefulSet/N"]?.spec.template.spec.containers, [
+      { env: [{ value: `$(FLOTILLA_NODE_ID).N-peers${end}:8080` }] },
+    ]);
   }
   const seeds = "N-0.N-peers:7080,N-1.N-peers:7080,N-2.N-peers:7080";
   assert.partialDeepStrictEqual(own["StatefulSet/N-reader"]?.spec.template.spec.containers, [

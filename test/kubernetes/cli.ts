@@ -1,11 +1,15 @@
-import { spawn } from "node:child_process";
+import assert from "node:assert/strict";
+import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdtempSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { runProgram } from "../../scripts/lib/program.ts";
+import { withoutSeaweed } from "../backup/seaweed.ts";
 import { whyMissing } from "../ecosystem/support/programs.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { createCgroup, removeCgroup } from "./cgroup.ts";
 import { buildImages } from "./images.ts";
 import { cniFolder } from "./machine.ts";
@@ -16,12 +20,16 @@ npm run test:kubernetes -- scale --help
 Runs the Helm chart and the plain manifests on a Kubernetes of one machine. Needs root.
 
 --commit REV     builds the image from this commit instead of the working tree
---only NAME      runs only one scenario: chart or manifests`;
+--only NAME      runs only one scenario: chart or manifests
+--steps PATTERN  runs only the steps whose name matches this regular expression
+--keep           only starts Kubernetes, and keeps it running
+--in DIRECTORY   runs the scenarios in a Kubernetes that --keep has started`;
 
 function checkMachine(): void {
   const problems = [
     process.getuid?.() !== 0 && "run this as root",
     !existsSync(cniFolder) && "install Debian's containernetworking-plugins and conntrack",
+    withoutSeaweed,
     whyMissing("etcd"),
     whyMissing("coredns"),
     whyMissing("kubernetes-server", "kubelet"),
@@ -33,22 +41,43 @@ function checkMachine(): void {
   }
 }
 
-/** Runs the scenarios in namespaces of their own. Their end kills every process in them. */
-async function runIsolated(directory: string, pattern: string): Promise<void> {
+/** Starts Kubernetes in namespaces of its own, whose end kills every process in them. */
+async function startMachine(directory: string): Promise<ChildProcess> {
   const cgroup = createCgroup();
   const namespaces = ["--net", "--mount", "--uts", "--ipc", "--pid", "--mount-proc"];
   const command = [
     ...["sh", join(import.meta.dirname, "isolate.sh"), process.execPath],
-    ...["--test-reporter=spec", `--test-name-pattern=${pattern}`],
-    ...[join(import.meta.dirname, "scenarios.ts"), join(directory, "images.tar"), cgroup],
+    ...[join(import.meta.dirname, "machine.ts"), directory, cgroup],
   ];
   const child = spawn("unshare", [...namespaces, "--kill-child", ...command], {
     stdio: "inherit",
     env: { ...process.env, TMPDIR: directory },
   });
+  child.unref();
   process.prependOnceListener("exit", () => {
     child.kill("SIGKILL");
     removeCgroup(cgroup);
+  });
+  await eventually("the start of Kubernetes", 3 * limits.jobMs, async () => {
+    assert.equal(child.exitCode, null, "Kubernetes has not started");
+    return readFileSync(join(directory, "ready"), "utf8") || null;
+  });
+  const first = readFileSync(`/proc/${child.pid}/task/${child.pid}/children`, "utf8");
+  writeFileSync(join(directory, "pid"), first.trim());
+  return child;
+}
+
+/** Runs the scenarios in the namespaces of the Kubernetes that has this directory. */
+async function runScenarios(directory: string, only: string, steps: string): Promise<void> {
+  const read = (name: string): string => readFileSync(join(directory, name), "utf8");
+  const namespaces = ["--net", "--mount", "--uts", "--ipc", "--pid", `--target=${read("pid")}`];
+  const command = [
+    ...[process.execPath, "--test-reporter=spec", `--test-name-pattern=^the (${only}) `],
+    ...[join(import.meta.dirname, "scenarios.ts"), read("ready"), steps],
+  ];
+  const child = spawn("nsenter", [...namespaces, ...command], {
+    stdio: "inherit",
+    env: { ...process.env, TMPDIR: directory },
   });
   const [code] = await once(child, "exit");
   if (code !== 0) {
@@ -61,6 +90,9 @@ async function main(): Promise<void> {
     options: {
       commit: { type: "string" },
       only: { type: "string", default: "chart|manifests" },
+      steps: { type: "string", default: "" },
+      keep: { type: "boolean", default: false },
+      in: { type: "string" },
       help: { type: "boolean", default: false },
     },
   });
@@ -72,10 +104,19 @@ async function main(): Promise<void> {
     throw new Error("--only needs chart or manifests");
   }
   checkMachine();
+  if (values.in !== undefined) {
+    return runScenarios(values.in, values.only, values.steps);
+  }
   const directory = mkdtempSync(join(tmpdir(), "flotilla-k8s-"));
   process.once("exit", () => rmSync(directory, { recursive: true, force: true, maxRetries: 5 }));
   await buildImages(directory, values.commit ?? null);
-  await runIsolated(directory, `^the (${values.only}) `);
+  const machine = await startMachine(directory);
+  if (values.keep) {
+    console.log(`Kubernetes runs until you end this command. Use it with --in ${directory}`);
+    machine.ref();
+    return;
+  }
+  await runScenarios(directory, values.only, values.steps);
 }
 
 if (process.argv[2] === "scale") {

@@ -6,12 +6,12 @@ import { runWell } from "../ops/support/run.ts";
 import { root } from "../tiers.ts";
 import { limits } from "../support/limits.ts";
 
-/** The commit of release 0.2.0. */
-export const previousCommit = "71e48ee9";
+/** The commit of release 0.3.0. */
+export const previousCommit = "35b31dbc";
 
 /** The tags of the images in the repository `flotilla`. No image has the tag `missing`. */
 export const tags = {
-  previous: "kubernetes-0.2.0",
+  previous: "kubernetes-0.3.0",
   current: "kubernetes-current",
   pause: "kubernetes-pause",
   missing: "kubernetes-missing",

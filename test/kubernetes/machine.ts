@@ -1,25 +1,22 @@
+import assert from "node:assert/strict";
 import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { ApiServer } from "../ecosystem/support/api-server.ts";
-import { pathOf, type Programs, waitMs } from "../ecosystem/support/programs.ts";
+import { pathOf, Programs } from "../ecosystem/support/programs.ts";
 import { startEtcd } from "../ecosystem/support/servers.ts";
 import { runWell } from "../ops/support/run.ts";
+import { limits } from "../support/limits.ts";
 import { tags } from "./images.ts";
 
 /** Where Debian has the plugins for the networks of pods. */
 export const cniFolder = "/usr/lib/cni";
 
 /** The address of the bridge that isolate.sh has created. */
-const address = "10.244.0.1";
+export const address = "10.244.0.1";
 const podNetwork = "10.244.0.0/24";
-const volumeCount = 16;
 
-/** Starts a Kubernetes of one machine with the images of an archive. Only for isolate.sh. */
-export async function startKubernetes(
-  programs: Programs,
-  images: string,
-  cgroup: string,
-): Promise<ApiServer> {
+/** Starts a Kubernetes of one machine with the images of an archive. */
+async function startKubernetes(programs: Programs, images: string, cgroup: string): Promise<void> {
   const flags = [
     "--endpoint-reconciler-type=lease",
     "--kubelet-preferred-address-types=InternalIP",
@@ -29,13 +26,11 @@ export async function startKubernetes(
   await startContainerd(programs, images);
   await startKubelet(programs, cgroup);
   await startControllers(programs);
-  await createVolumes(programs, api);
   await programs.until("a machine that takes pods", async () => {
     const template = "{.status.conditions[?(@.type=='Ready')].status}{.spec.taints}";
     await api.must("GET", "/api/v1/namespaces/default/serviceaccounts/default");
     return (await api.kubectl("get", "node/machine", `--output=jsonpath=${template}`)) === "True";
   });
-  return api;
 }
 
 async function startContainerd(programs: Programs, images: string): Promise<void> {
@@ -60,7 +55,7 @@ cni = { bin_dir = "${cniFolder}", conf_dir = "${directory}/cni" }
   );
   programs.start("containerd", ["--config=containerd.toml", "--log-level=warn"]);
   const ctr = (...args: string[]): Promise<string> =>
-    runWell("ctr", ["--namespace=k8s.io", ...args], { timeoutMs: waitMs });
+    runWell("ctr", ["--namespace=k8s.io", ...args], { timeoutMs: limits.jobMs });
   await programs.until("the start of containerd", async () => (await ctr("version")) !== "");
   await ctr("images", "import", images);
 }
@@ -119,21 +114,13 @@ async function startControllers(programs: Programs): Promise<void> {
   programs.start(pathOf("coredns"), ["-conf", "Corefile"]);
 }
 
-/** Creates local volumes for nodes, and one of the class `shared` that many pods can mount. */
-async function createVolumes(programs: Programs, api: ApiServer): Promise<void> {
-  const here = { key: "kubernetes.io/hostname", operator: "In", values: ["machine"] };
-  for (let at = 0; at <= volumeCount; at += 1) {
-    const path = join(programs.directory, `volume-${at}`);
-    await mkdir(path);
-    await api.must("POST", "/api/v1/persistentvolumes", {
-      metadata: { name: `volume-${at}` },
-      spec: {
-        capacity: { storage: "10Gi" },
-        accessModes: [at === 0 ? "ReadWriteMany" : "ReadWriteOnce"],
-        storageClassName: at === 0 ? "shared" : "",
-        local: { path },
-        nodeAffinity: { required: { nodeSelectorTerms: [{ matchExpressions: [here] }] } },
-      },
-    });
-  }
+// The program that cli.ts runs in new namespaces: machine.ts DIRECTORY CGROUP. When Kubernetes
+// takes pods, the file `ready` names the folder of its kubeconfig.
+if (import.meta.main) {
+  assert.equal(process.ppid, 1, "run `npm run test:kubernetes`, which isolates this program");
+  const [directory = "", cgroup = ""] = process.argv.slice(2);
+  // cli.ts removes the directory, when the mounts in it have ended together with their namespace.
+  const programs = await Programs.open({ after: () => {} });
+  await startKubernetes(programs, join(directory, "images.tar"), cgroup);
+  await writeFile(join(directory, "ready"), programs.directory);
 }

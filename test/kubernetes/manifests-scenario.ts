@@ -1,77 +1,117 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { readFile, writeFile } from "node:fs/promises";
+import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
-import { bodyOf } from "../../deploy/helm/flotilla/hooks/api.ts";
+import { setTimeout as delay } from "node:timers/promises";
 import { Authority } from "../../scripts/lib/authority.ts";
-import { temporaryDirectory } from "../support/temporary.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { root } from "../tiers.ts";
 import { previousCommit, tags } from "./images.ts";
 import type { Release } from "./release.ts";
 import { Scene } from "./scene.ts";
 
 const manifest = "deploy/kubernetes/flotilla.yml";
+const firstStep = "kubectl apply upgrades the manifests and the image of 0.3.0";
 
-/** The life of an installation from the plain manifests of 0.2.0, until Helm takes it over. */
-export async function manifestsScenario(t: TestContext, release: Release): Promise<void> {
-  const file = join(await temporaryDirectory(t), "flotilla.yml");
-  const apply = async (text: string, tag: string): Promise<void> => {
-    const image = `image: flotilla:${tag}\n          imagePullPolicy: Never`;
-    const changed = text.replace(/image: "?flotilla:local"?(\s+imagePullPolicy: \w+)?/, image);
-    await writeFile(file, changed.replace("500m", "100m"));
-    await release.kubectl("apply", `--filename=${file}`);
-  };
-  const restart = (): Promise<string> =>
-    release.run("sh", join(root, "deploy/kubernetes/restart.sh"), release.namespace);
+/** The life of an installation from the plain manifests, until Helm takes it over. */
+export async function manifestsScenario(
+  t: TestContext,
+  release: Release,
+  steps: RegExp,
+): Promise<void> {
   const current = await readFile(join(root, manifest), "utf8");
-  await createSecrets(release);
   const previous = await release.run("git", "-C", root, "show", `${previousCommit}:${manifest}`);
-  await apply(previous, tags.previous);
-  await release.untilReady(3);
-  const scene = new Scene(t, release, await release.client("flotilla-tls"));
-  await scene.step("restart.sh brings the new manifests to the pods", async () => {
-    await apply(current, tags.previous);
-    await restart();
-    await scene.assertImage(tags.previous);
-  });
-  const repair = async (): Promise<void> => {
-    await apply(current, tags.missing);
-    await scene.breakAllPods();
-    await apply(current, tags.previous);
-    await restart();
-    await scene.assertImage(tags.previous);
-    await release.untilReady(3);
+  const apply = async (replicas: number, format = "text"): Promise<void> => {
+    await release.apply(adapted(current, tags.current, replicas, format));
+    await release.kubectl("rollout", "status", "sts/flotilla", `--timeout=${2 * limits.jobMs}ms`);
   };
-  await scene.step("restart.sh repairs a wrong image on all pods", repair, { isOutage: true });
-  await scene.step("Helm takes the installation over, and upgrades it from 0.2.0", async () => {
-    const values = `image.tag=${tags.current},tls.source=secret,token.existingSecret=flotilla`;
-    await release.helm("--take-ownership", "--force-conflicts", `--set=${values},memory=768Mi`);
+  await createSecrets(release);
+  await (steps.test(firstStep) ? release.apply(adapted(previous, tags.previous)) : apply(3));
+  await release.untilHealthy(3);
+  // From here on, the first token is not valid, and Kubernetes knows no other.
+  await release.flotilla("user", "put", "ann", "admin");
+  release.token = (await release.flotilla("token", "create", "ann")).trim();
+  const scene = new Scene(t, release, await release.client("flotilla-tls"), steps);
+  await scene.step(firstStep, async () => {
+    await apply(3);
     await scene.assertImage(tags.current);
-    await release.untilHealthy(3);
-    const cluster = bodyOf<{ feature_level: number }>(await scene.api("GET", "/v1/cluster"));
-    assert.ok((cluster?.feature_level ?? 0) > 3, "the level must rise above that of 0.2.0");
-    const budget = ["printenv", "FLOTILLA_MEMORY_BUDGET"];
-    assert.equal(Number(await release.kubectl("exec", "flotilla-0", "--", ...budget)), 768 << 20);
+    await assert.rejects(release.kubectl("exec", "flotilla-0", "--", "flotilla", "jobs"), /token/);
+  });
+  // While all pods are terminating, the service still leads to the one that stops.
+  const name = "pods that are deleted together stop one after another";
+  await scene.step(name, () => deleteAll(release), { isOutage: true });
+  await scene.step(
+    "kubectl apply grows to five nodes, and shrinks with a new setting",
+    async () => {
+      await apply(5);
+      await scene.untilSize(5);
+      await apply(3, "json");
+      await scene.untilSize(3);
+      assert.match(await release.kubectl("logs", "flotilla-0", "--tail=1"), /^\{"level"/);
+    },
+  );
+  await scene.step("kubectl scale brings a pod back to its claim, and removes it", async () => {
+    for (const count of [4, 3]) {
+      await release.kubectl("scale", "sts/flotilla", `--replicas=${count}`);
+      await scene.untilSize(count);
+    }
+  });
+  await scene.step("Helm takes the installation over", () => takeOver(scene));
+  await scene.lastStep("the deletion of the namespace stops all pods", async () => {
+    await release.kubectl("delete", "namespace", release.namespace, "--wait=false");
+    await scene.untilGone();
   });
 }
 
-/** Creates the token, and the certificate that cert-manager would issue. */
+async function deleteAll(release: Release): Promise<void> {
+  const old = (await release.pods()).map(({ uid }) => uid);
+  await release.kubectl("delete", "pods", release.selector, "--wait=false");
+  await eventually("three new pods", 2 * limits.jobMs, async () => {
+    await delay(1000);
+    const pods = await release.pods();
+    const working = pods.filter(({ uid, isReady }) => isReady || old.includes(uid));
+    assert.ok(working.length >= 2, JSON.stringify(pods));
+    return pods.filter(({ isReady }) => isReady).length === 3 || null;
+  });
+  await release.untilHealthy(3);
+}
+
+async function takeOver(scene: Scene): Promise<void> {
+  const { release } = scene;
+  const values = `image.tag=${tags.current},tls.source=secret,token.existingSecret=flotilla`;
+  const flags = ["--take-ownership", "--force-conflicts", "--wait"];
+  await release.install(...flags, `--set=${values},memory=768Mi`);
+  await release.untilHealthy(3);
+  const budget = ["printenv", "FLOTILLA_MEMORY_BUDGET"];
+  assert.equal(Number(await release.kubectl("exec", "flotilla-0", "--", ...budget)), 768 << 20);
+}
+
+/** Returns the manifests with the changes that an operator would make in them. */
+function adapted(text: string, tag: string, replicas = 3, format = "text"): string {
+  const settings = Object.entries({ FLOTILLA_SHARDS: "2", FLOTILLA_LOG_FORMAT: format });
+  const variables = settings.map(([name, value]) => `$1  - ${JSON.stringify({ name, value })}\n`);
+  return text
+    .replace("flotilla:local", `flotilla:${tag}`)
+    .replace("IfNotPresent", "Never")
+    .replace("500m", "100m")
+    .replace("replicas: 3", `replicas: ${replicas}`)
+    .replace(/^( +)env:\n/m, `$&${variables.join("")}`);
+}
+
+/** Creates the token, and a certificate for five pods, such as cert-manager would issue. */
 async function createSecrets(release: Release): Promise<void> {
   const { authority } = await Authority.create("flotilla authority");
-  const ids = ["flotilla-0", "flotilla-1", "flotilla-2"];
-  const service = `flotilla.${release.namespace}.svc.cluster.local`;
+  const ids = [0, 1, 2, 3, 4].map((at) => `flotilla-${at}`);
+  const end = `${release.namespace}.svc`;
+  const pods = ids.flatMap((id) => [`${id}.flotilla-peers`, `${id}.flotilla-peers.${end}`]);
   const { certificate, key } = await authority.issue({
-    names: ["localhost", "flotilla", service, ...ids.map((id) => `${id}.flotilla-peers`)],
+    names: ["localhost", "flotilla", `flotilla.${end}.cluster.local`, ...pods],
     nodes: ids.map((id) => ({ cluster: "flotilla", id })),
     days: 1,
   });
-  const secrets = {
-    flotilla: { token: randomBytes(32).toString("hex") },
-    "flotilla-tls": { "tls.crt": certificate, "tls.key": key, "ca.crt": authority.certificate },
-  };
-  for (const [name, entries] of Object.entries(secrets)) {
-    const flags = Object.entries(entries).map((entry) => `--from-literal=${entry.join("=")}`);
-    await release.kubectl("create", "secret", "generic", name, ...flags);
-  }
+  await release.createSecret("flotilla", { token: randomBytes(32).toString("hex") });
+  const files = { "tls.crt": certificate, "tls.key": key, "ca.crt": authority.certificate };
+  await release.createSecret("flotilla-tls", files);
 }

@@ -25,39 +25,86 @@ test("a real kube-apiserver", { skip }, async (t) => {
     await api.must("POST", "/api/v1/namespaces", { metadata: { name, labels } });
     return new Release(programs, "flotilla", name);
   };
-  const apply = async (release: Release, text: string): Promise<void> => {
-    await writeFile(join(programs.directory, "objects.yml"), text);
-    await release.kubectl("apply", "--warnings-as-errors", "--filename=objects.yml");
-  };
 
   await t.test("accepts all objects without a warning, and their pods as restricted", async () => {
     const release = await releaseIn("all");
     const text = await helm("template", "shop", chart, "--namespace=all", allValues);
-    await apply(release, text);
-    await assert.rejects(apply(release, text.replace("minReadySeconds", "minReady")), /minReady/);
+    await release.apply(text);
+    await assert.rejects(release.apply(text.replace("minReadySeconds", "minReady")), /minReady/);
   });
 
   await t.test("keeps the token and the authority in an upgrade", async () => {
     const release = await releaseIn("secrets");
     const secrets = (): Promise<string> =>
       release.kubectl("get", "secrets", "flotilla", "flotilla-ca", "--output=jsonpath={..data}");
-    await release.helm("--no-hooks");
+    await release.install();
     const first = await secrets();
-    await release.helm("--no-hooks", "--set=nodes=5");
+    await release.install("--set=nodes=5");
     assert.match(first, /token.*ca\.key/);
     assert.equal(await secrets(), first);
   });
 
-  await t.test("changes the objects of 0.2.0 in place, with kubectl and with Helm", async () => {
-    const release = await releaseIn("previous");
-    const path = "deploy/kubernetes/flotilla.yml";
-    const ids = (): Promise<string> =>
-      release.kubectl("get", "statefulsets,services,pdb,netpol", "--output=jsonpath={..uid}");
-    await apply(release, await release.run("git", "-C", root, "show", `${previousCommit}:${path}`));
-    const before = await ids();
-    await apply(release, await readFile(join(root, path), "utf8"));
-    const values = "--set=tls.source=secret,token.existingSecret=flotilla";
-    await release.helm("--no-hooks", "--take-ownership", "--force-conflicts", values);
-    assert.equal(await ids(), before);
+  for (const [version, commit] of Object.entries({
+    "0.2.0": "71e48ee9",
+    "0.3.0": previousCommit,
+  })) {
+    await t.test(`changes the objects of ${version} in place, with kubectl and Helm`, async () => {
+      const release = await releaseIn(`at-${commit}`);
+      const path = "deploy/kubernetes/flotilla.yml";
+      const ids = (): Promise<string> =>
+        release.kubectl("get", "statefulsets,services,pdb,netpol", "--output=jsonpath={..uid}");
+      await release.apply(await release.run("git", "-C", root, "show", `${commit}:${path}`));
+      const before = await ids();
+      await release.apply(await readFile(join(root, path), "utf8"));
+      const values = "--set=tls.source=secret,token.existingSecret=flotilla";
+      await release.install("--take-ownership", "--force-conflicts", values);
+      assert.equal(await ids(), before);
+    });
+  }
+
+  await t.test("upgrades chart 0.3.0 unless that endangers its pods, and rolls back", async () => {
+    await upgradeUnguarded(await releaseIn("unguarded"), programs.directory);
   });
 });
+
+async function upgradeUnguarded(release: Release, folder: string): Promise<void> {
+  const previous = await release.previousChart(folder);
+  await release.helm("install", "flotilla", previous, "--no-hooks", "--set=nodes=4");
+  // No controller runs here, so the test creates the pods and says which are ready.
+  await release.kubectl("create", "serviceaccount", "default");
+  const { spec } = JSON.parse(await release.kubectl("get", "sts/flotilla", "--output=json"));
+  spec.template.spec.volumes.push({ name: "data", emptyDir: {} });
+  const items = [0, 1, 2, 3].map((at) => {
+    const metadata = { name: `flotilla-${at}` };
+    return { apiVersion: "v1", kind: "Pod", metadata, spec: spec.template.spec };
+  });
+  await release.apply(JSON.stringify({ apiVersion: "v1", kind: "List", items }));
+  const setReady = async (...pods: number[]): Promise<void> => {
+    const patch = '--patch={"status":{"conditions":[{"type":"Ready","status":"True"}]}}';
+    for (const at of pods) {
+      await release.kubectl("patch", `pod/flotilla-${at}`, "--subresource=status", patch);
+    }
+  };
+  const upgrade = (...flags: string[]) => release.install("--reuse-values", ...flags);
+  await upgrade("--dry-run=server");
+  await setReady(1, 2);
+  await assert.rejects(upgrade(), /flotilla-1 has no guard yet.*flotilla-0 is not ready/);
+  await upgrade("--dry-run=server", "--set=rollout.enabled=false");
+  await setReady(0);
+  await assert.rejects(upgrade("--set=nodes=3"), /flotilla-3 has no guard yet/);
+  // The highest pod is still down, as after a failed upgrade.
+  await upgrade();
+  const state = (): Promise<string> => {
+    const pod = [
+      "serviceAccountName",
+      "securityContext.runAsUser",
+      "terminationGracePeriodSeconds",
+    ];
+    const fields = ["updateStrategy.type", ...pod.map((field) => `template.spec.${field}`)];
+    const output = `--output=jsonpath=${fields.map((field) => `{.spec.${field}}`).join(" ")}`;
+    return release.kubectl("get", "sts/flotilla", output);
+  };
+  assert.equal(await state(), "RollingUpdate flotilla 1000 86460");
+  await release.helm("rollback", "flotilla", "1", "--no-hooks");
+  assert.equal(await state(), "OnDelete  1000 60");
+}

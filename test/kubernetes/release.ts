@@ -1,15 +1,19 @@
-import assert from "node:assert/strict";
+import { writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { type Api, httpsApi } from "../../deploy/helm/flotilla/hooks/api.ts";
+import { type Api, httpsApi } from "../../deploy/helm/flotilla/guard/api.ts";
 import { pathOf, type Programs } from "../ecosystem/support/programs.ts";
-import { type Ended, run, runWell } from "../ops/support/run.ts";
+import { runWell } from "../ops/support/run.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { root } from "../tiers.ts";
+import { previousCommit } from "./images.ts";
 
 export const chart = join(root, "deploy/helm/flotilla");
 
-/** What the scenarios want to know about a pod. */
+/** Six nodes must fit on two cores, and no image comes from a registry. */
+const fitting = "--set=requests.cpu=100m,image.pullPolicy=Never";
+
+/** The state of a pod, as far as the scenarios need it. */
 export interface Pod {
   readonly name: string;
   readonly uid: string;
@@ -21,9 +25,15 @@ export interface Pod {
 export class Release {
   readonly name: string;
   readonly namespace: string;
-  readonly #options: Parameters<typeof run>[2];
+  /** The content of the operator's values file, by paths such as `image.tag`. */
+  readonly values = new Map<string, unknown>();
+  /** The token of the operator. Null stands for the first token. */
+  token: string | null = null;
+  readonly #programs: Pick<Programs, "directory" | "env">;
+  readonly #options: Parameters<typeof runWell>[2];
 
-  constructor(programs: Programs, name: string, namespace: string) {
+  constructor(programs: Pick<Programs, "directory" | "env">, name: string, namespace: string) {
+    this.#programs = programs;
     this.name = name;
     this.namespace = namespace;
     const env = {
@@ -32,6 +42,11 @@ export class Release {
       KUBECONFIG: join(programs.directory, "kubeconfig"),
     };
     this.#options = { env, cwd: programs.directory, timeoutMs: 4 * limits.jobMs };
+  }
+
+  /** Returns another release in the same namespace. */
+  beside(name: string): Release {
+    return new Release(this.#programs, name, this.namespace);
   }
 
   run(program: string, ...args: string[]): Promise<string> {
@@ -44,21 +59,62 @@ export class Release {
 
   /** Runs the command `flotilla` in the first pod. */
   flotilla(...args: string[]): Promise<string> {
-    return this.kubectl("exec", `${this.name}-0`, "-c", "flotilla", "--", "flotilla", ...args);
+    const command = [
+      "flotilla",
+      ...args,
+      ...(this.token === null ? [] : [`--token=${this.token}`]),
+    ];
+    return this.kubectl("exec", `${this.name}-0`, "-c", "flotilla", "--", ...command);
   }
 
-  /** Installs or upgrades the chart, and keeps earlier values. Resolves also after a failure. */
-  tryHelm(...flags: string[]): Promise<Ended> {
-    const upgrade = ["upgrade", "--install", "--reuse-values", this.name, chart];
-    // Seven nodes must fit on two cores, and no image comes from a registry.
-    const values = "--set=requests.cpu=100m,image.pullPolicy=Never";
-    const args = [...upgrade, `--namespace=${this.namespace}`, values, ...flags];
-    return run(pathOf("kubernetes-helm", "helm"), args, this.#options);
+  /** Applies objects in YAML or JSON. A warning counts as a failure. */
+  async apply(text: string): Promise<void> {
+    const file = join(this.#programs.directory, `${this.namespace}.yml`);
+    await writeFile(file, text);
+    await this.kubectl("apply", "--warnings-as-errors", `--filename=${file}`);
   }
 
-  async helm(...flags: string[]): Promise<void> {
-    const { code, stderr } = await this.tryHelm(...flags);
-    assert.equal(code, 0, stderr);
+  async createSecret(name: string, entries: Readonly<Record<string, string>>): Promise<void> {
+    const flags = Object.entries(entries).map((entry) => `--from-literal=${entry.join("=")}`);
+    await this.kubectl("create", "secret", "generic", name, ...flags);
+  }
+
+  async secret(name: string, key: string): Promise<string> {
+    return atob(await this.kubectl("get", "secret", name, `--output=jsonpath={.data.${key}}`));
+  }
+
+  helm(...args: string[]): Promise<string> {
+    return this.run(pathOf("kubernetes-helm", "helm"), `--namespace=${this.namespace}`, ...args);
+  }
+
+  /** Unpacks the chart of the previous release into a folder, and returns its path. */
+  async previousChart(folder: string): Promise<string> {
+    const script = 'git -C "$0" archive "$1" deploy/helm | tar -x -C "$2"';
+    await this.run("sh", "-c", script, root, previousCommit, folder);
+    return join(folder, "deploy/helm/flotilla");
+  }
+
+  /** Installs or upgrades the chart with these flags, and without the values file. */
+  install(...flags: string[]): Promise<string> {
+    return this.helm("upgrade", "--install", this.name, chart, fitting, ...flags);
+  }
+
+  /** Changes the values file, and returns the arguments with which Helm installs it. */
+  async flagsFor(changes: object, folder = chart): Promise<readonly string[]> {
+    Object.entries(changes).forEach(([path, value]) => this.values.set(path, value));
+    const tree: Record<string, object> = {};
+    for (const [path, value] of this.values) {
+      const [section = "", name = ""] = path.split(".");
+      tree[section] = { ...tree[section], [name]: value };
+    }
+    const file = join(this.#programs.directory, `${this.namespace}-${this.name}.json`);
+    await writeFile(file, JSON.stringify(tree));
+    return ["upgrade", "--install", this.name, folder, fitting, `--values=${file}`];
+  }
+
+  /** Changes the values file and upgrades, as the manual says. */
+  async upgrade(changes: object, folder = chart): Promise<void> {
+    await this.helm(...(await this.flagsFor(changes, folder)), "--wait", "--timeout=6m");
   }
 
   /** Returns the pods of the voters. */
@@ -88,7 +144,7 @@ export class Release {
     });
   }
 
-  /** Also waits until every shard has all its replicas. The command of 0.2.0 cannot do that. */
+  /** Also waits until every shard has all its replicas. */
   async untilHealthy(count: number): Promise<void> {
     await this.untilReady(count);
     await this.flotilla("status", "--wait=healthy", "--timeout=3m");
@@ -96,21 +152,16 @@ export class Release {
 
   /** Returns a client that verifies the certificate, and calls a port of a service. */
   async client(tlsSecret: string, service = this.name, port = 8080): Promise<Api> {
-    const entry = async (secret: string, key: string): Promise<string> =>
-      atob(await this.kubectl("get", "secret", secret, `--output=jsonpath={.data.${key}}`));
-    const [ca, token] = [await entry(tlsSecret, "ca\\.crt"), await entry(this.name, "token")];
+    const ca = await this.secret(tlsSecret, "ca\\.crt");
+    const token = this.token ?? (await this.secret(this.name, "token"));
     const url = `https://${service}.${this.namespace}.svc.cluster.local:${port}`;
-    return httpsApi(
-      url,
-      () => ca,
-      () => token,
-    );
+    return httpsApi(url, { ca }, () => token);
   }
 
   /** Returns the state and the logs of all pods, to explain a failure. */
   async report(): Promise<string> {
-    const logs = "logs --selector=app.kubernetes.io/name --prefix --ignore-errors --tail=25";
-    const commands = ["get pods,pvc", "events --types=Warning", `${logs} --all-containers`];
+    const logs = "logs --selector=app.kubernetes.io/name --prefix --ignore-errors --tail=15";
+    const commands = ["get pods,pvc", "events", `${logs} --all-containers`];
     const outputs = commands.map((each) => this.kubectl(...each.split(" ")).catch(String));
     return (await Promise.all(outputs)).join("\n");
   }

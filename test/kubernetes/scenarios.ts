@@ -1,52 +1,59 @@
-// The program that cli.ts runs in its namespaces: scenarios.ts IMAGES CGROUP.
+// The program that cli.ts runs in the namespaces of machine.ts: scenarios.ts DIRECTORY STEPS.
 import assert from "node:assert/strict";
-import { after, before, test } from "node:test";
-import type { ApiServer } from "../ecosystem/support/api-server.ts";
-import { Programs } from "../ecosystem/support/programs.ts";
+import { randomUUID } from "node:crypto";
+import { mkdir } from "node:fs/promises";
+import { hostname } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
 import { chartScenario } from "./chart-scenario.ts";
-import { startKubernetes } from "./machine.ts";
 import { manifestsScenario } from "./manifests-scenario.ts";
 import { Release } from "./release.ts";
 
-assert.equal(process.ppid, 1, "run `npm run test:kubernetes`, which isolates this program");
+assert.equal(hostname(), "machine", "run `npm run test:kubernetes`, which isolates this program");
 
-const [images = "", cgroup = ""] = process.argv.slice(2);
-// cli.ts removes the directory, when the mounts in it have ended together with their namespace.
-const programs = await Programs.open({ after: () => {} });
-let api: ApiServer;
+const [directory = "", pattern = ""] = process.argv.slice(2);
+const steps = new RegExp(pattern);
+const env = { PATH: process.env["PATH"], HOME: directory };
+const volumeCount = 8;
 
-before(async () => {
-  api = await startKubernetes(programs, images, cgroup);
-});
-after(() => programs.kill());
-
-/** Runs a scenario in a namespace that admits only restricted pods, and then stops its nodes. */
+/** Runs a scenario in a new namespace that admits only restricted pods, and then deletes that. */
 async function inNamespace(name: string, run: (release: Release) => Promise<void>): Promise<void> {
+  const namespace = `${name}-${randomUUID().slice(0, 4)}`;
+  const release = new Release({ directory, env }, "flotilla", namespace);
   const labels = { "pod-security.kubernetes.io/enforce": "restricted" };
-  await api.must("POST", "/api/v1/namespaces", { metadata: { name, labels } });
-  const release = new Release(programs, "flotilla", name);
+  const items = [{ apiVersion: "v1", kind: "Namespace", metadata: { name: namespace, labels } }];
+  const volumes = Array.from({ length: volumeCount }, (_, at) => volumeOf(`${namespace}-${at}`));
+  const list = {
+    apiVersion: "v1",
+    kind: "List",
+    items: [...items, ...(await Promise.all(volumes))],
+  };
+  await release.apply(JSON.stringify(list));
   try {
     await run(release);
   } catch (error) {
     console.error(await release.report());
     throw error;
   } finally {
-    await release.kubectl("delete", "statefulsets", "--all", "--cascade=foreground");
+    await release.kubectl("delete", "namespace", namespace, "--wait=false", "--ignore-not-found");
   }
 }
 
+async function volumeOf(name: string): Promise<object> {
+  const path = join(directory, `volume-${name}`);
+  await mkdir(path);
+  const here = { key: "kubernetes.io/hostname", operator: "In", values: ["machine"] };
+  const spec = {
+    capacity: { storage: "10Gi" },
+    accessModes: ["ReadWriteOnce"],
+    local: { path },
+    nodeAffinity: { required: { nodeSelectorTerms: [{ matchExpressions: [here] }] } },
+  };
+  return { apiVersion: "v1", kind: "PersistentVolume", metadata: { name }, spec };
+}
+
 test("the chart loses no acknowledged write", (t) =>
-  inNamespace("chart", async (release) => {
-    await api.must("POST", "/api/v1/namespaces/chart/persistentvolumeclaims", {
-      metadata: { name: "backups" },
-      spec: {
-        accessModes: ["ReadWriteMany"],
-        storageClassName: "shared",
-        resources: { requests: { storage: "1Gi" } },
-      },
-    });
-    await chartScenario(t, release, new Release(programs, "flotilla-copy", "chart"));
-  }));
+  inNamespace("chart", (release) => chartScenario(t, release, steps)));
 
 test("the manifests lose no acknowledged write", (t) =>
-  inNamespace("manifests", (release) => manifestsScenario(t, release)));
+  inNamespace("manifests", (release) => manifestsScenario(t, release, steps)));

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
-import { type Api, bodyOf } from "../../deploy/helm/flotilla/hooks/api.ts";
+import { type Api, bodyOf } from "../../deploy/helm/flotilla/guard/api.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 
@@ -17,7 +17,7 @@ export interface Tally {
   readonly longestGapMs: number;
 }
 
-const pauseMs = 50;
+const pauseMs = 200;
 
 /** Writes one new key after another, each on a new connection, and never repeats a request. */
 export class Writer {

@@ -5,7 +5,11 @@ import { fileURLToPath } from "node:url";
 import { StatefulSet } from "kubernetes-models/apps/v1/StatefulSet";
 import { NetworkPolicy } from "kubernetes-models/networking.k8s.io/v1/NetworkPolicy";
 import { PodDisruptionBudget } from "kubernetes-models/policy/v1/PodDisruptionBudget";
+import { Role } from "kubernetes-models/rbac.authorization.k8s.io/v1/Role";
+import { RoleBinding } from "kubernetes-models/rbac.authorization.k8s.io/v1/RoleBinding";
+import { ConfigMap } from "kubernetes-models/v1/ConfigMap";
 import { Service } from "kubernetes-models/v1/Service";
+import { ServiceAccount } from "kubernetes-models/v1/ServiceAccount";
 import ts from "typescript";
 import { parseAllDocuments } from "yaml";
 import { readConfig } from "../../server/base/config/config.ts";
@@ -29,6 +33,13 @@ const declarations = new Map<string, ts.SourceFile | undefined>();
 
 const models = {
   Service: { Model: Service, module: "kubernetes-models/v1/Service" },
+  ServiceAccount: { Model: ServiceAccount, module: "kubernetes-models/v1/ServiceAccount" },
+  ConfigMap: { Model: ConfigMap, module: "kubernetes-models/v1/ConfigMap" },
+  Role: { Model: Role, module: "kubernetes-models/rbac.authorization.k8s.io/v1/Role" },
+  RoleBinding: {
+    Model: RoleBinding,
+    module: "kubernetes-models/rbac.authorization.k8s.io/v1/RoleBinding",
+  },
   StatefulSet: { Model: StatefulSet, module: "kubernetes-models/apps/v1/StatefulSet" },
   NetworkPolicy: {
     Model: NetworkPolicy,

@@ -4,5 +4,5 @@ description: A replicated key-value store
 type: application
 version: 0.3.0
 appVersion: "0.3.0"
-# The pods use the action `sleep` before they stop.
+# Pods without a guard use the action `sleep` before they stop.
 kubeVersion: ">=1.30.0-0"

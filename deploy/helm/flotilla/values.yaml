@@ -17,7 +17,7 @@ storage:
   # Default: the default class of the cluster.
   className: ""
 
-# The memory limit of each node's container, which is also its --memory-budget.
+# The memory limit of each node's container, which is also its --memory-budget. At least 512Mi.
 memory: 1Gi
 # What each container reserves. `requests.memory` must not exceed `memory`.
 requests: { cpu: 500m, memory: 512Mi }
@@ -29,6 +29,9 @@ tls:
   source: chart
   # A secret with tls.crt, tls.key and ca.crt. Default: NAME-tls.
   existingSecret: ""
+  # Whether that certificate has the names POD.NAME-peers.NAMESPACE.svc. Otherwise, nodes advertise
+  # POD.NAME-peers, which clients in other namespaces cannot resolve.
+  hasLongNames: false
   # An issuer of cert-manager, such as { name: company, kind: ClusterIssuer }. Default: a new one.
   issuerRef: {}
   # Further host names or IPv4 addresses under which clients reach the nodes, such as those of an
@@ -38,8 +41,8 @@ tls:
 token:
   # A secret whose entry `token` is the first administrator's token. Default: a random token.
   existingSecret: ""
-  # A secret whose entry `token` lets the chart remove nodes. Default: the first token, which is
-  # valid only until another administrator has one.
+  # Only for images up to 0.3.0: a secret whose entry `token` lets a pod remove its node. Default:
+  # the first token, which is valid only until another administrator has one.
   adminSecret: ""
 
 backups:
@@ -86,14 +89,30 @@ disruptionBudget:
   enabled: true
 
 rollout:
-  # Replaces pods and removes nodes during `helm upgrade`. Without it, both are your task.
+  # Kubernetes replaces the pods after a change, and a guard in each pod delays its stop until that
+  # is safe. Without this, you replace pods and remove nodes yourself, and pods get no rights.
   enabled: true
-  # Time limit for the start of one pod, and for the removal of one node.
+  # Time after which a pod stops although its guard still waits.
+  waitSeconds: 86400
+  # Time that the start of one pod or the removal of one node may need. No guard gives up earlier.
   stepSeconds: 600
+
+# The account of the pods. The chart gives it the rights of the guard.
+serviceAccount:
+  create: true
+  # Default: NAME.
+  name: ""
+  # For example, the role with which the pods write backups to S3.
+  annotations: {}
+
+# Runs the pods as user and group 1000. Turn it off on OpenShift, which assigns these ids.
+fixedUser: true
 
 # Further variables of docs/configuration.md, such as { FLOTILLA_LOG_FORMAT: json }. Those that
 # the chart sets are refused, except the zone, the memory budget and the hosts to listen on.
 settings: {}
+# Accepts FLOTILLA_ variables that this chart does not know, for an image that is newer.
+allowUnknownSettings: false
 
 clusterDomain: cluster.local
 nodeSelector: {}

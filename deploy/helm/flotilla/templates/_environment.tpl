@@ -10,14 +10,15 @@
 - name: FLOTILLA_ZONE
   valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
 {{- end }}
-- name: FLOTILLA_HTTP_ADVERTISE
-  value: $(FLOTILLA_NODE_ID).{{ .set.name }}-peers:8080
-# Additional host names that clients may use: those of the service. If you use an
-# ingress, add its host names.
 - name: NAMESPACE
   valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+# The certificate must have this name.
+- name: FLOTILLA_HTTP_ADVERTISE
+  value: $(FLOTILLA_NODE_ID).{{ .set.name }}-peers{{ if or (ne $values.tls.source "secret") $values.tls.hasLongNames }}.$(NAMESPACE).svc{{ end }}:8080
+# Additional host names that clients may use: those of the services. If you use an
+# ingress, add its host names.
 - name: FLOTILLA_HTTP_ALLOWED_HOSTS
-  value: {{ .set.name }},{{ .set.name }}.$(NAMESPACE),.svc,.{{ $values.clusterDomain }}{{ range $values.tls.extraNames }},{{ . }}{{ end }}
+  value: {{ .set.name }},{{ .set.name }}.$(NAMESPACE),.{{ .set.name }}-peers,.svc,.{{ $values.clusterDomain }}{{ range $values.tls.extraNames }},{{ . }}{{ end }}
 # All addresses of the pod, whether they are IPv6 or IPv4.
 {{- range list "FLOTILLA_HTTP_HOST" "FLOTILLA_PEER_HOST" }}
 {{- if not (hasKey $values.settings .) }}
@@ -29,6 +30,13 @@
   value: /run/flotilla/tls
 - name: FLOTILLA_BOOTSTRAP_TOKEN_FILE
   value: /run/flotilla/keys/token
+{{- if $values.rollout.enabled }}
+# The guard asks its node with this token. A later pod of a node that has left joins as a new node.
+- name: FLOTILLA_NODE_TOKEN_FILE
+  value: /tmp/node-token
+- name: FLOTILLA_REJOIN_WHEN_REMOVED
+  value: "true"
+{{- end }}
 # For the command `flotilla` in this container.
 - name: FLOTILLA_CA
   value: /run/flotilla/tls/ca.crt

@@ -11,6 +11,16 @@
 {{- .Values.token.existingSecret | default (include "flotilla.name" .) -}}
 {{- end -}}
 
+{{/* `helm upgrade --reuse-values` from 0.3.0 lacks newer values, so templates give their defaults. */}}
+{{- define "flotilla.account" -}}
+{{- (.Values.serviceAccount).name | default (include "flotilla.name" .) -}}
+{{- end -}}
+
+{{/* The names that pods of a set can have, separated by commas. `kubectl scale` may add any. */}}
+{{- define "flotilla.possiblePods" -}}
+{{- range $at := until 32 }}{{ if $at }},{{ end }}{{ $ }}-{{ $at }}{{ end -}}
+{{- end -}}
+
 {{/* The secret that has the entry ca.crt. */}}
 {{- define "flotilla.tlsSecret" -}}
 {{- if eq .Values.tls.source "chart" -}}

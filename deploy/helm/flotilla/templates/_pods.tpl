@@ -1,22 +1,3 @@
-{{/* What the pods of nodes and of hooks have in common. */}}
-{{- define "flotilla.podBasics" -}}
-# Otherwise, Kubernetes sets variables for each service. For a service called `flotilla-http`,
-# these include FLOTILLA_HTTP_PORT, which nodes read as a setting.
-enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 1000
-  runAsGroup: 1000
-  fsGroup: 1000
-  seccompProfile: { type: RuntimeDefault }
-{{- with .Values.image.pullSecrets }}
-imagePullSecrets:
-  {{- range . }}
-  - name: {{ . | quote }}
-  {{- end }}
-{{- end }}
-{{- end -}}
-
 {{- define "flotilla.containerBasics" -}}
 image: {{ include "flotilla.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}

@@ -34,7 +34,7 @@ spec:
   privateKey: { algorithm: ECDSA, rotationPolicy: Always }
   usages: [digital signature, server auth, client auth]
   issuerRef: {{ .Values.tls.issuerRef | default (dict "name" $name) | toJson }}
-  # Names under which clients and nodes reach the cluster.
+  # Names under which clients reach the cluster.
   dnsNames:
     - localhost
     {{- range $set := $sets }}
@@ -43,6 +43,7 @@ spec:
     {{- end }}
     {{- range until (int $set.count) }}
     - {{ $set.name }}-{{ . }}.{{ $set.name }}-peers
+    - {{ $set.name }}-{{ . }}.{{ $set.name }}-peers.{{ $.Release.Namespace }}.svc
     {{- end }}
     {{- end }}
     {{- $addresses := list }}
@@ -57,11 +58,11 @@ spec:
   ipAddresses: {{ toJson . }}
   {{- end }}
   # Nodes accept a connection from another node only if the certificate contains the URI of that
-  # node.
+  # node. A node that is leaving still needs its URI, so these are those of all possible pods.
   uris:
-    {{- range $set := $sets }}
-    {{- range until (int $set.count) }}
-    - flotilla://flotilla/node/{{ $set.name }}-{{ . }}
+    {{- range list $name (printf "%s-reader" $name) }}
+    {{- range include "flotilla.possiblePods" . | splitList "," }}
+    - flotilla://flotilla/node/{{ . }}
     {{- end }}
     {{- end }}
 {{- end }}

@@ -20,15 +20,16 @@ spec:
             matchExpressions:
               - key: app.kubernetes.io/name
                 operator: In
+                # A rollback to chart 0.3.0 runs a job with the last of these labels.
                 values: [{{ $name }}, {{ $name }}-reader, {{ $name }}-hook]
         {{- toYaml . | nindent 8 }}
       {{- end }}
-    # Only nodes may call the peer port.
+    # Only nodes may call the peer port. The last reader still needs it when it leaves.
     - ports: [{ port: peers }]
       from:
-        {{- range $sets }}
+        {{- range list $name (printf "%s-reader" $name) }}
         - podSelector:
-            matchLabels: { app.kubernetes.io/name: {{ .name }} }
+            matchLabels: { app.kubernetes.io/name: {{ . }} }
         {{- end }}
 {{- end }}
 {{- end }}

@@ -1,6 +1,8 @@
 {{- $name := include "flotilla.name" . }}
 {{- $values := .Values }}
 {{- $ownAuthority := eq $values.tls.source "chart" }}
+{{- $isGuarded := $values.rollout.enabled }}
+{{- $guard := "/run/flotilla/guard/main.ts" }}
 {{- range (include "flotilla.sets" . | fromJson).sets }}
 ---
 apiVersion: apps/v1
@@ -14,9 +16,14 @@ spec:
   # Start all nodes at once. A node becomes ready only when a majority runs, so the default order,
   # one node after another, would never get past the first node.
   podManagementPolicy: Parallel
+  {{- if $isGuarded }}
   # With `Parallel`, a rolling update can delete a working pod while another one is down, whatever
-  # the disruption budget says. So the chart's hook or restart.sh replaces the pods.
+  # the disruption budget says. The hook `preStop` then keeps that pod running. Without a partition,
+  # a broken pod that is replaced out of order would get the old settings again.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
+  {{- else }}
   updateStrategy: { type: OnDelete }
+  {{- end }}
   minReadySeconds: 5
   # Keep the data of a node when its pod is deleted, because it contains acknowledged writes.
   persistentVolumeClaimRetentionPolicy: { whenDeleted: Retain, whenScaled: Retain }
@@ -29,10 +36,27 @@ spec:
       annotations: {{ toJson . }}
       {{- end }}
     spec:
-      # Time to hand over leaderships and to finish requests in progress.
-      terminationGracePeriodSeconds: 60
-      automountServiceAccountToken: false
-      {{- include "flotilla.podBasics" $ | nindent 6 }}
+      # The longest wait of the guard, and a minute to hand over leaderships and finish requests.
+      terminationGracePeriodSeconds: {{ add 60 (ternary (max ($values.rollout.waitSeconds | default 86400) $values.rollout.stepSeconds) 0 $isGuarded) }}
+      serviceAccountName: {{ include "flotilla.account" $ | quote }}
+      automountServiceAccountToken: {{ $isGuarded }}
+      # Otherwise, Kubernetes sets variables for each service. For a service called `flotilla-http`,
+      # these include FLOTILLA_HTTP_PORT, which nodes read as a setting.
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        {{- if ne (toString $values.fixedUser) "false" }}
+        runAsUser: 1000
+        runAsGroup: 1000
+        fsGroup: 1000
+        {{- end }}
+        seccompProfile: { type: RuntimeDefault }
+      {{- with $values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ . | quote }}
+        {{- end }}
+      {{- end }}
       {{- range $field, $value := .placement }}
       {{- if $value }}
       {{ $field }}: {{ toJson $value }}
@@ -83,6 +107,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 150
+            terminationGracePeriodSeconds: 60
           # This check must not depend on a quorum, because a restart does not help a node that
           # cannot reach its peers.
           livenessProbe:
@@ -90,15 +115,31 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 5
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet: { path: /readyz, port: http, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
           lifecycle:
+            {{- if $isGuarded }}
+            {{- if not .isReader }}
+            # If the node keeps running with its settings, it repairs a cluster of broken pods.
+            postStart:
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - (sleep 30; node {{ $guard }} start {{ $name }}) >/dev/null 2>&1 &
+            {{- end }}
+            # Waits until the shards can do without this node; see docs/kubernetes.md.
+            preStop:
+              exec: { command: [node, {{ $guard }}, stop, {{ $name }}] }
+            {{- else }}
             # Keep serving while Kubernetes removes the pod from the endpoints of the service.
             # Clients still send requests during this time.
             preStop: { sleep: { seconds: 3 } }
+            {{- end }}
           resources:
             requests: {{ toJson $values.requests }}
             limits: { memory: {{ $values.memory }} }
@@ -107,6 +148,12 @@ spec:
             - { name: keys, mountPath: /run/flotilla/keys, readOnly: true }
             - { name: tls, mountPath: /run/flotilla/tls, readOnly: true }
             - { name: tmp, mountPath: /tmp }
+            {{- if $isGuarded }}
+            - { name: guard, mountPath: /run/flotilla/guard, readOnly: true }
+            {{- if $values.token.adminSecret }}
+            - { name: admin, mountPath: /run/flotilla/admin, readOnly: true }
+            {{- end }}
+            {{- end }}
             {{- if $values.backups.existingClaim }}
             - { name: backups, mountPath: /var/backups/flotilla }
             {{- end }}
@@ -130,6 +177,14 @@ spec:
         {{- end }}
         - name: tmp
           emptyDir: {}
+        {{- if $isGuarded }}
+        - name: guard
+          configMap: { name: {{ $name }}-guard }
+        {{- with $values.token.adminSecret }}
+        - name: admin
+          secret: { secretName: {{ . }}, defaultMode: 0440, optional: true }
+        {{- end }}
+        {{- end }}
         {{- with $values.backups.existingClaim }}
         - name: backups
           persistentVolumeClaim: { claimName: {{ . }} }

@@ -1,4 +1,12 @@
-{{- /* Refuses combinations of values with which no node would start. */ -}}
+{{- /*
+Refuses values with which no node would start, or which would have no effect. Helm renders the
+deepest folder first, and its files from z to a, so no other template fails before these checks.
+*/ -}}
+{{- range splitList " " "image storage requests tls token backups readers etcd monitoring networkPolicy disruptionBudget rollout settings nodeSelector tolerations podAnnotations" }}
+{{- if kindIs "invalid" (index $.Values .) }}
+{{- fail (printf "The section `%s:` is empty, which deletes its defaults. Remove that line to get the defaults" .) }}
+{{- end }}
+{{- end }}
 {{- if gt (len (include "flotilla.name" .)) 45 }}
 {{- fail "The name of the release is too long for the names of its pods: use at most 36 characters" }}
 {{- end }}
@@ -12,6 +20,13 @@
 {{- range list .Values.requests.memory .Values.memory }}
 {{- $mebibytes = append $mebibytes (mul (regexReplaceAll "[MG]i$" . "" | atoi) (ternary 1024 1 (hasSuffix "Gi" .))) }}
 {{- end }}
+{{- if not (hasKey .Values.settings "FLOTILLA_MEMORY_BUDGET") }}
+{{- if lt (last $mebibytes) 512 }}
+{{- fail "A node needs at least 512Mi: raise memory" }}
+{{- else if gt (last $mebibytes) 65536 }}
+{{- fail "A node can use at most 64Gi: lower memory, or set FLOTILLA_MEMORY_BUDGET in settings" }}
+{{- end }}
+{{- end }}
 {{- if and (regexMatch "^[0-9]+[MG]i$" .Values.requests.memory) (gt (first $mebibytes) (last $mebibytes)) }}
 {{- fail "A pod cannot request more than its limit: raise memory, or lower requests.memory" }}
 {{- end }}
@@ -24,7 +39,11 @@
 {{- end }}
 {{- $voter := include "flotilla.environment" (dict "root" . "set" (first (include "flotilla.sets" . | fromJson).sets)) }}
 {{- $fixed := list "FLOTILLA_HTTP_PORT" "FLOTILLA_PEER_PORT" "FLOTILLA_DATA" "FLOTILLA_ROLE" "FLOTILLA_JOIN" "FLOTILLA_ETCD_LISTEN" "FLOTILLA_BACKUP_TARGET" }}
+{{- $known := .Files.Lines "variables.txt" }}
 {{- range keys .Values.settings }}
+{{- if and (hasPrefix "FLOTILLA_" .) (not (has . $known)) (not $.Values.allowUnknownSettings) }}
+{{- fail (printf "settings has %s, which nodes of %s do not know: see docs/configuration.md. If your image is newer and knows it, set allowUnknownSettings=true" . $.Chart.AppVersion) }}
+{{- end }}
 {{- if or (has . $fixed) (gt (len (regexFindAll (printf "- name: %s\n" .) $voter -1)) 1) }}
 {{- fail (printf "The chart decides %s: remove it from settings, and see values.yaml" .) }}
 {{- end }}
@@ -39,6 +58,11 @@
 {{- end }}
 {{- if and .Values.tls.existingSecret (ne .Values.tls.source "secret") }}
 {{- fail "tls.existingSecret needs tls.source=secret" }}
+{{- end }}
+{{- with .Values.serviceAccount }}
+{{- if and (eq (toString .create) "false") (or .annotations (not .name)) }}
+{{- fail "serviceAccount.create=false needs serviceAccount.name, and cannot add annotations" }}
+{{- end }}
 {{- end }}
 {{- if and .Values.tls.issuerRef (ne .Values.tls.source "cert-manager") }}
 {{- fail "tls.issuerRef needs tls.source=cert-manager" }}

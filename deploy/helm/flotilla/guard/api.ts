@@ -1,5 +1,5 @@
 import type { IncomingMessage } from "node:http";
-import { request } from "node:https";
+import { request, type RequestOptions } from "node:https";
 import { text } from "node:stream/consumers";
 
 /** The answer to an HTTP request. */
@@ -11,28 +11,22 @@ export interface Answer {
 /** Sends a request to Kubernetes or to Flotilla. Rejects if no answer arrives. */
 export type Api = (method: string, path: string, body?: object) => Promise<Answer>;
 
-/** The name of a StatefulSet, and the number of pods that the release wants. */
-export interface WantedSet {
-  readonly name: string;
-  readonly count: number;
-}
+/** Thrown if a server does not accept the token of a request. */
+export class Denial extends Error {}
 
-/** An error that waiting does not mend. */
-export class Refusal extends Error {}
-
-const requestMs = 30_000;
+const requestMs = 15_000;
 
 /** Returns an API that asks for its token before each request, because tokens are renewed. */
-export function httpsApi(url: string, ca: () => string, token: () => string): Api {
+export function httpsApi(url: string, tls: RequestOptions, readToken: () => string): Api {
   return async (method, path, body) => {
     const type = method === "PATCH" ? "application/merge-patch+json" : "application/json";
     const headers = {
-      authorization: `Bearer ${token().trim()}`,
+      authorization: `Bearer ${readToken().trim()}`,
       accept: "application/json",
       ...(body === undefined ? {} : { "content-type": type }),
     };
     const signal = AbortSignal.timeout(requestMs);
-    const options = { method, headers, ca: ca(), agent: false, signal };
+    const options = { ...tls, method, headers, agent: false, signal };
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       request(`${url}${path}`, options, resolve)
         .on("error", reject)
@@ -43,12 +37,14 @@ export function httpsApi(url: string, ca: () => string, token: () => string): Ap
 }
 
 /** Returns the JSON of an answer, or null for 404. Throws for other failures. */
-export function bodyOf<Body>({ status, body }: Answer): Body | null {
-  if (status === 404) {
-    return null;
-  }
+export function bodyOf<Body>(answer: Answer): Body | null {
+  return answer.status === 404 ? null : successOf<Body>(answer);
+}
+
+/** Returns the JSON of an answer. Throws for every failure. */
+export function successOf<Body>({ status, body }: Answer): Body {
   if (status >= 300) {
-    throw new Error(`status ${status}: ${body}`);
+    throw new (status === 401 || status === 403 ? Denial : Error)(`status ${status}: ${body}`);
   }
   return JSON.parse(body) as Body;
 }

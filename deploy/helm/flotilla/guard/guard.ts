@@ -1,0 +1,316 @@
+import { type Api, bodyOf, Denial, successOf } from "./api.ts";
+import { Kubernetes, ordinalOf, type Place, type Pod, setOf, type View } from "./kubernetes.ts";
+
+/** The surroundings of a guard. */
+export interface World {
+  readonly place: Place;
+  readonly kubernetes: Api;
+  /** The node in the same pod. */
+  readonly node: Api;
+  /** Resolves to true if the DNS says that the name of this pod no longer leads to it. */
+  isNameGone(): Promise<boolean>;
+  /** Returns the time of day in milliseconds. */
+  now(): number;
+  /** Waits for a second. */
+  pause(): Promise<void>;
+  log(line: string): void;
+}
+
+type Verdict = { readonly stopsAs: string } | { readonly waitsFor: string };
+
+interface Cluster {
+  readonly nodes: readonly { readonly node_id: string; readonly role?: string }[];
+  readonly shards: readonly {
+    readonly shard: number;
+    readonly voters: readonly string[];
+    readonly leader: string | null;
+  }[];
+}
+
+interface Job {
+  readonly job_id: number;
+  readonly state: string;
+  readonly waiting?: string | null;
+}
+
+interface Readiness {
+  readonly checks: readonly { name: string; ok: boolean; required: boolean }[];
+}
+
+/** Pauses in which Kubernetes removes the pod from its service. Clients still send requests. */
+const firstPauses = 3;
+/** Number of rounds after which a failure of a shard, the node or Kubernetes counts as lasting. */
+const patienceRounds = 10;
+/** The end of the grace period, which the node needs to stop in order. */
+const shutdownMs = 30_000;
+/** These pods create the cluster, and could not join it again. */
+const founderCount = 3;
+/** Without Kubernetes, nodes take turns by the clock, and stop only early in their turn. */
+const clockTurn = { lengthMs: 15_000, openMs: 4000 };
+/** Least time between two reports of a wait, and the time after which one is repeated. */
+const reports = { apartMs: 10_000, againMs: 600_000 };
+
+/**
+ * Delays the stop of a pod until no shard loses its majority by it, and first removes the node of a
+ * pod that will not return. The node keeps working meanwhile.
+ */
+export class Guard {
+  readonly #world: World;
+  readonly #id: string;
+  readonly #kubernetes: Kubernetes;
+  #view: View | null = null;
+  #blindRounds = 0;
+  #brokenRounds = 0;
+  #leaderlessRounds = new Map<number, number>();
+  #hasBegunDrain = false;
+  #drain: number | null = null;
+
+  constructor(world: World) {
+    this.#world = world;
+    this.#id = world.place.pod;
+    this.#kubernetes = new Kubernetes(world.kubernetes, world.place);
+  }
+
+  /** Resolves when the node may stop. */
+  async beforeStop(): Promise<void> {
+    const world = this.#world;
+    for (let count = 0; count < firstPauses; count += 1) {
+      await world.pause();
+    }
+    let last = { line: "", atMs: -Infinity };
+    for (;;) {
+      const verdict = await this.#round().catch((error: unknown): Verdict => ({
+        waitsFor: `an answer (${String(error)})`,
+      }));
+      if ("stopsAs" in verdict) {
+        // An event would take time, in which the verdict could become wrong.
+        world.log(`Stopping, because ${verdict.stopsAs}`);
+        return;
+      }
+      const line = `Waiting for ${verdict.waitsFor}`;
+      if (world.now() - last.atMs >= (line === last.line ? reports.againMs : reports.apartMs)) {
+        last = { line, atMs: world.now() };
+        await this.#say(line);
+      }
+      await world.pause();
+    }
+  }
+
+  /**
+   * Replaces the outdated pods if none is ready. A rolling update would wait for this pod to become
+   * ready, which needs a majority. Call this when the node has run for a while with its settings.
+   */
+  async afterStart(): Promise<void> {
+    const view = await this.#kubernetes.look();
+    this.#view = view;
+    const pods = [view.own, ...view.others.values()];
+    if (view.own?.isOutdated === false && !pods.some((pod) => pod?.isReady)) {
+      await this.#replaceBroken(view);
+    }
+  }
+
+  async #round(): Promise<Verdict> {
+    const view = await this.#kubernetes.look().catch(String);
+    if (typeof view === "string") {
+      return this.#withoutKubernetes(view);
+    }
+    this.#view = view;
+    this.#blindRounds = 0;
+    const { own } = view;
+    if (view.isEnding) {
+      return { stopsAs: "all pods are meant to stop" };
+    }
+    if (own === null || own.endMs === null) {
+      return { stopsAs: "the kubelet ends the container, for example after a failed probe" };
+    }
+    if (this.#world.now() >= own.endMs - shutdownMs) {
+      return { stopsAs: "the grace period ends. Shards may lack a majority until the pod returns" };
+    }
+    if (view.isSurplus) {
+      return this.#leave();
+    }
+    if (this.#hasBegunDrain) {
+      successOf(await this.#world.node("POST", `/v1/nodes/${this.#id}/undrain`));
+      this.#hasBegunDrain = false;
+      this.#drain = null;
+    }
+    return (await this.#ifNotNeeded()) ?? this.#inTurn(view, own);
+  }
+
+  /** Returns the verdict for a reader or a broken node, and null for a voter that works. */
+  async #ifNotNeeded(): Promise<Verdict | null> {
+    if (this.#isReader) {
+      return { stopsAs: "a reader has no vote" };
+    }
+    // A node that still catches up may already be needed by some of its shards.
+    const failure = (await this.#failures()).find((name) => name !== "start");
+    this.#brokenRounds = failure === undefined ? 0 : this.#brokenRounds + 1;
+    if (this.#brokenRounds >= patienceRounds) {
+      return { stopsAs: `the node does not serve (check "${failure}")` };
+    }
+    return failure === undefined ? null : { waitsFor: `the node, whose check "${failure}" fails` };
+  }
+
+  /**
+   * Stops if the shards can do without this node, without those that have got their turn before,
+   * and without those that are not ready. The turn is taken only if nobody else took one meanwhile.
+   */
+  async #inTurn(view: View, own: Pod): Promise<Verdict> {
+    const down = [...view.others]
+      .filter(([, pod]) => pod === null || (!pod.isReady && pod.endMs === null))
+      .map(([name]) => name);
+    const absent = [...new Set([...down, ...view.stopping])];
+    const objection = await this.#objection(absent).catch((error: unknown) => {
+      if (!(error instanceof Denial)) {
+        throw error;
+      }
+      // The node of an older image may accept no token. Then all other pods must be ready.
+      const areReady = [...view.others.values()].every((pod) => pod?.isReady);
+      return areReady && absent.length === 0 ? null : "the node accepts no token to tell more";
+    });
+    if (objection === null) {
+      return (await this.#kubernetes.takeTurn(own, view.version))
+        ? { stopsAs: "every shard keeps its majority" }
+        : { waitsFor: "another pod that stops" };
+    }
+    await this.#replaceBroken(view);
+    return { waitsFor: `${absent.join(", ") || "the other nodes"}: ${objection}` };
+  }
+
+  /** Returns why this node must not stop while `absent` are away, or null. */
+  async #objection(absent: readonly string[]): Promise<string | null> {
+    const { node } = this.#world;
+    const { nodes, shards } = successOf<Cluster>(await node("GET", "/v1/cluster"));
+    const members = absent.filter((id) => nodes.some((each) => each.node_id === id));
+    const query = [this.#id, ...members].map((id) => `id=${id}`).join("&");
+    const { objections } = successOf<{ objections: { shard: number; detail: string }[] }>(
+      await node("GET", `/v1/nodes/can-stop?${query}`),
+    );
+    const before = this.#leaderlessRounds;
+    this.#leaderlessRounds = new Map(
+      shards.map(({ shard, leader }) => [
+        shard,
+        leader === null ? (before.get(shard) ?? 0) + 1 : 0,
+      ]),
+    );
+    const isLost = (shard: number): boolean => (before.get(shard) ?? 0) >= patienceRounds;
+    // No wait helps a shard with one or two replicas, or one that has lost its majority already.
+    const hopeless = shards
+      .filter(({ shard, voters, leader }) => voters.length < 3 || (!leader && isLost(shard)))
+      .map(({ shard }) => shard);
+    const first = objections.find(({ shard }) => !hopeless.includes(shard));
+    return first === undefined ? null : `shard ${first.shard}: ${first.detail}`;
+  }
+
+  /** Evicts outdated pods that are not ready, which a rolling update might never reach. */
+  async #replaceBroken({ others }: View): Promise<void> {
+    for (const pod of others.values()) {
+      if (pod !== null && pod.isOutdated && !pod.isReady && pod.endMs === null) {
+        await this.#kubernetes.evict(pod);
+        await this.#say(`Replacing ${pod.name}, which is outdated and not ready`);
+      }
+    }
+  }
+
+  /** Drains and removes the node. Also a broken node waits, because nothing replaces its data. */
+  async #leave(): Promise<Verdict> {
+    if (!this.#isReader && ordinalOf(this.#id) < founderCount) {
+      return { waitsFor: `a StatefulSet of at least ${founderCount} replicas: scale it up again` };
+    }
+    this.#brokenRounds = (await this.#failures()).includes("map") ? this.#brokenRounds + 1 : 0;
+    if (this.#brokenRounds >= patienceRounds) {
+      return { stopsAs: "the node has not joined the cluster" };
+    }
+    try {
+      const obstacle = this.#isReader ? null : await this.#drainStep();
+      if (obstacle !== null) {
+        return { waitsFor: obstacle };
+      }
+      bodyOf(await this.#world.node("DELETE", `/v1/nodes/${this.#id}`));
+      return { stopsAs: "the node has left the cluster" };
+    } catch (error) {
+      if (error instanceof Denial) {
+        return { waitsFor: `an administrator to run \`flotilla remove ${this.#id}\`` };
+      }
+      throw error;
+    }
+  }
+
+  /** Begins or follows the drain. Returns what it waits for, or null when it is done. */
+  async #drainStep(): Promise<string | null> {
+    const { node } = this.#world;
+    const path = `/v1/nodes/${this.#id}/drain`;
+    const job =
+      this.#drain === null ? null : bodyOf<Job>(await node("GET", `/v1/jobs/${this.#drain}`));
+    if (job?.state === "done") {
+      return null;
+    }
+    if (job?.state === "running") {
+      return `its replicas to move (job ${job.job_id}${job.waiting ? `: ${job.waiting}` : ""})`;
+    }
+    const { waiting } = successOf<Job>(await node("POST", `${path}?dry_run=1`));
+    if (typeof waiting === "string") {
+      return `a place for its replicas: ${waiting}`;
+    }
+    // The request may take effect although it fails.
+    this.#hasBegunDrain = true;
+    this.#drain = successOf<Job>(await node("POST", path)).job_id;
+    return `its replicas to move (job ${this.#drain})`;
+  }
+
+  /** Decides while Kubernetes does not answer, or no longer knows the account of this pod. */
+  async #withoutKubernetes(failure: string): Promise<Verdict> {
+    const world = this.#world;
+    if (await world.isNameGone()) {
+      return { stopsAs: "its service or its pod no longer exists" };
+    }
+    this.#blindRounds += 1;
+    if (this.#blindRounds < patienceRounds) {
+      return { waitsFor: `an answer of Kubernetes (${failure})` };
+    }
+    if (this.#view?.isSurplus === true) {
+      return this.#leave();
+    }
+    return (await this.#ifNotNeeded()) ?? this.#byClock();
+  }
+
+  async #byClock(): Promise<Verdict> {
+    const answer = await this.#world.node("GET", "/v1/cluster");
+    if (answer.status === 401) {
+      return { stopsAs: "neither Kubernetes nor the node accepts a token" };
+    }
+    const voters = successOf<Cluster>(answer).nodes.filter(({ role }) => role !== "reader");
+    const ids = voters.map((each) => each.node_id).sort();
+    const objection = await this.#objection([]);
+    const nowMs = this.#world.now();
+    const isOwnTurn =
+      ids[Math.floor(nowMs / clockTurn.lengthMs) % ids.length] === this.#id &&
+      nowMs % clockTurn.lengthMs < clockTurn.openMs;
+    return objection === null && isOwnTurn
+      ? { stopsAs: "every shard keeps its majority" }
+      : { waitsFor: objection === null ? "its turn" : `the other nodes: ${objection}` };
+  }
+
+  /** Returns the names of the checks because of which the node is not ready. */
+  async #failures(): Promise<readonly string[]> {
+    try {
+      const { body } = await this.#world.node("GET", "/readyz?verbose");
+      const { checks } = JSON.parse(body) as Readiness;
+      return checks.filter(({ ok, required }) => required && !ok).map(({ name }) => name);
+    } catch {
+      return ["answer"];
+    }
+  }
+
+  get #isReader(): boolean {
+    return setOf(this.#id) !== this.#world.place.voters;
+  }
+
+  async #say(line: string): Promise<void> {
+    this.#world.log(line);
+    const uid = this.#view?.own?.uid;
+    if (uid !== undefined && this.#blindRounds === 0) {
+      await this.#kubernetes.report(uid, line, this.#world.now()).catch(() => {});
+    }
+  }
+}

@@ -1,0 +1,59 @@
+// The hooks of a pod: main.ts start|stop VOTERS, where VOTERS names the StatefulSet of the voters.
+// The program needs only Node.js, so it runs in the image of any release.
+import { lookup } from "node:dns/promises";
+import { appendFileSync, existsSync, readFileSync } from "node:fs";
+import { isIPv6 } from "node:net";
+import { networkInterfaces } from "node:os";
+import { setTimeout as delay } from "node:timers/promises";
+import { httpsApi } from "./api.ts";
+import { Guard } from "./guard.ts";
+import { setOf } from "./kubernetes.ts";
+
+const account = "/var/run/secrets/kubernetes.io/serviceaccount";
+const [task, voters = ""] = process.argv.slice(2);
+const { env } = process;
+const { FLOTILLA_NODE_ID: pod = "", NAMESPACE: namespace = "" } = env;
+const { KUBERNETES_SERVICE_HOST: host = "", KUBERNETES_SERVICE_PORT: port } = env;
+
+/** Nodes of 0.3.0 and earlier write no token of their own. */
+function readNodeToken(): string {
+  const files = [env["FLOTILLA_NODE_TOKEN_FILE"] ?? "", "/run/flotilla/admin/token"];
+  return readFileSync(files.find(existsSync) ?? "/run/flotilla/keys/token", "utf8");
+}
+
+async function isNameGone(): Promise<boolean> {
+  const own = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
+  return lookup(`${pod}.${setOf(pod)}-peers`, { all: true }).then(
+    (found) => !found.some(({ address }) => own.some((each) => each.address === address)),
+    (error: NodeJS.ErrnoException) => error.code === "ENOTFOUND",
+  );
+}
+
+/** Writes to the log of the container, because Kubernetes drops the output of a hook. */
+function log(line: string): void {
+  const [time, msg] = [new Date().toISOString(), `guard: ${line}`];
+  const json = JSON.stringify({ level: "info", time, node: pod, msg });
+  const text = env["FLOTILLA_LOG_FORMAT"] === "json" ? json : `${time} INFO  ${pod}: ${msg}`;
+  try {
+    appendFileSync("/proc/1/fd/1", `${text}\n`);
+  } catch {
+    // The guard must go on without its log.
+  }
+}
+
+const guard = new Guard({
+  place: { namespace, voters, pod },
+  kubernetes: (...request) =>
+    httpsApi(
+      `https://${isIPv6(host) ? `[${host}]` : host}:${port}`,
+      { ca: readFileSync(`${account}/ca.crt`) },
+      () => readFileSync(`${account}/token`, "utf8"),
+    )(...request),
+  // The request stays inside the pod, and the certificate need not be valid for this address.
+  node: httpsApi("https://127.0.0.1:8080", { rejectUnauthorized: false }, readNodeToken),
+  isNameGone,
+  now: Date.now,
+  pause: () => delay(1000),
+  log,
+});
+await (task === "start" ? guard.afterStart() : guard.beforeStop());
