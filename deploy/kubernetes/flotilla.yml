@@ -160,9 +160,10 @@ spec:
               value: /run/flotilla/tls
             - name: FLOTILLA_BOOTSTRAP_TOKEN_FILE
               value: /run/flotilla/keys/token
-            # The guard asks its node with this token. A later pod of a node that has left joins as a new node.
+            # The guard asks its node with this token.
             - name: FLOTILLA_NODE_TOKEN_FILE
               value: /tmp/node-token
+            # A later pod joins as a new node, although its volume remains.
             - name: FLOTILLA_REJOIN_WHEN_REMOVED
               value: "true"
             # For the command `flotilla` in this container.
@@ -273,11 +274,11 @@ data:
     const requestMs = 15_000;
 
     /** Returns an API that asks for its token before each request, because tokens are renewed. */
-    export function httpsApi(url: string, tls: RequestOptions, readToken: () => string): Api {
+    export function httpsApi(url: string, tls: RequestOptions, bearer: () => string): Api {
       return async (method, path, body) => {
         const type = method === "PATCH" ? "application/merge-patch+json" : "application/json";
         const headers = {
-          authorization: `Bearer ${readToken().trim()}`,
+          authorization: `Bearer ${bearer().trim()}`,
           accept: "application/json",
           ...(body === undefined ? {} : { "content-type": type }),
         };
@@ -346,7 +347,7 @@ data:
 
     /** Pauses in which Kubernetes removes the pod from its service. Clients still send requests. */
     const firstPauses = 3;
-    /** Number of rounds after which a failure of a shard, the node or Kubernetes counts as lasting. */
+    /** Rounds after which a failure of a shard, the node or Kubernetes counts as lasting. */
     const patienceRounds = 10;
     /** The end of the grace period, which the node needs to stop in order. */
     const shutdownMs = 30_000;
@@ -358,8 +359,8 @@ data:
     const reports = { apartMs: 10_000, againMs: 600_000 };
 
     /**
-     * Delays the stop of a pod until no shard loses its majority by it, and first removes the node of a
-     * pod that will not return. The node keeps working meanwhile.
+     * Delays the stop of a pod until no shard loses its majority by it, and first removes the node
+     * of a pod that will not return. The node keeps working meanwhile.
      */
     export class Guard {
       readonly #world: World;
@@ -404,8 +405,8 @@ data:
       }
 
       /**
-       * Replaces the outdated pods if none is ready. A rolling update would wait for this pod to become
-       * ready, which needs a majority. Call this when the node has run for a while with its settings.
+       * Replaces the outdated pods if none is ready. A rolling update would wait for this pod to
+       * become ready, which needs a majority. Call this when the node has run for a while.
        */
       async afterStart(): Promise<void> {
         const view = await this.#kubernetes.look();
@@ -459,8 +460,8 @@ data:
       }
 
       /**
-       * Stops if the shards can do without this node, without those that have got their turn before,
-       * and without those that are not ready. The turn is taken only if nobody else took one meanwhile.
+       * Stops if the shards can do without this node, those that have got their turn before, and
+       * those that are not ready. The turn is taken only if no other pod took one meanwhile.
        */
       async #inTurn(view: View, own: Pod): Promise<Verdict> {
         const down = [...view.others]
@@ -501,7 +502,7 @@ data:
           ]),
         );
         const isLost = (shard: number): boolean => (before.get(shard) ?? 0) >= patienceRounds;
-        // No wait helps a shard with one or two replicas, or one that has lost its majority already.
+        // No wait helps a shard with one or two replicas, or one that has lost its majority.
         const hopeless = shards
           .filter(({ shard, voters, leader }) => voters.length < 3 || (!leader && isLost(shard)))
           .map(({ shard }) => shard);
@@ -519,7 +520,7 @@ data:
         }
       }
 
-      /** Drains and removes the node. Also a broken node waits, because nothing replaces its data. */
+      /** Drains and removes the node. A broken node waits, too: no new pod gets its data. */
       async #leave(): Promise<Verdict> {
         if (!this.#isReader && ordinalOf(this.#id) < founderCount) {
           return { waitsFor: `a StatefulSet of at least ${founderCount} replicas: scale it up again` };
@@ -710,7 +711,7 @@ data:
         const { namespace, voters, pod } = this.#place;
         const sets = `/apis/apps/v1/namespaces/${namespace}/statefulsets`;
         const main = await this.#get(`${sets}/${voters}`);
-        // Kubernetes deletes the pods of a namespace first, and its other objects when they are gone.
+        // Kubernetes deletes the pods of a namespace first, and only then its other objects.
         const count = isLive(await this.#get(this.#core)) ? countOf(main) : 0;
         if (count === 0) {
           const nothing = { own: null, others: new Map(), stopping: [], version: "" };
@@ -736,14 +737,14 @@ data:
         };
       }
 
-      /** Records that a pod stops now. Resolves to false if another pod has done so since `version`. */
+      /** Records that a pod stops now. Resolves to false if another has done so since `version`. */
       async takeTurn({ name, uid }: Pod, version: string): Promise<boolean> {
         const change = { metadata: { resourceVersion: version }, data: { [name]: uid } };
         const answer = await this.#api("PATCH", this.#turns, change);
         return answer.status !== 409 && successOf(answer) !== null;
       }
 
-      /** Lets the StatefulSet replace a pod. The disruption budget and the pod's own guard apply. */
+      /** Lets the StatefulSet replace a pod. The disruption budget and its own guard apply. */
       async evict({ name, uid }: Pod): Promise<void> {
         const answer = await this.#api("POST", `${this.#core}/pods/${name}/eviction`, {
           apiVersion: "policy/v1",
@@ -798,9 +799,9 @@ data:
       return isLive(set) ? (set?.spec?.replicas ?? 0) : 0;
     }
   main.ts: |
-    // The hooks of a pod: main.ts start|stop VOTERS, where VOTERS names the StatefulSet of the voters.
+    // The hooks of a pod: main.ts start|stop VOTERS, where VOTERS is the voters' StatefulSet.
     // The program needs only Node.js, so it runs in the image of any release.
-    import { lookup } from "node:dns/promises";
+    import { resolve4, resolve6 } from "node:dns/promises";
     import { appendFileSync, existsSync, readFileSync } from "node:fs";
     import { isIPv6 } from "node:net";
     import { networkInterfaces } from "node:os";
@@ -821,12 +822,19 @@ data:
       return readFileSync(files.find(existsSync) ?? "/run/flotilla/keys/token", "utf8");
     }
 
+    /** Asks the DNS directly, because /etc/hosts keeps the name as long as the pod runs. */
     async function isNameGone(): Promise<boolean> {
+      const [, domain] = /^search +(\S+)/m.exec(readFileSync("/etc/resolv.conf", "utf8")) ?? [];
+      if (domain?.startsWith(`${namespace}.svc.`) !== true) {
+        return false;
+      }
+      const name = `${pod}.${setOf(pod)}-peers.${domain}`;
+      const answers = await Promise.allSettled([resolve4(name), resolve6(name)]);
+      const found = answers.flatMap((each) => (each.status === "fulfilled" ? each.value : []));
       const own = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
-      return lookup(`${pod}.${setOf(pod)}-peers`, { all: true }).then(
-        (found) => !found.some(({ address }) => own.some((each) => each.address === address)),
-        (error: NodeJS.ErrnoException) => error.code === "ENOTFOUND",
-      );
+      return found.length > 0
+        ? !own.some(({ address }) => found.includes(address))
+        : answers.every((each) => each.status === "rejected" && each.reason.code === "ENOTFOUND");
     }
 
     /** Writes to the log of the container, because Kubernetes drops the output of a hook. */

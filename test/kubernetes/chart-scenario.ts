@@ -59,6 +59,7 @@ async function upgrades(scene: Scene): Promise<void> {
     await scene.assertImage(tags.current);
     await release.helm("rollback", release.name, "1", "--wait", "--timeout=10m");
     await scene.assertImage(tags.previous);
+    assert.doesNotMatch(await release.kubectl("events"), /Failed\w+Hook/);
   });
   await scene.step(
     "a failed upgrade is repeated, and turns on backups to S3 and etcd",

@@ -77,9 +77,8 @@ test("each section of the values is refused by its name if it is empty", { skip 
 test("values that 0.3.0 lacks may be absent, as with --reuse-values", { skip }, async (t) => {
   const copy = await temporaryDirectory(t);
   await cp(chart, copy, { recursive: true });
-  const { serviceAccount, fixedUser, allowUnknownSettings, ...values } = parse(
-    await readFile(join(chart, "values.yaml"), "utf8"),
-  );
+  const values = parse(await readFile(join(chart, "values.yaml"), "utf8"));
+  ["serviceAccount", "fixedUser", "allowUnknownSettings"].forEach((name) => delete values[name]);
   delete values.rollout.waitSeconds;
   delete values.tls.hasLongNames;
   await writeFile(join(copy, "values.yaml"), JSON.stringify(values));

@@ -17,11 +17,11 @@ export class Denial extends Error {}
 const requestMs = 15_000;
 
 /** Returns an API that asks for its token before each request, because tokens are renewed. */
-export function httpsApi(url: string, tls: RequestOptions, readToken: () => string): Api {
+export function httpsApi(url: string, tls: RequestOptions, bearer: () => string): Api {
   return async (method, path, body) => {
     const type = method === "PATCH" ? "application/merge-patch+json" : "application/json";
     const headers = {
-      authorization: `Bearer ${readToken().trim()}`,
+      authorization: `Bearer ${bearer().trim()}`,
       accept: "application/json",
       ...(body === undefined ? {} : { "content-type": type }),
     };

@@ -39,7 +39,7 @@ interface Readiness {
 
 /** Pauses in which Kubernetes removes the pod from its service. Clients still send requests. */
 const firstPauses = 3;
-/** Number of rounds after which a failure of a shard, the node or Kubernetes counts as lasting. */
+/** Rounds after which a failure of a shard, the node or Kubernetes counts as lasting. */
 const patienceRounds = 10;
 /** The end of the grace period, which the node needs to stop in order. */
 const shutdownMs = 30_000;
@@ -51,8 +51,8 @@ const clockTurn = { lengthMs: 15_000, openMs: 4000 };
 const reports = { apartMs: 10_000, againMs: 600_000 };
 
 /**
- * Delays the stop of a pod until no shard loses its majority by it, and first removes the node of a
- * pod that will not return. The node keeps working meanwhile.
+ * Delays the stop of a pod until no shard loses its majority by it, and first removes the node
+ * of a pod that will not return. The node keeps working meanwhile.
  */
 export class Guard {
   readonly #world: World;
@@ -97,8 +97,8 @@ export class Guard {
   }
 
   /**
-   * Replaces the outdated pods if none is ready. A rolling update would wait for this pod to become
-   * ready, which needs a majority. Call this when the node has run for a while with its settings.
+   * Replaces the outdated pods if none is ready. A rolling update would wait for this pod to
+   * become ready, which needs a majority. Call this when the node has run for a while.
    */
   async afterStart(): Promise<void> {
     const view = await this.#kubernetes.look();
@@ -152,8 +152,8 @@ export class Guard {
   }
 
   /**
-   * Stops if the shards can do without this node, without those that have got their turn before,
-   * and without those that are not ready. The turn is taken only if nobody else took one meanwhile.
+   * Stops if the shards can do without this node, those that have got their turn before, and
+   * those that are not ready. The turn is taken only if no other pod took one meanwhile.
    */
   async #inTurn(view: View, own: Pod): Promise<Verdict> {
     const down = [...view.others]
@@ -194,7 +194,7 @@ export class Guard {
       ]),
     );
     const isLost = (shard: number): boolean => (before.get(shard) ?? 0) >= patienceRounds;
-    // No wait helps a shard with one or two replicas, or one that has lost its majority already.
+    // No wait helps a shard with one or two replicas, or one that has lost its majority.
     const hopeless = shards
       .filter(({ shard, voters, leader }) => voters.length < 3 || (!leader && isLost(shard)))
       .map(({ shard }) => shard);
@@ -212,7 +212,7 @@ export class Guard {
     }
   }
 
-  /** Drains and removes the node. Also a broken node waits, because nothing replaces its data. */
+  /** Drains and removes the node. A broken node waits, too: no new pod gets its data. */
   async #leave(): Promise<Verdict> {
     if (!this.#isReader && ordinalOf(this.#id) < founderCount) {
       return { waitsFor: `a StatefulSet of at least ${founderCount} replicas: scale it up again` };

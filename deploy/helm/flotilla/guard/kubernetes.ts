@@ -86,7 +86,7 @@ export class Kubernetes {
     const { namespace, voters, pod } = this.#place;
     const sets = `/apis/apps/v1/namespaces/${namespace}/statefulsets`;
     const main = await this.#get(`${sets}/${voters}`);
-    // Kubernetes deletes the pods of a namespace first, and its other objects when they are gone.
+    // Kubernetes deletes the pods of a namespace first, and only then its other objects.
     const count = isLive(await this.#get(this.#core)) ? countOf(main) : 0;
     if (count === 0) {
       const nothing = { own: null, others: new Map(), stopping: [], version: "" };
@@ -112,14 +112,14 @@ export class Kubernetes {
     };
   }
 
-  /** Records that a pod stops now. Resolves to false if another pod has done so since `version`. */
+  /** Records that a pod stops now. Resolves to false if another has done so since `version`. */
   async takeTurn({ name, uid }: Pod, version: string): Promise<boolean> {
     const change = { metadata: { resourceVersion: version }, data: { [name]: uid } };
     const answer = await this.#api("PATCH", this.#turns, change);
     return answer.status !== 409 && successOf(answer) !== null;
   }
 
-  /** Lets the StatefulSet replace a pod. The disruption budget and the pod's own guard apply. */
+  /** Lets the StatefulSet replace a pod. The disruption budget and its own guard apply. */
   async evict({ name, uid }: Pod): Promise<void> {
     const answer = await this.#api("POST", `${this.#core}/pods/${name}/eviction`, {
       apiVersion: "policy/v1",

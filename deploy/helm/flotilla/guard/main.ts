@@ -1,6 +1,6 @@
-// The hooks of a pod: main.ts start|stop VOTERS, where VOTERS names the StatefulSet of the voters.
+// The hooks of a pod: main.ts start|stop VOTERS, where VOTERS is the voters' StatefulSet.
 // The program needs only Node.js, so it runs in the image of any release.
-import { lookup } from "node:dns/promises";
+import { resolve4, resolve6 } from "node:dns/promises";
 import { appendFileSync, existsSync, readFileSync } from "node:fs";
 import { isIPv6 } from "node:net";
 import { networkInterfaces } from "node:os";
@@ -21,12 +21,19 @@ function readNodeToken(): string {
   return readFileSync(files.find(existsSync) ?? "/run/flotilla/keys/token", "utf8");
 }
 
+/** Asks the DNS directly, because /etc/hosts keeps the name as long as the pod runs. */
 async function isNameGone(): Promise<boolean> {
+  const [, domain] = /^search +(\S+)/m.exec(readFileSync("/etc/resolv.conf", "utf8")) ?? [];
+  if (domain?.startsWith(`${namespace}.svc.`) !== true) {
+    return false;
+  }
+  const name = `${pod}.${setOf(pod)}-peers.${domain}`;
+  const answers = await Promise.allSettled([resolve4(name), resolve6(name)]);
+  const found = answers.flatMap((each) => (each.status === "fulfilled" ? each.value : []));
   const own = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
-  return lookup(`${pod}.${setOf(pod)}-peers`, { all: true }).then(
-    (found) => !found.some(({ address }) => own.some((each) => each.address === address)),
-    (error: NodeJS.ErrnoException) => error.code === "ENOTFOUND",
-  );
+  return found.length > 0
+    ? !own.some(({ address }) => found.includes(address))
+    : answers.every((each) => each.status === "rejected" && each.reason.code === "ENOTFOUND");
 }
 
 /** Writes to the log of the container, because Kubernetes drops the output of a hook. */

@@ -31,9 +31,10 @@
 - name: FLOTILLA_BOOTSTRAP_TOKEN_FILE
   value: /run/flotilla/keys/token
 {{- if $values.rollout.enabled }}
-# The guard asks its node with this token. A later pod of a node that has left joins as a new node.
+# The guard asks its node with this token.
 - name: FLOTILLA_NODE_TOKEN_FILE
   value: /tmp/node-token
+# A later pod joins as a new node, although its volume remains.
 - name: FLOTILLA_REJOIN_WHEN_REMOVED
   value: "true"
 {{- end }}
