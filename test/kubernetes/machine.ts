@@ -28,7 +28,7 @@ async function startKubernetes(programs: Programs, images: string, cgroup: strin
   await startControllers(programs);
   await programs.until("a machine that takes pods", async () => {
     const template = "{.status.conditions[?(@.type=='Ready')].status}{.spec.taints}";
-    await api.must("GET", "/api/v1/namespaces/default/serviceaccounts/default");
+    await api.kubectl("get", "serviceaccount/default");
     return (await api.kubectl("get", "node/machine", `--output=jsonpath=${template}`)) === "True";
   });
 }
