@@ -94,6 +94,8 @@ spec:
       # The longest wait of the guard, and a minute to hand over leaderships and finish requests.
       terminationGracePeriodSeconds: 86460
       serviceAccountName: "flotilla"
+      # Kubernetes fills in this older field, too. A rollback removes it only if it stands here.
+      serviceAccount: "flotilla"
       automountServiceAccountToken: true
       # Otherwise, Kubernetes sets variables for each service. For a service called `flotilla-http`,
       # these include FLOTILLA_HTTP_PORT, which nodes read as a setting.

@@ -137,6 +137,7 @@ async function addReader(scene: Scene): Promise<void> {
   const { release } = scene;
   const before = await release.pods();
   await release.upgrade({ "readers.count": 1 });
+  await release.untilRolled("flotilla-reader");
   await scene.untilSize(3, 1);
   const reader = await release.client("flotilla-ca", "flotilla-reader");
   assert.deepEqual(await lostOf(reader, scene.writer.acknowledged), []);

@@ -25,7 +25,7 @@ export async function manifestsScenario(
   const previous = await release.run("git", "-C", root, "show", `${previousCommit}:${manifest}`);
   const apply = async (replicas: number, format = "text"): Promise<void> => {
     await release.apply(adapted(current, tags.current, replicas, format));
-    await release.kubectl("rollout", "status", "sts/flotilla", `--timeout=${2 * limits.jobMs}ms`);
+    await release.untilRolled("flotilla");
   };
   await createSecrets(release);
   await (steps.test(firstStep) ? release.apply(adapted(previous, tags.previous)) : apply(3));

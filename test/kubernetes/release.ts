@@ -114,7 +114,16 @@ export class Release {
 
   /** Changes the values file and upgrades, as the manual says. */
   async upgrade(changes: object, folder = chart): Promise<void> {
-    await this.helm(...(await this.flagsFor(changes, folder)), "--wait", "--timeout=6m");
+    await this.helm(...(await this.flagsFor(changes, folder)));
+    // The chart of 0.3.0 waits by itself.
+    if (folder === chart) {
+      await this.untilRolled(this.name);
+    }
+  }
+
+  /** Unlike Helm's `--wait`, this does not give up while a pod crashes. */
+  async untilRolled(set: string): Promise<void> {
+    await this.kubectl("rollout", "status", `sts/${set}`, `--timeout=${2 * limits.jobMs}ms`);
   }
 
   /** Returns the pods of the voters. */

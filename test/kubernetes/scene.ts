@@ -86,7 +86,7 @@ export class Scene {
       await delay(1000);
       const output = "--output=jsonpath={..state.waiting.reason}";
       const reasons = await release.kubectl("get", "pods", release.selector, output);
-      return reasons.match(/ErrImageNeverPull/g)?.length === count ? true : null;
+      return reasons.match(/ErrImageNeverPull|CrashLoopBackOff/g)?.length === count ? true : null;
     });
   }
 

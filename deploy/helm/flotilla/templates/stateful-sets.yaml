@@ -39,6 +39,8 @@ spec:
       # The longest wait of the guard, and a minute to hand over leaderships and finish requests.
       terminationGracePeriodSeconds: {{ add 60 (ternary (max ($values.rollout.waitSeconds | default 86400) $values.rollout.stepSeconds) 0 $isGuarded) }}
       serviceAccountName: {{ include "flotilla.account" $ | quote }}
+      # Kubernetes fills in this older field, too. A rollback removes it only if it stands here.
+      serviceAccount: {{ include "flotilla.account" $ | quote }}
       automountServiceAccountToken: {{ $isGuarded }}
       # Otherwise, Kubernetes sets variables for each service. For a service called `flotilla-http`,
       # these include FLOTILLA_HTTP_PORT, which nodes read as a setting.
