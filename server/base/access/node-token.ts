@@ -36,7 +36,7 @@ export class NodeToken {
       await writeFile(path, `${token}\n`, { flag: "wx", mode: 0o600 });
     } catch (cause) {
       const why = cause instanceof Error ? cause.message : String(cause);
-      throw new Error(`--node-token-file cannot be written: ${why}`, { cause });
+      throw new Error(`the token cannot be written: ${why}`, { cause });
     }
     return new NodeToken(hashOf(token), id);
   }

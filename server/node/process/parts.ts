@@ -85,7 +85,7 @@ export async function openParts(given: GivenParts, progress: CheckProgress): Pro
   const nodeToken =
     nodeTokenFile === null
       ? null
-      : await NodeToken.write(nodeTokenFile, nodeId).catch(blameSetting);
+      : await NodeToken.write(nodeTokenFile, nodeId).catch(blame("nodeTokenFile"));
   const { limits } = directory.space;
   const logRetainedBytes = Math.min(config.logRetainedBytes, limits.logRetainedBytes);
   const fitted = { ...config, logRetainedBytes };
