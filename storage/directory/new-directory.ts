@@ -26,12 +26,15 @@ export async function makeDirectory(path: string): Promise<void> {
 /**
  * Rejects with StoreFailure `foreign` if a directory without an identity contains files that are
  * not Flotilla's. Entries that the node may not read count as those of the file system, such as
- * its snapshots or quotas.
+ * its snapshots or quotas. Other files may also remain beside those that `setAside` has moved.
  */
 export async function refuseForeignFiles(path: string): Promise<void> {
   const names = await readdir(path).catch((error: unknown) => {
     throw storeFailure(`reading ${path}`, error);
   });
+  if (names.some((name) => /^removed-\d+$/.test(name))) {
+    return;
+  }
   const foreign: string[] = [];
   for (const name of names.filter((each) => !ownNames.test(each)).sort()) {
     if (!(await isForbidden(join(path, name)))) {
@@ -49,17 +52,11 @@ export async function refuseForeignFiles(path: string): Promise<void> {
 }
 
 /**
- * Moves the files of a closed directory into a new folder inside it, and returns that folder. The
- * directory then counts as empty. It may be a mount point, so it is not renamed itself.
+ * Moves the node's files of a closed directory into a new folder inside it, and returns that.
+ * The directory then counts as empty. It may be a mount point, so it is not renamed itself.
  */
 export async function setAside(path: string): Promise<string> {
-  const names: string[] = [];
-  for (const name of await readdir(path)) {
-    const stays = /^(flotilla\.json|removed-\d+|lost\+found)$/.test(name);
-    if (!stays && !(await isForbidden(join(path, name)))) {
-      names.push(name);
-    }
-  }
+  const names = (await readdir(path)).filter((name) => nodeNames.test(name));
   // These steps are synchronous, so that no signal ends the process halfway.
   const folder = join(path, `removed-${Date.now()}`);
   mkdirSync(folder);
@@ -71,11 +68,15 @@ export async function setAside(path: string): Promise<string> {
 
 const shownMax = 3;
 
+/** Names of all that a node writes into its directory, except its identity. */
+const nodeNames =
+  /^(flotilla\.json\..*new|(store|log)(\.garbage.*)?|payloads|witness|reserve|peers(\.new)?|damaged)$/;
+
 /**
- * Names of files that an interrupted first start or `setAside` leaves behind, and of the folder
- * that file systems have in their root.
+ * Names of files that an interrupted first start leaves behind, and of the folder that file systems
+ * have in their root.
  */
-const ownNames = /^(flotilla\.json\..*new|store|witness|reserve|removed-\d+|lost\+found)$/;
+const ownNames = /^(flotilla\.json\..*new|store|witness|reserve|lost\+found)$/;
 
 /**
  * Leaves a new directory to its owner, because a group such as `users` may contain everybody. The

@@ -6,7 +6,11 @@ import { test, type TestContext } from "node:test";
 import { sizeOfFiles } from "../../server/telemetry/observation.ts";
 import { DiskSpace } from "../../storage/directory/disk-space.ts";
 import { syncDirectory } from "../../storage/directory/identity-file.ts";
-import { makeDirectory, refuseForeignFiles } from "../../storage/directory/new-directory.ts";
+import {
+  makeDirectory,
+  refuseForeignFiles,
+  setAside,
+} from "../../storage/directory/new-directory.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 /** Replaces a function of `node:fs/promises` until the end of the test. */
@@ -103,4 +107,16 @@ test("Windows, which refuses to sync a directory, is not asked to", async (t) =>
   t.after(() => Object.defineProperty(process, "platform", { value: platform }));
   Object.defineProperty(process, "platform", { value: "win32" });
   await syncDirectory(".");
+});
+
+test("only the files of a node are set aside, and the others do not hinder a new one", async (t) => {
+  const path = await temporaryDirectory(t);
+  const own = "damaged flotilla.json log log.garbage payloads peers reserve store witness";
+  for (const name of [...own.split(" "), "audit.log"]) {
+    await fs.writeFile(join(path, name), "");
+  }
+  const folder = await setAside(path);
+  assert.equal((await fs.readdir(folder)).sort().join(" "), own);
+  assert.match((await fs.readdir(path)).sort().join(), /^audit\.log,removed-\d+$/);
+  await refuseForeignFiles(path);
 });
