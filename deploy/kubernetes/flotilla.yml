@@ -202,16 +202,27 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 2
           lifecycle:
-            # If the node keeps running with its settings, it repairs a cluster of broken pods.
+            # If the node keeps running with its settings, it repairs a cluster of broken pods,
+            # and takes back the drain of a pod that was killed.
             postStart:
               exec:
                 command:
                   - sh
                   - -c
-                  - (sleep 30; node /run/flotilla/guard/main.ts start flotilla) >/dev/null 2>&1 &
-            # Waits until the shards can do without this node; see docs/kubernetes.md.
+                  - (sleep 30; node --max-old-space-size=32 --max-semi-space-size=1 /run/flotilla/guard/main.ts start flotilla) >/dev/null 2>&1 &
+            # Waits until the shards can do without this node; see docs/kubernetes.md. Kubernetes
+            # stops the node as soon as this hook fails, so a guard that crashes is started again.
             preStop:
-              exec: { command: [node, /run/flotilla/guard/main.ts, stop, flotilla] }
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - |
+                    for try in 1 2 3 4 5 6 7 8 9 10; do
+                      node --max-old-space-size=32 --max-semi-space-size=1 /run/flotilla/guard/main.ts stop flotilla 86460 && exit
+                      sleep 2
+                    done
+                    exit 1
           resources:
             requests: { "cpu": "500m", "memory": "512Mi" }
             limits: { memory: 1Gi }
@@ -224,9 +235,9 @@ spec:
       volumes:
         # Pods wait until the secrets exist.
         - name: keys
-          secret: { secretName: flotilla, defaultMode: 0440 }
+          secret: { secretName: "flotilla", defaultMode: 0440 }
         - name: tls
-          secret: { secretName: flotilla-tls, defaultMode: 0440 }
+          secret: { secretName: "flotilla-tls", defaultMode: 0440 }
         - name: tmp
           emptyDir: {}
         - name: guard
@@ -275,7 +286,10 @@ data:
 
     const requestMs = 15_000;
 
-    /** Returns an API that asks for its token before each request, because tokens are renewed. */
+    /**
+     * Returns an API that asks for its token before each request, because the file may change. The
+     * kubelet renews the token of the account only until the pod is deleted.
+     */
     export function httpsApi(url: string, tls: RequestOptions, bearer: () => string): Api {
       return async (method, path, body) => {
         const type = method === "PATCH" ? "application/merge-patch+json" : "application/json";
@@ -308,23 +322,10 @@ data:
       return JSON.parse(body) as Body;
     }
   guard.ts: |
-    import { type Api, bodyOf, Denial, successOf } from "./api.ts";
-    import { Kubernetes, ordinalOf, type Place, type Pod, setOf, type View } from "./kubernetes.ts";
-
-    /** The surroundings of a guard. */
-    export interface World {
-      readonly place: Place;
-      readonly kubernetes: Api;
-      /** The node in the same pod. */
-      readonly node: Api;
-      /** Resolves to true if the DNS says that the name of this pod no longer leads to it. */
-      isNameGone(): Promise<boolean>;
-      /** Returns the time of day in milliseconds. */
-      now(): number;
-      /** Waits for a second. */
-      pause(): Promise<void>;
-      log(line: string): void;
-    }
+    import { bodyOf, Denial, successOf } from "./api.ts";
+    import { Kubernetes, ordinalOf, type Pod, setOf, type View } from "./kubernetes.ts";
+    import { replaceBroken, undrain } from "./repair.ts";
+    import { failuresOf, pauses, type World } from "./world.ts";
 
     type Verdict = { readonly stopsAs: string } | { readonly waitsFor: string };
 
@@ -341,10 +342,6 @@ data:
       readonly job_id: number;
       readonly state: string;
       readonly waiting?: string | null;
-    }
-
-    interface Readiness {
-      readonly checks: readonly { name: string; ok: boolean; required: boolean }[];
     }
 
     /** Pauses in which Kubernetes removes the pod from its service. Clients still send requests. */
@@ -369,30 +366,32 @@ data:
       readonly #id: string;
       readonly #kubernetes: Kubernetes;
       #view: View | null = null;
+      /** The end of the grace period, as far as it is known. */
+      #endMs: number;
       #blindRounds = 0;
       #brokenRounds = 0;
       #leaderlessRounds = new Map<number, number>();
-      #hasBegunDrain = false;
+      #hasTurn = false;
       #drain: number | null = null;
 
       constructor(world: World) {
         this.#world = world;
         this.#id = world.place.pod;
+        this.#endMs = world.now() + world.graceMs;
         this.#kubernetes = new Kubernetes(world.kubernetes, world.place);
       }
 
       /** Resolves when the node may stop. */
       async beforeStop(): Promise<void> {
         const world = this.#world;
-        for (let count = 0; count < firstPauses; count += 1) {
-          await world.pause();
-        }
+        await pauses(world, firstPauses);
         let last = { line: "", atMs: -Infinity };
         for (;;) {
           const verdict = await this.#round().catch((error: unknown): Verdict => ({
             waitsFor: `an answer (${String(error)})`,
           }));
           if ("stopsAs" in verdict) {
+            await this.#announceStop();
             // An event would take time, in which the verdict could become wrong.
             world.log(`Stopping, because ${verdict.stopsAs}`);
             return;
@@ -400,32 +399,34 @@ data:
           const line = `Waiting for ${verdict.waitsFor}`;
           if (world.now() - last.atMs >= (line === last.line ? reports.againMs : reports.apartMs)) {
             last = { line, atMs: world.now() };
-            await this.#say(line);
+            world.log(line);
+            if (this.#own !== null) {
+              await this.#kubernetes.report(this.#own, line, world.now());
+            }
           }
           await world.pause();
         }
       }
 
-      /**
-       * Replaces the outdated pods if none is ready. A rolling update would wait for this pod to
-       * become ready, which needs a majority. Call this when the node has run for a while.
-       */
-      async afterStart(): Promise<void> {
-        const view = await this.#kubernetes.look();
-        this.#view = view;
-        const pods = [view.own, ...view.others.values()];
-        if (view.own?.isOutdated === false && !pods.some((pod) => pod?.isReady)) {
-          await this.#replaceBroken(view);
+      /** Lets other pods wait for a voter that stops out of turn. */
+      async #announceStop(): Promise<void> {
+        if (this.#own !== null && !this.#hasTurn && !this.#isReader) {
+          await this.#kubernetes.takeTurn(this.#own).catch(() => {});
         }
       }
 
       async #round(): Promise<Verdict> {
         const view = await this.#kubernetes.look().catch(String);
-        if (typeof view === "string") {
+        const isBlind = typeof view === "string";
+        this.#blindRounds = isBlind ? this.#blindRounds + 1 : 0;
+        this.#view = isBlind ? this.#view : view;
+        this.#endMs = this.#own?.endMs ?? this.#endMs;
+        if (this.#isDue(this.#endMs)) {
+          return { stopsAs: "the grace period ends. Shards may lack a majority until the pod returns" };
+        }
+        if (isBlind) {
           return this.#withoutKubernetes(view);
         }
-        this.#view = view;
-        this.#blindRounds = 0;
         const { own } = view;
         if (view.isEnding) {
           return { stopsAs: "all pods are meant to stop" };
@@ -433,18 +434,17 @@ data:
         if (own === null || own.endMs === null) {
           return { stopsAs: "the kubelet ends the container, for example after a failed probe" };
         }
-        if (this.#world.now() >= own.endMs - shutdownMs) {
-          return { stopsAs: "the grace period ends. Shards may lack a majority until the pod returns" };
-        }
         if (view.isSurplus) {
           return this.#leave();
         }
-        if (this.#hasBegunDrain) {
-          successOf(await this.#world.node("POST", `/v1/nodes/${this.#id}/undrain`));
-          this.#hasBegunDrain = false;
-          this.#drain = null;
+        this.#drain = null;
+        const verdict = await this.#ifNotNeeded();
+        if (verdict !== null) {
+          return verdict;
         }
-        return (await this.#ifNotNeeded()) ?? this.#inTurn(view, own);
+        // After a failure, the record of the drain remains for the next pod.
+        await undrain(this.#world, this.#kubernetes, view).catch(() => {});
+        return this.#inTurn(view, own);
       }
 
       /** Returns the verdict for a reader or a broken node, and null for a voter that works. */
@@ -453,8 +453,9 @@ data:
           return { stopsAs: "a reader has no vote" };
         }
         // A node that still catches up may already be needed by some of its shards.
-        const failure = (await this.#failures()).find((name) => name !== "start");
-        this.#brokenRounds = failure === undefined ? 0 : this.#brokenRounds + 1;
+        const failure = (await failuresOf(this.#world)).find((name) => name !== "start");
+        const isBroken = failure !== undefined && failure !== "directory";
+        this.#brokenRounds = isBroken ? this.#brokenRounds + 1 : 0;
         if (this.#brokenRounds >= patienceRounds) {
           return { stopsAs: `the node does not serve (check "${failure}")` };
         }
@@ -462,12 +463,14 @@ data:
       }
 
       /**
-       * Stops if the shards can do without this node, those that have got their turn before, and
-       * those that are not ready. The turn is taken only if no other pod took one meanwhile.
+       * Stops if the shards can do without this node, those that have got their turn before or cannot
+       * wait, and those that are not ready. The turn is taken only if no other pod took one meanwhile.
        */
       async #inTurn(view: View, own: Pod): Promise<Verdict> {
         const down = [...view.others]
-          .filter(([, pod]) => pod === null || (!pod.isReady && pod.endMs === null))
+          .filter(
+            ([, pod]) => pod === null || (pod.endMs === null ? !pod.isReady : this.#isDue(pod.endMs)),
+          )
           .map(([name]) => name);
         const absent = [...new Set([...down, ...view.stopping])];
         const objection = await this.#objection(absent).catch((error: unknown) => {
@@ -479,11 +482,15 @@ data:
           return areReady && absent.length === 0 ? null : "the node accepts no token to tell more";
         });
         if (objection === null) {
-          return (await this.#kubernetes.takeTurn(own, view.version))
+          this.#hasTurn = await this.#kubernetes.takeTurn(own, view.version);
+          return this.#hasTurn
             ? { stopsAs: "every shard keeps its majority" }
             : { waitsFor: "another pod that stops" };
         }
-        await this.#replaceBroken(view);
+        // An updated pod that is not ready may have values with which no node works.
+        if (down.every((name) => view.others.get(name)?.isOutdated)) {
+          await replaceBroken(this.#world, this.#kubernetes, view);
+        }
         return { waitsFor: `${absent.join(", ") || "the other nodes"}: ${objection}` };
       }
 
@@ -512,22 +519,14 @@ data:
         return first === undefined ? null : `shard ${first.shard}: ${first.detail}`;
       }
 
-      /** Evicts outdated pods that are not ready, which a rolling update might never reach. */
-      async #replaceBroken({ others }: View): Promise<void> {
-        for (const pod of others.values()) {
-          if (pod !== null && pod.isOutdated && !pod.isReady && pod.endMs === null) {
-            await this.#kubernetes.evict(pod);
-            await this.#say(`Replacing ${pod.name}, which is outdated and not ready`);
-          }
-        }
-      }
-
       /** Drains and removes the node. A broken node waits, too: no new pod gets its data. */
       async #leave(): Promise<Verdict> {
         if (!this.#isReader && ordinalOf(this.#id) < founderCount) {
           return { waitsFor: `a StatefulSet of at least ${founderCount} replicas: scale it up again` };
         }
-        this.#brokenRounds = (await this.#failures()).includes("map") ? this.#brokenRounds + 1 : 0;
+        this.#brokenRounds = (await failuresOf(this.#world)).includes("map")
+          ? this.#brokenRounds + 1
+          : 0;
         if (this.#brokenRounds >= patienceRounds) {
           return { stopsAs: "the node has not joined the cluster" };
         }
@@ -563,7 +562,7 @@ data:
           return `a place for its replicas: ${waiting}`;
         }
         // The request may take effect although it fails.
-        this.#hasBegunDrain = true;
+        await this.#kubernetes.recordDrain();
         this.#drain = successOf<Job>(await node("POST", path)).job_id;
         return `its replicas to move (job ${this.#drain})`;
       }
@@ -574,12 +573,9 @@ data:
         if (await world.isNameGone()) {
           return { stopsAs: "its service or its pod no longer exists" };
         }
-        this.#blindRounds += 1;
-        if (this.#blindRounds < patienceRounds) {
+        // A surplus pod may be wanted again by now, so its node neither leaves nor stops.
+        if (this.#blindRounds < patienceRounds || this.#view?.isSurplus === true) {
           return { waitsFor: `an answer of Kubernetes (${failure})` };
-        }
-        if (this.#view?.isSurplus === true) {
-          return this.#leave();
         }
         return (await this.#ifNotNeeded()) ?? this.#byClock();
       }
@@ -601,27 +597,18 @@ data:
           : { waitsFor: objection === null ? "its turn" : `the other nodes: ${objection}` };
       }
 
-      /** Returns the names of the checks because of which the node is not ready. */
-      async #failures(): Promise<readonly string[]> {
-        try {
-          const { body } = await this.#world.node("GET", "/readyz?verbose");
-          const { checks } = JSON.parse(body) as Readiness;
-          return checks.filter(({ ok, required }) => required && !ok).map(({ name }) => name);
-        } catch {
-          return ["answer"];
-        }
+      /** Returns whether a pod must stop now, because its grace period ends at `endMs`. */
+      #isDue(endMs: number): boolean {
+        return this.#world.now() >= endMs - shutdownMs;
+      }
+
+      /** This pod, or null if Kubernetes has not shown it in this round. */
+      get #own(): Pod | null {
+        return this.#blindRounds === 0 ? (this.#view?.own ?? null) : null;
       }
 
       get #isReader(): boolean {
         return setOf(this.#id) !== this.#world.place.voters;
-      }
-
-      async #say(line: string): Promise<void> {
-        this.#world.log(line);
-        const uid = this.#view?.own?.uid;
-        if (uid !== undefined && this.#blindRounds === 0) {
-          await this.#kubernetes.report(uid, line, this.#world.now()).catch(() => {});
-        }
       }
     }
   kubernetes.ts: |
@@ -639,7 +626,13 @@ data:
     export interface Pod {
       readonly name: string;
       readonly uid: string;
+      /** Identifies one run of the node's container. */
+      readonly run: string;
       readonly isReady: boolean;
+      /** Whether a container crashes, or cannot be started. */
+      readonly isFailing: boolean;
+      /** The time at which its readiness last changed, or its node started if that is later. */
+      readonly changedMs: number;
       /** Whether its replacement would get other settings or another image. */
       readonly isOutdated: boolean;
       /** The time at which its grace period ends. Null unless it is being deleted. */
@@ -652,10 +645,12 @@ data:
       readonly isEnding: boolean;
       /** Whether the StatefulSet has become too small for this pod. */
       readonly isSurplus: boolean;
+      /** Whether a pod of this name has begun a drain that was not taken back. */
+      readonly hasBegunDrain: boolean;
       readonly own: Pod | null;
       /** The other voters by name, with null for a pod that should exist and does not. */
       readonly others: ReadonlyMap<string, Pod | null>;
-      /** The other pods that have got their turn to stop, and still exist. */
+      /** The other pods that have got their turn to stop, and have not started again. */
       readonly stopping: readonly string[];
       /** The version of the list of turns. */
       readonly version: string;
@@ -666,7 +661,17 @@ data:
       readonly generation?: number;
       readonly resourceVersion: string;
       readonly labels?: Readonly<Record<string, string>>;
+      readonly creationTimestamp: string;
       readonly deletionTimestamp?: string;
+    }
+
+    interface Container {
+      readonly name: string;
+      readonly containerID?: string;
+      readonly state?: {
+        readonly waiting?: { readonly reason?: string };
+        readonly running?: { readonly startedAt?: string };
+      };
     }
 
     interface Resource {
@@ -679,9 +684,17 @@ data:
       readonly status?: {
         readonly observedGeneration?: number;
         readonly updateRevision?: string;
-        readonly conditions?: readonly { readonly type: string; readonly status: string }[];
+        readonly conditions?: readonly Readonly<
+          Record<"type" | "status" | "lastTransitionTime", string>
+        >[];
+        readonly initContainerStatuses?: readonly Container[];
+        readonly containerStatuses?: readonly Container[];
       };
     }
+
+    /** The reasons for which containers wait during every start. */
+    const usualWaits = ["ContainerCreating", "PodInitializing"];
+    const drainSuffix = ".drain";
 
     /** Returns the name of a pod's StatefulSet. */
     export function setOf(pod: string): string {
@@ -698,7 +711,10 @@ data:
       readonly #api: Api;
       readonly #place: Place;
       readonly #core: string;
-      /** A ConfigMap with the unique id that each pod had when it last got its turn to stop. */
+      /**
+       * A ConfigMap. The entry POD has the unique id that the pod had when it last got its turn to
+       * stop, or its run if only the container stopped. POD.drain says that it has begun a drain.
+       */
       readonly #turns: string;
 
       constructor(api: Api, place: Place) {
@@ -717,13 +733,14 @@ data:
         const count = isLive(await this.#get(this.#core)) ? countOf(main) : 0;
         if (count === 0) {
           const nothing = { own: null, others: new Map(), stopping: [], version: "" };
-          return { isEnding: true, isSurplus: false, ...nothing };
+          return { isEnding: true, isSurplus: false, hasBegunDrain: false, ...nothing };
         }
         const set = setOf(pod) === voters ? main : await this.#get(`${sets}/${setOf(pod)}`);
         const { data: turns = {}, metadata } = successOf<Resource>(await this.#api("GET", this.#turns));
         const wanted = Array.from({ length: count }, (_, at) => `${voters}-${at}`);
+        const named = Object.keys(turns).filter((key) => !key.endsWith(drainSuffix));
         const others = new Map<string, Pod | null>();
-        for (const name of new Set([...wanted, ...Object.keys(turns)])) {
+        for (const name of new Set([...wanted, ...named])) {
           const other = name === pod ? null : await this.#pod(name, main);
           if (name !== pod && (other !== null || wanted.includes(name))) {
             others.set(name, other);
@@ -732,18 +749,31 @@ data:
         return {
           isEnding: false,
           isSurplus: ordinalOf(pod) >= countOf(set),
+          hasBegunDrain: pod + drainSuffix in turns,
           own: await this.#pod(pod, set),
           others,
-          stopping: Object.keys(turns).filter((name) => others.get(name)?.uid === turns[name]),
+          stopping: named.filter((name) =>
+            [others.get(name)?.uid, others.get(name)?.run].includes(turns[name]),
+          ),
           version: metadata.resourceVersion,
         };
       }
 
-      /** Records that a pod stops now. Resolves to false if another has done so since `version`. */
-      async takeTurn({ name, uid }: Pod, version: string): Promise<boolean> {
-        const change = { metadata: { resourceVersion: version }, data: { [name]: uid } };
-        const answer = await this.#api("PATCH", this.#turns, change);
-        return answer.status !== 409 && successOf(answer) !== null;
+      /** Records that a pod stops now. Resolves to false if the list has changed since `version`. */
+      takeTurn({ name, uid, run, endMs }: Pod, version?: string): Promise<boolean> {
+        return this.#record({ [name]: endMs === null ? run : uid }, version);
+      }
+
+      /** Records that this pod begins a drain, so that a later pod can take it back. */
+      async recordDrain(): Promise<void> {
+        if (!(await this.#record({ [this.#place.pod + drainSuffix]: "begun" }))) {
+          throw new Error("the drain could not be recorded");
+        }
+      }
+
+      /** Deletes that record. Resolves to false if the list has changed since `version`. */
+      forgetDrain(version: string): Promise<boolean> {
+        return this.#record({ [this.#place.pod + drainSuffix]: null }, version);
       }
 
       /** Lets the StatefulSet replace a pod. The disruption budget and its own guard apply. */
@@ -757,20 +787,26 @@ data:
         successOf(answer);
       }
 
-      /** Adds an event to this pod, which `kubectl describe` shows. */
-      async report(uid: string, message: string, nowMs: number): Promise<void> {
+      /** Adds an event to this pod, which `kubectl describe` shows. Ignores failures. */
+      async report(own: Pod | null, message: string, nowMs: number): Promise<void> {
         const { namespace, pod: name } = this.#place;
         const time = new Date(nowMs).toISOString();
         await this.#api("POST", `${this.#core}/events`, {
           metadata: { generateName: `${name}.guard-` },
-          involvedObject: { apiVersion: "v1", kind: "Pod", namespace, name, uid },
+          involvedObject: { apiVersion: "v1", kind: "Pod", namespace, name, uid: own?.uid },
           source: { component: "flotilla-guard" },
           type: "Normal",
           reason: "Guard",
           message,
           firstTimestamp: time,
           lastTimestamp: time,
-        });
+        }).catch(() => {});
+      }
+
+      async #record(data: object, resourceVersion?: string): Promise<boolean> {
+        const metadata = resourceVersion === undefined ? {} : { resourceVersion };
+        const answer = await this.#api("PATCH", this.#turns, { metadata, data });
+        return answer.status !== 409 && successOf(answer) !== null;
       }
 
       async #get(path: string): Promise<Resource | null> {
@@ -782,14 +818,24 @@ data:
         if (pod === null) {
           return null;
         }
-        const { uid, labels, deletionTimestamp } = pod.metadata;
+        const { uid, labels, creationTimestamp, deletionTimestamp } = pod.metadata;
         const ready = pod.status?.conditions?.find(({ type }) => type === "Ready");
         const isOutdated =
           set?.status?.observedGeneration === set?.metadata.generation &&
           set?.status?.updateRevision !== labels?.["controller-revision-hash"] &&
           ordinalOf(name) >= (set?.spec?.updateStrategy?.rollingUpdate?.partition ?? 0);
         const endMs = deletionTimestamp === undefined ? null : Date.parse(deletionTimestamp);
-        return { name, uid, isReady: ready?.status === "True", isOutdated, endMs };
+        const { initContainerStatuses = [], containerStatuses = [] } = pod.status ?? {};
+        const isFailing = [...initContainerStatuses, ...containerStatuses].some(
+          ({ state }) =>
+            state?.waiting?.reason !== undefined && !usualWaits.includes(state.waiting.reason),
+        );
+        const node = containerStatuses.find((each) => each.name === "flotilla");
+        const times = [ready?.lastTransitionTime, node?.state?.running?.startedAt];
+        const changedMs = Math.max(...times.map((time) => Date.parse(time ?? creationTimestamp)));
+        const run = `${uid} ${node?.containerID ?? ""}`;
+        const isReady = ready?.status === "True";
+        return { name, uid, run, isReady, isFailing, changedMs, isOutdated, endMs };
       }
     }
 
@@ -801,7 +847,8 @@ data:
       return isLive(set) ? (set?.spec?.replicas ?? 0) : 0;
     }
   main.ts: |
-    // The hooks of a pod: main.ts start|stop VOTERS, where VOTERS is the voters' StatefulSet.
+    // The hooks of a pod: main.ts start VOTERS, and main.ts stop VOTERS SECONDS. VOTERS is the voters'
+    // StatefulSet, and SECONDS the grace period of its pods.
     // The program needs only Node.js, so it runs in the image of any release.
     import { resolve4, resolve6 } from "node:dns/promises";
     import { appendFileSync, existsSync, readFileSync } from "node:fs";
@@ -811,9 +858,11 @@ data:
     import { httpsApi } from "./api.ts";
     import { Guard } from "./guard.ts";
     import { setOf } from "./kubernetes.ts";
+    import { afterStart } from "./repair.ts";
+    import type { World } from "./world.ts";
 
     const account = "/var/run/secrets/kubernetes.io/serviceaccount";
-    const [task, voters = ""] = process.argv.slice(2);
+    const [task, voters = "", graceSeconds = "Infinity"] = process.argv.slice(2);
     const { env } = process;
     const { FLOTILLA_NODE_ID: pod = "", NAMESPACE: namespace = "" } = env;
     const { KUBERNETES_SERVICE_HOST: host = "", KUBERNETES_SERVICE_PORT: port } = env;
@@ -851,8 +900,9 @@ data:
       }
     }
 
-    const guard = new Guard({
+    const world: World = {
       place: { namespace, voters, pod },
+      graceMs: Number(graceSeconds) * 1000,
       kubernetes: (...request) =>
         httpsApi(
           `https://${isIPv6(host) ? `[${host}]` : host}:${port}`,
@@ -865,8 +915,137 @@ data:
       now: Date.now,
       pause: () => delay(1000),
       log,
-    });
-    await (task === "start" ? guard.afterStart() : guard.beforeStop());
+    };
+    await (task === "start" ? afterStart(world) : new Guard(world).beforeStop());
+  repair.ts: |
+    import { successOf } from "./api.ts";
+    import { Kubernetes, type View } from "./kubernetes.ts";
+    import { failuresOf, pauses, type World } from "./world.ts";
+
+    /** Time for which a pod whose containers do not fail may be unready, as it is during a start. */
+    const startMs = 300_000;
+    const pausesPerRound = 5;
+    /** Failed rounds after which the program ends if its node works, and frees its memory. */
+    const failedRoundsMax = 120;
+
+    /**
+     * Runs until the pod is ready, and then takes back a drain that an earlier pod began. While no pod
+     * is ready, it replaces the broken ones: a rolling update would wait for this pod, which needs a
+     * majority. Call this when the node has run for a while.
+     */
+    export async function afterStart(world: World): Promise<void> {
+      const kubernetes = new Kubernetes(world.kubernetes, world.place);
+      let lastLine = "";
+      for (let failedRounds = 0; ; await pauses(world, pausesPerRound)) {
+        try {
+          if (await startRound(world, kubernetes)) {
+            return;
+          }
+        } catch (error) {
+          const line = `The repairs after the start failed (${String(error)})`;
+          failedRounds += 1;
+          if (failedRounds >= failedRoundsMax && (await failuresOf(world)).length === 0) {
+            world.log(`${line}. Giving up: see \`flotilla status\``);
+            return;
+          }
+          if (line !== lastLine) {
+            world.log(`${line}. Trying again`);
+          }
+          lastLine = line;
+        }
+      }
+    }
+
+    /** Resolves to true if nothing is left to do. */
+    async function startRound(world: World, kubernetes: Kubernetes): Promise<boolean> {
+      const view = await kubernetes.look();
+      const { own, others } = view;
+      if (own === null || own.endMs !== null || view.isSurplus) {
+        return true;
+      }
+      if (own.isReady) {
+        return undrain(world, kubernetes, view);
+      }
+      const hasOpened = !(await failuresOf(world)).some((it) => it === "directory" || it === "answer");
+      if (hasOpened && !own.isOutdated && ![...others.values()].some((pod) => pod?.isReady)) {
+        await replaceBroken(world, kubernetes, view);
+      }
+      return false;
+    }
+
+    /** Takes back the drain that a guard began, if any. Resolves to false if its record remains. */
+    export async function undrain(world: World, kubernetes: Kubernetes, view: View): Promise<boolean> {
+      if (!view.hasBegunDrain) {
+        return true;
+      }
+      successOf(await world.node("POST", `/v1/nodes/${world.place.pod}/undrain`));
+      world.log("The node may have replicas, because its pod is wanted again");
+      return kubernetes.forgetDrain(view.version);
+    }
+
+    /** Evicts outdated pods that are broken, which a rolling update might never reach. */
+    export async function replaceBroken(
+      world: World,
+      kubernetes: Kubernetes,
+      { own, others }: View,
+    ): Promise<void> {
+      for (const pod of others.values()) {
+        if (pod === null || !pod.isOutdated || pod.isReady || pod.endMs !== null) {
+          continue;
+        }
+        if (pod.isFailing || world.now() - pod.changedMs >= startMs) {
+          await kubernetes.evict(pod);
+          const line = `Replacing ${pod.name}, which is outdated and broken`;
+          world.log(line);
+          await kubernetes.report(own, line, world.now());
+        }
+      }
+    }
+  world.ts: |
+    import type { Api } from "./api.ts";
+    import type { Place } from "./kubernetes.ts";
+
+    /** The surroundings of the hooks of a pod. */
+    export interface World {
+      readonly place: Place;
+      /** The grace period of a deletion that names none. */
+      readonly graceMs: number;
+      readonly kubernetes: Api;
+      /** The node in the same pod. */
+      readonly node: Api;
+      /** Resolves to true if the DNS says that the name of this pod no longer leads to it. */
+      isNameGone(): Promise<boolean>;
+      /** Returns the time of day in milliseconds. */
+      now(): number;
+      /** Waits for a second. */
+      pause(): Promise<void>;
+      log(line: string): void;
+    }
+
+    interface Readiness {
+      readonly checks: readonly { name: string; ok: boolean; required: boolean }[];
+    }
+
+    /** Waits for a number of seconds. */
+    export async function pauses(world: World, count: number): Promise<void> {
+      for (let left = count; left > 0; left -= 1) {
+        await world.pause();
+      }
+    }
+
+    /**
+     * Returns the names of the checks because of which the node is not ready: `directory` while it
+     * checks its data, and `answer` if it gives none.
+     */
+    export async function failuresOf({ node }: World): Promise<readonly string[]> {
+      try {
+        const { body } = await node("GET", "/readyz?verbose");
+        const { checks } = JSON.parse(body) as Readiness;
+        return checks.filter(({ ok, required }) => required && !ok).map(({ name }) => name);
+      } catch {
+        return ["answer"];
+      }
+    }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

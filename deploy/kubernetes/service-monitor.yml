@@ -22,9 +22,9 @@ spec:
       path: /metrics
       interval: 15s
       scheme: https
-      authorization: { credentials: { name: flotilla-monitoring, key: token } }
+      authorization: { credentials: { name: "flotilla-monitoring", key: token } }
       tlsConfig:
-        ca: { secret: { name: flotilla-tls, key: ca.crt } }
+        ca: { secret: { name: "flotilla-tls", key: ca.crt } }
         # Prometheus connects to the IP addresses of the pods, but the certificate contains only
         # names. So Prometheus must check the certificate for this name.
         serverName: flotilla

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { cp, readFile, writeFile } from "node:fs/promises";
@@ -9,9 +10,12 @@ import { test } from "node:test";
 import { parse, parseAllDocuments } from "yaml";
 import { Authority } from "../../scripts/lib/authority.ts";
 import { plainManifests, variablesFile } from "../../scripts/manifests.ts";
-import { readConfig } from "../../server/base/config/config.ts";
+import { readConfig, settingsTable } from "../../server/base/config/config.ts";
+import { variableOf } from "../../server/base/config/setting-kinds.ts";
 import { whyMissing } from "../ecosystem/support/programs.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
+import { runWell } from "../ops/support/run.ts";
 import { allValues, helm, helmPath } from "./helm.ts";
 import { chart } from "./release.ts";
 
@@ -119,6 +123,9 @@ test("values that cannot work are refused", { skip }, async () => {
     ["tls.issuerRef.name=own", /needs tls.source=cert-manager/],
     ["backups.keySecret=own", /need backups.target/],
     ["memory=256Mi,requests.memory=128Mi", /at least 512Mi/],
+    ["settings.FLOTILLA_HTTP_HOST=127.0.0.1", /Nothing outside/],
+    ["settings.FLOTILLA_PEER_HOST=::1", /Nothing outside/],
+    ["settings.FLOTILLA_AUDIT_LOG=/var/log/audit.log", /read-only root/],
     ["memory=65Gi", /at most 64Gi/],
     ["requests.memory=2Gi", /lower requests.memory/],
     ["settings.FLOTILLA_BACKUP_TARGT=a", /settings has FLOTILLA_BACKUP_TARGT, which nodes/],
@@ -247,7 +254,6 @@ test("each value reaches the objects that it is meant for", { skip }, async () =
       ...image,
       ports: [{ name: "etcd-2479", containerPort: 2479 }],
       envFrom: [{ secretRef: { name: "cloud" } }],
-      lifecycle: { preStop: { exec: { command: ["stop", "N"] } } },
       resources: { requests, limits: { memory: "4Gi" } },
       volumeMounts: [
         { name: "backups", mountPath: "/var/backups/flotilla" },
@@ -433,4 +439,68 @@ test("certificates have the names of all pods, from each source", { skip }, asyn
   assert.partialDeepStrictEqual(own["StatefulSet/N-reader"]?.spec.template.spec.containers, [
     { env: [{ name: "FLOTILLA_JOIN", value: seeds }] },
   ]);
+});
+
+test("choices and switches in the settings are checked as nodes check them", { skip }, async () => {
+  for (const [name, { allowed, isSwitch }] of Object.entries(settingsTable)) {
+    if (isSwitch || allowed.startsWith("one of ")) {
+      const words = allowed.startsWith("one of ") ? `must be ${allowed}` : "true or false";
+      const wrong = render("", `--set=settings.${variableOf(name)}=verbose`);
+      await assert.rejects(wrong, new RegExp(`${words}|chart decides`), name);
+    }
+  }
+  const settings = { LOG_LEVEL: "$(LEVEL)", LOG_FORMAT: "", AUDIT_DATA: 1, AUDIT_LOG: "-" };
+  const entries = Object.entries(settings).map(([name, value]) => [`FLOTILLA_${name}`, value]);
+  await objectsOf({ enabled: true, settings: Object.fromEntries(entries) });
+});
+
+test("the notes warn of a memory budget above the limit", { skip }, async () => {
+  const notesFor = (budget: string): Promise<string> => {
+    const flags = ["--dry-run=client", `--set=settings.FLOTILLA_MEMORY_BUDGET=${budget}`];
+    return runWell(helmPath, ["install", "a", chart, "--kubeconfig=/dev/null", ...flags], {
+      timeoutMs: limits.settleMs,
+    });
+  };
+  assert.match(await notesFor("1025MiB"), /WARNING: FLOTILLA_MEMORY_BUDGET/);
+  assert.doesNotMatch(await notesFor("1073741824"), /WARNING/);
+});
+
+test("digests, labels and names that look like numbers arrive whole", { skip }, async () => {
+  const labels = { "app.kubernetes.io/name": "own" };
+  const objects = await objectsOf({
+    image: { tag: "sha256:abc" },
+    storage: { className: "123" },
+    tls: { source: "secret", existingSecret: "123" },
+    token: { existingSecret: "123", adminSecret: "123" },
+    backups: { target: "s3://a", existingClaim: "123", environmentSecret: "123", keySecret: "123" },
+    monitoring: { enabled: true, existingSecret: "123", labels },
+  });
+  assert.doesNotMatch(JSON.stringify(objects), /":123\b/);
+  assert.match(JSON.stringify(objects["StatefulSet/N"]), /"flotilla@sha256:abc"/);
+  assert.partialDeepStrictEqual(objects["ServiceMonitor/N"], { metadata: { labels } });
+});
+
+test("another role of the account replaces the pods", { skip }, async () => {
+  const [first] = await render("StatefulSet", "--set=serviceAccount.annotations.role=a");
+  const [second] = await render("StatefulSet", "--set=serviceAccount.annotations.role=b");
+  assert.notDeepEqual(first?.spec.template, second?.spec.template);
+});
+
+test("the hook starts a guard again that fails, but not for ever", { skip }, async () => {
+  const set = (await objectsOf({ readers: { count: 1 } }))["StatefulSet/N-reader"];
+  const script: string = Object(set?.spec.template.spec.containers[0]).lifecycle.preStop.exec
+    .command[2];
+  assert.match(script, /main\.ts stop N 86460 /);
+  const run = (failures: number): unknown => {
+    const stand = `n=0; sleep() { :; }; node() { n=$((n+1)); printf x; [ $n -gt ${failures} ]; }`;
+    const { status, stdout } = spawnSync("sh", ["-c", `${stand}; ${script}`]);
+    return [status, stdout.length];
+  };
+  assert.deepEqual(
+    [run(2), run(99)],
+    [
+      [0, 3],
+      [1, 10],
+    ],
+  );
 });

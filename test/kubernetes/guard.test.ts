@@ -3,12 +3,18 @@ import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 import type { Answer } from "../../deploy/helm/flotilla/guard/api.ts";
 import { Guard } from "../../deploy/helm/flotilla/guard/guard.ts";
+import { afterStart } from "../../deploy/helm/flotilla/guard/repair.ts";
+import type { World } from "../../deploy/helm/flotilla/guard/world.ts";
 
 interface ModelPod {
   uid: string;
   revision: string;
   /** The second from which its node runs. */
   startsAt: number;
+  /** The second at which its container was last started. */
+  restartedAt: number;
+  /** The second until which its node checks its data. */
+  checksUntil: number;
   /** The second at which its node has stopped, or will have. */
   stopsAt: number;
   /** The second at which its grace period ends. */
@@ -43,6 +49,9 @@ class Model {
   refusesToken = false;
   movesReplicas = true;
   hasMap = true;
+  failsUndrain = false;
+  /** Counts the hooks that were killed: a hook of an earlier count never wakes again. */
+  kills = 0;
   #turns = { metadata: { resourceVersion: "1" }, data: {} };
   #sleepers: (() => void)[] = [];
 
@@ -57,7 +66,19 @@ class Model {
   create(id: string, startsAt: number): void {
     const { revision, second } = this;
     const pod = { uid: `${id}@${second}`, revision, stopsAt: Infinity, endsAt: null };
-    this.pods.set(id, { ...pod, startsAt: this.broken.has(revision) ? Infinity : startsAt });
+    const times = { restartedAt: second, checksUntil: 0 };
+    this.pods.set(id, {
+      ...pod,
+      ...times,
+      startsAt: this.broken.has(revision) ? Infinity : startsAt,
+    });
+  }
+
+  /** Starts the container of a pod again. Its node first checks its data for a while. */
+  restart(id: string, seconds: number): void {
+    const { second } = this;
+    const times = { restartedAt: second, checksUntil: second + seconds };
+    Object.assign(this.#pod(id), times, { startsAt: second, stopsAt: Infinity });
   }
 
   /** Lets the nodes of pods fail until the pods are replaced. */
@@ -69,7 +90,7 @@ class Model {
   delete(...ids: string[]): void {
     for (const id of ids.filter((each) => this.#pod(each).endsAt === null)) {
       this.#pod(id).endsAt = this.second + graceSeconds;
-      if (this.#runs(id)) {
+      if (this.#runs(id) || this.#checks(id)) {
         this.endContainer(id);
       } else {
         this.#pod(id).stopsAt = this.second;
@@ -78,12 +99,10 @@ class Model {
   }
 
   endContainer(id: string): void {
-    void this.guardOf(id)
-      .beforeStop()
-      .then(() => {
-        this.stopped.push(id);
-        this.#pod(id).stopsAt = this.second + stopSeconds;
-      });
+    void new Guard(this.worldOf(id)).beforeStop().then(() => {
+      this.stopped.push(id);
+      this.#pod(id).stopsAt = this.second + stopSeconds;
+    });
   }
 
   async pass(seconds: number): Promise<void> {
@@ -101,16 +120,18 @@ class Model {
     return [...this.pods].map(([id, pod]) => (this.#isReady(id) ? pod.revision : "down")).join();
   }
 
-  guardOf(pod: string): Guard {
-    return new Guard({
+  worldOf(pod: string): World {
+    const { kills } = this;
+    return {
+      graceMs: graceSeconds * 1000,
       place: { namespace: "n", voters: "f", pod },
       kubernetes: async (method, path, body) => this.#kubernetes(method, path, body),
       node: async (method, path) => this.#node(pod, `${method} ${path}`),
       isNameGone: async () => this.deleted === "everything",
       now: () => this.second * 1000,
-      pause: () => new Promise((wake) => this.#sleepers.push(wake)),
+      pause: () => new Promise((wake) => this.#sleepers.push(() => kills === this.kills && wake())),
       log: (line) => this.lines.push(`${pod}: ${line}`),
-    });
+    };
   }
 
   /** Does the work of the controller with the policy `Parallel`, and that of drains. */
@@ -148,7 +169,16 @@ class Model {
 
   #runs(id: string): boolean {
     const pod = this.pods.get(id);
-    return pod !== undefined && pod.startsAt <= this.second && this.second < pod.stopsAt;
+    return (
+      pod !== undefined &&
+      pod.startsAt <= this.second &&
+      this.second < pod.stopsAt &&
+      !this.#checks(id)
+    );
+  }
+
+  #checks(id: string): boolean {
+    return this.second < (this.pods.get(id)?.checksUntil ?? 0);
   }
 
   #isReady(id: string): boolean {
@@ -188,22 +218,50 @@ class Model {
       this.delete(name);
       return json({}, 201);
     }
-    const labels = { "controller-revision-hash": pod.revision };
-    const end = pod.endsAt === null ? {} : { deletionTimestamp: new Date(pod.endsAt * 1000) };
-    const conditions = [{ type: "Ready", status: this.#isReady(name) ? "True" : "False" }];
-    return json({ metadata: { uid: pod.uid, labels, ...end }, status: { conditions } });
+    return json(this.#describe(name, pod));
   }
 
-  #patchTurns({ metadata, data }: { metadata: { resourceVersion: string }; data: object }): Answer {
-    if (metadata.resourceVersion !== this.#turns.metadata.resourceVersion) {
+  /** Readiness last changed at second 0, as it does for a pod whose machine was off for long. */
+  #describe(name: string, pod: ModelPod): object {
+    const labels = { "controller-revision-hash": pod.revision };
+    const end = pod.endsAt === null ? {} : { deletionTimestamp: new Date(pod.endsAt * 1000) };
+    const status = this.#isReady(name) ? "True" : "False";
+    const conditions = [{ type: "Ready", status, lastTransitionTime: new Date(0) }];
+    const state =
+      pod.startsAt === Infinity
+        ? { waiting: { reason: "CrashLoopBackOff" } }
+        : { running: { startedAt: new Date(pod.restartedAt * 1000) } };
+    const containerStatuses = [{ name: "flotilla", containerID: `c${pod.restartedAt}`, state }];
+    const metadata = { uid: pod.uid, labels, creationTimestamp: new Date(0), ...end };
+    return { metadata, status: { conditions, containerStatuses } };
+  }
+
+  #patchTurns({
+    metadata,
+    data,
+  }: {
+    metadata: { resourceVersion?: string };
+    data: object;
+  }): Answer {
+    const version = this.#turns.metadata.resourceVersion;
+    if ((metadata.resourceVersion ?? version) !== version) {
       return json({}, 409);
     }
-    const resourceVersion = `${metadata.resourceVersion}1`;
-    this.#turns = { metadata: { resourceVersion }, data: { ...this.#turns.data, ...data } };
+    const entries = Object.entries({ ...this.#turns.data, ...data });
+    this.#turns = {
+      metadata: { resourceVersion: `${version}1` },
+      data: Object.fromEntries(entries.filter(([, value]) => value !== null)),
+    };
     return json(this.#turns);
   }
 
   #node(id: string, request: string): Answer {
+    if (this.#checks(id)) {
+      return json({ checks: [{ name: "directory", ok: false, required: true }] }, 503);
+    }
+    if (this.failsUndrain && request.endsWith("undrain")) {
+      return json({}, 503);
+    }
     if (!this.#runs(id)) {
       throw new Error("connection refused");
     }
@@ -296,15 +354,20 @@ test("a new pod replaces the others only if none is ready", async () => {
   model.revision = "new";
   await model.pass(60);
   assert.equal(model.revisions, "down,down,down");
-  await model.guardOf("f-2").afterStart();
+  model.isKubernetesDown = true;
+  const started = afterStart(model.worldOf("f-2"));
   await model.pass(20);
+  assert.equal(model.lines.filter((line) => /f-2: .*failed.*503/.test(line)).length, 1);
+  model.isKubernetesDown = false;
+  await model.pass(30);
+  await started;
   assert.equal(model.revisions, "new,new,new");
 
   const working = new Model();
   working.crash("f-0");
   working.revision = "new";
   working.create("f-2", 0);
-  await working.guardOf("f-2").afterStart();
+  await afterStart(working.worldOf("f-2"));
   assert.equal(working.pods.get("f-0")?.endsAt, null);
 });
 
@@ -375,13 +438,14 @@ test("a surplus pod waits while its node cannot leave, and stays if it is wanted
   }
 });
 
-test("a drain goes on while Kubernetes does not answer", async () => {
+test("no node is removed while Kubernetes does not answer", async () => {
   const model: Model = Object.assign(new Model(4), { replicas: 3, movesReplicas: false });
   await model.pass(10);
   model.isKubernetesDown = true;
-  await model.pass(100);
-  assert.deepEqual(model.stopped, []);
   model.movesReplicas = true;
+  await model.pass(100);
+  assert.deepEqual([model.stopped, model.members.size], [[], 4]);
+  model.isKubernetesDown = false;
   await model.pass(20);
   assert.deepEqual([model.stopped, model.members.size], [["f-3"], 3]);
 });
@@ -391,4 +455,94 @@ test("a surplus pod whose node never joined stops", async () => {
   Object.assign(model, { hasMap: false, refusesToken: true });
   await model.pass(15);
   assert.deepEqual(model.stopped, ["f-3"]);
+});
+
+test("the end of the grace period also counts without Kubernetes", async () => {
+  for (const seenSeconds of [0, 10]) {
+    const model = new Model();
+    model.crash("f-0");
+    model.delete("f-2");
+    await model.pass(seenSeconds);
+    model.isKubernetesDown = true;
+    await model.pass(graceSeconds - 30 - seenSeconds);
+    assert.match(model.lines.at(-1) ?? "", /f-2: Stopping, because the grace period ends/);
+  }
+});
+
+test("a new pod replaces one that runs only after minutes, and that one ends its check", async () => {
+  const model = new Model();
+  await model.pass(1000);
+  model.revision = "new";
+  model.create("f-2", 0);
+  ["f-0", "f-1"].forEach((id) => model.restart(id, 400));
+  void afterStart(model.worldOf("f-2"));
+  await model.pass(290);
+  assert.deepEqual(model.lines, []);
+  await model.pass(100);
+  assert.match(model.lines.join(), /Replacing f-0.*f-0: Waiting .*"directory"/);
+  assert.deepEqual(model.stopped, []);
+});
+
+test("a waiting pod replaces none that is unready briefly, or after a failed update", async () => {
+  const brief = new Model();
+  brief.revision = "new";
+  brief.restart("f-0", 20);
+  await brief.pass(100);
+  assert.equal(brief.revisions, "new,new,new");
+
+  const halted = new Model(5, [0, 1, 2, 3, 4]);
+  halted.broken.add("wrong");
+  halted.revision = "wrong";
+  await halted.pass(30);
+  halted.crash("f-1");
+  halted.delete("f-0");
+  await halted.pass(400);
+  assert.match(halted.lines.join(), /f-0: Waiting for f-1, f-4/);
+  assert.doesNotMatch([...brief.lines, ...halted.lines].join(), /Replacing/);
+});
+
+test("a later pod takes back a drain that a guard began, and no other", async () => {
+  const model: Model = Object.assign(new Model(4), { replicas: 3, movesReplicas: false });
+  await model.pass(10);
+  Object.assign(model, { kills: 1, replicas: 4 });
+  model.create("f-3", 20);
+  const started = afterStart(model.worldOf("f-3"));
+  assert.deepEqual([...model.draining], ["f-3"]);
+  await model.pass(20);
+  await started;
+  assert.deepEqual([...model.draining], []);
+  model.draining.add("f-3");
+  await afterStart(model.worldOf("f-3"));
+  assert.deepEqual([...model.draining], ["f-3"]);
+});
+
+test("an undrain that fails holds no pod, and is left to the next one", async () => {
+  const model: Model = Object.assign(new Model(4), { replicas: 3, movesReplicas: false });
+  await model.pass(10);
+  Object.assign(model, { failsUndrain: true, replicas: 4 });
+  await model.pass(20);
+  assert.deepEqual([model.stopped, model.draining.size], [["f-3"], 1]);
+  model.failsUndrain = false;
+  await afterStart(model.worldOf("f-3"));
+  assert.equal(model.draining.size, 0);
+});
+
+test("a pod waits for one whose grace period is short", async () => {
+  const model = new Model();
+  model.delete("f-1", "f-0");
+  Object.assign(model.pods.get("f-0") ?? {}, { endsAt: 30 });
+  await model.pass(40);
+  assert.deepEqual([model.stopped, model.outage], [["f-0", "f-1"], 0]);
+});
+
+test("a pod waits for a container that the kubelet ends, until that runs again", async () => {
+  const model = new Model();
+  model.endContainer("f-0");
+  await model.pass(1);
+  model.delete("f-1");
+  await model.pass(5);
+  assert.deepEqual(model.stopped, ["f-0"]);
+  model.restart("f-0", 0);
+  await model.pass(2);
+  assert.deepEqual(model.stopped, ["f-0", "f-1"]);
 });

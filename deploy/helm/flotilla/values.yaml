@@ -1,11 +1,12 @@
 # docs/kubernetes.md explains these values. Values that the schema does not know are refused.
+# `enabled` is accepted for the condition of a parent chart, and has no effect here.
 
 # Number of nodes that vote, from 3 to 32. Lowering it first moves the data off the highest nodes.
 nodes: 3
 
 image:
   repository: flotilla
-  # Default: the version of the chart.
+  # A tag, or a digest such as sha256:HEX. Default: the version of the chart.
   tag: ""
   pullPolicy: IfNotPresent
   # Names of secrets for a private registry.
@@ -110,8 +111,9 @@ fixedUser: true
 
 # Further variables of docs/configuration.md, such as { FLOTILLA_LOG_FORMAT: json }. Those that
 # the chart sets are refused, except the zone, the memory budget and the hosts to listen on.
+# Kubernetes replaces $(NAME) in a value by that variable, and $$ by $.
 settings: {}
-# Accepts FLOTILLA_ variables that this chart does not know, for an image that is newer.
+# Accepts FLOTILLA_ variables and values that this chart would refuse, as for a newer image.
 allowUnknownSettings: false
 
 clusterDomain: cluster.local

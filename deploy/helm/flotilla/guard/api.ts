@@ -16,7 +16,10 @@ export class Denial extends Error {}
 
 const requestMs = 15_000;
 
-/** Returns an API that asks for its token before each request, because tokens are renewed. */
+/**
+ * Returns an API that asks for its token before each request, because the file may change. The
+ * kubelet renews the token of the account only until the pod is deleted.
+ */
 export function httpsApi(url: string, tls: RequestOptions, bearer: () => string): Api {
   return async (method, path, body) => {
     const type = method === "PATCH" ? "application/merge-patch+json" : "application/json";

@@ -1,20 +1,7 @@
-import { type Api, bodyOf, Denial, successOf } from "./api.ts";
-import { Kubernetes, ordinalOf, type Place, type Pod, setOf, type View } from "./kubernetes.ts";
-
-/** The surroundings of a guard. */
-export interface World {
-  readonly place: Place;
-  readonly kubernetes: Api;
-  /** The node in the same pod. */
-  readonly node: Api;
-  /** Resolves to true if the DNS says that the name of this pod no longer leads to it. */
-  isNameGone(): Promise<boolean>;
-  /** Returns the time of day in milliseconds. */
-  now(): number;
-  /** Waits for a second. */
-  pause(): Promise<void>;
-  log(line: string): void;
-}
+import { bodyOf, Denial, successOf } from "./api.ts";
+import { Kubernetes, ordinalOf, type Pod, setOf, type View } from "./kubernetes.ts";
+import { replaceBroken, undrain } from "./repair.ts";
+import { failuresOf, pauses, type World } from "./world.ts";
 
 type Verdict = { readonly stopsAs: string } | { readonly waitsFor: string };
 
@@ -31,10 +18,6 @@ interface Job {
   readonly job_id: number;
   readonly state: string;
   readonly waiting?: string | null;
-}
-
-interface Readiness {
-  readonly checks: readonly { name: string; ok: boolean; required: boolean }[];
 }
 
 /** Pauses in which Kubernetes removes the pod from its service. Clients still send requests. */
@@ -59,30 +42,32 @@ export class Guard {
   readonly #id: string;
   readonly #kubernetes: Kubernetes;
   #view: View | null = null;
+  /** The end of the grace period, as far as it is known. */
+  #endMs: number;
   #blindRounds = 0;
   #brokenRounds = 0;
   #leaderlessRounds = new Map<number, number>();
-  #hasBegunDrain = false;
+  #hasTurn = false;
   #drain: number | null = null;
 
   constructor(world: World) {
     this.#world = world;
     this.#id = world.place.pod;
+    this.#endMs = world.now() + world.graceMs;
     this.#kubernetes = new Kubernetes(world.kubernetes, world.place);
   }
 
   /** Resolves when the node may stop. */
   async beforeStop(): Promise<void> {
     const world = this.#world;
-    for (let count = 0; count < firstPauses; count += 1) {
-      await world.pause();
-    }
+    await pauses(world, firstPauses);
     let last = { line: "", atMs: -Infinity };
     for (;;) {
       const verdict = await this.#round().catch((error: unknown): Verdict => ({
         waitsFor: `an answer (${String(error)})`,
       }));
       if ("stopsAs" in verdict) {
+        await this.#announceStop();
         // An event would take time, in which the verdict could become wrong.
         world.log(`Stopping, because ${verdict.stopsAs}`);
         return;
@@ -90,32 +75,34 @@ export class Guard {
       const line = `Waiting for ${verdict.waitsFor}`;
       if (world.now() - last.atMs >= (line === last.line ? reports.againMs : reports.apartMs)) {
         last = { line, atMs: world.now() };
-        await this.#say(line);
+        world.log(line);
+        if (this.#own !== null) {
+          await this.#kubernetes.report(this.#own, line, world.now());
+        }
       }
       await world.pause();
     }
   }
 
-  /**
-   * Replaces the outdated pods if none is ready. A rolling update would wait for this pod to
-   * become ready, which needs a majority. Call this when the node has run for a while.
-   */
-  async afterStart(): Promise<void> {
-    const view = await this.#kubernetes.look();
-    this.#view = view;
-    const pods = [view.own, ...view.others.values()];
-    if (view.own?.isOutdated === false && !pods.some((pod) => pod?.isReady)) {
-      await this.#replaceBroken(view);
+  /** Lets other pods wait for a voter that stops out of turn. */
+  async #announceStop(): Promise<void> {
+    if (this.#own !== null && !this.#hasTurn && !this.#isReader) {
+      await this.#kubernetes.takeTurn(this.#own).catch(() => {});
     }
   }
 
   async #round(): Promise<Verdict> {
     const view = await this.#kubernetes.look().catch(String);
-    if (typeof view === "string") {
+    const isBlind = typeof view === "string";
+    this.#blindRounds = isBlind ? this.#blindRounds + 1 : 0;
+    this.#view = isBlind ? this.#view : view;
+    this.#endMs = this.#own?.endMs ?? this.#endMs;
+    if (this.#isDue(this.#endMs)) {
+      return { stopsAs: "the grace period ends. Shards may lack a majority until the pod returns" };
+    }
+    if (isBlind) {
       return this.#withoutKubernetes(view);
     }
-    this.#view = view;
-    this.#blindRounds = 0;
     const { own } = view;
     if (view.isEnding) {
       return { stopsAs: "all pods are meant to stop" };
@@ -123,18 +110,17 @@ export class Guard {
     if (own === null || own.endMs === null) {
       return { stopsAs: "the kubelet ends the container, for example after a failed probe" };
     }
-    if (this.#world.now() >= own.endMs - shutdownMs) {
-      return { stopsAs: "the grace period ends. Shards may lack a majority until the pod returns" };
-    }
     if (view.isSurplus) {
       return this.#leave();
     }
-    if (this.#hasBegunDrain) {
-      successOf(await this.#world.node("POST", `/v1/nodes/${this.#id}/undrain`));
-      this.#hasBegunDrain = false;
-      this.#drain = null;
+    this.#drain = null;
+    const verdict = await this.#ifNotNeeded();
+    if (verdict !== null) {
+      return verdict;
     }
-    return (await this.#ifNotNeeded()) ?? this.#inTurn(view, own);
+    // After a failure, the record of the drain remains for the next pod.
+    await undrain(this.#world, this.#kubernetes, view).catch(() => {});
+    return this.#inTurn(view, own);
   }
 
   /** Returns the verdict for a reader or a broken node, and null for a voter that works. */
@@ -143,8 +129,9 @@ export class Guard {
       return { stopsAs: "a reader has no vote" };
     }
     // A node that still catches up may already be needed by some of its shards.
-    const failure = (await this.#failures()).find((name) => name !== "start");
-    this.#brokenRounds = failure === undefined ? 0 : this.#brokenRounds + 1;
+    const failure = (await failuresOf(this.#world)).find((name) => name !== "start");
+    const isBroken = failure !== undefined && failure !== "directory";
+    this.#brokenRounds = isBroken ? this.#brokenRounds + 1 : 0;
     if (this.#brokenRounds >= patienceRounds) {
       return { stopsAs: `the node does not serve (check "${failure}")` };
     }
@@ -152,12 +139,14 @@ export class Guard {
   }
 
   /**
-   * Stops if the shards can do without this node, those that have got their turn before, and
-   * those that are not ready. The turn is taken only if no other pod took one meanwhile.
+   * Stops if the shards can do without this node, those that have got their turn before or cannot
+   * wait, and those that are not ready. The turn is taken only if no other pod took one meanwhile.
    */
   async #inTurn(view: View, own: Pod): Promise<Verdict> {
     const down = [...view.others]
-      .filter(([, pod]) => pod === null || (!pod.isReady && pod.endMs === null))
+      .filter(
+        ([, pod]) => pod === null || (pod.endMs === null ? !pod.isReady : this.#isDue(pod.endMs)),
+      )
       .map(([name]) => name);
     const absent = [...new Set([...down, ...view.stopping])];
     const objection = await this.#objection(absent).catch((error: unknown) => {
@@ -169,11 +158,15 @@ export class Guard {
       return areReady && absent.length === 0 ? null : "the node accepts no token to tell more";
     });
     if (objection === null) {
-      return (await this.#kubernetes.takeTurn(own, view.version))
+      this.#hasTurn = await this.#kubernetes.takeTurn(own, view.version);
+      return this.#hasTurn
         ? { stopsAs: "every shard keeps its majority" }
         : { waitsFor: "another pod that stops" };
     }
-    await this.#replaceBroken(view);
+    // An updated pod that is not ready may have values with which no node works.
+    if (down.every((name) => view.others.get(name)?.isOutdated)) {
+      await replaceBroken(this.#world, this.#kubernetes, view);
+    }
     return { waitsFor: `${absent.join(", ") || "the other nodes"}: ${objection}` };
   }
 
@@ -202,22 +195,14 @@ export class Guard {
     return first === undefined ? null : `shard ${first.shard}: ${first.detail}`;
   }
 
-  /** Evicts outdated pods that are not ready, which a rolling update might never reach. */
-  async #replaceBroken({ others }: View): Promise<void> {
-    for (const pod of others.values()) {
-      if (pod !== null && pod.isOutdated && !pod.isReady && pod.endMs === null) {
-        await this.#kubernetes.evict(pod);
-        await this.#say(`Replacing ${pod.name}, which is outdated and not ready`);
-      }
-    }
-  }
-
   /** Drains and removes the node. A broken node waits, too: no new pod gets its data. */
   async #leave(): Promise<Verdict> {
     if (!this.#isReader && ordinalOf(this.#id) < founderCount) {
       return { waitsFor: `a StatefulSet of at least ${founderCount} replicas: scale it up again` };
     }
-    this.#brokenRounds = (await this.#failures()).includes("map") ? this.#brokenRounds + 1 : 0;
+    this.#brokenRounds = (await failuresOf(this.#world)).includes("map")
+      ? this.#brokenRounds + 1
+      : 0;
     if (this.#brokenRounds >= patienceRounds) {
       return { stopsAs: "the node has not joined the cluster" };
     }
@@ -253,7 +238,7 @@ export class Guard {
       return `a place for its replicas: ${waiting}`;
     }
     // The request may take effect although it fails.
-    this.#hasBegunDrain = true;
+    await this.#kubernetes.recordDrain();
     this.#drain = successOf<Job>(await node("POST", path)).job_id;
     return `its replicas to move (job ${this.#drain})`;
   }
@@ -264,12 +249,9 @@ export class Guard {
     if (await world.isNameGone()) {
       return { stopsAs: "its service or its pod no longer exists" };
     }
-    this.#blindRounds += 1;
-    if (this.#blindRounds < patienceRounds) {
+    // A surplus pod may be wanted again by now, so its node neither leaves nor stops.
+    if (this.#blindRounds < patienceRounds || this.#view?.isSurplus === true) {
       return { waitsFor: `an answer of Kubernetes (${failure})` };
-    }
-    if (this.#view?.isSurplus === true) {
-      return this.#leave();
     }
     return (await this.#ifNotNeeded()) ?? this.#byClock();
   }
@@ -291,26 +273,17 @@ export class Guard {
       : { waitsFor: objection === null ? "its turn" : `the other nodes: ${objection}` };
   }
 
-  /** Returns the names of the checks because of which the node is not ready. */
-  async #failures(): Promise<readonly string[]> {
-    try {
-      const { body } = await this.#world.node("GET", "/readyz?verbose");
-      const { checks } = JSON.parse(body) as Readiness;
-      return checks.filter(({ ok, required }) => required && !ok).map(({ name }) => name);
-    } catch {
-      return ["answer"];
-    }
+  /** Returns whether a pod must stop now, because its grace period ends at `endMs`. */
+  #isDue(endMs: number): boolean {
+    return this.#world.now() >= endMs - shutdownMs;
+  }
+
+  /** This pod, or null if Kubernetes has not shown it in this round. */
+  get #own(): Pod | null {
+    return this.#blindRounds === 0 ? (this.#view?.own ?? null) : null;
   }
 
   get #isReader(): boolean {
     return setOf(this.#id) !== this.#world.place.voters;
-  }
-
-  async #say(line: string): Promise<void> {
-    this.#world.log(line);
-    const uid = this.#view?.own?.uid;
-    if (uid !== undefined && this.#blindRounds === 0) {
-      await this.#kubernetes.report(uid, line, this.#world.now()).catch(() => {});
-    }
   }
 }

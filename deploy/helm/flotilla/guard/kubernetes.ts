@@ -12,7 +12,13 @@ export interface Place {
 export interface Pod {
   readonly name: string;
   readonly uid: string;
+  /** Identifies one run of the node's container. */
+  readonly run: string;
   readonly isReady: boolean;
+  /** Whether a container crashes, or cannot be started. */
+  readonly isFailing: boolean;
+  /** The time at which its readiness last changed, or its node started if that is later. */
+  readonly changedMs: number;
   /** Whether its replacement would get other settings or another image. */
   readonly isOutdated: boolean;
   /** The time at which its grace period ends. Null unless it is being deleted. */
@@ -25,10 +31,12 @@ export interface View {
   readonly isEnding: boolean;
   /** Whether the StatefulSet has become too small for this pod. */
   readonly isSurplus: boolean;
+  /** Whether a pod of this name has begun a drain that was not taken back. */
+  readonly hasBegunDrain: boolean;
   readonly own: Pod | null;
   /** The other voters by name, with null for a pod that should exist and does not. */
   readonly others: ReadonlyMap<string, Pod | null>;
-  /** The other pods that have got their turn to stop, and still exist. */
+  /** The other pods that have got their turn to stop, and have not started again. */
   readonly stopping: readonly string[];
   /** The version of the list of turns. */
   readonly version: string;
@@ -39,7 +47,17 @@ interface Metadata {
   readonly generation?: number;
   readonly resourceVersion: string;
   readonly labels?: Readonly<Record<string, string>>;
+  readonly creationTimestamp: string;
   readonly deletionTimestamp?: string;
+}
+
+interface Container {
+  readonly name: string;
+  readonly containerID?: string;
+  readonly state?: {
+    readonly waiting?: { readonly reason?: string };
+    readonly running?: { readonly startedAt?: string };
+  };
 }
 
 interface Resource {
@@ -52,9 +70,17 @@ interface Resource {
   readonly status?: {
     readonly observedGeneration?: number;
     readonly updateRevision?: string;
-    readonly conditions?: readonly { readonly type: string; readonly status: string }[];
+    readonly conditions?: readonly Readonly<
+      Record<"type" | "status" | "lastTransitionTime", string>
+    >[];
+    readonly initContainerStatuses?: readonly Container[];
+    readonly containerStatuses?: readonly Container[];
   };
 }
+
+/** The reasons for which containers wait during every start. */
+const usualWaits = ["ContainerCreating", "PodInitializing"];
+const drainSuffix = ".drain";
 
 /** Returns the name of a pod's StatefulSet. */
 export function setOf(pod: string): string {
@@ -71,7 +97,10 @@ export class Kubernetes {
   readonly #api: Api;
   readonly #place: Place;
   readonly #core: string;
-  /** A ConfigMap with the unique id that each pod had when it last got its turn to stop. */
+  /**
+   * A ConfigMap. The entry POD has the unique id that the pod had when it last got its turn to
+   * stop, or its run if only the container stopped. POD.drain says that it has begun a drain.
+   */
   readonly #turns: string;
 
   constructor(api: Api, place: Place) {
@@ -90,13 +119,14 @@ export class Kubernetes {
     const count = isLive(await this.#get(this.#core)) ? countOf(main) : 0;
     if (count === 0) {
       const nothing = { own: null, others: new Map(), stopping: [], version: "" };
-      return { isEnding: true, isSurplus: false, ...nothing };
+      return { isEnding: true, isSurplus: false, hasBegunDrain: false, ...nothing };
     }
     const set = setOf(pod) === voters ? main : await this.#get(`${sets}/${setOf(pod)}`);
     const { data: turns = {}, metadata } = successOf<Resource>(await this.#api("GET", this.#turns));
     const wanted = Array.from({ length: count }, (_, at) => `${voters}-${at}`);
+    const named = Object.keys(turns).filter((key) => !key.endsWith(drainSuffix));
     const others = new Map<string, Pod | null>();
-    for (const name of new Set([...wanted, ...Object.keys(turns)])) {
+    for (const name of new Set([...wanted, ...named])) {
       const other = name === pod ? null : await this.#pod(name, main);
       if (name !== pod && (other !== null || wanted.includes(name))) {
         others.set(name, other);
@@ -105,18 +135,31 @@ export class Kubernetes {
     return {
       isEnding: false,
       isSurplus: ordinalOf(pod) >= countOf(set),
+      hasBegunDrain: pod + drainSuffix in turns,
       own: await this.#pod(pod, set),
       others,
-      stopping: Object.keys(turns).filter((name) => others.get(name)?.uid === turns[name]),
+      stopping: named.filter((name) =>
+        [others.get(name)?.uid, others.get(name)?.run].includes(turns[name]),
+      ),
       version: metadata.resourceVersion,
     };
   }
 
-  /** Records that a pod stops now. Resolves to false if another has done so since `version`. */
-  async takeTurn({ name, uid }: Pod, version: string): Promise<boolean> {
-    const change = { metadata: { resourceVersion: version }, data: { [name]: uid } };
-    const answer = await this.#api("PATCH", this.#turns, change);
-    return answer.status !== 409 && successOf(answer) !== null;
+  /** Records that a pod stops now. Resolves to false if the list has changed since `version`. */
+  takeTurn({ name, uid, run, endMs }: Pod, version?: string): Promise<boolean> {
+    return this.#record({ [name]: endMs === null ? run : uid }, version);
+  }
+
+  /** Records that this pod begins a drain, so that a later pod can take it back. */
+  async recordDrain(): Promise<void> {
+    if (!(await this.#record({ [this.#place.pod + drainSuffix]: "begun" }))) {
+      throw new Error("the drain could not be recorded");
+    }
+  }
+
+  /** Deletes that record. Resolves to false if the list has changed since `version`. */
+  forgetDrain(version: string): Promise<boolean> {
+    return this.#record({ [this.#place.pod + drainSuffix]: null }, version);
   }
 
   /** Lets the StatefulSet replace a pod. The disruption budget and its own guard apply. */
@@ -130,20 +173,26 @@ export class Kubernetes {
     successOf(answer);
   }
 
-  /** Adds an event to this pod, which `kubectl describe` shows. */
-  async report(uid: string, message: string, nowMs: number): Promise<void> {
+  /** Adds an event to this pod, which `kubectl describe` shows. Ignores failures. */
+  async report(own: Pod | null, message: string, nowMs: number): Promise<void> {
     const { namespace, pod: name } = this.#place;
     const time = new Date(nowMs).toISOString();
     await this.#api("POST", `${this.#core}/events`, {
       metadata: { generateName: `${name}.guard-` },
-      involvedObject: { apiVersion: "v1", kind: "Pod", namespace, name, uid },
+      involvedObject: { apiVersion: "v1", kind: "Pod", namespace, name, uid: own?.uid },
       source: { component: "flotilla-guard" },
       type: "Normal",
       reason: "Guard",
       message,
       firstTimestamp: time,
       lastTimestamp: time,
-    });
+    }).catch(() => {});
+  }
+
+  async #record(data: object, resourceVersion?: string): Promise<boolean> {
+    const metadata = resourceVersion === undefined ? {} : { resourceVersion };
+    const answer = await this.#api("PATCH", this.#turns, { metadata, data });
+    return answer.status !== 409 && successOf(answer) !== null;
   }
 
   async #get(path: string): Promise<Resource | null> {
@@ -155,14 +204,24 @@ export class Kubernetes {
     if (pod === null) {
       return null;
     }
-    const { uid, labels, deletionTimestamp } = pod.metadata;
+    const { uid, labels, creationTimestamp, deletionTimestamp } = pod.metadata;
     const ready = pod.status?.conditions?.find(({ type }) => type === "Ready");
     const isOutdated =
       set?.status?.observedGeneration === set?.metadata.generation &&
       set?.status?.updateRevision !== labels?.["controller-revision-hash"] &&
       ordinalOf(name) >= (set?.spec?.updateStrategy?.rollingUpdate?.partition ?? 0);
     const endMs = deletionTimestamp === undefined ? null : Date.parse(deletionTimestamp);
-    return { name, uid, isReady: ready?.status === "True", isOutdated, endMs };
+    const { initContainerStatuses = [], containerStatuses = [] } = pod.status ?? {};
+    const isFailing = [...initContainerStatuses, ...containerStatuses].some(
+      ({ state }) =>
+        state?.waiting?.reason !== undefined && !usualWaits.includes(state.waiting.reason),
+    );
+    const node = containerStatuses.find((each) => each.name === "flotilla");
+    const times = [ready?.lastTransitionTime, node?.state?.running?.startedAt];
+    const changedMs = Math.max(...times.map((time) => Date.parse(time ?? creationTimestamp)));
+    const run = `${uid} ${node?.containerID ?? ""}`;
+    const isReady = ready?.status === "True";
+    return { name, uid, run, isReady, isFailing, changedMs, isOutdated, endMs };
   }
 }
 

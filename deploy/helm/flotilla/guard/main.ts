@@ -1,4 +1,5 @@
-// The hooks of a pod: main.ts start|stop VOTERS, where VOTERS is the voters' StatefulSet.
+// The hooks of a pod: main.ts start VOTERS, and main.ts stop VOTERS SECONDS. VOTERS is the voters'
+// StatefulSet, and SECONDS the grace period of its pods.
 // The program needs only Node.js, so it runs in the image of any release.
 import { resolve4, resolve6 } from "node:dns/promises";
 import { appendFileSync, existsSync, readFileSync } from "node:fs";
@@ -8,9 +9,11 @@ import { setTimeout as delay } from "node:timers/promises";
 import { httpsApi } from "./api.ts";
 import { Guard } from "./guard.ts";
 import { setOf } from "./kubernetes.ts";
+import { afterStart } from "./repair.ts";
+import type { World } from "./world.ts";
 
 const account = "/var/run/secrets/kubernetes.io/serviceaccount";
-const [task, voters = ""] = process.argv.slice(2);
+const [task, voters = "", graceSeconds = "Infinity"] = process.argv.slice(2);
 const { env } = process;
 const { FLOTILLA_NODE_ID: pod = "", NAMESPACE: namespace = "" } = env;
 const { KUBERNETES_SERVICE_HOST: host = "", KUBERNETES_SERVICE_PORT: port } = env;
@@ -48,8 +51,9 @@ function log(line: string): void {
   }
 }
 
-const guard = new Guard({
+const world: World = {
   place: { namespace, voters, pod },
+  graceMs: Number(graceSeconds) * 1000,
   kubernetes: (...request) =>
     httpsApi(
       `https://${isIPv6(host) ? `[${host}]` : host}:${port}`,
@@ -62,5 +66,5 @@ const guard = new Guard({
   now: Date.now,
   pause: () => delay(1000),
   log,
-});
-await (task === "start" ? guard.afterStart() : guard.beforeStop());
+};
+await (task === "start" ? afterStart(world) : new Guard(world).beforeStop());

@@ -7,7 +7,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ .name }}
   labels:
-    {{- merge (dict "app.kubernetes.io/name" .name) $.Values.monitoring.labels | toYaml | nindent 4 }}
+    {{- merge (deepCopy $.Values.monitoring.labels) (dict "app.kubernetes.io/name" .name) | toYaml | nindent 4 }}
 spec:
   # Select the headless service, because it also contains the nodes that are not ready.
   selector:
@@ -17,9 +17,9 @@ spec:
       path: /metrics
       interval: {{ $.Values.monitoring.interval }}
       scheme: https
-      authorization: { credentials: { name: {{ $.Values.monitoring.existingSecret | default (printf "%s-monitoring" $name) }}, key: token } }
+      authorization: { credentials: { name: {{ $.Values.monitoring.existingSecret | default (printf "%s-monitoring" $name) | quote }}, key: token } }
       tlsConfig:
-        ca: { secret: { name: {{ include "flotilla.tlsSecret" $ }}, key: ca.crt } }
+        ca: { secret: { name: {{ include "flotilla.tlsSecret" $ | quote }}, key: ca.crt } }
         # Prometheus connects to the IP addresses of the pods, but the certificate contains only
         # names. So Prometheus must check the certificate for this name.
         serverName: {{ .name }}

@@ -2,7 +2,14 @@
 {{- $values := .Values }}
 {{- $ownAuthority := eq $values.tls.source "chart" }}
 {{- $isGuarded := $values.rollout.enabled }}
-{{- $guard := "/run/flotilla/guard/main.ts" }}
+{{- /* The guard shares the memory limit with the node. */}}
+{{- $guard := "node --max-old-space-size=32 --max-semi-space-size=1 /run/flotilla/guard/main.ts" }}
+{{- $grace := add 60 (ternary (max ($values.rollout.waitSeconds | default 86400) $values.rollout.stepSeconds) 0 $isGuarded) }}
+{{- $annotations := deepCopy $values.podAnnotations }}
+{{- /* A pod gets the role of its account when it is created, so a change must replace the pods. */}}
+{{- with ($values.serviceAccount).annotations }}
+{{- $_ := set $annotations "checksum/service-account" (toJson . | sha256sum) }}
+{{- end }}
 {{- range (include "flotilla.sets" . | fromJson).sets }}
 ---
 apiVersion: apps/v1
@@ -32,12 +39,12 @@ spec:
   template:
     metadata:
       labels: { app.kubernetes.io/name: {{ .name }} }
-      {{- with $values.podAnnotations }}
+      {{- with $annotations }}
       annotations: {{ toJson . }}
       {{- end }}
     spec:
       # The longest wait of the guard, and a minute to hand over leaderships and finish requests.
-      terminationGracePeriodSeconds: {{ add 60 (ternary (max ($values.rollout.waitSeconds | default 86400) $values.rollout.stepSeconds) 0 $isGuarded) }}
+      terminationGracePeriodSeconds: {{ $grace }}
       serviceAccountName: {{ include "flotilla.account" $ | quote }}
       # Kubernetes fills in this older field, too. A rollback removes it only if it stands here.
       serviceAccount: {{ include "flotilla.account" $ | quote }}
@@ -96,7 +103,7 @@ spec:
           # The variables of this secret are for scheduled backups; see docs/kubernetes.md.
           envFrom:
             {{- with $values.backups.environmentSecret }}
-            - secretRef: { name: {{ . }} }
+            - secretRef: { name: {{ . | quote }} }
             {{- else }}
             - secretRef: { name: {{ $name }}-backups, optional: true }
             {{- end }}
@@ -126,17 +133,28 @@ spec:
           lifecycle:
             {{- if $isGuarded }}
             {{- if not .isReader }}
-            # If the node keeps running with its settings, it repairs a cluster of broken pods.
+            # If the node keeps running with its settings, it repairs a cluster of broken pods,
+            # and takes back the drain of a pod that was killed.
             postStart:
               exec:
                 command:
                   - sh
                   - -c
-                  - (sleep 30; node {{ $guard }} start {{ $name }}) >/dev/null 2>&1 &
+                  - (sleep 30; {{ $guard }} start {{ $name }}) >/dev/null 2>&1 &
             {{- end }}
-            # Waits until the shards can do without this node; see docs/kubernetes.md.
+            # Waits until the shards can do without this node; see docs/kubernetes.md. Kubernetes
+            # stops the node as soon as this hook fails, so a guard that crashes is started again.
             preStop:
-              exec: { command: [node, {{ $guard }}, stop, {{ $name }}] }
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - |
+                    for try in 1 2 3 4 5 6 7 8 9 10; do
+                      {{ $guard }} stop {{ $name }} {{ $grace }} && exit
+                      sleep 2
+                    done
+                    exit 1
             {{- else }}
             # Keep serving while Kubernetes removes the pod from the endpoints of the service.
             # Clients still send requests during this time.
@@ -165,17 +183,17 @@ spec:
       volumes:
         # Pods wait until the secrets exist.
         - name: keys
-          secret: { secretName: {{ include "flotilla.tokenSecret" $ }}, defaultMode: 0440 }
+          secret: { secretName: {{ include "flotilla.tokenSecret" $ | quote }}, defaultMode: 0440 }
         {{- if $ownAuthority }}
         - name: authority
-          secret: { secretName: {{ include "flotilla.tlsSecret" $ }}, defaultMode: 0440 }
+          secret: { secretName: {{ include "flotilla.tlsSecret" $ | quote }}, defaultMode: 0440 }
         - name: work
           emptyDir: { medium: Memory }
         - name: tls
           emptyDir: { medium: Memory }
         {{- else }}
         - name: tls
-          secret: { secretName: {{ include "flotilla.tlsSecret" $ }}, defaultMode: 0440 }
+          secret: { secretName: {{ include "flotilla.tlsSecret" $ | quote }}, defaultMode: 0440 }
         {{- end }}
         - name: tmp
           emptyDir: {}
@@ -184,23 +202,23 @@ spec:
           configMap: { name: {{ $name }}-guard }
         {{- with $values.token.adminSecret }}
         - name: admin
-          secret: { secretName: {{ . }}, defaultMode: 0440, optional: true }
+          secret: { secretName: {{ . | quote }}, defaultMode: 0440, optional: true }
         {{- end }}
         {{- end }}
         {{- with $values.backups.existingClaim }}
         - name: backups
-          persistentVolumeClaim: { claimName: {{ . }} }
+          persistentVolumeClaim: { claimName: {{ . | quote }} }
         {{- end }}
         {{- with $values.backups.keySecret }}
         - name: backup-key
-          secret: { secretName: {{ . }}, defaultMode: 0440 }
+          secret: { secretName: {{ . | quote }}, defaultMode: 0440 }
         {{- end }}
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
         accessModes: [ReadWriteOnce]
         {{- with $values.storage.className }}
-        storageClassName: {{ . }}
+        storageClassName: {{ . | quote }}
         {{- end }}
         resources: { requests: { storage: {{ $values.storage.size }} } }
 {{- end }}

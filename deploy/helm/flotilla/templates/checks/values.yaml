@@ -48,6 +48,24 @@ deepest folder first, and its files from z to a, so no other template fails befo
 {{- fail (printf "The chart decides %s: remove it from settings, and see values.yaml" .) }}
 {{- end }}
 {{- end }}
+{{- $choices := dict "FLOTILLA_LOG_LEVEL" "trace|debug|info|warn|error|fatal|silent" "FLOTILLA_LOG_FORMAT" "text|json" }}
+{{- $switches := splitList " " "AUDIT_DATA BACKUP_CONTINUOUS IDLE_WHEN_REMOVED INSECURE LOG_REQUESTS PEER_INSECURE RECOVER_ADMINISTRATOR REJOIN_WHEN_REMOVED" }}
+{{- $writable := printf "^(-$|none$|/(var/lib/flotilla|tmp|dev|proc%s)/)" (ternary "" "|var/backups/flotilla" (empty .Values.backups.existingClaim)) }}
+{{- range $variable, $value := .Values.settings }}
+{{- $text := toString $value }}
+{{- $words := get $choices $variable }}
+{{- /* An empty value means the default, and only Kubernetes knows what $(NAME) stands for. */}}
+{{- if or (not $text) (contains "$(" $text) (not (hasPrefix "FLOTILLA_" $variable)) $.Values.allowUnknownSettings }}
+{{- else if and $words (not (has $text (splitList "|" $words))) }}
+{{- fail (printf "%s in settings must be one of %s" $variable (replace "|" ", " $words)) }}
+{{- else if and (has (trimPrefix "FLOTILLA_" $variable) $switches) (not (regexMatch "^(?i:true|false|1|0)$" $text)) }}
+{{- fail (printf "%s in settings must be true or false" $variable) }}
+{{- else if and (regexMatch "^FLOTILLA_(HTTP|PEER)_HOST$" $variable) (regexMatch "^(localhost|127\\.[0-9.]+|::1)$" $text) }}
+{{- fail (printf "Nothing outside a pod reaches %s=%s: remove it from settings" $variable $text) }}
+{{- else if and (eq $variable "FLOTILLA_AUDIT_LOG") (not (regexMatch $writable (clean $text))) }}
+{{- fail "FLOTILLA_AUDIT_LOG is on the read-only root: use - for the log of the pod. If you mount a volume there, set allowUnknownSettings=true" }}
+{{- end }}
+{{- end }}
 {{- with .Values.backups }}
 {{- if and (or .continuous .keySecret) (not .target) }}
 {{- fail "backups.continuous and backups.keySecret need backups.target" }}
