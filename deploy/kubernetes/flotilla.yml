@@ -463,8 +463,9 @@ data:
       }
 
       /**
-       * Stops if the shards can do without this node, those that have got their turn before or cannot
-       * wait, and those that are not ready. The turn is taken only if no other pod took one meanwhile.
+       * Stops if the shards can do without this node, those that have got their turn before or
+       * cannot wait, and those that are not ready. The turn is taken only if no other pod took one
+       * meanwhile.
        */
       async #inTurn(view: View, own: Pod): Promise<Verdict> {
         const down = [...view.others]
@@ -759,7 +760,9 @@ data:
         };
       }
 
-      /** Records that a pod stops now. Resolves to false if the list has changed since `version`. */
+      /**
+       * Records that a pod stops now. Resolves to false if the list has changed since `version`.
+       */
       takeTurn({ name, uid, run, endMs }: Pod, version?: string): Promise<boolean> {
         return this.#record({ [name]: endMs === null ? run : uid }, version);
       }
@@ -847,8 +850,8 @@ data:
       return isLive(set) ? (set?.spec?.replicas ?? 0) : 0;
     }
   main.ts: |
-    // The hooks of a pod: main.ts start VOTERS, and main.ts stop VOTERS SECONDS. VOTERS is the voters'
-    // StatefulSet, and SECONDS the grace period of its pods.
+    // The hooks of a pod: main.ts start VOTERS, and main.ts stop VOTERS SECONDS. VOTERS is the
+    // voters' StatefulSet, and SECONDS the grace period of its pods.
     // The program needs only Node.js, so it runs in the image of any release.
     import { resolve4, resolve6 } from "node:dns/promises";
     import { appendFileSync, existsSync, readFileSync } from "node:fs";
@@ -922,16 +925,18 @@ data:
     import { Kubernetes, type View } from "./kubernetes.ts";
     import { failuresOf, pauses, type World } from "./world.ts";
 
-    /** Time for which a pod whose containers do not fail may be unready, as it is during a start. */
+    /**
+     * Time for which a pod whose containers do not fail may be unready, as it is during a start.
+     */
     const startMs = 300_000;
     const pausesPerRound = 5;
     /** Failed rounds after which the program ends if its node works, and frees its memory. */
     const failedRoundsMax = 120;
 
     /**
-     * Runs until the pod is ready, and then takes back a drain that an earlier pod began. While no pod
-     * is ready, it replaces the broken ones: a rolling update would wait for this pod, which needs a
-     * majority. Call this when the node has run for a while.
+     * Runs until the pod is ready, and then takes back a drain that an earlier pod began. While no
+     * pod is ready, it replaces the broken ones: a rolling update would wait for this pod, which
+     * needs a majority. Call this when the node has run for a while.
      */
     export async function afterStart(world: World): Promise<void> {
       const kubernetes = new Kubernetes(world.kubernetes, world.place);

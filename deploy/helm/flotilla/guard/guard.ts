@@ -139,8 +139,9 @@ export class Guard {
   }
 
   /**
-   * Stops if the shards can do without this node, those that have got their turn before or cannot
-   * wait, and those that are not ready. The turn is taken only if no other pod took one meanwhile.
+   * Stops if the shards can do without this node, those that have got their turn before or
+   * cannot wait, and those that are not ready. The turn is taken only if no other pod took one
+   * meanwhile.
    */
   async #inTurn(view: View, own: Pod): Promise<Verdict> {
     const down = [...view.others]

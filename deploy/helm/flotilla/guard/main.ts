@@ -1,5 +1,5 @@
-// The hooks of a pod: main.ts start VOTERS, and main.ts stop VOTERS SECONDS. VOTERS is the voters'
-// StatefulSet, and SECONDS the grace period of its pods.
+// The hooks of a pod: main.ts start VOTERS, and main.ts stop VOTERS SECONDS. VOTERS is the
+// voters' StatefulSet, and SECONDS the grace period of its pods.
 // The program needs only Node.js, so it runs in the image of any release.
 import { resolve4, resolve6 } from "node:dns/promises";
 import { appendFileSync, existsSync, readFileSync } from "node:fs";

@@ -2,16 +2,18 @@ import { successOf } from "./api.ts";
 import { Kubernetes, type View } from "./kubernetes.ts";
 import { failuresOf, pauses, type World } from "./world.ts";
 
-/** Time for which a pod whose containers do not fail may be unready, as it is during a start. */
+/**
+ * Time for which a pod whose containers do not fail may be unready, as it is during a start.
+ */
 const startMs = 300_000;
 const pausesPerRound = 5;
 /** Failed rounds after which the program ends if its node works, and frees its memory. */
 const failedRoundsMax = 120;
 
 /**
- * Runs until the pod is ready, and then takes back a drain that an earlier pod began. While no pod
- * is ready, it replaces the broken ones: a rolling update would wait for this pod, which needs a
- * majority. Call this when the node has run for a while.
+ * Runs until the pod is ready, and then takes back a drain that an earlier pod began. While no
+ * pod is ready, it replaces the broken ones: a rolling update would wait for this pod, which
+ * needs a majority. Call this when the node has run for a while.
  */
 export async function afterStart(world: World): Promise<void> {
   const kubernetes = new Kubernetes(world.kubernetes, world.place);
