@@ -3,9 +3,9 @@
 import { execFileSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { clientVariables } from "../cluster/daemon/unknown-names.ts";
 import { settingsTable } from "../server/base/config/config.ts";
 import { variableOf } from "../server/base/config/setting-kinds.ts";
-import { clientVariables } from "../server/base/config/variables.ts";
 import { formatted } from "./lib/formatted.ts";
 import { runProgram } from "./lib/program.ts";
 
