@@ -49,5 +49,6 @@ export const features: Readonly<Record<string, Feature>> = {
   python: { pattern: /python/, gate: ["python/python"] },
   dashboard: { pattern: /dashboard|page\b|pages\b|sign-in/, gate: ["e2e/dashboard"] },
   monitoring: { pattern: /^ops\/|^health\//, gate: ["ops/deploy"] },
+  service: { pattern: /daemon|settings-file|log-lines|^linux\//, gate: ["e2e/settings-file"] },
   chart: { pattern: /kubernetes|pod-/, gate: ["kubernetes/chart"] },
 };
