@@ -36,8 +36,14 @@ export interface RowSizes {
   ofChunk(chunkKey: Uint8Array): number;
   ofLock(lock: Uint8Array): number;
   ofGroup(name: Uint8Array): number;
-  /** Also counts their fences and TTL groups, and notes how they enlarge rows. */
-  ofOperations(operations: readonly (TransactionOperation | TouchCommand)[]): number;
+  /**
+   * Also counts their fences and TTL groups, and notes how they enlarge rows. `isAlone` is true
+   * outside of a transaction, where a put or a deletion needs only the head of a row.
+   */
+  ofOperations(
+    operations: readonly (TransactionOperation | TouchCommand)[],
+    isAlone?: boolean,
+  ): number;
   /** Includes the keys that change when the lock or the TTL group ends. */
   ofEnd(kind: "lock_holder" | "group", name: Uint8Array): number;
 }

@@ -1,3 +1,4 @@
+import type { StoredTail } from "../disk/database.ts";
 import { unreachable } from "../../cluster/assert.ts";
 import type { Revision, ShardId } from "../../cluster/types.ts";
 import type { MaybeLarge } from "./manifest.ts";
@@ -308,6 +309,8 @@ export interface ChangeEvent {
   /** The record after the change. Null for delete and expire. */
   readonly record: KeyRecord | null;
   readonly previous: KeyRecord | null;
+  /** The previous value, if it is still on the disk. `previous` lacks it; see `withPrevious`. */
+  readonly unread?: StoredTail;
   readonly revision: Revision;
   /**
    * The home shard of the transaction that made the change. Together with the revision, it

@@ -266,7 +266,7 @@ const onKey = {
     ...(isGroup(ttlMs) ? [observed(ttlMs.group)] : empty),
   ],
   reads: (command: Parameters<RowSizes["ofOperations"]>[0][number], sizes: RowSizes) =>
-    sizes.ofOperations([command]),
+    sizes.ofOperations([command], true),
 } as const;
 
 /** The rows of the commands on one key. */

@@ -15,15 +15,18 @@ export interface Database {
    */
   getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined;
   /**
+   * Like `getSync` for a row of a state, but does not read a large value whose row has a head with
+   * a checksum of its own. Absent if the database always reads whole records.
+   */
+  getHead?(key: Uint8Array): Uint8Array | SplitRecord | undefined;
+  /**
    * Returns an iterator over the pairs with `gte <= key < lt`, in ascending order. Later writes do
    * not affect it. Both bounds are required, because without them LevelDB could search through many
    * deleted keys.
    */
   iterate(range: KeyRange, options?: IterateOptions): DatabaseIterator;
   /** Prepares calls of `getSync`. Absent if reads never wait for a disk. */
-  readonly readAhead?:
-    | (Pick<ReadAhead, "isCold" | "load"> & Partial<Pick<ReadAhead, "blocked">>)
-    | undefined;
+  readonly readAhead?: DatabaseAhead | undefined;
   batch(): DatabaseBatch;
   /** Size from which writers should list a `RecordPart`. Absent if the database ignores parts. */
   readonly partBytesMin?: number | undefined;
@@ -39,6 +42,33 @@ export interface Database {
   /** Error that stopped the database, or null. */
   readonly failure: Error | null;
   close(): Promise<void>;
+}
+
+/** Reads records on other threads; see `ReadAhead`. */
+export interface DatabaseAhead
+  extends Pick<ReadAhead, "isCold">, Partial<Pick<ReadAhead, "blocked">> {
+  /** `heads` has those of the keys that will be read with `getHead`. */
+  load(keys: readonly Uint8Array[], heads?: ReadonlySet<Uint8Array>): Promise<boolean>;
+}
+
+/** A row whose value is apart from its other bytes. */
+export interface SplitRecord {
+  /** The verified head of the row, followed by the seal of the whole row. */
+  readonly rest: Uint8Array;
+  readonly tail: Uint8Array | StoredTail;
+}
+
+/** The value of a row, which has not been read from the disk. */
+export interface StoredTail {
+  readonly length: number;
+  /** Returns the verified bytes. Returns null if they are damaged, or were not held and are gone. */
+  read(): Uint8Array | null;
+  /**
+   * Keeps the bytes until `release`, also if their row is replaced. They may move to memory, so the
+   * caller counts them as such. Must be called in the same synchronous step as `getHead`.
+   */
+  hold(): void;
+  release(): void;
 }
 
 /** The two databases of a node. */
@@ -91,6 +121,8 @@ export interface DatabaseBatch {
    * the value, in order. A database may store them outside of the record, or ignore them.
    */
   put(key: Uint8Array, value: Uint8Array, parts?: readonly RecordPart[]): void;
+  /** Like `put`, with a record that lacks `part`. Only a database with `partBytesMin` has it. */
+  putSplit?(key: Uint8Array, rest: Uint8Array, part: RecordPart): void;
   del(key: Uint8Array): void;
   readonly size: number;
   /**

@@ -221,13 +221,14 @@ export class StoredFeed {
 
   #trim(head: FeedHead, stamp: FeedStamp | undefined, budget: number): void {
     while (budget > 0 && this.#mayTrim(head, stamp)) {
-      const row = this.#store.find(stateTable.feed, keyOfNumber(head.first));
+      const row = this.#store.findHead(stateTable.feed, keyOfNumber(head.first));
+      const bytes = (row.record?.length ?? 0) + (row.tail?.length ?? 0);
       this.#lose(head, placeOf(this.#store.body(row) ?? missing(head.first)));
       this.#store.delete(row);
       this.#oldest = null;
       head.first += 1;
-      head.bytes -= row.record?.length ?? 0;
-      budget -= Math.max(rowCostMin, row.record?.length ?? 0);
+      head.bytes -= bytes;
+      budget -= Math.max(rowCostMin, bytes);
     }
   }
 
@@ -235,7 +236,7 @@ export class StoredFeed {
     if (head.first === head.next || stamp === undefined || head.bytes > stamp.bytesMax) {
       return head.first < head.next;
     }
-    const { revision, atMs } = (this.#oldest ??= placeOf(this.#bodyOf(head.first)));
+    const { revision, atMs } = (this.#oldest ??= this.#placeOf(head.first));
     // A row from a clock that was far ahead must not stay for ever.
     return revision <= stamp.archived && Math.abs(stamp.atMs - atMs) >= stamp.keepMs;
   }
@@ -251,9 +252,14 @@ export class StoredFeed {
     let { first: low, next: high } = this.head;
     while (low < high) {
       const middle = Math.floor((low + high) / 2);
-      [low, high] = passes(placeOf(this.#bodyOf(middle))) ? [low, middle] : [middle + 1, high];
+      [low, high] = passes(this.#placeOf(middle)) ? [low, middle] : [middle + 1, high];
     }
     return low;
+  }
+
+  #placeOf(number: number): FeedPlace {
+    const row = this.#store.findHead(stateTable.feed, keyOfNumber(number));
+    return placeOf(this.#store.body(row) ?? missing(number));
   }
 
   #bodyOf(number: number): Uint8Array {

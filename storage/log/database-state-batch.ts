@@ -16,7 +16,9 @@ export interface StateContext {
 /** A batch to which state machines add their changes. */
 export interface StateRecords extends StateBatch {
   /** Writes one record of the state. See `DatabaseBatch.put`. */
-  put(key: Uint8Array, value: Uint8Array, parts?: readonly RecordPart[]): void;
+  put(key: Uint8Array, value: Uint8Array): void;
+  /** See `DatabaseBatch.putSplit`. */
+  putSplit(key: Uint8Array, rest: Uint8Array, part: RecordPart): void;
   del(key: Uint8Array): void;
   /** Writes the applied record of a shard. */
   setApplied(shard: ShardId, record: AppliedRecord): void;
@@ -32,8 +34,13 @@ export class DatabaseStateBatch implements StateRecords {
     this.#batch = batch;
   }
 
-  put(key: Uint8Array, value: Uint8Array, parts?: readonly RecordPart[]): void {
-    this.#batch.put(key, value, parts);
+  put(key: Uint8Array, value: Uint8Array): void {
+    this.#batch.put(key, value);
+  }
+
+  putSplit(key: Uint8Array, rest: Uint8Array, part: RecordPart): void {
+    assert(this.#batch.putSplit !== undefined, "only a database with parts gets split rows");
+    this.#batch.putSplit(key, rest, part);
   }
 
   del(key: Uint8Array): void {

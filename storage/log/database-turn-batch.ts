@@ -59,7 +59,7 @@ type OpenChange = { -readonly [Field in keyof LogChange]: LogChange[Field] };
  * Records of the state in this batch are written twice, to the log and to the state. So it should
  * have only the few that must change together with a log.
  */
-export class DatabaseTurnBatch implements TurnBatch, StateRecords {
+export class DatabaseTurnBatch implements TurnBatch, Omit<StateRecords, "putSplit"> {
   readonly #host: BatchContext;
   readonly #intent: StateChange[] = [];
   readonly #changes = new Map<ShardId, OpenChange | null>();

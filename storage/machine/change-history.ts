@@ -2,6 +2,7 @@ import { Buffer } from "node:buffer";
 import { LogIndex } from "../../cluster/types.ts";
 import type { ChangeEvent } from "../commands/commands.ts";
 import { eventBytesMin, readEvent, writeEvent } from "../commands/record-codec.ts";
+import type { StoredTail } from "../disk/database.ts";
 import { ByteReader, ByteWriter, readList, writeList } from "../codec/wire-codec.ts";
 
 /** The changes that one log entry made, in order. */
@@ -28,9 +29,14 @@ const askShare = 1 / 64;
 const askBytesMax = 4 * 1024;
 
 /** Size from which the changes of an entry are kept as they are, because a copy would cost more. */
-const wholeBytesMin = 32 * 1024;
+const wholeBytesMin = 8 * 1024;
 /** Such changes may keep this many times their size of buffers alive. */
 const keptPerWholeByte = 1.125;
+/** Number of entries with unread values for which a read of one predicts further reads. */
+const wantedEntries = 1000;
+
+/** The previous values of the changes of an entry that are still on the disk, by ordinal. */
+type UnreadValues = readonly (StoredTail | undefined)[];
 
 /**
  * A buffer with some log entries, one after the other. Each entry is encoded as length, index and
@@ -59,6 +65,9 @@ interface Block {
  * Changes are kept as encoded bytes in large blocks, because tens of thousands of objects would
  * slow down the garbage collector. While the node has watches, the newest changes are also kept as
  * objects: every active watcher reads them, so they should not be decoded for each watcher.
+ *
+ * A large previous value stays on the disk until a reader asks for it. The history holds it, and
+ * counts its size, because the collector of payloads may move it to memory.
  */
 export class ChangeHistory {
   readonly #bytesMax: () => number;
@@ -76,6 +85,8 @@ export class ChangeHistory {
    * encoded, because the next entry removes it. Otherwise null.
    */
   #huge: EntryChanges | null = null;
+  readonly #unread = new Map<LogIndex, UnreadValues>();
+  #wantedEntries = 0;
   #freshBytes = 0;
   #entries = 0;
   #bytes = 0;
@@ -116,6 +127,11 @@ export class ChangeHistory {
     return this.#bytes;
   }
 
+  /** Whether somebody has recently read previous values from the disk. */
+  get isPreviousWanted(): boolean {
+    return this.#wantedEntries > 0;
+  }
+
   /**
    * Adds the changes of a log entry, and removes the oldest changes if the history has become too
    * large. The newest entry is always kept, so that watchers that are up to date miss nothing.
@@ -134,16 +150,61 @@ export class ChangeHistory {
     for (const { revision } of events) {
       this.#revision = Math.max(this.#revision, revision);
     }
+    const unreadBytes = this.#hold(changes);
     if (this.#huge !== null) {
       return;
     }
-    const bytes = this.#keepWhole(changes, contentBytes) ?? this.#write(changes);
+    const bytes = this.#keepWhole(changes, contentBytes) ?? this.#write(changes) + unreadBytes;
     this.#entries += 1;
     this.#bytes += bytes;
     this.#keepFresh(changes, bytes);
     while (this.#bytes > bytesMax && this.#entries > 1) {
       this.#dropFirst();
     }
+  }
+
+  /** Holds the unread values of an entry, and returns their size. */
+  #hold({ index, events }: EntryChanges): number {
+    if (events.every(({ unread }) => unread === undefined)) {
+      return 0;
+    }
+    const values = events.map(({ unread }) => unread);
+    values.forEach((value) => value?.hold());
+    this.#unread.set(index, values);
+    this.#wantedEntries = Math.max(0, this.#wantedEntries - 1);
+    return bytesOfUnread(values);
+  }
+
+  /** Releases the unread values of an entry, and returns their size. */
+  #release(index: LogIndex): number {
+    const values = this.#unread.size === 0 ? undefined : this.#unread.get(index);
+    if (values === undefined) {
+      return 0;
+    }
+    values.forEach((value) => value?.release());
+    this.#unread.delete(index);
+    return bytesOfUnread(values);
+  }
+
+  /**
+   * Returns a change of the entry at `index` with its previous value. Returns null if the disk has
+   * lost that value. The history then begins after this entry, so readers turn to other replicas.
+   */
+  withPrevious(index: LogIndex, event: ChangeEvent): ChangeEvent | null {
+    if (event.unread === undefined) {
+      return event;
+    }
+    this.#wantedEntries = wantedEntries;
+    const whole = wholeEvents.get(event) ?? withPrevious(event);
+    if (whole !== null) {
+      wholeEvents.set(event, whole);
+    } else if (this.#huge?.index === index) {
+      this.reset(index);
+    }
+    while (whole === null && this.#goneIndex < index && this.#entries > 0) {
+      this.#dropFirst();
+    }
+    return whole;
   }
 
   /** Returns the maximum size. Asks for it only periodically, because that involves all shards. */
@@ -193,6 +254,7 @@ export class ChangeHistory {
    */
   reset(index: LogIndex, revision = this.#revision): void {
     this.#revision = this.#goneRevision = revision;
+    this.#unread.forEach((_, each) => this.#release(each));
     this.#huge = null;
     this.#blocks = [];
     this.#fresh = [];
@@ -210,7 +272,7 @@ export class ChangeHistory {
     if (index < freshFrom - 1) {
       for (const block of this.#blocks) {
         if (block.lastIndex > index) {
-          yield* readBlock(block, index, freshFrom);
+          yield* readBlock(block, index, freshFrom, this.#unread);
         }
       }
     }
@@ -280,8 +342,9 @@ export class ChangeHistory {
       return;
     }
     const { index, length } = firstOf(block);
+    const unreadBytes = this.#release(index);
     this.#entries -= 1;
-    this.#bytes -= length;
+    this.#bytes -= length + (block.whole === null ? unreadBytes : 0);
     this.#goneIndex = index;
     this.#goneRevision = block.revision;
     block.start += length;
@@ -297,11 +360,27 @@ export class ChangeHistory {
   }
 }
 
+/** Readers share a change with its previous value, and therefore its JSON. */
+const wholeEvents = new WeakMap<ChangeEvent, ChangeEvent>();
+
+/** Returns a change with its previous value, or null if the disk has lost that. */
+export function withPrevious({ unread, ...event }: ChangeEvent): ChangeEvent | null {
+  if (unread === undefined || event.previous === null) {
+    return event;
+  }
+  const value = unread.read();
+  return value && { ...event, previous: { ...event.previous, value } };
+}
+
+function bytesOfUnread(values: UnreadValues): number {
+  return values.reduce((sum, value) => sum + (value?.length ?? 0), 0);
+}
+
 /** Returns the size of the keys and values in these changes. */
 function bytesOf(events: readonly ChangeEvent[]): number {
   let bytes = 0;
-  for (const { key, record, previous } of events) {
-    bytes += key.length + (record?.value.length ?? 0) + (previous?.value.length ?? 0);
+  for (const { key, record, previous, unread } of events) {
+    bytes += key.length + (record?.value.length ?? 0) + ((unread ?? previous?.value)?.length ?? 0);
   }
   return bytes;
 }
@@ -316,7 +395,7 @@ function keptBytesOf(events: readonly ChangeEvent[]): number {
     record?.value,
     previous?.value,
   ]);
-  let bytes = events.length * eventObjectBytes;
+  let bytes = events.length * eventObjectBytes + bytesOfUnread(events.map(({ unread }) => unread));
   new Set(views.map((view) => view?.buffer)).forEach((each) => (bytes += each?.byteLength ?? 0));
   return bytes;
 }
@@ -343,7 +422,12 @@ function isReused({ bytes }: Block): boolean {
 }
 
 /** Returns the log entries of a block with `after < index < before`. */
-function* readBlock(block: Block, after: number, before: number): Generator<EntryChanges> {
+function* readBlock(
+  block: Block,
+  after: number,
+  before: number,
+  unread: ReadonlyMap<LogIndex, UnreadValues>,
+): Generator<EntryChanges> {
   if (block.whole !== null) {
     if (block.lastIndex > after && block.lastIndex < before) {
       yield block.whole.changes;
@@ -358,15 +442,27 @@ function* readBlock(block: Block, after: number, before: number): Generator<Entr
       return;
     }
     if (index > after) {
-      yield block.decoded?.get(index)?.deref() ?? decodeEntry(block, index, entry);
+      yield (
+        block.decoded?.get(index)?.deref() ?? decodeEntry(block, index, entry, unread.get(index))
+      );
     }
   }
 }
 
 /** Decodes the changes of an entry. Copies their bytes if the block's memory will be reused. */
-function decodeEntry(block: Block, index: LogIndex, entry: ByteReader): EntryChanges {
+function decodeEntry(
+  block: Block,
+  index: LogIndex,
+  entry: ByteReader,
+  values?: UnreadValues,
+): EntryChanges {
   const own = isReused(block) ? new ByteReader(Buffer.from(entry.raw(entry.remaining))) : entry;
-  const changes = { index, events: readList(own, eventBytesMin, readEvent) };
+  const read = readList(own, eventBytesMin, readEvent);
+  const withUnread = (event: ChangeEvent, at: number): ChangeEvent => {
+    const unread = values?.[at];
+    return unread === undefined ? event : { ...event, unread };
+  };
+  const changes = { index, events: values === undefined ? read : read.map(withUnread) };
   if (changes.events.some((event) => bytesOf([event]) >= sharedBytesMin)) {
     (block.decoded ??= new Map()).set(index, new WeakRef(changes));
   }

@@ -67,7 +67,7 @@ export class KeyCommands {
   }
 
   put(command: PutCommand): ResultOf<"put"> {
-    const found = this.#keys.find(command.key);
+    const found = this.#keys.find(command.key, command.wantPrevious);
     const refusal = refusalOf(command, found.record, this.#guards);
     if (refusal !== null) {
       return refusal;
@@ -86,7 +86,7 @@ export class KeyCommands {
   }
 
   delete(command: DeleteCommand): ResultOf<"delete"> {
-    const found = this.#keys.find(command.key);
+    const found = this.#keys.find(command.key, command.wantPrevious);
     const refusal = refusalOf(command, found.record, this.#guards);
     if (refusal !== null) {
       return refusal;
@@ -140,7 +140,7 @@ export class KeyCommands {
    * deadline.
    */
   expire(key: Uint8Array, deadlineRevision: Revision): boolean {
-    const found = this.#keys.find(key);
+    const found = this.#keys.find(key, false);
     const { record } = found;
     if (
       record === null ||

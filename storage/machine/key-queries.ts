@@ -3,7 +3,12 @@ import { Revision } from "../../cluster/types.ts";
 import type { ShardArcs } from "../arcs/shard-arcs.ts";
 import { chunkKeyOf } from "../commands/large-commands.ts";
 import { fencesOf, keysOf, targetsOfCommand } from "../commands/command-table.ts";
-import { groupTtlMs, type KeyRecord, type TransactionCommand } from "../commands/commands.ts";
+import {
+  type ChangeEvent,
+  groupTtlMs,
+  type KeyRecord,
+  type TransactionCommand,
+} from "../commands/commands.ts";
 import { decodeStoredRecord, groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
 import { endOfPrefix, textOf } from "../disk/key-ranges.ts";
 import { decodeHolder, decodeStoredLock } from "./lock-row.ts";
@@ -34,7 +39,7 @@ import { stateTable } from "../state/state-tables.ts";
 import type { StateStore } from "../state/state-store.ts";
 import type { Ledger } from "../transactions/ledger.ts";
 import type { PreparedPart } from "../transactions/rows.ts";
-import type { ChangeHistory } from "./change-history.ts";
+import { type ChangeHistory, withPrevious } from "./change-history.ts";
 import type { ShardRestore } from "./shard-restore.ts";
 import type { Transactions } from "./transactions.ts";
 import { withManifest } from "../commands/manifest.ts";
@@ -220,6 +225,7 @@ export class KeyQueries {
       }
       return fits;
     };
+    let isLost = false;
     /** Adds the earlier keys before `key`, and then that key as it was. Null: all that are left. */
     const addUpTo = (row: StateRow | null): boolean => {
       for (let next = earlier.at(-1); next !== undefined; next = earlier.at(-1)) {
@@ -228,16 +234,22 @@ export class KeyQueries {
           break;
         }
         earlier.pop();
-        const fits =
-          next.record === null || add(next.key, this.#withPresentGroup(next.key, next.record));
+        const change = query.keysOnly ? next : withPrevious(next);
+        if (change === null) {
+          isLost = true;
+          return false;
+        }
+        const { key, previous } = change;
+        const fits = previous === null || add(key, this.#withPresentGroup(key, previous));
         if (!fits || order === 0) {
           return fits;
         }
       }
       return row === null || add(row.key, decodeStoredRecord(row.body));
     };
-    const more = await this.#eachRow({ table: stateTable.keys, start, end, limit }, addUpTo);
-    return { type: "scan", items, more: more || !addUpTo(null), ...asOf };
+    const range = { table: stateTable.keys, start, end, limit };
+    const more = (await this.#eachRow(range, addUpTo)) || !addUpTo(null);
+    return isLost ? { type: "expired", ...asOf } : { type: "scan", items, more, ...asOf };
   }
 
   async #contents({ ofGroups, start }: ContentsQuery): Promise<QueryResult> {
@@ -263,7 +275,7 @@ export class KeyQueries {
 
   /** The history does not name the TTL group of a record. */
   #withPresentGroup(key: Uint8Array, record: KeyRecord): StoredRecord {
-    const group = record.ttlMs === groupTtlMs ? groupOf(this.#keys.find(key).record) : null;
+    const group = record.ttlMs === groupTtlMs ? groupOf(this.#keys.find(key, false).record) : null;
     return { ...record, deadlineRevision: group ?? Revision(0) };
   }
 
@@ -350,28 +362,23 @@ export class KeyQueries {
   }
 }
 
-/** A key that has changed since a revision, and the record that it had then. */
-interface EarlierKey {
-  readonly key: Uint8Array;
-  readonly record: KeyRecord | null;
-}
-
 /**
- * Returns the keys of a scan's range that have changed since its revision, the last key first.
+ * Returns the first change of each key of a scan's range after its revision, the last key first.
  * Returns null if the history does not reach back so far.
  */
-function earlierKeys(history: ChangeHistory, { start, end, at }: ScanQuery): EarlierKey[] | null {
+function earlierKeys(history: ChangeHistory, { start, end, at }: ScanQuery): ChangeEvent[] | null {
   if (at === undefined) {
     return [];
   }
   const entries = history.above(at);
-  const found = new Map<string, EarlierKey>();
+  const found = new Map<string, ChangeEvent>();
   for (const { events } of entries ?? []) {
-    for (const { key, previous, revision } of events) {
+    for (const event of events) {
+      const { key, revision } = event;
       const isInside = Buffer.compare(key, start) >= 0 && (!end || Buffer.compare(key, end) < 0);
       // The revisions of one key grow, so its first change above `at` knows its record.
       if (revision > at && isInside && !found.has(textOf(key))) {
-        found.set(textOf(key), { key, record: previous });
+        found.set(textOf(key), event);
       }
     }
   }

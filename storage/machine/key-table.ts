@@ -10,7 +10,7 @@ import {
   writeStoredTime,
 } from "../state/expiry-clock.ts";
 import { stateTable } from "../state/state-tables.ts";
-import type { FoundRow, StateStore } from "../state/state-store.ts";
+import type { FoundHead, StateStore } from "../state/state-store.ts";
 import {
   expectVersion,
   type ByteReader,
@@ -23,6 +23,7 @@ import {
   withManifest,
   writeManifest,
 } from "../commands/manifest.ts";
+import type { SplitRecord } from "../disk/database.ts";
 import type { FeedKey } from "../feed/changes.ts";
 import type { StoredFeed } from "../feed/feed.ts";
 import type { Uploads } from "../large/uploads.ts";
@@ -40,7 +41,7 @@ export interface StoredRecord extends KeyRecord {
 /** A key and its row, as a command has read them. Can be used for one change. */
 export interface FoundKey {
   readonly key: Uint8Array;
-  readonly row: FoundRow;
+  readonly row: FoundHead;
   readonly record: StoredRecord | null;
 }
 
@@ -94,8 +95,12 @@ export class KeyTable {
     this.#onGroupLeft = onGroupLeft;
   }
 
-  find(key: Uint8Array): FoundKey {
-    const row = this.#store.find(stateTable.keys, key);
+  /** Reads a key. Without `needsValue`, the value of the record may be empty on some replicas. */
+  find(key: Uint8Array, needsValue = true): FoundKey {
+    const store = this.#store;
+    const row = needsValue
+      ? store.find(stateTable.keys, key)
+      : store.findHead(stateTable.keys, key);
     const body = this.#store.body(row);
     return { key, row, record: body === null ? null : decodeStoredRecord(body) };
   }
@@ -111,7 +116,7 @@ export class KeyTable {
       this.#setDeadline(found.key, previous, record);
       this.#leaveGroup(found.key, previous, record);
     }
-    this.#report({ kind: "put", key: found.key, record, previous, revision }, record);
+    this.#report(found, { kind: "put", key: found.key, record, previous, revision }, record);
     return record;
   }
 
@@ -132,10 +137,11 @@ export class KeyTable {
       this.#removeDeadline(key);
     }
     this.#leaveGroup(key, previous, null);
-    this.#report({ kind, key, record: null, previous, revision }, null);
+    this.#report(found, { kind, key, record: null, previous, revision }, null);
   }
 
-  #report(event: ChangeEvent, record: StoredRecord | null): void {
+  #report({ row: { tail } }: FoundKey, change: ChangeEvent, record: StoredRecord | null): void {
+    const event = tail === undefined ? change : withTail(change, tail);
     this.#events.push(this.#home === null ? event : { ...event, home: this.#home });
     this.#addToFeed(event, record);
   }
@@ -223,6 +229,16 @@ export class KeyTable {
     this.#deadlines.remove(deadlineId(key));
   }
 }
+
+/** Adds the previous value to a change that has only its head. */
+function withTail(event: ChangeEvent, tail: SplitRecord["tail"]): ChangeEvent {
+  const isRead = tail instanceof Uint8Array;
+  // The empty value must not be a view, which would keep the buffer of its row alive.
+  const previous = event.previous && { ...event.previous, value: isRead ? tail : noBytes };
+  return isRead ? { ...event, previous } : { ...event, previous, unread: tail };
+}
+
+const noBytes = new Uint8Array(0);
 
 /** Returns the record of a key after a change. */
 export function recordAfter(previous: StoredRecord | null, change: KeyChange): StoredRecord {

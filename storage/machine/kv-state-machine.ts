@@ -65,7 +65,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     hasGroup: (name) => this.#state.lengthOf(stateTable.groups, name) > 0,
     holderOf: (lock) => this.#tables.locks.holder(lock),
     groupOf: (key) => {
-      const id = groupOf(this.#tables.keys.find(key).record);
+      const id = groupOf(this.#tables.keys.find(key, false).record);
       return id === null ? null : this.#tables.groups.nameOf(id);
     },
     hasDeadline: (kind, key, owner = "") => this.#tables.deadlines.has({ kind, key, owner }),
@@ -103,8 +103,8 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     this.feed = tables.feed;
     this.ledger = tables.ledger;
     this.storedBytes = new StoredBytes(store, tables.groups);
-    this.ahead = new RowsAhead(store, this.view);
     this.history = new ChangeHistory(historyBytes, store.position, isWatched, store.revision);
+    this.ahead = new RowsAhead(store, this.view, () => this.history.isPreviousWanted);
     this.#queries = new KeyQueries({ ...tables, history: this.history });
     this.#due = new DueCommands(tables, options);
     this.#handlers = handlersOf({

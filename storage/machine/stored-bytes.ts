@@ -145,7 +145,7 @@ class Tally implements RowSizes {
 }
 
 /**
- * Returns the size of an old value that the size of the request already pays for. A put only reads
+ * Returns the size of an old value that the size of the request already pays for. A put at most reads
  * the old value, which costs little beside replicating a new one of the same size.
  */
 function coveredBytesOf(operation: KeyOperation): number {
@@ -234,11 +234,12 @@ const judgedBytesMax = 2 * stateLimits.transactionAnswerBytesMax;
 export function answerBytesOf(query: Query, store: StateStore): number {
   switch (query.type) {
     case "get":
-      return store.lengthOf(stateTable.keys, query.key);
+      return store.lengthOf(stateTable.keys, query.key, true);
     case "get_many": {
       // Stop at the limit, because finding a length can read the whole value.
       const bytes = query.keys.reduce(
-        (sum, key) => (sum < query.bytesMax ? sum + store.lengthOf(stateTable.keys, key) : sum),
+        (sum, key) =>
+          sum < query.bytesMax ? sum + store.lengthOf(stateTable.keys, key, true) : sum,
         0,
       );
       return Math.min(bytes, query.bytesMax);

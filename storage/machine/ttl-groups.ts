@@ -174,7 +174,7 @@ export class TtlGroups {
    */
   groupOf(key: Uint8Array): Uint8Array | null {
     const { deadlines, keys } = this.#options;
-    const id = deadlines.hasGroups ? groupOf(keys.find(key).record) : null;
+    const id = deadlines.hasGroups ? groupOf(keys.find(key, false).record) : null;
     return id === null ? null : this.nameOf(id);
   }
 

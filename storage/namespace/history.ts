@@ -1,5 +1,5 @@
 import { uint } from "../codec/fields.ts";
-import { decodeWith } from "../codec/wire-codec.ts";
+import { ByteReader, decodeWith } from "../codec/wire-codec.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import { keyOfNumber } from "../disk/keys.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
@@ -25,6 +25,7 @@ import {
   isBefore,
   keyOfPosition,
   keyValueOf,
+  readChange,
 } from "./rows.ts";
 
 /** The value of a deletion, and of a read without values. */
@@ -89,7 +90,7 @@ export class History {
   }
 
   /** Returns the position after that of `change`. A revision without changes may begin a gap. */
-  next(at: Position, change: Change | null): Position {
+  next(at: Position, change: Pick<Change, "isLast"> | null): Position {
     if (change !== null) {
       return change.isLast ? after(at.revision) : { revision: at.revision, sub: at.sub + 1 };
     }
@@ -227,22 +228,32 @@ export class History {
     this.#store.ending(run);
   }
 
+  /** Returns a stored change and the size of its value, but need not read that value. */
+  withoutValue(
+    at: Position,
+  ): { row: FoundRow; change: Omit<Change, "value">; valueBytes: number } | null {
+    const row = this.#store.findHead(stateTable.namespaceChanges, keyOfPosition(at));
+    const body = this.#store.body(row);
+    const change = body && readChange(new ByteReader(body), row.tail === undefined);
+    return change && { row, change, valueBytes: (row.tail ?? change.value).length };
+  }
+
   /** Removes the row of a change, if it has one. Returns the size of its version. */
   forget(at: Position): number {
-    const row = this.#changeRow(at);
-    const body = this.#store.body(row);
-    if (body === null) {
+    const found = this.withoutValue(at);
+    if (found === null) {
       return 0;
     }
-    const change = decodeWith(changeField.read, body);
+    const { row, change, valueBytes } = found;
+    const bytes = bytesOfVersion({ key: change.key, value: noValue }) + valueBytes;
     const head = change.version === 0 ? this.head(change.key) : null;
     if (head?.revision === at.revision && head.sub === at.sub) {
       this.#store.delete(this.#headRow(change.key));
       this.#keys.remove(textOf(change.key));
     }
     this.#store.delete(row);
-    this.counters.usedBytes -= bytesOfVersion(change);
-    return bytesOfVersion(change);
+    this.counters.usedBytes -= bytes;
+    return bytes;
   }
 
   #add(row: FoundRow, change: Change): void {

@@ -1,6 +1,6 @@
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
-import { expectVersion } from "../codec/wire-codec.ts";
+import { type ByteReader, expectVersion } from "../codec/wire-codec.ts";
 import { writeU64 } from "../disk/keys.ts";
 import { int, int64, position } from "./message-codec.ts";
 import type { KeyValue, Position } from "./requests.ts";
@@ -114,19 +114,22 @@ export const changeField: Field<Change> = new Field(
     writer.bool(change.isLast);
     writer.bytes(change.value);
   },
-  (reader) => {
-    expectVersion(reader, version, "a change of a key");
-    return {
-      key: reader.bytes(),
-      createRevision: reader.varuint(),
-      version: reader.varuint(),
-      lease: int64.read(reader),
-      previous: reader.bool() ? { revision: reader.varuint(), sub: reader.varuint() } : null,
-      isLast: reader.bool(),
-      value: reader.bytes(),
-    };
-  },
+  (reader) => readChange(reader, true),
 );
+
+/** Reads a change, or only the head of its row. */
+export function readChange(reader: ByteReader, hasValue: boolean): Change {
+  expectVersion(reader, version, "a change of a key");
+  return {
+    key: reader.bytes(),
+    createRevision: reader.varuint(),
+    version: reader.varuint(),
+    lease: int64.read(reader),
+    previous: reader.bool() ? { revision: reader.varuint(), sub: reader.varuint() } : null,
+    isLast: reader.bool(),
+    value: reader.raw(hasValue ? reader.varuint() : 0),
+  };
+}
 
 /** Returns the key of the row of a change. */
 export function keyOfPosition({ revision, sub }: Position): Uint8Array {

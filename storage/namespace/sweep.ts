@@ -36,9 +36,9 @@ function sweepChanges(history: History, count: number): void {
       return;
     }
     const at = counters.sweep;
-    const change = history.change(at);
+    const { change = null, valueBytes = 0 } = history.withoutValue(at) ?? {};
     counters.sweep = history.next(at, change);
-    bytes += change?.value.length ?? 0;
+    bytes += valueBytes;
     if (change?.previous && change.previous.revision < counters.swept) {
       bytes += history.forget(change.previous);
     }

@@ -193,8 +193,7 @@ export class PayloadCollector {
     for (const [info, { isUnread }] of this.#emptied) {
       if (isUnread()) {
         table.checkUsable();
-        await table.files.remove(info.number);
-        table.infos.delete(info.number);
+        await table.remove(info);
         this.#emptied.delete(info);
       }
     }

@@ -3,6 +3,13 @@ import { StoreFailure, storeFailure } from "../disk/failure.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import { statePrefixBytes } from "../disk/keys.ts";
 
+/** A payload that somebody may still read, although perhaps no row points to it. */
+export interface HeldPayload {
+  readonly extent: Extent;
+  /** Receives the bytes before their file is deleted. */
+  rescued: Uint8Array | null;
+}
+
 /** The knowledge of a process about one payload file. */
 export class FileInfo {
   readonly number: number;
@@ -13,6 +20,7 @@ export class FileInfo {
   isRetiring = false;
   /** Number of pointers to the file in batches that are being written. */
   pins = 0;
+  readonly held = new Set<HeldPayload>();
   /** The lowest and the highest key of the log that point to the file, or null. */
   logKeys: { readonly first: Uint8Array; readonly last: Uint8Array } | null = null;
   /**
@@ -88,6 +96,21 @@ export class FileTable {
       this.infos.set(number, new FileInfo(number, 0, false));
       this.#lastNumber = Math.max(this.#lastNumber, number);
     }
+  }
+
+  /** Deletes a file to which no row points. Its held payloads move to memory first. */
+  async remove(info: FileInfo): Promise<void> {
+    const reads = [...info.held].map((held) => {
+      const { file, offset, length } = held.extent;
+      return { held, file, offset, target: Buffer.allocUnsafeSlow(length) };
+    });
+    if (reads.length > 0) {
+      await this.files.read(reads);
+      reads.forEach(({ held, target }) => (held.rescued = target));
+      this.checkUsable();
+    }
+    await this.files.remove(info.number);
+    this.infos.delete(info.number);
   }
 
   /** Keeps the collector away from the files of these extents while `write` stores pointers. */

@@ -58,6 +58,11 @@ export class PayloadBatch implements DatabaseBatch {
     }
   }
 
+  putSplit(key: Uint8Array, rest: Uint8Array, part: RecordPart): void {
+    this.#replaces(key);
+    this.#large.set(textOf(key), { key: Buffer.from(key), parts: [part], rest: Buffer.from(rest) });
+  }
+
   del(key: Uint8Array): void {
     this.#replaces(key);
     this.#inner.del(key);

@@ -10,7 +10,7 @@ import type {
 } from "../disk/database.ts";
 import type { FileTable } from "./file-table.ts";
 import type { FileRead } from "./payload-files.ts";
-import { decodeStub, expandStub, type Stub } from "./stub.ts";
+import { decodeStub, expandStub, type Stub, tailOf } from "./stub.ts";
 
 /** Size from which an iterator reads a payload on another thread. */
 const threadBytesMin = 16 * 1024;
@@ -53,12 +53,17 @@ export abstract class ResolvingDatabase implements Database {
     if (snapshot === undefined) {
       this.onStub(key, stub);
     }
+    return this.resolve(stub);
+  }
+
+  /** Returns the whole record of a stub. */
+  protected resolve(stub: Stub): Uint8Array {
     const { record, reads } = expandStub(stub);
-    reads.forEach((read) => this.#readNow(read));
+    reads.forEach(this.readNow);
     return record;
   }
 
-  #readNow(read: FileRead): void {
+  protected readonly readNow = (read: FileRead): void => {
     const { readAhead } = this.inner;
     const startedMs = readAhead === undefined ? 0 : performance.now();
     try {
@@ -69,14 +74,14 @@ export abstract class ResolvingDatabase implements Database {
       throw this.table.fail(error);
     }
     readAhead?.blocked?.(performance.now() - startedMs);
-  }
+  };
 
   /** Reads small payloads at once while the disk is warm. A thread would cost ten times as much. */
   async #read(reads: readonly FileRead[]): Promise<void> {
     const later: FileRead[] = [];
     for (const read of reads) {
       if (read.target.length < threadBytesMin && this.inner.readAhead?.isCold === false) {
-        this.#readNow(read);
+        this.readNow(read);
       } else {
         later.push(read);
       }
@@ -132,10 +137,11 @@ function payloadsAhead(inner: Database, table: FileTable): Database["readAhead"]
       get isCold(): boolean {
         return readAhead.isCold;
       },
-      load: async (keys) => {
+      load: async (keys, heads) => {
         const isLoaded = await readAhead.load(keys);
         try {
-          await table.files.read(isLoaded && table.infos.size > 0 ? readsOf(inner, keys) : []);
+          const hasPayloads = isLoaded && table.infos.size > 0;
+          await table.files.read(hasPayloads ? readsOf(inner, keys, heads) : []);
         } catch {
           // The read that follows meets the same error, and reports it.
         }
@@ -145,12 +151,20 @@ function payloadsAhead(inner: Database, table: FileTable): Database["readAhead"]
   );
 }
 
-function readsOf(inner: Database, keys: readonly Uint8Array[]): readonly FileRead[] {
+function readsOf(
+  inner: Database,
+  keys: readonly Uint8Array[],
+  heads?: ReadonlySet<Uint8Array>,
+): readonly FileRead[] {
   const reads: FileRead[] = [];
   let bytes = 0;
   for (const key of keys) {
     const value = bytes < aheadBytesMax ? inner.getSync(key) : undefined;
-    for (const { file, offset, length } of (value && decodeStub(key, value)?.pointers) ?? []) {
+    const stub = value === undefined ? null : decodeStub(key, value);
+    if (stub === null || (heads?.has(key) === true && tailOf(stub) !== null)) {
+      continue;
+    }
+    for (const { file, offset, length } of stub.pointers) {
       bytes += length;
       for (let done = 0; done < length; done += pieceBytes) {
         reads.push({ file, offset: offset + done, target: dropped.subarray(0, length - done) });

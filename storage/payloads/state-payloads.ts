@@ -6,6 +6,7 @@ import {
   type KeyRange,
   pairsOf,
   type RecordPart,
+  type SplitRecord,
 } from "../disk/database.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import {
@@ -29,8 +30,9 @@ import type { Origins } from "./origins.ts";
 import { type LargeRecord, PayloadBatch } from "./payload-batch.ts";
 import type { Extent } from "./payload-files.ts";
 import type { PayloadLimits } from "./payload-limits.ts";
+import { PayloadTail } from "./payload-tail.ts";
 import { ResolvingDatabase } from "./resolving-database.ts";
-import { decodeStub, encodeStub, type Stub } from "./stub.ts";
+import { decodeStub, encodeStub, type Stub, tailOf } from "./stub.ts";
 
 /** Number of recently used rows whose pointers are remembered. */
 const recentRowsMax = 32 * 1024;
@@ -75,6 +77,21 @@ export class StatePayloads extends ResolvingDatabase {
     });
   }
 
+  getHead(key: Uint8Array): Uint8Array | SplitRecord | undefined {
+    const value = this.inner.getSync(key);
+    const stub = value === undefined ? null : decodeStub(key, value);
+    if (stub === null) {
+      return value;
+    }
+    this.onStub(key, stub);
+    const { rest } = stub;
+    const pointer = tailOf(stub);
+    // A damaged head is read with its value, so the seal reports it.
+    return pointer === null
+      ? this.resolve(stub)
+      : { rest, tail: new PayloadTail(this.table, this.readNow, { key, rest }, pointer) };
+  }
+
   override async clear(range: KeyRange): Promise<void> {
     if (this.table.infos.size > 0) {
       for await (const [key, value] of pairsOf(this.inner, range)) {
@@ -108,7 +125,9 @@ export class StatePayloads extends ResolvingDatabase {
           const now = rowAt(this.inner, row.key, row.pointer);
           if (now !== null) {
             const pointers = [{ ...extent, at: now.pointer.at }];
-            batch.put(row.key, encodeStub(row.key, { pointers, rest: now.stub.rest }));
+            // Only the rest of the first read has been verified.
+            const restCrc = crc32c(row.stub.rest);
+            batch.put(row.key, encodeStub(row.key, { pointers, rest: now.stub.rest, restCrc }));
             putReference(batch, row.key, extent, row.bytes);
             // If damage loses this batch, the old reference shows that the row needs a lost file.
             batch.del(referenceKey(row.key, row.pointer));
@@ -167,7 +186,8 @@ export class StatePayloads extends ResolvingDatabase {
         const origin = this.#originOf(bytes);
         isAppended ||= origin === null;
         const extent = origin ?? this.appender.add(bytes);
-        batch.put(key, encodeStub(key, { pointers: [{ ...extent, at }], rest }));
+        const pointers = [{ ...extent, at }];
+        batch.put(key, encodeStub(key, { pointers, rest, restCrc: crc32c(rest) }));
         putReference(batch, key, extent, bytes);
         return { ...extent, key };
       }),

@@ -1,5 +1,5 @@
 import { Buffer } from "node:buffer";
-import { crc32c } from "../disk/checksum.ts";
+import { crc32c, sealBytes } from "../disk/checksum.ts";
 import { readU32 } from "../disk/keys.ts";
 import type { Extent, FileRead } from "./payload-files.ts";
 
@@ -14,6 +14,8 @@ export interface Stub {
   readonly pointers: readonly Pointer[];
   /** All other bytes of the record. */
   readonly rest: Uint8Array;
+  /** The CRC32C of `rest`. The log does not store it, nor did releases up to 0.3.0. */
+  readonly restCrc?: number;
 }
 
 /*
@@ -21,13 +23,24 @@ export interface Stub {
  *
  * The checksum covers the key and the bytes before it. The record's own checksums cover the rest
  * and the payloads, so damage there has the same effect as in a record without payloads.
+ *
+ * `restCrc` is the offset of a last pointer without length. Release 0.3.0 reads no bytes for it.
  */
 const magic = 0xff504c01;
 const headBytes = 8;
 const pointerBytes = 16;
 
 /** Encodes a stub, to be stored under `key`. */
-export function encodeStub(key: Uint8Array, { pointers, rest }: Stub): Uint8Array {
+export function encodeStub(key: Uint8Array, stub: Stub): Uint8Array {
+  const { rest, restCrc } = stub;
+  const last = stub.pointers.at(-1);
+  const pointers =
+    last === undefined || restCrc === undefined
+      ? stub.pointers
+      : [
+          ...stub.pointers,
+          { at: last.at + last.length, file: last.file, offset: restCrc, length: 0 },
+        ];
   const end = headBytes + pointers.length * pointerBytes;
   const bytes = Buffer.allocUnsafe(end + 4 + rest.length);
   bytes.writeUInt32BE(magic, 0);
@@ -63,7 +76,17 @@ export function decodeStub(key: Uint8Array, value: Uint8Array): Stub | null {
       length: readU32(value, position + 12),
     });
   }
-  return { pointers, rest: value.subarray(end + 4) };
+  const rest = value.subarray(end + 4);
+  const last = pointers.at(-1);
+  return pointers.length > 1 && last?.length === 0
+    ? { pointers: pointers.slice(0, -1), rest, restCrc: last.offset }
+    : { pointers, rest };
+}
+
+/** Returns the pointer to the value of a row whose head can be trusted without it, or null. */
+export function tailOf({ pointers: [pointer], rest, restCrc }: Stub): Pointer | null {
+  const hasHead = pointer !== undefined && pointer.at > 0 && pointer.at === rest.length - sealBytes;
+  return hasHead && restCrc === crc32c(rest) ? pointer : null;
 }
 
 /** Returns the record of a stub. It is complete when the caller has done the reads. */

@@ -1,6 +1,6 @@
 import { assert } from "../../cluster/assert.ts";
-import { ByteWriter } from "../codec/wire-codec.ts";
-import type { RecordPart } from "../disk/database.ts";
+import { sealBytes } from "../disk/checksum.ts";
+import type { SplitRecord } from "../disk/database.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 
 /** A changed row that is not in the database yet. */
@@ -14,41 +14,34 @@ export interface OverlayRow {
 }
 
 /** A row whose large value stays a view of the log entry that has brought it. */
-export class SplitRow implements OverlayRow {
+export class SplitRow implements OverlayRow, SplitRecord {
   readonly id: string;
   readonly key: Uint8Array;
-  readonly length: number;
-  /** The bytes of the record before and after the value. */
-  readonly #rest: Uint8Array;
-  readonly #value: RecordPart;
+  readonly rest: Uint8Array;
+  readonly tail: Uint8Array;
 
-  constructor(id: string, key: Uint8Array, rest: Uint8Array, value: RecordPart) {
+  constructor(id: string, key: Uint8Array, rest: Uint8Array, tail: Uint8Array) {
     this.id = id;
     this.key = key;
-    this.length = rest.length + value.bytes.length;
-    this.#rest = rest;
-    this.#value = value;
+    this.rest = rest;
+    this.tail = tail;
+  }
+
+  get length(): number {
+    return this.rest.length + this.tail.length;
+  }
+
+  /** The number of bytes before the value. */
+  get headBytes(): number {
+    return this.rest.length - sealBytes;
   }
 
   /** A new copy of the whole record. */
   get record(): Uint8Array {
-    return Buffer.concat(this.#pieces());
-  }
-
-  putInto(batch: StateRecords): void {
-    joined.clear();
-    this.#pieces().forEach((piece) => joined.raw(piece));
-    batch.put(this.key, joined.view(), [this.#value]);
-  }
-
-  #pieces(): readonly Uint8Array[] {
-    const { at, bytes } = this.#value;
-    return [this.#rest.subarray(0, at), bytes, this.#rest.subarray(at)];
+    const { rest, headBytes } = this;
+    return Buffer.concat([rest.subarray(0, headBytes), this.tail, rest.subarray(headBytes)]);
   }
 }
-
-/** A batch copies its input, so one buffer serves all rows. */
-const joined = new ByteWriter();
 
 /** Returns the size of a row's record, or 0 if the row is deleted. */
 export function lengthOfRow(row: OverlayRow): number {
@@ -96,7 +89,7 @@ export class Overlay {
     this.#changedBytes = 0;
     for (const row of this.#inFlight.values()) {
       if (row instanceof SplitRow) {
-        row.putInto(batch);
+        batch.putSplit(row.key, row.rest, { at: row.headBytes, bytes: row.tail });
       } else if (row.record === null) {
         batch.del(row.key);
       } else {

@@ -19,10 +19,13 @@ import { chunkKeyOf } from "../commands/large-commands.ts";
 export class RowsAhead {
   readonly #store: StateStore;
   readonly #view: LeaderView;
+  readonly #isPreviousWanted: () => boolean;
 
-  constructor(store: StateStore, view: LeaderView) {
+  /** `isPreviousWanted` returns whether watches are reading the values that writes replace. */
+  constructor(store: StateStore, view: LeaderView, isPreviousWanted: () => boolean) {
     this.#store = store;
     this.#view = view;
+    this.#isPreviousWanted = isPreviousWanted;
   }
 
   get isCold(): boolean {
@@ -64,7 +67,8 @@ export class RowsAhead {
     }
     const rows = new Rows(this.#store, this.#view);
     collect(rows);
-    return rows.keys.length === 0 ? null : readAhead.load(rows.keys);
+    const heads = this.#isPreviousWanted() ? undefined : rows.heads;
+    return rows.keys.length === 0 ? null : readAhead.load(rows.keys, heads);
   }
 }
 
@@ -83,6 +87,8 @@ function commandsOf(payload: Uint8Array): readonly Command[] {
 /** Collects the database keys of the rows that are not in memory. It reports every size as 0. */
 class Rows implements RowCollector {
   readonly keys: Uint8Array[] = [];
+  /** Those of the keys whose values are not needed. */
+  readonly heads = new Set<Uint8Array>();
   readonly #store: StateStore;
   readonly #view: LeaderView;
 
@@ -111,11 +117,12 @@ class Rows implements RowCollector {
     return kind === "group" ? this.ofGroup(name) : this.ofLock(name) + this.ofKey(name);
   }
 
-  ofOperations(operations: Parameters<RowCollector["ofOperations"]>[0]): number {
+  ofOperations(operations: Parameters<RowCollector["ofOperations"]>[0], isAlone = false): number {
     for (const operation of operations) {
       const { key } = operation;
       const ttlMs = "ttlMs" in operation ? operation.ttlMs : null;
-      this.ofKey(key);
+      const replaces = operation.type === "put" || operation.type === "delete";
+      this.#add(stateTable.keys, key, isAlone && replaces && !operation.wantPrevious);
       if (isGroup(ttlMs)) {
         this.ofGroup(ttlMs.group);
       }
@@ -134,10 +141,13 @@ class Rows implements RowCollector {
     this.#add(kind === "key" ? stateTable.deadlines : other, key);
   }
 
-  #add(table: number, key: Uint8Array): number {
+  #add(table: number, key: Uint8Array, isHead = false): number {
     const onDisk = this.#store.keyOnDisk(table, key);
     if (onDisk !== null) {
       this.keys.push(onDisk);
+      if (isHead) {
+        this.heads.add(onDisk);
+      }
     }
     return 0;
   }

@@ -12,8 +12,8 @@ import {
 import { LogIndex, Revision } from "../../cluster/types.ts";
 import type { AppliedRecord } from "../log/applied-record.ts";
 import { decodeAppliedRecord } from "../log/applied-record.ts";
-import { openRecord, sealBytes, sealInPlace, verifyRecord } from "../disk/checksum.ts";
-import type { Database } from "../disk/database.ts";
+import { crc32c, openRecord, sealBytes, sealInPlace, verifyRecord } from "../disk/checksum.ts";
+import type { Database, SplitRecord } from "../disk/database.ts";
 import { StateDigest } from "./digest.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import {
@@ -45,6 +45,11 @@ export interface FoundRow {
   readonly key: Uint8Array;
   /** The sealed record, or null if the row does not exist. */
   readonly record: Uint8Array | null;
+}
+
+/** A row that `findHead` returned. If it has a `tail`, its `record` lacks those bytes. */
+export interface FoundHead extends FoundRow {
+  readonly tail?: SplitRecord["tail"];
 }
 
 /**
@@ -184,6 +189,27 @@ export class StateStore {
     return { id, key: rowKey, record };
   }
 
+  /**
+   * Like `find`, but may leave out a large value. Replicas differ in whether they do, so no result
+   * may depend on it.
+   */
+  findHead(table: number, key: Uint8Array): FoundHead {
+    const rowKey = stateKey(this.#prefix, table, key);
+    const id = stateRowId(rowKey);
+    const changed = this.#overlay.get(id);
+    // `onChange` needs the whole content of a deleted row.
+    const maySplit = this.onChange === null;
+    if (changed === undefined) {
+      const stored = maySplit ? this.#stored(rowKey, true) : this.#stored(rowKey);
+      return stored === null || stored instanceof Uint8Array
+        ? { id, key: rowKey, record: stored }
+        : { id, key: rowKey, record: stored.rest, tail: stored.tail };
+    }
+    return maySplit && changed instanceof SplitRow && changed.headBytes > 0
+      ? { id, key: rowKey, record: changed.rest, tail: changed.tail }
+      : { id, key: rowKey, record: changed.record };
+  }
+
   /** Like `find`, without a search. The caller must be sure that the row does not exist. */
   absent(table: number, key: Uint8Array): FoundRow {
     const rowKey = stateKey(this.#prefix, table, key);
@@ -201,12 +227,22 @@ export class StateStore {
     this.#cache = isUsed ? this.#sharedCache : null;
   }
 
-  /** Returns the size of the row's sealed record in bytes, or 0 if the row does not exist. */
-  lengthOf(table: number, key: Uint8Array): number {
+  /**
+   * Returns the size of the row's sealed record in bytes, or 0 if the row does not exist.
+   *
+   * @param isReadNext whether to bring a large value into the cache, which saves a search
+   */
+  lengthOf(table: number, key: Uint8Array, isReadNext = false): number {
     const rowKey = stateKey(this.#prefix, table, key);
     const changed = this.#overlay.get(stateRowId(rowKey));
-    const record = changed && lengthOfRow(changed);
-    return record ?? this.#cache?.lengthOf(rowKey) ?? this.#stored(rowKey)?.length ?? 0;
+    const known = changed === undefined ? this.#cache?.lengthOf(rowKey) : lengthOfRow(changed);
+    if (known !== undefined) {
+      return known;
+    }
+    const stored = isReadNext ? this.#stored(rowKey) : this.#stored(rowKey, true);
+    return stored === null || stored instanceof Uint8Array
+      ? (stored?.length ?? 0)
+      : stored.rest.length + stored.tail.length;
   }
 
   get readAhead(): Database["readAhead"] {
@@ -237,7 +273,9 @@ export class StateStore {
     return table === chunksTable || table === stateTable.feed ? null : this.#cache;
   }
 
-  #stored(key: Uint8Array): Uint8Array | null {
+  #stored(key: Uint8Array): Uint8Array | null;
+  #stored(key: Uint8Array, maySplit: true): Uint8Array | SplitRecord | null;
+  #stored(key: Uint8Array, maySplit = false): Uint8Array | SplitRecord | null {
     const known = this.#cache?.get(key);
     if (known !== undefined) {
       return known;
@@ -245,9 +283,14 @@ export class StateStore {
     if (this.#known?.lacks(key) === true) {
       return null;
     }
-    const record = this.#database.getSync(key) ?? null;
+    const database = this.#database;
+    const record =
+      (maySplit && database.getHead ? database.getHead(key) : database.getSync(key)) ?? null;
     if (record === null) {
       this.#known?.missed();
+    } else if (!(record instanceof Uint8Array)) {
+      // The collector moves values, so the place of one must not be cached.
+      return record;
     }
     this.#cacheOf(key)?.loaded(key, record, this.#isEnding);
     return record;
@@ -255,10 +298,15 @@ export class StateStore {
 
   /**
    * Returns the content of a row, or null if the row does not exist. Throws a StoreFailure if the
-   * record does not match its checksum.
+   * record does not match its checksum. The content lacks the row's `tail`.
    */
-  body(row: FoundRow): Uint8Array | null {
-    return row.record === null ? null : openRecord(row.key, row.record, statePrefixBytes);
+  body({ key, record, tail }: FoundHead): Uint8Array | null {
+    if (record === null) {
+      return null;
+    }
+    return tail === undefined
+      ? openRecord(key, record, statePrefixBytes)
+      : record.subarray(0, -sealBytes);
   }
 
   /** Returns the content of the row with this key, or null if it does not exist. */
@@ -278,27 +326,31 @@ export class StateStore {
     value: T,
     tail?: Uint8Array,
   ): number {
-    rowWriter.clear();
-    write(rowWriter, value);
-    rowWriter.raw(sealSpace);
-    const record = rowWriter.view();
-    sealInPlace(row.key, record, statePrefixBytes);
+    const key = rowSlabs.keep(row.key);
     if (row.record === null) {
       this.#known?.created(row.key);
     } else {
       this.#digest.remove(row.record);
     }
-    this.#digest.add(record);
-    this.#tell(row.key, record);
-    const key = rowSlabs.keep(row.key);
-    if (tail === undefined || tail.length < (this.#database.partBytesMin ?? Infinity)) {
-      this.#overlay.set({ id: row.id, key, record: rowSlabs.copy(record) });
-    } else {
-      const at = record.length - sealBytes - tail.length;
-      record.copyWithin(at, record.length - sealBytes);
-      const rest = rowSlabs.copy(record.subarray(0, at + sealBytes));
-      this.#overlay.set(new SplitRow(row.id, key, rest, { at, bytes: tail }));
+    const isLarge = tail !== undefined && tail.length >= (this.#database.partBytesMin ?? Infinity);
+    const rest = isLarge ? restWriter.restOf(key, write, value, tail) : null;
+    if (isLarge && rest !== null) {
+      const split = new SplitRow(row.id, key, rowSlabs.copy(rest), tail);
+      this.#digest.add(rest);
+      this.#overlay.set(split);
+      if (this.onChange !== null) {
+        this.#tell(key, split.record);
+      }
+      return split.length;
     }
+    rowWriter.clear();
+    write(rowWriter, value);
+    rowWriter.raw(sealSpace);
+    const record = rowWriter.view();
+    sealInPlace(key, record, statePrefixBytes);
+    this.#digest.add(record);
+    this.#tell(key, record);
+    this.#overlay.set({ id: row.id, key, record: rowSlabs.copy(record) });
     return record.length;
   }
 
@@ -435,6 +487,41 @@ const rowSlabs = new Slabs();
 /** Encodes the rows of all states. Each row is copied from here into its slab. */
 const rowWriter = new ByteWriter();
 const sealSpace = new Uint8Array(sealBytes);
+
+/** Encodes a row without copying its large value. */
+class RestWriter extends ByteWriter {
+  #tail: Uint8Array | null = null;
+  /** The length at which the tail was left out, or -1. */
+  #tailAt = -1;
+
+  override raw(bytes: Uint8Array): void {
+    if (bytes === this.#tail && this.#tailAt < 0) {
+      this.#tailAt = this.length;
+    } else {
+      super.raw(bytes);
+    }
+  }
+
+  /** Returns a view of the head and the seal of a row. Null if the row does not end with `tail`. */
+  restOf<T>(
+    key: Uint8Array,
+    write: (writer: ByteWriter, value: T) => void,
+    value: T,
+    tail: Uint8Array,
+  ): Uint8Array | null {
+    this.clear();
+    [this.#tail, this.#tailAt] = [tail, -1];
+    write(this, value);
+    this.#tail = null;
+    if (this.#tailAt !== this.length) {
+      return null;
+    }
+    this.u32(crc32c(tail, crc32c(this.view(), crc32c(key, 0, statePrefixBytes))));
+    return this.view();
+  }
+}
+
+const restWriter = new RestWriter();
 
 /** Returns `term`. Fails if it is lower than the term of the last applied entry. */
 function laterTerm(applied: AppliedRecord, term: Term): Term {

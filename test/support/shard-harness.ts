@@ -47,6 +47,7 @@ export interface HarnessOptions {
   readonly shard?: ShardId;
   readonly limits?: Partial<StateLimits>;
   readonly deadlines?: Partial<DeadlineOptions>;
+  readonly historyBytes?: number;
 }
 
 /**
@@ -115,7 +116,7 @@ export class ShardHarness {
         graceMs: 500,
         ...this.#options.deadlines,
       },
-      historyBytes: () => 1_000_000,
+      historyBytes: () => this.#options.historyBytes ?? 1_000_000,
       clusterLevel: () => this.clusterLevel,
       onChanges: (index, events) => this.changes.push({ index, events }),
       onExpired: () => void (this.expiredCount += 1),

@@ -94,7 +94,13 @@ export function readChanges(
       if (event === undefined || !matches(wanted.filter, event.key)) {
         continue;
       }
-      const told = detached(wanted.wantPrevious ? event : withoutPrevious(event));
+      const whole = wanted.wantPrevious
+        ? source.history.withPrevious(index, event)
+        : withoutPrevious(event);
+      if (whole === null) {
+        return null;
+      }
+      const told = detached(whole);
       const change = { index, ordinal, isLast: ordinal === events.length - 1, event: told };
       changes.push(change);
       bytes += eventBytes(told);
@@ -140,7 +146,8 @@ function withoutPrevious(event: ChangeEvent): ChangeEvent {
   if (known !== undefined) {
     return known;
   }
-  const made = { ...event, previous: null };
+  const { unread: _, ...rest } = event;
+  const made = { ...rest, previous: null };
   bare.set(event, made);
   return made;
 }

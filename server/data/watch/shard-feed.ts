@@ -266,6 +266,8 @@ export class ShardFeed {
     const { wanted } = this.#options;
     const read = readChanges(source, this.#position, wanted, ownChunkBytesMax);
     if (read === null) {
+      // A previous value is damaged here, so the next call asks other replicas.
+      this.#options.wake();
       return null;
     }
     const chunk = chunkUpTo(read, last);

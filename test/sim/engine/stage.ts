@@ -3,11 +3,14 @@ import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import type { StateDifference } from "../../../cluster/multiraft/state-comparison.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
-import { metaShard, NodeId, type ShardId } from "../../../cluster/types.ts";
+import { LogIndex, metaShard, NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { Config } from "../../../server/base/config/config.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import type { ShardChanges } from "../../../server/data/watch/hub.ts";
+import type { ChangeEvent } from "../../../storage/commands/commands.ts";
+import { withPrevious } from "../../../storage/machine/change-history.ts";
+import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
 import { Prng } from "../../support/prng.ts";
 import type { Ending } from "../../workload/history.ts";
 import { AcknowledgedLogs } from "../node/acknowledged-logs.ts";
@@ -401,12 +404,19 @@ export class Stage {
 
   #onChanges(machine: Machine, changes: ShardChanges): void {
     const replica = this.#observed(machine, changes.shard);
+    if (replica?.machine instanceof KvStateMachine && changes.index % 64 === 0) {
+      // The collector has had time to delete the files of the older previous values.
+      const { history } = replica.machine;
+      const from = LogIndex(Math.max(history.goneIndex, changes.index - 256));
+      [...(history.since(from) ?? [])].forEach(({ events }) => events.forEach(wholeEvent));
+    }
     const place =
       replica &&
       this.oracle.applied(machine.id, changes, () => this.logs.reach(replica, this.time.now));
     if (place !== null) {
-      this.chronicle.add(changes.events, place, this.time.now);
-      this.parts.forEach((part) => part.onChanges?.(changes));
+      const events = changes.events.map(wholeEvent);
+      this.chronicle.add(events, place, this.time.now);
+      this.parts.forEach((part) => part.onChanges?.({ ...changes, events }));
     }
   }
 
@@ -474,4 +484,10 @@ export class Stage {
     const isThere = (machine: Machine): boolean => machine.place === place;
     return this.machines.find(isThere) ?? [...this.doubles, ...this.outcasts].find(isThere);
   }
+}
+
+function wholeEvent(event: ChangeEvent): ChangeEvent {
+  const whole = withPrevious(event);
+  check(whole !== null, "previous values stay", () => `lost at revision ${event.revision}`);
+  return whole as ChangeEvent;
 }
