@@ -15,15 +15,25 @@ export interface PayloadCollectorOptions {
 }
 
 /**
- * How much work a round may do for its space. `normal` waits for more garbage while a file changes.
- * `urgent` does not wait. `forced` also counts all files again.
+ * How much work a round may do for its space. `normal` waits for more garbage while clients write
+ * or a file changes. `urgent` does not wait. `forced` also counts all files again.
  */
 export type Effort = "normal" | "urgent" | "forced";
 
-/** The share of garbage from which a file is collected. */
-const garbageShare = { changing: 3 / 4, crowded: 1 / 2, quiet: 1 / 10, forced: 1 / 50 };
 /** Size of all files, relative to their live bytes, from which they count as crowded. */
 const crowdedRatio = 1.75;
+/** The share of garbage from which a file is collected. Of crowded files, one has `crowded`. */
+const garbageShare = {
+  busy: 1,
+  changing: 3 / 4,
+  crowded: 1 - 1 / crowdedRatio,
+  quiet: 1 / 10,
+  forced: 1 / 50,
+};
+/** The node is busy for `quietMs` whenever its log has taken this share of a file's size. */
+const busyShare = 1 / 16;
+/** The longest wait of deleted values for a quiet time, as a multiple of `quietMs`. */
+const patienceFactor = 6;
 /** Number of files that a round counts after a start. Each takes up to 8,000 reads of rows. */
 const countsPerRound = 6;
 /** A closed file below this share of the maximum size is merged with others. */
@@ -44,6 +54,10 @@ export class PayloadCollector {
   readonly #options: PayloadCollectorOptions;
   /** For each file, its live bytes and the time of the round that first saw this number. */
   readonly #seen = new WeakMap<FileInfo, { readonly liveBytes: number; readonly ms: number }>();
+  /** For each file with enough deleted values, the time of the round that first saw them. */
+  readonly #deletedMs = new WeakMap<FileInfo, number>();
+  /** The last time at which the node was seen busy, and the log's `writtenBytes` then. */
+  #busy = { ms: -Infinity, writtenBytes: 0 };
   readonly #emptied = new Map<FileInfo, EmptiedFile>();
   /** Files that could not be emptied because of damage, with their live bytes at that time. */
   readonly #damaged = new WeakMap<FileInfo, number>();
@@ -65,8 +79,13 @@ export class PayloadCollector {
       .map((info) => ({ info, bytes: info.bytes, liveBytes: info.liveBytes }))
       .sort((a, b) => a.liveBytes * b.bytes - b.liveBytes * a.bytes);
     let excessBytes = files.reduce((sum, it) => sum + it.bytes - crowdedRatio * it.liveBytes, 0);
+    const garbageBytes = files.reduce((sum, it) => sum + it.bytes - it.liveBytes, 0);
+    // A nearly full disk refuses writes, so garbage that waits must not bring the disk near that.
+    const mayYield = (await table.files.freeBytes().catch(() => 0)) > garbageBytes;
     for (const { info, bytes, liveBytes } of files) {
-      if (!this.#isWorthIt(info, nowMs, effort, excessBytes > 0)) {
+      // Clients may return in the middle of a long round.
+      const isYielding = this.#isBusy(nowMs) && mayYield;
+      if (!this.#isWorthIt(info, nowMs, effort, { isCrowded: excessBytes > 0, isYielding })) {
         continue;
       }
       excessBytes -= bytes - liveBytes;
@@ -111,7 +130,31 @@ export class PayloadCollector {
     info.isCounted = true;
   }
 
-  #isWorthIt(info: FileInfo, nowMs: number, effort: Effort, isCrowded: boolean): boolean {
+  #isBusy(nowMs: number): boolean {
+    const { log, limits } = this.#options;
+    if (log.writtenBytes - this.#busy.writtenBytes >= busyShare * limits.fileBytesMax) {
+      this.#busy = { ms: nowMs, writtenBytes: log.writtenBytes };
+    }
+    return nowMs - this.#busy.ms < limits.quietMs;
+  }
+
+  /** Returns whether the file's deleted values have waited long enough. Replaced ones wait on. */
+  #isOverdue(info: FileInfo, nowMs: number): boolean {
+    if (info.bytes - info.liveBytes - info.replacedBytes < garbageShare.quiet * info.bytes) {
+      this.#deletedMs.delete(info);
+      return false;
+    }
+    const sinceMs = this.#deletedMs.get(info) ?? nowMs;
+    this.#deletedMs.set(info, sinceMs);
+    return nowMs - sinceMs >= patienceFactor * this.#options.limits.quietMs;
+  }
+
+  #isWorthIt(
+    info: FileInfo,
+    nowMs: number,
+    effort: Effort,
+    { isCrowded, isYielding }: { readonly isCrowded: boolean; readonly isYielding: boolean },
+  ): boolean {
     const { log, limits } = this.#options;
     const { bytes, liveBytes } = info;
     const before = this.#seen.get(info);
@@ -120,20 +163,22 @@ export class PayloadCollector {
     if (this.#emptied.has(info) || this.#damaged.get(info) === liveBytes) {
       return false;
     }
-    const isQuiet = effort !== "normal" || nowMs - seen.ms >= limits.quietMs;
+    const isQuiet = !isYielding && nowMs - seen.ms >= limits.quietMs;
+    const isDue = this.#isOverdue(info, nowMs) || isQuiet || effort !== "normal";
     const isSmall = bytes < smallShare * limits.fileBytesMax;
     if (info.isOpen) {
       // Entries that are not applied yet look like garbage, so a busy file of the log stays open.
       // On a nearly full disk, a small one stays open too, or each round would begin a new file.
-      const isWaiting = info === log.appender.current && !isQuiet;
+      const isWaiting = info === log.appender.current && !isDue;
       if (isWaiting || (effort === "urgent" && isSmall && nowMs - seen.ms < limits.quietMs)) {
         return false;
       }
     } else if (isSmall) {
       return true;
     }
-    const { changing, crowded, quiet, forced } = garbageShare;
-    const share = effort === "forced" ? forced : isQuiet ? quiet : isCrowded ? crowded : changing;
+    const { busy, changing, crowded, quiet, forced } = garbageShare;
+    const waiting = isCrowded ? crowded : isYielding ? busy : changing;
+    const share = effort === "forced" ? forced : isDue ? quiet : waiting;
     return bytes - liveBytes >= share * bytes;
   }
 

@@ -22,6 +22,8 @@ export class FileInfo {
   live: Map<string, number> | null;
   /** Whether `live` leaves out the garbage of earlier processes. */
   isCounted: boolean;
+  /** Estimated bytes of the garbage whose rows have got another payload, and were not deleted. */
+  replacedBytes = 0;
 
   constructor(number: number, bytes: number, isNew: boolean) {
     this.number = number;
@@ -87,6 +89,14 @@ export class FileTable {
     if (!this.infos.has(number)) {
       this.infos.set(number, new FileInfo(number, 0, false));
       this.#lastNumber = Math.max(this.#lastNumber, number);
+    }
+  }
+
+  /** Notes that a row gets another payload in the place of this one, if it had one. */
+  noteReplaced(extent: Extent | undefined): void {
+    const info = extent && this.infos.get(extent.file);
+    if (extent !== undefined && info !== undefined) {
+      info.replacedBytes += extent.length;
     }
   }
 

@@ -12,6 +12,8 @@ import { decodeStub, encodeStub } from "./stub.ts";
 /** The database of the log. It stores the large entries of a turn in payload files. */
 export class LogPayloads extends ResolvingDatabase {
   readonly appender: Appender;
+  /** Size of all records that were put so far. Its growth shows that clients write. */
+  writtenBytes = 0;
   readonly #origins: Origins;
   readonly #rules: BatchRules;
   #isIndexed: boolean;
@@ -22,7 +24,8 @@ export class LogPayloads extends ResolvingDatabase {
     this.#origins = origins;
     this.#isIndexed = table.infos.size === 0;
     this.#rules = {
-      largeParts: (_key, _value, parts) => {
+      largeParts: (_key, value, parts) => {
+        this.writtenBytes += value.length;
         const large = parts.filter(({ bytes }) => bytes.length >= limits.payloadBytesMin);
         const turnBytes = large.reduce((sum, { bytes }) => sum + bytes.length, 0);
         return turnBytes >= limits.turnBytesMin ? large : [];

@@ -8,7 +8,7 @@ export interface PayloadLimits {
   readonly fileBytesMax: number;
   /** Interval of the collector's rounds. */
   readonly roundMs: number;
-  /** Time without a change after which a file is collected even if it has little garbage. */
+  /** Time without load and without a change after which a file with little garbage is collected. */
   readonly quietMs: number;
 }
 

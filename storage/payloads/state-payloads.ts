@@ -178,6 +178,7 @@ export class StatePayloads extends ResolvingDatabase {
       }
       await this.#gate.shared(async () => {
         await batch.write(sync);
+        placed.forEach(({ key }) => this.table.noteReplaced(this.#recent.get(crc32c(key))));
         replaced.forEach((key) => this.#release(key));
         for (const { key, ...extent } of placed) {
           this.#count(key, extent, 1);
