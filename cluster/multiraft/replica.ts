@@ -303,7 +303,7 @@ export class Replica {
     }
     const results = this.machine.apply(entry, this.#configuration);
     this.retention.applied(entry);
-    this.state.applied(entry);
+    this.state.applied(entry, results.length);
     this.proposals.applied(entry, results);
     if (entry.index === this.comparison.wantedIndex) {
       this.#onComparable(this);

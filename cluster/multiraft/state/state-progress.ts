@@ -2,6 +2,11 @@ import { type Entry, type LogIndex, metaShard, type ShardId } from "../../types.
 import type { StateMachine } from "../state-machine.ts";
 import type { StateBatch } from "../store.ts";
 
+/** Size of a command from which its value is in a payload file, so a batch has only a pointer. */
+const largeCommandBytes = 2 * 1024;
+/** The share of their size with which large commands count. It bounds their memory and replay. */
+const largeShare = 1 / 8;
+
 /** Tracks how much of one replica's applied state is on disk. */
 export class StateProgress {
   readonly #shard: ShardId;
@@ -11,6 +16,8 @@ export class StateProgress {
   #stagedIndex: LogIndex | null = null;
   /** Total payload size of the applied entries whose effects are in no batch yet. */
   #payloadBytes = 0;
+  /** The part of `#payloadBytes` that is in entries of large commands. */
+  #largeBytes = 0;
   #isUrgent = false;
   #isInstalling = false;
 
@@ -35,13 +42,21 @@ export class StateProgress {
     return Math.max(this.#payloadBytes, this.#machine.unstagedBytes);
   }
 
+  /** Like `unstagedBytes`, but large values count little, because a batch does not write them. */
+  get unstagedWeight(): number {
+    return this.unstagedBytes - (1 - largeShare) * this.#largeBytes;
+  }
+
   /** Whether the changes must be written soon, however small they are. */
   get isUrgent(): boolean {
     return this.#isUrgent;
   }
 
-  applied(entry: Entry): void {
-    this.#payloadBytes += entry.payload.length;
+  /** Called for each applied entry, with the number of its commands. */
+  applied(entry: Entry, commands: number): void {
+    const { length } = entry.payload;
+    this.#payloadBytes += length;
+    this.#largeBytes += length >= commands * largeCommandBytes ? length : 0;
     // A new member needs a snapshot that includes its membership, and snapshots contain only
     // durable state. A node that starts routes requests by the cluster map on its disk.
     this.#isUrgent ||= entry.type === "config" || this.#shard === metaShard;
@@ -52,6 +67,7 @@ export class StateProgress {
     this.#machine.stage(batch);
     this.#stagedIndex = this.#machine.appliedIndex;
     this.#payloadBytes = 0;
+    this.#largeBytes = 0;
     this.#isUrgent = false;
   }
 
@@ -76,6 +92,7 @@ export class StateProgress {
     this.#isInstalling = false;
     this.#durableIndex = index;
     this.#payloadBytes = 0;
+    this.#largeBytes = 0;
     this.#isUrgent = false;
   }
 }

@@ -9,7 +9,7 @@ export interface StateWriterHost {
   failed(error: unknown): void;
 }
 
-/** A batch is worth its sync when it has this multiple of `unstagedBytesMax`. */
+/** A batch is worth its sync when its weight is this multiple of `unstagedBytesMax`. */
 const batchFactor = 4;
 
 /**
@@ -64,9 +64,8 @@ export class StateWriter {
    * is durable or in flight.
    */
   write(): void {
-    const { store, clock, limits } = this.#host.options;
-    const bytesMin = Math.min(batchFactor * limits.unstagedBytesMax, limits.unstagedStateMax);
-    if (this.#startedMs !== null || (!this.#isHurried && this.#dueBytes() < bytesMin)) {
+    const { store, clock } = this.#host.options;
+    if (this.#startedMs !== null || (!this.#isHurried && !this.#isWorthIt())) {
       return;
     }
     const replicas = [...this.#due].filter(({ state }) => state.isDirty);
@@ -87,6 +86,17 @@ export class StateWriter {
         this.#startedMs = null;
         this.#host.failed(error);
       });
+  }
+
+  #isWorthIt(): boolean {
+    const { unstagedBytesMax, unstagedStateMax } = this.#host.options.limits;
+    const weightMin = Math.min(batchFactor * unstagedBytesMax, unstagedStateMax);
+    let weight = 0;
+    for (const { state } of this.#due) {
+      weight += state.unstagedWeight;
+    }
+    // With little memory, a batch of large values must begin well before replicas stop applying.
+    return weight >= weightMin || this.#dueBytes() >= Math.max(weightMin, unstagedStateMax / 2);
   }
 
   #written(replicas: readonly Replica[]): void {
