@@ -45,9 +45,14 @@ combination of the two lists instead of their usual rows.
   --large-rounds N   repetitions of that measurement        (as --rounds)
   --no-gateway       do not measure etcd's JSON gateway
 
-Options of values:
+Options of values. The part rates has alternating rounds of --seconds. From 4 KiB on, warm and cold
+are one long run for each store, and delete waits for the space of values of the last size.
+  --parts L          rates,warm,cold (needs root),delete    (rates,warm)
+  --stores L         native,namespace,etcd                  (all)
+  --release DIR      another checkout, to measure it too
+  --data-mib N       limit for the values of one size       (128)
   --sizes L          sizes in bytes                         (256,1024,4096,12288,65536)
-  --value-seconds N  all rounds of a size from 4 KiB on     (120)
+  --value-seconds N  length of a long run                   (120)
 
 Options of etcd. The line rates measures writes and reads per second. The others measure the
 processor time of all three nodes for one operation, with one round as the warm-up. For a quick
@@ -81,6 +86,10 @@ const options = {
   "large-rounds": { type: "string" },
   sizes: { type: "string", default: "256,1024,4096,12288,65536" },
   "value-seconds": { type: "string", default: "120" },
+  parts: { type: "string", default: "rates,warm" },
+  stores: { type: "string", default: "native,namespace,etcd" },
+  release: { type: "string" },
+  "data-mib": { type: "string", default: "128" },
   "small-mb": { type: "string", default: "500" },
   "big-mb": { type: "string", default: "5000" },
   "away-mb": { type: "string", default: "200" },
@@ -175,6 +184,10 @@ function optionsOf(suite: string, values: Values, directory: string): BenchOptio
     largeRounds: number(values["large-rounds"] ?? values.rounds),
     sizes: values.sizes.split(",").map(number),
     valueSeconds: number(values["value-seconds"]),
+    parts: values.parts.split(","),
+    stores: values.stores.split(","),
+    release: values.release,
+    dataMib: number(values["data-mib"]),
     smallMb: number(values["small-mb"]),
     bigMb: number(values["big-mb"]),
     awayMb: number(values["away-mb"]),

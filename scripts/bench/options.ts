@@ -16,9 +16,16 @@ export interface BenchOptions {
   readonly withGateway: boolean;
   /** Names of the rows of `compare`. Null asks for all `workloads` with all `connections`. */
   readonly rows: readonly string[] | null;
-  /** The sizes that `values` measures, and the length of all rounds of a size from 4 KiB on. */
+  /** The sizes that `values` measures, and the length of its long runs. */
   readonly sizes: readonly number[];
   readonly valueSeconds: number;
+  /** Names of the parts and of the stores of `values`. */
+  readonly parts: readonly string[];
+  readonly stores: readonly string[];
+  /** Limit for the size of all values of one size. */
+  readonly dataMib: number;
+  /** Another checkout of Flotilla, which `values` measures too. */
+  readonly release: string | undefined;
   /** Duration and repetitions of the measurement of large values. */
   readonly largeSeconds: number;
   readonly largeRounds: number;

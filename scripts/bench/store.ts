@@ -24,6 +24,8 @@ export interface FlotillaOptions {
   readonly replicationFactor?: number;
   /** Additional command-line flags for every node. */
   readonly flags?: readonly string[];
+  /** Another checkout of Flotilla, whose code the nodes run. */
+  readonly checkout?: string | undefined;
   /** Whether the first node opens the debugger port `inspectorPort`. */
   readonly isInspected?: boolean;
   /** Whether clients and nodes use TLS. */
@@ -63,6 +65,7 @@ export async function withFlotilla<T>(
     dataDirectory: join(directory, "flotilla"),
     fresh: true,
     flags: flags ?? [],
+    mainFileOf: () => (options.checkout ? join(options.checkout, "server", "main.ts") : null),
     nodeFlagsOf: (id) =>
       isInspected === true && id === "n1" ? [`--inspect=127.0.0.1:${inspectorPort}`] : [],
     onExit: (id, how, expected) => {

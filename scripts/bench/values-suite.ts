@@ -1,130 +1,298 @@
-import { join } from "node:path";
+import { execFile, execFileSync } from "node:child_process";
+import { existsSync } from "node:fs";
+import { join, resolve } from "node:path";
+import { setTimeout as delay } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 import { sizeOfFiles } from "../../server/telemetry/observation.ts";
-import { writtenBytesOf } from "../lib/process-usage.ts";
+import { readBytesOf, writtenBytesOf } from "../lib/process-usage.ts";
 import { hasEtcd } from "./etcd-cluster.ts";
 import { compileGrpcLoad } from "./grpc-load.ts";
-import { type Load, measure, type Sample, settle } from "./measure.ts";
+import { cpuSecondsOf, type Load, measure, type Sample, settle } from "./measure.ts";
 import type { BenchOptions } from "./options.ts";
+import { preload } from "./preload.ts";
 import { type Store, withEtcd, withFlotilla, withNamespace } from "./store.ts";
-import { median, rate, type Report, sum } from "./table.ts";
+import { median, ms, rate, type Report, sum } from "./table.ts";
 
-const names = ["native", "namespace", "etcd"] as const;
-type Name = (typeof names)[number];
+const storeNames = ["native", "namespace", "etcd"];
+const partNames = ["rates", "warm", "cold", "delete"];
 
-/** One round of one store. Disk figures are averages of the three nodes. */
-interface ValueSample extends Sample {
-  readonly store: Name;
-  /** Bytes sent to the disk for each byte of a value. */
-  readonly diskPerByte: number;
-  /** Size of the data directory, for each byte of the values of this and all earlier sizes. */
-  readonly spacePerByte: number;
+/** A running store, with the directory of all its nodes. */
+interface Contestant extends Store {
+  readonly name: string;
+  readonly directory: string;
 }
 
-/** Size from which a measurement is long, so that it includes the collection of old values. */
-const collectedBytesMin = 4096;
-/** Size of the values among which the writes of one size choose. */
-const sizeBytes = 128 * 2 ** 20;
+/** One round or long run of one store. Disk figures are averages of the three nodes. */
+interface ValueSample extends Sample {
+  readonly part: string;
+  readonly store: string;
+  /** Processor time of all three nodes for one write. */
+  readonly cpuMs: number;
+  /** Processor time that the other stores have used meanwhile, in seconds per second. */
+  readonly otherCores: number;
+  /** Bytes sent to the disk, and read from it, for each written byte of a value. */
+  readonly diskPerByte: number;
+  readonly readPerByte: number;
+  /** Peak size in the second half of the run, for each live byte: all files, and payload files. */
+  readonly spacePerByte: number;
+  readonly payloadsPerByte: number;
+}
 
-/** Writes values of each size to native keys, to a namespace and to etcd, in alternating rounds. */
+/** The time until deleted values have returned their space. Null if that took too long. */
+interface DeleteSample {
+  readonly store: string;
+  readonly valueBytes: number;
+  readonly seconds: number | null;
+}
+
+/** Size from which there are long runs, which include the collection of old values. */
+const collectedBytesMin = 4096;
+/** Interval in which a run looks at the size of the files, and a cold run drops their pages. */
+const lookMs = 2000;
+const returnSecondsMax = 300;
+
+/** Overwrites values of each size in native keys, in a namespace and in etcd. */
 export async function values(options: BenchOptions): Promise<Report> {
-  compileGrpcLoad(options.directory);
-  const at = (name: Name) => ({ directory: join(options.directory, name), shards: options.shards });
-  const samples = await withFlotilla(at("native"), (native) =>
-    withNamespace(at("namespace"), (namespace) =>
-      options.withEtcd && hasEtcd()
-        ? withEtcd(at("etcd"), (etcd) => sweep([native, namespace, etcd], options))
-        : sweep([native, namespace], options),
-    ),
+  const { parts, stores, release, directory } = options;
+  const unknown = [
+    ...parts.filter((part) => !partNames.includes(part)),
+    ...stores.filter((store) => !storeNames.includes(store)),
+  ];
+  if (unknown.length > 0) {
+    throw new Error(`there is no part or store ${unknown.join(", ")}: see --help`);
+  }
+  compileGrpcLoad(directory);
+  if (parts.includes("cold")) {
+    const source = fileURLToPath(new URL("drop-pages.c", import.meta.url));
+    execFileSync("cc", ["-O2", "-Wall", "-o", join(directory, "drop-pages"), source]);
+  }
+  const names = [
+    ...(release === undefined ? [] : ["release"]),
+    ...stores.filter((name) => name !== "etcd" || (options.withEtcd && hasEtcd())),
+  ];
+  return withStores(names, [], options);
+}
+
+/** Starts the stores with these names, and measures them together with the running ones. */
+function withStores(
+  [name, ...rest]: readonly string[],
+  running: readonly Contestant[],
+  options: BenchOptions,
+): Promise<Report> {
+  if (name === undefined) {
+    return sweep(running, options);
+  }
+  const directory = join(options.directory, name);
+  const checkout = name === "release" ? resolve(options.release ?? "") : undefined;
+  const settings = { directory, shards: options.shards, checkout };
+  const start = name === "etcd" ? withEtcd : name === "namespace" ? withNamespace : withFlotilla;
+  return start(settings, (store: Store) =>
+    withStores(rest, [...running, { ...store, name, directory }], options),
   );
-  return reportOf(samples);
 }
 
 function loadOf(valueBytes: number, options: BenchOptions): Load {
-  const isLong = valueBytes >= collectedBytesMin;
   return {
     workload: "write",
     connections: valueBytes < 65_536 ? 63 : 15,
-    seconds: isLong ? Math.ceil(options.valueSeconds / options.rounds) : options.seconds,
+    seconds: options.seconds,
     prefix: `value-${valueBytes}-`,
-    keys: Math.min(options.keys, Math.ceil(sizeBytes / valueBytes)),
+    keys: Math.min(options.keys, Math.ceil((options.dataMib * 2 ** 20) / valueBytes)),
     valueBytes,
     isBinary: true,
     directory: options.directory,
   };
 }
 
-async function sweep(stores: readonly Store[], options: BenchOptions): Promise<ValueSample[]> {
-  const contestants = stores.map((store, at) => ({
-    store,
-    name: names[at] ?? "etcd",
-    dataBytes: 0,
-  }));
-  for (const { store, name } of options.warmupSeconds > 0 ? contestants : []) {
-    console.log(`${name}: warming up`);
+async function sweep(stores: readonly Contestant[], options: BenchOptions): Promise<Report> {
+  const { parts, sizes, warmupSeconds } = options;
+  for (const store of warmupSeconds > 0 ? stores : []) {
+    console.log(`${store.name}: warming up`);
     // Only JavaScript has to be compiled.
-    const seconds = name === "etcd" ? 2 : options.warmupSeconds;
-    await measure(store, { ...loadOf(256, options), keys: 1000, seconds });
+    const seconds = store.name === "etcd" ? 2 : warmupSeconds;
+    await measure(store, { ...loadOf(256, options), prefix: "warm-up-", keys: 1000, seconds });
   }
   const samples: ValueSample[] = [];
-  for (const size of options.sizes) {
+  const deletes: DeleteSample[] = [];
+  for (const [at, size] of sizes.entries()) {
     const load = loadOf(size, options);
-    const runs = contestants.map((each) => ({ each, earlierBytes: each.dataBytes, writes: 0 }));
-    for (let round = 0; round < options.rounds; round += 1) {
-      for (const run of round % 2 === 0 ? runs : runs.toReversed()) {
-        const { store, name } = run.each;
-        await settle(stores, load.seconds / 4);
-        console.log(`${name}, ${labelOf(size)}:`);
-        const written = (): number => sum(store.pids().map(writtenBytesOf));
-        const writtenBefore = written();
-        const sample = await measure(store, load);
-        run.writes += sample.requests;
-        // So many different keys are expected among that many random ones.
-        const keys = load.keys * (1 - Math.exp(-run.writes / load.keys));
-        const copyBytes = size * store.urls.length;
-        const diskPerByte = (written() - writtenBefore) / (sample.requests * copyBytes);
-        run.each.dataBytes = run.earlierBytes + keys * copyBytes;
-        const spacePerByte =
-          (await sizeOfFiles(join(options.directory, name))) / run.each.dataBytes;
-        samples.push({ ...sample, store: name, diskPerByte, spacePerByte });
+    const isCollected = size >= collectedBytesMin;
+    console.log(`${labelOf(size)}: writing ${load.keys} keys`);
+    await Promise.all(stores.map((store) => preload(store, { ...load, from: 1, to: load.keys })));
+    const runs = [
+      ...Array.from({ length: options.rounds }, () => "rates"),
+      ...(isCollected ? ["warm", "cold"] : []),
+    ].filter((part) => parts.includes(part));
+    for (const [round, part] of runs.entries()) {
+      const seconds = part === "rates" ? load.seconds : options.valueSeconds;
+      for (const store of round % 2 === 0 ? stores : stores.toReversed()) {
+        await settle(stores, seconds / 4);
+        console.log(`${store.name}, ${labelOf(size)}, ${part}:`);
+        samples.push(await run(part, store, stores, { ...load, seconds }));
       }
     }
+    if (at < sizes.length - 1) {
+      // The values of this size would count as space of the next one.
+      await Promise.all(stores.map((store) => deletePrefix(store, load.prefix)));
+    } else if (isCollected && parts.includes("delete")) {
+      // etcd returns space only when it is defragmented.
+      const own = stores.filter(({ name }) => name !== "etcd");
+      deletes.push(...(await Promise.all(own.map((store) => awaitSpace(store, load)))));
+    }
   }
-  return samples;
+  const order = stores.map(({ name }) => name);
+  return reportOf(
+    samples.toSorted((a, b) => order.indexOf(a.store) - order.indexOf(b.store)),
+    deletes,
+  );
+}
+
+async function run(
+  part: string,
+  store: Contestant,
+  stores: readonly Contestant[],
+  load: Load,
+): Promise<ValueSample> {
+  const others = stores.filter((other) => other !== store);
+  const dropPages = async (): Promise<void> => {
+    if (part === "cold") {
+      const args = [store.directory, ...store.pids().map(String)];
+      await promisify(execFile)(join(load.directory, "drop-pages"), args);
+    }
+  };
+  const counters = () => ({
+    ms: performance.now(),
+    cpu: cpuSecondsOf([store]),
+    otherCpu: cpuSecondsOf(others),
+    written: sum(store.pids().map(writtenBytesOf)),
+    read: sum(store.pids().map(readBytesOf)),
+  });
+  await dropPages();
+  const before = counters();
+  const peak = { all: 0, payloads: 0 };
+  const look = async (): Promise<void> => {
+    const runMs = load.seconds * 1000;
+    for (let atMs = Math.min(lookMs, runMs); atMs <= runMs; atMs += lookMs) {
+      await delay(Math.max(0, before.ms + atMs - performance.now()));
+      await dropPages();
+      if (atMs >= runMs / 2) {
+        peak.all = Math.max(peak.all, await sizeOfFiles(store.directory));
+        peak.payloads = Math.max(peak.payloads, await payloadBytesOf(store));
+      }
+    }
+  };
+  const [sample] = await Promise.all([measure(store, load), look()]);
+  const after = counters();
+  const copyBytes = load.valueBytes * store.urls.length;
+  return {
+    ...sample,
+    part,
+    store: store.name,
+    cpuMs: (1000 * (after.cpu - before.cpu)) / sample.requests,
+    otherCores: (1000 * (after.otherCpu - before.otherCpu)) / (after.ms - before.ms),
+    diskPerByte: (after.written - before.written) / (sample.requests * copyBytes),
+    readPerByte: (after.read - before.read) / (sample.requests * copyBytes),
+    spacePerByte: peak.all / (load.keys * copyBytes),
+    payloadsPerByte: peak.payloads / (load.keys * copyBytes),
+  };
+}
+
+async function payloadBytesOf({ name, directory, urls }: Contestant): Promise<number> {
+  const folders = urls.map((_, at) => join(directory, "flotilla", `n${at + 1}`, "payloads"));
+  return name === "etcd" ? NaN : sum(await Promise.all(folders.map(sizeOfFolder)));
+}
+
+/** A node creates the folder with its first payload. */
+function sizeOfFolder(folder: string): Promise<number> {
+  return existsSync(folder) ? sizeOfFiles(folder) : Promise.resolve(0);
+}
+
+/** Deletes keys that are scattered over all files, and waits for nine tenths of their space. */
+async function awaitSpace(store: Contestant, load: Load): Promise<DeleteSample> {
+  const { prefix, keys, valueBytes } = load;
+  const digits = ["1", "3", "5", "7", "9"];
+  const firstDigits = Array.from({ length: keys }, (_, at) => String(at + 1).charAt(0));
+  const deleted = firstDigits.filter((digit) => digits.includes(digit)).length;
+  // The collector leaves files with less than a tenth of garbage.
+  const bytesMax = ((keys - deleted) / 0.9 + deleted / 10) * valueBytes * store.urls.length;
+  const startedMs = performance.now();
+  for (const digit of digits) {
+    await deletePrefix(store, prefix + digit);
+  }
+  for (;;) {
+    const isDone = (await payloadBytesOf(store)) <= bytesMax;
+    const seconds = (performance.now() - startedMs) / 1000;
+    if (isDone || seconds > returnSecondsMax) {
+      return { store: store.name, valueBytes, seconds: isDone ? seconds : null };
+    }
+    await delay(lookMs);
+  }
+}
+
+/** Deletes all keys with a prefix of ASCII characters. */
+async function deletePrefix({ dialect, urls: [url] }: Store, prefix: string): Promise<void> {
+  const end = prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1);
+  for (let hasMore = true; hasMore;) {
+    const response = await (dialect === "flotilla"
+      ? fetch(`${url}/v1/kv?prefix=${prefix}`, { method: "DELETE" })
+      : fetch(`${url}/v3/kv/deleterange`, {
+          method: "POST",
+          headers: { "content-type": "application/json" },
+          body: JSON.stringify({ key: btoa(prefix), range_end: btoa(end) }),
+        }));
+    const answer = await response.text();
+    if (!response.ok) {
+      throw new Error(`the store did not delete its keys: ${answer.slice(0, 300)}`);
+    }
+    hasMore = (JSON.parse(answer) as { more?: boolean }).more === true;
+  }
 }
 
 function labelOf(bytes: number): string {
   return bytes % 1024 === 0 ? `${bytes / 1024} KiB` : `${bytes} B`;
 }
 
-function reportOf(samples: readonly ValueSample[]): Report {
-  const sizes = [...Map.groupBy(samples, ({ valueBytes }) => valueBytes)].map(([size, group]) => {
-    const ofStores = names.map((name) => group.filter(({ store }) => store === name));
-    const rates = ofStores.map((rounds) => median(rounds.map((it) => it.requestsPerSecond)));
-    return { label: labelOf(size), ofStores, rates };
-  });
-  const text = (figure: number | undefined, digits: number): string =>
-    figure === undefined || Number.isNaN(figure) ? "-" : figure.toFixed(digits);
+function reportOf(samples: readonly ValueSample[], deletes: readonly DeleteSample[]): Report {
+  const groups = [...Map.groupBy(samples, (it) => `${labelOf(it.valueBytes)}, ${it.part}`)].map(
+    ([label, group]) => ({ label, stores: [...Map.groupBy(group, ({ store }) => store)] }),
+  );
+  const rateOf = (rounds: readonly Sample[] = []): number =>
+    median(rounds.map((it) => it.requestsPerSecond));
+  const text = (figure: number): string => (Number.isNaN(figure) ? "-" : figure.toFixed(2));
+  const figures = {
+    "bytes to disk per byte": "diskPerByte",
+    "bytes from disk per byte": "readPerByte",
+    "space per byte": "spacePerByte",
+    "in payload files": "payloadsPerByte",
+    "cores of other stores": "otherCores",
+  } as const;
+  const columns = ["value", "store", "writes", "to etcd", "processor time per write"];
+  const rows = groups.flatMap(({ label, stores }) =>
+    stores.map(([store, rounds]) => [
+      label,
+      store,
+      rate(rateOf(rounds)),
+      text(rateOf(rounds) / rateOf(new Map(stores).get("etcd"))),
+      ms(median(rounds.map((it) => it.cpuMs))),
+      ...Object.values(figures).map((figure) => text(median(rounds.map((it) => it[figure])))),
+    ]),
+  );
+  const deleteRows = deletes.map(({ store, valueBytes, seconds }) => [
+    `${labelOf(valueBytes)}, delete`,
+    store,
+    seconds === null ? `not done in ${returnSecondsMax} s` : `space after ${Math.ceil(seconds)} s`,
+  ]);
   const errors = sum(samples.map((sample) => sample.errors));
   return {
     name: "values",
-    title: "Writes by the size of a value: native keys / a namespace / etcd, three nodes, medians",
-    columns: ["value", ...names, "ratios to etcd", "bytes to disk per byte", "space per byte"],
-    rows: sizes.map(({ label, ofStores, rates }) => [
+    title: "Overwrites by the size of a value, three nodes, medians",
+    columns: [...columns, ...Object.keys(figures)],
+    rows: [...rows, ...deleteRows],
+    samples: [...samples, ...deletes],
+    chart: groups.map(({ label, stores }) => ({
       label,
-      ...rates.map((each) => (Number.isNaN(each) ? "-" : rate(each))),
-      rates
-        .slice(0, 2)
-        .map((each) => text(each / (rates[2] ?? NaN), 2))
-        .join(" / "),
-      ofStores.map((rounds) => text(median(rounds.map((it) => it.diskPerByte)), 1)).join(" / "),
-      ofStores.map((rounds) => text(rounds.at(-1)?.spacePerByte, 1)).join(" / "),
-    ]),
-    samples,
-    chart: sizes.map(({ label, rates }) => ({
-      label,
-      bars: names
-        .map((name, at) => ({ name, value: rates[at] ?? NaN }))
-        .filter(({ value }) => !Number.isNaN(value)),
+      bars: stores.map(([name, rounds]) => ({ name, value: rateOf(rounds) })),
     })),
     failure: errors > 0 ? `${errors} requests have failed, so the rows compare nothing` : undefined,
   };
