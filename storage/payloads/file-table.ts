@@ -30,6 +30,8 @@ export class FileInfo {
   live: Map<string, number> | null;
   /** Whether `live` leaves out the garbage of earlier processes. */
   isCounted: boolean;
+  /** Estimated bytes of the garbage whose rows have got another payload, and were not deleted. */
+  replacedBytes = 0;
 
   constructor(number: number, bytes: number, isNew: boolean) {
     this.number = number;
@@ -111,6 +113,14 @@ export class FileTable {
     }
     await this.files.remove(info.number);
     this.infos.delete(info.number);
+  }
+
+  /** Notes that a row gets another payload in the place of this one, if it had one. */
+  noteReplaced(extent: Extent | undefined): void {
+    const info = extent && this.infos.get(extent.file);
+    if (extent !== undefined && info !== undefined) {
+      info.replacedBytes += extent.length;
+    }
   }
 
   /** Keeps the collector away from the files of these extents while `write` stores pointers. */
