@@ -148,6 +148,10 @@ export class RetryLoop {
     if (names.some((name) => shardOf(name) !== routed.shard)) {
       throw keyMoving(shard);
     }
+    if (routed.shard !== shard) {
+      // The taker is activated beside the map's change, so its refusals end soon.
+      move.tries = 0;
+    }
   }
 
   /** Throws unless a request that has met a locked key should be sent again. */

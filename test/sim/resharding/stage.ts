@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { type ArcMove, arcsOf, contains, hashOf } from "../../../cluster/sharding/arcs.ts";
 import { metaShard, ShardId } from "../../../cluster/types.ts";
 import type { Consistency } from "../../../server/base/api/service.ts";
+import { pause } from "../../../server/base/runtime/timers.ts";
 import { type ArcMoveEnd, runArcMove } from "../../../server/control/jobs/arcs/arc-mover.ts";
 import type { ArcCommand } from "../../../storage/commands/arc-commands.ts";
 import type { IncrementCommand } from "../../../storage/commands/commands.ts";
@@ -86,7 +87,7 @@ export class Stage implements StepListener<Observed> {
   /** Begins a move without a job. Time must pass for it to end; see `Scene.end`. */
   move(
     via: string,
-    { isBack = false, isCancelled = (): boolean => false } = {},
+    { isBack = false, isCancelled = (): boolean => false, publishesAfterMs = 0 } = {},
   ): Promise<ArcMoveEnd> {
     const { cluster } = this.scene;
     const { node, loop } = cluster.process(via);
@@ -97,7 +98,12 @@ export class Stage implements StepListener<Observed> {
     const command = encodeMetaCommand({ type: "change", change, ifEpoch: null });
     const map = () => meta.map ?? assert.fail();
     return runArcMove({ router, map, clock: loop.clock, timers: loop }, move, {
-      publish: () => router.executeEncoded(metaShard, command, cluster.context(via)),
+      publish: async () => {
+        if (publishesAfterMs > 0) {
+          await pause(loop, publishesAfterMs);
+        }
+        return router.executeEncoded(metaShard, command, cluster.context(via));
+      },
       onProgress: () => {},
       isCancelled,
       signal: new AbortController().signal,
