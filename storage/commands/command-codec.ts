@@ -1,8 +1,8 @@
 import { type FeatureLevel, firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
+import { encodeWithSingleCopy } from "../codec/single-copy.ts";
 import {
   CodecError,
   decodeWith,
-  encodeWith,
   expectVersion,
   type ByteReader,
   type ByteWriter,
@@ -25,7 +25,7 @@ const hasLevel = 4;
  * in this form, and the log contains the same bytes.
  */
 export function encodeCommandEnvelope(envelope: CommandEnvelope): Uint8Array {
-  return encodeWith(writeEnvelope, envelope);
+  return encodeWithSingleCopy(writeEnvelope, envelope);
 }
 
 /**

@@ -1,8 +1,8 @@
 import { Revision } from "../../cluster/types.ts";
 import { struct, uint } from "../codec/fields.ts";
+import { encodeWithSingleCopy } from "../codec/single-copy.ts";
 import {
   decodeWith,
-  encodeWith,
   expectVersion,
   readList,
   writeList,
@@ -49,7 +49,7 @@ export function encodeEntryPayload(
   commands: readonly Uint8Array[],
   stamp?: FeedStamp,
 ): Uint8Array {
-  return encodeWith(writePayload, { floor, commands, stamp });
+  return encodeWithSingleCopy(writePayload, { floor, commands, stamp });
 }
 
 function writePayload(writer: ByteWriter, payload: EntryPayload): void {

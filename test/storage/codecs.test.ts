@@ -3,11 +3,13 @@ import { describe, it } from "node:test";
 import fc from "fast-check";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import { Revision } from "../../cluster/types.ts";
+import { encodeWithSingleCopy } from "../../storage/codec/single-copy.ts";
 import {
   CodecError,
   decodeWith,
   encodeWith,
   type ByteReader,
+  type ByteWriter,
 } from "../../storage/codec/wire-codec.ts";
 import {
   decodeCommandEnvelope,
@@ -196,4 +198,19 @@ it("Text of any length and alphabet survives encoding, with a few additional byt
       assert.ok(bytes.length <= Buffer.byteLength(text) + 3);
     }
   }
+});
+
+describe("encoding with a single copy", () => {
+  const write = (writer: ByteWriter, lengths: readonly number[]): void =>
+    lengths.forEach((length, at) => writer.bytes(Buffer.alloc(length, at + 1)));
+
+  it("gives the same bytes as the plain encoding, also after a writer has thrown", () => {
+    const anyLengths = fc.array(fc.constantFrom(0, 1, 2047, 2048, 70_000), { maxLength: 5 });
+    fc.assert(
+      fc.property(anyLengths, (lengths) => {
+        assert.throws(() => encodeWithSingleCopy(write, [5000, -1]), RangeError);
+        assert.deepEqual(encodeWithSingleCopy(write, lengths), encodeWith(write, lengths));
+      }),
+    );
+  });
 });

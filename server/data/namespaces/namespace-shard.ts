@@ -1,5 +1,6 @@
 import type { AppliedResult } from "../../../cluster/multiraft/state-machine.ts";
 import type { ShardId } from "../../../cluster/types.ts";
+import { encodeWithSingleCopy } from "../../../storage/codec/single-copy.ts";
 import { decodeWith, encodeWith } from "../../../storage/codec/wire-codec.ts";
 import {
   answerField,
@@ -41,7 +42,7 @@ export type RequiredState = Partial<Omit<Question, "query">>;
 const pausesMs = { first: 10, max: 320 };
 
 const encodeCommand: Encoder<NamespaceCommand> = (command, request) =>
-  encodeWith(envelopeField.write, { request, command });
+  encodeWithSingleCopy(envelopeField.write, { request, command });
 
 function outcomeOf(result: AppliedResult): NamespaceOutcome | null {
   const isLocal = result instanceof AppliedNamespaceOutcome;
