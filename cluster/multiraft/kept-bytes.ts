@@ -4,6 +4,8 @@ const slabBytes = 64 * 1024;
  * at the end of a slab.
  */
 const ownBytesMin = 8 * 1024;
+/** Size from which bytes may stay in the buffer in which they have arrived. */
+export const uncopiedBytesMin = 4 * 1024;
 
 /**
  * Copies bytes that outlive their request into shared buffers (slabs). The original is usually a
@@ -20,7 +22,9 @@ export class Slabs {
    */
   keep(bytes: Uint8Array): Uint8Array {
     const { length } = bytes;
-    return length >= ownBytesMin && length === bytes.buffer.byteLength ? bytes : this.copy(bytes);
+    return length >= uncopiedBytesMin && length === bytes.buffer.byteLength
+      ? bytes
+      : this.copy(bytes);
   }
 
   /** Returns a copy of `bytes`, which the caller may change afterwards. */
@@ -41,7 +45,16 @@ export class Slabs {
 }
 
 /**
- * Keeps the payloads of log entries. With views of received frames, logs would take two and a half
+ * Returns whether the large entries of one shard, of `shardBytes`, may stay views of their frame.
+ * `allBytes` is the size of the large entries of all shards in it. They must fill most of the
+ * frame. And as the other shards may drop theirs much earlier, one shard must fill a quarter.
+ */
+export function mayKeepFrame(frameBytes: number, allBytes: number, shardBytes: number): boolean {
+  return 8 * allBytes >= 7 * frameBytes && 4 * shardBytes >= frameBytes;
+}
+
+/**
+ * Keeps the payloads of log entries. With views of all received frames, logs would take two and a half
  * times their size.
  */
 export const payloadSlabs = new Slabs();

@@ -1,3 +1,4 @@
+import { mayKeepFrame } from "../multiraft/kept-bytes.ts";
 import type {
   ForwardRequest,
   ForwardResponse,
@@ -6,7 +7,13 @@ import type {
   ShardMessage,
 } from "../multiraft/transport.ts";
 import { LogIndex, Revision, type ShardId } from "../types.ts";
-import { fromShardMessage, toMessage, type Route, type WireShardMessage } from "./message-codec.ts";
+import {
+  fromShardMessage,
+  largeBytesOf,
+  toMessage,
+  type Route,
+  type WireShardMessage,
+} from "./message-codec.ts";
 import { required, toBytes, toNodeId, toNumber, WireError, wireType, type Uint64 } from "./wire.ts";
 
 /** Last message of a stream, called a goodbye. It says why the sender ends the stream. */
@@ -117,7 +124,8 @@ export function encodeClose({ reason, detail }: Close): Buffer {
 
 /**
  * Decodes the output of `encodeFrame` or `encodeClose`, even from another release. The payloads of
- * requests and responses are views of `bytes`, not copies.
+ * requests and responses are views of `bytes`, not copies. So are large entries that fill most of
+ * the frame.
  *
  * @throws WireError if `bytes` are not valid; every field is checked
  */
@@ -128,8 +136,11 @@ export function decodeFrame(bytes: Buffer, route: Route): Received {
     return { type: "close", close: { reason: closeReasons[reason] ?? "unspecified", detail } };
   }
   const messages: ShardMessage[] = [];
+  const largeBytes = wire.messages.reduce((sum, each) => sum + largeBytesOf(each), 0);
   for (const each of wire.messages) {
-    const message = toMessage(each, route);
+    const keepsFrame =
+      largeBytes > 0 && mayKeepFrame(bytes.buffer.byteLength, largeBytes, largeBytesOf(each));
+    const message = toMessage(each, route, keepsFrame);
     if (message !== null) {
       messages.push({ shard: each.shard, message });
     }

@@ -1,5 +1,5 @@
 import { assert } from "../assert.ts";
-import { payloadSlabs } from "../multiraft/kept-bytes.ts";
+import { payloadSlabs, uncopiedBytesMin } from "../multiraft/kept-bytes.ts";
 import type { ShardMessage } from "../multiraft/transport.ts";
 import type { AppendEntries, AppendEntriesResponse, Message } from "../raft/message.ts";
 import {
@@ -106,11 +106,26 @@ function fromAppendEntries({ prevIndex, prevTerm, commit, entries }: AppendEntri
 const toIndex = (value: Uint64): LogIndex => LogIndex(toNumber(value));
 const toTerm = (value: Uint64): Term => Term(toNumber(value));
 
+/** Returns the size of those entries of a message that are large enough to stay in their frame. */
+export function largeBytesOf(wire: WireShardMessage): number {
+  let bytes = 0;
+  if (wire.body === "appendEntries") {
+    for (const { payload } of wire.appendEntries.entries) {
+      bytes += payload.length >= uncopiedBytesMin ? payload.length : 0;
+    }
+  }
+  return bytes;
+}
+
 /**
  * Converts a decoded Raft message. Returns null if this release does not know its type. For Raft,
- * such a message is lost.
+ * such a message is lost. With `keepsFrame`, large entries are views of the frame, not copies.
  */
-export function toMessage(wire: WireShardMessage, { from, to }: Route): Message | null {
+export function toMessage(
+  wire: WireShardMessage,
+  { from, to }: Route,
+  keepsFrame: boolean,
+): Message | null {
   const term = toTerm(wire.term);
   switch (wire.body) {
     case "requestPreVote":
@@ -133,7 +148,9 @@ export function toMessage(wire: WireShardMessage, { from, to }: Route): Message 
       const prevIndex = toIndex(body.prevIndex);
       const prevTerm = toTerm(body.prevTerm);
       const commit = toIndex(body.commit);
-      const entries = body.entries.map((entry, at) => toEntry(entry, prevIndex + 1 + at));
+      const entries = body.entries.map((entry, at) =>
+        toEntry(entry, prevIndex + 1 + at, keepsFrame),
+      );
       return { type: "AppendEntries", from, to, term, prevIndex, prevTerm, entries, commit };
     }
     case "appendEntriesResponse": {
@@ -177,15 +194,16 @@ function toLastEntry({ lastIndex, lastTerm }: Record<"lastIndex" | "lastTerm", U
   return { lastIndex: toIndex(lastIndex), lastTerm: toTerm(lastTerm) };
 }
 
-function toEntry({ term, type, payload }: WireEntry, index: number): Entry {
+function toEntry({ term, type, payload }: WireEntry, index: number, keepsFrame: boolean): Entry {
   if (!Number.isSafeInteger(index)) {
     throw new WireError("an entry's index is too large");
   }
+  const bytes = toBytes(payload);
   return {
     index: LogIndex(index),
     term: toTerm(term),
     type: required(entryTypes[type], "an entry has an unknown type"),
-    payload: payloadSlabs.keep(toBytes(payload)),
+    payload: keepsFrame && bytes.length >= uncopiedBytesMin ? bytes : payloadSlabs.keep(bytes),
   };
 }
 

@@ -7,7 +7,7 @@ import { defaultLimits } from "../../cluster/transport/limits.ts";
 import { splitFrame } from "../../cluster/transport/peer-link.ts";
 import { peerMethods } from "../../cluster/transport/peer-proto.ts";
 import { partsMax, WireError } from "../../cluster/transport/wire-check.ts";
-import { NodeId, Revision } from "../../cluster/types.ts";
+import { LogIndex, NodeId, Revision, ShardId, Term } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import { emptyFrame, fullFrame, largeFrame } from "../support/frames.ts";
@@ -31,6 +31,31 @@ test("frames survive encoding and decoding", () => {
   for (const frame of [full, emptyFrame, largeFrame(1, 100_000)]) {
     assert.deepEqual(decodeFrame(encodeFrame(frame, route), route), { type: "frame", frame });
   }
+});
+
+test("entries keep their frame alive only if they are large and fill most of it", () => {
+  /** Returns for each shard's entry whether it is a view of the frame. */
+  const areViews = (sizes: readonly number[], otherBytes = 0): boolean[] => {
+    const [term, zero] = [Term(1), LogIndex(0)];
+    const messages = sizes.map((size, at) => {
+      const payload = new Uint8Array(size).fill(at + 1);
+      const entries = [{ index: LogIndex(1), term, type: "command", payload } as const];
+      const body = { term, prevIndex: zero, prevTerm: term, commit: zero, entries };
+      return { shard: ShardId(at), message: { type: "AppendEntries", ...route, ...body } as const };
+    });
+    const frame = { ...largeFrame(1, otherBytes), messages };
+    const bytes = Buffer.from(new Uint8Array(encodeFrame(frame, route)).buffer);
+    const received = decodeFrame(bytes, route);
+    assert.deepEqual(received, { type: "frame", frame });
+    return (received.type === "frame" ? received.frame.messages : []).map(
+      ({ message }) =>
+        message.type === "AppendEntries" && message.entries[0]?.payload.buffer === bytes.buffer,
+    );
+  };
+  assert.deepEqual(areViews([4200]), [true]);
+  assert.deepEqual(areViews([3000]), [false]);
+  assert.deepEqual(areViews([65_536], 20_000), [false]);
+  assert.deepEqual(areViews([65_536, 65_536, 12_288, 100]), [true, true, false, false]);
 });
 
 test("a goodbye is distinguished from a frame", () => {
