@@ -122,7 +122,9 @@ function receive(
   const end = (error: Error | null): void => {
     if (!isOver) {
       isOver = true;
-      done(error, error === null ? Buffer.concat(parts, length) : undefined);
+      // A single part that has a buffer of its own needs no copy.
+      const whole = error === null && parts[0]?.buffer.byteLength === length && parts.length === 1;
+      done(error, whole ? parts.pop() : error === null ? Buffer.concat(parts, length) : undefined);
       parts.forEach((part) => freePart(raw, part));
       parts.length = 0;
     }
