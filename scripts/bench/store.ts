@@ -1,6 +1,6 @@
 import { execFileSync } from "node:child_process";
 import { rmSync } from "node:fs";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { freePorts } from "../lib/free-ports.ts";
 import { LocalCluster } from "../lib/local-cluster.ts";
 import { trustedCertificates } from "../lib/trusted-certificates.ts";
@@ -24,6 +24,8 @@ export interface FlotillaOptions {
   readonly replicationFactor?: number;
   /** Additional command-line flags for every node. */
   readonly flags?: readonly string[];
+  /** Another checkout, with its dependencies, from which the nodes run. */
+  readonly root?: string;
   /** Whether the first node opens the debugger port `inspectorPort`. */
   readonly isInspected?: boolean;
   /** Whether clients and nodes use TLS. */
@@ -51,7 +53,7 @@ export async function withFlotilla<T>(
   options: FlotillaOptions,
   use: (store: Store, cluster: LocalCluster) => Promise<T>,
 ): Promise<T> {
-  const { directory, nodes = 3, shards, flags, isInspected, isSecure = false } = options;
+  const { directory, nodes = 3, shards, flags, root, isInspected, isSecure = false } = options;
   const cluster = new LocalCluster({
     nodes,
     shards,
@@ -63,6 +65,7 @@ export async function withFlotilla<T>(
     dataDirectory: join(directory, "flotilla"),
     fresh: true,
     flags: flags ?? [],
+    mainFileOf: () => (root === undefined ? null : resolve(root, "server/main.ts")),
     nodeFlagsOf: (id) =>
       isInspected === true && id === "n1" ? [`--inspect=127.0.0.1:${inspectorPort}`] : [],
     onExit: (id, how, expected) => {

@@ -62,7 +62,7 @@ export const suites: Readonly<Record<string, Suite>> = {
     program: "backup.ts",
   },
   large: {
-    about: "large values beside a bare server [--rate-mib N --rounds N --long-mib N --only LIST]",
+    about: "large values [--rate-mib N --rounds N --long-mib N --only LIST --against CHECKOUT]",
     program: "large.ts",
   },
   tail: { about: "causes of slow writes [--connections N --slow-ms N]", program: "tail.ts" },

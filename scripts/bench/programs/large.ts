@@ -14,7 +14,7 @@ import { parseArgs } from "node:util";
 import { endChild } from "../../lib/end-child.ts";
 import { usageOf } from "../../lib/process-usage.ts";
 import { runProgram } from "../../lib/program.ts";
-import { settle } from "../measure.ts";
+import { cpuSecondsOf, settle } from "../measure.ts";
 import { type Store, withFlotilla } from "../store.ts";
 import { median, ms, quantile } from "../table.ts";
 
@@ -23,7 +23,8 @@ import { median, ms, quantile } from "../table.ts";
  *
  * `rates` alternates between Flotilla and the baseline of `floor/file-server.ts`. Both get the same
  * plain HTTP client, which computes no digest. `long` sends one value in through the first node and
- * out through the second, while another client writes small values through all nodes.
+ * out through the second, while another client writes small values through all nodes. With
+ * `--against`, the only part alternates between the uploads of this checkout and of another one.
  */
 
 const MiB = 1024 * 1024;
@@ -38,11 +39,12 @@ const options = {
   "long-mib": { type: "string", default: "4096" },
   shards: { type: "string", default: "8" },
   only: { type: "string", default: "rates,long" },
+  against: { type: "string" },
 } as const;
 
 async function main(): Promise<void> {
   const { values } = parseArgs({ options });
-  const count = (name: Exclude<keyof typeof options, "only">): number => {
+  const count = (name: Exclude<keyof typeof options, "only" | "against">): number => {
     if (!/^[1-9]\d*$/.test(values[name])) {
       throw new Error(`--${name} must be a positive whole number`);
     }
@@ -65,6 +67,12 @@ async function main(): Promise<void> {
       `${Math.max(rateMiB, longMiB)}MiB`,
     ],
   };
+  if (values.against !== undefined) {
+    const theirs = { ...cluster, directory: join(directory, "other"), root: values.against };
+    return withFlotilla(theirs, (other) =>
+      withFlotilla(cluster, (own) => compareCheckouts([other, own], rateMiB, rounds)),
+    );
+  }
   if (parts.includes("rates")) {
     await withBaseline(join(directory, "baseline"), (baseline) =>
       withFlotilla(cluster, (store) => compareRates(store, baseline, rateMiB, rounds)),
@@ -120,6 +128,54 @@ async function compareRates(store: Store, baseline: string, mib: number, rounds:
   }
 }
 
+/** Each round uploads one value alone, and one beside small writes. `stores` has the other first. */
+async function compareCheckouts(stores: readonly Store[], mib: number, rounds: number) {
+  const sides = stores.map((store, at) => ({
+    store,
+    name: at === 0 ? "other" : "this",
+    rounds: [] as Record<string, number>[],
+  }));
+  const failures: string[] = [];
+  // Round 0 warms up.
+  for (let round = 0; round <= rounds; round++) {
+    const size = round === 0 ? Math.min(mib, 16) : mib;
+    for (const side of round % 2 === 0 ? sides : sides.toReversed()) {
+      const { store, name } = side;
+      const send = (key: string) => () => upload(`${store.urls[0]}/v1/kv/${key}`, size, null);
+      await settle(stores, 3);
+      const cpuBefore = cpuSecondsOf([store]);
+      const alone = await observe(store, name, send(`alone-${round}`), false);
+      const cpuMs = 1000 * (cpuSecondsOf([store]) - cpuBefore);
+      const beside = await observe(store, name, send(`beside-${round}`));
+      failures.push(...beside.failures);
+      const figures = {
+        "MiB/s alone": alone.rate,
+        "processor ms per MiB alone": cpuMs / size,
+        "MiB/s beside small writes": beside.rate,
+        "p50 of small writes, ms": quantile(beside.times, 0.5),
+        "p99 of small writes, ms": quantile(beside.times, 0.99),
+        "peak MiB of a node": Math.max(alone.peakMiB, beside.peakMiB),
+      };
+      if (round > 0) {
+        side.rounds.push(figures);
+        const cells = Object.values(figures).map((figure) => figure.toFixed(1));
+        console.log(`round ${round}, ${name}: ${cells.join(", ")}`);
+      }
+    }
+  }
+  console.log(`\nUploads of ${mib} MiB, median of ${rounds}\n`);
+  console.log(`| | other | this | ratio |\n${"| --- ".repeat(4)}|`);
+  for (const label of Object.keys(sides[0]?.rounds[0] ?? {})) {
+    const [other = NaN, own = NaN] = sides.map((side) =>
+      median(side.rounds.map((figures) => figures[label] ?? NaN)),
+    );
+    console.log(
+      `| ${label} | ${other.toFixed(1)} | ${own.toFixed(1)} | ${(own / other).toFixed(2)} |`,
+    );
+  }
+  checkSmallWrites(failures);
+}
+
 async function runLong(store: Store, mib: number): Promise<void> {
   const [first = "", second = ""] = store.urls;
   const [sent, received] = [createHash("sha256"), createHash("sha256")];
@@ -134,17 +190,25 @@ async function runLong(store: Store, mib: number): Promise<void> {
   console.log(`${"| --- ".repeat(8)}|\n${steps.map(({ row }) => row).join("\n")}\n`);
   const digests = [sent, received].map((hash) => hash.digest("hex"));
   console.log(`SHA-256 sent:     ${digests[0]}\nSHA-256 received: ${digests[1]}`);
-  const failures = steps.flatMap((step) => step.failures);
   if (digests[0] !== digests[1]) {
     throw new Error("the digests differ");
   }
+  checkSmallWrites(steps.flatMap((step) => step.failures));
+}
+
+function checkSmallWrites(failures: readonly string[]): void {
   if (failures.length > 0) {
     throw new Error(`${failures.length} small writes have failed, the first with ${failures[0]}`);
   }
 }
 
-/** Runs a transfer. Meanwhile writes small values at a steady rate, and records memory. */
-async function observe(store: Store, name: string, transfer: () => Promise<number>) {
+/** Runs a transfer. Meanwhile records memory, and may write small values at a steady rate. */
+async function observe(
+  store: Store,
+  name: string,
+  transfer: () => Promise<number>,
+  isWriting = true,
+) {
   const peaks = store.pids().map((pid) => ({ pid, ownMiB: 0, rssMiB: 0 }));
   const failures: string[] = [];
   const times: number[] = [];
@@ -155,12 +219,14 @@ async function observe(store: Store, name: string, transfer: () => Promise<numbe
   // A write does not wait for the earlier ones, so a stall counts for all writes that it delays.
   for (let count = 0; !ended.signal.aborted; count++) {
     const startMs = performance.now();
-    writes.push(
-      writeSmall(`${store.urls[count % store.urls.length]}/v1/kv/small-${count % 1000}`).then(
-        () => times.push(performance.now() - startMs),
-        (error: Error) => failures.push(error.message),
-      ),
-    );
+    if (isWriting) {
+      writes.push(
+        writeSmall(`${store.urls[count % store.urls.length]}/v1/kv/small-${count % 1000}`).then(
+          () => times.push(performance.now() - startMs),
+          (error: Error) => failures.push(error.message),
+        ),
+      );
+    }
     for (const peak of count % 10 === 0 ? peaks : []) {
       const { ownMiB, rssMiB } = usageOf(peak.pid);
       peak.ownMiB = Math.max(peak.ownMiB, ownMiB);
@@ -174,8 +240,10 @@ async function observe(store: Store, name: string, transfer: () => Promise<numbe
     peaks.map((peak) => peak[kind].toFixed(0)).join(", "),
   );
   const latency = [quantile(times, 0.99), times.at(-1) ?? NaN].map(ms);
-  const cells = [name, rateText(await running), writes.length, failures.length, ...latency];
-  return { row: `| ${[...cells, ...memory].join(" | ")} |`, failures };
+  const rate = await running;
+  const peakMiB = Math.max(...peaks.map((peak) => peak.ownMiB));
+  const cells = [name, rateText(rate), writes.length, failures.length, ...latency];
+  return { row: `| ${[...cells, ...memory].join(" | ")} |`, failures, rate, times, peakMiB };
 }
 
 async function writeSmall(url: string): Promise<void> {
