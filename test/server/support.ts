@@ -91,6 +91,7 @@ function partsOf(
         sizes: config,
         origin: crypto.randomUUID(),
         era: () => 0,
+        writeMark: () => 0,
         checkRoom: () => Promise.resolve(),
         work: null,
         clock: () => performance.now(),

@@ -7,14 +7,7 @@ import { errorDefinitions, ServiceError } from "../../base/api/errors.ts";
 import type { HeldPart, Served } from "../../base/api/service.ts";
 import type { Call } from "../keyspace/call.ts";
 import { successOf, uploadExpired } from "../keyspace/results.ts";
-import {
-  clientGone,
-  inSlot,
-  keepsPerLife,
-  persist,
-  repeat,
-  type TransferOptions,
-} from "./steps.ts";
+import { clientGone, keepsPerLife, persist, repeat, type TransferOptions } from "./steps.ts";
 import type { Uploaded, UploadRequest } from "../keyspace/large-values.ts";
 
 /** Size of the largest reservation, relative to `reservedChunks`. */
@@ -95,8 +88,8 @@ export class Upload {
   /** Resolves to the manifest when every chunk is acknowledged. */
   async #sendChunks(): Promise<LargeValue> {
     const { chunkBytes, chunksInFlight } = this.#options.limits;
-    const { bytesMax } = this.#options;
-    const idle = Array.from({ length: chunksInFlight }, () => this.#call.part());
+    const { bytesMax, window } = this.#options;
+    const idle: HeldPart[] = [];
     const sending = new Set<Promise<void>>();
     const digest = createHash("sha256");
     let sizeBytes = 0;
@@ -107,7 +100,7 @@ export class Upload {
           throw tooLarge(bytesMax);
         }
         digest.update(bytes);
-        if (idle.length === 0) {
+        while (sending.size >= chunksInFlight && !window.hasSpareRoom) {
           // Any chunk makes room, so that one slow shard does not hold up the others.
           await Promise.race(sending);
         }
@@ -213,7 +206,7 @@ export class Upload {
         // The time of a chunk's step begins with its slot.
         const sending =
           command.type === "chunk_put"
-            ? inSlot(this.#options, () =>
+            ? this.#options.window.send(() =>
                 guard.executeStep(command, { ...this.#call.step(), hold: part.hold }),
               )
             : guard.executeStep(command, context);
