@@ -54,7 +54,7 @@ export function mayKeepFrame(frameBytes: number, allBytes: number, shardBytes: n
 }
 
 /**
- * Keeps the payloads of log entries. With views of all received frames, logs would take two and a half
- * times their size.
+ * Keeps the payloads of log entries. With views of all received frames, logs would take two and a
+ * half times their size.
  */
 export const payloadSlabs = new Slabs();

@@ -128,7 +128,7 @@ async function compareRates(store: Store, baseline: string, mib: number, rounds:
   }
 }
 
-/** Each round uploads one value alone, and one beside small writes. `stores` has the other first. */
+/** Each round uploads a value alone, and one beside small writes. The other store is first. */
 async function compareCheckouts(stores: readonly Store[], mib: number, rounds: number) {
   const sides = stores.map((store, at) => ({
     store,
