@@ -98,6 +98,8 @@ export const featureLevels = {
   lineages: 5,
   /** A standby changes in numbered steps, lists what it has, and keeps the users of its state. */
   standby_steps: 5,
+  /** A row with a large value has a checksum of its head, which a write reads alone. */
+  head_checksums: 5,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

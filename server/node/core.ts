@@ -78,7 +78,10 @@ export function buildCore(options: ClusterNodeOptions): WholeCore {
     hub,
     namespaces: namespaceReplicas,
     events: raftEventsOf(options, listeners),
-    onMap: (map) => reconciler.follow(map),
+    onMap: (map) => {
+      options.home.payloads.follow(map.featureLevel);
+      reconciler.follow(map);
+    },
     onJobs: () => signals.emit("jobs"),
     onRestore: (mark, before) => signals.emit("restore", mark, before),
     onUnlocked: (shard, locks) => local.keyQueues.wake(shard, locks),

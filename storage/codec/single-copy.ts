@@ -1,4 +1,5 @@
 import { Buffer } from "node:buffer";
+import { uncopiedBytesMin } from "../../cluster/multiraft/kept-bytes.ts";
 import { ByteWriter } from "./wire-codec.ts";
 
 /** Size from which copying a field twice costs more than keeping it aside. */
@@ -17,7 +18,8 @@ class AsideWriter extends ByteWriter {
     }
   }
 
-  override take(): Buffer {
+  /** With `isKept`, a large result has a buffer of its own, not a part of Node's pool. */
+  override take(isKept = false): Buffer {
     if (this.#aside.length === 0) {
       return super.take();
     }
@@ -29,7 +31,10 @@ class AsideWriter extends ByteWriter {
       end = at;
     }
     pieces.push(small.subarray(end));
-    const result = Buffer.concat(pieces);
+    const length = pieces.reduce((sum, piece) => sum + piece.length, 0);
+    const isOwn = isKept && length >= uncopiedBytesMin;
+    const result = isOwn ? Buffer.allocUnsafeSlow(length) : Buffer.allocUnsafe(length);
+    pieces.reduce((at, piece) => (result.set(piece, at), at + piece.length), 0);
     this.clear();
     return result;
   }
@@ -46,13 +51,14 @@ const shared = new AsideWriter();
 
 /**
  * Like `encodeWith`, but copies large fields once instead of twice. `write` must not change them
- * afterwards, and must not read the writer's length or bytes.
+ * afterwards, and must not read the writer's length or bytes. `isKept` is for an entry of a log.
  */
 export function encodeWithSingleCopy<T>(
   write: (writer: ByteWriter, value: T) => void,
   value: T,
+  isKept = false,
 ): Uint8Array {
   shared.clear();
   write(shared, value);
-  return shared.take();
+  return shared.take(isKept);
 }

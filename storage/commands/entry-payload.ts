@@ -49,7 +49,7 @@ export function encodeEntryPayload(
   commands: readonly Uint8Array[],
   stamp?: FeedStamp,
 ): Uint8Array {
-  return encodeWithSingleCopy(writePayload, { floor, commands, stamp });
+  return encodeWithSingleCopy(writePayload, { floor, commands, stamp }, true);
 }
 
 function writePayload(writer: ByteWriter, payload: EntryPayload): void {

@@ -1,3 +1,4 @@
+import { type FeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import type { Database, KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { textOf } from "../disk/key-ranges.ts";
@@ -150,6 +151,11 @@ export class PayloadStore {
       Object.assign(info, { live, isCounted });
     }
     return keys.size === 0 ? null : { why, keys: [...keys.values()], isOfReferences: false };
+  }
+
+  /** Must be called with the feature level of each cluster map. */
+  follow(level: FeatureLevel): void {
+    this.#state.sumsHeads = hasFeature(level, "head_checksums");
   }
 
   /** Starts a round of the collector if one is due. Call regularly, after the log's recovery. */

@@ -14,8 +14,8 @@ export interface Stub {
   readonly pointers: readonly Pointer[];
   /** All other bytes of the record. */
   readonly rest: Uint8Array;
-  /** The CRC32C of `rest`. The log does not store it, nor did releases up to 0.3.0. */
-  readonly restCrc?: number;
+  /** The CRC32C of `rest`. Only rows have it, from the feature `head_checksums` on. */
+  readonly restCrc?: number | undefined;
 }
 
 /*
@@ -24,7 +24,7 @@ export interface Stub {
  * The checksum covers the key and the bytes before it. The record's own checksums cover the rest
  * and the payloads, so damage there has the same effect as in a record without payloads.
  *
- * `restCrc` is the offset of a last pointer without length. Release 0.3.0 reads no bytes for it.
+ * `restCrc` is the offset of a last pointer without length.
  */
 const magic = 0xff504c01;
 const headBytes = 8;

@@ -20,7 +20,7 @@ export interface NodeHome extends ReplicasHome {
   readonly damage: HomeDamage;
   readonly identity: Identity;
   /** The payload files behind both databases. */
-  readonly payloads: Pick<PayloadStore, "tick">;
+  readonly payloads: Pick<PayloadStore, "tick" | "follow">;
   /** Durably changes the information about the cluster that the directory stores. */
   remember(changes: Partial<Membership>): Promise<void>;
 }

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { Revision } from "../../../cluster/types.ts";
 import { readChanges } from "../../../server/data/watch/changes.ts";
 import { positionAt } from "../../../server/data/watch/positions.ts";
@@ -16,7 +17,7 @@ import { bytes, make, plain, ShardHarness } from "../../support/shard-harness.ts
 import { smallLimits } from "./rig.ts";
 
 /** Returns a shard on payload files, and counts the reads of these files. */
-async function open(historyBytes = 1_000_000) {
+async function open(historyBytes = 1_000_000, level = newestFeatureLevel) {
   const disk = new PayloadDisk();
   const real = disk.open(async (change) => change());
   const reads = { now: 0, ahead: 0 };
@@ -29,6 +30,7 @@ async function open(historyBytes = 1_000_000) {
   const inner = Object.assign(new MemoryDatabase(), { readAhead });
   const limits = smallLimits;
   const store = new PayloadStore({ log: new MemoryDatabase(), state: inner, files, limits });
+  store.follow(level);
   const shard = await ShardHarness.create({ historyBytes }, store.state);
   const write = async (command: Command) => {
     const result = shard.run(command);
@@ -129,10 +131,9 @@ test("a put refuses a damaged head", async () => {
   assert.throws(() => shard.run(make.put("k", b)), { code: "corrupt" });
 });
 
-test("a row of release 0.3.0, whose head has no checksum, is read whole", async () => {
-  const { reads, write, watched, changeStubs } = await open();
+test("below feature level 5, a head has no checksum, and its row is read whole", async () => {
+  const { reads, write, watched } = await open(1_000_000, 4);
   await write(make.put("k", a));
-  await changeStubs(({ pointers, rest }) => ({ pointers, rest }));
   await write(make.put("k", b));
   assert.equal(reads.now, 1);
   assert.deepEqual(watched(), [null, a]);
