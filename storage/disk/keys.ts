@@ -63,6 +63,13 @@ export const namespaceChangesTable = 51;
 /** Number of the table with the recent changes of a shard. */
 export const feedTable = 60;
 
+const tablesOfValues = new Set([userKeysTable, chunksTable, namespaceChangesTable, feedTable]);
+
+/** Returns whether a key is that of a row whose value belongs in a payload file if it is large. */
+export function isValueRow(key: Uint8Array): boolean {
+  return key[0] === recordKind.state && tablesOfValues.has(key[statePrefixBytes] ?? 0);
+}
+
 /**
  * Length of `[kind][shard][generation]`, the start of every state key. Only this part of the key
  * differs between replicas.

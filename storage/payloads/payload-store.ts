@@ -103,6 +103,10 @@ export class PayloadStore {
     return this.#table.suspects;
   }
 
+  nameOf(file: number): string {
+    return this.#table.files.nameOf(file);
+  }
+
   /** Makes `verify` ignore the rows of these states, whose replicas are being replaced. */
   giveUp({ keys }: PayloadDamage): void {
     keys.forEach(({ gte }) => this.#givenUp.add(textOf(gte)));
@@ -113,7 +117,7 @@ export class PayloadStore {
    * all are intact. The store may be in use. The log verifies its payloads when it reads them.
    */
   async verify(file: number): Promise<PayloadDamage | null> {
-    const name = this.#table.files.nameOf(file);
+    const name = this.nameOf(file);
     // The damage that a reader has met may be in a row, which the quick check does not read.
     const isSuspect = this.#table.suspects.delete(file);
     let why = `${name} is damaged or missing: values in it do not match their checksums`;

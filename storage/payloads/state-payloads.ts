@@ -9,14 +9,7 @@ import {
   type SplitRecord,
 } from "../disk/database.ts";
 import { textOf } from "../disk/key-ranges.ts";
-import {
-  chunksTable,
-  feedTable,
-  namespaceChangesTable,
-  recordKind,
-  statePrefixBytes,
-  userKeysTable,
-} from "../disk/keys.ts";
+import { isValueRow } from "../disk/keys.ts";
 import { Appender } from "./appender.ts";
 import {
   type LiveRow,
@@ -36,8 +29,6 @@ import { decodeStub, encodeStub, type Stub, tailOf } from "./stub.ts";
 
 /** Number of recently used rows whose pointers are remembered. */
 const recentRowsMax = 32 * 1024;
-
-const tablesOfValues = new Set([userKeysTable, chunksTable, namespaceChangesTable, feedTable]);
 
 /** A row that the collector has read, with the bytes to which it points. */
 export interface CollectedRow extends LiveRow {
@@ -167,8 +158,7 @@ export class StatePayloads extends ResolvingDatabase {
     value: Uint8Array,
     parts: readonly RecordPart[],
   ): readonly RecordPart[] {
-    const table = key[0] === recordKind.state ? key[statePrefixBytes] : undefined;
-    if (value.length < this.partBytesMin || !tablesOfValues.has(table ?? 0)) {
+    if (value.length < this.partBytesMin || !isValueRow(key)) {
       return noParts;
     }
     const [part] = parts;

@@ -19,6 +19,7 @@ import { StoreFailure } from "../disk/failure.ts";
 import {
   appliedKey,
   chunksTable,
+  isValueRow,
   prefixRange,
   stateKey,
   statePrefix,
@@ -333,7 +334,7 @@ export class StateStore {
       this.#digest.remove(row.record);
     }
     const isLarge = tail !== undefined && tail.length >= (this.#database.partBytesMin ?? Infinity);
-    const rest = isLarge ? restWriter.restOf(key, write, value, tail) : null;
+    const rest = isLarge && isValueRow(key) ? restWriter.restOf(key, write, value, tail) : null;
     if (isLarge && rest !== null) {
       const split = new SplitRow(row.id, key, rowSlabs.copy(rest), tail);
       this.#digest.add(rest);

@@ -18,6 +18,8 @@ export interface FoundDamage {
 export interface ScrubStep {
   readonly bytes: number;
   readonly damage: FoundDamage | null;
+  /** The name of the file, if a reader has met damage in it. */
+  readonly suspect?: string;
 }
 
 /**
@@ -57,7 +59,8 @@ export async function* scrubPayloads(payloads: PayloadStore): AsyncGenerator<Scr
 export async function* scrubSuspects(payloads: PayloadStore): AsyncGenerator<ScrubStep> {
   const sizes = new Map(payloads.sizes.map(({ file, bytes }) => [file, bytes]));
   for (const file of [...payloads.suspects]) {
-    yield { bytes: sizes.get(file) ?? 0, damage: await payloads.verify(file) };
+    const damage = await payloads.verify(file);
+    yield { bytes: sizes.get(file) ?? 0, damage, suspect: payloads.nameOf(file) };
   }
 }
 

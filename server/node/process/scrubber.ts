@@ -82,8 +82,11 @@ export class Scrubber {
 
   async #follow(steps: AsyncIterable<ScrubStep>, onFile: OnFile): Promise<void> {
     const { instruments, log } = this.#options;
-    for await (const { bytes, damage } of steps) {
+    for await (const { bytes, damage, suspect } of steps) {
       instruments.scrubbedBytes.inc(bytes);
+      if (damage === null && suspect !== undefined) {
+        log.warn({ file: suspect }, "a read has met damage, but no current value is affected");
+      }
       if (damage !== null && !this.#found.has(damage.why)) {
         this.#found.set(damage.why, damage);
         instruments.damagedFiles.set(this.#found.size);

@@ -10,6 +10,7 @@ import { prefixRange, recordKind } from "../../../storage/disk/keys.ts";
 import { MemoryDatabase } from "../../../storage/disk/memory-database.ts";
 import { PayloadStore } from "../../../storage/payloads/payload-store.ts";
 import { decodeStub, encodeStub, type Stub } from "../../../storage/payloads/stub.ts";
+import { scrubSuspects } from "../../../storage/upkeep/scrub.ts";
 import { PayloadDisk } from "../../support/payload-disk.ts";
 import { Prng } from "../../support/prng.ts";
 import { seed } from "../../support/seed.ts";
@@ -118,7 +119,11 @@ for (const when of ["on the disk", "before its file goes"]) {
     }
     assert.equal(await listed(revision), "expired");
     assert.equal(watched(), null);
-    assert.deepEqual([...store.suspects], when === "on the disk" ? [1] : []);
+    const steps = await Array.fromAsync(scrubSuspects(store));
+    assert.deepEqual(
+      steps.map(({ suspect, damage }) => [suspect, damage]),
+      when === "on the disk" ? [["payload file 1", null]] : [],
+    );
     assert.equal(shard.machine.history.goneIndex, position);
     assert.deepEqual(watched(position), [b]);
   });
