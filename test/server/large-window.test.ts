@@ -35,4 +35,10 @@ test("a node has three chunks in flight while keys are written, and otherwise tw
   assert.deepEqual([window.hasSpareRoom, await inFlight()], [true, 12]);
   mark += 1;
   assert.deepEqual([window.hasSpareRoom, await inFlight()], [false, 3]);
+  // A client that writes every few seconds meets the wide window only once.
+  await window.send(async () => void ((mark += 1), window.hasSpareRoom));
+  nowMs += 9 * largeLimits.quietMs;
+  assert.equal(await inFlight(), 3);
+  nowMs += largeLimits.quietMs;
+  assert.equal(await inFlight(), 12);
 });

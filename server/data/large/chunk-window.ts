@@ -2,6 +2,9 @@ import { Slots } from "../../base/runtime/slots.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
 import type { LargeLimits } from "./large-limits.ts";
 
+/** The window stays narrow for so many times `quietMs` after a write has met a chunk. */
+const cautionFactor = 10;
+
 /** The dependencies of `ChunkWindow`. */
 export interface ChunkWindowOptions {
   readonly limits: Pick<LargeLimits, "nodeChunksInFlight" | "quietFactor" | "quietMs" | "slotMs">;
@@ -21,7 +24,7 @@ export class ChunkWindow {
   /** Number of chunks that have a slot or wait for one. */
   #chunks = 0;
   #mark: number | null = null;
-  #markedMs = -Infinity;
+  #quietAtMs = -Infinity;
 
   constructor(options: ChunkWindowOptions) {
     this.#options = options;
@@ -51,10 +54,9 @@ export class ChunkWindow {
       });
       return { answer };
     };
+    const slots = this.#isQuiet() ? 1 : limits.quietFactor;
     this.#chunks += 1;
-    const { answer } = await this.#slots
-      .run(inSlot, this.#isQuiet() ? 1 : limits.quietFactor)
-      .finally(() => (this.#chunks -= 1));
+    const { answer } = await this.#slots.run(inSlot, slots).finally(() => (this.#chunks -= 1));
     return answer;
   }
 
@@ -68,8 +70,9 @@ export class ChunkWindow {
     const mark = writeMark();
     if (mark !== this.#mark) {
       this.#mark = mark;
-      this.#markedMs = clock();
+      // A write beside a chunk shows a client that may come again, even if it comes rarely.
+      this.#quietAtMs = clock() + limits.quietMs * (this.#chunks > 0 ? cautionFactor : 1);
     }
-    return clock() - this.#markedMs >= limits.quietMs;
+    return clock() >= this.#quietAtMs;
   }
 }
