@@ -98,6 +98,10 @@ export const featureLevels = {
   lineages: 5,
   /** A standby changes in numbered steps, lists what it has, and keeps the users of its state. */
   standby_steps: 5,
+  /** The cluster map records the machine of each node. */
+  machines: 5,
+  /** The cluster map can name the zones in which leaders should be. */
+  leader_zones: 5,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -116,6 +116,8 @@ export interface Hello {
   readonly featureLevel: FeatureLevel;
   /** Zone of the node. Empty if an older release did not send it. */
   readonly zone: string;
+  /** Machine that the node was started with, if any. */
+  readonly machine?: string;
   /**
    * Epoch of the newest cluster map that the node knows and that contains this instance. 0 before
    * there is a map. If two instances claim the same node id, a map of this epoch or later decides

@@ -62,15 +62,8 @@ export function promotedReaders(survivors: readonly NodeRecord[]): readonly Node
   return survivors.every(isReader) ? survivors.map(({ id }) => id) : [];
 }
 
-function asVoter({
-  id,
-  peerAddress,
-  httpAddress,
-  zone,
-  instanceId,
-  state,
-}: NodeRecord): NodeRecord {
-  return { id, peerAddress, httpAddress, zone, instanceId, state };
+function asVoter({ role: _, ...node }: NodeRecord): NodeRecord {
+  return node;
 }
 
 function placed(shard: ShardRecord, nodes: readonly NodeRecord[], survivor?: NodeId): ShardRecord {

@@ -37,6 +37,8 @@ export interface ClusterMap {
   readonly lastShardId?: number;
   /** The highest id that a namespace has ever had. Absent if there never was one. */
   readonly lastNamespaceId?: number;
+  /** Zones in which leaders should be, the most preferred first. Absent instead of empty. */
+  readonly leaderZones?: readonly string[];
 }
 
 /** One member of the cluster. */
@@ -51,6 +53,8 @@ export interface NodeRecord {
    * over zones.
    */
   readonly zone: string;
+  /** Machine of the node. Absent if it has the name of the node; see `machineOf`. */
+  readonly machine?: string;
   /**
    * Random id of the node's data directory. A node that lost its directory gets a new id and counts
    * as a new member.
@@ -152,5 +156,7 @@ export type MapChange =
   | { readonly type: "removeShard"; readonly id: ShardId }
   | { readonly type: "setRouting"; readonly routing: readonly RoutingRule[] }
   | { readonly type: "setReplicationFactor"; readonly replicationFactor: number }
+  /** Replaces the zones in which leaders should be. An empty list ends the preference. */
+  | { readonly type: "setLeaderZones"; readonly zones: readonly string[] }
   /** Raises the feature level. Propose it only when every node of the map understands the level. */
   | { readonly type: "raiseFeatureLevel"; readonly featureLevel: FeatureLevel };

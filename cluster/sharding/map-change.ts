@@ -72,9 +72,13 @@ export function changeMap(map: ClusterMap, change: MapChange): MapResult {
   if (typeof changed === "string") {
     return refused(changed);
   }
-  const { lastShardId = 0, ...rest } = { ...map, ...changed };
+  const { lastShardId = 0, leaderZones = [], ...rest } = { ...map, ...changed };
   const highest = rest.shards.findLast(isDataShard)?.id ?? 0;
-  const merged = lastShardId > highest ? { ...rest, lastShardId } : rest;
+  const merged = {
+    ...rest,
+    ...(lastShardId > highest && { lastShardId }),
+    ...(leaderZones.length > 0 && { leaderZones }),
+  };
   const next = { ...merged, shards: withReaders(merged), epoch: map.epoch + 1 };
   const hasNewTokens = change.type === "putShard" || change.type === "removeShard";
   const reason = hasNewTokens ? whatIsWrong(next) : whatIsWrongBesideTokens(next);
@@ -153,6 +157,8 @@ function applyChange(map: ClusterMap, change: MapChange): Partial<ClusterMap> | 
       return { routing: sortedBy(change.routing, (rule) => rule.prefix) };
     case "setReplicationFactor":
       return { replicationFactor: change.replicationFactor };
+    case "setLeaderZones":
+      return { leaderZones: change.zones };
     case "raiseFeatureLevel":
       return change.featureLevel > map.featureLevel
         ? { featureLevel: change.featureLevel }

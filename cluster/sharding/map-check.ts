@@ -1,6 +1,7 @@
 import { featureLevels, hasFeature } from "../feature-level.ts";
 import { isNodeId, metaShard } from "../types.ts";
 import type { ClusterMap, NodeRecord, ShardRecord } from "./cluster-map.ts";
+import { isMachineName } from "./machines.ts";
 import { isNamespace, wrongNamespaceName } from "./namespaces.ts";
 import { isReader } from "./readers.ts";
 import type { RoutingRule } from "./routing.ts";
@@ -21,6 +22,7 @@ export const mapLimits = {
   tokens: 2 ** 19,
   weight: 16,
   routingRules: 256,
+  leaderZones: 16,
   /** Maximum number of path segments in a `segments` rule. */
   segments: 16,
   /** Maximum length of a rule's prefix, in UTF-16 code units. */
@@ -63,7 +65,35 @@ export function whatIsWrongBesideTokens(map: ClusterMap): string | null {
  * has no shards yet.
  */
 export function whatIsWrongWithMembers(map: ClusterMap): string | null {
-  return wrongHead(map) ?? wrongNodes(map.nodes);
+  return wrongHead(map) ?? wrongNodes(map.nodes) ?? wrongMachines(map) ?? wrongLeaderZones(map);
+}
+
+function wrongMachines({ nodes, featureLevel }: ClusterMap): string | null {
+  return firstOf(nodes, ({ id, machine }) => {
+    if (machine !== undefined && !hasFeature(featureLevel, "machines")) {
+      return `the machine of ${id} needs feature level ${featureLevels.machines}, not ${featureLevel}`;
+    }
+    return machine === undefined || isMachineName(machine)
+      ? null
+      : `machine of node ${id} is malformed: ${JSON.stringify(machine)}`;
+  });
+}
+
+/** A leader zone need not have a node, so that nodes can leave and join in any order. */
+function wrongLeaderZones({ leaderZones: zones, featureLevel }: ClusterMap): string | null {
+  if (zones === undefined) {
+    return null;
+  }
+  if (!hasFeature(featureLevel, "leader_zones")) {
+    return `leader zones need feature level ${featureLevels.leader_zones}, not ${featureLevel}`;
+  }
+  if (!isCount(zones.length, mapLimits.leaderZones)) {
+    return `a map has 1 to ${mapLimits.leaderZones} leader zones, not ${zones.length}`;
+  }
+  const malformed = zones.find((zone) => !idPattern.test(zone));
+  return malformed === undefined
+    ? wrongOrder("leader zone", zones.toSorted())
+    : `a leader zone must match ${idPattern.source}, not ${JSON.stringify(malformed)}`;
 }
 
 function wrongHead(map: ClusterMap): string | null {

@@ -19,8 +19,9 @@ class Malformed extends Error {}
  */
 export function encodeMap(map: ClusterMap): Uint8Array {
   const { epoch, clusterId, replicationFactor, tokensPerShard } = map;
-  const nodes = map.nodes.map(({ id, peerAddress, httpAddress, zone, instanceId, state, role }) => {
-    return { id, peerAddress, httpAddress, zone, instanceId, state, role };
+  const nodes = map.nodes.map((node) => {
+    const { id, peerAddress, httpAddress, zone, machine, instanceId, state, role } = node;
+    return { id, peerAddress, httpAddress, zone, machine, instanceId, state, role };
   });
   const shards = map.shards.map((shard) => {
     const { id, voters, learners, weight, lastMove, retired, bornOn } = shard;
@@ -44,6 +45,7 @@ export function encodeMap(map: ClusterMap): Uint8Array {
     tokensPerShard,
     lastShardId: map.lastShardId,
     lastNamespaceId: map.lastNamespaceId,
+    leaderZones: map.leaderZones,
   };
   const start = JSON.stringify({ ...head, nodes }).slice(0, -1);
   const text = `${start},"shards":[${shards.join()}],"routing":${JSON.stringify(routing)}}`;
@@ -103,7 +105,7 @@ function parseMap(value: unknown): ClusterMap {
     "shards",
     "routing",
   ];
-  const fields = record(value, "map", names, ["lastShardId", "lastNamespaceId"]);
+  const fields = record(value, "map", names, ["lastShardId", "lastNamespaceId", "leaderZones"]);
   if (fields.get("version") !== formatVersion) {
     throw new Malformed(`format version ${JSON.stringify(fields.get("version"))} is not known`);
   }
@@ -119,6 +121,9 @@ function parseMap(value: unknown): ClusterMap {
     ...(fields.has("lastShardId") && { lastShardId: shardId(fields.get("lastShardId")) }),
     ...(fields.has("lastNamespaceId") && {
       lastNamespaceId: shardId(fields.get("lastNamespaceId")),
+    }),
+    ...(fields.has("leaderZones") && {
+      leaderZones: list(fields.get("leaderZones"), "leaderZones").map((it) => string(it, "zone")),
     }),
   };
 }
@@ -145,8 +150,8 @@ function parseFeatureLevel(value: unknown): FeatureLevel {
 
 function parseNode(value: unknown): NodeRecord {
   const names = ["id", "peerAddress", "httpAddress", "zone", "instanceId", "state"];
-  const hasRole = value instanceof Object && "role" in value;
-  const fields = record(value, "node", hasRole ? [...names, "role"] : names);
+  const fields = record(value, "node", names, ["role", "machine"]);
+  const hasRole = fields.has("role");
   if (hasRole && fields.get("role") !== "reader") {
     throw new Malformed(`${JSON.stringify(fields.get("role"))} is not a role in a map`);
   }
@@ -155,6 +160,7 @@ function parseNode(value: unknown): NodeRecord {
     peerAddress: string(fields.get("peerAddress"), "peerAddress"),
     httpAddress: string(fields.get("httpAddress"), "httpAddress"),
     zone: string(fields.get("zone"), "zone"),
+    ...(fields.has("machine") && { machine: string(fields.get("machine"), "machine") }),
     instanceId: string(fields.get("instanceId"), "instanceId"),
     state: nodeState(fields.get("state")),
     ...(hasRole ? { role: "reader" } : {}),

@@ -37,6 +37,7 @@ export interface SnapshotResult {
 type TextsByNode = Readonly<Record<string, string>>;
 
 interface WireIdentity extends Decoded<Omit<Hello, "founders" | "featureLevel" | "role">> {
+  readonly machine: string;
   readonly role: string;
   readonly founders: TextsByNode;
   readonly featureLevel: number;
@@ -159,6 +160,7 @@ function toHello(identity: WireIdentity | null): Hello {
     // The first release does not send its feature level.
     featureLevel: Math.max(firstFeatureLevel, wire.featureLevel),
     zone: toText(wire.zone),
+    ...(wire.machine === "" ? {} : { machine: toText(wire.machine) }),
     recordedEpoch: toNumber(wire.recordedEpoch),
     loyaltyMs: toNumber(wire.loyaltyMs),
     ...(wire.role === "voter" || wire.role === "reader" ? { role: wire.role } : {}),

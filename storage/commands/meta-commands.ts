@@ -4,9 +4,10 @@ import type {
   NodeRecord,
   ShardReplicas,
 } from "../../cluster/sharding/cluster-map.ts";
+import { machineOf } from "../../cluster/sharding/machines.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import type { NamespaceSettings } from "../../cluster/sharding/namespaces.ts";
-import { isReader } from "../../cluster/sharding/readers.ts";
+import { isReader, roleOf } from "../../cluster/sharding/readers.ts";
 import type { TokenOwner } from "../../cluster/sharding/tokens.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import * as field from "../codec/fields.ts";
@@ -70,7 +71,7 @@ export type MetaOutcome =
 
 const { list, struct, text, uint } = field;
 
-const node = struct<Omit<NodeRecord, "role">>({
+const node = struct<Omit<NodeRecord, "role" | "machine">>({
   id: nodeIdField,
   peerAddress: text,
   httpAddress: text,
@@ -81,6 +82,21 @@ const node = struct<Omit<NodeRecord, "role">>({
 
 const reader = field.checked(node, (record): NodeRecord => ({ ...record, role: "reader" }));
 
+const role = field.oneOf("role of a node", ["voter", "reader"]);
+
+const nodeOnMachine = new Field<NodeRecord>(
+  (writer, record) => {
+    node.write(writer, record);
+    role.write(writer, roleOf(record));
+    text.write(writer, machineOf(record));
+  },
+  (bytes) => ({
+    ...node.read(bytes),
+    ...(role.read(bytes) === "reader" && { role: "reader" }),
+    machine: text.read(bytes),
+  }),
+);
+
 const replicas = { id: shardIdField, voters: list(nodeIdField), learners: list(nodeIdField) };
 
 const settings = struct<NamespaceSettings>({ quotaBytes: uint, historyMs: uint });
@@ -89,7 +105,16 @@ const change = field.union<MapChange>("change of the map", {
   putNode: {
     code: 1,
     fields: { node },
-    later: { code: 60, fields: { node: reader }, isNeeded: (put) => isReader(put.node) },
+    later: {
+      code: 60,
+      fields: { node: reader },
+      isNeeded: (put) => isReader(put.node) || put.node.machine !== undefined,
+      later: {
+        code: 66,
+        fields: { node: nodeOnMachine },
+        isNeeded: (put) => put.node.machine !== undefined,
+      },
+    },
   },
   removeNode: { code: 2, fields: { id: nodeIdField } },
   setReplicas: { code: 3, fields: { replicas: list(struct<ShardReplicas>(replicas), 3) } },
@@ -107,6 +132,7 @@ const change = field.union<MapChange>("change of the map", {
   openNamespace: { code: 65, fields: { id: shardIdField } },
   setRouting: { code: 6, fields: { routing: list(routingRuleField, 2) } },
   setReplicationFactor: { code: 7, fields: { replicationFactor: uint } },
+  setLeaderZones: { code: 67, fields: { zones: list(text) } },
   raiseFeatureLevel: { code: 8, fields: { featureLevel: new Field(uint.write, readFeatureLevel) } },
 });
 

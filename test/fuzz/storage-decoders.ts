@@ -117,6 +117,7 @@ const mapChange: fc.Arbitrary<MapChange> = fc.oneof(
     type: fc.constant("setRouting" as const),
     routing: fc.array(rule, { maxLength: 3 }),
   }),
+  fc.record({ type: fc.constant("setLeaderZones" as const), zones: fc.array(anyText) }),
   fc.record({ type: fc.constant("setReplicationFactor" as const), replicationFactor: anyCount }),
   fc.record({
     type: fc.constant("raiseFeatureLevel" as const),

@@ -5,6 +5,7 @@ import {
   hasFeature,
   newestFeatureLevel,
 } from "../../../cluster/feature-level.ts";
+import { isMachineName } from "../../../cluster/sharding/machines.ts";
 import { isNodeId, NodeId } from "../../../cluster/types.ts";
 import { accessRules, accessSettings } from "./access.ts";
 import {
@@ -142,6 +143,13 @@ const table = {
     default: "default",
     allowed: "1 to 64 letters, digits, dots, dashes or underscores",
     check: (written) => /^[A-Za-z0-9._-]{1,64}$/.test(written),
+  }),
+  machine: optionalText({
+    section: node,
+    help: "Machine of this node. Nodes of one machine fail together, so a shard has as few voters there as possible",
+    otherwise: "the node id",
+    allowed: "1 to 253 letters, digits, dots, dashes or underscores",
+    check: isMachineName,
   }),
   role: parsed<"voter" | "reader" | null>({
     section: node,

@@ -1,6 +1,7 @@
 import { type FeatureLevel, firstFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { PeerStatus } from "../../../cluster/multiraft/transport.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
+import { onMachine } from "../../../cluster/sharding/machines.ts";
 import { metaShard, type NodeId } from "../../../cluster/types.ts";
 import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
 import { LastingFailures } from "../../base/runtime/lasting-failures.ts";
@@ -110,11 +111,11 @@ export class Announcer {
     if (known === undefined || known.instanceId !== wanted.instanceId) {
       return null;
     }
-    if (isSame(known, wanted)) {
+    const node = onMachine({ ...known, ...wanted }, wanted.machine, current.featureLevel);
+    if (isSame(known, node)) {
       this.#agreed = current;
       return null;
     }
-    const node = { ...known, ...wanted };
     return { type: "change", change: { type: "putNode", node }, ifEpoch: current.epoch };
   }
 
@@ -157,6 +158,7 @@ function isSame(known: NodeRecord, wanted: Omit<NodeRecord, "state">): boolean {
   return (
     known.peerAddress === wanted.peerAddress &&
     known.httpAddress === wanted.httpAddress &&
-    known.zone === wanted.zone
+    known.zone === wanted.zone &&
+    known.machine === wanted.machine
   );
 }

@@ -5,6 +5,7 @@ import type {
   FoundingProposal,
 } from "../../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
+import { onMachine } from "../../../cluster/sharding/machines.ts";
 import { foundingMap } from "../../../cluster/sharding/map-change.ts";
 import { decodeMap, encodeMap } from "../../../cluster/sharding/map-json.ts";
 import type { NodeId } from "../../../cluster/types.ts";
@@ -176,11 +177,12 @@ export class Founding {
     const { shards, replicationFactor } = this.#options.config;
     const instances = hellos.map(({ instanceId }) => instanceId).sort();
     const seed = JSON.stringify([attempt, shards, replicationFactor, instances]);
+    const featureLevel = Math.min(...hellos.map((hello) => hello.featureLevel));
     const result = foundingMap({
       clusterId: createHash("sha256").update(seed).digest("hex").slice(0, 32),
-      featureLevel: Math.min(...hellos.map(({ featureLevel }) => featureLevel)),
+      featureLevel,
       nodes: hellos.map((hello) => ({
-        id: hello.nodeId,
+        ...onMachine({ id: hello.nodeId }, hello.machine, featureLevel),
         instanceId: hello.instanceId,
         peerAddress: hello.peerAddress,
         httpAddress: hello.httpAddress,

@@ -2,6 +2,7 @@ import type { HelloRequest } from "../../../cluster/multiraft/transport.ts";
 import { isBanned } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
 import type { Job } from "../../../cluster/sharding/jobs.ts";
+import { onMachine } from "../../../cluster/sharding/machines.ts";
 import { NodeId } from "../../../cluster/types.ts";
 import type { CensusTaker } from "../../control/recovery/census/census.ts";
 import { lastCopyObjection } from "../../control/recovery/census/last-copy.ts";
@@ -148,9 +149,11 @@ export class JoinRequests {
       record?.instanceId === replaces &&
       !this.#options.isConnected(id) &&
       !this.#isArriving(replaces);
-    return record !== undefined && isLost
-      ? { ...record, instanceId, peerAddress, httpAddress, zone: zone || record.zone }
-      : null;
+    if (record === undefined || !isLost) {
+      return null;
+    }
+    const node = { ...record, instanceId, peerAddress, httpAddress, zone: zone || record.zone };
+    return onMachine(node, hello.machine, map.featureLevel);
   }
 
   #isArriving(instanceId: string): boolean {
@@ -211,7 +214,7 @@ function newcomer({ hello, joins }: HelloRequest, map: ClusterMap): NodeRecord |
   return (
     levelObjection(hello, map.featureLevel) ??
     readerObjection(hello, map.featureLevel) ?? {
-      id,
+      ...onMachine({ id }, hello.machine, map.featureLevel),
       instanceId,
       peerAddress,
       httpAddress,

@@ -168,6 +168,7 @@ export class Member {
       httpAddress: http,
       featureLevel: config.featureLevel,
       zone: config.zone,
+      ...(config.machine === null ? {} : { machine: config.machine }),
       recordedEpoch: this.#recordedEpoch(),
       loyaltyMs: loyaltyMs(config),
       ...(config.role === null ? {} : { role: config.role }),
@@ -300,8 +301,8 @@ export class Member {
   }
 
   #record(): Omit<NodeRecord, "state"> {
-    const { nodeId: id, instanceId, peerAddress, httpAddress, zone } = this.hello();
-    return { id, instanceId, peerAddress, httpAddress, zone };
+    const { nodeId: id, instanceId, peerAddress, httpAddress, zone, machine } = this.hello();
+    return { id, instanceId, peerAddress, httpAddress, zone, ...(machine && { machine }) };
   }
 }
 
