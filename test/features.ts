@@ -21,7 +21,7 @@ export const features: Readonly<Record<string, Feature>> = {
     gate: ["storage/power-loss"],
   },
   membership: {
-    pattern: /founding|joining|leave|member|placement|replacement|balance|can-stop|node\/moves/,
+    pattern: /founding|joining|leave|member|placement|balance|can-stop|node\/moves|machines/,
     gate: ["e2e/joining"],
   },
   readers: { pattern: /readers|reader-/, gate: ["e2e/readers"] },

@@ -112,6 +112,7 @@ const optionsByMethod = {
   setReplicationFactor: { ...call, dryRun: "boolean" },
   replicationFactor: call,
   health: call,
+  canStop: { ...call, nodes: "list", machine: "string" },
   jobs: call,
   waitForJob: { ...call, onProgress: "function" },
   cancelJob: call,

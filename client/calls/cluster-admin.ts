@@ -19,6 +19,18 @@ export interface WaitForJobOptions extends CallOptions {
   readonly onProgress?: (job: ClusterJob) => void;
 }
 
+/** The nodes that `canStop` asks about: those of `nodes`, and all of `machine`. */
+export interface CanStopOptions extends CallOptions {
+  readonly nodes?: readonly string[];
+  readonly machine?: string;
+}
+
+/** The answer of `canStop`, with the shards that would lose their majority. */
+export interface StopVerdict {
+  readonly canStop: boolean;
+  readonly objections: readonly { readonly shard: number; readonly detail: string }[];
+}
+
 const pollMs = 500;
 
 /**
@@ -68,6 +80,17 @@ export class ClusterAdmin {
     } catch (cause) {
       throw hasCode(cause, "no_such_route") ? tooOld("judge the cluster") : cause;
     }
+  }
+
+  /** Returns whether nodes can be stopped together at this moment, without an outage. */
+  async canStop(options: CanStopOptions): Promise<StopVerdict> {
+    checkOptions("canStop", options);
+    const query = { id: options.nodes, machine: options.machine };
+    const answer = await this.#send("GET", wire.pathWith(wire.nodePath("can-stop"), query), options);
+    const objections = wire.listOf(answer["objections"]).map(({ shard, detail }) => {
+      return { shard: Number(shard), detail: wire.text(detail) };
+    });
+    return { canStop: answer["can_stop"] === true, objections };
   }
 
   /** Returns the running jobs and the latest ended ones, oldest first. */

@@ -358,10 +358,11 @@ const changeCommands: readonly CommandDescription[] = [
     load: async () => (await import("./jobs.ts")).undrain,
   },
   {
-    usage: "can-stop <node...>",
+    usage: "can-stop [node...]",
     summary: "ask whether nodes can be stopped together now; exits with 1 if not",
     group: "Changes of the cluster",
-    examples: ["flotilla can-stop n2"],
+    options: { "--machine <name>": "ask for all nodes of this machine" },
+    examples: ["flotilla can-stop n2", "flotilla can-stop --machine n2"],
     load: async () => (await import("./jobs.ts")).canStop,
   },
   {

@@ -13,7 +13,7 @@ import {
 import { follow, runJobs } from "./changes/follow.ts";
 import { changeText, jobOf, movesText } from "./changes/job-text.ts";
 import { Exit, exitCodes } from "./failure.ts";
-import type { Input } from "./input.ts";
+import { type Input, UsageError } from "./input.ts";
 import { formatOf, note, print, printJson, printTable, report } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
@@ -36,8 +36,11 @@ export async function undrain(input: Input, { caller }: Connection): Promise<voi
 
 /** Says whether nodes can be stopped together without an outage. */
 export async function canStop(input: Input, { caller }: Connection): Promise<void> {
-  const query = input.rest.map((id) => `id=${encodeURIComponent(id)}`).join("&");
-  const answer = await send(caller, "GET", `${nodePath("can-stop")}?${query}`);
+  const query = { id: input.rest, machine: input.text("machine") };
+  if (query.id.length === 0 && query.machine === undefined) {
+    throw new UsageError("name a node, or a machine with --machine");
+  }
+  const answer = await send(caller, "GET", pathWith(nodePath("can-stop"), query));
   const objections = listOf(answer["objections"]);
   process.exitCode = objections.length === 0 ? 0 : 1;
   if (formatOf(input) === "json") {

@@ -1,3 +1,5 @@
+import { Machines } from "../sharding/machines.ts";
+import { NodeId } from "../types.ts";
 import { featureLevels } from "../feature-level.ts";
 import type { Situation } from "./situation.ts";
 import { isDrained, type NamespaceUsage, type ReportedNode, supports } from "./state.ts";
@@ -88,11 +90,26 @@ function usableNodes({ voting }: Situation): number {
 
 /** Returns whether too few nodes can take replicas for the replication factor. */
 export function lacksNodes(situation: Situation): boolean {
-  return usableNodes(situation) < (situation.state.replicationFactor ?? 3);
+  const isShort = usableNodes(situation) < (situation.state.replicationFactor ?? 3);
+  return isShort || lacksMachines(situation);
+}
+
+/** Returns whether the working nodes suffice, but the machine rule keeps replicas off them. */
+function lacksMachines({ voting, state }: Situation): boolean {
+  const factor = state.replicationFactor ?? 3;
+  const nodes = voting.map(({ id, machine = id }) => ({ id: NodeId(id), machine }));
+  const limit = new Machines({ nodes }).limit(factor);
+  const usable = voting.filter(({ isUp, state }) => isUp && state === "active");
+  const machines = [...Map.groupBy(usable, ({ id, machine = id }) => machine).values()];
+  const room = machines.reduce((sum, { length }) => sum + Math.min(limit, length), 0);
+  return usable.length >= factor && room < factor;
 }
 
 /** Returns the ways to make the nodes suffice. It never suggests fewer than three replicas. */
 export function addNodes(situation: Situation): string {
+  if (lacksMachines(situation)) {
+    return `Add a machine with ${join}.`;
+  }
   const usable = usableNodes(situation);
   const missing = (situation.state.replicationFactor ?? 3) - usable;
   const mayLower = usable >= 3 && supports(situation.state, "shard_jobs");

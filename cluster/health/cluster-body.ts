@@ -25,6 +25,8 @@ export type StandbyBody = Readonly<
 /** A node in that answer. */
 export type NodeBody = Readonly<
   Record<"node_id" | "http_address" | "peer_address" | "zone" | "state" | "role", string> & {
+    /** Releases up to 0.3.0 omit it. */
+    machine?: string;
     is_connected: boolean;
     is_banned?: boolean;
     suspicion: number;

@@ -1,4 +1,5 @@
 import { newestFeatureLevel } from "../feature-level.ts";
+import { vitalMachines } from "../sharding/machines.ts";
 import {
   addNodes,
   join,
@@ -302,6 +303,23 @@ export const rules = {
           ? `No redundancy: only one copy of ${shardNames(shards)} exists.`
           : `No redundancy: the failure of one node stops ${shardNames(shards)}.`,
         `Keep all data directories, and ${steps.join(", then ") || `run ${save(situation)}`}.`,
+      ]);
+    },
+  },
+  machine_risk: {
+    level: "risk",
+    meaning: "One machine has half of the voters of a shard",
+    alert: "FlotillaMachineRisk",
+    find: ({ voting, working }) => {
+      const machines = new Map(voting.map(({ id, machine = id }) => [id, machine]));
+      const held = working.flatMap((shard) =>
+        vitalMachines(shard.voters.map((id) => machines.get(id) ?? id)).map((machine) => {
+          return { machine, shard };
+        }),
+      );
+      return [...Map.groupBy(held, ({ machine }) => machine)].map(([machine, own]) => [
+        `The loss of the machine ${machine} would stop ${shardNames(own.map(({ shard }) => shard))}.`,
+        `Run equally many nodes on three or more machines: ${join}. The cluster then moves the replicas.`,
       ]);
     },
   },

@@ -11,6 +11,8 @@ export interface ReportedNode {
   /** Counters since the start of the process. Null if the node does not answer. */
   readonly load: ReportedLoad | null;
   readonly zone?: string;
+  /** Absent if the machine has the name of the node. */
+  readonly machine?: string;
   /** `voter`, or `reader` for a node that receives every shard and never votes. */
   readonly role?: string;
   /** Whether the node answers, but has no connection to the other nodes. It is not up then. */

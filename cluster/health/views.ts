@@ -122,6 +122,7 @@ function nodesOf(
       state: node.state,
       load: null,
       zone: node.zone,
+      ...(node.machine !== undefined && node.machine !== id && { machine: node.machine }),
       role: node.role,
       isCutOff,
       ...(node.is_banned === true && { isBanned: true }),

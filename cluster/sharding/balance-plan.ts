@@ -1,7 +1,9 @@
 import { metaShard, type NodeId, type ShardId } from "../types.ts";
 import type { ClusterMap, ShardRecord } from "./cluster-map.ts";
 import type { ReplicaMove } from "./jobs.ts";
-import { metaVotersMax } from "./placement.ts";
+import { fillLanes, wholeLanes } from "./lanes.ts";
+import { machineOf, Machines } from "./machines.ts";
+import { metaVotersWanted } from "./placement.ts";
 import { votingNodes } from "./readers.ts";
 
 /** The parts of a cluster map on which a plan depends. */
@@ -11,6 +13,9 @@ export type PlacedMap = Pick<ClusterMap, "nodes" | "shards" | "replicationFactor
 interface Place {
   readonly id: NodeId;
   readonly zone: number;
+  readonly machine: string;
+  /** Index of its lane if the lanes are whole, and otherwise 0. */
+  readonly lane: number;
   /** Data shards that the plan may move away from this node. */
   readonly items: Set<Item>;
   /** Number of voters of data shards, including shards that the plan does not change. */
@@ -26,6 +31,8 @@ interface Item {
   readonly shard: ShardRecord;
   readonly weight: number;
   readonly places: Set<Place>;
+  /** All planned voters, also those on nodes that are not active. */
+  readonly voters: NodeId[];
   /** Number of voters in each zone. */
   readonly zones: number[];
   /**
@@ -48,19 +55,36 @@ export class BalancePlan {
   readonly items: readonly Item[];
   readonly #places: readonly Place[];
   readonly #factor: number;
+  readonly #metaVoters: number;
+  readonly #machines: Machines;
+  /** The places of each whole lane, by machine. Empty if the lanes are not whole. */
+  readonly #lanes: readonly ReadonlyMap<string, Place>[];
 
   constructor(map: PlacedMap, weightOf: (shard: ShardId) => number, busy: ReadonlySet<ShardId>) {
     const nodes = votingNodes(map);
     const zones = [...new Set(nodes.map(({ zone }) => zone))];
     this.#factor = map.replicationFactor;
-    this.#places = nodes.map(({ id, zone }) => {
-      const zoneIndex = zones.indexOf(zone);
-      return { id, zone: zoneIndex, items: new Set(), count: 0, weight: 0, isStuck: false };
+    this.#metaVoters = metaVotersWanted(map);
+    this.#machines = new Machines(map);
+    const lanes = wholeLanes(map);
+    this.#places = nodes.map((node) => {
+      const lane = Math.max(
+        0,
+        lanes.findIndex((own) => own.includes(node)),
+      );
+      const where = { id: node.id, zone: zones.indexOf(node.zone), machine: machineOf(node), lane };
+      return { ...where, items: new Set(), count: 0, weight: 0, isStuck: false };
+    });
+    this.#lanes = lanes.map((_, at) => {
+      const own = this.#places.filter(({ lane }) => lane === at);
+      return new Map(own.map((place) => [place.machine, place]));
     });
     const byId = new Map(this.#places.map((place) => [place.id, place]));
     const items = map.shards.map((shard): Item => {
       const weight = Math.max(0, weightOf(shard.id));
-      return { shard, weight, places: new Set(), zones: zones.map(() => 0), isPinned: false };
+      const voters = shard.voters.filter((id) => !byId.has(id));
+      const inZones = zones.map(() => 0);
+      return { shard, weight, places: new Set(), voters, zones: inZones, isPinned: false };
     });
     for (const item of items) {
       for (const id of item.shard.voters) {
@@ -79,33 +103,68 @@ export class BalancePlan {
   /** Adds voters to a group that is smaller than it should be. */
   grow(item: Item): void {
     const { shard } = item;
-    const factor = shard.id === metaShard ? metaVotersMax : this.#factor;
+    const factor = shard.id === metaShard ? this.#metaVoters : this.#factor;
     const possible = Math.min(factor, this.#places.length);
     // An even number of voters tolerates no more failures than the odd number below it.
     const isTooMany = possible % 2 === 0 && (possible < factor || shard.id === metaShard);
-    const missing = possible - (isTooMany ? 1 : 0) - shard.voters.length;
-    for (let added = 0; added < missing; added++) {
-      const place = this.#emptiest(item, () => true);
-      if (place !== undefined) {
-        put(item, place);
-      }
+    let size = possible - (isTooMany ? 1 : 0);
+    while (size > shard.voters.length && !this.#growTo(item, size)) {
+      size -= 1 + (size % 2);
     }
     item.isPinned = item.places.size === 1 && factor > 1;
+  }
+
+  /** Moves voters of a shard away from machines that have more of them than they must. */
+  spreadOverMachines(item: Item): void {
+    while (this.#machines.areShared) {
+      const crowded = this.#machines.crowded(item.voters);
+      const givers = [...item.places].filter(({ id }) => crowded.includes(id));
+      if (!this.#moveAny(item, givers, (to) => this.#allows(item, null, to))) {
+        return;
+      }
+    }
   }
 
   /** Moves voters of a shard from crowded zones to zones that have fewer of them. */
   spreadOverZones(item: Item): void {
     for (;;) {
       const crowded = Math.max(...item.zones);
-      const place = this.#emptiest(item, ({ zone }) => (item.zones[zone] ?? 0) + 1 < crowded);
-      const [fullest] = [...item.places]
-        .filter(({ zone }) => item.zones[zone] === crowded)
-        .sort((a, b) => b.count - a.count);
-      if (place === undefined || fullest === undefined) {
+      const givers = [...item.places].filter(({ zone }) => item.zones[zone] === crowded);
+      if (!this.#moveAny(item, givers, ({ zone }) => (item.zones[zone] ?? 0) + 1 < crowded)) {
         return;
       }
-      take(item, fullest);
-      put(item, place);
+    }
+  }
+
+  /**
+   * Gives each data shard one lane, if the lanes are whole. Its voters move there within their
+   * machines, and all later steps keep them there.
+   */
+  *sortIntoLanes(evensWeights: boolean): Generator<undefined, void, undefined> {
+    if (this.#lanes.length === 0) {
+      return;
+    }
+    const data = this.items.filter(({ shard }) => shard.id !== metaShard);
+    const choices = data.map((item) => {
+      const places = [...item.places];
+      const voters = this.#lanes.map((_, at) => places.filter(({ lane }) => lane === at).length);
+      return { item, weight: item.weight, voters, leader: places[0]?.machine ?? "" };
+    });
+    const lanes = yield* fillLanes(choices, this.#lanes.length);
+    while (evensWeights && exchangeBetween(lanes)) {
+      yield;
+    }
+    for (const [at, own] of lanes.entries()) {
+      for (const { item } of own) {
+        for (const from of Array.from(item.places)) {
+          const to = this.#lanes[at]?.get(from.machine);
+          if (to !== undefined && !item.places.has(to) && !item.isPinned) {
+            take(item, from);
+            put(item, to);
+          }
+        }
+      }
+      yield;
     }
   }
 
@@ -141,20 +200,12 @@ export class BalancePlan {
       if (heavy === undefined || gap <= tolerated) {
         return false;
       }
-      let best: readonly [Item, Item] | null = null;
-      // An exchange that moves half of the gap makes both nodes equal. `error` is the difference
-      // from half of the gap. Exchanges that gain too little are not worth the transfers.
-      let bestError = gap / 2 - tolerated / 4;
-      const returned = [...light.items].filter((item) => isMovable(item, light, heavy));
-      for (const given of heavy.items) {
-        for (const item of isMovable(given, heavy, light) ? returned : []) {
-          const error = Math.abs(given.weight - item.weight - gap / 2);
-          if (error < bestError) {
-            best = [given, item];
-            bestError = error;
-          }
-        }
-      }
+      const best = bestExchange(
+        [...heavy.items].filter((item) => this.#isMovable(item, heavy, light)),
+        [...light.items].filter((item) => this.#isMovable(item, light, heavy)),
+        gap,
+        tolerated,
+      );
       if (best !== null) {
         const [given, item] = best;
         take(given, heavy);
@@ -176,6 +227,14 @@ export class BalancePlan {
       const planned = [...places].map(({ id }) => id);
       const from = shard.voters.filter((id) => known.has(id) && !planned.includes(id));
       const to = planned.filter((id) => !shard.voters.includes(id));
+      // Voters that stay on their machine are paired, so that every order keeps the machine rule.
+      for (const id of [...from]) {
+        const at = to.findIndex((other) => this.#machines.crowd([other], id) > 0);
+        if (at >= 0) {
+          const own = from.splice(from.indexOf(id), 1);
+          moving.push({ shard: shard.id, from: own, to: to.splice(at, 1) });
+        }
+      }
       if (to.length > from.length) {
         growing.push({ shard: shard.id, from: [], to: to.splice(from.length).sort() });
       }
@@ -190,13 +249,72 @@ export class BalancePlan {
     return this.#places.reduce((sum, { weight }) => sum + weight, 0) / this.#places.length;
   }
 
+  /** Adds all voters that a group lacks for this size, or none. Returns whether it did. */
+  #growTo(item: Item, size: number): boolean {
+    const added: Place[] = [];
+    while (item.voters.length < size) {
+      const place = this.#emptiest(item, (to) => this.#allows(item, null, to, size));
+      if (place === undefined) {
+        added.forEach((each) => take(item, each));
+        return false;
+      }
+      put(item, place);
+      added.push(place);
+    }
+    return true;
+  }
+
+  /** Moves a voter from the fullest of `givers` that can lose it. Returns false if none can. */
+  #moveAny(item: Item, givers: readonly Place[], isWanted: (to: Place) => boolean): boolean {
+    for (const from of givers.toSorted((a, b) => b.count - a.count)) {
+      const place = this.#emptiest(item, (to) => isWanted(to) && this.#allows(item, from, to));
+      if (place !== undefined) {
+        take(item, from);
+        put(item, place);
+        return true;
+      }
+    }
+    return false;
+  }
+
+  #allows({ voters }: Item, from: Place | null, to: Place, size = voters.length): boolean {
+    return this.#machines.allows(voters, { from: from ? [from.id] : [], to: [to.id] }, size);
+  }
+
+  /** Returns whether a move keeps the machine rule, and the zones and the lane of its shard. */
+  #isMovable(item: Item, from: Place, to: Place): boolean {
+    const { places, zones, isPinned } = item;
+    const isEven = from.zone === to.zone || (zones[to.zone] ?? 0) < (zones[from.zone] ?? 0);
+    const isFree = !isPinned && !places.has(to);
+    return isEven && isFree && from.lane === to.lane && this.#allows(item, from, to);
+  }
+
+  /** Returns how many fewer voters of a shard share the lane of a replica after its move. */
+  #lostMates({ voters }: Item, from: Place, to: Place): number {
+    const others = voters.filter((id) => id !== from.id);
+    return this.#machines.mates(others, from.id) - this.#machines.mates(others, to.id);
+  }
+
   /** Returns the best node for another voter of a shard. */
   #emptiest(item: Item, isAllowed: (place: Place) => boolean): Place | undefined {
-    const crowd = ({ zone }: Place): number => item.zones[zone] ?? 0;
+    const machines = this.#machines;
     const [best] = this.#places
       .filter((place) => !item.places.has(place) && isAllowed(place))
-      .sort((a, b) => crowd(a) - crowd(b) || a.count - b.count || (a.id < b.id ? -1 : 1));
-    return best;
+      .map((place) => ({
+        place,
+        onMachine: machines.crowd(item.voters, place.id),
+        inZone: item.zones[place.zone] ?? 0,
+        inLane: machines.mates(item.voters, place.id),
+      }))
+      .sort(
+        (a, b) =>
+          a.onMachine - b.onMachine ||
+          a.inZone - b.inZone ||
+          b.inLane - a.inLane ||
+          a.place.count - b.place.count ||
+          (a.place.id < b.place.id ? -1 : 1),
+      );
+    return best?.place;
   }
 
   /**
@@ -209,7 +327,7 @@ export class BalancePlan {
     const takers = [...this.#places].sort((a, b) => a.count - b.count);
     for (const from of queue) {
       for (const to of takers) {
-        if (previous.has(to) || ![...from.items].some((item) => isMovable(item, from, to))) {
+        if (previous.has(to) || ![...from.items].some((item) => this.#isMovable(item, from, to))) {
           continue;
         }
         previous.set(to, from);
@@ -223,9 +341,10 @@ export class BalancePlan {
   }
 
   /**
-   * Moves one replica between two nodes. Prefers a shard whose size brings the receiving node
-   * closer to its share of the data. Avoids shards that the plan has already changed, and replicas
-   * of preferred leaders. Returns false if no replica can move.
+   * Moves one replica between two nodes. Prefers a shard that has voters in the lane of the
+   * receiving node, then one whose size brings that node closer to its share of the data. Avoids
+   * shards that the plan has already changed, and replicas of preferred leaders. Returns false if
+   * no replica can move.
    */
   #move(from: Place, to: Place): boolean {
     const meanCount = this.#places.reduce((sum, { count }) => sum + count, 0) / this.#places.length;
@@ -237,11 +356,12 @@ export class BalancePlan {
     for (const item of from.items) {
       const { voters } = item.shard;
       const cost =
+        (this.#machines.areShared ? 8 * this.#lostMates(item, from, to) : 0) +
         Math.abs(item.weight - wanted) / unit +
         (voters.includes(from.id) ? 0 : 4) +
         (voters[0] === from.id ? 0.1 : 0) +
         (voters.every((id) => [...item.places].some((place) => place.id === id)) ? 0 : 2);
-      if (cost < bestCost && isMovable(item, from, to)) {
+      if (cost < bestCost && this.#isMovable(item, from, to)) {
         best = item;
         bestCost = cost;
       }
@@ -255,10 +375,50 @@ export class BalancePlan {
   }
 }
 
-/** Returns whether a replica can move without making the zones of its shard less even. */
-function isMovable({ places, zones, isPinned }: Item, from: Place, to: Place): boolean {
-  const isEven = from.zone === to.zone || (zones[to.zone] ?? 0) < (zones[from.zone] ?? 0);
-  return isEven && !isPinned && !places.has(to);
+/** Returns the two shards whose exchange closes most of a gap in the amount of data, or null. */
+function bestExchange<T extends { readonly weight: number }>(
+  heavy: readonly T[],
+  light: readonly T[],
+  gap: number,
+  tolerated: number,
+): readonly [T, T] | null {
+  let best: readonly [T, T] | null = null;
+  // An exchange that moves half of the gap makes both sides equal. `error` is the difference from
+  // half of the gap. Exchanges that gain too little are not worth the transfers.
+  let bestError = gap / 2 - tolerated / 4;
+  for (const given of heavy) {
+    for (const item of light) {
+      const error = Math.abs(given.weight - item.weight - gap / 2);
+      if (error < bestError) {
+        best = [given, item];
+        bestError = error;
+      }
+    }
+  }
+  return best;
+}
+
+/** Does for whole lanes what `exchange` does for nodes. */
+function exchangeBetween<T extends { readonly weight: number }>(lanes: readonly Set<T>[]): boolean {
+  const sum = (list: Iterable<{ readonly weight: number }>): number =>
+    [...list].reduce((total, { weight }) => total + weight, 0);
+  const sorted = lanes.map((items) => ({ items, weight: sum(items) }));
+  const tolerated = (toleratedDifference * sum(sorted)) / lanes.length;
+  const heavy = sorted.sort((a, b) => a.weight - b.weight).at(-1);
+  for (const light of sorted) {
+    const gap = (heavy?.weight ?? 0) - light.weight;
+    if (heavy === undefined || gap <= tolerated) {
+      return false;
+    }
+    const best = bestExchange([...heavy.items], [...light.items], gap, tolerated);
+    if (best !== null) {
+      const [given, returned] = best;
+      heavy.items.add(returned).delete(given);
+      light.items.add(given).delete(returned);
+      return true;
+    }
+  }
+  return false;
 }
 
 function pathTo(
@@ -277,6 +437,7 @@ function pathTo(
 /** Adds a voter. The voters of the meta shard do not count, because they have hardly any load. */
 function put(item: Item, place: Place): void {
   item.places.add(place);
+  item.voters.push(place.id);
   item.zones[place.zone] = (item.zones[place.zone] ?? 0) + 1;
   if (item.shard.id !== metaShard) {
     place.items.add(item);
@@ -287,6 +448,7 @@ function put(item: Item, place: Place): void {
 
 function take(item: Item, place: Place): void {
   item.places.delete(place);
+  item.voters.splice(item.voters.indexOf(place.id), 1);
   item.zones[place.zone] = (item.zones[place.zone] ?? 0) - 1;
   if (item.shard.id !== metaShard) {
     place.items.delete(item);

@@ -21,10 +21,12 @@ export interface BalanceOptions {
  *
  * 1. Each group has an odd number of voters, up to the replication factor. A group of one voter
  *    grows by two at once.
- * 2. The voters of each shard are spread over the zones as evenly as possible.
- * 3. The numbers of voters on the nodes differ by at most one where the zones permit.
- * 4. As few replicas as possible move.
- * 5. Nodes that receive replicas get their share of the data, even if shards differ in size.
+ * 2. No machine has more voters of a shard than it must. No move breaks this rule, even for goal 1.
+ * 3. The voters of each shard are spread over the zones as evenly as possible.
+ * 4. If the lanes are whole, each shard is in one lane, and the lanes have equally many shards.
+ * 5. The numbers of voters on the nodes differ by at most one where the goals above permit.
+ * 6. As few replicas as possible move.
+ * 7. Nodes that receive replicas get their share of the data, even if shards differ in size.
  *
  * The plan for a balanced cluster is empty. So replicas do not move back and forth. Groups never
  * shrink, and replicas on nodes that are not active stay, because other jobs replace them.
@@ -39,9 +41,11 @@ export function* planBalance(
   const plan = new BalancePlan(map, weightOf, busy);
   for (const item of plan.items) {
     plan.grow(item);
+    plan.spreadOverMachines(item);
     plan.spreadOverZones(item);
     yield;
   }
+  yield* plan.sortIntoLanes(evensWeights);
   while (plan.evenCounts()) {
     yield;
   }

@@ -1,6 +1,7 @@
 import { featureLevels } from "../feature-level.ts";
 import { metaShard, type NodeId, recoveryJump, type ShardId } from "../types.ts";
 import type { ClusterMap, MapResult, NodeRecord, ShardRecord } from "./cluster-map.ts";
+import { machineOf } from "./machines.ts";
 import { whatIsWrongBesideTokens } from "./map-check.ts";
 import { isReader } from "./readers.ts";
 
@@ -70,7 +71,17 @@ function placed(shard: ShardRecord, nodes: readonly NodeRecord[], survivor?: Nod
   const staying = nodes.map(({ id }) => id);
   const voting = nodes.filter((node) => !isReader(node)).map(({ id }) => id);
   const first = survivor === undefined ? [] : [survivor];
-  const wanted = [...new Set([...first, ...shard.voters])].filter((id) => voting.includes(id));
+  // A survivor that was losing its vote takes it back from a node of its own machine.
+  const back = nodes.find(({ id }) => id === survivor && !shard.voters.includes(id));
+  const rival = nodes.find(
+    (node) =>
+      back !== undefined &&
+      !isReader(back) &&
+      shard.voters.includes(node.id) &&
+      machineOf(node) === machineOf(back),
+  );
+  const kept = shard.voters.filter((id) => id !== rival?.id);
+  const wanted = [...new Set([...first, ...kept])].filter((id) => voting.includes(id));
   // A shard that was moving to a lost node has no voter left. Its leader moves it to any other.
   const voters = (wanted.length > 0 ? wanted : voting.slice(0, 1)).slice(0, shard.voters.length);
   const learners = staying.filter(

@@ -3,6 +3,7 @@ import type { Sliced } from "./arc-plan.ts";
 import type { PlacedMap } from "./balance-plan.ts";
 import type { ShardRecord, ShardReplicas } from "./cluster-map.ts";
 import type { ReplicaMove } from "./jobs.ts";
+import { Machines } from "./machines.ts";
 import { metaVotersMax } from "./placement.ts";
 import { votingNodes } from "./readers.ts";
 import { Places } from "./replacement.ts";
@@ -69,7 +70,7 @@ export function* planGrowth(
   for (const shard of shards.filter(({ voters }) => voters.length < size)) {
     const to: NodeId[] = [];
     for (let count = shard.voters.length; count < size; count++) {
-      const place = places.take({ ...shard, voters: [...shard.voters, ...to] }, null);
+      const place = places.take({ ...shard, voters: [...shard.voters, ...to] }, null, size);
       to.push(...(place === null ? [] : [place]));
     }
     if (shard.voters.length + to.length === size) {
@@ -132,22 +133,29 @@ export function keepsDeadVoter(
 /** Chooses the voters that leave groups, and counts the voters that remain on each node. */
 class Leaving {
   readonly #health: Health;
+  readonly #machines: Machines;
   readonly #zones: ReadonlyMap<NodeId, string>;
   readonly #active: ReadonlySet<NodeId>;
   readonly #counts = new Map<NodeId, number>();
 
   constructor(map: PlacedMap, health: Health) {
     this.#health = health;
+    this.#machines = new Machines(map);
     this.#zones = new Map(map.nodes.map(({ id, zone }) => [id, zone]));
     this.#active = new Set(votingNodes(map).map(({ id }) => id));
     map.shards.forEach(({ voters }) => voters.forEach((id) => this.#count(id, 1)));
   }
 
-  /** Dead voters leave first, then those of draining nodes, of crowded zones and of full nodes. */
+  /**
+   * Dead voters leave first, then those of crowded machines, of draining nodes, of crowded zones
+   * and of full nodes.
+   */
   choose({ id: shard, voters }: ShardRecord, count: number): ReplicaMove {
     const staying = [...voters];
     const urgency = (id: NodeId): number =>
-      this.#health.isDown(shard, id) ? 2 : Number(!this.#active.has(id));
+      this.#health.isDown(shard, id)
+        ? 2 * voters.length + 2
+        : 2 * this.#machines.crowd(staying, id) + Number(!this.#active.has(id));
     const crowd = (id: NodeId): number =>
       staying.filter((other) => this.#zones.get(other) === this.#zones.get(id)).length;
     const lead = (a: NodeId, b: NodeId): number =>

@@ -1,5 +1,7 @@
 import { type FeatureLevel, hasFeature } from "../feature-level.ts";
+import type { NodeId } from "../types.ts";
 import type { NodeRecord } from "./cluster-map.ts";
+import { isReader } from "./readers.ts";
 
 /** Returns whether `name` can be the name of a machine. Kubernetes allows 253 characters. */
 export function isMachineName(name: string): boolean {
@@ -23,4 +25,93 @@ export function onMachine<T extends Pick<NodeRecord, "id" | "machine">>(
   const { machine: _, ...rest } = node;
   const isStored = machine !== undefined && machine !== node.id && hasFeature(level, "machines");
   return isStored ? { ...rest, machine } : rest;
+}
+
+/**
+ * The machines of the nodes that can vote. Dead and draining nodes count: otherwise the death of a
+ * machine would allow two voters on another, and an acknowledged write could be on one disk only.
+ */
+export class Machines {
+  readonly #machines = new Map<NodeId, string>();
+  readonly #lanes = new Map<NodeId, number>();
+  /** The number of nodes in each lane. */
+  readonly #laneSizes: number[] = [];
+
+  constructor({
+    nodes,
+  }: {
+    readonly nodes: readonly Pick<NodeRecord, "id" | "machine" | "role">[];
+  }) {
+    // Shorter ids come first, so that n1.10 follows n1.9.
+    const voting = nodes
+      .filter((node) => !isReader(node))
+      .sort((a, b) => a.id.length - b.id.length || (a.id < b.id ? -1 : 1));
+    const counts = new Map<string, number>();
+    for (const node of voting) {
+      const machine = machineOf(node);
+      const lane = counts.get(machine) ?? 0;
+      counts.set(machine, lane + 1);
+      this.#machines.set(node.id, machine);
+      this.#lanes.set(node.id, lane);
+      this.#laneSizes[lane] = (this.#laneSizes[lane] ?? 0) + 1;
+    }
+  }
+
+  /** Whether any machine has several nodes. */
+  get areShared(): boolean {
+    return this.#laneSizes.length > 1;
+  }
+
+  /** Returns the lane of a node: its rank among the nodes of its machine, from 0. */
+  laneOf(id: NodeId): number {
+    return this.#lanes.get(id) ?? 0;
+  }
+
+  /** Returns how many of `voters` are on the machine of the node `id`. */
+  crowd(voters: readonly NodeId[], id: NodeId): number {
+    const machine = this.#machines.get(id);
+    return voters.reduce((sum, voter) => sum + Number(this.#machines.get(voter) === machine), 0);
+  }
+
+  /** Returns how many of `voters` are in the lane of the node `id`. */
+  mates(voters: readonly NodeId[], id: NodeId): number {
+    const lane = this.laneOf(id);
+    return voters.reduce((sum, voter) => sum + Number(this.laneOf(voter) === lane), 0);
+  }
+
+  /**
+   * Returns how many voters the fullest machine must have in a group of `size` voters. That is
+   * `ceil(size / machines)`, or more if some machines have too few nodes for their share.
+   */
+  limit(size: number): number {
+    let limit = 0;
+    for (let room = 0; room < size; limit++) {
+      room += this.#laneSizes[limit] ?? Infinity;
+    }
+    return limit;
+  }
+
+  /** Returns the voters whose machine has more of them than it must. */
+  crowded(voters: readonly NodeId[]): readonly NodeId[] {
+    const limit = this.limit(voters.length);
+    return voters.filter((id) => this.crowd(voters, id) > limit);
+  }
+
+  /**
+   * The machine rule: returns whether every machine that gains voters by a move stays within the
+   * limit. `size` is the final size of the group, if the move is only a part of its growth.
+   */
+  allows(
+    voters: readonly NodeId[],
+    { from, to }: Readonly<Record<"from" | "to", readonly NodeId[]>>,
+    size: number = voters.length + to.length - from.length,
+  ): boolean {
+    return (
+      !this.areShared ||
+      to.every((id) => {
+        const gain = this.crowd(to, id) - this.crowd(from, id);
+        return gain <= 0 || this.crowd(voters, id) + gain <= this.limit(size);
+      })
+    );
+  }
 }

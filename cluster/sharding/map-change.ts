@@ -17,7 +17,7 @@ import {
   whatIsWrongWithMembers,
 } from "./map-check.ts";
 import { withNamespace, withNewNamespace } from "./namespace-changes.ts";
-import { metaVotersMax, planPlacement } from "./placement.ts";
+import { metaVotersWanted, planPlacement } from "./placement.ts";
 import { roleOf, withReaders } from "./readers.ts";
 import { isDataShard, withArcsMoved, withNewShards, withoutShard } from "./shard-changes.ts";
 import { chooseTokens } from "./tokens.ts";
@@ -60,10 +60,10 @@ export function foundingMap(options: FoundingSettings): MapResult {
  * because a fourth voter tolerates no more failures. But at feature level 1, it may be even,
  * because all nodes must compute the same map as the previous release.
  */
-function metaVoterCount({ nodes, featureLevel }: ClusterMap): number {
-  const count = Math.min(nodes.length, metaVotersMax);
+function metaVoterCount(map: ClusterMap): number {
+  const count = Math.min(map.nodes.length, metaVotersWanted(map));
   const isEven = count > 2 && count % 2 === 0;
-  return isEven && hasFeature(featureLevel, "jobs") ? count - 1 : count;
+  return isEven && hasFeature(map.featureLevel, "jobs") ? count - 1 : count;
 }
 
 /** Returns the changed map at the next epoch, or the reason why the change is refused. */

@@ -2,6 +2,8 @@ import { metaShard } from "../types.ts";
 import type { NodeId } from "../types.ts";
 import { assign } from "./assignment.ts";
 import type { ClusterMap, NodeRecord, ShardRecord, ShardReplicas } from "./cluster-map.ts";
+import { wholeLanes } from "./lanes.ts";
+import { machineOf, Machines } from "./machines.ts";
 import { votingNodes } from "./readers.ts";
 
 /**
@@ -11,10 +13,21 @@ import { votingNodes } from "./readers.ts";
 export const metaVotersMax = 7;
 
 /**
+ * Returns how many voters the meta shard may get. Beyond three and the replication factor, further
+ * voters help only if they are on further machines.
+ */
+export function metaVotersWanted(map: Pick<ClusterMap, "nodes" | "replicationFactor">): number {
+  const machines = new Set(votingNodes(map).map(machineOf));
+  return Math.min(metaVotersMax, Math.max(3, machines.size, map.replicationFactor));
+}
+
+/**
  * Plans the places of all replicas on the `active` nodes of a valid map. It has these goals, most
  * important first:
  * - Each shard has as many voters as the replication factor requires. With fewer nodes, each node
  *   has a voter. A node never has two replicas of a shard.
+ * - No machine has more voters of a shard than it must. With whole lanes, the shards are dealt out
+ *   to them. Otherwise only the first nodes of each machine get voters, and the balancer goes on.
  * - The voters of a shard are spread over the zones as evenly as possible.
  * - The nodes hold equally many voters, as far as the zones allow.
  * - As few voters as possible move. A map that meets the other goals is not changed.
@@ -40,11 +53,19 @@ export function planPlacement(
   const meta = map.shards.filter((shard) => shard.id === metaShard);
   const data = map.shards.filter((shard) => shard.id !== metaShard);
   const ids = nodes.map((node) => node.id);
+  const [machines, lanes] = [new Machines(map), wholeLanes(map)];
+  const firstNodes = (size: number): readonly NodeRecord[] =>
+    nodes.filter(({ id }) => machines.laneOf(id) < machines.limit(size));
+  const groups = lanes.length > 0 ? lanes : [firstNodes(map.replicationFactor)];
+  const placed = groups.flatMap((group, lane) => {
+    const own = data.filter((_, at) => at % groups.length === lane);
+    return place(own, group, map.replicationFactor);
+  });
   return [
-    ...place(meta, nodes, metaVoters).map((shard) => {
+    ...place(meta, firstNodes(metaVoters), metaVoters).map((shard) => {
       return { ...shard, learners: ids.filter((id) => !shard.voters.includes(id)) };
     }),
-    ...place(data, nodes, map.replicationFactor),
+    ...placed.sort((a, b) => a.id - b.id),
   ];
 }
 

@@ -1,6 +1,7 @@
 import { metaShard, type NodeId, type ShardId } from "../types.ts";
 import type { ClusterMap, NodeRecord, ShardRecord, ShardReplicas } from "./cluster-map.ts";
 import type { ReplicaMove } from "./jobs.ts";
+import { Machines } from "./machines.ts";
 import { votingNodes } from "./readers.ts";
 
 /** The moves that free a node of its replicas, and the shards that have to wait. */
@@ -13,9 +14,10 @@ export interface LeavingPlan {
 /**
  * Plans how the voters of a node move to other nodes, one for one.
  *
- * The new node has no replica of the shard yet. Nodes in zones with few replicas of the shard are
- * preferred, then nodes with few voters. `begun` are moves of other plans that have not ended. This
- * plan takes their new voters into account, and skips the replicas that they already move.
+ * The new node has no replica of the shard yet, and the machine rule allows it. Machines and zones
+ * with few replicas of the shard are preferred, then the lane of the shard, then nodes with few
+ * voters. `begun` are moves of other plans that have not ended. This plan takes their new voters
+ * into account, and skips the replicas that they already move.
  *
  * @param mayTake returns whether a node can take replicas now
  * @param failed moves that were given up. Their new nodes are chosen only if there is no other.
@@ -42,7 +44,7 @@ export function planLeaving(
     const place = places.take(shard, leaving);
     const move =
       place === null
-        ? shrink(shard, leaving, map.replicationFactor, isFit)
+        ? shrink(shard, leaving, map.replicationFactor, isFit, places.machines)
         : { from: [leaving], to: [place] };
     if (move === null) {
       stuck.push(shard);
@@ -59,18 +61,24 @@ export function planLeaving(
  *
  * The meta shard has a voter on every node of a small cluster. It may shrink to three voters. If
  * the data shards have fewer than three replicas, it may shrink to one. The number of remaining
- * voters is always odd. If a second voter must leave for that, one that is not fit is preferred.
+ * voters is always odd. If a second voter must leave for that, one that is not fit is preferred,
+ * then one of a crowded machine. The remaining voters must not crowd a machine that was in order.
  */
 function shrink(
   shard: ShardRecord,
   leaving: NodeId,
   replicationFactor: number,
   isFit: (id: NodeId) => boolean,
+  machines: Machines,
 ): Omit<ReplicaMove, "shard"> | null {
   const others = shard.voters.filter((id) => id !== leaving);
-  const second = others.findLast((id) => !isFit(id)) ?? others.at(-1) ?? leaving;
+  const byCrowd = others.toSorted((a, b) => machines.crowd(others, a) - machines.crowd(others, b));
+  const second = byCrowd.findLast((id) => !isFit(id)) ?? byCrowd.at(-1) ?? leaving;
   const count = spareVoterCount(shard, replicationFactor);
-  return count === 0 ? null : { from: [leaving, second].slice(0, count), to: [] };
+  const from = [leaving, second].slice(0, count);
+  const before = machines.crowded(shard.voters);
+  const after = machines.crowded(others.filter((id) => !from.includes(id)));
+  return count > 0 && after.every((id) => before.includes(id)) ? { from, to: [] } : null;
 }
 
 /** Returns how many voters may leave a group together without a successor. See `shrink`. */
@@ -87,8 +95,22 @@ export function spareVoterCount({ id, voters }: ShardReplicas, replicationFactor
   return isMeta ? 2 : 0;
 }
 
+/** Says what to add so that a group of `size` voters finds a place for another. */
+export function lackOfPlace(
+  map: Pick<ClusterMap, "nodes">,
+  voters: readonly NodeId[],
+  size: number,
+): "add a node" | "add a machine" {
+  const machines = new Machines(map);
+  const active = votingNodes(map).map(({ id }) => id);
+  const isFull = (id: NodeId): boolean => machines.crowd(active, id) > machines.limit(size);
+  return active.some((id) => !voters.includes(id) && isFull(id)) ? "add a machine" : "add a node";
+}
+
 /** Chooses nodes for replicas, and counts the replicas that it has placed. */
 export class Places {
+  readonly machines: Machines;
+  readonly #begun: ReadonlyMap<ShardId, readonly ReplicaMove[]>;
   readonly #nodes: readonly NodeRecord[];
   readonly #zones: ReadonlyMap<NodeId, string>;
   readonly #counts = new Map<NodeId, number>();
@@ -101,6 +123,8 @@ export class Places {
     mayTake: (id: NodeId) => boolean,
     failed: readonly ReplicaMove[] = [],
   ) {
+    this.machines = new Machines(map);
+    this.#begun = Map.groupBy(begun, ({ shard }) => shard);
     this.#failed = Map.groupBy(failed, ({ shard }) => shard);
     this.#nodes = votingNodes(map).filter(({ id }) => mayTake(id));
     this.#zones = new Map(map.nodes.map(({ id, zone }) => [id, zone]));
@@ -110,8 +134,16 @@ export class Places {
     }
   }
 
-  /** Returns the best node for the replica on `leaving` or for a new one, or null. */
-  take(shard: ShardReplicas, leaving: NodeId | null): NodeId | null {
+  /**
+   * Returns the best node for the replica on `leaving` or for a new one, or null. `size` is the
+   * number of voters that the group has in the end.
+   */
+  take(shard: ShardReplicas, leaving: NodeId | null, size = shard.voters.length): NodeId | null {
+    const { machines } = this;
+    const from = leaving === null ? [] : [leaving];
+    // A move that has begun may be taken back, so its old voters keep their room.
+    const old = this.#begun.get(shard.id)?.flatMap((move) => move.from) ?? [];
+    const present = [...new Set([...shard.voters, ...old])];
     const staying = shard.voters.filter((id) => id !== leaving);
     const crowd = (zone: string): number =>
       staying.filter((id) => this.#zones.get(id) === zone).length;
@@ -119,10 +151,17 @@ export class Places {
       this.#failed.get(shard.id)?.filter(({ to }) => to.includes(id)).length ?? 0;
     const [best] = this.#nodes
       .filter(({ id }) => !shard.voters.includes(id))
+      .filter(({ id }) => machines.allows(present, { from, to: [id] }, size))
+      .map(({ id, zone }) => {
+        const [onMachine, inLane] = [machines.crowd(staying, id), machines.mates(staying, id)];
+        return { id, onMachine, inZone: crowd(zone), inLane };
+      })
       .sort(
         (a, b) =>
           failures(a.id) - failures(b.id) ||
-          crowd(a.zone) - crowd(b.zone) ||
+          a.onMachine - b.onMachine ||
+          a.inZone - b.inZone ||
+          b.inLane - a.inLane ||
           this.#countOf(a.id) - this.#countOf(b.id) ||
           (a.id < b.id ? -1 : 1),
       );

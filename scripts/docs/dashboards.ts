@@ -284,6 +284,7 @@ export const shards: Dashboard = {
       series("Shards and moves", "Of the cluster, and of the job that changes them.", "short", [
         { expr: "max by (state) (flotilla_cluster_shards)", legend: "{{state}} shards" },
         { expr: "max(flotilla_recommended_new_shards)", legend: "recommended to add" },
+        { expr: "max(flotilla_cluster_machines)", legend: "machines" },
         { expr: "max by (state) (flotilla_job_arc_moves)", legend: "{{state}} moves" },
       ]),
       series("Data moved", "By the job that adds or removes shards now.", "bytes", [

@@ -6,6 +6,8 @@ import {
   jobBefore,
   progressOf,
 } from "../../cluster/sharding/jobs.ts";
+import { machineOf } from "../../cluster/sharding/machines.ts";
+import { isReader } from "../../cluster/sharding/readers.ts";
 import { hasKeys, isDataShard, isUnfilled } from "../../cluster/sharding/shard-changes.ts";
 import { requestSeconds } from "./buckets.ts";
 import type { Declarations } from "./declarations.ts";
@@ -24,6 +26,7 @@ export function declareJobs(declare: Declarations) {
       "Data shards of the cluster: new (no keys yet), serving, or retired (no keys any more).",
       ["state"],
     ),
+    clusterMachines: declare.plainGauge("cluster_machines", "Machines with nodes that can vote."),
     replicationFactor: declare.plainGauge(
       "replication_factor",
       "Voters that each data shard should have.",
@@ -85,6 +88,7 @@ export function shapeOf(map: ClusterMap | null, jobs: readonly Job[]): ShapeSnap
   return map === null
     ? undefined
     : {
+        machines: new Set(map.nodes.filter((node) => !isReader(node)).map(machineOf)).size,
         replicationFactor: map.replicationFactor,
         shards: {
           new: map.shards.filter(isDataShard).filter(isUnfilled).length,

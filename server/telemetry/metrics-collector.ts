@@ -173,6 +173,7 @@ function collectShape(into: Instruments, shape: NodeSnapshot["shape"]): void {
       into.jobArcMoves.set({ state }, count),
     );
     into.replicationFactor.set(shape.replicationFactor);
+    into.clusterMachines.set(shape.machines);
     into.jobMovedBytes.set(shape.movedBytes);
     into.arcMoveReleased.set(Number(shape.isHandingOver));
   }

@@ -145,6 +145,7 @@ export interface DiskSnapshot {
 
 /** The data shards of the cluster, and the work of the job that adds or removes shards now. */
 export interface ShapeSnapshot {
+  readonly machines: number;
   readonly replicationFactor: number;
   readonly shards: Readonly<Record<"new" | "serving" | "retired", number>>;
   readonly arcMoves: Readonly<Record<"done" | "open", number>>;

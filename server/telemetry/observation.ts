@@ -9,6 +9,7 @@ import { isBanned } from "../../cluster/sharding/ban.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import type { Status } from "../../cluster/raft/status.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import { machineOf } from "../../cluster/sharding/machines.ts";
 import { type NodeRole, roleOf } from "../../cluster/sharding/readers.ts";
 import { type Recommendation, recommendShards } from "../../cluster/sharding/recommendation.ts";
 import { hasKeys, isInUse } from "../../cluster/sharding/shard-changes.ts";
@@ -281,6 +282,7 @@ export class Observation implements MetricsSource, HealthSource {
       httpAddress: node.httpAddress,
       peerAddress: node.peerAddress,
       zone: node.zone,
+      machine: machineOf(node),
       state: node.state,
       role: roleOf(node),
       isConnected: isSelf || (multiRaft.isConnected(node.id) && !isSilent),

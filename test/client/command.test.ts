@@ -58,7 +58,7 @@ test("The command", async (context) => {
     .flatMap((each) => (each.usage === "remove <node>" ? [...undrain, each] : [each]));
   assert.equal(ordered.length, commands.length);
   // The exit codes of these commands also report a node that is silent for a moment.
-  const verdicts = ["status", "can-stop <node...>"];
+  const verdicts = ["status", "can-stop [node...]"];
   const untilGood = () =>
     eventually("all nodes find the cluster good", limits.settleMs, async () => {
       const all = await Promise.all(

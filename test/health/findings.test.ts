@@ -297,6 +297,11 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     "warning namespace_loading",
     /namespace delete app/,
   ],
+  "all nodes on one machine": [
+    { nodes: { n2: { machine: "n1" }, n3: { machine: "n1" } } },
+    "healthy machine_risk",
+    /machine n1 would stop shard 1/,
+  ],
   "two zones": [
     { nodes: { n1: { zone: "a" }, n2: { zone: "a" }, n3: { zone: "b" } } },
     "healthy zone_risk",

@@ -132,6 +132,7 @@ test("values that cannot work are refused", { skip }, async () => {
     ["serviceAccount.create=false", /needs serviceAccount.name/],
     ["image.repository=example.test:5000/flotilla:0.3.0", /image.tag/],
     ["settings.FLOTILLA_HTTP_ALLOWED_HOSTS=a.test", /chart decides FLOTILLA_HTTP_ALLOWED_HOSTS/],
+    ["settings.FLOTILLA_PROCESSES=2", /A pod runs one node/],
     ["settings.FLOTILLA_HTTP_PORT=9000", /chart decides FLOTILLA_HTTP_PORT/],
     [
       [0, 1].map((at) => `etcd.ports[${at}].namespace=n${at},etcd.ports[${at}].port=2379`).join(),
@@ -159,6 +160,17 @@ test(
     );
   },
 );
+
+test("a pod names its machine, unless the settings do", { skip }, async () => {
+  const machineWith = async (...values: string[]) => {
+    const [set] = await render("StatefulSet", ...values);
+    const variables = set?.spec.template.spec.containers[0]?.env ?? [];
+    return JSON.stringify(variables.filter(({ name }) => name === "FLOTILLA_MACHINE"));
+  };
+  assert.match(await machineWith(), /^[^,]*,"valueFrom".*"spec.nodeName"/);
+  const own = await machineWith("--set=settings.FLOTILLA_MACHINE=a");
+  assert.equal(own, '[{"name":"FLOTILLA_MACHINE","value":"a"}]');
+});
 
 test("cert-manager gets an IP address as such", { skip }, async () => {
   const values = "--set=tls.source=cert-manager,tls.extraNames={10.0.0.1,a.test}";

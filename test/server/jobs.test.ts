@@ -59,6 +59,8 @@ test("refusals say what is wrong", async () => {
     ["POST", "/v1/nodes/n9/drain", 404, "no_such_node"],
     ["DELETE", "/v1/nodes/n9", 404, "no_such_node"],
     ["GET", "/v1/nodes/can-stop?id=n9", 404, "no_such_node"],
+    ["GET", "/v1/nodes/can-stop?machine=m9", 404, "no_such_node"],
+    ["GET", "/v1/nodes/can-stop?machine=a%20b", 400, "bad_request"],
     ["GET", "/v1/nodes/can-stop", 400, "bad_request"],
     ["GET", "/v1/jobs/99", 404, "no_such_job"],
     ["DELETE", "/v1/jobs/x", 404, "no_such_job"],

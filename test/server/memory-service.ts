@@ -283,6 +283,7 @@ export class MemoryService implements ClusterService {
           httpAddress: "127.0.0.1:8080",
           peerAddress: "127.0.0.1:7080",
           zone: "default",
+          machine: nodeId,
           role: "voter",
           state: "active",
           isConnected: true,

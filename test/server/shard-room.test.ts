@@ -31,6 +31,21 @@ test("a higher factor needs room for the new replicas, and a lower one needs non
   assert.equal(lackOf(found({}), { type: "resize", factor: 1 }, -1), null);
 });
 
+test("the nodes of a machine need room together, unless their disks differ", () => {
+  const single = found({ shardCount: 9, replicationFactor: 1 });
+  const map = { ...single, nodes: single.nodes.map((node) => ({ ...node, machine: "m" })) };
+  const job = finish(withPlan(map, [], jobFor(map, [], { type: "resize", factor: 3 }), () => true));
+  const lackWith = (...sizesGiB: number[]) => {
+    const loads = sizesGiB.map((size, at) => {
+      const disk = { sizeBytes: size * GiB, freeBytes: spaceLimits(size * GiB).lowBytes + 7 * GiB };
+      return [NodeId(`n${at + 1}`), { ...idleLoad, disk }] as const;
+    });
+    return finish(lackOfRoom(map, job, new Map([[ShardId(1), GiB]]), new Map(loads)));
+  };
+  assert.match(lackWith(100, 100, 100) ?? "", /machine m needs about 18\d{3}/);
+  assert.equal(lackWith(100, 101, 102), null);
+});
+
 test("new shards need room for one move at a time", () => {
   const add = { type: "add", count: 8, request: "" } as const;
   assert.match(lackOf(found({}), add, 0.5) ?? "", /node n2 needs/);

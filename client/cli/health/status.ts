@@ -103,9 +103,14 @@ async function show(input: Input, found: Examination, backups: BackupStatus | nu
   print(examinationText(found));
   printBackups(supports(state, "backups") ? backups : null);
   print("");
+  const hasMachines = state.nodes.some(({ machine }) => machine !== undefined);
+  const names = hasMachines ? ["node", "machine"] : ["node"];
   await printTable(
-    ["node", "state", "address", "leads", "replicas", "behind", "memory", "disk free", "up for"],
-    state.nodes.map((node) => nodeRow(node, state)),
+    [...names, "state", "address", "leads", "replicas", "behind", "memory", "disk free", "up for"],
+    state.nodes.map((node) => {
+      const { id, machine = id } = node;
+      return [id, ...(hasMachines ? [machine] : []), ...nodeRow(node, state)];
+    }),
   );
 }
 
@@ -123,7 +128,6 @@ function nodeRow(node: ReportedNode, cluster: ClusterState): string[] {
     ? mark(drain[0] ?? "up", "good")
     : mark([isCutOff ? "cut off" : "down", ...drain].join(", "), drained ? "warning" : "bad");
   return [
-    id,
     `${lacksData ? mark("no data", "bad") : presence}${node.role === "reader" ? " (reader)" : ""}`,
     address,
     String(shards.filter(({ leader }) => leader === id).length),

@@ -362,6 +362,18 @@ groups:
           summary: "Shards have fewer replicas than they should"
           description: "`flotilla status` names the shards and the next step."
           runbook: docs/runbook.md#flotillareplicasmissing
+      # A cluster on one machine has this risk by design.
+      - alert: FlotillaMachineRisk
+        expr: |
+          max by (job, namespace, cluster) (flotilla_health_findings{code="machine_risk"}) > 0
+          and max by (job, namespace, cluster) (flotilla_cluster_machines) > 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The loss of one machine would stop shards"
+          description: "`flotilla status` names the machine and the shards."
+          runbook: docs/runbook.md#flotillamachinerisk
       - alert: FlotillaWritesRefused
         expr: max by (job, namespace, cluster) (flotilla_health_findings{code="writes_refused"}) > 0
         for: 30s

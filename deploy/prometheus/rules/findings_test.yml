@@ -19,6 +19,27 @@ tests:
               summary: "A recovery has split the cluster"
               description: "Two sides run with different data. `flotilla status` names them."
               runbook: docs/runbook.md#flotillaclustersplit
+  - name: machine_risk fires after 1h, but not for a cluster on one machine
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="machine_risk"}
+        values: 0 1x70
+      - series: flotilla_cluster_machines{job="flotilla",instance="n1"}
+        values: 2x70
+      - series: flotilla_health_findings{job="single",instance="n1",code="machine_risk"}
+        values: 0 1x70
+      - series: flotilla_cluster_machines{job="single",instance="n1"}
+        values: 1x70
+    alert_rule_test:
+      - { eval_time: 60m, alertname: FlotillaMachineRisk }
+      - eval_time: 63m
+        alertname: FlotillaMachineRisk
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: warning }
+            exp_annotations:
+              summary: "The loss of one machine would stop shards"
+              description: "`flotilla status` names the machine and the shards."
+              runbook: docs/runbook.md#flotillamachinerisk
   - name: replicas_missing fires on any node, after 15m
     interval: 1m
     input_series:

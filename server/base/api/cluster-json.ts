@@ -54,6 +54,7 @@ function jsonNode(node: NodeView): NodeBody {
     http_address: node.httpAddress,
     peer_address: node.peerAddress,
     zone: node.zone,
+    machine: node.machine,
     state: node.state,
     role: node.role,
     is_connected: node.isConnected,

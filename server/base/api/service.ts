@@ -261,6 +261,7 @@ export interface NodeView {
   readonly httpAddress: string;
   readonly peerAddress: string;
   readonly zone: string;
+  readonly machine: string;
   /** State in the cluster map. Only active nodes receive replicas. */
   readonly state: NodeState;
   readonly role: "voter" | "reader";

@@ -8,6 +8,7 @@ import {
   newJob,
   type ReplicaMove,
 } from "../../../cluster/sharding/jobs.ts";
+import { machineOf } from "../../../cluster/sharding/machines.ts";
 import { isReader, votingNodes } from "../../../cluster/sharding/readers.ts";
 import { isInUse } from "../../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
@@ -47,8 +48,8 @@ export class Balancer {
   readonly #options: BalancerOptions;
   readonly #loop: Loop;
   /**
-   * Ids and zones of the active nodes, and the time since which they are unchanged. Empty while no
-   * job may start.
+   * Ids, machines and zones of the active nodes, and the time since which they are unchanged. Empty
+   * while no job may start.
    */
   #nodes = "";
   #sinceMs = 0;
@@ -90,7 +91,9 @@ export class Balancer {
       hasFeature(featureLevel, "jobs") &&
       jobs().filter(isActive).every(isOfReader) &&
       active.every(({ id }) => isConnected(id));
-    const present = mayStart ? active.map(({ id, zone }) => `${id} ${zone}`).join() : "";
+    const present = mayStart
+      ? active.map((it) => `${it.id} ${machineOf(it)} ${it.zone}`).join()
+      : "";
     if (present !== this.#nodes) {
       this.#nodes = present;
       this.#sinceMs = clock();

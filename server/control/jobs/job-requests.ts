@@ -132,7 +132,7 @@ export class JobRequests implements ClusterOperations {
       .filter(({ state }) => state === "planned" || state === "moving");
     const { moves, stuck } = planLeaving(map, id, begun, this.#options.isConnected);
     const job = newJob(0, isRemoval ? "remove" : "drain", id, moves);
-    return { ...job, waiting: stuck.length > 0 ? noPlaceFor(stuck) : null };
+    return { ...job, waiting: stuck.length > 0 ? noPlaceFor(map, stuck) : null };
   }
 
   async reshape(change: ShardChange, deadlineMs: number): Promise<Job> {

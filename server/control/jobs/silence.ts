@@ -1,5 +1,6 @@
 import type { ClusterMap, NodeRecord, NodeState } from "../../../cluster/sharding/cluster-map.ts";
 import { isActive, type Job, jobLimits, newJob } from "../../../cluster/sharding/jobs.ts";
+import { machineOf } from "../../../cluster/sharding/machines.ts";
 import { isReader } from "../../../cluster/sharding/readers.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
@@ -27,12 +28,10 @@ export class Silence {
   readonly #heardMs = new Map<NodeId, number>();
   /** The most bytes that each node has checked at a start since its last connection. */
   readonly #checkedBytes = new Map<NodeId, number>();
-  /**
-   * Nodes other than readers that are dead according to the cluster map, and the time of the last
-   * addition to this set.
-   */
+  /** Nodes other than readers that are dead according to the cluster map. */
   readonly #dead = new Set<NodeId>();
-  #declaredMs = -Infinity;
+  /** The last addition to this set: its time, and the machine of the node. */
+  #declared = { atMs: -Infinity, machine: "" };
 
   constructor(options: SilenceOptions) {
     this.#options = options;
@@ -57,7 +56,7 @@ export class Silence {
         this.#dead.delete(id);
       } else if (!this.#dead.has(id)) {
         this.#dead.add(id);
-        this.#declaredMs = nowMs;
+        this.#declared = { atMs: nowMs, machine: machineOf(node) };
       }
     }
   }
@@ -92,7 +91,8 @@ export class Silence {
    *
    * A node is dead only if no leader of any group receives messages from it. `replaceAfterMs` must
    * pass before another node is declared dead: if several nodes disconnect at once, the usual cause
-   * is the network. A reader needs neither condition, because no replica moves when it is dead.
+   * is the network. But the nodes of a machine that is silent as a whole count as one failure. A
+   * reader needs neither condition, because no replica moves when it is dead.
    */
   nextChange(map: ClusterMap, jobs: readonly Job[], survey: Survey): MapCommand | null {
     const back = map.nodes.find((node) => this.#isBack(node));
@@ -108,15 +108,14 @@ export class Silence {
       const job: Job = { ...needless, state: "cancelling" };
       return { type: "job", job, change: null, ifEpoch: map.epoch };
     }
-    const { clock, replaceAfterMs } = this.#options;
     const silent = map.nodes.filter((node) => this.#isSilent(node, jobs));
     const reader = silent.find(isReader);
     if (reader !== undefined) {
       return { type: "change", change: withState(reader, "dead"), ifEpoch: map.epoch };
     }
-    const dead = silent.find(({ id }) => !survey.isHeard(id));
+    const dead = silent.find((node) => !survey.isHeard(node.id) && !this.#mustPause(node, map));
     const isFull = jobs.filter(isActive).length >= jobLimits.active;
-    if (dead === undefined || isFull || clock() - this.#declaredMs < replaceAfterMs) {
+    if (dead === undefined || isFull) {
       return null;
     }
     const change = withState(dead, "dead");
@@ -129,6 +128,15 @@ export class Silence {
           change,
           ifEpoch: map.epoch,
         };
+  }
+
+  #mustPause(node: NodeRecord, { nodes }: ClusterMap): boolean {
+    const { clock, replaceAfterMs } = this.#options;
+    const { atMs, machine } = this.#declared;
+    const isSameFailure =
+      machineOf(node) === machine &&
+      nodes.every((other) => machineOf(other) !== machine || this.ofNode(other.id) > 0);
+    return !isSameFailure && clock() - atMs < replaceAfterMs;
   }
 
   /** Makes a dead node active again, and cancels the replacement of its replicas. */

@@ -93,6 +93,8 @@ export interface Scenario {
   readonly oldLevel: number;
   /** Time without contact to a node after which its replicas are replaced. */
   readonly replaceAfterMs: number;
+  /** The `--machine` of each node that has one. */
+  readonly machines?: Readonly<Record<string, string>>;
 }
 
 export interface NetworkScenario {
@@ -187,6 +189,7 @@ export function configOf(scenario: Scenario, nodeId: NodeId, own: Partial<Config
     snapshotChunkBytes: 700,
     rowCacheBytes: scenario.rowCacheBytes,
     replaceAfterMs: scenario.replaceAfterMs,
+    machine: scenario.machines?.[nodeId] ?? null,
     ...own,
   });
 }

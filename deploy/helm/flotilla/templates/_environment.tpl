@@ -10,6 +10,11 @@
 - name: FLOTILLA_ZONE
   valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
 {{- end }}
+{{- if not (hasKey $values.settings "FLOTILLA_MACHINE") }}
+# Pods may share a machine. A shard then has as few voters there as possible.
+- name: FLOTILLA_MACHINE
+  valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+{{- end }}
 - name: NAMESPACE
   valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
 # The certificate must have this name.

@@ -42,7 +42,11 @@ export function* openingStep(
   }
   const usual = newGroupSize(map);
   const free = votingNodes(map).filter((node) => mayTake(node.id) && !voters.includes(node.id));
-  const size = Math.min(usual, voters.length + free.length);
+  let size = Math.min(usual, voters.length + free.length);
+  // The machine rule may forbid some of the free nodes.
+  while ((yield* planGrowth(map, [shard], size, { mayTake })).stuck.length > 0) {
+    size -= 1;
+  }
   if (size < usual && (size * 2 <= usual || (bornOn !== undefined && waitedMs < absenceMs))) {
     return null;
   }

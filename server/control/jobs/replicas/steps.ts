@@ -13,8 +13,10 @@ import {
   jobLimits,
   type JobMove,
 } from "../../../../cluster/sharding/jobs.ts";
+import { Machines } from "../../../../cluster/sharding/machines.ts";
 import {
   afterMove,
+  lackOfPlace,
   planLeaving,
   spareVoterCount,
 } from "../../../../cluster/sharding/replacement.ts";
@@ -85,6 +87,7 @@ function hasPlanner({ ring, resize }: Job): boolean {
 class Step {
   readonly #world: World;
   readonly #job: Job;
+  readonly #machines: Machines;
   readonly #moves: JobMove[];
   /** Moves in progress, of all jobs. */
   #running: Running[] = [];
@@ -98,6 +101,7 @@ class Step {
   constructor(world: World, job: Job) {
     this.#world = world;
     this.#job = job;
+    this.#machines = new Machines(world.map);
     this.#moves = [...job.moves];
     this.#shards = new Map(world.map.shards.map((shard) => [shard.id, shard]));
   }
@@ -122,7 +126,7 @@ class Step {
       return this.#command({ waiting: null }, { type: "setReplicas", replicas });
     }
     if (stuck.length > 0) {
-      return this.#command({ waiting: noPlaceFor(stuck) }, null);
+      return this.#command({ waiting: noPlaceFor(this.#world.map, stuck) }, null);
     }
     if (!this.#moves.some(isOpen)) {
       return hasPlanner(this.#job) ? this.#command({ waiting: null }, null) : this.#finish();
@@ -183,6 +187,7 @@ class Step {
       move.to.every((id) => !shard.voters.includes(id)) &&
       move.to.every((id) => map.nodes.some((node) => node.id === id && node.state === "active")) &&
       move.to.every((id) => silentMs(id) <= patienceMs) &&
+      this.#machines.allows(shard.voters, move) &&
       // Another job may have made the group smaller since this move was planned.
       (this.#job.node === null ||
         move.to.length > 0 ||
@@ -334,8 +339,9 @@ function isSameMove(move: JobMove, other: JobMove | undefined): boolean {
 }
 
 /** Returns the reason why a job waits if no other node can take the replicas of these shards. */
-export function noPlaceFor(shards: readonly ShardRecord[]): string {
+export function noPlaceFor(map: ClusterMap, shards: readonly ShardRecord[]): string {
   const [first] = shards;
+  const remedy = lackOfPlace(map, first?.voters ?? [], first?.voters.length ?? 0);
   const which = shards.length === 1 ? `shard ${first?.id}` : `${shards.length} shards`;
-  return `no other active node can take the replicas of ${which}: add a node, or cancel the job`;
+  return `no other active node can take the replicas of ${which}: ${remedy}, or cancel the job`;
 }

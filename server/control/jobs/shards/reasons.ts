@@ -2,6 +2,7 @@ import type { ArcMove } from "../../../../cluster/sharding/arcs.ts";
 import type { ClusterMap, ShardReplicas } from "../../../../cluster/sharding/cluster-map.ts";
 import { type Job, jobBefore } from "../../../../cluster/sharding/jobs.ts";
 import { votingNodes } from "../../../../cluster/sharding/readers.ts";
+import { lackOfPlace } from "../../../../cluster/sharding/replacement.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 
 /** Returns the shards that these jobs remove. */
@@ -30,5 +31,6 @@ export function tooFewNodes(
   const which = stuck.length === 1 ? `shard ${stuck[0]?.id} needs` : `${stuck.length} shards need`;
   const away = votingNodes(map).find(({ id }) => silentMs(id) > 0);
   const why = away === undefined ? "too few nodes are active:" : `${away.id} is down: start it,`;
-  return `${which} ${size} voters, but ${why} add a node, or cancel the job`;
+  const remedy = lackOfPlace(map, stuck[0]?.voters ?? [], size);
+  return `${which} ${size} voters, but ${why} ${remedy}, or cancel the job`;
 }

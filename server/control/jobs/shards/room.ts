@@ -2,13 +2,15 @@ import { ownersOf, type Sliced } from "../../../../cluster/sharding/arc-plan.ts"
 import { hashCount } from "../../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import type { Job } from "../../../../cluster/sharding/jobs.ts";
+import { machineOf } from "../../../../cluster/sharding/machines.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import { spaceLimits } from "../../../../storage/directory/disk-space.ts";
 import type { LoadByNode } from "../../../routing/node-loads.ts";
 
 /**
  * Returns why a node lacks the disk space for a planned job, or null. `sizes` has the bytes of some
- * shards, and the others count as equally dense. Skips a node that does not answer.
+ * shards, and the others count as equally dense. Skips a node that does not answer. The nodes
+ * of a machine count as sharing one disk, unless their disks differ in size.
  */
 export function* lackOfRoom(
   map: ClusterMap,
@@ -33,12 +35,20 @@ export function* lackOfRoom(
       : needsOfArcs(map, job, (from, count) => {
           return (bytesOf(from) * count) / (hashes.get(from) ?? count);
         });
-  for (const [node, bytes] of needs) {
-    const disk = loads.get(node)?.disk ?? null;
-    const usable = disk === null ? Infinity : disk.freeBytes - spaceLimits(disk.sizeBytes).lowBytes;
+  const diskOf = (id: NodeId) => loads.get(id)?.disk ?? null;
+  const needy = map.nodes.filter(({ id }) => needs.has(id));
+  const sharing = Map.groupBy(needy, (node) => `${machineOf(node)} ${diskOf(node.id)?.sizeBytes}`);
+  for (const [node, ...others] of sharing.values()) {
+    const disk = node === undefined ? null : diskOf(node.id);
+    if (node === undefined || disk === null) {
+      continue;
+    }
+    const bytes = [node, ...others].reduce((sum, { id }) => sum + (needs.get(id) ?? 0), 0);
+    const usable = disk.freeBytes - spaceLimits(disk.sizeBytes).lowBytes;
     if (bytes >= usable) {
       const [need, has] = [bytes, Math.max(0, usable)].map((each) => (each / 2 ** 20).toFixed(1));
-      return `node ${node} needs about ${need} MiB of disk space for this job, and can use ${has} MiB: free some space, or give it a larger disk`;
+      const who = others.length === 0 ? `node ${node.id}` : `machine ${machineOf(node)}`;
+      return `${who} needs about ${need} MiB of disk space for this job, and can use ${has} MiB: free some space, or give it a larger disk`;
     }
   }
   return null;

@@ -1,4 +1,5 @@
 import type { FastifyRequest } from "fastify";
+import { isMachineName } from "../../../../cluster/sharding/machines.ts";
 import { isNodeId, NodeId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { splitTarget } from "../forms/percent.ts";
@@ -16,16 +17,23 @@ const form = queryForm({
       read: (text) => (isNodeId(text) ? NodeId(text) : undefined),
     }),
   ),
+  machine: listParameter(
+    textParameter({
+      description: "A machine, which stands for all its nodes. Can be repeated.",
+      allowed: "the name of a machine",
+      otherwise: null,
+      read: (text) => (isMachineName(text) ? text : undefined),
+    }),
+  ),
 });
 
 const docs: RouteDocs = {
   id: "canStopNodes",
   summary: "Whether nodes can be stopped together without an outage",
   tags: ["cluster"],
-  required: ["id"],
   example: { id: "n1" },
   description:
-    "The answer is true if every shard keeps a majority of its voters. It is valid at this moment only.",
+    "Needs `id` or `machine`. The answer is true if every shard keeps a majority of its voters. It is valid at this moment only.",
   query: form,
   responses: {
     ...commonProblems,
@@ -43,10 +51,22 @@ const docs: RouteDocs = {
 
 /** Adds GET /v1/nodes/can-stop, for operators and scripts that restart machines. */
 export const canStopRoutes: Routes = (app, kit) => {
+  const nodesOn = (name: string): readonly NodeId[] => {
+    const { nodes } = kit.service.cluster();
+    const own = nodes.filter(({ machine }) => machine === name);
+    if (nodes.length === 0) {
+      throw new ServiceError("starting", "this node does not know the cluster map yet");
+    }
+    if (own.length === 0) {
+      throw new ServiceError("no_such_node", `no node of the cluster is on the machine ${name}`);
+    }
+    return own.map(({ id }) => id);
+  };
   const answer = async (request: FastifyRequest) => {
-    const { id: ids } = form.parse(splitTarget(request.raw.url ?? "").query);
+    const { id, machine } = form.parse(splitTarget(request.raw.url ?? "").query);
+    const ids = [...id, ...machine.flatMap(nodesOn)];
     if (ids.length === 0) {
-      throw new ServiceError("bad_request", "name at least one node: ?id=n2&id=n3");
+      throw new ServiceError("bad_request", "name at least one node or machine: ?id=n2&id=n3");
     }
     const { objections, alone } = await kit.service.operations.canStop(ids);
     return { can_stop: objections.length === 0, can_stop_alone: alone, objections };

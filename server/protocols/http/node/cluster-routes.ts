@@ -130,6 +130,7 @@ const clusterDocs: RouteDocs = {
             http_address: Type.String(),
             peer_address: Type.String(),
             zone: Type.String(),
+            machine: Type.String({ description: "The id of the node, unless it has `--machine`." }),
             state: Type.String({
               description:
                 "active, draining or dead. Replicas leave nodes that are draining or dead.",

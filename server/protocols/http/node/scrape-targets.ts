@@ -35,8 +35,11 @@ export const scrapeTargetRoutes: Routes = (app, kit) => {
     noForm.parse(splitTarget(request.raw.url ?? "").query);
     const { nodes } = kit.service.cluster();
     const scheme = schemeOf(kit.config);
-    const targets = nodes.map(({ id, httpAddress }) => {
-      return { targets: [httpAddress], labels: { instance: id, __scheme__: scheme } };
+    // A new label begins new series, so a cluster that names no machines does not get it.
+    const hasMachines = nodes.some(({ id, machine }) => machine !== id);
+    const targets = nodes.map(({ id, httpAddress, machine }) => {
+      const labels = { instance: id, ...(hasMachines && { machine }), __scheme__: scheme };
+      return { targets: [httpAddress], labels };
     });
     sendJson(reply, request.exchange, 200, targets);
   });

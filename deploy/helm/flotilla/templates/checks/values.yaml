@@ -37,6 +37,9 @@ deepest folder first, and its files from z to a, so no other template fails befo
 {{- end }}
 {{- $ports = append $ports .port }}
 {{- end }}
+{{- if hasKey .Values.settings "FLOTILLA_PROCESSES" }}
+{{- fail "A pod runs one node, so settings cannot have FLOTILLA_PROCESSES: raise nodes instead" }}
+{{- end }}
 {{- $voter := include "flotilla.environment" (dict "root" . "set" (first (include "flotilla.sets" . | fromJson).sets)) }}
 {{- $fixed := list "FLOTILLA_HTTP_PORT" "FLOTILLA_PEER_PORT" "FLOTILLA_DATA" "FLOTILLA_ROLE" "FLOTILLA_JOIN" "FLOTILLA_ETCD_LISTEN" "FLOTILLA_BACKUP_TARGET" }}
 {{- $known := .Files.Lines "variables.txt" }}

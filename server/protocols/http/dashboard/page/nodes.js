@@ -11,11 +11,21 @@ const suspicionMax = 3;
 
 /** @param {Cluster} cluster */
 export function nodeCards(cluster) {
+  const machineOf = (/** @type {ClusterNode} */ node) => node.machine ?? node.node_id;
+  const machines = [...new Set(cluster.nodes.map(machineOf))];
+  const cards = (/** @type {readonly ClusterNode[]} */ nodes) =>
+    html`<ul class="cards">
+      ${nodes.map((node) => card(node, cluster))}
+    </ul>`;
+  const groups = () =>
+    machines.map(
+      (name) =>
+        html`<p>Machine ${name}</p>
+          ${cards(cluster.nodes.filter((node) => machineOf(node) === name))}`,
+    );
   return html`
     <h2 id="nodes-title">Nodes</h2>
-    <ul class="cards">
-      ${cluster.nodes.map((node) => card(node, cluster))}
-    </ul>
+    ${machines.length < cluster.nodes.length ? groups() : cards(cluster.nodes)}
   `;
 }
 

@@ -1,0 +1,85 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
+import { isActive } from "../../../cluster/sharding/jobs.ts";
+import { NodeId } from "../../../cluster/types.ts";
+import type { Config } from "../../../server/base/config/config.ts";
+import { crowdedMachines } from "../../support/machine-rule.ts";
+import { ask, change, moveMs } from "./moving.ts";
+import { ScriptedCluster } from "./scripted-cluster.ts";
+
+const replaceAfterMs = 3000;
+
+/** Starts a node for each letter, on the machine with that name. */
+function start(machines: string, own: Partial<Config> = {}): Promise<ScriptedCluster> {
+  return ScriptedCluster.start(machines.length, (at) => {
+    return { shards: 4, replicationFactor: 3, replaceAfterMs, machine: machines[at] ?? "", ...own };
+  });
+}
+
+function mapOf(cluster: ScriptedCluster): ClusterMap {
+  return cluster.node("n1").meta.map ?? assert.fail();
+}
+
+function isSpread(map: ClusterMap): boolean {
+  return map.shards.every(({ voters }) => crowdedMachines(map, voters).length === 0);
+}
+
+function deadOf(cluster: ScriptedCluster): number {
+  return mapOf(cluster).nodes.filter(({ state }) => state === "dead").length;
+}
+
+test("the replicas of one dead machine of three wait for a fourth", async () => {
+  const cluster = await start("aabbcc");
+  const jobs = () => cluster.node("n1").meta.jobs.filter(isActive);
+  const untilSpread = (isDone: () => boolean) =>
+    cluster.until(() => (assert.ok(isSpread(mapOf(cluster))), isDone()), 2 * moveMs);
+  ["n5", "n6"].forEach((id) => cluster.machine(id).end("killed"));
+  await untilSpread(() => jobs().filter((job) => job.waiting?.includes("a machine")).length === 2);
+  await cluster.add("n7", "n1", "n7", { machine: "d" }).start();
+  await untilSpread(() => jobs().length === 0);
+  assert.ok(mapOf(cluster).shards.every(({ voters }) => voters.includes(NodeId("n7"))));
+});
+
+test("a namespace opens while one machine of three is down", async () => {
+  const cluster = await start("aabbcc", { replaceAfterMs: 300_000 });
+  ["n5", "n6"].forEach((id) => cluster.machine(id).end("killed"));
+  const settings = { quotaBytes: 2 ** 20, historyMs: 0 };
+  await change(cluster, { type: "addNamespace", name: "app", settings, node: NodeId("n1") });
+  await cluster.until(() => mapOf(cluster).shards.at(-1)?.namespace?.isOpen === true, moveMs);
+  assert.equal(mapOf(cluster).shards.at(-1)?.voters.length, 2);
+  assert.ok(isSpread(mapOf(cluster)));
+});
+
+test("all nodes of a dead machine are replaced after one pause", async () => {
+  const cluster = await start("abcdddddddd");
+  cluster.machines.slice(3).forEach((machine) => machine.end("killed"));
+  await cluster.until(() => deadOf(cluster) > 0, moveMs);
+  await cluster.until(() => deadOf(cluster) === 8, replaceAfterMs - 1);
+});
+
+test("two dead nodes of a machine that runs are two failures", async () => {
+  const cluster = await start("aaaaa");
+  ["n4", "n5"].forEach((id) => cluster.machine(id).end("killed"));
+  await cluster.until(() => deadOf(cluster) > 0, moveMs);
+  const sinceMs = cluster.time.now;
+  await cluster.until(() => deadOf(cluster) === 2, moveMs);
+  assert.ok(cluster.time.now - sinceMs > replaceAfterMs / 2);
+});
+
+test("nodes announce their machines after an upgrade, and the voters move apart", async () => {
+  const cluster = await start("aaabc", { featureLevel: 4, replaceAfterMs: 300_000 });
+  assert.ok(mapOf(cluster).nodes.every(({ machine }) => machine === undefined));
+  for (const machine of cluster.machines) {
+    machine.end("killed");
+    machine.featureLevel = 5;
+    await machine.start();
+  }
+  const machines = () => cluster.node("n1").meta.map?.nodes.map(({ machine }) => machine);
+  await cluster.until(() => machines()?.join("") === "aaabc", moveMs);
+  assert.ok(!isSpread(mapOf(cluster)));
+  const isCalm = (): boolean => !cluster.node("n1").meta.jobs.some(isActive);
+  await cluster.until(() => isSpread(mapOf(cluster)) && isCalm(), 2 * moveMs);
+  const answer = await ask(cluster, "n1", (requests) => requests.canStop([NodeId("n2")]));
+  assert.deepEqual(answer.objections, []);
+});
