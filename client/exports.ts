@@ -23,7 +23,13 @@ export type { BackupEvent, BackupStatus, StoredBackup, StoredBackups } from "./c
 export type { LostShard, RecoveryOptions, RecoveryPlan, RecoveryResult } from "./calls/recovery.ts";
 export type { ClusterHealth, Finding } from "./calls/health.ts";
 export type { ClusterJob } from "./calls/cluster-jobs.ts";
-export type { CanStopOptions, ChangeOptions, ClusterAdmin, StopVerdict, WaitForJobOptions } from "./calls/cluster-admin.ts";
+export type {
+  CanStopOptions,
+  ChangeOptions,
+  ClusterAdmin,
+  StopVerdict,
+  WaitForJobOptions,
+} from "./calls/cluster-admin.ts";
 export type { NamespaceAdmin, NamespaceInfo, NamespaceOptions } from "./calls/namespaces.ts";
 export type {
   TerraformRestoreOptions,

@@ -86,7 +86,11 @@ export class ClusterAdmin {
   async canStop(options: CanStopOptions): Promise<StopVerdict> {
     checkOptions("canStop", options);
     const query = { id: options.nodes, machine: options.machine };
-    const answer = await this.#send("GET", wire.pathWith(wire.nodePath("can-stop"), query), options);
+    const answer = await this.#send(
+      "GET",
+      wire.pathWith(wire.nodePath("can-stop"), query),
+      options,
+    );
     const objections = wire.listOf(answer["objections"]).map(({ shard, detail }) => {
       return { shard: Number(shard), detail: wire.text(detail) };
     });

@@ -97,11 +97,14 @@ export function lacksNodes(situation: Situation): boolean {
 /** Returns whether the working nodes suffice, but the machine rule keeps replicas off them. */
 function lacksMachines({ voting, state }: Situation): boolean {
   const factor = state.replicationFactor ?? 3;
-  const nodes = voting.map(({ id, machine = id }) => ({ id: NodeId(id), machine }));
-  const limit = new Machines({ nodes }).limit(factor);
-  const usable = voting.filter(({ isUp, state }) => isUp && state === "active");
-  const machines = [...Map.groupBy(usable, ({ id, machine = id }) => machine).values()];
-  const room = machines.reduce((sum, { length }) => sum + Math.min(limit, length), 0);
+  const machines = new Machines({
+    nodes: voting.map(({ id, machine = id }) => ({ id: NodeId(id), machine })),
+  });
+  const usable = voting
+    .filter((it) => it.isUp && it.state === "active")
+    .map(({ id }) => NodeId(id));
+  const limit = machines.limit(factor);
+  const room = usable.filter((id, at) => machines.crowd(usable.slice(0, at), id) < limit).length;
   return usable.length >= factor && room < factor;
 }
 

@@ -1,5 +1,4 @@
 import { newestFeatureLevel } from "../feature-level.ts";
-import { vitalMachines } from "../sharding/machines.ts";
 import {
   addNodes,
   join,
@@ -312,15 +311,15 @@ export const rules = {
     alert: "FlotillaMachineRisk",
     find: ({ voting, working }) => {
       const machines = new Map(voting.map(({ id, machine = id }) => [id, machine]));
-      const held = working.flatMap((shard) =>
-        vitalMachines(shard.voters.map((id) => machines.get(id) ?? id)).map((machine) => {
-          return { machine, shard };
-        }),
-      );
-      return [...Map.groupBy(held, ({ machine }) => machine)].map(([machine, own]) => [
-        `The loss of the machine ${machine} would stop ${shardNames(own.map(({ shard }) => shard))}.`,
-        `Run equally many nodes on three or more machines: ${join}. The cluster then moves the replicas.`,
-      ]);
+      const large = working.filter(({ voters }) => voters.length > 2);
+      return [...new Set(machines.values())].flatMap((machine) => {
+        const isOn = (id: string): boolean => machines.get(id) === machine;
+        const held = large.filter(({ voters }) => 2 * voters.filter(isOn).length >= voters.length);
+        return listed(held, (shards) => [
+          `The loss of the machine ${machine} would stop ${shardNames(shards)}.`,
+          `Run equally many nodes on three or more machines: ${join}. The cluster then moves the replicas.`,
+        ]);
+      });
     },
   },
   zone_risk: {

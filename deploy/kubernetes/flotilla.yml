@@ -144,6 +144,9 @@ spec:
             - name: FLOTILLA_ZONE
               valueFrom:
                 { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            # Pods may share a machine. A shard then has as few voters there as possible.
+            - name: FLOTILLA_MACHINE
+              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
             - name: NAMESPACE
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
             # The certificate must have this name.
