@@ -100,6 +100,10 @@ export const featureLevels = {
   standby_steps: 5,
   /** A row with a large value has a checksum of its head, which a write reads alone. */
   head_checksums: 5,
+  /** The cluster map records the machine of each node. */
+  machines: 5,
+  /** The cluster map can name the zones in which leaders should be. */
+  leader_zones: 5,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */
