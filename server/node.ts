@@ -511,6 +511,9 @@ export class Node {
     this.#metrics.instruments.tickDelaySeconds.observe(Math.max(0, lateMs) / 1000);
     this.#lastTickMs = nowMs;
     this.#observation.ticked(nowMs);
+    for (const peer of this.#cluster.multiRaft.links.quietPeers) {
+      this.#detector.forgive(peer, nowMs);
+    }
     this.#upkeep.tick();
     this.#backups.tick();
     fitHeapInto(this.#config.memoryBudget);

@@ -1,12 +1,15 @@
 import type { NodeId, ShardId } from "../types.ts";
 import type { MultiRaftOptions } from "./options.ts";
+import { quietTimeouts } from "./quiet-links.ts";
 import type { Replica } from "./replica.ts";
 import type { Leadership } from "./transport.ts";
 
 /** Dependencies of `Heartbeats`. */
 export interface HeartbeatsHost {
-  readonly options: Pick<MultiRaftOptions, "events" | "raft">;
+  readonly options: Pick<MultiRaftOptions, "events" | "raft" | "space">;
   peers(): Iterable<NodeId>;
+  /** Returns whether a peer needs only rare heartbeats. */
+  mayPause(peer: NodeId): boolean;
   replicas(): Iterable<Replica>;
   /**
    * Sends a frame to a peer soon, with these leaderships and everything else that waits to be sent.
@@ -19,13 +22,16 @@ export interface HeartbeatsHost {
  *
  * The frames also say which groups this node leads: a new leadership at once, and all of them at
  * every election timeout. So every node knows the leader of every shard, even if the node has no
- * replica of the shard. It also notices when a leader no longer sends frames.
+ * replica of the shard. It also notices when a leader no longer sends frames. On a quiet
+ * link, only every second of these repetitions is sent.
  */
 export class Heartbeats {
   readonly #host: HeartbeatsHost;
   readonly #leaders = new Map<ShardId, { leader: NodeId | null; term: number }>();
   #beatIn = 0;
   #repeatIn = 0;
+  #repeats = 0;
+  #isDiskLow = false;
 
   constructor(host: HeartbeatsHost) {
     this.#host = host;
@@ -42,7 +48,17 @@ export class Heartbeats {
     this.#beatIn = heartbeatTicks;
     const isRepeat = this.#repeatIn <= 0;
     this.#repeatIn = isRepeat ? electionTicks : this.#repeatIn;
-    this.#toAll(isRepeat ? this.#leads() : []);
+    this.#repeats += Number(isRepeat);
+    const isDiskLow = this.#host.options.space() !== "ok";
+    const isForAll =
+      (isRepeat && this.#repeats % quietTimeouts === 0) || isDiskLow !== this.#isDiskLow;
+    this.#isDiskLow = isDiskLow;
+    const leads = isRepeat ? this.#leads() : [];
+    for (const peer of this.#host.peers()) {
+      if (isForAll || !this.#host.mayPause(peer)) {
+        this.#host.send(peer, leads);
+      }
+    }
   }
 
   /** Sends a frame to every peer at once. */
@@ -50,7 +66,7 @@ export class Heartbeats {
     this.#toAll([]);
   }
 
-  /** Must be called when a peer has connected. */
+  /** Must be called when a peer has connected, or has ended the quiet of its link. */
   greet(peer: NodeId): void {
     this.#host.send(peer, this.#leads());
   }

@@ -7,6 +7,7 @@ import type { DesiredReplicas, MultiRaftOptions, NewReplica } from "./options.ts
 import { emptyShard } from "./options.ts";
 import { Peers } from "./peers.ts";
 import type { ProposalDone, ProposalLogged } from "./proposals.ts";
+import { QuietLinks } from "./quiet-links.ts";
 import type { ReadDone } from "./reads.ts";
 import { Replica } from "./replica.ts";
 import { Snapshots } from "./snapshots/transfers.ts";
@@ -24,6 +25,7 @@ export type Refusal = "no_replica" | "not_leader" | "overloaded" | "stopped";
  */
 export class MultiRaft {
   readonly freshness: Freshness;
+  readonly links: QuietLinks;
   readonly #options: MultiRaftOptions;
   readonly #replicas = new Map<ShardId, Replica>();
   readonly #creating = new Set<ShardId>();
@@ -84,15 +86,8 @@ export class MultiRaft {
       wake: (replica) => this.#wake(replica),
       quarantine: (replica) => this.#quarantine(replica),
     });
-    this.#heartbeats = new Heartbeats({
-      options,
-      peers: () => this.#peers.ids,
-      replicas: () => this.#replicas.values(),
-      send: (peer, leads) => {
-        this.#turn.outbox.heartbeat(peer, leads);
-        this.#turn.schedule();
-      },
-    });
+    this.links = this.#makeLinks();
+    this.#heartbeats = this.#makeHeartbeats();
     this.#snapshots = new Snapshots({
       ...options,
       get epoch() {
@@ -101,6 +96,34 @@ export class MultiRaft {
       isReader: this.#peers.isReader,
       wake: (shard) => this.wake(shard),
       replica: (shard) => this.replica(shard),
+    });
+  }
+
+  #makeLinks(): QuietLinks {
+    const links = new QuietLinks({
+      options: this.#options,
+      peers: this.#peers,
+      now: () => this.#housekeeping.now,
+      replicas: () => this.#replicas.values(),
+      send: (peer, suspects) => {
+        this.#turn.outbox.addSuspects(peer, suspects);
+        this.#turn.schedule();
+      },
+    });
+    this.#turn.outbox.letsPause = links.letsPause;
+    return links;
+  }
+
+  #makeHeartbeats(): Heartbeats {
+    return new Heartbeats({
+      options: this.#options,
+      peers: () => this.#peers.ids,
+      mayPause: (peer) => this.links.mayPause(peer),
+      replicas: () => this.#replicas.values(),
+      send: (peer, leads) => {
+        this.#turn.outbox.heartbeat(peer, leads);
+        this.#turn.schedule();
+      },
     });
   }
 
@@ -252,6 +275,10 @@ export class MultiRaft {
 
   /** Sends a request to the node `to` with the next frame. */
   request(to: NodeId, request: ForwardRequest): void {
+    // A question for the load has a short time limit of its own, and goes to all nodes.
+    if (request.kind !== "load") {
+      this.links.need(to, request.timeoutMs);
+    }
     this.#turn.outbox.addRequest(to, request);
     this.#turn.schedule();
   }
@@ -281,6 +308,9 @@ export class MultiRaft {
     }
     const roundTripMs = frame.echoMs > 0 ? Math.max(0, nowMs - frame.echoMs) : null;
     this.#peers.measured(from, roundTripMs);
+    if (this.links.heard(from, frame, roundTripMs)) {
+      this.#heartbeats.greet(from);
+    }
     this.#options.events.onPeerFrame(from, roundTripMs);
     for (const digest of frame.digests) {
       this.#digests.heard(from, digest);
@@ -323,6 +353,7 @@ export class MultiRaft {
   onPeerConnected(peer: NodeId): void {
     this.#peers.connected(peer);
     this.#peers.heard(peer, this.#housekeeping.now);
+    this.links.connected(peer);
     this.#heartbeats.greet(peer);
     this.#digests.forget(peer);
     for (const replica of this.#replicas.values()) {
@@ -340,6 +371,7 @@ export class MultiRaft {
    */
   onPeerDisconnected(peer: NodeId, evidence: "gone" | "lost"): void {
     this.#peers.disconnected(peer);
+    this.links.disconnected(peer);
     for (const replica of this.#replicas.values()) {
       const { raft } = replica;
       if (raft.leader === peer || (raft.isLeader && replica.otherMembers().includes(peer))) {
@@ -365,6 +397,7 @@ export class MultiRaft {
     this.freshness.tick();
     this.#digests.tick(elapsedTicks);
     this.#housekeeping.tick(elapsedTicks);
+    this.links.tick();
     this.#turn.outbox.needsLongLog = this.#housekeeping.keeper.leadsLaggard;
     this.#snapshots.check();
     this.#turn.flushState();
@@ -375,7 +408,7 @@ export class MultiRaft {
     return this.#peers.isConnected(peer);
   }
 
-  /** Returns whether the peer is connected and has sent something in the last `silentPeerTicks`. */
+  /** Returns whether the peer is connected, and has not fallen silent. */
   isReachable(peer: NodeId): boolean {
     return this.#peers.isConnected(peer) && !this.#housekeeping.isSilent(peer);
   }

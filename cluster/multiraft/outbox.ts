@@ -17,6 +17,7 @@ interface PeerBox {
   forwardedBytes: number;
   digests: ShardDigest[];
   leads: readonly Leadership[];
+  suspects: readonly NodeId[];
   /**
    * Whether the next flush sends a frame even if it has no messages, requests and responses. An
    * empty frame is a heartbeat.
@@ -42,6 +43,8 @@ export interface FrameHeader {
 export class Outbox {
   /** See `Frame.needsLongLog`. */
   needsLongLog = false;
+  /** Returns `Frame.mayPause` for a peer. */
+  letsPause: (peer: NodeId) => boolean = () => false;
   readonly #boxes = new Map<NodeId, PeerBox>();
 
   addMessage(shard: ShardId, message: Message): void {
@@ -81,6 +84,13 @@ export class Outbox {
     box.isDue = true;
   }
 
+  /** Makes the next flush send a frame to this peer, with `Frame.suspects`. */
+  addSuspects(to: NodeId, suspects: readonly NodeId[]): void {
+    const box = this.#box(to);
+    box.suspects = [...box.suspects, ...suspects];
+    box.isDue = true;
+  }
+
   /**
    * Remembers the send time of the peer's newest frame. The next frame to the peer returns this
    * time, plus the time that has passed since the peer's frame arrived. So the peer measures the
@@ -106,13 +116,14 @@ export class Outbox {
       if (isIdle(box)) {
         continue;
       }
-      const { messages, requests, responses, digests, leads, echo } = box;
+      const { messages, requests, responses, digests, leads, suspects, echo } = box;
       box.messages = [];
       box.requests = [];
       box.responses = [];
       box.forwardedBytes = 0;
       box.digests = [];
       box.leads = [];
+      box.suspects = [];
       box.isDue = false;
       box.echo = null;
       const isQueued = transport.send(to, {
@@ -128,6 +139,8 @@ export class Outbox {
         needsLongLog: this.needsLongLog,
         sentMs: header.nowMs,
         echoMs: echo === null ? 0 : echo.sentMs + header.nowMs - echo.arrivedMs,
+        ...(this.letsPause(to) && { mayPause: true }),
+        ...(suspects.length > 0 && { suspects }),
       });
       if (!isQueued) {
         for (const request of requests) {
@@ -148,6 +161,7 @@ export class Outbox {
         forwardedBytes: 0,
         digests: [],
         leads: [],
+        suspects: [],
         isDue: false,
         echo: null,
       };

@@ -245,6 +245,10 @@ export interface Frame {
    * long log, because it may become the next leader of that member.
    */
   readonly needsLongLog: boolean;
+  /** True if the sender needs only rare heartbeats of the receiver. See quiet-links.ts. */
+  readonly mayPause?: boolean;
+  /** Nodes that have just fallen silent for the sender. The receiver checks them itself. */
+  readonly suspects?: readonly NodeId[];
   /**
    * Time at which the frame was sent, by the sender's monotonic clock. The receiver adds the time
    * until its next frame and returns the sum as `echoMs`, so that the sender can measure the round

@@ -62,6 +62,8 @@ interface WireFrame extends Pick<
   readonly close: { readonly reason: number; readonly detail: string } | null;
   readonly digests: readonly WireDigest[];
   readonly leads: readonly { readonly shard: ShardId; readonly term: Uint64 }[];
+  readonly mayPause: boolean;
+  readonly suspects: readonly string[];
 }
 
 interface WireRequest extends Omit<ForwardRequest, "id" | "kind" | "epoch"> {
@@ -147,6 +149,8 @@ export function decodeFrame(bytes: Buffer, route: Route): Received {
     needsLongLog: wire.needsLongLog,
     sentMs: toMilliseconds(wire.sentMs),
     echoMs: toMilliseconds(wire.echoMs),
+    ...(wire.mayPause && { mayPause: true }),
+    ...(wire.suspects.length > 0 && { suspects: wire.suspects.map(toNodeId) }),
   };
   return { type: "frame", frame };
 }

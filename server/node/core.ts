@@ -20,7 +20,7 @@ import { LocalWrites } from "../routing/local-writes.ts";
 import { Majorities } from "../routing/majorities.ts";
 import { MetaShard } from "../routing/meta-shard.ts";
 import type { NodeCore, NodeEnv, NodeSignals } from "../routing/node-core.ts";
-import { NodeLoads } from "../routing/node-loads.ts";
+import { type LoadByNode, NodeLoads } from "../routing/node-loads.ts";
 import { PeerCalls } from "../routing/peer-calls.ts";
 import { RecentLoads } from "../routing/recent-loads.ts";
 import { RequestWindow } from "../routing/request-window.ts";
@@ -122,7 +122,7 @@ export function buildCore(options: ClusterNodeOptions): WholeCore {
   const levelOf = (id: NodeId): FeatureLevel | null =>
     id === env.nodeId ? config.featureLevel : (transport.status().get(id)?.featureLevel ?? null);
   const loads = loadsOf(options, { env, replicas, meta, peers, levelOf });
-  const recentLoads: RecentLoads = new RecentLoads(env.nodeId, loads, clock);
+  const recentLoads: RecentLoads = recentLoadsOf(env, loads, multiRaft);
   const leaderOf = (shard: ShardId): NodeId | null => sureLeader(env, multiRaft, leaders, shard);
   const offered = { env, replicas, meta, router, peers, loads, access, budget, leaderOf, levelOf };
   return { ...base, ...offered, hub, namespaceReplicas, addresses, reconciler, ticker };
@@ -233,6 +233,12 @@ function loadsOf(
     members: () => meta.newestMap?.nodes.map(({ id }) => id) ?? [env.nodeId],
     featureLevelOf: levelOf,
   });
+}
+
+/** Leaderships move only between the members of a group, so no other node is asked. */
+function recentLoadsOf(env: NodeEnv, loads: NodeLoads, { links }: MultiRaft): RecentLoads {
+  const all = (): Promise<LoadByNode> => loads.some((id) => links.isPartner(id));
+  return new RecentLoads(env.nodeId, { own: () => loads.own(), all }, env.clock);
 }
 
 /** Returns null if the leader is out of reach, or has not reported for three election timeouts. */

@@ -63,8 +63,12 @@ export class NodeLoads {
     return last.loads;
   }
 
-  async #ask(withReports: boolean): Promise<LoadByNode> {
-    const members = this.#options.members();
+  /** Like `all`, but asks only the nodes for which `isWanted` returns true. */
+  some(isWanted: (node: NodeId) => boolean): Promise<LoadByNode> {
+    return this.#ask(false, this.#options.members().filter(isWanted));
+  }
+
+  async #ask(withReports: boolean, members = this.#options.members()): Promise<LoadByNode> {
     const loads = await Promise.all(members.map((node) => this.#loadOf(node, withReports)));
     return new Map(members.map((node, at) => [node, loads[at] ?? null]));
   }

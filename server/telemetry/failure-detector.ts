@@ -59,7 +59,7 @@ export class FailureDetector {
 
   /**
    * Restarts the measurement of the peer's silence. Call this when the silence has another
-   * explanation, because the peer was disconnected or this process was paused.
+   * explanation, because its link is quiet.
    */
   forgive(peer: NodeId, nowMs: number): void {
     const arrivals = this.#peers.get(peer);

@@ -69,9 +69,11 @@ test("peers hear of a leadership at once, when they connect, and at each electio
     reads: { release() {} },
   }));
   const events = { onLeaderChange: (...change) => changes.push(change.join()) };
+  let [space, mayPause] = ["ok", false];
   const heartbeats = new Heartbeats({
-    options: { events, raft: { heartbeatTicks: 2, electionTicks: 6 } },
+    options: { events, raft: { heartbeatTicks: 2, electionTicks: 6 }, space: () => space },
     peers: () => ["a"],
+    mayPause: () => mayPause,
     replicas: () => replicas,
     send: (peer, leads) => sent.push(peer + leads.map((it) => ` ${it.shard}@${it.term}`).join("")),
   });
@@ -84,5 +86,13 @@ test("peers hear of a leadership at once, when they connect, and at each electio
   for (let ticks = 0; ticks < 8; ticks++) {
     heartbeats.tick(1);
   }
-  assert.deepEqual(sent, ["a 0@8", "a", "a", "a 0@8"]);
+  assert.deepEqual(sent.splice(0), ["a 0@8", "a", "a", "a 0@8"]);
+  mayPause = true;
+  for (let ticks = 0; ticks < 12; ticks++) {
+    heartbeats.tick(1);
+  }
+  assert.deepEqual(sent.splice(0), ["a 0@8"]);
+  space = "low";
+  heartbeats.tick(2);
+  assert.deepEqual(sent, ["a"], "a quiet peer learns of a full disk with the next heartbeat");
 });

@@ -122,7 +122,7 @@ export function fullFrame(from: NodeId, to: NodeId): Frame {
     floor: Revision(largest),
     epoch: 3,
     isStopping: true,
-    ...{ isDiskLow: true, needsLongLog: true },
+    ...{ isDiskLow: true, needsLongLog: true, mayPause: true, suspects: [NodeId("n3")] },
     sentMs: 0.25,
     echoMs: 1e9,
   };
