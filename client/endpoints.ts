@@ -198,7 +198,8 @@ export class Endpoints {
   async learn(): Promise<void> {
     const asked = this.#endpoints.map(async (endpoint) => {
       const view = clusterBodyOf(await this.#ask(endpoint.url, paths.cluster));
-      endpoint.nodeId = view.node_id;
+      // On a shared port, the next connection may reach another node.
+      endpoint.nodeId = view.is_shared_port === true ? null : view.node_id;
       return { view, endpoint };
     });
     const first = Promise.any(asked);

@@ -5,6 +5,7 @@ export type ClusterBody = Readonly<{
   /** Empty while the node does not know its cluster. */
   cluster_id: string;
   node_id: string;
+  is_shared_port?: boolean;
   epoch: string;
   feature_level: number;
   /** Release 0.1.0 omits it. */
