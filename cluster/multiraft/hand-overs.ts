@@ -1,4 +1,4 @@
-import type { NodeId, ShardId, Term } from "../types.ts";
+import type { LogIndex, NodeId, ShardId, Term } from "../types.ts";
 import { type LeadershipPlan, type LeadershipView, planLeaderships } from "./leadership.ts";
 import type { DesiredReplicas, HandOverReason, MultiRaftOptions } from "./options.ts";
 import type { Peers } from "./peers.ts";
@@ -30,6 +30,12 @@ interface Choice {
 const chosenHandOversMax = 3;
 
 /**
+ * Number of checks for which a successor may lack a committed entry. Under steady writes, the slower
+ * followers always lack the latest ones. These checks take less time than a transfer may.
+ */
+const lagChecks = 3;
+
+/**
  * Hands leaderships of this node to other nodes: when the loads of the nodes require it, when this
  * node is being drained, when it stops, and when its disk hangs.
  */
@@ -38,6 +44,8 @@ export class HandOvers {
   readonly #wake: (replica: Replica) => void;
   /** Leaders that an operator has chosen. Loads do not move these groups. */
   readonly #chosen = new Map<ShardId, Choice>();
+  /** The commit indexes of a group at the last `lagChecks` checks and now, the oldest first. */
+  readonly #commits = new WeakMap<Replica, LogIndex[]>();
   #reason: LeadershipPlan["reason"] | null = null;
   #reasonSince = 0;
 
@@ -58,7 +66,8 @@ export class HandOvers {
     for (const [shard, { voters }] of now) {
       const known = before.get(shard)?.voters ?? [];
       const [leader] = voters;
-      if (leader !== undefined && leader !== known[0] && sameMembers(voters, known)) {
+      const isReordered = voters.some((id, at) => id !== known[at]) && sameMembers(voters, known);
+      if (leader !== undefined && isReordered) {
         this.#chosen.set(shard, { leader, terms: new Set() });
       }
     }
@@ -69,6 +78,9 @@ export class HandOvers {
    * only if that reason has lasted for `rebalanceTicks`. Called every few ticks.
    */
   check(now: number): void {
+    for (const replica of this.#host.replicas()) {
+      this.#noteCommit(replica);
+    }
     this.#leaveWhenDrained();
     this.#followChoices();
     const plan = planLeaderships(this.#view());
@@ -95,6 +107,15 @@ export class HandOvers {
     }
   }
 
+  #noteCommit(replica: Replica): void {
+    if (replica.raft.isLeader) {
+      const before = this.#commits.get(replica) ?? [];
+      this.#commits.set(replica, [...before.slice(-lagChecks), replica.raft.commitIndex]);
+    } else {
+      this.#commits.delete(replica);
+    }
+  }
+
   #view(): LeadershipView {
     const { options, peers } = this.#host;
     const { nodeId, loadOf } = options;
@@ -118,11 +139,12 @@ export class HandOvers {
     return [...this.#host.replicas()].filter(({ raft }) => raft.isLeader);
   }
 
-  #successors(replica: Replica): readonly NodeId[] {
+  /** Returns the followers that can take over. They have all entries up to `index`. */
+  #successors(replica: Replica, index = this.#commits.get(replica)?.[0]): readonly NodeId[] {
     const status = replica.raft.status();
     const desired = this.#host.desired(replica);
     const voters = desired?.voters ?? status.configuration.voters;
-    return voters.filter((id) => isReadyToLead(status, id, this.#mayLead(desired)));
+    return voters.filter((id) => isReadyToLead(status, id, this.#mayLead(desired), index));
   }
 
   /** Returns a function that checks whether a node may take over a group. */
@@ -169,7 +191,7 @@ export class HandOvers {
    */
   toFreeDisks(): void {
     for (const replica of this.#led()) {
-      const [successor] = this.#successors(replica).toSorted();
+      const [successor] = this.#successors(replica, replica.raft.commitIndex).toSorted();
       if (successor !== undefined) {
         this.start(replica, successor, "leaving");
       }

@@ -167,7 +167,7 @@ export function electionDelay(rank: number, roundTripTicks: number): number {
 }
 
 /**
- * Returns whether a voter can take over: it is healthy, has all committed entries, and `mayLead`
+ * Returns whether a voter can take over: it is healthy, has all entries up to `index`, and `mayLead`
  * returns true for it. The leader of an idle group does not know whether its members are healthy,
  * so it assumes that they are. A transfer to an unhealthy voter has no effect.
  */
@@ -175,6 +175,7 @@ export function isReadyToLead(
   status: Status,
   id: NodeId,
   mayLead: (id: NodeId) => boolean,
+  index = status.commitIndex,
 ): boolean {
   const progress = status.progress.get(id);
   return (
@@ -183,7 +184,7 @@ export function isReadyToLead(
     progress !== undefined &&
     !progress.isQuarantined &&
     (status.isQuiesced || (progress.isRecentlyActive && progress.state === "replicate")) &&
-    progress.matchIndex >= status.commitIndex
+    progress.matchIndex >= index
   );
 }
 

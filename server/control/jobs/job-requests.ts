@@ -226,7 +226,7 @@ export class JobRequests implements ClusterOperations {
   }
 
   async prefer(id: ShardId, leader: NodeId, deadlineMs: number): Promise<void> {
-    await this.#decide(deadlineMs, (map) => {
+    const first = await this.#decide(deadlineMs, (map) => {
       nodeOf(map, leader);
       const shard = map.shards.find((each) => each.id === id);
       // A change of its replicas would keep a new shard from being born.
@@ -238,13 +238,16 @@ export class JobRequests implements ClusterOperations {
         const detail = `${leader} has no vote in shard ${id}: choose one of ${voters.join(", ")}`;
         throw new ServiceError("cluster_refuses", detail);
       }
-      const order = [leader, ...voters.filter((voter) => voter !== leader)];
+      const order = orderFor(leader, voters);
       const change: MapChange = {
         type: "setReplicas",
         replicas: [{ id, voters: order, learners }],
       };
-      return { result: null, command: { type: "change", change, ifEpoch: map.epoch } };
+      return { result: order[0], command: { type: "change", change, ifEpoch: map.epoch } };
     });
+    if (first !== leader) {
+      await this.prefer(id, leader, deadlineMs);
+    }
   }
 
   /**
@@ -328,6 +331,19 @@ function objectionsToStop(
     const notes = behind.map((id) => `; ${id} has not caught up yet`).join("");
     return { shard, detail: `of ${voters.join(", ")}, ${rest} would be left${notes}` };
   });
+}
+
+/**
+ * Returns the next order of the voters on the way to one that begins with `leader`. Nodes recognize
+ * a choice by a new order, and the first voter need not be the present leader. So the order changes
+ * even if `leader` is first already. Two voters then need two steps.
+ */
+function orderFor(leader: NodeId, voters: readonly NodeId[]): readonly NodeId[] {
+  const others = voters.filter((voter) => voter !== leader);
+  if (voters[0] !== leader) {
+    return [leader, ...others];
+  }
+  return others.length === 1 ? [...others, leader] : [leader, ...others.toReversed()];
 }
 
 function store(job: Job, change: MapChange | null, { epoch }: ClusterMap): Decision<Job> {

@@ -1,8 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { MapChange } from "../../../cluster/sharding/cluster-map.ts";
-import { metaShard } from "../../../cluster/types.ts";
+import { metaShard, NodeId } from "../../../cluster/types.ts";
 import { encodeMetaCommand } from "../../../storage/commands/meta-commands.ts";
+import { make } from "../../support/shard-harness.ts";
+import { ask } from "./moving.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
 
 const config = { shards: 8, replicationFactor: 3 };
@@ -82,4 +84,37 @@ test("a leader that an operator has chosen keeps its leadership", async () => {
   const { term } = raft;
   await cluster.pass(settleMs);
   assert.equal(raft.term, term);
+});
+
+for (const count of [2, 3]) {
+  test(`a transfer works if the map lists the new leader first of ${count} voters`, async () => {
+    const cluster = await ScriptedCluster.start(count, { ...config, replicationFactor: count });
+    const { meta, multiRaft } = cluster.node("n1");
+    const { id } = meta.map?.shards.find(({ voters }) => voters[0] === "n2") ?? assert.fail();
+    const { raft } = multiRaft.replica(id) ?? assert.fail();
+    assert.equal(raft.leader, "n1");
+    await ask(cluster, "n1", (requests, at) => requests.prefer(id, NodeId("n2"), at));
+    await cluster.until(() => raft.leader === "n2", 2000);
+    await cluster.pass(10_000);
+    assert.equal(raft.leader, "n2");
+  });
+}
+
+test("a transfer works if writes keep the new leader a little behind", async () => {
+  const cluster = await ScriptedCluster.start(3, { shards: 1, replicationFactor: 3 });
+  const { loop, node } = cluster.process("n1");
+  const key = Buffer.from("k");
+  const shard = node.router.shardOf(key);
+  const to = node.meta.map?.shards[shard]?.voters.findLast((id) => id !== "n1") ?? assert.fail();
+  cluster.network.distances.set(to, 35);
+  const write = (): void => {
+    loop.enter("io", () => {
+      void node.router.execute(key, make.put("k", "v"), cluster.context("n1"), null);
+    });
+    cluster.time.after(20, write);
+  };
+  write();
+  await cluster.pass(500);
+  await ask(cluster, "n1", (requests, at) => requests.prefer(shard, to, at));
+  await cluster.until(() => node.multiRaft.replica(shard)?.raft.leader === to, 2000);
 });
