@@ -56,6 +56,11 @@ look at one line: --suite etcd --lines renew --no-etcd --rounds 1
   --percent N        share of the watches, leases and keys  (100)
   --limit-seconds N  time after which a step is "not done"  (60)
 
+Options of scale and scale-idle. The warm-up of scale is for each process of a machine.
+  --processes L      processes on each of three machines    (1,2,3; scale-idle: 1,8)
+  --targets L        where requests go                      (leaders,any)
+  --core-percent N   limit of a node, in percent of a core  (12)
+
 Options of volume:
   --small-mb N       data on each node of one cluster       (500)
   --big-mb N         data on each node of the other         (5000)
@@ -84,6 +89,9 @@ const options = {
   "small-mb": { type: "string", default: "500" },
   "big-mb": { type: "string", default: "5000" },
   "away-mb": { type: "string", default: "200" },
+  processes: { type: "string" },
+  targets: { type: "string", default: "leaders,any" },
+  "core-percent": { type: "string", default: "12" },
   lines: { type: "string" },
   percent: { type: "string", default: "100" },
   "limit-seconds": { type: "string", default: "60" },
@@ -178,6 +186,9 @@ function optionsOf(suite: string, values: Values, directory: string): BenchOptio
     smallMb: number(values["small-mb"]),
     bigMb: number(values["big-mb"]),
     awayMb: number(values["away-mb"]),
+    processes: (values.processes ?? (suite === "scale" ? "1,2,3" : "1,8")).split(",").map(number),
+    targets: values.targets.split(",").map(target),
+    corePercent: number(values["core-percent"]),
     lines: values.lines?.split(",") ?? lineNames,
     percent: number(values.percent),
     limitSeconds: number(values["limit-seconds"]),
@@ -211,6 +222,13 @@ function number(text: string): number {
 function workload(text: string): Workload {
   if (!isWorkload(text)) {
     throw new Error(`not a workload: ${text}`);
+  }
+  return text;
+}
+
+function target(text: string): "leaders" | "any" {
+  if (text !== "leaders" && text !== "any") {
+    throw new Error(`not a target: ${text}; targets: leaders, any`);
   }
   return text;
 }

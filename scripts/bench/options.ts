@@ -27,6 +27,12 @@ export interface BenchOptions {
   readonly bigMb: number;
   /** Data that `volume` writes while a node is away. */
   readonly awayMb: number;
+  /** The numbers of processes per machine that `scale` or `scale-idle` compares. */
+  readonly processes: readonly number[];
+  /** The nodes to which `scale` sends requests. */
+  readonly targets: readonly ("leaders" | "any")[];
+  /** The limit of a node in `scale`, in percent of a core. */
+  readonly corePercent: number;
   /** Names of the lines of `etcd`. */
   readonly lines: readonly string[];
   /** Share of their usual watches, leases and keys with which these lines run. */

@@ -1,11 +1,17 @@
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { setTimeout as delay } from "node:timers/promises";
+import { usageOf } from "../lib/process-usage.ts";
 import { hasEtcd } from "./etcd-cluster.ts";
-import { type Load, measure, type Sample, warmUp } from "./measure.ts";
+import { type GrownCluster, withGrownClusters } from "./grown-cluster.ts";
+import { runGrpcLoad } from "./grpc-load.ts";
+import { type Generator, type Load, measure, type Sample, warmUp } from "./measure.ts";
 import type { BenchOptions } from "./options.ts";
 import { preload } from "./preload.ts";
 import { SmallMachines } from "./small-machines.ts";
 import { type Store, withEtcd, withFlotilla } from "./store.ts";
-import { median, ms, rate, type Report } from "./table.ts";
+import { median, ms, rate, type Report, sum } from "./table.ts";
+import { runWrk } from "./wrk.ts";
 
 const connections = 64;
 
@@ -59,38 +65,6 @@ async function alternate(steps: readonly RunningStep[], options: BenchOptions): 
     }
   }
   return steps.map(({ label, writes, reads }) => ({ label, writes, reads }));
-}
-
-/** The cores of a node in `scale`. Nine nodes and the load generator then fit into two cores. */
-const coresPerNode = 1 / 6;
-
-/** Measures clusters of several sizes, one after the other, on equally small machines. */
-export async function scale(options: BenchOptions): Promise<Report> {
-  const machines = new SmallMachines(9, coresPerNode);
-  const steps: Step[] = [];
-  const run = (name: string) => async (store: Store) => {
-    const nodes = store.urls.length;
-    const load = { ...loadOf(options), connections: 21 * nodes, isBinary: true };
-    await preload(store, { ...load, from: 1, to: load.keys });
-    // On its small machine, a node would need minutes to compile its code.
-    await warmUp(store, load, name === "etcd" ? 2 : (options.warmupSeconds * nodes) / 3);
-    machines.take(store.pids());
-    await measure(store, load);
-    const label = `${name}, ${nodes} nodes`;
-    steps.push(await writesAndReads(store, load, { label, rounds: options.rounds }));
-  };
-  for (const nodes of [3, 6, 9]) {
-    const cluster = { directory: options.directory, nodes, shards: 2 * nodes };
-    await withFlotilla({ ...cluster, replicationFactor: 3 }, run("Flotilla"));
-  }
-  for (const nodes of options.withEtcd && hasEtcd() ? [3, 5] : []) {
-    await withEtcd({ directory: options.directory, nodes }, run("etcd"));
-  }
-  return reportOf(
-    "scale",
-    "Number of nodes, with a sixth of a core and 21 requests in flight for each",
-    steps,
-  );
 }
 
 /** Measures the same load with more and more keys in one cluster. */
@@ -175,4 +149,236 @@ function reportOf(name: string, title: string, steps: readonly Step[]): Report {
       ],
     })),
   };
+}
+
+/** Requests in flight for each process of a machine: 21 for each node. */
+const connectionsPerProcess = 63;
+
+/** A row of `scale`: one store under one load. */
+interface Row {
+  readonly group: string;
+  readonly processes: number;
+  readonly run: () => Promise<LimitedSample>;
+  readonly samples: LimitedSample[];
+}
+
+interface LimitedSample extends Sample {
+  /** Frames between the nodes. Null for etcd. */
+  readonly frames: number | null;
+  /** Share of the real machine's processor time that nobody has used. */
+  readonly idleShare: number;
+}
+
+/**
+ * Measures three machines with more and more processes, which have equal limits and equal loads.
+ * The three members of etcd get the processor time of a whole machine each.
+ */
+export async function scale(options: BenchOptions): Promise<Report> {
+  return withGrownClusters(options.directory, options.processes, async (clusters) => {
+    const rows: Row[] = [];
+    for (const cluster of clusters) {
+      rows.push(...(await flotillaRows(cluster, options)));
+    }
+    if (!options.withEtcd || !hasEtcd()) {
+      return measureRows(rows, options);
+    }
+    return withEtcd({ directory: options.directory }, async (store) =>
+      measureRows([...rows, ...(await etcdRows(store, options))], options),
+    );
+  });
+}
+
+function limitedLoads(options: BenchOptions, processes: number): readonly Load[] {
+  const load = { ...loadOf(options), connections: connectionsPerProcess * processes };
+  return options.workloads
+    .filter((workload) => workload !== "mixed")
+    .map((workload) => ({ ...load, workload, isBinary: true }));
+}
+
+async function flotillaRows(cluster: GrownCluster, options: BenchOptions): Promise<Row[]> {
+  const { store, processes } = cluster;
+  const nodes = store.urls.length;
+  await cluster.spreadLeaders();
+  // Under its limit, a node would need minutes to compile its code.
+  await warm(store, { ...options, warmupSeconds: options.warmupSeconds * processes }, options.keys);
+  new SmallMachines(nodes, options.corePercent / 100).take(store.pids());
+  const routing = await cluster.routingLua(loadOf(options));
+  return options.targets.flatMap((target) =>
+    limitedLoads(options, processes).map((load) => ({
+      group: `${load.workload}s to ${target === "any" ? "any node" : "the leaders"}`,
+      processes,
+      samples: [],
+      run: async () => {
+        await cluster.leadersInPlace();
+        const custom = { lua: target === "any" ? "" : routing, threads: nodes };
+        const generate: Generator = (each) => runWrk(each, custom);
+        return measureLimited(store, load, generate, () => cluster.sentFrames());
+      },
+    })),
+  );
+}
+
+async function etcdRows(store: Store, options: BenchOptions): Promise<Row[]> {
+  await warm(store, { ...options, warmupSeconds: 2 }, options.keys);
+  return options.processes.flatMap((processes) => {
+    const machines = new SmallMachines(3, (processes * options.corePercent) / 100);
+    return limitedLoads(options, processes).map((load) => ({
+      group: `etcd, ${load.workload}s`,
+      processes,
+      samples: [],
+      run: () => {
+        machines.take(store.pids());
+        return measureLimited(store, load, runGrpcLoad, null);
+      },
+    }));
+  });
+}
+
+async function measureLimited(
+  store: Store,
+  load: Load,
+  generate: Generator,
+  sentFrames: (() => Promise<number>) | null,
+): Promise<LimitedSample> {
+  const framesBefore = (await sentFrames?.()) ?? 0;
+  let framesAfter: Promise<number> | undefined;
+  let idleShare = 0;
+  const sample = await measure(store, load, async (each) => {
+    const before = machineTimes();
+    const result = await generate(each);
+    const after = machineTimes();
+    idleShare = (after.idle - before.idle) / (after.all - before.all);
+    framesAfter = sentFrames?.();
+    return result;
+  });
+  return { ...sample, idleShare, frames: framesAfter ? (await framesAfter) - framesBefore : null };
+}
+
+/** Returns the time of all processors since the boot, and the part in which they had no work. */
+function machineTimes(): { readonly all: number; readonly idle: number } {
+  const times = readFileSync("/proc/stat", "utf8").split(/\s+/, 9).slice(1).map(Number);
+  return { all: sum(times), idle: sum(times.slice(3, 5)) };
+}
+
+/** Measures in alternating rounds. The rows that are compared follow each other in each round. */
+async function measureRows(rows: readonly Row[], options: BenchOptions): Promise<Report> {
+  const groups = [...Map.groupBy(rows, ({ group }) => group).values()];
+  for (let round = 0; round < options.rounds; round += 1) {
+    for (const row of groups.flatMap((group) => (round % 2 === 0 ? group : group.toReversed()))) {
+      console.log(`round ${round + 1}: ${row.group}, processes: ${row.processes}`);
+      row.samples.push(await row.run());
+    }
+  }
+  const errors = sum(rows.flatMap(({ samples }) => samples.map((sample) => sample.errors)));
+  return {
+    name: "scale",
+    title: `Three machines, ${options.corePercent} % of a core for each process; medians and ranges`,
+    columns: [
+      ...["requests", "processes", "per second", "to the first", "µs per request"],
+      ...["frames per request", "% of the limits used", "% of the machine idle"],
+    ],
+    rows: groups.flatMap((group) => group.map((row) => cellsOf(row, group[0] ?? row, options))),
+    samples: rows,
+    chart: groups.flat().map(({ group, processes, samples }) => ({
+      label: `${group}, ${processes}`,
+      bars: [{ name: "requests", value: median(samples.map((it) => it.requestsPerSecond)) }],
+    })),
+    failure: errors > 0 ? `${errors} requests have failed` : undefined,
+  };
+}
+
+function cellsOf({ group, processes, samples }: Row, first: Row, options: BenchOptions): string[] {
+  const ratios = samples.map(
+    (it, round) => it.requestsPerSecond / (first.samples[round]?.requestsPerSecond ?? NaN),
+  );
+  const middle = (of: (sample: LimitedSample) => number): number => median(samples.map(of));
+  const frames = middle((it) => (it.frames ?? NaN) / it.requests);
+  return [
+    group,
+    String(processes),
+    spread(
+      samples.map((it) => it.requestsPerSecond),
+      0,
+    ),
+    samples === first.samples ? "" : spread(ratios, 2),
+    middle((it) => (1e6 * sum(it.cores)) / it.requestsPerSecond).toFixed(0),
+    Number.isNaN(frames) ? "" : frames.toFixed(2),
+    middle((it) => (1e4 * sum(it.cores)) / (3 * processes * options.corePercent)).toFixed(0),
+    spread(
+      samples.map((it) => 100 * it.idleShare),
+      0,
+    ),
+  ];
+}
+
+/** Formats the median and the range. */
+function spread(numbers: readonly number[], digits: number): string {
+  const [middle, least, most] = [median(numbers), Math.min(...numbers), Math.max(...numbers)];
+  return `${middle.toFixed(digits)} (${least.toFixed(digits)} to ${most.toFixed(digits)})`;
+}
+
+/** Time in which leaderships gather, and new links become quiet. */
+const idleSettleMs = 20_000;
+
+/** Measures the processor time of idle nodes without limits. The clusters run side by side. */
+export async function scaleIdle(options: BenchOptions): Promise<Report> {
+  const steps = await withGrownClusters(options.directory, options.processes, async (clusters) => {
+    await delay(idleSettleMs);
+    return Promise.all(clusters.map((cluster) => idleCostOf(cluster, options)));
+  });
+  const usual = (step = steps[0]): number[] => step?.rounds.map(median) ?? [];
+  return {
+    name: "scale-idle",
+    title: "Idle nodes, in percent of a core; medians and ranges",
+    columns: [
+      "nodes",
+      "median node",
+      "to the first",
+      "mean",
+      "busiest node",
+      "frames per node and s",
+    ],
+    rows: steps.map((step) => [
+      String(step.nodes),
+      spread(usual(step), 2),
+      (median(usual(step)) / median(usual())).toFixed(2),
+      spread(
+        step.rounds.map((percents) => sum(percents) / step.nodes),
+        2,
+      ),
+      spread(
+        step.rounds.map((percents) => Math.max(...percents)),
+        2,
+      ),
+      step.framesPerSecond.toFixed(0),
+    ]),
+    samples: steps,
+    chart: steps.map((step) => ({
+      label: `${step.nodes} nodes`,
+      bars: [{ name: "median node", value: median(usual(step)), text: spread(usual(step), 2) }],
+    })),
+  };
+}
+
+interface IdleCost {
+  readonly nodes: number;
+  /** For each round, the percent of a core that each node has used. */
+  readonly rounds: readonly (readonly number[])[];
+  readonly framesPerSecond: number;
+}
+
+async function idleCostOf(cluster: GrownCluster, options: BenchOptions): Promise<IdleCost> {
+  const pids = cluster.store.pids();
+  const used = (): number[] => pids.map((pid) => usageOf(pid).cpuSeconds);
+  const framesBefore = await cluster.sentFrames();
+  const startedMs = performance.now();
+  const rounds: number[][] = [];
+  while (rounds.length < options.rounds) {
+    const before = used();
+    await delay(1000 * options.seconds);
+    rounds.push(used().map((after, at) => (100 * (after - (before[at] ?? 0))) / options.seconds));
+  }
+  const frames = (await cluster.sentFrames()) - framesBefore;
+  const seconds = (performance.now() - startedMs) / 1000;
+  return { nodes: pids.length, rounds, framesPerSecond: frames / pids.length / seconds };
 }

@@ -5,6 +5,8 @@ import { join } from "node:path";
 const periodUs = 20_000;
 const isVersion2 = existsSync("/sys/fs/cgroup/cgroup.controllers");
 const root = isVersion2 ? "/sys/fs/cgroup" : "/sys/fs/cgroup/cpu";
+/** Number of cgroups that this process has created. */
+let created = 0;
 
 /** Gives processes a share of a core each, by a cgroup for each of them. Needs Linux and root. */
 export class SmallMachines {
@@ -18,7 +20,7 @@ export class SmallMachines {
     process.once("exit", () => this.#remove());
     try {
       for (let at = 0; at < count; at += 1) {
-        this.#create(join(root, `flotilla-bench-${process.pid}-${at}`));
+        this.#create(join(root, `flotilla-bench-${process.pid}-${++created}`));
       }
     } catch (cause) {
       throw new Error(`cannot limit processor time in ${root}: run this suite as root`, { cause });

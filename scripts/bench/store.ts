@@ -2,7 +2,7 @@ import { execFileSync } from "node:child_process";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { freePorts } from "../lib/free-ports.ts";
-import { LocalCluster } from "../lib/local-cluster.ts";
+import { LocalCluster, type LocalClusterOptions } from "../lib/local-cluster.ts";
 import { trustedCertificates } from "../lib/trusted-certificates.ts";
 import { EtcdCluster, quotaBytes } from "./etcd-cluster.ts";
 import type { Dialect } from "./load.ts";
@@ -24,6 +24,7 @@ export interface FlotillaOptions {
   readonly replicationFactor?: number;
   /** Additional command-line flags for every node. */
   readonly flags?: readonly string[];
+  readonly cluster?: Pick<LocalClusterOptions, "ids" | "founders" | "flagsOf">;
   /** Whether the first node opens the debugger port `inspectorPort`. */
   readonly isInspected?: boolean;
   /** Whether clients and nodes use TLS. */
@@ -53,6 +54,7 @@ export async function withFlotilla<T>(
 ): Promise<T> {
   const { directory, nodes = 3, shards, flags, isInspected, isSecure = false } = options;
   const cluster = new LocalCluster({
+    ...options.cluster,
     nodes,
     shards,
     replicationFactor: options.replicationFactor ?? nodes,

@@ -4,7 +4,7 @@ import { etcdProtocol } from "./etcd-suite.ts";
 import { floor, singleFloor } from "./floor/suite.ts";
 import type { BenchOptions } from "./options.ts";
 import { overload } from "./overload.ts";
-import { keys, scale, shards } from "./scaling-suites.ts";
+import { keys, scale, scaleIdle, shards } from "./scaling-suites.ts";
 import type { Report } from "./table.ts";
 import { tls } from "./tls-suite.ts";
 import { transactions } from "./transaction-suite.ts";
@@ -29,7 +29,8 @@ export const suites: Readonly<Record<string, Suite>> = {
   etcd: { about: "a namespace compared with etcd, both over gRPC", run: etcdProtocol },
   shards: { about: "writes and reads with 1, 8 and 64 shards", run: shards },
   values: { about: "writes of 256 B to 64 KiB: native keys, a namespace and etcd", run: values },
-  scale: { about: "3, 6 and 9 nodes with a sixth of a core each; needs root", run: scale },
+  scale: { about: "three machines with 1, 2 and 3 limited processes; needs root", run: scale },
+  "scale-idle": { about: "processor time of an idle node among 3 and among 24", run: scaleIdle },
   keys: { about: "writes and reads with more and more keys", run: keys },
   volume: { about: "gigabytes on each node: rates, memory, restart, catching up", run: volume },
   watchers: { about: "writes while clients watch", run: watchers },

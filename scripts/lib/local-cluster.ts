@@ -38,6 +38,8 @@ export interface LocalClusterOptions {
    * Number of nodes that create the cluster. The others join it. By default, all nodes create it.
    */
   readonly founders?: number;
+  /** Ids of the nodes. By default, n1, n2 and so on. */
+  readonly ids?: readonly string[];
   /** Null passes no flag. Nodes warn of a flag whose value the cluster has changed. */
   readonly shards: number | null;
   readonly replicationFactor: number | null;
@@ -140,7 +142,7 @@ export class LocalCluster {
     const { basePort, peerBasePort, certificates, host = "127.0.0.1" } = this.#options;
     const scheme = certificates === undefined ? "http" : "https";
     const node = {
-      id: `n${at + 1}`,
+      id: this.#options.ids?.[at] ?? `n${at + 1}`,
       url: `${scheme}://${formatAddress(host, basePort + at)}`,
       http: formatAddress(host, basePort + at),
       peer: formatAddress(host, peerBasePort + at),
@@ -303,7 +305,7 @@ export class LocalCluster {
       .map(({ node: { id, peer } }) => ({ id, address: peerAddressOf?.(id) ?? peer }));
     const initial = founders.map(({ id, address }) => `${id}=${address}`).join(",");
     const zones = this.#options.zones ?? ["default"];
-    const zone = zones[(Number(node.id.slice(1)) - 1) % zones.length];
+    const zone = zones[this.nodes.indexOf(node) % zones.length];
     const httpPort = node.http.split(":").at(-1);
     const peerPort = node.peer.split(":").at(-1);
     return [
