@@ -305,6 +305,23 @@ export const rules = {
       ]);
     },
   },
+  machine_risk: {
+    level: "risk",
+    meaning: "One machine has half of the voters of a shard",
+    alert: "FlotillaMachineRisk",
+    find: ({ voting, working }) => {
+      const machines = new Map(voting.map(({ id, machine = id }) => [id, machine]));
+      const large = working.filter(({ voters }) => voters.length > 2);
+      return [...new Set(machines.values())].flatMap((machine) => {
+        const isOn = (id: string): boolean => machines.get(id) === machine;
+        const held = large.filter(({ voters }) => 2 * voters.filter(isOn).length >= voters.length);
+        return listed(held, (shards) => [
+          `The loss of the machine ${machine} would stop ${shardNames(shards)}.`,
+          `Run equally many nodes on three or more machines: ${join}. The cluster then moves the replicas.`,
+        ]);
+      });
+    },
+  },
   zone_risk: {
     level: "risk",
     meaning: "One of several zones has half of the voters of a shard",
