@@ -317,8 +317,8 @@ function spread(numbers: readonly number[], digits: number): string {
   return `${middle.toFixed(digits)} (${least.toFixed(digits)} to ${most.toFixed(digits)})`;
 }
 
-/** Time in which leaderships gather, and new links become quiet. */
-const idleSettleMs = 20_000;
+/** Time in which leaderships gather, new links become quiet, and old logs are released. */
+const idleSettleMs = 45_000;
 
 /** Measures the processor time of idle nodes without limits. The clusters run side by side. */
 export async function scaleIdle(options: BenchOptions): Promise<Report> {

@@ -85,7 +85,7 @@ export async function withFlotilla<T>(
   process.prependOnceListener("exit", killAll);
   try {
     await cluster.start();
-    await cluster.ready(120_000);
+    await cluster.ready(Math.max(120_000, 10_000 * nodes));
     return await use(
       {
         dialect: "flotilla",
