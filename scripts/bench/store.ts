@@ -2,7 +2,7 @@ import { execFileSync } from "node:child_process";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { freePorts } from "../lib/free-ports.ts";
-import { LocalCluster } from "../lib/local-cluster.ts";
+import { LocalCluster, type LocalClusterOptions } from "../lib/local-cluster.ts";
 import { trustedCertificates } from "../lib/trusted-certificates.ts";
 import { EtcdCluster, quotaBytes } from "./etcd-cluster.ts";
 import type { Dialect } from "./load.ts";
@@ -26,6 +26,7 @@ export interface FlotillaOptions {
   readonly flags?: readonly string[];
   /** Another checkout of Flotilla, whose code the nodes run. */
   readonly checkout?: string | undefined;
+  readonly cluster?: Pick<LocalClusterOptions, "ids" | "founders" | "flagsOf">;
   /** Whether the first node opens the debugger port `inspectorPort`. */
   readonly isInspected?: boolean;
   /** Whether clients and nodes use TLS. */
@@ -55,6 +56,7 @@ export async function withFlotilla<T>(
 ): Promise<T> {
   const { directory, nodes = 3, shards, flags, isInspected, isSecure = false } = options;
   const cluster = new LocalCluster({
+    ...options.cluster,
     nodes,
     shards,
     replicationFactor: options.replicationFactor ?? nodes,
@@ -86,7 +88,7 @@ export async function withFlotilla<T>(
   process.prependOnceListener("exit", killAll);
   try {
     await cluster.start();
-    await cluster.ready(120_000);
+    await cluster.ready(Math.max(120_000, 10_000 * nodes));
     return await use(
       {
         dialect: "flotilla",
