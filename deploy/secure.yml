@@ -30,7 +30,7 @@ services:
       - |
         cd /run/flotilla
         test -s administrator || { head -c 32 /dev/urandom | base64 > new; mv new administrator; }
-        node /opt/flotilla/dist/scripts/certs.js --out . --nodes n1,n2,n3,n4,n5 \
+        node /opt/flotilla/dist/scripts/certs.js --out . --nodes n1,n2,n3,n4,n5 --processes 8 \
           --names n1.peers,n2.peers,n3.peers,n4.peers,n5.peers
         chmod a+r n?/tls.key
 

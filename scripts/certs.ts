@@ -1,4 +1,5 @@
 import { parseArgs } from "node:util";
+import { processesMax } from "../storage/directory/process-directories.ts";
 import { type ClusterCertificates, writeCertificates } from "./lib/certificate-folders.ts";
 import { commandLines } from "./lib/command-lines.ts";
 
@@ -6,6 +7,7 @@ const usage = `${commandLines.certs} --out DIR --nodes n1,n2,n3 [options]: certi
 
   --out DIR        folder for the authority, and for one folder per node (--tls-dir)
   --nodes A,B,C    ids of the nodes
+  --processes N    highest --processes with which a node may start    (1)
   --names X,Y      further host names and IP addresses of the nodes   (none)
   --clients U,V    users that get a certificate for the etcd ports    (none)
   --cluster NAME   name of the cluster in the certificates            (flotilla)
@@ -21,6 +23,7 @@ function readChoices(): ClusterCertificates | null {
     options: {
       out: { type: "string", default: "" },
       nodes: { type: "string", default: "" },
+      processes: { type: "string", default: "1" },
       names: { type: "string", default: "" },
       clients: { type: "string", default: "" },
       cluster: { type: "string", default: "flotilla" },
@@ -41,7 +44,11 @@ function readChoices(): ClusterCertificates | null {
   if (out === "" || !areNames || !Number.isInteger(days) || days < 1) {
     throw new Error("--out and --nodes are needed, and --days is a whole number; see --help");
   }
-  return { out, nodes, names, clients, cluster, days };
+  const processes = Number(values.processes);
+  if (!Number.isInteger(processes) || processes < 1 || processes > processesMax) {
+    throw new Error(`--processes is a whole number from 1 to ${processesMax}`);
+  }
+  return { out, nodes, processes, names, clients, cluster, days };
 }
 
 function listOf(text: string): readonly string[] {

@@ -1,17 +1,18 @@
-// The HEALTHCHECK of the container image: exits with 0 when the node on this machine is alive. It
-// is a separate program because the image has no curl. It runs every few seconds, so it uses
+// The HEALTHCHECK of the container image: exits with 0 when all nodes of the container are alive.
+// It is a separate program because the image has no curl. It runs every few seconds, so it uses
 // node:http, which costs half as much as fetch.
+import { furtherProcesses } from "../storage/directory/process-directories.ts";
 
 const timeoutMs = 2500;
 
 /** Returns whether the node is alive. Rejects if the node does not answer. */
-async function isAlive(scheme: "http" | "https", host: string): Promise<boolean> {
+async function isAlive(scheme: "http" | "https", host: string, port: number): Promise<boolean> {
   const { get } = scheme === "https" ? await import("node:https") : await import("node:http");
   return new Promise((resolve, reject) => {
     const request = get(
       {
         host,
-        port: process.env["FLOTILLA_HTTP_PORT"] ?? "8080",
+        port,
         path: "/livez",
         timeout: timeoutMs,
         // The certificate might not be valid for a loopback address. The request contains no
@@ -29,13 +30,23 @@ async function isAlive(scheme: "http" | "https", host: string): Promise<boolean>
 // loopback addresses, until one of them answers.
 const given = process.env["FLOTILLA_HTTP_HOST"] ?? "";
 const hosts = new Set([...(/^[0.:]*$/.test(given) ? [] : [given]), "127.0.0.1", "::1"]);
-for (const host of hosts) {
-  // HTTP comes first, because a node with TLS closes a connection without TLS at once.
-  const isHealthy = await isAlive("http", host).catch(() =>
-    isAlive("https", host).catch(() => null),
-  );
-  if (isHealthy !== null) {
-    process.exit(isHealthy ? 0 : 1);
+
+async function isHealthy(port: number): Promise<boolean> {
+  for (const host of hosts) {
+    // HTTP comes first, because a node with TLS closes a connection without TLS at once.
+    const answer = await isAlive("http", host, port).catch(() =>
+      isAlive("https", host, port).catch(() => null),
+    );
+    if (answer !== null) {
+      return answer;
+    }
   }
+  return false;
 }
-process.exit(1);
+
+// The directories show which processes should run. A new one that must wait has none yet.
+const data = process.env["FLOTILLA_DATA"];
+const numbers = [1, ...(data ? furtherProcesses(data) : [])];
+const firstPort = Number(process.env["FLOTILLA_HTTP_PORT"] || 8080);
+const answers = await Promise.all(numbers.map((number) => isHealthy(firstPort + number - 1)));
+process.exit(answers.every(Boolean) ? 0 : 1);

@@ -53,6 +53,8 @@ const diskMeasureTicks = 200;
 /** The operations on a node that work during its start, too. */
 export interface NodeControls {
   readonly activity: () => Activity;
+  /** Returns the feature level of the cluster, or null while the node takes no part in one. */
+  readonly featureLevel: () => number | null;
   /** Reads the certificates at once. The log reports the result. */
   readonly reloadCertificates: () => void;
 }
@@ -95,6 +97,7 @@ export class Node {
   #lastTickMs: number | null = null;
   #ticks = 0;
   #hasEntered = false;
+  #isSharing = false;
   #stopped: Promise<void> | null = null;
 
   private constructor(parts: NodeParts) {
@@ -147,7 +150,7 @@ export class Node {
       addresses: () => ({ peer: this.#peerAddress(), http: this.#http.advertisedAddress }),
       stalenessMs: (replica) => this.#observation.stalenessMs(replica),
       load: (withReport) => ({
-        ...measureLoad(metrics.instruments, this.#observation.disk),
+        ...measureLoad(metrics.instruments, this.#observation.disk, config.processCount),
         ...this.#etcd?.announced,
         ...(withReport && { report: this.#examiner.report() }),
       }),
@@ -177,6 +180,8 @@ export class Node {
     onControls({
       activity: () =>
         node === null ? { type: "working", text: openingText(opening.progress) } : node.#activity(),
+      featureLevel: () =>
+        node !== null && node.#hasEntered ? (node.#cluster.meta.map?.featureLevel ?? null) : null,
       reloadCertificates: () => folders.forEach((folder) => void folder?.reload()),
     });
     try {
@@ -513,6 +518,7 @@ export class Node {
     this.#observation.ticked(nowMs);
     this.#upkeep.tick();
     this.#backups.tick();
+    this.#shareWhenReady();
     fitHeapInto(this.#config.memoryBudget);
     if (this.#ticks % diskMeasureTicks === 0) {
       this.#measureCertificates();
@@ -522,6 +528,13 @@ export class Node {
       });
     }
     this.#ticks += 1;
+  }
+
+  #shareWhenReady(): void {
+    if (this.#config.httpSharedPort > 0 && !this.#isSharing && this.#insight.readiness().ok) {
+      this.#isSharing = true;
+      this.#http.share().catch(this.#onFatal);
+    }
   }
 
   #measureCertificates(): void {

@@ -11,12 +11,15 @@ import { NodeId } from "../cluster/types.ts";
 import { parseTarget } from "../storage/backup/open-target.ts";
 import { type Config, type ConfigReading, readConfig } from "./base/config/config.ts";
 import { deprecationWarnings } from "./base/config/deprecated.ts";
+import { processNumbers } from "./base/config/processes.ts";
+import type { SettingsFile } from "./base/config/settings-file.ts";
 import type { Environment } from "./base/config/variables.ts";
 import { isRemoval, MembershipRefusal, rejoinText } from "./node/membership/refusal.ts";
 import { enteringActivity } from "./node/process/activity.ts";
 import { Outputs } from "./node/process/outputs.ts";
 import { Reloader } from "./node/process/reload.ts";
 import { checkMounts, checkOwner, explained, isLasting } from "./node/process/start-failures.ts";
+import type * as Supervised from "./node/process/supervised.ts";
 import type { Node, NodeControls } from "./node.ts";
 import { warmUpQuickly } from "./base/runtime/engine.ts";
 import type { Log } from "./base/runtime/log.ts";
@@ -37,9 +40,17 @@ const stopGraceMs = 5000;
 const version = packageVersion();
 /** The environment without the variables that the settings file adds to it. */
 const givenEnvironment = { ...process.env };
+/** A supervisor puts this flag before the settings. Its value is only for readers of `ps`. */
+const isSupervised = process.send !== undefined && /^--supervised=/.test(process.argv[2] ?? "");
+const flags = process.argv.slice(isSupervised ? 3 : 2);
+
+/** The connection of a process to its supervisor. */
+type Supervision = typeof Supervised & Supervised.Assignment;
 
 async function main(): Promise<void> {
-  const reading = readSettings(process.env);
+  const supervised = isSupervised ? await import("./node/process/supervised.ts") : null;
+  const supervision = supervised && { ...supervised, ...(await supervised.receiveAssignment()) };
+  const reading = readSettings(process.env, supervision, supervision?.file);
   if (reading.type === "print") {
     console.log(reading.text);
     return;
@@ -53,11 +64,29 @@ async function main(): Promise<void> {
   // Other users get no access to new files. The group keeps what the operator's mask gives it,
   // because a volume of Kubernetes may be shared through its group.
   process.umask(process.umask(0o077) | 0o007);
-  await new Program(reading.config).start(reading.warnings);
+  const { config, file, warnings } = reading;
+  const numbers = supervision === null ? processNumbers(config) : [];
+  if (numbers.length <= 1) {
+    await new Program({ ...config, ...supervision?.reloaded }, supervision).start(warnings);
+    return;
+  }
+  const { Supervisor } = await import("./node/process/supervisor.ts");
+  const readAgain = (): ConfigReading => readSettings({ ...givenEnvironment }, null);
+  const supervisor = new Supervisor({ config, file, numbers, env: givenEnvironment, readAgain });
+  onSignal = (signal) => void supervisor.stop(signal);
+  supervisor.start();
 }
 
-function readSettings(env: Environment): ConfigReading {
-  return readConfig(process.argv.slice(2), env, version);
+/** Reads the settings of this process. `file` takes the place of the settings file. */
+function readSettings(
+  env: Environment,
+  supervision: Supervision | null,
+  file?: SettingsFile,
+): ConfigReading {
+  const reading = readConfig(flags, env, version, file);
+  return reading.type === "config" && supervision !== null
+    ? { ...reading, config: supervision.settingsOfProcess(reading.config, supervision.place) }
+    : reading;
 }
 
 /** Runs a node, and connects it to the signals, the outputs and the service manager. */
@@ -66,21 +95,28 @@ class Program {
   readonly #log: Log;
   readonly #manager: ServiceManager;
   readonly #reloader: Reloader;
+  readonly #supervision: Supervision | null;
   #node: NodeControls = without({ type: "working", text: "starting" });
   #isEnding = false;
 
-  constructor(settings: Config) {
+  constructor(settings: Config, supervision: Supervision | null) {
+    this.#supervision = supervision;
     const { isNamed, join, logLevel: level, logFormat: format } = settings;
     // A node that joins might not know its id yet.
     const node = isNamed || join.length === 0 ? settings.nodeId : NodeId("new");
     this.#outputs = new Outputs({ node, level, format }, settings.auditLog);
     this.#log = this.#outputs.log;
-    this.#reloader = new Reloader(settings, this.#outputs);
+    this.#reloader = new Reloader(settings, this.#outputs, !this.#isFurther);
+    const activity = (): Activity => {
+      const { type, text } = this.#node.activity();
+      return { type, text: text + this.#reloader.notice };
+    };
+    supervision?.keepReporting(() => ({
+      activity: activity(),
+      featureLevel: this.#node.featureLevel(),
+    }));
     this.#manager = new ServiceManager({
-      activity: () => {
-        const { type, text } = this.#node.activity();
-        return { type, text: text + this.#reloader.notice };
-      },
+      activity,
       onWaiting: (state) =>
         this.#log.info({ state }, "the service has started, but does not serve"),
       onFailure: (reason) => this.#log.warn({ reason }, "the service manager cannot be notified"),
@@ -89,6 +125,11 @@ class Program {
 
   get #settings(): Config {
     return this.#reloader.settings;
+  }
+
+  /** Whether this is one of the processes after the first, which have folders of its directory. */
+  get #isFurther(): boolean {
+    return (this.#supervision?.place.number ?? 1) > 1;
   }
 
   async start(warnings: readonly string[]): Promise<void> {
@@ -130,7 +171,7 @@ class Program {
   async #run(config: Config): Promise<void> {
     const removed = Promise.withResolvers<void>();
     const onFatal = (error: unknown, what: string, isFinal: boolean): null => {
-      if (!(config.idleWhenRemoved || rejoins(config)) || !isRemoval(error)) {
+      if (!(config.idleWhenRemoved || rejoins(config) || isSupervised) || !isRemoval(error)) {
         this.#die(error, what, isFinal);
       }
       removed.resolve();
@@ -144,6 +185,10 @@ class Program {
       logsRequests: () => this.#settings.logRequests,
       onControls: (controls) => (this.#node = controls),
       onFatal: (error) => {
+        if ("syscall" in error && error.syscall === "listen") {
+          const named = explained(error, config);
+          this.#die(named, "the shared port could not be opened", isLasting(error, config));
+        }
         const what = "the node can no longer keep its promises and stops";
         onFatal(error, what, error instanceof MembershipRefusal);
       },
@@ -179,12 +224,13 @@ class Program {
       return;
     }
     if (!this.#settings.idleWhenRemoved) {
-      this.#log.info({}, `this node was removed from its cluster. ${rejoinText}`);
-      this.#exitAfter(Promise.resolve());
+      const advice = this.#isFurther ? "" : `. ${rejoinText}`;
+      this.#log.info(this.#caution(advice), `this node was removed from its cluster${advice}`);
+      this.#exitAfter(Promise.resolve(), this.#supervision?.removedExitCode);
       return;
     }
     const text = "this node was removed from its cluster, and idles until you stop it";
-    this.#log.warn({}, `${text}. ${rejoinText}`);
+    this.#log.warn(this.#caution(rejoinText), `${text}. ${rejoinText}`);
     this.#node = without({ type: "waiting", text });
     onSignal = () => this.#exitAfter(Promise.resolve());
     idle();
@@ -194,7 +240,7 @@ class Program {
     const log = this.#log;
     log.info({ signal: "SIGHUP" }, "reloading");
     const env = { ...givenEnvironment };
-    void this.#reloader.reload(readSettings(env), env);
+    void this.#reloader.reload(readSettings(env, this.#supervision), env);
     this.#node.reloadCertificates();
     this.#outputs
       .openAudit()
@@ -212,11 +258,11 @@ class Program {
    * Ends the process when `stopped` resolves. A further signal does not hurry it, because Ctrl-C
    * often arrives twice: from the terminal, and through the program that has started the node.
    */
-  #exitAfter(stopped: Promise<void>): void {
+  #exitAfter(stopped: Promise<void>, code = 0): void {
     this.#isEnding = true;
     onSignal = (signal) => this.#log.info({ signal }, "already stopping");
     const told = this.#manager.stopping(this.#settings.shutdownTimeoutMs + 2 * stopGraceMs);
-    void Promise.all([stopped, told]).then(() => process.exit(0));
+    void Promise.all([stopped, told]).then(() => process.exit(code));
   }
 
   /** Stops the node in order. Ends the process with an error if that fails or takes too long. */
@@ -234,8 +280,15 @@ class Program {
 
   /** `isFinal` says that a restart would not help. */
   #die(error: unknown, what: string, isFinal = false): never {
-    this.#log.fatal({ error }, what);
-    process.exit(isFinal && isManaged() ? finalExitCode : 1);
+    this.#log.fatal({ error, ...this.#caution(String(error)) }, what);
+    process.exit(isFinal && (isManaged() || isSupervised) ? finalExitCode : 1);
+  }
+
+  /** Returns the fields for a message that may advise moving the directory of process 1. */
+  #caution(message: string): { readonly caution?: string } {
+    return isSupervised && !this.#isFurther && /\baside\b/.test(message)
+      ? { caution: "move everything except the folder `processes`, which holds other nodes" }
+      : {};
   }
 }
 
@@ -246,7 +299,7 @@ function rejoins({ rejoinWhenRemoved, join }: Config): boolean {
 
 /** Returns the controls for a time in which no node runs. */
 function without(activity: Activity): NodeControls {
-  return { activity: () => activity, reloadCertificates: () => {} };
+  return { activity: () => activity, featureLevel: () => null, reloadCertificates: () => {} };
 }
 
 /** Returns the backup target for the log. The settings refuse an address with credentials. */

@@ -50,5 +50,6 @@ export const features: Readonly<Record<string, Feature>> = {
   dashboard: { pattern: /dashboard|page\b|pages\b|sign-in/, gate: ["e2e/dashboard"] },
   monitoring: { pattern: /^ops\/|^health\//, gate: ["ops/deploy"] },
   service: { pattern: /daemon|settings-file|log-lines|^linux\//, gate: ["e2e/settings-file"] },
+  processes: { pattern: /processes/, gate: ["e2e/processes"] },
   chart: { pattern: /kubernetes|pod-/, gate: ["kubernetes/chart"] },
 };

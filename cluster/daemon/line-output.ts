@@ -74,6 +74,11 @@ export class LineOutput {
     process.on("exit", () => this.#finish());
   }
 
+  /** Whether lines wait for a slow reader. */
+  get isBehind(): boolean {
+    return this.#waiting.length > 0;
+  }
+
   /** Writes a line that has its line end. `lost` counts the line if it is dropped. */
   write(line: string, lost: LostLines): void {
     const bytes = Buffer.from(line);

@@ -1,5 +1,6 @@
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { idOfProcess } from "../../server/base/config/processes.ts";
 import { Authority, type Issued } from "./authority.ts";
 
 /** Describes the certificates of a cluster. */
@@ -7,6 +8,8 @@ export interface ClusterCertificates {
   /** Folder for the authority, and for one folder per node. */
   readonly out: string;
   readonly nodes: readonly string[];
+  /** Number of processes of each node for which its certificate is valid. By default, 1. */
+  readonly processes?: number;
   /**
    * Host names and IP addresses of the nodes, in addition to their ids and the loopback addresses.
    */
@@ -25,7 +28,7 @@ const ownNames = ["localhost", "127.0.0.1", "::1"];
  * `--tls-dir`. Uses the authority in `out`, or creates one there. Returns the folders.
  */
 export async function writeCertificates(wanted: ClusterCertificates): Promise<readonly string[]> {
-  const { out, nodes, names, cluster, days, clients = [] } = wanted;
+  const { out, nodes, names, cluster, days, clients = [], processes = 1 } = wanted;
   await mkdir(out, { recursive: true });
   const authority = await openAuthority(out, cluster);
   const folders: string[] = [];
@@ -33,7 +36,10 @@ export async function writeCertificates(wanted: ClusterCertificates): Promise<re
     ...nodes.map((id) => ({
       folder: join(out, id),
       names: [...new Set([id, ...ownNames, ...names])],
-      nodes: [{ cluster, id }],
+      nodes: Array.from({ length: processes }, (_, at) => ({
+        cluster,
+        id: idOfProcess(id, at + 1),
+      })),
     })),
     ...clients.map((user) => ({ folder: join(out, `client-${user}`), names: [], nodes: [], user })),
   ];

@@ -15,14 +15,19 @@ const reads: ReadonlySet<string> = new Set<Query["type"]>([
   "locks",
 ]);
 
-/** Measures the load of this node, see `NodeLoad`. */
+/**
+ * Measures the load of this node, see `NodeLoad`. Each of the `processCount` processes of a
+ * container gets an equal part of its limit.
+ */
 export function measureLoad(
   into: Instruments,
   disk: DiskSnapshot | null,
+  processCount = 1,
 ): Omit<NodeLoad, "leaderships"> {
   const { active } = performance.eventLoopUtilization();
   const { user, system } = process.cpuUsage();
   const processors = measureProcessors();
+  const limit = processorLimit();
   const samples = into.operationSeconds.samples();
   return {
     uptimeMs: performance.now(),
@@ -30,7 +35,7 @@ export function measureLoad(
     processorMs: (user + system) / 1000,
     machineIdleMs: processors.idleMs,
     machineProcessors: processors.count,
-    processorLimit: processorLimit(),
+    processorLimit: limit && limit / processCount,
     memoryBytes: process.memoryUsage.rss(),
     disk: disk?.sizeBytes
       ? {

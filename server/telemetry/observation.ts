@@ -1,6 +1,7 @@
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { type DiskSpace, measureSpace } from "../../storage/directory/disk-space.ts";
+import { processesFolder } from "../../storage/directory/process-directories.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
 import { type FeatureLevel, firstFeatureLevel } from "../../cluster/feature-level.ts";
@@ -405,12 +406,13 @@ function lastMoveOf(map: ClusterMap | null): number {
 /**
  * Returns the space that all files below a directory occupy on the disk. It skips files that the
  * store deletes while this function runs, and folders that cannot be read, such as `lost+found`.
+ * The directories of further processes belong to other nodes, and do not count.
  */
 export async function sizeOfFiles(directory: string): Promise<number> {
   let bytes = 0;
   for (const entry of await readdir(directory, { withFileTypes: true })) {
     const path = join(directory, entry.name);
-    if (entry.isDirectory()) {
+    if (entry.isDirectory() && entry.name !== processesFolder) {
       bytes += await sizeOfFiles(path).catch(() => 0);
     } else if (entry.isFile()) {
       const found = await stat(path).catch(() => null);

@@ -73,10 +73,10 @@ const nodeNames =
   /^(flotilla\.json\..*new|(store|log)(\.garbage.*)?|payloads|witness|reserve|peers(\.new)?|damaged)$/;
 
 /**
- * Names of files that an interrupted first start leaves behind, and of the folder that file systems
- * have in their root.
+ * Names of files that an interrupted first start leaves behind, of the folder of further processes,
+ * and of the folder that file systems have in their root.
  */
-const ownNames = /^(flotilla\.json\..*new|store|witness|reserve|lost\+found)$/;
+const ownNames = /^(flotilla\.json\..*new|store|witness|reserve|processes|lost\+found)$/;
 
 /**
  * Leaves a new directory to its owner, because a group such as `users` may contain everybody. The

@@ -24,6 +24,7 @@ const operatorFiles = [
   "Dockerfile",
   "docker-compose.yml",
   "deploy/secure.yml",
+  "deploy/processes.yml",
   "deploy/kubernetes/flotilla.yml",
 ];
 
@@ -370,6 +371,15 @@ test("no file for operators contains a secret", () => {
     for (const [line, value = ""] of read(file).matchAll(field)) {
       assert.match(value, reference, `${file}: ${line}`);
     }
+  }
+});
+
+test("with processes.yml, each node of compose has two processes and publishes both", () => {
+  const { services } = parse(read("deploy/processes.yml"), { merge: true }) as ComposeFile;
+  for (const [name, { environment }] of nodes) {
+    const config = startInCompose({ ...environment, ...services[name]?.environment });
+    assert.equal(config.processes, 2);
+    assert.deepEqual(services[name]?.ports, [`127.0.0.1:818${name[1]}:${config.httpPort + 1}`]);
   }
 });
 

@@ -16,10 +16,11 @@ export interface TestCertificates {
 export async function newCertificates(
   context: TestContext,
   nodes: readonly string[] = ["n1", "n2", "n3"],
+  processes = 1,
 ): Promise<TestCertificates> {
   const folder = await temporaryDirectory(context);
   const renew = async () => {
-    await writeCertificates({ out: folder, nodes, names: [], cluster: "test", days: 1 });
+    await writeCertificates({ out: folder, nodes, processes, names: [], cluster: "test", days: 1 });
   };
   await renew();
   return { folder, ca: join(folder, "ca.crt"), renew };

@@ -27,6 +27,8 @@ export interface AuditEntry {
 export interface AuditLogOptions {
   /** Null: nothing is written, and denials are only counted. */
   readonly output: AuditOutput | null;
+  /** The node that each line names, if several write to this output. */
+  readonly nodeId?: string;
   /** Whether reads and writes of keys are recorded, too. */
   readonly withData: boolean;
   /** Called for each request or operation that was denied. */
@@ -142,7 +144,8 @@ export class AuditLog {
 
   #write(line: object): void {
     const time = new Date().toISOString();
-    this.#options.output?.write(`${JSON.stringify({ time, ...line })}\n`);
+    const { output, nodeId } = this.#options;
+    output?.write(`${JSON.stringify({ time, node_id: nodeId, ...line })}\n`);
   }
 }
 

@@ -5,6 +5,7 @@ import type { Log } from "../runtime/log.ts";
 import type { Timers } from "../runtime/timers.ts";
 import type { Config } from "./config.ts";
 import { blame } from "./paths.ts";
+import { idOfProcess } from "./processes.ts";
 
 /**
  * The certificates of a node. Both are the same object if the node uses one certificate for clients
@@ -46,18 +47,38 @@ export function watchCertificates(certificates: Certificates, timers: Timers): (
 
 /**
  * Returns the node id in the certificate of `--tls-dir`, or null without that setting. Rejects if
- * the certificate does not contain exactly one node id.
+ * the certificate does not contain exactly one node id, apart from those of its further processes.
  */
 export async function certifiedId({ tlsDir }: Config, log: Log): Promise<NodeId | null> {
   if (tlsDir === null) {
     return null;
   }
   const { current } = await CertificateFolder.open({ path: tlsDir, check: () => {}, log });
-  const [only, ...others] = current.nodes;
-  if (only === undefined || others.length > 0) {
+  const [only, ...others] = current.nodes.toSorted((a, b) => a.id.length - b.id.length);
+  if (only === undefined || others.some(({ id }) => /^(.*)\.\d+$/.exec(id)?.[1] !== only.id)) {
     throw new Error(`the certificate in ${tlsDir} does not name exactly one node: give --node-id`);
   }
   return NodeId(only.id);
+}
+
+/** Rejects if the certificate of `--tls-dir` lacks the id of a further process. */
+export async function checkProcessIds(
+  { tlsDir, nodeId }: Config,
+  numbers: readonly number[],
+  log: Log,
+): Promise<void> {
+  const check = ({ nodes }: Certificate): void => {
+    const ids = numbers.slice(1).map((number) => idOfProcess(nodeId, number));
+    const missing = ids.filter((id) => !nodes.some((node) => node.id === id));
+    if (missing.length > 0) {
+      throw new Error(
+        `it is not a certificate of ${missing.join(", ")}: issue it with \`flotilla certs --processes ${numbers.at(-1)}\``,
+      );
+    }
+  };
+  if (tlsDir !== null && numbers.length > 1) {
+    await CertificateFolder.open({ path: tlsDir, check, log }).catch(blame("tlsDir"));
+  }
 }
 
 function checkNode({ nodes, context }: Certificate, nodeId: NodeId): void {

@@ -22,6 +22,7 @@ import { type LogFormat, logFormats, type LogLevel, logLevels } from "../runtime
 import { type MemoryPlan, planMemory } from "./memory-plan.ts";
 import { deprecatedSettings, effectiveValues } from "./deprecated.ts";
 import { pathRules } from "./paths.ts";
+import { processRules, processSettings } from "./processes.ts";
 import { readSettings, type SettingValues } from "./read-settings.ts";
 import { exportVariables, readSettingsFile, type SettingsFile } from "./settings-file.ts";
 import { type Environment, libraryVariables } from "./variables.ts";
@@ -151,6 +152,7 @@ const table = {
     allowed: "1 to 253 letters, digits, dots, dashes or underscores",
     check: isMachineName,
   }),
+  ...processSettings,
   role: parsed<"voter" | "reader" | null>({
     section: node,
     help: "Role of this node. A reader receives every shard and never votes; see docs/readers.md. By default, a new node is a voter, and a member keeps its role",
@@ -292,7 +294,7 @@ const table = {
   ),
   memoryBudget: bytes({
     section: limits,
-    help: "Memory of this process; the limits of docs/limits.md follow from it",
+    help: "Memory of this node; the limits of docs/limits.md follow from it. If it is given, all --processes share it",
     default: "1GiB",
     min: "512MiB",
     max: "64GiB",
@@ -431,11 +433,18 @@ export type Config = Omit<ValuesOf<typeof table>, "data" | "nodeId"> &
     readonly isNamed: boolean;
     /** Names of the settings that were given as a flag, as a variable or in the file. */
     readonly given: ReadonlySet<string>;
+    /** Number of processes among which a supervisor divides the machine. 1 without one. */
+    readonly processCount: number;
   };
 
 /** The result of reading the command line. */
 export type ConfigReading =
-  | { readonly type: "config"; readonly config: Config; readonly warnings: readonly string[] }
+  | {
+      readonly type: "config";
+      readonly config: Config;
+      readonly warnings: readonly string[];
+      readonly file: SettingsFile;
+    }
   /** The command line has `--help`, `--version` or `--print-config`: print `text` and exit. */
   | { readonly type: "print"; readonly text: string }
   /** Some settings are not valid. Each line describes one error. */
@@ -447,12 +456,14 @@ const commands = ["help", "version", "print-config"] as const;
 /**
  * Reads the settings from flags, `FLOTILLA_*` variables and the file of `--config`, in this order
  * of precedence. Returns all errors together. If the node can start, the file's variables for S3
- * and tracing are added to `env`, where their libraries look for them.
+ * and tracing are added to `env`, where their libraries look for them. `kept` is an earlier
+ * reading of the file, which takes its place.
  */
 export function readConfig(
   argv: readonly string[],
   env: Environment,
   version: string,
+  kept?: SettingsFile,
 ): ConfigReading {
   const withoutFile = readSettings(allSettings, commands, argv, env);
   if (withoutFile.commands.has("help")) {
@@ -463,7 +474,10 @@ export function readConfig(
   }
   const path = withoutFile.values.get("config");
   const file: SettingsFile =
-    typeof path === "string" ? readSettingsFile(path, allSettings) : { variables: {}, errors: [] };
+    kept ??
+    (typeof path === "string"
+      ? readSettingsFile(path, allSettings)
+      : { variables: {}, errors: [] });
   const reading = readSettings(allSettings, commands, argv, env, file.variables);
   const warnings = unknownVariables(env, Object.keys(allSettings).map(variableOf));
   if (file.errors.length + reading.errors.length > 0) {
@@ -478,7 +492,9 @@ export function readConfig(
     return { type: "print", text: printed(reading, file, env) };
   }
   const error = exportVariables(file, env);
-  return error === null ? { type: "config", config, warnings } : { type: "errors", lines: [error] };
+  return error === null
+    ? { type: "config", config, warnings, file }
+    : { type: "errors", lines: [error] };
 }
 
 /** Returns the output of `--help`. */
@@ -531,7 +547,7 @@ function configOf(reading: SettingValues): Config {
   );
   const largeValueBytesMax = largeValueLimit(values.largeValueBytesMax, given);
   const own = { data, nodeId, isNamed, join, initialCluster, given, largeValueBytesMax };
-  return { ...planMemory(values.memoryBudget), ...values, ...own };
+  return { ...planMemory(values.memoryBudget), ...values, ...own, processCount: 1 };
 }
 
 /**
@@ -562,11 +578,13 @@ function founderOrGuest(
 
 /** Returns an error for each combination of settings that contradict each other. */
 function contradictions(config: Config): readonly string[] {
+  const processes = processRules(config);
   const rules: readonly (readonly [holds: boolean, otherwise: string])[] = [
     ...accessRules(config),
     ...backupRules(config),
     ...pathRules(config),
-    ...portRules(config),
+    ...portRules(config, processes.last),
+    ...processes.rules,
     [
       config.role !== "reader" || config.join.length > 0,
       "--role=reader needs --join: a reader never votes, so it cannot found a cluster or be listed in --initial-cluster",
@@ -620,25 +638,31 @@ function contradictions(config: Config): readonly string[] {
   return rules.filter(([holds]) => !holds).map(([, otherwise]) => otherwise);
 }
 
-/** Returns for each pair of listeners whether both can listen, and the error if not. */
-function portRules(config: Config): readonly (readonly [holds: boolean, otherwise: string])[] {
+/**
+ * Returns for each pair of listeners whether both can listen, and the error if not. `last` is the
+ * number of the last process.
+ */
+function portRules(
+  config: Config,
+  last: number,
+): readonly (readonly [holds: boolean, otherwise: string])[] {
   const { httpHost: host } = config;
   const listeners = [
-    { flag: "--http-port", host, port: config.httpPort },
-    { flag: "--http-shared-port", host, port: config.httpSharedPort },
-    ...config.etcdListen.map(({ port }) => ({ flag: "--etcd-listen", host, port })),
-    { flag: "--peer-port", host: config.peerHost, port: config.peerPort },
+    { flag: "--http-port", host, port: config.httpPort, count: last },
+    { flag: "--http-shared-port", host, port: config.httpSharedPort, count: 1 },
+    ...config.etcdListen.map(({ port }) => ({ flag: "--etcd-listen", host, port, count: 1 })),
+    { flag: "--peer-port", host: config.peerHost, port: config.peerPort, count: last },
   ].filter(({ port }) => port > 0);
   return listeners.flatMap((a, at) =>
-    listeners
-      .slice(at + 1)
-      .map(
-        (b) =>
-          [
-            a.port !== b.port || !overlap(a.host, b.host),
-            `${a.flag} and ${b.flag} are both ${a.port}: each needs a port of its own`,
-          ] as const,
-      ),
+    listeners.slice(at + 1).map((b) => {
+      const isApart = a.port + a.count <= b.port || b.port + b.count <= a.port;
+      const low = a.port < b.port ? a : b;
+      const text =
+        a.port === b.port
+          ? `are both ${a.port}: each needs a port of its own`
+          : `collide: the processes take the ports ${low.port} to ${low.port + last - 1}`;
+      return [isApart || !overlap(a.host, b.host), `${a.flag} and ${b.flag} ${text}`] as const;
+    }),
   );
 }
 

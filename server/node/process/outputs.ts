@@ -43,7 +43,7 @@ export class Outputs {
       },
     }),
   };
-  readonly #standard = new LineOutput("stdout");
+  readonly standard = new LineOutput("stdout");
   #settings: LogSettings;
   #current: Log;
 
@@ -53,7 +53,7 @@ export class Outputs {
     this.#settings = settings;
     this.#current = this.#createLog();
     const stream = streams.get(auditPath ?? "");
-    const output = stream === "stderr" ? new LineOutput(stream) : this.#standard;
+    const output = stream === "stderr" ? new LineOutput(stream) : this.standard;
     const standard: AuditOutput = {
       write: (line) => output.write(line, this.lost.audit),
       flush: () => Promise.resolve(),
@@ -78,7 +78,7 @@ export class Outputs {
   }
 
   #createLog(): Log {
-    const write = (line: string): void => this.#standard.write(line, this.lost.node);
+    const write = (line: string): void => this.standard.write(line, this.lost.node);
     return createLog({ ...this.#settings, destination: { write } });
   }
 }

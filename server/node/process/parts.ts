@@ -137,6 +137,7 @@ async function openAuditLog(config: Config, outputs: Outputs, metrics: Metrics):
   }
   return new AuditLog({
     output: outputs.audit,
+    ...(config.processCount > 1 && { nodeId: config.nodeId }),
     withData: config.auditData,
     onDenied: (code) => metrics.instruments.httpRejected.inc({ code }, 1),
     timers,

@@ -6,9 +6,10 @@ import { isDeepStrictEqual } from "node:util";
 import { ClusterSecret } from "../../../cluster/transport/cluster-secret.ts";
 import { readKeyFile } from "../../../storage/backup/encryption.ts";
 import { readBootstrapToken } from "../../base/config/bootstrap-token.ts";
-import { openCertificates } from "../../base/config/certificates.ts";
+import { checkProcessIds, openCertificates } from "../../base/config/certificates.ts";
 import { type Config, type ConfigReading, settingsTable } from "../../base/config/config.ts";
 import { blame } from "../../base/config/paths.ts";
+import { processNumbers } from "../../base/config/processes.ts";
 import { flagOf } from "../../base/config/setting-kinds.ts";
 import { type Environment, libraryVariables } from "../../base/config/variables.ts";
 import type { Log } from "../../base/runtime/log.ts";
@@ -26,10 +27,13 @@ export class Reloader {
   /** The end of the service's status, if the last reload has left work for the operator. */
   notice = "";
   readonly #outputs: Outputs;
+  readonly #isFirst: boolean;
   #started: { readonly config: Config; readonly digests: readonly string[] } | null = null;
   #reloads = 0;
 
-  constructor(settings: Config, outputs: Outputs) {
+  /** `isFirst` says whether this is process 1, which checks the settings for the whole machine. */
+  constructor(settings: Config, outputs: Outputs, isFirst = true) {
+    this.#isFirst = isFirst;
     this.settings = settings;
     this.#outputs = outputs;
   }
@@ -99,6 +103,9 @@ export class Reloader {
     const results = await Promise.allSettled([
       // The certificate of a node can be checked only against its id.
       openCertificates(nodeId === null ? { ...config, tlsDir: null } : { ...config, nodeId }, log),
+      nodeId !== null && this.#isFirst
+        ? checkProcessIds({ ...config, nodeId }, processNumbers(config), log)
+        : null,
       ...Object.entries(readersOf(log)).map(async ([name, read]) => {
         const path = config[name as keyof ReturnType<typeof readersOf>];
         return path === null || isStream(path) ? null : read(path).catch(blame(name));

@@ -26,6 +26,7 @@ export class HttpServer {
   #app: App | null = null;
   /** Listener of the port that other nodes of this machine use, too. */
   #shared: NetServer | null = null;
+  #sharing: Promise<unknown> = Promise.resolve();
   #port = 0;
   #isDraining = false;
   #drained: Promise<void> | null = null;
@@ -65,8 +66,18 @@ export class HttpServer {
     await app.fastify.listen({ host, port: config.httpPort });
     const address = server.address();
     this.#port = typeof address === "object" && address !== null ? address.port : config.httpPort;
-    if (config.httpSharedPort > 0) {
-      this.#shared = await sharePort(server, host, config.httpSharedPort);
+  }
+
+  /**
+   * Opens `--http-shared-port`. Call this once, when the node is ready and before `drain`: clients
+   * of that port cannot choose another node. Rejects if the port cannot be shared.
+   */
+  async share(): Promise<void> {
+    const { httpHost, httpSharedPort } = this.#options.config;
+    if (this.#app !== null) {
+      const opened = sharePort(this.#app.fastify.server, listenHost(httpHost), httpSharedPort);
+      this.#sharing = opened.catch(() => {});
+      this.#shared = await opened;
     }
   }
 
@@ -85,6 +96,7 @@ export class HttpServer {
       return;
     }
     const { server } = this.#app.fastify;
+    await this.#sharing;
     await quietMoment(server);
     // Close only the listener. `server.close()` would also close idle connections.
     NetServer.prototype.close.call(server);

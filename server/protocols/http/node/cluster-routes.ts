@@ -67,7 +67,9 @@ export const clusterRoutes: Routes = (app, kit) => {
     noForm.parse(splitTarget(request.raw.url ?? "").query);
     const { service, version } = kit;
     const document = jsonCluster(service.cluster(), service.restores.mark);
-    return withOldMembers(request, "/v1/cluster", { ...document, flotilla_version: version });
+    const isShared = request.socket.localPort === kit.config.httpSharedPort;
+    const own = { flotilla_version: version, ...(isShared && { is_shared_port: true }) };
+    return withOldMembers(request, "/v1/cluster", { ...document, ...own });
   });
   app.get("/v1/nodes", { config: { access: "metrics", docs: nodesDocs } }, async (request) => {
     noForm.parse(splitTarget(request.raw.url ?? "").query);
@@ -107,6 +109,9 @@ const clusterDocs: RouteDocs = {
       Type.Object({
         cluster_id: Type.String(),
         node_id: Type.String({ description: "The node that answers." }),
+        is_shared_port: Type.Optional(
+          Type.Boolean({ description: "Present if other nodes answer at this address, too." }),
+        ),
         flotilla_version: Type.String({ description: "The release that this node runs." }),
         epoch: epochSchema,
         feature_level: Type.Integer({

@@ -1,0 +1,117 @@
+import { once } from "node:events";
+import type { Activity } from "../../../cluster/daemon/service-manager.ts";
+import type { FeatureLevel } from "../../../cluster/feature-level.ts";
+import { NodeId } from "../../../cluster/types.ts";
+import { directoryOfProcess } from "../../../storage/directory/process-directories.ts";
+import { type Config, withNodeId } from "../../base/config/config.ts";
+import { planMemory } from "../../base/config/memory-plan.ts";
+import { addressOfProcess, idOfProcess, memoryBudgetMin } from "../../base/config/processes.ts";
+import type { SettingsFile } from "../../base/config/settings-file.ts";
+import { systemTimers } from "../../base/runtime/timers.ts";
+
+/** The place of a process among those of its machine. */
+export interface Place {
+  readonly number: number;
+  /** Number of processes that share the budgets of the machine. */
+  readonly count: number;
+  /** The id of process 1. Null lets process 1 find its id and its cluster as a single node does. */
+  readonly firstId: NodeId | null;
+  /** Peer addresses of other processes, through which this one finds the cluster. */
+  readonly join: readonly string[];
+}
+
+/** The first and only message from the supervisor to a process. */
+export interface Assignment {
+  readonly place: Place;
+  /** The settings file as the supervisor has read it, so that all processes agree. */
+  readonly file: SettingsFile;
+  /** The settings that a reload may have changed since then. */
+  readonly reloaded: Pick<Config, "logLevel" | "logFormat" | "logRequests">;
+}
+
+/** The state of a process, which it sends to the supervisor after each change. */
+export interface ProcessReport {
+  readonly activity: Activity;
+  /** The level of the cluster. Null while the node takes no part in one. */
+  readonly featureLevel: FeatureLevel | null;
+}
+
+/**
+ * The exit code with which a process tells its supervisor that the cluster has removed it. Node.js
+ * itself has no such code.
+ */
+export const removedExitCode = 99;
+
+const reportEveryMs = { starting: 100, serving: 1000 };
+
+/** Resolves to the assignment. From now on, this process ends when its supervisor has ended. */
+export async function receiveAssignment(): Promise<Assignment> {
+  process.on("disconnect", () => process.exit(1));
+  const message = once(process, "message");
+  // A message that arrives before its listener would be lost, so the supervisor waits for this one.
+  process.send?.("listening", () => {});
+  const [assignment] = (await message) as [Assignment];
+  process.channel?.unref();
+  return assignment;
+}
+
+/** Sends each change of the state to the supervisor. */
+export function keepReporting(look: () => ProcessReport, sent = ""): void {
+  const report = look();
+  const text = JSON.stringify(report);
+  if (text !== sent) {
+    process.send?.(report, () => {});
+  }
+  const pauseMs = reportEveryMs[report.activity.type === "serving" ? "serving" : "starting"];
+  systemTimers.after(pauseMs, () => keepReporting(look, text));
+}
+
+/** Returns the settings of one process, given those of the machine. */
+export function settingsOfProcess(machine: Config, place: Place): Config {
+  const { number, count, firstId, join } = place;
+  const shared = { ...machine, ...budgetsOf(machine, count), processCount: count };
+  if (firstId === null) {
+    return shared;
+  }
+  const first = withNodeId(shared, firstId);
+  const moved = (address: string | null) => address && addressOfProcess(address, number);
+  const joining = {
+    ...first,
+    nodeId: NodeId(idOfProcess(firstId, number)),
+    isNamed: true,
+    initialCluster: new Map(),
+    join,
+    peerAdvertise: moved(first.peerAdvertise ?? first.initialCluster.get(firstId) ?? null),
+  };
+  if (number === 1) {
+    return { ...joining, join: [...join, ...first.join] };
+  }
+  return {
+    ...joining,
+    machine: first.machine ?? firstId,
+    data: directoryOfProcess(first.data, number),
+    httpPort: first.httpPort === 0 ? 0 : first.httpPort + number - 1,
+    peerPort: first.peerPort + number - 1,
+    httpAdvertise: moved(first.httpAdvertise),
+    nodeTokenFile: first.nodeTokenFile && `${first.nodeTokenFile}.${number}`,
+    etcdListen: [],
+    idleWhenRemoved: false,
+    rejoinWhenRemoved: false,
+  };
+}
+
+function budgetsOf(machine: Config, count: number): Partial<Config> {
+  const { given, logDiskBytes, backupFeedBytes } = machine;
+  const part = (bytes: number): number => Math.floor(bytes / count);
+  // Directories beyond `--processes` must start even if the budget has no room for them.
+  const memoryBudget = given.has("memoryBudget")
+    ? Math.max(memoryBudgetMin, part(machine.memoryBudget))
+    : machine.memoryBudget;
+  const limits = Object.entries(planMemory(memoryBudget)).filter(([name]) => !given.has(name));
+  return {
+    ...Object.fromEntries(limits),
+    memoryBudget,
+    logDiskBytes: part(logDiskBytes),
+    backupFeedBytes: part(backupFeedBytes),
+  };
+}

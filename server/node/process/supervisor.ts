@@ -1,0 +1,315 @@
+import { renameSync } from "node:fs";
+import { dirname, join, resolve } from "node:path";
+import { LineOutput } from "../../../cluster/daemon/line-output.ts";
+import {
+  type Activity,
+  finalExitCode,
+  isManaged,
+  ServiceManager,
+} from "../../../cluster/daemon/service-manager.ts";
+import { handleSignals } from "../../../cluster/daemon/signals.ts";
+import { featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
+import { NodeId } from "../../../cluster/types.ts";
+import { directoryOfProcess } from "../../../storage/directory/process-directories.ts";
+import type { Config, ConfigReading } from "../../base/config/config.ts";
+import type { SettingsFile } from "../../base/config/settings-file.ts";
+import type { Environment } from "../../base/config/variables.ts";
+import type { Log } from "../../base/runtime/log.ts";
+import { pause, systemTimers } from "../../base/runtime/timers.ts";
+import { Child } from "./child.ts";
+import { Outputs } from "./outputs.ts";
+import { Places } from "./places.ts";
+import { checkMounts, checkOwner, isLasting } from "./start-failures.ts";
+import { type Assignment, type ProcessReport, removedExitCode } from "./supervised.ts";
+
+/** The dependencies of the supervisor. */
+export interface SupervisorOptions {
+  readonly config: Config;
+  readonly file: SettingsFile;
+  readonly numbers: readonly number[];
+  /** The environment of the processes. */
+  readonly env: Environment;
+  readonly readAgain: () => ConfigReading;
+}
+
+/** The state of one process. */
+type State =
+  /** It starts as soon as it has a place. */
+  | { readonly type: "due" }
+  | { readonly type: "running"; readonly child: Child; report: ProcessReport | null }
+  /** It has ended, and is due again after a pause. */
+  | { readonly type: "resting" }
+  /** It has ended for a reason that a restart would not mend. A reload makes it due again. */
+  | { readonly type: "failed" }
+  | { readonly type: "removed" };
+
+/** Pauses before a restart. A process that has run for `steadyMs` begins with the shortest again. */
+const restartMs = { first: 1000, max: 30_000 };
+const steadyMs = 60_000;
+/** Time after `shutdownTimeoutMs` at which the remaining processes are killed. */
+const killAfterMs = 10_000;
+const lastLinesMs = 1000;
+const waitText = `waiting for feature level ${featureLevels.machines}; see docs/upgrade.md`;
+
+/** Returns the pause before a restart, given the pause before the last one. */
+export function restartPauseMs(lastPauseMs: number, ranMs: number): number {
+  const { first, max } = restartMs;
+  return ranMs >= steadyMs ? first : Math.min(max, Math.max(first, 2 * lastPauseMs));
+}
+
+/** Returns the activity of a machine: that of the process with the most of its start ahead. */
+export function activityOfAll(activities: ReadonlyMap<number, Activity>): Activity {
+  const order = ["working", "settling", "waiting", "serving"];
+  const [first] = [...activities].sort(
+    ([, a], [, b]) => order.indexOf(a.type) - order.indexOf(b.type),
+  );
+  if (first === undefined) {
+    return { type: "waiting", text: "all processes were removed from the cluster" };
+  }
+  const [number, { type, text }] = first;
+  const serving = [...activities.values()].filter((each) => each.type === "serving").length;
+  return { type, text: `${serving} of ${activities.size} serve; process ${number}: ${text}` };
+}
+
+/**
+ * Runs the nodes of a machine as child processes, and stands for all of them towards signals and
+ * the service manager. It opens no port. The failure of one process never ends another.
+ */
+export class Supervisor {
+  readonly #options: SupervisorOptions;
+  readonly #outputs: Outputs;
+  readonly #errors = new LineOutput("stderr");
+  readonly #log: Log;
+  readonly #places: Places;
+  readonly #manager: ServiceManager;
+  readonly #states = new Map<number, State>();
+  readonly #pausesMs = new Map<number, number>();
+  /** The passing on of the output of each process's latest run. */
+  readonly #relays = new Map<number, Promise<unknown>>();
+  #reloaded: Config;
+  /** Resolves when the checks and all earlier looks for due processes have ended. */
+  #starting: Promise<void> = Promise.resolve();
+  /** Whether any process has taken part in the cluster. */
+  #hasEntered = false;
+  #isStopping = false;
+
+  constructor(options: SupervisorOptions) {
+    const { config, numbers } = options;
+    this.#options = options;
+    this.#reloaded = config;
+    const { logLevel: level, logFormat: format } = config;
+    this.#outputs = new Outputs({ node: NodeId("supervisor"), level, format }, null);
+    this.#log = this.#outputs.log;
+    this.#places = new Places(config, numbers, this.#log);
+    numbers.forEach((number) => this.#states.set(number, { type: "due" }));
+    this.#manager = new ServiceManager({
+      activity: () => this.#activity(),
+      onWaiting: (state) => this.#log.info({ state }, "the service has started, but not all serve"),
+      onFailure: (reason) => this.#log.warn({ reason }, "the service manager cannot be notified"),
+    });
+  }
+
+  /** Checks the machine, and starts the processes. */
+  start(): void {
+    const { config, numbers } = this.#options;
+    handleSignals(
+      () => this.#reload(),
+      (signal) => this.#log.info({ signal }, "ignoring a signal"),
+    );
+    this.#log.info({ processes: numbers.length, data: resolve(config.data) }, "starting");
+    if (config.processes !== "auto" && numbers.length > config.processes) {
+      const text =
+        "processes beyond --processes run until `flotilla remove` has removed their nodes";
+      this.#log.warn({ processes: numbers.slice(config.processes) }, text);
+    }
+    this.#starting = this.#check().catch((error: unknown) => {
+      this.#log.fatal({ error }, "the processes could not start");
+      process.exit(isLasting(error, config) && isManaged() ? finalExitCode : 1);
+    });
+    this.#startDue();
+  }
+
+  async #check(): Promise<void> {
+    checkMounts({ ...this.#options.config, backupTarget: null }, this.#log);
+    checkOwner(this.#options.config, this.#log);
+    await this.#places.check();
+  }
+
+  /** Stops all processes at once, and then ends this one. Further calls do not hurry it. */
+  async stop(reason: string): Promise<void> {
+    if (this.#isStopping) {
+      this.#log.info({ signal: reason }, "already stopping");
+      return;
+    }
+    this.#isStopping = true;
+    this.#log.info({ reason }, "stopping");
+    const limitMs = this.#options.config.shutdownTimeoutMs + killAfterMs;
+    const children = this.#children();
+    children.forEach((child) => child.end("SIGTERM"));
+    systemTimers.after(limitMs, () => {
+      this.#log.error({}, "killing the processes that did not stop in time");
+      children.forEach((child) => child.end("SIGKILL"));
+    });
+    await this.#manager.stopping(limitMs + killAfterMs);
+    const ends = await Promise.all(children.map((child) => child.ended));
+    // The signal itself ends a process that has only just begun.
+    const orderly = [0, removedExitCode, "SIGTERM", "SIGINT"];
+    await this.#exit(ends.every((end) => orderly.includes(end)) ? 0 : 1);
+  }
+
+  async #exit(code: number): Promise<void> {
+    this.#isStopping = true;
+    await Promise.race([Promise.all(this.#relays.values()), pause(systemTimers, lastLinesMs)]);
+    process.exit(code);
+  }
+
+  #children(): readonly Child[] {
+    return [...this.#states.values()].flatMap((it) => (it.type === "running" ? it.child : []));
+  }
+
+  #numbersIn(type: State["type"]): readonly number[] {
+    return [...this.#states].flatMap(([number, state]) => (state.type === type ? number : []));
+  }
+
+  /** Returns the feature level that each process in the cluster has reported. */
+  #levels(): readonly (readonly [number: number, level: number])[] {
+    return [...this.#states].flatMap(([number, state]) => {
+      const level = state.type === "running" ? state.report?.featureLevel : null;
+      return typeof level === "number" ? [[number, level] as const] : [];
+    });
+  }
+
+  #startDue(): void {
+    this.#starting = this.#starting.then(async () => {
+      for (const number of this.#numbersIn("due")) {
+        // A cluster that does not know machines could put all voters of a shard on this one.
+        const [sponsor] = this.#levels().find(([, level]) => hasFeature(level, "machines")) ?? [];
+        try {
+          const place = await this.#places.of(number, sponsor ?? null);
+          if (place !== null && !this.#isStopping) {
+            this.#run(place);
+          }
+        } catch (error) {
+          this.#ended(number, String(error), 0);
+        }
+      }
+    });
+  }
+
+  #run(place: Assignment["place"]): void {
+    const { file, env } = this.#options;
+    const { logLevel, logFormat, logRequests } = this.#reloaded;
+    const startedMs = performance.now();
+    const child = new Child({
+      assignment: { place, file, reloaded: { logLevel, logFormat, logRequests } },
+      env,
+      streams: [this.#outputs.standard, this.#errors],
+      lost: this.#outputs.lost.node,
+      onReport: (report) => {
+        const isNews = report.featureLevel !== (state.report?.featureLevel ?? null);
+        state.report = report;
+        if (isNews) {
+          this.#learned(report.featureLevel);
+        }
+      },
+    });
+    const state: State & { type: "running" } = { type: "running", child, report: null };
+    this.#states.set(place.number, state);
+    this.#relays.set(place.number, child.relayed);
+    void child.ended.then((how) => this.#ended(place.number, how, performance.now() - startedMs));
+  }
+
+  #learned(level: number | null): void {
+    const processes = this.#numbersIn("due");
+    this.#hasEntered ||= level !== null;
+    if (level !== null && !hasFeature(level, "machines") && processes.length > 0) {
+      this.#log.warn({ processes, featureLevel: level }, `new processes are ${waitText}`);
+    }
+    this.#startDue();
+  }
+
+  #ended(number: number, how: number | string, ranMs: number): void {
+    const fields = { process: number, how };
+    if (how === removedExitCode) {
+      this.#states.set(number, { type: "removed" });
+      this.#setAside(number);
+    } else if (this.#isStopping) {
+      return;
+    } else if (how === finalExitCode) {
+      this.#states.set(number, { type: "failed" });
+      this.#log.error(fields, "a process cannot run. Mend the cause above, then reload or restart");
+    } else {
+      const pauseMs = restartPauseMs(this.#pausesMs.get(number) ?? 0, ranMs);
+      this.#pausesMs.set(number, pauseMs);
+      this.#states.set(number, { type: "resting" });
+      this.#log.warn({ ...fields, pauseMs }, "a process has ended");
+      systemTimers.after(pauseMs, () => this.#makeDue([number]));
+    }
+    void this.#exitIfOver();
+  }
+
+  /** Ends with the exit code of a single node if the start has failed, or if nothing can run. */
+  async #exitIfOver(): Promise<void> {
+    // Another process may be about to start.
+    await this.#starting;
+    const isResting = this.#numbersIn("resting").length > 0;
+    if (this.#isStopping || this.#children().length > 0 || (isResting && this.#hasEntered)) {
+      return;
+    }
+    if (isResting || this.#numbersIn("failed").length > 0) {
+      await this.#exit(!isResting && isManaged() ? finalExitCode : 1);
+    } else if (this.#options.config.idleWhenRemoved) {
+      setInterval(() => {}, steadyMs);
+    } else {
+      await this.#exit(0);
+    }
+  }
+
+  /** Renames the directory of a removed process, so that the next start does not run it. */
+  #setAside(number: number): void {
+    if (number > 1) {
+      const directory = directoryOfProcess(this.#options.config.data, number);
+      const folder = join(dirname(directory), `removed-${number}-${Date.now()}`);
+      try {
+        renameSync(directory, folder);
+        this.#log.info({ process: number, folder }, "the files of a removed process are kept");
+      } catch (error) {
+        this.#log.error({ directory, error }, "the files of a removed process could not be moved");
+      }
+    }
+  }
+
+  #makeDue(numbers: readonly number[]): void {
+    numbers.forEach((number) => this.#states.set(number, { type: "due" }));
+    this.#startDue();
+  }
+
+  /** Each process checks the new settings itself, and reports the result. */
+  #reload(): void {
+    const reading = this.#options.readAgain();
+    if (reading.type === "config") {
+      this.#reloaded = reading.config;
+      this.#outputs.configure({ level: reading.config.logLevel, format: reading.config.logFormat });
+    }
+    this.#children().forEach((child) => child.reload());
+    this.#makeDue(this.#numbersIn("failed"));
+  }
+
+  #activity(): Activity {
+    const isHeldBack = this.#levels().every(([, level]) => !hasFeature(level, "machines"));
+    const isChecking = [...this.#states.values()].every(({ type }) => type === "due");
+    const starting: Activity = { type: "working", text: "starting" };
+    const waiting = (text: string): Activity => ({ type: "waiting", text });
+    const activities = new Map<number, Activity>();
+    for (const [number, state] of this.#states) {
+      if (state.type === "running") {
+        activities.set(number, state.report?.activity ?? starting);
+      } else if (state.type === "due") {
+        activities.set(number, isHeldBack && !isChecking ? waiting(waitText) : starting);
+      } else if (state.type !== "removed") {
+        activities.set(number, waiting("has ended; see the log"));
+      }
+    }
+    return activityOfAll(activities);
+  }
+}

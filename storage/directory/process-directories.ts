@@ -1,0 +1,34 @@
+import { lstatSync, readdirSync } from "node:fs";
+import { join } from "node:path";
+
+/** The folder of a data directory that holds the directories of further processes. */
+export const processesFolder = "processes";
+
+/** Maximum number of processes that one command runs. */
+export const processesMax = 64;
+
+/** Returns the data directory of a process, given that of process 1. */
+export function directoryOfProcess(first: string, number: number): string {
+  return number === 1 ? first : join(first, processesFolder, String(number));
+}
+
+/**
+ * Returns the numbers of the further processes that have a directory. Throws if their folder exists
+ * but cannot be read, as a link to a missing disk does.
+ */
+export function furtherProcesses(first: string): readonly number[] {
+  const folder = join(first, processesFolder);
+  try {
+    lstatSync(folder);
+  } catch (error) {
+    // Process 1 explains what is wrong with a data directory that it cannot enter.
+    if (/^(ENOENT|ENOTDIR|EACCES|ELOOP)$/.test((error as NodeJS.ErrnoException).code ?? "")) {
+      return [];
+    }
+    throw error;
+  }
+  return readdirSync(folder)
+    .filter((name) => /^[1-9]\d*$/.test(name))
+    .map(Number)
+    .filter((number) => number > 1 && number <= processesMax);
+}

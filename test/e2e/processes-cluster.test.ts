@@ -1,0 +1,183 @@
+import assert from "node:assert/strict";
+import { readdir, readFile } from "node:fs/promises";
+import { join } from "node:path";
+import { test } from "node:test";
+import { setDefaultCACertificates } from "node:tls";
+import type { ClusterBody } from "../../cluster/health/cluster-body.ts";
+import { LocalCluster } from "../../scripts/lib/local-cluster.ts";
+import { newCertificates } from "../support/certificates.ts";
+import { clusterSeenBy } from "../support/cluster-view.ts";
+import { type Daemon, type Machine, newMachine, startDaemon } from "../support/daemon.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+import { Writers } from "../support/writers.ts";
+import { previousRelease, unpackRelease } from "./previous-release.ts";
+import { type Host, newHost } from "./supervised-machine.ts";
+
+const options = { timeout: 4 * limits.jobMs, skip: process.platform !== "linux" };
+
+/** Three machines that found a cluster. */
+async function threeHosts(machine: Machine, certificates?: string) {
+  const hosts: Host[] = [];
+  for (const id of ["n1", "n2", "n3"]) {
+    hosts.push(await newHost(machine, id, certificates === undefined ? "http" : "https"));
+  }
+  const founders = `--initial-cluster=${hosts.map(({ id, peer }) => `${id}=${peer}`).join(",")}`;
+  const services = new Map<Host, Daemon>();
+  const start = async (host: Host, count: number): Promise<void> => {
+    const own = certificates ? `--tls-dir=${join(certificates, host.id)}` : `--node-id=${host.id}`;
+    services.set(host, await host.start([own, founders, "--shards=3", `--processes=${count}`]));
+  };
+  const end = (host: Host, signal: NodeJS.Signals): Promise<unknown> => {
+    const { child, ended } = services.get(host) ?? assert.fail();
+    child.kill(signal);
+    return ended;
+  };
+  return { hosts: hosts as [Host, Host, Host], start, end };
+}
+
+function until(what: string, host: Host, holds: (view: ClusterBody) => boolean): Promise<true> {
+  return eventually(what, limits.jobMs, async () => holds(await clusterSeenBy(host.url())) || null);
+}
+
+function assertOneVoterOnEachMachine({ shards }: ClusterBody): void {
+  for (const { voters } of shards) {
+    assert.deepEqual(voters.map((id) => id.split(".")[0]).sort(), ["n1", "n2", "n3"]);
+  }
+}
+
+function writersTo(hosts: readonly Host[]): Writers {
+  const urls = () => hosts.map((host) => host.url());
+  return new Writers({ writers: 3, keyOf: (writer, at) => `${writer}-${at}`, urls, pauseMs: 100 });
+}
+
+test("from 1 to 4 processes and back, with TLS, no request fails", options, async (context) => {
+  const machine = await newMachine(context);
+  const { folder, ca } = await newCertificates(context, undefined, 4);
+  setDefaultCACertificates([await readFile(ca, "utf8")]);
+  const { hosts, start, end } = await threeHosts(machine, folder);
+  const [first] = hosts;
+  const flotilla = async (...words: readonly string[]): Promise<void> => {
+    const env = { FLOTILLA_CA: ca, FLOTILLA_ENDPOINTS: first.url() };
+    const command = await startDaemon(machine, ["client/cli/flotilla.mjs", ...words], { env });
+    assert.equal(await command.ended, 0, command.output());
+  };
+  const restartEach = async (count: number, running: number): Promise<void> => {
+    for (const host of hosts) {
+      assert.equal(await end(host, "SIGTERM"), 0);
+      assert.deepEqual(await host.pids(), []);
+      await start(host, count);
+      await host.ready(running);
+    }
+  };
+  await Promise.all(hosts.map((host) => start(host, 1).then(() => host.ready(1))));
+  await using writers = writersTo(hosts);
+  await restartEach(4, 4);
+  await until("further processes of each machine vote", first, ({ shards }) =>
+    hosts.every(({ id }) =>
+      shards.some(({ voters }) => voters.some((it) => it.startsWith(`${id}.`))),
+    ),
+  );
+  await restartEach(1, 4);
+  for (const { id } of hosts) {
+    for (const number of [4, 3, 2]) {
+      await flotilla("remove", `${id}.${number}`);
+    }
+  }
+  for (const host of hosts) {
+    await eventually("the directories are renamed", limits.settleMs, async () => {
+      const names = await readdir(join(host.data, "processes"));
+      return names.filter((name) => name.startsWith("removed-")).length === 3 || null;
+    });
+  }
+  await restartEach(1, 1);
+  await writers.stop();
+  assert.equal((await first.pids()).length, 1);
+  const view = await clusterSeenBy(first.url());
+  assert.equal(view.nodes.length, 3);
+  assertOneVoterOnEachMachine(view);
+  assert.deepEqual(writers.failures, []);
+  assert.deepEqual(await writers.lostAt(first.url()), []);
+});
+
+test(
+  "three machines found a cluster of nine, and no kill loses a write",
+  options,
+  async (context) => {
+    const { hosts, start, end } = await threeHosts(await newMachine(context));
+    const [first, second, third] = hosts;
+    await Promise.all(hosts.map((host) => start(host, 3).then(() => host.ready(3))));
+    await until("a second process votes", first, ({ shards }) =>
+      shards.some(({ voters }) => voters.includes("n1.2")),
+    );
+    await using writers = writersTo(hosts);
+    const written = (): Promise<number> => {
+      const sinceMs = performance.now();
+      const ask = () => Promise.resolve(writers.allWrittenSince(sinceMs));
+      return eventually("all writers go on", limits.settleMs, ask);
+    };
+    await written();
+    const child = await first.pidOf(2);
+    process.kill(child, "SIGKILL");
+    await first.pidOf(2, child);
+    await first.ready(3);
+
+    const children = await Promise.all([1, 2, 3].map((number) => second.pidOf(number)));
+    process.kill(await second.pidOf(1), "SIGSTOP");
+    void end(second, "SIGKILL");
+    await start(second, 3);
+    await second.ready(3);
+    assert.deepEqual(
+      (await second.pids()).filter((pid) => children.includes(pid)),
+      [],
+    );
+    await written();
+
+    for (const number of [1, 2, 3]) {
+      process.kill(await third.pidOf(number), "SIGKILL");
+    }
+    await end(third, "SIGKILL");
+    await third.gone();
+    await written();
+    await start(third, 3);
+    await third.ready(3);
+    await writers.stop();
+    assert.deepEqual(await writers.lostAt(third.url(3)), []);
+    const view = await clusterSeenBy(first.url());
+    assert.equal(view.nodes.length, 9);
+    assertOneVoterOnEachMachine(view);
+  },
+);
+
+test(
+  "beside the previous release, new processes wait for the upgrade",
+  options,
+  async (context) => {
+    const main = await unpackRelease(previousRelease, await temporaryDirectory(context));
+    if (main === null) {
+      context.skip("this copy lacks the commit of the previous release");
+      return;
+    }
+    const machine = await newMachine(context);
+    const [old, host] = [await newHost(machine, "n1"), await newHost(machine, "n2")];
+    let mainFile: string | null = main;
+    const cluster = new LocalCluster({
+      ...{ nodes: 1, shards: 1, replicationFactor: null, dataDirectory: old.data, fresh: true },
+      basePort: Number(old.env.FLOTILLA_HTTP_PORT),
+      peerBasePort: Number(old.env.FLOTILLA_PEER_PORT),
+      mainFileOf: () => mainFile,
+    });
+    machine.cleanUps.push(() => cluster.stopAll());
+    await cluster.start();
+    const service = await host.start([`--join=${old.peer}`, "--processes=2"], { isManaged: true });
+    await service.notifies(/READY=1/);
+    await service.notifies(/1 of 2 serve; process 2: waiting for feature level 5/);
+    assert.match(service.output(), /new processes are waiting for feature level 5/);
+    assert.equal((await clusterSeenBy(old.url())).nodes.length, 2);
+    mainFile = null;
+    await cluster.restart("n1");
+    await host.ready(2);
+    assert.equal((await clusterSeenBy(host.url(2))).node_id, "n2.2");
+  },
+);
