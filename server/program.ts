@@ -70,9 +70,15 @@ async function main(): Promise<void> {
     await new Program({ ...config, ...supervision?.reloaded }, supervision).start(warnings);
     return;
   }
-  const { Supervisor } = await import("./node/process/supervisor.ts");
+  const { ProcessSupervisor } = await import("./node/process/supervisor.ts");
   const readAgain = (): ConfigReading => readSettings({ ...givenEnvironment }, null);
-  const supervisor = new Supervisor({ config, file, numbers, env: givenEnvironment, readAgain });
+  const supervisor = new ProcessSupervisor({
+    config,
+    file,
+    numbers,
+    env: givenEnvironment,
+    readAgain,
+  });
   onSignal = (signal) => void supervisor.stop(signal);
   supervisor.start();
 }

@@ -47,8 +47,8 @@ function assertOneVoterOnEachMachine({ shards }: ClusterBody): void {
   }
 }
 
-function writersTo(hosts: readonly Host[]): Writers {
-  const urls = () => hosts.map((host) => host.url());
+function writersTo(hosts: Iterable<Host>): Writers {
+  const urls = () => [...hosts].map((host) => host.url());
   return new Writers({ writers: 3, keyOf: (writer, at) => `${writer}-${at}`, urls, pauseMs: 100 });
 }
 
@@ -63,16 +63,20 @@ test("from 1 to 4 processes and back, with TLS, no request fails", options, asyn
     const command = await startDaemon(machine, ["client/cli/flotilla.mjs", ...words], { env });
     assert.equal(await command.ended, 0, command.output());
   };
+  // As behind a load balancer, a machine gets requests until it has ended, and again when ready.
+  const serving = new Set(hosts);
   const restartEach = async (count: number, running: number): Promise<void> => {
     for (const host of hosts) {
       assert.equal(await end(host, "SIGTERM"), 0);
-      assert.deepEqual(await host.pids(), []);
+      serving.delete(host);
+      await host.gone();
       await start(host, count);
       await host.ready(running);
+      serving.add(host);
     }
   };
   await Promise.all(hosts.map((host) => start(host, 1).then(() => host.ready(1))));
-  await using writers = writersTo(hosts);
+  await using writers = writersTo(serving);
   await restartEach(4, 4);
   await until("further processes of each machine vote", first, ({ shards }) =>
     hosts.every(({ id }) =>
@@ -97,8 +101,8 @@ test("from 1 to 4 processes and back, with TLS, no request fails", options, asyn
   const view = await clusterSeenBy(first.url());
   assert.equal(view.nodes.length, 3);
   assertOneVoterOnEachMachine(view);
-  assert.deepEqual(writers.failures, []);
   assert.deepEqual(await writers.lostAt(first.url()), []);
+  assert.deepEqual(writers.failures.slice(0, 3), []);
 });
 
 test(

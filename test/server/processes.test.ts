@@ -7,7 +7,7 @@ import { certifiedId } from "../../server/base/config/certificates.ts";
 import { type Config, readConfig } from "../../server/base/config/config.ts";
 import { automaticCount, processNumbers } from "../../server/base/config/processes.ts";
 import { createLog } from "../../server/base/runtime/log.ts";
-import { Places } from "../../server/node/process/places.ts";
+import { ProcessPlaces } from "../../server/node/process/places.ts";
 import { settingsOfProcess } from "../../server/node/process/supervised.ts";
 import { activityOfAll, restartPauseMs } from "../../server/node/process/supervisor.ts";
 import { sizeOfFiles } from "../../server/telemetry/observation.ts";
@@ -105,7 +105,7 @@ test("a further process has its own id, ports and files, and a part of the budge
 
 test("members start at once, new processes need a sponsor, and none founds a second cluster", async (context) => {
   const data = await temporaryDirectory(context);
-  const places = new Places(configOf(`--data=${data}`), [1, 2, 3], log);
+  const places = new ProcessPlaces(configOf(`--data=${data}`), [1, 2, 3], log);
   const of = async (number: number, sponsor: number | null) => {
     const place = await places.of(number, sponsor);
     return place && [place.firstId, ...place.join];
@@ -123,10 +123,13 @@ test("a certificate must name all processes, and gives process 1 its id", async 
   const { folder } = await newCertificates(context, ["n7"], 3);
   const config = configOf(`--data=${folder}/data --tls-dir=${folder}/n7`);
   assert.equal(await certifiedId(config, log), "n7");
-  await new Places(config, [1, 2, 3], log).check();
-  await assert.rejects(new Places(config, [1, 2, 5], log).check(), /n7\.5: .* --processes 5/);
+  await new ProcessPlaces(config, [1, 2, 3], log).check();
+  await assert.rejects(
+    new ProcessPlaces(config, [1, 2, 5], log).check(),
+    /n7\.5: .* --processes 5/,
+  );
   const long = configOf(`--data=${folder}/data --node-id=${"n".repeat(63)}`);
-  await assert.rejects(new Places(long, [1, 2], log).check(), /too long/);
+  await assert.rejects(new ProcessPlaces(long, [1, 2], log).check(), /too long/);
 });
 
 test("the pause before a restart doubles to 30 s, and a steady run resets it", () => {

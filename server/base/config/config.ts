@@ -104,7 +104,7 @@ const table = {
   }),
   httpSharedPort: integer({
     section: node,
-    help: "Additional client port, which several nodes on one machine share. Each connection goes to one of these nodes. 0 for no such port. Linux only",
+    help: "Additional client port, which several nodes on one machine share. Each connection goes to one that has become ready. 0 for no such port. Linux only",
     default: 0,
     min: 0,
     max: 65_535,

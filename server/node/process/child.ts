@@ -74,7 +74,7 @@ export class Child {
 
 /**
  * Starts a shell that kills the child as soon as this process is gone. A child that is stopped or
- * busy cannot notice that by itself. Without a shell, the child ends when it sees its channel close.
+ * busy cannot notice that by itself. Without a shell, the child ends when its channel closes.
  */
 function tether(child: ChildProcess): void {
   if (child.pid !== undefined) {

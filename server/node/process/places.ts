@@ -13,14 +13,14 @@ import { blame, WrongSetting } from "../../base/config/paths.ts";
 import { idOfProcess } from "../../base/config/processes.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
-import type { Place } from "./supervised.ts";
+import type { ProcessPlace } from "./supervised.ts";
 
 /** Time for which a start waits for the processes of a killed supervisor to end. */
 const locksMs = 10_000;
 const lockPauseMs = 100;
 
 /** Decides from the data directories of a machine as which node each process starts. */
-export class Places {
+export class ProcessPlaces {
   readonly #config: Config;
   readonly #numbers: readonly number[];
   readonly #log: Log;
@@ -51,7 +51,7 @@ export class Places {
    * Returns the place of a process, or null if it must wait. `sponsor` is a process through which
    * new ones may join. A process that belongs to the cluster never waits: it may hold votes.
    */
-  async of(number: number, sponsor: number | null): Promise<Place | null> {
+  async of(number: number, sponsor: number | null): Promise<ProcessPlace | null> {
     const place = { number, count: this.#numbers.length };
     const members = await this.#furtherMembers();
     if (number === 1) {

@@ -10,7 +10,7 @@ import type { SettingsFile } from "../../base/config/settings-file.ts";
 import { systemTimers } from "../../base/runtime/timers.ts";
 
 /** The place of a process among those of its machine. */
-export interface Place {
+export interface ProcessPlace {
   readonly number: number;
   /** Number of processes that share the budgets of the machine. */
   readonly count: number;
@@ -22,7 +22,7 @@ export interface Place {
 
 /** The first and only message from the supervisor to a process. */
 export interface Assignment {
-  readonly place: Place;
+  readonly place: ProcessPlace;
   /** The settings file as the supervisor has read it, so that all processes agree. */
   readonly file: SettingsFile;
   /** The settings that a reload may have changed since then. */
@@ -67,7 +67,7 @@ export function keepReporting(look: () => ProcessReport, sent = ""): void {
 }
 
 /** Returns the settings of one process, given those of the machine. */
-export function settingsOfProcess(machine: Config, place: Place): Config {
+export function settingsOfProcess(machine: Config, place: ProcessPlace): Config {
   const { number, count, firstId, join } = place;
   const shared = { ...machine, ...budgetsOf(machine, count), processCount: count };
   if (firstId === null) {

@@ -18,7 +18,7 @@ import type { Log } from "../../base/runtime/log.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
 import { Child } from "./child.ts";
 import { Outputs } from "./outputs.ts";
-import { Places } from "./places.ts";
+import { ProcessPlaces } from "./places.ts";
 import { checkMounts, checkOwner, isLasting } from "./start-failures.ts";
 import { type Assignment, type ProcessReport, removedExitCode } from "./supervised.ts";
 
@@ -43,7 +43,7 @@ type State =
   | { readonly type: "failed" }
   | { readonly type: "removed" };
 
-/** Pauses before a restart. A process that has run for `steadyMs` begins with the shortest again. */
+/** Pauses before a restart. A process that has run for `steadyMs` gets the shortest again. */
 const restartMs = { first: 1000, max: 30_000 };
 const steadyMs = 60_000;
 /** Time after `shutdownTimeoutMs` at which the remaining processes are killed. */
@@ -75,12 +75,12 @@ export function activityOfAll(activities: ReadonlyMap<number, Activity>): Activi
  * Runs the nodes of a machine as child processes, and stands for all of them towards signals and
  * the service manager. It opens no port. The failure of one process never ends another.
  */
-export class Supervisor {
+export class ProcessSupervisor {
   readonly #options: SupervisorOptions;
   readonly #outputs: Outputs;
   readonly #errors = new LineOutput("stderr");
   readonly #log: Log;
-  readonly #places: Places;
+  readonly #places: ProcessPlaces;
   readonly #manager: ServiceManager;
   readonly #states = new Map<number, State>();
   readonly #pausesMs = new Map<number, number>();
@@ -100,7 +100,7 @@ export class Supervisor {
     const { logLevel: level, logFormat: format } = config;
     this.#outputs = new Outputs({ node: NodeId("supervisor"), level, format }, null);
     this.#log = this.#outputs.log;
-    this.#places = new Places(config, numbers, this.#log);
+    this.#places = new ProcessPlaces(config, numbers, this.#log);
     numbers.forEach((number) => this.#states.set(number, { type: "due" }));
     this.#manager = new ServiceManager({
       activity: () => this.#activity(),
@@ -259,7 +259,8 @@ export class Supervisor {
     if (isResting || this.#numbersIn("failed").length > 0) {
       await this.#exit(!isResting && isManaged() ? finalExitCode : 1);
     } else if (this.#options.config.idleWhenRemoved) {
-      setInterval(() => {}, steadyMs);
+      // The timer keeps this process alive.
+      systemTimers.after(steadyMs, () => void this.#exitIfOver());
     } else {
       await this.#exit(0);
     }
