@@ -10,6 +10,8 @@ export type ClusterBody = Readonly<{
   feature_level: number;
   /** Release 0.1.0 omits it. */
   replication_factor?: number;
+  /** Release 0.3.0 and earlier ones omit it. */
+  leader_zones?: readonly string[];
   recommendation?: Readonly<{ add: number; detail: string; command: string }> | null;
   restoring_backup_id?: string;
   standby?: StandbyBody;

@@ -1,5 +1,12 @@
-import type { LogIndex, NodeId, ShardId, Term } from "../types.ts";
-import { type LeadershipPlan, type LeadershipView, planLeaderships } from "./leadership.ts";
+import { type LogIndex, metaShard, type NodeId, type ShardId, type Term } from "../types.ts";
+import { roundTripTo } from "./distances.ts";
+import {
+  bestPlaced,
+  type LeadershipPlan,
+  type LeadershipView,
+  type LedGroup,
+  planLeaderships,
+} from "./leadership.ts";
 import type { DesiredReplicas, HandOverReason, MultiRaftOptions } from "./options.ts";
 import type { Peers } from "./peers.ts";
 import type { Replica } from "./replica.ts";
@@ -36,16 +43,17 @@ const chosenHandOversMax = 3;
 const lagChecks = 3;
 
 /**
- * Hands leaderships of this node to other nodes: when the loads of the nodes require it, when this
- * node is being drained, when it stops, and when its disk hangs.
+ * Hands leaderships of this node to other nodes: when distances or loads require it, when this node
+ * is being drained, when it stops, and when its disk hangs.
  */
 export class HandOvers {
   readonly #host: HandOversHost;
   readonly #wake: (replica: Replica) => void;
-  /** Leaders that an operator has chosen. Loads do not move these groups. */
+  /** Leaders that an operator has chosen. Distances and loads do not move their groups. */
   readonly #chosen = new Map<ShardId, Choice>();
   /** The commit indexes of a group at the last `lagChecks` checks and now, the oldest first. */
   readonly #commits = new WeakMap<Replica, LogIndex[]>();
+  #leaderZones: NonNullable<DesiredReplicas["leaderZones"]> = [];
   #reason: LeadershipPlan["reason"] | null = null;
   #reasonSince = 0;
 
@@ -57,12 +65,21 @@ export class HandOvers {
 
   /**
    * Compares two cluster maps. If only the order of a group's voters has changed, an operator has
-   * chosen the first voter as the leader. The choice holds at most until this process ends.
+   * chosen the first voter as the leader. The choice holds at most until this process ends, or
+   * until the leader zones change.
    */
   follow(
     before: ReadonlyMap<ShardId, DesiredReplicas>,
     now: ReadonlyMap<ShardId, DesiredReplicas>,
   ): void {
+    const zones = now.get(metaShard)?.leaderZones ?? [];
+    const [old, present] = [this.#leaderZones, zones].map((it) =>
+      it.map(({ zone }) => zone).join(),
+    );
+    if (old !== present) {
+      this.#chosen.clear();
+    }
+    this.#leaderZones = zones;
     for (const [shard, { voters }] of now) {
       const known = before.get(shard)?.voters ?? [];
       const [leader] = voters;
@@ -74,8 +91,8 @@ export class HandOvers {
   }
 
   /**
-   * Starts to move leaderships to the nodes that should have them. Moves them because of the load
-   * only if that reason has lasted for `rebalanceTicks`. Called every few ticks.
+   * Starts to move leaderships to the nodes that should have them. Follows a plan only if its
+   * reason has lasted for `rebalanceTicks`. Called every few ticks.
    */
   check(now: number): void {
     for (const replica of this.#host.replicas()) {
@@ -108,7 +125,7 @@ export class HandOvers {
   }
 
   #noteCommit(replica: Replica): void {
-    if (replica.raft.isLeader) {
+    if (replica.raft.isLeader && !replica.raft.isQuiesced) {
       const before = this.#commits.get(replica) ?? [];
       this.#commits.set(replica, [...before.slice(-lagChecks), replica.raft.commitIndex]);
     } else {
@@ -124,15 +141,39 @@ export class HandOvers {
       nodeId,
       leaders: new Set(leaders),
       loadOf: (id) => (id === nodeId || peers.isConnected(id) ? loadOf(id) : null),
+      zoneRankOf: this.#zoneRankOf,
       led: () =>
         this.#led()
-          .filter(({ shard }) => !this.#chosen.has(shard))
-          .map((replica) => ({
-            shard: replica.shard,
-            requests: replica.requests,
-            successors: this.#successors(replica),
-          })),
+          .filter(({ shard }) => this.#chosen.get(shard)?.leader !== nodeId)
+          .map((replica) => this.#groupOf(replica)),
     };
+  }
+
+  #groupOf(replica: Replica): LedGroup {
+    const successors = (): readonly NodeId[] => this.#successors(replica);
+    return {
+      shard: replica.shard,
+      requests: replica.requests,
+      voters: replica.raft.configuration.voters,
+      get successors() {
+        return successors();
+      },
+    };
+  }
+
+  readonly #zoneRankOf = (id: NodeId): number => {
+    const rank = this.#leaderZones.findIndex(({ nodes }) => nodes.includes(id));
+    return rank < 0 ? this.#leaderZones.length : rank;
+  };
+
+  /**
+   * Returns the best placed followers. A node that leaves has no time to ask them for their
+   * distances. But it is near a majority, so the followers next to it are, too.
+   */
+  #bestPlaced(followers: readonly NodeId[]): readonly NodeId[] {
+    const { nodeId, loadOf } = this.#host.options;
+    const timeOf = (id: NodeId): number => roundTripTo(id, loadOf(nodeId)?.roundTripsMs);
+    return bestPlaced(followers, this.#zoneRankOf, timeOf);
   }
 
   #led(): readonly Replica[] {
@@ -191,7 +232,8 @@ export class HandOvers {
    */
   toFreeDisks(): void {
     for (const replica of this.#led()) {
-      const [successor] = this.#successors(replica, replica.raft.commitIndex).toSorted();
+      const ready = this.#successors(replica, replica.raft.commitIndex);
+      const [successor] = this.#bestPlaced(ready).toSorted();
       if (successor !== undefined) {
         this.start(replica, successor, "leaving");
       }
@@ -204,7 +246,10 @@ export class HandOvers {
    */
   #leave(replica: Replica): boolean {
     const status = replica.raft.status();
-    const successor = bestSuccessor(status, this.#mayLead(this.#host.desired(replica)));
+    const best = this.#bestPlaced(this.#successors(replica));
+    const successor =
+      bestSuccessor(status, (id) => best.includes(id)) ??
+      bestSuccessor(status, this.#mayLead(this.#host.desired(replica)));
     if (successor !== null && status.transferTarget === null) {
       this.start(replica, successor, "leaving");
     }

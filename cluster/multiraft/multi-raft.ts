@@ -1,8 +1,10 @@
 import type { NodeId, Revision, ShardId } from "../types.ts";
 import { metaShard } from "../types.ts";
 import { DigestCheck } from "./digest-check.ts";
+import { Distances, majorityMs, type RoundTrips } from "./distances.ts";
 import { Heartbeats } from "./heartbeats.ts";
 import { Housekeeping } from "./housekeeping.ts";
+import { hasSaturatedLoop } from "./leadership.ts";
 import type { DesiredReplicas, MultiRaftOptions, NewReplica } from "./options.ts";
 import { emptyShard } from "./options.ts";
 import { Peers } from "./peers.ts";
@@ -29,6 +31,7 @@ export class MultiRaft {
   readonly #creating = new Set<ShardId>();
   readonly #whenCreated: (() => void)[] = [];
   readonly #peers = new Peers();
+  readonly #distances = new Distances();
   readonly #turn: TurnLoop;
   readonly #housekeeping: Housekeeping;
   readonly #digests: DigestCheck;
@@ -281,6 +284,7 @@ export class MultiRaft {
     }
     const roundTripMs = frame.echoMs > 0 ? Math.max(0, nowMs - frame.echoMs) : null;
     this.#peers.measured(from, roundTripMs);
+    this.#distances.measured(from, roundTripMs);
     this.#options.events.onPeerFrame(from, roundTripMs);
     for (const digest of frame.digests) {
       this.#digests.heard(from, digest);
@@ -362,6 +366,8 @@ export class MultiRaft {
       this.#turn.fail(failure);
       return;
     }
+    const { clock, loadOf, nodeId } = this.#options;
+    this.#distances.tick(clock(), () => hasSaturatedLoop(loadOf(nodeId)));
     this.freshness.tick();
     this.#digests.tick(elapsedTicks);
     this.#housekeeping.tick(elapsedTicks);
@@ -369,6 +375,21 @@ export class MultiRaft {
     this.#snapshots.check();
     this.#turn.flushState();
     this.#heartbeats.tick(elapsedTicks);
+  }
+
+  /**
+   * Returns the distances of the peers, and the longest majority time of this node in the groups in
+   * which it votes. That time is null if there is no such group, or if it is not known for one.
+   */
+  distances(): { readonly roundTripsMs: RoundTrips; readonly majorityMs: number | null } {
+    const { nodeId } = this.#options;
+    const roundTripsMs = this.#distances.roundTrips((peer) => this.isReachable(peer));
+    const times = [...this.#replicas.values()]
+      .map(({ raft }) => raft.configuration.voters)
+      .filter((voters) => voters.includes(nodeId))
+      .map((voters) => majorityMs(nodeId, voters, (id) => (id === nodeId ? roundTripsMs : {})));
+    const longestMs = Math.max(...times);
+    return { roundTripsMs, majorityMs: Number.isFinite(longestMs) ? longestMs : null };
   }
 
   isConnected(peer: NodeId): boolean {

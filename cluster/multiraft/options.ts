@@ -181,7 +181,7 @@ export interface MultiRaftEvents {
   ): void;
   /** Called when entries from the long log were passed to a member that is behind. */
   onOldEntries?: (entries: number, bytes: number) => void;
-  /** Called when this node moves leaderships because of the loads of the nodes. */
+  /** Called when this node moves leaderships because of zones, distances or loads. */
   onLeadershipPlan?: (plan: LeadershipPlan) => void;
   /**
    * Called when the measured round trips have changed the election timeouts of this node.
@@ -204,7 +204,7 @@ export interface SnapshotTransfer {
 
 /**
  * Reason why a leader hands over its leadership.
- * - `gather`, `spread`: see `planLeaderships`.
+ * - `near`, `gather`, `spread`: see `planLeaderships`.
  * - `chosen`: an operator has chosen another leader.
  * - `leaving`: the node is stopping, its disk hangs or is nearly full, or its replica leaves the
  *   group.
@@ -224,6 +224,8 @@ export interface DesiredReplicas {
   readonly leaving?: readonly NodeId[];
   /** All readers of the cluster. No group waits for them. */
   readonly readers?: readonly NodeId[];
+  /** The leader zones of the cluster with their nodes, the most preferred first. */
+  readonly leaderZones?: readonly { readonly zone: string; readonly nodes: readonly NodeId[] }[];
 }
 
 /** A replica to create on this node. */

@@ -228,7 +228,7 @@ function loadsOf(
     peers,
     own: (withReport) => {
       const led = [...replicas.multiRaft.replicas()].filter(({ raft }) => raft.isLeader);
-      return { ...load(withReport), leaderships: led.length };
+      return { ...load(withReport), ...replicas.multiRaft.distances(), leaderships: led.length };
     },
     members: () => meta.newestMap?.nodes.map(({ id }) => id) ?? [env.nodeId],
     featureLevelOf: levelOf,

@@ -33,7 +33,7 @@ const loadCall: PeerCall<boolean, NodeLoad> = {
   answer: { encode: encodeLoad, decode: decodeLoad },
 };
 
-/** Asks the nodes of the cluster for their load. Sends requests only when `all` is called. */
+/** Asks the nodes of the cluster for their load. Sends requests only when it is called. */
 export class NodeLoads {
   readonly #options: NodeLoadsOptions;
   /** The last round with reports, and the last one without. */
@@ -65,11 +65,12 @@ export class NodeLoads {
 
   async #ask(withReports: boolean): Promise<LoadByNode> {
     const members = this.#options.members();
-    const loads = await Promise.all(members.map((node) => this.#loadOf(node, withReports)));
+    const loads = await Promise.all(members.map((node) => this.of(node, withReports)));
     return new Map(members.map((node, at) => [node, loads[at] ?? null]));
   }
 
-  async #loadOf(node: NodeId, withReport: boolean): Promise<NodeLoad | null> {
+  /** Returns the load of one node, or null if it did not answer. Never rejects. */
+  async of(node: NodeId, withReport = false): Promise<NodeLoad | null> {
     const { nodeId, own, peers, featureLevelOf } = this.#options;
     if (node === nodeId) {
       return own(false);

@@ -14,18 +14,17 @@ interface Measurement {
 }
 
 /**
- * Measures how busy the nodes were in the last seconds. It asks the other nodes only as long as
- * `of` is called, so the first calls after a pause return null.
+ * Measures how busy the nodes were in the last seconds. It asks another node only as long as
+ * `of` is called for it, so the first calls after a pause return null.
  */
 export class RecentLoads {
   readonly #nodeId: NodeId;
-  readonly #loads: Pick<NodeLoads, "own" | "all">;
+  readonly #loads: Pick<NodeLoads, "own" | "of">;
   readonly #clock: () => number;
   readonly #measurements = new Map<NodeId, readonly Measurement[]>();
-  #ownDueMs = 0;
-  #othersDueMs = 0;
+  readonly #dueMs = new Map<NodeId, number>();
 
-  constructor(nodeId: NodeId, loads: Pick<NodeLoads, "own" | "all">, clock: () => number) {
+  constructor(nodeId: NodeId, loads: Pick<NodeLoads, "own" | "of">, clock: () => number) {
     this.#nodeId = nodeId;
     this.#loads = loads;
     this.#clock = clock;
@@ -34,10 +33,9 @@ export class RecentLoads {
   /** Returns the recent load of a node. Null if it is not known yet, or no longer. */
   of(node: NodeId): Use | null {
     const nowMs = this.#clock();
-    if (node === this.#nodeId) {
-      this.#measureOwn(nowMs);
-    } else {
-      this.#askOthers(nowMs);
+    if (nowMs >= (this.#dueMs.get(node) ?? 0)) {
+      this.#dueMs.set(node, nowMs + measureEveryMs);
+      this.#measure(node);
     }
     const known = (this.#measurements.get(node) ?? []).filter(({ atMs }) => isRecent(atMs, nowMs));
     const [first, last] = [known[0], known.at(-1)];
@@ -46,25 +44,12 @@ export class RecentLoads {
       : useBetween(first.load, last.load);
   }
 
-  #measureOwn(nowMs: number): void {
-    if (nowMs >= this.#ownDueMs) {
-      this.#ownDueMs = nowMs + measureEveryMs;
-      this.#add(this.#nodeId, this.#loads.own());
+  #measure(node: NodeId): void {
+    if (node === this.#nodeId) {
+      this.#add(node, this.#loads.own());
+    } else {
+      void this.#loads.of(node).then((load) => this.#add(node, load));
     }
-  }
-
-  #askOthers(nowMs: number): void {
-    if (nowMs < this.#othersDueMs) {
-      return;
-    }
-    this.#othersDueMs = nowMs + measureEveryMs;
-    void this.#loads.all().then((loads) => {
-      for (const [node, load] of loads) {
-        if (node !== this.#nodeId) {
-          this.#add(node, load);
-        }
-      }
-    });
   }
 
   /**
@@ -100,5 +85,6 @@ function useBetween(first: NodeLoad, last: NodeLoad): Use {
     ),
     idleProcessors: Math.max(0, idle) / Math.min(1, limit),
     leaderships: last.leaderships,
+    ...(last.roundTripsMs && { roundTripsMs: last.roundTripsMs }),
   };
 }

@@ -321,7 +321,7 @@ function declareConsensus(declare: Declarations) {
     ),
     handOvers: declare.counter(
       "raft_leadership_transfers_total",
-      "Leaderships that this node started to hand over, by reason: gather (one node can do the work of all leaders), spread (this node is saturated, and another one has room), chosen (by an operator), leaving (the node stops or is drained, or its disk hangs or is nearly full), odd (its state differs from the others).",
+      "Leaderships that this node started to hand over, by reason: near (another node is in a preferred zone, or reaches a majority sooner), gather (one node can do the work of all leaders), spread (this node is saturated, and another one has room), chosen (by an operator), leaving (the node stops or is drained, or its disk hangs or is nearly full), odd (its state differs from the others).",
       ["reason"],
     ),
     proposals: declare.counter(

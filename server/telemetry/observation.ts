@@ -255,6 +255,7 @@ export class Observation implements MetricsSource, HealthSource {
       epoch: current?.epoch ?? 0,
       featureLevel: current?.featureLevel ?? firstFeatureLevel,
       replicationFactor: current?.replicationFactor ?? 0,
+      leaderZones: current?.leaderZones ?? [],
       recommendation: this.#recommendation(),
       nodes: (current?.nodes ?? []).map((node) => this.#node(node)),
       shards: (current?.shards ?? [])

@@ -14,7 +14,12 @@ function load(eventLoop: number, leaderships: number, idleProcessors = 1): Leade
 }
 
 function groups(requests: readonly number[], successors = [n2, n3]): readonly LedGroup[] {
-  return requests.map((count, at) => ({ shard: ShardId(at + 1), successors, requests: count }));
+  return requests.map((count, at) => ({
+    shard: ShardId(at + 1),
+    voters: [n1, n2, n3],
+    successors,
+    requests: count,
+  }));
 }
 
 /**
@@ -31,6 +36,7 @@ function plan(
     nodeId: self,
     leaders: new Set(leaders.map(([id]) => NodeId(id))),
     loadOf: (id) => loads[id] ?? null,
+    zoneRankOf: () => 0,
     led: () => led,
   });
 }
@@ -61,6 +67,42 @@ describe("leaderships gather", () => {
   });
 });
 
+describe("leaderships move near their majority", () => {
+  /** Returns the loads of three nodes. n2 and n3 are `nearMs` apart, and `farMs` from n1. */
+  function apart(farMs: number, nearMs: number) {
+    return {
+      [n1]: { ...load(0.1, 5), roundTripsMs: { [n2]: farMs, [n3]: farMs } },
+      [n2]: { ...load(0.1, 0), roundTripsMs: { [n1]: farMs, [n3]: nearMs } },
+      [n3]: { ...load(0.1, 1), roundTripsMs: { [n1]: farMs, [n2]: nearMs } },
+    };
+  }
+
+  test("if that saves 5 ms and a quarter, and to a node that leads already", () => {
+    const to = (farMs: number, nearMs: number) =>
+      plan(n1, apart(farMs, nearMs), groups([1]))?.transfers[0]?.to;
+    assert.deepEqual([to(7, 1), to(6, 1), to(51, 40), to(50, 40)], [n3, undefined, n3, undefined]);
+  });
+
+  test("and do not gather at the far node again", () => {
+    assert.equal(plan(n3, apart(70, 1), groups([1], [n1, n2])), null);
+    assert.equal(plan(n3, apart(2, 1), groups([1], [n1, n2]))?.reason, "gather");
+  });
+
+  test("but not to a node of an earlier release, or to one that has measured nothing yet", () => {
+    const moved = plan(n1, { ...apart(70, 1), [n3]: load(0.1, 1) }, groups([1]));
+    assert.deepEqual(moved?.transfers, [{ shard: 1, to: n2 }]);
+    const fresh = { ...load(0.1, 0), roundTripsMs: {} };
+    assert.equal(plan(n1, { ...apart(70, 1), [n2]: fresh, [n3]: fresh }, groups([1])), null);
+  });
+
+  test("without the loads of other nodes, while the leader is near", () => {
+    const loadOf = (id: NodeId) => (id === n2 ? (apart(70, 1)[n2] ?? null) : assert.fail(id));
+    const led = () => groups([1], [n1, n3]);
+    const view = { nodeId: n2, leaders: new Set([n2]), loadOf, zoneRankOf: () => 0, led };
+    assert.equal(planLeaderships(view), null);
+  });
+});
+
 describe("leaderships spread", () => {
   const idle = { [n2]: load(0.3, 0), [n3]: load(0.3, 0) };
 
@@ -73,13 +115,38 @@ describe("leaderships spread", () => {
 
   test("not over nodes that are busy themselves or share a busy machine", () => {
     const led = groups(Array(8).fill(10));
-    const busy = { [n1]: load(0.95, 8), [n2]: load(0.3, 0, 0.1), [n3]: load(0.7, 0, 2) };
+    const busy = { [n1]: load(0.95, 8), [n2]: load(0.3, 0, 0.1), [n3]: load(0.85, 0, 2) };
     assert.equal(plan(n1, busy, led), null);
     const moved = plan(n1, { ...busy, [n3]: load(0.5, 0, 2) }, led);
     assert.deepEqual(
       moved?.transfers.map(({ to }) => to),
       [n3, n3],
     );
+  });
+
+  test("under a quota, although followers use most of theirs", () => {
+    const underQuota = (used: number, count: number) => load(used, count, 1 - used);
+    const movesAt = (used: number) => {
+      const loads = {
+        [n1]: underQuota(1, 6),
+        [n2]: underQuota(used, 0),
+        [n3]: underQuota(used, 0),
+      };
+      return plan(n1, loads, groups(Array(6).fill(10)))?.transfers.map(({ to }) => to);
+    };
+    assert.deepEqual([0.55, 0.62, 0.8].map(movesAt), [
+      [n2, n3],
+      [n2, n3],
+      [n2, n3],
+    ]);
+    assert.equal(movesAt(0.85), undefined);
+  });
+
+  test("from a machine that several busy nodes crowd, although none is saturated", () => {
+    const led = groups(Array(8).fill(10));
+    assert.equal(plan(n1, { [n1]: load(0.7, 8, 0), ...idle }, led)?.reason, "spread");
+    const shared = { [n1]: load(0.7, 8, 0), [n2]: load(0.3, 0, 0), [n3]: load(0.3, 0, 0) };
+    assert.equal(plan(n1, shared, led), null);
   });
 
   test("to the least busy nodes first", () => {

@@ -276,6 +276,7 @@ export class MemoryService implements ClusterService {
       epoch: this.map.epoch,
       featureLevel: this.map.featureLevel,
       replicationFactor: this.map.replicationFactor,
+      leaderZones: this.map.leaderZones ?? [],
       recommendation: null,
       nodes: [
         {

@@ -257,6 +257,7 @@ describe("names, types and units", () => {
       ["POST", "/v1/nodes/n9/undrain"],
       ["POST", "/v1/shards?dry_run=1", { add: 2 }],
       ["PUT", "/v1/replication-factor?dry_run=1", { replication_factor: 1 }],
+      ["PUT", "/v1/leader-zones", { leader_zones: [] }],
       ["GET", "/v1/jobs"],
       ["GET", "/v1/jobs/1"],
       ["DELETE", "/v1/jobs/1"],

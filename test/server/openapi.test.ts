@@ -48,6 +48,7 @@ describe("the API's description", () => {
         "POST /v1/shards",
         "DELETE /v1/shards/{id}",
         "PUT /v1/replication-factor",
+        "PUT /v1/leader-zones",
         "GET /v1/jobs",
         "GET /v1/backups",
         "GET /v1/backups/stored",

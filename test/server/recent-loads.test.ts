@@ -5,7 +5,6 @@ import { test } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
 import { processorLimit } from "../../server/base/runtime/processors.ts";
 import { RecentLoads } from "../../server/routing/recent-loads.ts";
-import type { LoadByNode } from "../../server/routing/node-loads.ts";
 import { idleLoad } from "../support/loads.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
@@ -18,11 +17,11 @@ function cluster(share: number) {
     const uptimeMs = state.nowMs - startedMs;
     return { ...idleLoad, uptimeMs, loopBusyMs: share * uptimeMs, machineIdleMs: 2 * uptimeMs };
   };
-  const all = (): Promise<LoadByNode> => {
+  const of = () => {
     state.asked += 1;
-    return Promise.resolve(new Map([[n2, state.isConnected ? load(state.startedMs) : null]]));
+    return Promise.resolve(state.isConnected ? load(state.startedMs) : null);
   };
-  const loads = new RecentLoads(n1, { own: () => load(0), all }, () => state.nowMs);
+  const loads = new RecentLoads(n1, { own: () => load(0), of }, () => state.nowMs);
   const pass = async (ms: number) => {
     state.nowMs += ms;
     const found = loads.of(n2);
@@ -69,7 +68,7 @@ test("a node that uses all the time of its container is saturated on an idle mac
       const times = { uptimeMs: nowMs, loopBusyMs: nowMs / 8, machineIdleMs: 7 * nowMs };
       return { ...idleLoad, ...times, processorMs: cores * nowMs, processorLimit: 0.5 };
     };
-    const loads = new RecentLoads(n1, { own, all: () => Promise.resolve(new Map()) }, () => nowMs);
+    const loads = new RecentLoads(n1, { own, of: () => Promise.resolve(null) }, () => nowMs);
     return [1000, 2000].map((ms) => ((nowMs = ms), loads.of(n1)))[1];
   };
   assert.deepEqual(useAt(0.5), { eventLoop: 1, idleProcessors: 0, leaderships: 0 });

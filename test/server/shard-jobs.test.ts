@@ -46,6 +46,17 @@ test("removals queue up, but the last shard stays", async () => {
   assert.match(String(last["detail"]), /last shard that no job removes/);
 });
 
+test("leader zones must have voting nodes, and each may appear once", async () => {
+  const set = (...zones: string[]) => ask("PUT", "/v1/leader-zones", { leader_zones: zones });
+  const [{ zone }] = (await ask("GET", "/v1/cluster"))["nodes"] as [{ zone: string }];
+  assert.deepEqual(await set(zone), { status: 200, leader_zones: [zone] });
+  assert.equal((await set(zone, zone))["status"], 400);
+  const typo = await set(zone, "eu_1");
+  assert.equal(typo["status"], 409);
+  assert.equal(typo["detail"], `no voting node is in the zone "eu_1": choose from ${zone}`);
+  assert.equal((await set())["status"], 200);
+});
+
 test("impossible requests are refused with the reason", async () => {
   for (const [method, url, body, status, reason] of [
     ["DELETE", "/v1/shards/0", undefined, 409, /holds the cluster map/],

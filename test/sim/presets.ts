@@ -15,6 +15,7 @@ import { Disaster, type Manner } from "./parts/disaster.ts";
 import { drains, factor, joins, shards } from "./parts/jobs.ts";
 import { keys } from "./parts/keys.ts";
 import { large } from "./parts/large.ts";
+import { leaders } from "./parts/leaders.ts";
 import { NamespaceWork, tenants } from "./parts/namespaces.ts";
 import { access, copyFaults, laggard, loads, nemesis, randomHarms } from "./parts/node-faults.ts";
 import { reads, writers } from "./parts/reads.ts";
@@ -171,7 +172,8 @@ function all(seed: number, random: Prng): Plan {
     own.chance(0.4 * density) && archive,
     own.chance(0.2 * density) && snapshotLists,
   ];
-  return planOf(scenario, random, [...parts, ...moments], { reshapesAtEnd: true });
+  const distant = new Prng(seed ^ 0xd157).chance(0.15) && leaders;
+  return planOf(scenario, random, [distant, ...parts, ...moments], { reshapesAtEnd: true });
 }
 
 const subjects = [

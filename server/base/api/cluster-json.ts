@@ -23,6 +23,7 @@ export function jsonCluster(
     nodes: view.nodes.map(jsonNode),
     shards: view.shards.map(jsonShard),
     replication_factor: view.replicationFactor,
+    leader_zones: view.leaderZones,
     recommendation: view.recommendation && {
       ...view.recommendation,
       command: `flotilla shards add ${view.recommendation.add}`,
@@ -72,6 +73,7 @@ function jsonLoad(load: NodeLoad) {
     processor_ms: load.processorMs,
     machine_idle_ms: load.machineIdleMs,
     machine_processors: load.machineProcessors,
+    majority_ms: load.majorityMs ?? null,
     memory_bytes: load.memoryBytes,
     disk: disk && {
       size_bytes: disk.sizeBytes,

@@ -44,8 +44,10 @@ export type ClusterEventKind =
   | "leader_changed"
   /** A leader has begun to hand its shard over to another node, on purpose. */
   | "leadership_handed_over"
-  /** This node hands over shards because of the loads of the nodes. */
+  /** This node hands over shards because of zones, distances or loads. */
   | "leaderships_moved"
+  /** An operator has set or cleared the zones in which leaders should be. */
+  | "leader_zones_changed"
   /** A replica has received the whole state of its shard from the leader. */
   | "snapshot_received"
   /** A job that changes the cluster has started, by an operator or because a node is dead. */

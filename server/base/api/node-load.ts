@@ -21,6 +21,10 @@ export interface NodeLoad {
   readonly memoryBytes: number;
   /** Number of shards that the node leads. */
   readonly leaderships: number;
+  /** The round trips to the reachable peers, by their ids. Earlier releases do not say. */
+  readonly roundTripsMs?: Readonly<Record<string, number>>;
+  /** Round trip to a majority, in the node's slowest shard. Earlier releases do not say. */
+  readonly majorityMs?: number | null;
   /** Size and free space of the disk with the data directory. Null until they are known. */
   readonly disk: {
     readonly sizeBytes: number;
@@ -88,6 +92,13 @@ function isLoad(value: unknown): value is NodeLoad {
     return false;
   }
   const isDisk = disk === null || hasNumbers(disk, ["sizeBytes", "freeBytes"]);
+  const { roundTripsMs = {}, majorityMs } = value;
+  if (
+    !isRecord(roundTripsMs) ||
+    ![majorityMs ?? 0, ...Object.values(roundTripsMs)].every(isNumber)
+  ) {
+    return false;
+  }
   const limit = value["processorLimit"] ?? 1;
   const isLimit = isNumber(limit) && limit > 0;
   return isDisk && isLimit && hasNumbers(value, numbers) && isWork(reads) && isWork(writes);

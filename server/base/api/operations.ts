@@ -63,6 +63,11 @@ export interface ClusterOperations {
   cancel(job: number, deadlineMs: number): Promise<Job>;
   /** Lets a voter lead a shard. It takes over within seconds. */
   prefer(shard: ShardId, leader: NodeId, deadlineMs: number): Promise<void>;
+  /**
+   * Names the zones in which leaders should be, the most preferred first. An empty list ends the
+   * preference. Rejects a new zone that has no voting node.
+   */
+  setLeaderZones(zones: readonly string[], deadlineMs: number): Promise<void>;
   /** Resolves when jobs have changed, or when `signal` is aborted. */
   jobsChanged(signal: AbortSignal): Promise<void>;
 }

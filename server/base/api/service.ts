@@ -252,6 +252,7 @@ export interface ClusterView {
   readonly nodes: readonly NodeView[];
   readonly shards: readonly ShardView[];
   readonly replicationFactor: number;
+  readonly leaderZones: readonly string[];
   readonly recommendation: Recommendation | null;
 }
 

@@ -250,6 +250,25 @@ export class JobRequests implements ClusterOperations {
     }
   }
 
+  async setLeaderZones(zones: readonly string[], deadlineMs: number): Promise<void> {
+    // A node of a new zone may have joined a moment ago.
+    await this.#options.catchUp();
+    await this.#decide(deadlineMs, (map) => {
+      requireFeature(map, "leader_zones", "a choice of leader zones");
+      const known = new Set(map.nodes.filter((node) => !isReader(node)).map(({ zone }) => zone));
+      const unknown = zones.find((zone) => !known.has(zone) && !map.leaderZones?.includes(zone));
+      if (unknown !== undefined) {
+        const advice = `choose from ${[...known].sort().join(", ")}`;
+        const detail = `no voting node is in the zone ${JSON.stringify(unknown)}: ${advice}`;
+        throw new ServiceError("cluster_refuses", detail);
+      }
+      const change: MapChange = { type: "setLeaderZones", zones };
+      return { result: null, command: { type: "change", change, ifEpoch: map.epoch } };
+    });
+    // The client may ask this node for the zones next.
+    await this.#options.catchUp();
+  }
+
   /**
    * Calls `decide` with the cluster map and the jobs that this node knows, and proposes the
    * resulting command. If the map or the jobs have changed in the meantime, repeats both steps.

@@ -20,6 +20,7 @@ export interface MapReconcilerOptions {
   readonly addresses: AddressBook;
   readonly signals: NodeCore["signals"];
   readonly log: Log;
+  readonly onEvent: NodeCore["env"]["onEvent"];
 }
 
 /** Applies each new cluster map to this node: to its peers, its replicas and its routes. */
@@ -69,6 +70,12 @@ export class MapReconciler {
       lastMoves: new Map(map.shards.map(({ id, lastMove = 0 }) => [id, lastMove])),
     });
     this.#known.resolve();
+    const [before, zones] = [previous, map].map((it) => it?.leaderZones?.join(", ") ?? "none");
+    if (previous !== null && zones !== before) {
+      const detail = `the leader zones have changed from ${before} to ${zones}`;
+      log.info({}, detail);
+      this.#options.onEvent({ kind: "leader_zones_changed", detail });
+    }
     signals.emit("map", map);
     log.debug({ epoch: map.epoch }, "new cluster map");
   }
@@ -108,8 +115,13 @@ export function configurationOf(shard: Pick<ShardRecord, "voters" | "learners">)
 export function desiredReplicas(map: ClusterMap): ReadonlyMap<ShardId, DesiredReplicas> {
   const leaving = map.nodes.filter(({ state }) => state !== "active").map(({ id }) => id);
   const readers = map.nodes.filter(isReader).map(({ id }) => id);
+  const leaderZones = (map.leaderZones ?? []).map((zone) => ({
+    zone,
+    nodes: map.nodes.filter((node) => node.zone === zone).map(({ id }) => id),
+  }));
+  const common = { leaving, readers, leaderZones };
   return new Map(
-    map.shards.map(({ id, voters, learners }) => [id, { voters, learners, leaving, readers }]),
+    map.shards.map(({ id, voters, learners }) => [id, { voters, learners, ...common }]),
   );
 }
 

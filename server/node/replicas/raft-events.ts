@@ -98,10 +98,12 @@ function reportDifference(
 function describePlan({ reason, transfers, loads }: LeadershipPlan): string {
   const targets = [...new Set(transfers.map(({ to }) => to))];
   const shards = transfers.map(({ shard }) => shard).join(", ");
-  const because =
-    reason === "gather"
-      ? "one node can do the work of all leaders"
-      : "the event loop of this node is saturated, and they have idle processor time; flotilla hot-keys shows the keys with most requests";
+  const because = {
+    near: "they are in a preferred leader zone, or reach a majority sooner",
+    gather: "one node can do the work of all leaders",
+    spread:
+      "the event loop of this node is saturated, and they have idle processor time; flotilla hot-keys shows the keys with most requests",
+  }[reason];
   const busy = Object.entries(loads).map(
     ([node, { eventLoop }]) => `${node} ${Math.round(100 * eventLoop)} %`,
   );

@@ -74,6 +74,10 @@ export class Loads {
     this.#ignored.add(shard);
   }
 
+  isIgnored(shard: ShardId): boolean {
+    return this.#ignored.has(shard);
+  }
+
   /** Whether all groups with the same voters have the same leader. */
   get isGathered(): boolean {
     const leaders = new Map<string, NodeId | null>();

@@ -113,6 +113,9 @@ const clusterDocs: RouteDocs = {
           description: "Feature level that every node supports; see docs/upgrade.md.",
         }),
         replication_factor: Type.Integer({ description: "Voters that each shard should have." }),
+        leader_zones: Type.Array(Type.String(), {
+          description: "The zones in which leaders should be, the most preferred first.",
+        }),
         recommendation: Type.Union(
           [
             Type.Object({ add: Type.Integer(), detail: Type.String(), command: Type.String() }),
@@ -226,6 +229,9 @@ const nodesDocs: RouteDocs = {
                     description: "Idle time of all processors of the node's machine.",
                   }),
                   machine_processors: Type.Integer(),
+                  majority_ms: Type.Union([Type.Number(), Type.Null()], {
+                    description: "Round trip to a majority of voters, in the node's slowest shard.",
+                  }),
                   memory_bytes: Type.Integer(),
                   disk: Type.Union([
                     Type.Object({

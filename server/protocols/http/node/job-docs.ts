@@ -54,6 +54,18 @@ export const factorBody = Type.Object(
   strict,
 );
 
+/** Schema of the leader zones, in a request and in its answer. */
+export const zonesBody = Type.Object(
+  {
+    leader_zones: Type.Array(Type.String({ minLength: 1, maxLength: 64 }), {
+      maxItems: mapLimits.leaderZones,
+      uniqueItems: true,
+      description: "The most preferred zone is first. An empty list ends the preference.",
+    }),
+  },
+  strict,
+);
+
 type Rest = Omit<RouteDocs, "id" | "summary" | "tags">;
 
 const started = json("The job. It goes on by itself: see /v1/jobs.", jobSchema);
@@ -135,6 +147,15 @@ export function jobDocs(forms: ReturnType<typeof jobForms>) {
           "The new leader takes over within seconds.",
           Type.Object({ shard: Type.Integer(), leader: Type.String() }),
         ),
+      },
+    }),
+    leaderZones: route("setLeaderZones", "Name the zones in which leaders should be", {
+      body: { leader_zones: [] },
+      query: forms.plain,
+      responses: {
+        ...commonProblems,
+        200: json("The zones are stored. Leaders move within seconds.", zonesBody),
+        409: problems[409],
       },
     }),
     list: route("listJobs", "Running jobs and the latest ended ones", {

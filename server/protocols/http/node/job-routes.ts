@@ -18,7 +18,7 @@ import {
   type Routes,
 } from "../kit/route-kit.ts";
 import { jsonJob } from "./job-json.ts";
-import { addBody, factorBody, jobDocs, jobForms, shardDocs } from "./job-docs.ts";
+import { addBody, factorBody, jobDocs, jobForms, shardDocs, zonesBody } from "./job-docs.ts";
 
 const metrics = (docs: RouteDocs) => ({ config: { access: "metrics", docs } }) as const;
 const admin = (docs: RouteDocs) => ({ config: { access: "admin", docs } }) as const;
@@ -33,6 +33,7 @@ export const jobRoutes: Routes = (app, kit) => {
   const forms = jobForms(kit.config);
   const docs = jobDocs(forms);
   shardRoutes(app, kit);
+  leaderRoutes(app, kit);
   /** Checks the client again, and returns the deadline of its change. */
   const begin = async (request: FastifyRequest, timeout: number | null): Promise<number> => {
     const { deadlineMs } = callOf(request, timeout).context();
@@ -86,6 +87,22 @@ export const jobRoutes: Routes = (app, kit) => {
     const job = await kit.service.operations.cancel(id, await begin(request, timeout));
     sendJson(reply, request.exchange, 202, jsonJob(job));
   });
+};
+
+const leaderRoutes: Routes = (app, kit) => {
+  const forms = jobForms(kit.config);
+  app.put<{ Body: Static<typeof zonesBody> }>(
+    "/v1/leader-zones",
+    { schema: { body: zonesBody }, ...admin(jobDocs(forms).leaderZones) },
+    async (request, reply) => {
+      const { timeout } = forms.plain.parse(queryOf(request));
+      const { deadlineMs } = callOf(request, timeout).context();
+      kit.gate.noteChange(request, request.body);
+      await kit.gate.confirmAdministrator(request);
+      await kit.service.operations.setLeaderZones(request.body.leader_zones, deadlineMs);
+      sendJson(reply, request.exchange, 200, request.body);
+    },
+  );
 };
 
 const shardRoutes: Routes = (app, kit) => {
