@@ -38,6 +38,11 @@ export interface FlotillaOptions {
   readonly timeout?: Duration | undefined;
   /** Whether concurrent calls for single keys share requests. The default is true. */
   readonly combine?: boolean | undefined;
+  /**
+   * The zone of this program. Watches, and reads with the consistency `stale` or `session`, then go
+   * to a replica in this zone, if one answers.
+   */
+  readonly zone?: string | undefined;
   /** The default for the option `largeBytesMax` of calls. It is 256 MiB unless set. */
   readonly largeBytesMax?: number | undefined;
 }
@@ -171,7 +176,7 @@ export class Caller {
     this.#combiner = new Combiner(transport, this.closing);
     this.#combines = combine;
     const urls = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
-    this.endpoints = new Endpoints(urls, (url, path) => this.askDocument(url, path));
+    this.endpoints = new Endpoints(urls, (url, path) => this.askDocument(url, path), options.zone);
   }
 
   /** Token for reads with `consistency: "session"`. */

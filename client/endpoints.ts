@@ -14,8 +14,11 @@ const learnMsMin = 500;
 const answersBeforeLearning = 2;
 /** Interval at which a client with a watch or a claim looks for nodes that it does not know. */
 const discoverMs = 30_000;
-/** Time for which a reader is avoided after a timeout. Unlike a leader, it gets no successor. */
-const avoidReaderMs = 30_000;
+/**
+ * Time for which a reader, or a node in the client's zone, is avoided after a timeout. Unlike a
+ * leader, it gets no successor.
+ */
+const avoidNearMs = 30_000;
 
 /** An address of a node that the client can reach. */
 export interface Endpoint {
@@ -43,6 +46,13 @@ export class Endpoints {
   readonly #first: Endpoint;
   /** Ids of the nodes with the role `reader`. */
   #readers: ReadonlySet<string | null> = new Set();
+  readonly #zone: string | undefined;
+  /** Decides which node of the zone this client uses first, so that clients spread over them. */
+  readonly #share = Math.random();
+  /** Ids of the working nodes in `#zone`, in the order in which this client uses them. */
+  #neighbors: readonly string[] = [];
+  /** Ids of those with a replica, for each shard. */
+  #nearReplicas: ReadonlyMap<number, readonly string[]> = new Map();
   #current: Endpoint;
   #ring: Ring | null = null;
   #answers = 0;
@@ -53,7 +63,11 @@ export class Endpoints {
   /** Resolves when the latest `learn` has the description of the cluster, or has failed. */
   #seeing: Promise<unknown> = Promise.resolve();
 
-  constructor(urls: readonly string[], ask: Ask) {
+  /** With a zone, resolves when the `learn` that first saw the cluster has ended. */
+  #firstLearning: Promise<unknown> | null = null;
+
+  constructor(urls: readonly string[], ask: Ask, zone?: string) {
+    this.#zone = zone || undefined;
     this.#ask = ask;
     const given = urls.filter((url) => url.trim() !== "");
     this.#endpoints = [...new Set(given.map(normalUrl))].map(endpointAt);
@@ -79,14 +93,19 @@ export class Endpoints {
    * Returns the best address for a request: the leader of the key, otherwise the address that has
    * answered last. Prefers addresses that are not in `tried`.
    *
-   * @param isLocal whether a reader can answer by itself. If the first given address is a reader,
-   *   it counts as nearer than the leader.
+   * @param isLocal whether any replica can answer by itself. Then a replica in the client's zone
+   *   is best. Next, if the first given address is a reader, it counts as nearer than the leader.
    */
   choose(key: Uint8Array | null, tried: ReadonlySet<Endpoint>, isLocal = false): Endpoint {
     const leader = key === null ? null : this.#leaderOf(key);
     const timeMs = now();
+    const near = isLocal
+      ? this.#inZone(key).find((each) => !tried.has(each) && each.avoidUntilMs <= timeMs)
+      : undefined;
     const best =
-      (isLocal && this.#readers.has(this.#first.nodeId) ? this.#first : leader) ?? this.#current;
+      near ??
+      (isLocal && this.#readers.has(this.#first.nodeId) ? this.#first : leader) ??
+      this.#current;
     if (!tried.has(best) && best.avoidUntilMs <= timeMs) {
       return best;
     }
@@ -146,8 +165,9 @@ export class Endpoints {
    * a node that answers, because a call has no time to wait for many silent nodes in turn.
    */
   failed(endpoint: Endpoint, isTimeout = false): void {
-    const isSilentReader = isTimeout && this.#readers.has(endpoint.nodeId);
-    endpoint.avoidUntilMs = now() + (isSilentReader ? avoidReaderMs : avoidMs);
+    const { nodeId } = endpoint;
+    const isNear = this.#readers.has(nodeId) || this.#neighbors.some((id) => id === nodeId);
+    endpoint.avoidUntilMs = now() + (isTimeout && isNear ? avoidNearMs : avoidMs);
     if (isTimeout || this.#answers >= answersBeforeLearning || this.#seen !== null) {
       this.#learn();
     }
@@ -165,6 +185,36 @@ export class Endpoints {
     if (this.#seen === null) {
       await this.#seeing;
     }
+    // A watch stays on its node, so it needs the addresses of the zone before it starts.
+    await this.#firstLearning;
+  }
+
+  /** Returns the addresses in the client's zone that have a replica of the key, or all of them. */
+  #inZone(key: Uint8Array | null): readonly Endpoint[] {
+    if (this.#zone === undefined) {
+      return [];
+    }
+    // Nodes of the zone may have joined or returned, and no answer from elsewhere would show that.
+    if (this.#seen !== null && now() - this.#seen.atMs > discoverMs) {
+      this.#learn();
+    }
+    const shard = key === null ? undefined : this.#ring?.shardOf(key);
+    const ids = shard === undefined ? this.#neighbors : this.#nearReplicas.get(shard);
+    return (ids ?? []).flatMap((id) => this.#of(id) ?? []);
+  }
+
+  #learnZone({ nodes, shards }: ClusterBody): void {
+    const ids = nodes
+      .filter(({ zone, state }) => zone === this.#zone && state === "active")
+      .map((node) => node.node_id);
+    const start = Math.floor(this.#share * ids.length);
+    this.#neighbors = [...ids.slice(start), ...ids.slice(0, start)];
+    this.#nearReplicas = new Map(
+      shards.map(({ shard, voters, learners }) => [
+        shard,
+        this.#neighbors.filter((id) => voters.includes(id) || learners.includes(id)),
+      ]),
+    );
   }
 
   #leaderOf(key: Uint8Array): Endpoint | null {
@@ -186,9 +236,12 @@ export class Endpoints {
     this.#learnedMs = timeMs;
     // Without an answer, the client keeps the known addresses. The next failure starts another
     // attempt.
-    this.learn()
+    const learning = this.learn()
       .catch(() => {})
       .finally(() => (this.#isLearning = false));
+    if (this.#zone !== undefined && this.#seen === null) {
+      this.#firstLearning = learning;
+    }
   }
 
   /**
@@ -212,6 +265,7 @@ export class Endpoints {
     this.#seen = { view, url: endpoint.url, atMs: now() };
     const readers = view.nodes.filter((node) => node.role === "reader");
     this.#readers = new Set(readers.map((node) => node.node_id));
+    this.#learnZone(view);
     if (this.#current.avoidUntilMs > 0 && endpoint.avoidUntilMs === 0) {
       this.#current = endpoint;
     }

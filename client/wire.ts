@@ -81,6 +81,7 @@ export const paths = {
   jobs: "/v1/jobs",
   shards: "/v1/shards",
   factor: "/v1/replication-factor",
+  leaderZones: "/v1/leader-zones",
   namespaces: "/v1/namespaces",
   restores: "/v1/restores",
   backups: "/v1/backups",

@@ -69,6 +69,7 @@ const client: Members<FlotillaOptions> = {
   token: "any",
   timeout: "any",
   combine: "boolean",
+  zone: "string",
   ...loaded,
 };
 
@@ -111,6 +112,8 @@ const optionsByMethod = {
   removeShard: { ...call, dryRun: "boolean" },
   setReplicationFactor: { ...call, dryRun: "boolean" },
   replicationFactor: call,
+  setLeaderZones: call,
+  leaderZones: call,
   health: call,
   jobs: call,
   waitForJob: { ...call, onProgress: "function" },

@@ -60,6 +60,30 @@ export class ClusterAdmin {
     return factor;
   }
 
+  /**
+   * Names the zones in which leaders should be, the most preferred first. With an empty list,
+   * only distances and loads place them. Leaders move within seconds, without a job.
+   */
+  async setLeaderZones(zones: readonly string[], options: CallOptions = {}): Promise<void> {
+    checkOptions("setLeaderZones", options);
+    const request = { path: wire.paths.leaderZones, ...wire.jsonBody({ leader_zones: zones }) };
+    try {
+      await this.#caller.call({ method: "PUT", kind: "repeatable", ...request }, options);
+    } catch (cause) {
+      throw hasCode(cause, "no_such_route") ? tooOld("set leader zones") : cause;
+    }
+  }
+
+  /** Returns the zones in which leaders should be, the most preferred first. */
+  async leaderZones(options: CallOptions = {}): Promise<readonly string[]> {
+    checkOptions("leaderZones", options);
+    const { leader_zones: zones } = await askCluster(this.#caller, options);
+    if (zones === undefined) {
+      throw tooOld("show leader zones");
+    }
+    return zones;
+  }
+
   /** Returns what is wrong with the cluster, as the node that answers sees it. */
   async health(options: CallOptions = {}): Promise<ClusterHealth> {
     checkOptions("health", options);

@@ -1,7 +1,7 @@
 const group = "Changes of the cluster";
 const options = { "--dry-run": "only show what would move" };
 
-/** The commands that change the shards and the replication factor. */
+/** The commands that change the shards, the replication factor and the leader zones. */
 export const shardCommands = [
   {
     usage: "shards add <count>",
@@ -33,6 +33,27 @@ export const shardCommands = [
     options,
     examples: ["flotilla replicas set 3 --dry-run", "flotilla replicas set 3"],
     load: async () => (await import("./shards.ts")).setFactor,
+  },
+  {
+    usage: "leaders",
+    summary: "show the zones in which leaders should be, or auto",
+    group,
+    examples: ["flotilla leaders"],
+    load: async () => (await import("./leaders.ts")).show,
+  },
+  {
+    usage: "leaders set <zones...>",
+    summary: "keep leaders in these zones, the most preferred first, as in eu-1,eu-2",
+    group,
+    examples: ["flotilla leaders set default"],
+    load: async () => (await import("./leaders.ts")).set,
+  },
+  {
+    usage: "leaders auto",
+    summary: "prefer no zone, so that leaders stay near their majority",
+    group,
+    examples: ["flotilla leaders auto"],
+    load: async () => (await import("./leaders.ts")).auto,
   },
 ] as const;
 
