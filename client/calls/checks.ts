@@ -115,6 +115,7 @@ const optionsByMethod = {
   setLeaderZones: call,
   leaderZones: call,
   health: call,
+  canStop: { ...call, nodes: "list", machine: "string" },
   jobs: call,
   waitForJob: { ...call, onProgress: "function" },
   cancelJob: call,
