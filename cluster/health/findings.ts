@@ -338,6 +338,20 @@ export const rules = {
       });
     },
   },
+  leader_zones_unmet: {
+    level: "risk",
+    meaning: "A shard has no voter in a leader zone that can lead it, so it is led elsewhere",
+    find: ({ state: { leaderZones: zones = [] }, voting, working }) => {
+      const able = voting
+        .filter(({ isUp, state, load }) => isUp && state === "active" && load?.isDiskLow !== true)
+        .filter(({ zone = "" }) => zones.includes(zone));
+      const unmet = working.filter(({ voters }) => !able.some(({ id }) => voters.includes(id)));
+      return listed(zones.length > 0 ? unmet : [], (shards) => [
+        `No voter in ${zones.join(" or ")} can lead ${shardNames(shards)}.`,
+        "Bring back or add nodes there, or name further zones with `flotilla leaders set`.",
+      ]);
+    },
+  },
   node_drained: {
     level: "risk",
     meaning: "A node takes no replicas, because it was drained",

@@ -42,6 +42,8 @@ export interface ReportedLoad {
   readonly busyMs: number;
   readonly processorMs: number;
   readonly memoryBytes: number;
+  /** Round trip to a majority, in the node's slowest shard. Absent if it is not known. */
+  readonly majorityMs?: number;
   readonly freeBytes: number | null;
   readonly sizeBytes: number | null;
   /** Present if the disk is nearly full. */
@@ -85,6 +87,8 @@ export interface ClusterState {
   readonly featureLevel?: number;
   /** Voters that each shard should have. Release 0.1.0 omits it. */
   readonly replicationFactor?: number;
+  /** Zones in which leaders should be, the most preferred first. Absent instead of empty. */
+  readonly leaderZones?: readonly string[];
   /** The backup whose restore is not complete, if there is one. */
   readonly restoringBackupId?: string;
   readonly standby?: StandbyBody;

@@ -54,11 +54,13 @@ export function combine({ views: all, foreignUrls, silences }: NodeAnswers): Clu
   }));
   const shards = document.shards.map((shard) => shardOf(shard, indexed, isUp));
   const { restoring_backup_id: restoring, replication_factor: factor } = document;
+  const { leader_zones: leaderZones = [] } = document;
   return {
     clusterId: document.cluster_id,
     epoch: document.epoch,
     featureLevel: document.feature_level,
     ...(typeof factor === "number" ? { replicationFactor: factor } : {}),
+    ...(leaderZones.length > 0 && { leaderZones }),
     nodes,
     shards,
     ...(typeof restoring === "string" ? { restoringBackupId: restoring } : {}),
@@ -231,6 +233,7 @@ function loadOf(load: Document): ReportedLoad {
     busyMs: Number(load["event_loop_busy_ms"]),
     processorMs: Number(load["processor_ms"]),
     memoryBytes: Number(load["memory_bytes"]),
+    ...(typeof load["majority_ms"] === "number" && { majorityMs: load["majority_ms"] }),
     freeBytes: disk && Number(disk["free_bytes"]),
     sizeBytes: disk && Number(disk["size_bytes"]),
     ...(disk?.["is_low"] === true ? { isDiskLow: true } : {}),

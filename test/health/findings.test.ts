@@ -307,6 +307,18 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     "healthy zone_risk",
     /zone a/,
   ],
+  "a leader zone without a voter": [
+    { cluster: () => ({ leader_zones: ["a", "b"] }) },
+    "healthy leader_zones_unmet",
+    /No voter in a or b can lead shard 1/,
+  ],
+  "a voter in the second leader zone": [
+    {
+      cluster: () => ({ leader_zones: ["a", "b"] }),
+      nodes: { n1: { zone: "b" }, n2: { zone: "c" }, n3: { zone: "d" } },
+    },
+    "healthy",
+  ],
   "a certificate near its end": [
     { facts: factsOf('flotilla_certificate_remaining_seconds{use="nodes"} 7200') },
     "healthy certificate_expiring",

@@ -102,14 +102,29 @@ async function show(input: Input, found: Examination, backups: BackupStatus | nu
   print(`${bold("Cluster")} ${state.clusterId}`);
   print(examinationText(found));
   printBackups(supports(state, "backups") ? backups : null);
+  if (state.leaderZones !== undefined) {
+    print(`Leader zones: ${state.leaderZones.join(", ")}`);
+  }
   print("");
   const hasMachines = state.nodes.some(({ machine }) => machine !== undefined);
   const names = hasMachines ? ["node", "machine"] : ["node"];
+  const usual = [
+    "state",
+    "address",
+    "leads",
+    "replicas",
+    "behind",
+    "memory",
+    "disk free",
+    "up for",
+  ];
+  const hasZones = new Set(state.nodes.map(({ zone }) => zone)).size > 1;
   await printTable(
-    [...names, "state", "address", "leads", "replicas", "behind", "memory", "disk free", "up for"],
+    [...names, ...usual, "majority in", ...(hasZones ? ["zone"] : [])],
     state.nodes.map((node) => {
-      const { id, machine = id } = node;
-      return [id, ...(hasMachines ? [machine] : []), ...nodeRow(node, state)];
+      const { id, machine = id, zone = "" } = node;
+      const row = [id, ...(hasMachines ? [machine] : []), ...nodeRow(node, state)];
+      return hasZones ? [...row, zone] : row;
     }),
   );
 }
@@ -136,6 +151,7 @@ function nodeRow(node: ReportedNode, cluster: ClusterState): string[] {
     load === null ? "" : sizeText(load.memoryBytes),
     load?.freeBytes ? sizeText(load.freeBytes) : "",
     load === null ? "" : timeText(load.uptimeMs),
+    load?.majorityMs === undefined ? "" : `${Math.ceil(load.majorityMs)} ms`,
   ];
 }
 

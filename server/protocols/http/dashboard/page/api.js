@@ -13,6 +13,7 @@
  * @typedef {{ epoch: string, shards: { shard: number, tokens: number[] }[] }} Tokens
  * @typedef {{ latency_buckets: number[] }} Work
  * @typedef {{ uptime_ms: number, event_loop_busy_ms: number, processor_ms: number,
+ *   majority_ms?: number | null,
  *   memory_bytes: number, disk: { size_bytes: number, free_bytes: number } | null,
  *   reads: Work, writes: Work }} Load
  * @typedef {{ latency_bounds: number[], nodes: { node_id: string, load: Load | null }[] }} Loads

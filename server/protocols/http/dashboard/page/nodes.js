@@ -74,9 +74,10 @@ function card(node, cluster) {
 }
 
 /** @param {Load} load */
-function loadFacts({ memory_bytes: memory, disk, uptime_ms: uptime }) {
+function loadFacts({ memory_bytes: memory, disk, uptime_ms: uptime, majority_ms: majority }) {
   return html`${fact("memory", formatBytes(memory))}
   ${disk === null ? nothing : fact("disk free", formatBytes(disk.free_bytes))}
+  ${typeof majority === "number" ? fact("majority in", formatMs(majority)) : nothing}
   ${fact("up for", formatMs(uptime))}`;
 }
 
