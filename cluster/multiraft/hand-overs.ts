@@ -37,7 +37,7 @@ interface Choice {
 const chosenHandOversMax = 3;
 
 /**
- * Number of checks for which a successor may lack a committed entry. Under steady writes, the slower
+ * Number of checks for which a successor may lack a committed entry. Under steady writes, slower
  * followers always lack the latest ones. These checks take less time than a transfer may.
  */
 const lagChecks = 3;

@@ -167,7 +167,7 @@ export function electionDelay(rank: number, roundTripTicks: number): number {
 }
 
 /**
- * Returns whether a voter can take over: it is healthy, has all entries up to `index`, and `mayLead`
+ * Returns whether a voter can take over: it is healthy, has the log up to `index`, and `mayLead`
  * returns true for it. The leader of an idle group does not know whether its members are healthy,
  * so it assumes that they are. A transfer to an unhealthy voter has no effect.
  */

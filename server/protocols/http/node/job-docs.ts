@@ -149,15 +149,6 @@ export function jobDocs(forms: ReturnType<typeof jobForms>) {
         ),
       },
     }),
-    leaderZones: route("setLeaderZones", "Name the zones in which leaders should be", {
-      body: { leader_zones: [] },
-      query: forms.plain,
-      responses: {
-        ...commonProblems,
-        200: json("The zones are stored. Leaders move within seconds.", zonesBody),
-        409: problems[409],
-      },
-    }),
     list: route("listJobs", "Running jobs and the latest ended ones", {
       query: forms.none,
       responses: {
@@ -180,4 +171,17 @@ export function jobDocs(forms: ReturnType<typeof jobForms>) {
       responses: { ...problems, 202: started },
     }),
   };
+}
+
+/** Describes the route that sets the leader zones for OpenAPI. */
+export function zonesDocs(forms: ReturnType<typeof jobForms>): RouteDocs {
+  return route("setLeaderZones", "Name the zones in which leaders should be", {
+    body: { leader_zones: [] },
+    query: forms.plain,
+    responses: {
+      ...commonProblems,
+      200: json("The zones are stored. Leaders move within seconds.", zonesBody),
+      409: problems[409],
+    },
+  });
 }

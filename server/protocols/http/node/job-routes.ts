@@ -18,7 +18,15 @@ import {
   type Routes,
 } from "../kit/route-kit.ts";
 import { jsonJob } from "./job-json.ts";
-import { addBody, factorBody, jobDocs, jobForms, shardDocs, zonesBody } from "./job-docs.ts";
+import {
+  addBody,
+  factorBody,
+  jobDocs,
+  jobForms,
+  shardDocs,
+  zonesBody,
+  zonesDocs,
+} from "./job-docs.ts";
 
 const metrics = (docs: RouteDocs) => ({ config: { access: "metrics", docs } }) as const;
 const admin = (docs: RouteDocs) => ({ config: { access: "admin", docs } }) as const;
@@ -93,7 +101,7 @@ const leaderRoutes: Routes = (app, kit) => {
   const forms = jobForms(kit.config);
   app.put<{ Body: Static<typeof zonesBody> }>(
     "/v1/leader-zones",
-    { schema: { body: zonesBody }, ...admin(jobDocs(forms).leaderZones) },
+    { schema: { body: zonesBody }, ...admin(zonesDocs(forms)) },
     async (request, reply) => {
       const { timeout } = forms.plain.parse(queryOf(request));
       const { deadlineMs } = callOf(request, timeout).context();
