@@ -48,11 +48,6 @@ export class QuietLinks {
     this.#host = host;
   }
 
-  /** Returns whether this node's replicas depend on the peer. See `partnersOf`. */
-  isPartner(peer: NodeId): boolean {
-    return this.#partners.has(peer);
-  }
-
   /** Returns `Frame.mayPause` for the next frame to a peer. */
   readonly letsPause = (peer: NodeId): boolean =>
     this.#host.now() >= (this.#links.get(peer)?.neededUntil ?? Infinity);

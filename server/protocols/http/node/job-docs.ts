@@ -54,6 +54,18 @@ export const factorBody = Type.Object(
   strict,
 );
 
+/** Schema of the leader zones, in a request and in its answer. */
+export const zonesBody = Type.Object(
+  {
+    leader_zones: Type.Array(Type.String({ minLength: 1, maxLength: 64 }), {
+      maxItems: mapLimits.leaderZones,
+      uniqueItems: true,
+      description: "The most preferred zone is first. An empty list ends the preference.",
+    }),
+  },
+  strict,
+);
+
 type Rest = Omit<RouteDocs, "id" | "summary" | "tags">;
 
 const started = json("The job. It goes on by itself: see /v1/jobs.", jobSchema);
@@ -159,4 +171,17 @@ export function jobDocs(forms: ReturnType<typeof jobForms>) {
       responses: { ...problems, 202: started },
     }),
   };
+}
+
+/** Describes the route that sets the leader zones for OpenAPI. */
+export function zonesDocs(forms: ReturnType<typeof jobForms>): RouteDocs {
+  return route("setLeaderZones", "Name the zones in which leaders should be", {
+    body: { leader_zones: [] },
+    query: forms.plain,
+    responses: {
+      ...commonProblems,
+      200: json("The zones are stored. Leaders move within seconds.", zonesBody),
+      409: problems[409],
+    },
+  });
 }
