@@ -233,20 +233,34 @@ async function awaitSpace(store: Contestant, load: Load): Promise<DeleteSample> 
 /** Deletes all keys with a prefix of ASCII characters. */
 async function deletePrefix({ dialect, urls: [url] }: Store, prefix: string): Promise<void> {
   const end = prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1);
-  for (let hasMore = true; hasMore;) {
-    const response = await (dialect === "flotilla"
-      ? fetch(`${url}/v1/kv?prefix=${prefix}`, { method: "DELETE" })
-      : fetch(`${url}/v3/kv/deleterange`, {
-          method: "POST",
-          headers: { "content-type": "application/json" },
-          body: JSON.stringify({ key: btoa(prefix), range_end: btoa(end) }),
-        }));
+  const ask = async (path: string, body?: object): Promise<Page> => {
+    const headers = { "content-type": "application/json" };
+    const how = body
+      ? { method: "POST", headers, body: JSON.stringify(body) }
+      : { method: "DELETE" };
+    const response = await fetch(`${url}${path}`, how);
     const answer = await response.text();
     if (!response.ok) {
       throw new Error(`the store did not delete its keys: ${answer.slice(0, 300)}`);
     }
-    hasMore = (JSON.parse(answer) as { more?: boolean }).more === true;
+    return JSON.parse(answer) as Page;
+  };
+  const range = { key: btoa(prefix), range_end: btoa(end) };
+  for (let page: Page = { more: true }; page.more === true;) {
+    if (dialect === "flotilla") {
+      page = await ask(`/v1/kv?prefix=${prefix}`);
+    } else {
+      // A namespace limits the keys of one deletion.
+      page = await ask("/v3/kv/range", { ...range, keys_only: true, limit: 5000 });
+      const last = page.more === true ? page.kvs?.at(-1)?.key : undefined;
+      await ask("/v3/kv/deleterange", { ...range, range_end: last ?? range.range_end });
+    }
   }
+}
+
+interface Page {
+  readonly more?: boolean;
+  readonly kvs?: readonly { readonly key: string }[];
 }
 
 function labelOf(bytes: number): string {
