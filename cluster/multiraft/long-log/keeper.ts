@@ -4,6 +4,11 @@ import type { Replica } from "../replica.ts";
 
 /** While no member needs the long log, an entry stays in it for one to two periods. */
 const periodMs = 20_000;
+/**
+ * A larger log has shorter periods, because it could take several times the space of the data. They
+ * are still longer than it takes to notice that a member is away.
+ */
+const large = { bytes: 32 * 1024 * 1024, periodMs: 2000 };
 
 /** Dependencies of `LongLogKeeper`. */
 export interface KeeperHost {
@@ -63,13 +68,14 @@ export class LongLogKeeper {
       );
     this.#isNeededByPeer = false;
     const now = { sinceMs: clock(), position: longLog.position };
+    const calmMs = longLog.bytes >= large.bytes ? large.periodMs : periodMs;
     if (space() !== "ok") {
       longLog.release(now.position);
     } else if (isNeeded) {
       this.#calm = null;
     } else if (this.#calm === null) {
       this.#calm = now;
-    } else if (now.sinceMs - this.#calm.sinceMs >= periodMs) {
+    } else if (now.sinceMs - this.#calm.sinceMs >= calmMs) {
       longLog.release(this.#calm.position);
       this.#calm = now;
     }

@@ -17,6 +17,8 @@ export interface LongLog {
   ): Promise<ReadonlyMap<ShardId, OldEntries | null>>;
   /** The present end of the long log. It grows with every write. */
   readonly position: number;
+  /** The size of its entries on disk. */
+  readonly bytes: number;
   /** Allows the store to delete the compacted entries that it has written up to `position`. */
   release(position: number): void;
 }
