@@ -77,7 +77,6 @@ export function buildData(
         cleanup: collector.cleanup,
         limits: collector.limits,
         sizes: env.config,
-        writeMark: () => multiRaft.floor + core.namespaceReplicas.changes,
         era: () => meta.recovery?.term ?? 0,
         checkRoom: async (bytes) => checkUploadRoom(bytes, await loads.all(), router.table),
       }),

@@ -91,7 +91,6 @@ function partsOf(
         sizes: config,
         origin: crypto.randomUUID(),
         era: () => 0,
-        writeMark: () => 0,
         checkRoom: () => Promise.resolve(),
         work: null,
         clock: () => performance.now(),

@@ -85,8 +85,6 @@ function drawLimits(random: Prng): LargeLimits {
     reservedChunks: random.pick([1, 4, 8]),
     ...{
       nodeChunksInFlight: 6,
-      quietFactor: 2,
-      quietMs: 50,
       slotMs: 200,
       openMs: 600,
       retiredMs: 400,

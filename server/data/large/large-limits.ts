@@ -6,10 +6,6 @@ export interface LargeLimits {
   readonly chunksInFlight: number;
   /** Number of chunks that all uploads of a node have in flight. Small writes wait behind them. */
   readonly nodeChunksInFlight: number;
-  /** Factor by which that number grows while no other writes are seen. */
-  readonly quietFactor: number;
-  /** Time without other writes after which it grows. */
-  readonly quietMs: number;
   /** Time after which a chunk without an answer no longer counts among those. */
   readonly slotMs: number;
   /** Number of chunks that an upload of unknown size reserves at first. */
@@ -29,8 +25,6 @@ export const largeLimits: LargeLimits = {
   chunkBytes: 256 * 1024,
   chunksInFlight: 4,
   nodeChunksInFlight: 3,
-  quietFactor: 4,
-  quietMs: 1000,
   slotMs: 1000,
   reservedChunks: 64,
   openMs: 60_000,

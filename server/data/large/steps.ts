@@ -1,10 +1,10 @@
 import { type ErrorCode, ServiceError } from "../../base/api/errors.ts";
 import type { HeldPart, RequestContext } from "../../base/api/service.ts";
 import type { WorkObserver } from "../../base/api/work-observer.ts";
+import type { Slots } from "../../base/runtime/slots.ts";
 import { pause, type Timer, type Timers } from "../../base/runtime/timers.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { Guard } from "../keyspace/guard.ts";
-import type { ChunkWindow } from "./chunk-window.ts";
 import type { UploadCleanup } from "./upload-cleanup.ts";
 import type { LargeLimits } from "./large-limits.ts";
 
@@ -13,7 +13,8 @@ export interface TransferOptions {
   readonly guard: Pick<Guard, "execute" | "executeStep" | "queryStep">;
   readonly cleanup: UploadCleanup;
   readonly limits: LargeLimits;
-  readonly window: ChunkWindow;
+  /** Has `nodeChunksInFlight` slots. */
+  readonly chunkSlots: Slots;
   /** Maximum size of a value. */
   readonly bytesMax: number;
   /** Returns a number that changes before a recovery restarts a data shard. */
@@ -60,6 +61,29 @@ export async function persist<T>(
     part.release();
     await pause(timers, pauseMs);
   }
+}
+
+/**
+ * Sends a chunk when a slot is free. A chunk without an answer gives its slot up after `slotMs`, so
+ * that a shard without a leader does not stop the uploads that need only other shards.
+ */
+export async function inSlot<T>(
+  { chunkSlots, limits, timers }: Pick<TransferOptions, "chunkSlots" | "limits" | "timers">,
+  send: () => Promise<T>,
+): Promise<T> {
+  const { answer } = await chunkSlots.run(async () => {
+    const sending = send();
+    await new Promise<void>((free) => {
+      const timer = timers.after(limits.slotMs, free);
+      const answered = (): void => {
+        timer.cancel();
+        free();
+      };
+      sending.then(answered, answered);
+    });
+    return { answer: sending };
+  });
+  return answer;
 }
 
 /** Runs `task` repeatedly, each time `intervalMs` after it has ended, until it is cancelled. */

@@ -2,6 +2,7 @@ import { hash } from "node:crypto";
 import { assert } from "../../../cluster/assert.ts";
 import { type IdempotencyKey, isMet } from "../../../storage/commands/commands.ts";
 import { type LargeValue, uploadIdLength } from "../../../storage/commands/manifest.ts";
+import { Slots } from "../../base/runtime/slots.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { Guard } from "../keyspace/guard.ts";
 import type {
@@ -13,16 +14,15 @@ import type {
 import { anyValueBytesMax, checkSizes, type Limits } from "../keyspace/limits.ts";
 import { conditionFailed } from "../keyspace/results.ts";
 import { requireFeature } from "../keyspace/shard-rules.ts";
-import { ChunkWindow, type ChunkWindowOptions } from "./chunk-window.ts";
 import { Download } from "./download.ts";
 import type { TransferOptions } from "./steps.ts";
 import { tooLarge, Upload } from "./upload.ts";
 
 /** The parts of a node that uploads and downloads use. */
-export interface TransfersOptions
-  extends
-    Omit<TransferOptions, "guard" | "bytesMax" | "window">,
-    Pick<ChunkWindowOptions, "writeMark"> {
+export interface TransfersOptions extends Omit<
+  TransferOptions,
+  "guard" | "bytesMax" | "chunkSlots"
+> {
   readonly sizes: Limits;
   /** A name that no other process has or will have. The ids of uploads derive from it. */
   readonly origin: string;
@@ -41,8 +41,8 @@ export class Transfers implements LargeValues {
 
   constructor(guard: Guard, options: TransfersOptions) {
     this.#guard = guard;
-    const window = new ChunkWindow(options);
-    this.#options = { ...options, guard, window, bytesMax: anyValueBytesMax(options.sizes) };
+    const chunkSlots = new Slots(options.limits.nodeChunksInFlight);
+    this.#options = { ...options, guard, chunkSlots, bytesMax: anyValueBytesMax(options.sizes) };
   }
 
   async upload(

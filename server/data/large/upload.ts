@@ -7,7 +7,14 @@ import { errorDefinitions, ServiceError } from "../../base/api/errors.ts";
 import type { HeldPart, Served } from "../../base/api/service.ts";
 import type { Call } from "../keyspace/call.ts";
 import { successOf, uploadExpired } from "../keyspace/results.ts";
-import { clientGone, keepsPerLife, persist, repeat, type TransferOptions } from "./steps.ts";
+import {
+  clientGone,
+  inSlot,
+  keepsPerLife,
+  persist,
+  repeat,
+  type TransferOptions,
+} from "./steps.ts";
 import type { Uploaded, UploadRequest } from "../keyspace/large-values.ts";
 
 /** Size of the largest reservation, relative to `reservedChunks`. */
@@ -88,8 +95,8 @@ export class Upload {
   /** Resolves to the manifest when every chunk is acknowledged. */
   async #sendChunks(): Promise<LargeValue> {
     const { chunkBytes, chunksInFlight } = this.#options.limits;
-    const { bytesMax, window } = this.#options;
-    const idle: HeldPart[] = [];
+    const { bytesMax } = this.#options;
+    const idle = Array.from({ length: chunksInFlight }, () => this.#call.part());
     const sending = new Set<Promise<void>>();
     const digest = createHash("sha256");
     let sizeBytes = 0;
@@ -100,7 +107,7 @@ export class Upload {
           throw tooLarge(bytesMax);
         }
         digest.update(bytes);
-        while (sending.size >= chunksInFlight && !window.hasSpareRoom) {
+        if (idle.length === 0) {
           // Any chunk makes room, so that one slow shard does not hold up the others.
           await Promise.race(sending);
         }
@@ -206,7 +213,7 @@ export class Upload {
         // The time of a chunk's step begins with its slot.
         const sending =
           command.type === "chunk_put"
-            ? this.#options.window.send(() =>
+            ? inSlot(this.#options, () =>
                 guard.executeStep(command, { ...this.#call.step(), hold: part.hold }),
               )
             : guard.executeStep(command, context);

@@ -38,7 +38,6 @@ export class NamespaceReplicas implements NamespaceAnswerer {
   readonly #options: NamespaceReplicasOptions;
   readonly #waiters = new Set<Waiter>();
   #burstBytes = 0;
-  #changes = 0;
   /** Resolves when pages may be read again. */
   #rested: Promise<void> | null = null;
 
@@ -51,14 +50,8 @@ export class NamespaceReplicas implements NamespaceAnswerer {
     return this.#waiters.size > 0;
   }
 
-  /** Number of times that a replica on this node has reached a new revision. */
-  get changes(): number {
-    return this.#changes;
-  }
-
   /** Must be called when a replica has reached a revision. */
   reached(shard: ShardId, revision: number): void {
-    this.#changes += 1;
     for (const waiter of this.#waiters) {
       if (waiter.shard === shard && waiter.revision <= revision) {
         waiter.wake();
