@@ -21,9 +21,15 @@ test("when one of three machines dies, no shard gets two voters on another", asy
   const get = async (path: string): Promise<unknown> => (await fetch(`${url}${path}`)).json();
 
   const status = await flotilla("status", "--wait", "healthy");
-  assert.match(status.stdout, /^NODE\s+MACHINE\s+STATE.*^n4\s+m2\s+up/ms);
+  assert.match(
+    status.stdout,
+    /^NODE\s+STATE.*UP FOR\s+MAJORITY IN\s+MACHINE.*^n4\s+up[^\n]* m2\b/ms,
+  );
   assert.doesNotMatch(status.stdout, /loss of the machine/);
-  assert.match(JSON.stringify(await get("/v1/nodes/targets")), /"instance":"n4","machine":"m2"/);
+  assert.match(
+    JSON.stringify(await get("/v1/nodes/targets")),
+    /"instance":"n4","__meta_flotilla_machine":"m2"/,
+  );
   assert.match(await (await fetch(`${url}/metrics`)).text(), /^flotilla_cluster_machines 3$/m);
   await eventually("m3 can stop", limits.settleMs, async () => {
     return (await client.cluster.canStop({ machine: "m3" })).canStop || null;

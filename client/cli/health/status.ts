@@ -107,8 +107,8 @@ async function show(input: Input, found: Examination, backups: BackupStatus | nu
   }
   print("");
   const hasMachines = state.nodes.some(({ machine }) => machine !== undefined);
-  const names = hasMachines ? ["node", "machine"] : ["node"];
   const usual = [
+    "node",
     "state",
     "address",
     "leads",
@@ -117,13 +117,14 @@ async function show(input: Input, found: Examination, backups: BackupStatus | nu
     "memory",
     "disk free",
     "up for",
+    "majority in",
   ];
   const hasZones = new Set(state.nodes.map(({ zone }) => zone)).size > 1;
   await printTable(
-    [...names, ...usual, "majority in", ...(hasZones ? ["zone"] : [])],
+    [...usual, ...(hasMachines ? ["machine"] : []), ...(hasZones ? ["zone"] : [])],
     state.nodes.map((node) => {
       const { id, machine = id, zone = "" } = node;
-      const row = [id, ...(hasMachines ? [machine] : []), ...nodeRow(node, state)];
+      const row = [id, ...nodeRow(node, state), ...(hasMachines ? [machine] : [])];
       return hasZones ? [...row, zone] : row;
     }),
   );

@@ -35,10 +35,10 @@ export const scrapeTargetRoutes: Routes = (app, kit) => {
     noForm.parse(splitTarget(request.raw.url ?? "").query);
     const { nodes } = kit.service.cluster();
     const scheme = schemeOf(kit.config);
-    // A new label begins new series, so a cluster that names no machines does not get it.
-    const hasMachines = nodes.some(({ id, machine }) => machine !== id);
+    // An ordinary label would be part of a target's identity. Two nodes that disagree about a
+    // machine would then make Prometheus scrape one node twice.
     const targets = nodes.map(({ id, httpAddress, machine }) => {
-      const labels = { instance: id, ...(hasMachines && { machine }), __scheme__: scheme };
+      const labels = { instance: id, __meta_flotilla_machine: machine, __scheme__: scheme };
       return { targets: [httpAddress], labels };
     });
     sendJson(reply, request.exchange, 200, targets);
