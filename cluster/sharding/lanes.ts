@@ -14,17 +14,20 @@ export interface LaneItem {
 /**
  * Returns the active nodes of each lane, if every lane can hold whole shards and as many as the
  * others. For that, all machines must be in the same lanes, and be enough for the replication
- * factor. Otherwise, or with only one lane, returns an empty list.
+ * factor. Otherwise, or with only one lane, returns an empty list. A first placement copies
+ * nothing, so it can take the ranks of any nodes as their lanes.
  */
 export function wholeLanes(
   map: Pick<ClusterMap, "nodes" | "replicationFactor">,
+  by: "laneOf" | "rankOf" = "laneOf",
 ): readonly (readonly NodeRecord[])[] {
   const [nodes, machines] = [votingNodes(map), new Machines(map)];
-  const lanes = [...Map.groupBy(nodes, ({ id }) => machines.laneOf(id)).values()];
+  const lanes = [...Map.groupBy(nodes, ({ id }) => machines[by](id)).values()];
   // A voter that changes its lane must stay in its zone.
   const { size } = new Set(nodes.map((node) => `${machineOf(node)} ${node.zone}`));
-  const areWhole = size >= map.replicationFactor && lanes.every(({ length }) => length === size);
-  return areWhole && lanes.length > 1 ? lanes : [];
+  const isWhole = (lane: readonly NodeRecord[]): boolean =>
+    lane.length === size && new Set(lane.map(machineOf)).size === size;
+  return lanes.length > 1 && size >= map.replicationFactor && lanes.every(isWhole) ? lanes : [];
 }
 
 /**

@@ -33,9 +33,10 @@ export function onMachine<T extends Pick<NodeRecord, "id" | "machine">>(
  */
 export class Machines {
   readonly #machines = new Map<NodeId, string>();
+  readonly #ranks = new Map<NodeId, number>();
   readonly #lanes = new Map<NodeId, number>();
-  /** The number of nodes in each lane. */
-  readonly #laneSizes: number[] = [];
+  /** The number of nodes with each rank. */
+  readonly #rankSizes: number[] = [];
 
   constructor({
     nodes,
@@ -47,22 +48,37 @@ export class Machines {
       .filter((node) => !isReader(node))
       .sort((a, b) => a.id.length - b.id.length || (a.id < b.id ? -1 : 1));
     const counts = new Map<string, number>();
+    const processes = new Map<string, number>();
     for (const node of voting) {
       const machine = machineOf(node);
-      const lane = counts.get(machine) ?? 0;
-      counts.set(machine, lane + 1);
+      const rank = counts.get(machine) ?? 0;
+      counts.set(machine, rank + 1);
       this.#machines.set(node.id, machine);
+      this.#ranks.set(node.id, rank);
+      this.#rankSizes[rank] = (this.#rankSizes[rank] ?? 0) + 1;
+      // The id of process 1 may itself end with a number, as in db.1 and db.1.2.
+      const own = `${machine} ${node.id}`;
+      const command = own.replace(/\.\d+$/, "");
+      const lane = processes.get(command) ?? 0;
+      processes.set(own, 1).set(command, lane + 1);
       this.#lanes.set(node.id, lane);
-      this.#laneSizes[lane] = (this.#laneSizes[lane] ?? 0) + 1;
     }
   }
 
   /** Whether any machine has several nodes. */
   get areShared(): boolean {
-    return this.#laneSizes.length > 1;
+    return this.#rankSizes.length > 1;
   }
 
-  /** Returns the lane of a node: its rank among the nodes of its machine, from 0. */
+  /** Returns the position of a node among the nodes of its machine, from 0. */
+  rankOf(id: NodeId): number {
+    return this.#ranks.get(id) ?? 0;
+  }
+
+  /**
+   * Returns the lane of a node: its position among the processes `ID`, `ID.2`, … of one command,
+   * from 0. Other nodes are in lane 0, because their ranks change whenever one of them moves.
+   */
   laneOf(id: NodeId): number {
     return this.#lanes.get(id) ?? 0;
   }
@@ -86,7 +102,7 @@ export class Machines {
   limit(size: number): number {
     let limit = 0;
     for (let room = 0; room < size; limit++) {
-      room += this.#laneSizes[limit] ?? Infinity;
+      room += this.#rankSizes[limit] ?? Infinity;
     }
     return limit;
   }

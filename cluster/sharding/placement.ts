@@ -53,9 +53,9 @@ export function planPlacement(
   const meta = map.shards.filter((shard) => shard.id === metaShard);
   const data = map.shards.filter((shard) => shard.id !== metaShard);
   const ids = nodes.map((node) => node.id);
-  const [machines, lanes] = [new Machines(map), wholeLanes(map)];
+  const [machines, lanes] = [new Machines(map), wholeLanes(map, "rankOf")];
   const firstNodes = (size: number): readonly NodeRecord[] =>
-    nodes.filter(({ id }) => machines.laneOf(id) < machines.limit(size));
+    nodes.filter(({ id }) => machines.rankOf(id) < machines.limit(size));
   const groups = lanes.length > 0 ? lanes : [firstNodes(map.replicationFactor)];
   const placed = groups.flatMap((group, lane) => {
     const own = data.filter((_, at) => at % groups.length === lane);

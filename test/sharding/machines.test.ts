@@ -206,6 +206,15 @@ describe("lanes", () => {
     fc.assert(property, fuzzParameters(40));
   });
 
+  test("move no shards of nodes that are not processes of one command", () => {
+    // The second node of m1 now comes first by its id, as a pod may after it was rescheduled.
+    const six = foundOn([2, 2, 2], 12);
+    const renamed = JSON.stringify(six)
+      .replaceAll('"m1.2"', '"a"')
+      .replaceAll(/"m(.)\.2"/g, '"pod$1"');
+    assert.deepEqual(balanceOf(JSON.parse(renamed)), []);
+  });
+
   test("exchange whole shards if one lane has much more data", () => {
     const weightOf = (id: ShardId): number => (id % 2 === 0 ? 10 : 1);
     const founded = foundOn([2, 2, 2], 8);
