@@ -53,17 +53,19 @@ export function unreachable(node: ReportedNode, situation: Situation): Words {
   const { state, gone, waiting } = situation;
   const remove = `\`flotilla remove ${id}\``;
   const start = `Start or resume ${id}, or repair its network.`;
+  const keep = state.nodes.some((other) => other.id.startsWith(`${id}.`))
+    ? " Leave its folder processes in place, which holds other nodes."
+    : "";
   if (node.isBanned) {
     const options = `--node-id ${id}${role === "reader" ? " --role reader" : ""} --join PEER_ADDRESS`;
     const removal =
       gone.length + waiting.length > 0 ? "" : ` If it is gone for good, run ${remove}.`;
     return [
       `${role === "reader" ? "The reader " : ""}${id} is not reachable, and a recovery has banned its data directory.`,
-      `Move that directory aside, and start ${id} with an empty directory: \`flotilla start ${options}\`, with its other options except --initial-cluster.${removal}`,
+      `Move its files aside, and start ${id} with an empty directory: \`flotilla start ${options}\`, with its other options except --initial-cluster.${keep}${removal}`,
     ];
   }
-  const empty =
-    "If its data is lost or a recovery has banned it, start it with an empty directory and the same --node-id.";
+  const empty = `If its data is lost or a recovery has banned it, start it with an empty directory and the same --node-id.${keep}`;
   if (isDrained(node, state)) {
     return [
       `${id} is drained and not reachable, and no shard needs it.`,

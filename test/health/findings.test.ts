@@ -171,6 +171,12 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     /has banned its.*empty directory.*--node-id n2 --join.*`flotilla remove n2`/,
     /resume|--role/,
   ],
+  "a banned node whose directory holds another process": [
+    { ...recovered, ids: ["n1", "n2", "n2.2"], down: ["n2"], nodes: { n2: banned } },
+    "warning node_unreachable replicas_missing",
+    /Move its files aside.*Leave its folder processes in place/,
+    /that directory aside/,
+  ],
   "a banned reader": [
     { ...readerN4, down: ["n4"], nodes: { n4: { ...banned, role: "reader" } } },
     "warning node_unreachable",
