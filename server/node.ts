@@ -34,7 +34,7 @@ import { GroupMetrics } from "./telemetry/group-metrics.ts";
 import { openingText } from "./telemetry/health.ts";
 import { Insight } from "./telemetry/insight.ts";
 import { isRestoring } from "../storage/commands/restore-commands.ts";
-import { measureLoad } from "./telemetry/load-meter.ts";
+import { diskIdOf, measureLoad } from "./telemetry/load-meter.ts";
 import type { Metrics } from "./telemetry/metrics.ts";
 import { Observation } from "./telemetry/observation.ts";
 import { OutageLog } from "./telemetry/outage-log.ts";
@@ -132,6 +132,7 @@ export class Node {
       this.#leaderChanged(shard, leader, leaderlessMs),
     );
     this.#transport = this.#makeTransport(parts.credentials);
+    const diskId = diskIdOf(config);
     this.#cluster = buildNode({
       config,
       home: directory,
@@ -151,6 +152,7 @@ export class Node {
       stalenessMs: (replica) => this.#observation.stalenessMs(replica),
       load: (withReport) => ({
         ...measureLoad(metrics.instruments, this.#observation.disk, config.processCount),
+        diskId,
         ...this.#etcd?.announced,
         ...(withReport && { report: this.#examiner.report() }),
       }),

@@ -1,6 +1,8 @@
+import { statSync } from "node:fs";
 import { performance } from "node:perf_hooks";
 import type { Query } from "../../storage/commands/queries.ts";
 import { loadBoundsMs, type NodeLoad, type WorkCount } from "../base/api/node-load.ts";
+import type { Config } from "../base/config/config.ts";
 import { measureProcessors, processorLimit } from "../base/runtime/processors.ts";
 import type { DiskSnapshot } from "./metrics-source.ts";
 import type { Instruments } from "./instruments.ts";
@@ -48,6 +50,11 @@ export function measureLoad(
     reads: sumOf(samples, (op) => reads.has(op)),
     writes: sumOf(samples, (op) => !reads.has(op)),
   };
+}
+
+/** Returns the `diskId` of a node whose data directory exists. It never equals the id of a node. */
+export function diskIdOf({ processCount, machine, nodeId, data }: Config): string | undefined {
+  return processCount > 1 ? `${machine ?? nodeId} ${statSync(data).dev}` : undefined;
 }
 
 /** Adds up the histograms of the selected operations. */

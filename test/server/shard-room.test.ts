@@ -31,19 +31,23 @@ test("a higher factor needs room for the new replicas, and a lower one needs non
   assert.equal(lackOf(found({}), { type: "resize", factor: 1 }, -1), null);
 });
 
-test("the nodes of a machine need room together, unless their disks differ", () => {
+test("processes on one disk need room together, and pods with equal volumes do not", () => {
   const single = found({ shardCount: 9, replicationFactor: 1 });
   const map = { ...single, nodes: single.nodes.map((node) => ({ ...node, machine: "m" })) };
   const job = finish(withPlan(map, [], jobFor(map, [], { type: "resize", factor: 3 }), () => true));
-  const lackWith = (...sizesGiB: number[]) => {
-    const loads = sizesGiB.map((size, at) => {
-      const disk = { sizeBytes: size * GiB, freeBytes: spaceLimits(size * GiB).lowBytes + 7 * GiB };
-      return [NodeId(`n${at + 1}`), { ...idleLoad, disk }] as const;
+  const disk = { sizeBytes: 100 * GiB, freeBytes: spaceLimits(100 * GiB).lowBytes + 7 * GiB };
+  const lackWith = (...diskIds: (string | undefined)[]) => {
+    const loads = diskIds.map((diskId, at) => {
+      return [NodeId(`n${at + 1}`), { ...idleLoad, disk, diskId }] as const;
     });
     return finish(lackOfRoom(map, job, new Map([[ShardId(1), GiB]]), new Map(loads)));
   };
-  assert.match(lackWith(100, 100, 100) ?? "", /machine m needs about 18\d{3}/);
-  assert.equal(lackWith(100, 101, 102), null);
+  assert.equal(lackWith(undefined, undefined, undefined), null);
+  assert.equal(lackWith("m 1", "m 2", "m 3"), null);
+  assert.match(
+    lackWith("m 1", "m 1", "m 1") ?? "",
+    /\(with n., n. on its disk\) needs about 18\d{3}/,
+  );
 });
 
 test("new shards need room for one move at a time", () => {

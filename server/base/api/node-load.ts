@@ -34,6 +34,8 @@ export interface NodeLoad {
     /** Free space at which it is no longer nearly full. */
     readonly neededBytes?: number | undefined;
   } | null;
+  /** Equal for processes of one machine whose directories share a disk. Single nodes have none. */
+  readonly diskId?: string | undefined;
   /** Operations on keys and locks that this node has answered to clients. */
   readonly reads: WorkCount;
   readonly writes: WorkCount;

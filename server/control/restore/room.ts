@@ -1,7 +1,7 @@
 import { deadlineBytes } from "../../../storage/machine/deadlines.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RestoreSize } from "../../base/api/restores.ts";
-import { inMiB, sharesOf, usableBytesOf } from "../../data/large/room.ts";
+import { inMiB, roomsOf, sharesOf } from "../../data/large/room.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
 import type { RoutingTable } from "../../routing/router.ts";
 
@@ -18,12 +18,14 @@ export function checkRoom(
   keyDeadlineBytesMax: number,
 ): void {
   const allDeadlineBytes = size.deadlines * deadlineBytes + size.deadlineKeyBytes;
-  for (const [node, share] of sharesOf(table)) {
-    const usable = usableBytesOf(loads, node);
-    if (share * size.diskBytes > usable) {
-      const lack = `node ${node} needs about ${inMiB(share * size.diskBytes)} of disk space for this backup, and can use ${inMiB(usable)}`;
+  const shares = sharesOf(table);
+  for (const { name, needed, usable } of roomsOf(shares, loads, size.diskBytes)) {
+    if (needed > usable) {
+      const lack = `node ${name} needs about ${inMiB(needed)} of disk space for this backup, and can use ${inMiB(usable)}`;
       throw new ServiceError("cluster_refuses", `${lack}: give it a larger disk. ${otherwise}`);
     }
+  }
+  for (const [node, share] of shares) {
     if (share * allDeadlineBytes > keyDeadlineBytesMax) {
       const lack = `node ${node} needs about ${inMiB(share * allDeadlineBytes)} of memory for the times to live in this backup, and may use ${inMiB(keyDeadlineBytesMax)}`;
       const remedy = "start the nodes with a higher --memory-budget";

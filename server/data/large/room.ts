@@ -13,26 +13,52 @@ const retryAfterMs = 10_000;
  * its free space counts as having enough.
  */
 export function checkUploadRoom(bytes: number, loads: LoadByNode, table: RoutingTable): void {
-  const shares = sharesOf(table);
-  const needOf = (node: NodeId): number => bytes * (shares.get(node) ?? 0);
+  const rooms = roomsOf(sharesOf(table), loads, bytes).filter((it) => it.needed > it.usable);
+  const lacks = new Map(rooms.flatMap((room) => room.nodes.map((node) => [node, room] as const)));
   for (const shard of table.shards) {
     const voters = table.voters.get(shard) ?? [];
-    const short = voters.filter((node) => needOf(node) > usableBytesOf(loads, node));
-    const [node] = short;
-    if (node !== undefined && 2 * short.length >= voters.length) {
-      const lack = `this value needs about ${inMiB(needOf(node))} on ${node}, which can use ${inMiB(usableBytesOf(loads, node))} of its disk`;
+    const short = voters.flatMap((node) => lacks.get(node) ?? []);
+    const [room] = short;
+    if (room !== undefined && 2 * short.length >= voters.length) {
+      const lack = `this value needs about ${inMiB(room.needed)} on ${room.name}, which can use ${inMiB(room.usable)} of its disk`;
       const detail = `${lack}; nothing was done: delete keys, or give the nodes more space`;
       throw new ServiceError("disk_full", detail, { shard, retryAfterMs });
     }
   }
 }
 
-/** Returns the space that a node can fill until its disk is nearly full. Infinity if unknown. */
-export function usableBytesOf(loads: LoadByNode, node: NodeId): number {
-  const disk = loads.get(node)?.disk ?? null;
-  return disk === null
-    ? Infinity
-    : Math.max(0, disk.freeBytes - spaceLimits(disk.sizeBytes).lowBytes);
+/** The space on one disk, in bytes. */
+export interface Room {
+  readonly nodes: readonly NodeId[];
+  /** The nodes, for a message. */
+  readonly name: string;
+  /** The space that the nodes need together. */
+  readonly needed: number;
+  /** The space that they can fill until the disk is nearly full. */
+  readonly usable: number;
+}
+
+/**
+ * Adds up the needs of nodes for each disk. `needs` counts in units of `unitBytes`. Skips a node
+ * that does not tell its free space.
+ */
+export function roomsOf(
+  needs: ReadonlyMap<NodeId, number>,
+  loads: LoadByNode,
+  unitBytes = 1,
+): readonly Room[] {
+  const known = [...needs.keys()].filter((node) => loads.get(node)?.disk);
+  const disks = Map.groupBy(known, (node) => loads.get(node)?.diskId ?? node);
+  const usableOf = (node: NodeId): number => {
+    const disk = loads.get(node)?.disk;
+    return disk ? Math.max(0, disk.freeBytes - spaceLimits(disk.sizeBytes).lowBytes) : Infinity;
+  };
+  return [...disks.values()].map((nodes) => ({
+    nodes,
+    name: `${nodes[0]}${nodes.length > 1 ? ` (with ${nodes.slice(1).join(", ")} on its disk)` : ""}`,
+    needed: unitBytes * nodes.reduce((sum, node) => sum + (needs.get(node) ?? 0), 0),
+    usable: Math.min(...nodes.map(usableOf)),
+  }));
 }
 
 /** Returns the fraction of all keys and chunks that each node stores. */

@@ -175,9 +175,10 @@ test("a late command changes no upload that has gone on to another stage", async
 
 test("a value is refused if its share would fill the disks of half the voters of a shard", () => {
   const GiB = 2 ** 30;
+  let diskId: string | undefined;
   const check = (...free: (number | null)[]) => {
     const diskOf = (size) => size && { freeBytes: size * GiB, sizeBytes: 1000 * GiB };
-    const loads = new Map(free.map((size, at) => [`n${at}`, { disk: diskOf(size) }]));
+    const loads = new Map(free.map((size, at) => [`n${at}`, { disk: diskOf(size), diskId }]));
     const voters = new Map([1, 2].map((shard) => [shard, [...loads.keys()]]));
     const ring = { shares: () => new Map([1, 2].map((shard) => [shard, 0.25])) };
     checkUploadRoom(400 * GiB, loads, { shards: [1, 2], voters, members: voters, ring });
@@ -186,4 +187,7 @@ test("a value is refused if its share would fill the disks of half the voters of
   check(1, null, null);
   assert.throws(() => check(200, 200, 300), { code: "disk_full" });
   assert.throws(() => check(1, 300), { code: "disk_full" });
+  diskId = "shared";
+  check(700, 700, 700);
+  assert.throws(() => check(500, 500, 500), { code: "disk_full" });
 });

@@ -399,4 +399,6 @@ test("a backup that does not fit or breaks a rule is refused before anything cha
     checkRoom({ ...size, deadlines: 0, diskBytes }, table, loads, 1);
   assert.doesNotThrow(check(1.9 * 2 ** 30));
   assert.throws(check(2.1 * 2 ** 30), /node n2 needs about 2150.4 MiB .* can use 2048.0 MiB/);
+  cluster.machines.forEach(({ id }) => loads.set(id, { ...idleLoad, disk, diskId: "shared" }));
+  assert.throws(check(2 ** 30), /on its disk\) needs about 3072.0 MiB/);
 });

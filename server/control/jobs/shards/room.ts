@@ -2,15 +2,13 @@ import { ownersOf, type Sliced } from "../../../../cluster/sharding/arc-plan.ts"
 import { hashCount } from "../../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import type { Job } from "../../../../cluster/sharding/jobs.ts";
-import { machineOf } from "../../../../cluster/sharding/machines.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
-import { spaceLimits } from "../../../../storage/directory/disk-space.ts";
+import { inMiB, roomsOf } from "../../../data/large/room.ts";
 import type { LoadByNode } from "../../../routing/node-loads.ts";
 
 /**
  * Returns why a node lacks the disk space for a planned job, or null. `sizes` has the bytes of some
- * shards, and the others count as equally dense. Skips a node that does not answer. The nodes
- * of a machine count as sharing one disk, unless their disks differ in size.
+ * shards, and the others count as equally dense. Skips a node that does not answer.
  */
 export function* lackOfRoom(
   map: ClusterMap,
@@ -35,23 +33,10 @@ export function* lackOfRoom(
       : needsOfArcs(map, job, (from, count) => {
           return (bytesOf(from) * count) / (hashes.get(from) ?? count);
         });
-  const diskOf = (id: NodeId) => loads.get(id)?.disk ?? null;
-  const needy = map.nodes.filter(({ id }) => needs.has(id));
-  const sharing = Map.groupBy(needy, (node) => `${machineOf(node)} ${diskOf(node.id)?.sizeBytes}`);
-  for (const [node, ...others] of sharing.values()) {
-    const disk = node === undefined ? null : diskOf(node.id);
-    if (node === undefined || disk === null) {
-      continue;
-    }
-    const bytes = [node, ...others].reduce((sum, { id }) => sum + (needs.get(id) ?? 0), 0);
-    const usable = disk.freeBytes - spaceLimits(disk.sizeBytes).lowBytes;
-    if (bytes >= usable) {
-      const [need, has] = [bytes, Math.max(0, usable)].map((each) => (each / 2 ** 20).toFixed(1));
-      const who = others.length === 0 ? `node ${node.id}` : `machine ${machineOf(node)}`;
-      return `${who} needs about ${need} MiB of disk space for this job, and can use ${has} MiB: free some space, or give it a larger disk`;
-    }
-  }
-  return null;
+  const room = roomsOf(needs, loads).find(({ needed, usable }) => needed >= usable);
+  return room === undefined
+    ? null
+    : `node ${room.name} needs about ${inMiB(room.needed)} of disk space for this job, and can use ${inMiB(room.usable)}: free some space, or give it a larger disk`;
 }
 
 function needsOfCopies(job: Job, bytesOf: (shard: ShardId) => number): Map<NodeId, number> {
