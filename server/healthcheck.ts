@@ -1,7 +1,8 @@
 // The HEALTHCHECK of the container image: exits with 0 when all nodes of the container are alive.
 // It is a separate program because the image has no curl. It runs every few seconds, so it uses
 // node:http, which costs half as much as fetch.
-import { furtherProcesses } from "../storage/directory/process-directories.ts";
+import { existsSync } from "node:fs";
+import { furtherProcesses, removalMarkOf } from "../storage/directory/process-directories.ts";
 
 const timeoutMs = 2500;
 
@@ -46,7 +47,9 @@ async function isHealthy(port: number): Promise<boolean> {
 
 // The directories show which processes should run. A new one that must wait has none yet.
 const data = process.env["FLOTILLA_DATA"];
-const numbers = [1, ...(data ? furtherProcesses(data) : [])];
+const further = data ? furtherProcesses(data) : [];
+const isFirstRemoved = data && further.length > 0 && existsSync(removalMarkOf(data));
+const numbers = isFirstRemoved ? further : [1, ...further];
 const firstPort = Number(process.env["FLOTILLA_HTTP_PORT"] || 8080);
 const answers = await Promise.all(numbers.map((number) => isHealthy(firstPort + number - 1)));
 process.exit(answers.every(Boolean) ? 0 : 1);

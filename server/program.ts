@@ -1,4 +1,4 @@
-import { readFileSync } from "node:fs";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { resolve } from "node:path";
 import {
   type Activity,
@@ -9,6 +9,7 @@ import {
 import { handleSignals } from "../cluster/daemon/signals.ts";
 import { NodeId } from "../cluster/types.ts";
 import { parseTarget } from "../storage/backup/open-target.ts";
+import { removalMarkOf } from "../storage/directory/process-directories.ts";
 import { type Config, type ConfigReading, readConfig } from "./base/config/config.ts";
 import { deprecationWarnings } from "./base/config/deprecated.ts";
 import { processNumbers } from "./base/config/processes.ts";
@@ -156,6 +157,7 @@ class Program {
     } catch (error) {
       this.#die(error, "the node could not start", isLasting(error, settings));
     }
+    this.#markRemoval(false);
     const { identify } = await import("./node/membership/identify.ts");
     const starting = this.#node;
     this.#node = settings.join.length > 0 ? without(enteringActivity(settings, [])) : starting;
@@ -229,6 +231,7 @@ class Program {
       this.#exitAfter(Promise.resolve());
       return;
     }
+    this.#markRemoval(true);
     if (!this.#settings.idleWhenRemoved) {
       const advice = this.#isFurther ? "" : `. ${rejoinText}`;
       this.#log.info(this.#caution(advice), `this node was removed from its cluster${advice}`);
@@ -240,6 +243,22 @@ class Program {
     this.#node = without({ type: "waiting", text });
     onSignal = () => this.#exitAfter(Promise.resolve());
     idle();
+  }
+
+  /** Tells the health check of the image whether the other processes go on without process 1. */
+  #markRemoval(isRemoved: boolean): void {
+    if (this.#supervision?.place.number === 1) {
+      const path = removalMarkOf(this.#settings.data);
+      try {
+        if (isRemoved) {
+          writeFileSync(path, "");
+        } else {
+          rmSync(path, { force: true });
+        }
+      } catch (error) {
+        this.#log.warn({ path, error }, "the mark for the health check cannot be changed");
+      }
+    }
   }
 
   #reload(): void {

@@ -65,6 +65,7 @@ export class LineOutput {
   #offset = 0;
   /** Whether the stream ends with a part of a dropped line. */
   #isTorn = false;
+  #isBroken = false;
   #timer: NodeJS.Timeout | null = null;
 
   constructor(name: "stdout" | "stderr") {
@@ -77,6 +78,11 @@ export class LineOutput {
   /** Whether lines wait for a slow reader. */
   get isBehind(): boolean {
     return this.#waiting.length > 0;
+  }
+
+  /** Whether the last write has failed. */
+  get isBroken(): boolean {
+    return this.#isBroken;
   }
 
   /** Writes a line that has its line end. `lost` counts the line if it is dropped. */
@@ -107,11 +113,13 @@ export class LineOutput {
       try {
         this.#writeRest(line.bytes);
         works = true;
+        this.#isBroken = false;
       } catch (error) {
         if (error instanceof Error && "code" in error && error.code === "EAGAIN") {
           return false;
         }
         works = false;
+        this.#isBroken = true;
         this.#isTorn ||= this.#offset > 0;
         this.#drop(line.lost, error);
       }

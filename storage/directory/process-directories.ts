@@ -7,6 +7,11 @@ export const processesFolder = "processes";
 /** Maximum number of processes that one command runs. */
 export const processesMax = 64;
 
+/** Returns the path of the file that exists while process 1 is known to be removed. */
+export function removalMarkOf(first: string): string {
+  return join(first, processesFolder, "1-removed");
+}
+
 /** Returns the data directory of a process, given that of process 1. */
 export function directoryOfProcess(first: string, number: number): string {
   return number === 1 ? first : join(first, processesFolder, String(number));

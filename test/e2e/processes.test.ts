@@ -129,3 +129,33 @@ test(
     assert.deepEqual([nodes["n1"]?.length, nodes["n1.2"]?.length], [500, 500]);
   },
 );
+
+test("a process counts the audit lines that a closed output loses", slow, async (context) => {
+  const host = await newHost(await newMachine(context), "n1");
+  const flags = ["--processes=2", "--shards=1", "--replication-factor=1"];
+  const service = await host.start([...flags, "--audit-log=-", "--audit-data"]);
+  await host.ready(2);
+  service.child.stdout?.destroy();
+  await eventually("process 1 counts a lost line", limits.stepMs, async () => {
+    await new Client([host.url()]).put(0, "a", "1");
+    const metrics = await (await fetch(`${host.url()}/metrics`)).text();
+    return /^flotilla_log_lost_lines_total\{log="audit"\} [1-9]/m.exec(metrics);
+  });
+});
+
+test("the health check does without process 1 after its removal", slow, async (context) => {
+  const machine = await newMachine(context);
+  const host = await newHost(machine, "n1");
+  const flags = ["--processes=2", "--shards=1", "--replication-factor=1", "--idle-when-removed"];
+  const service = await host.start(flags);
+  await host.ready(2);
+  await fetch(`${host.url(2)}/v1/nodes/n1`, { method: "DELETE" });
+  await service.says(/idles until you stop it/);
+  const check = async () =>
+    (await startDaemon(machine, ["server/healthcheck.ts"], { env: host.env })).ended;
+  assert.equal(await check(), 0);
+  process.kill(await host.pidOf(2), "SIGSTOP");
+  assert.equal(await check(), 1);
+  service.child.kill("SIGKILL");
+  await host.gone();
+});

@@ -10,6 +10,7 @@ import { createLog } from "../../server/base/runtime/log.ts";
 import { ProcessPlaces } from "../../server/node/process/places.ts";
 import { settingsOfProcess } from "../../server/node/process/supervised.ts";
 import { activityOfAll, restartPauseMs } from "../../server/node/process/supervisor.ts";
+import { diskIdOf } from "../../server/telemetry/load-meter.ts";
 import { sizeOfFiles } from "../../server/telemetry/observation.ts";
 import { createIdentity, noMembership } from "../../storage/directory/identity-file.ts";
 import { refuseForeignFiles } from "../../storage/directory/new-directory.ts";
@@ -52,6 +53,8 @@ test("settings with which several processes cannot work are refused", () => {
     ["--peer-port=0", /--peer-port=0/],
     ["--http-advertise=a:65533", /process 4 would need the port 65536/],
     ["--memory-budget=2047MiB", /each needs at least 512MiB/],
+    ["--cluster-secret-file=/dev/fd/63", /--cluster-secret-file .* is a stream/],
+    ["--backup-key-file=/dev/stdin --backup-target=b", /--backup-key-file .* is a stream/],
     ["--initial-cluster=n1=127.0.0.1:7080,n2=127.0.0.1:7082", /names 127.0.0.1:7082/],
     ["--initial-cluster=n1=127.0.0.1:7080,n1.2=127.0.0.1:7090", /names n1\.2/],
   ] as const) {
@@ -99,8 +102,21 @@ test("a further process has its own id, ports and files, and a part of the budge
   assert.deepEqual([initialCluster.size, etcdListen.length], [0, 0]);
   const first = settingsOfProcess(machine, { number: 1, count: 4, firstId: null, join: [] });
   assert.deepEqual([first.nodeId, first.initialCluster.size, first.etcdListen.length], ["b", 2, 1]);
-  assert.equal(settingsOfProcess(configOf("--processes=4"), place).memoryBudget, GiB);
+  const budgetIn = (limitGiB: number): number =>
+    settingsOfProcess(configOf("--processes=4"), place, limitGiB * GiB).memoryBudget / GiB;
+  assert.deepEqual([64, 3, 1].map(budgetIn), [1, 0.75, 0.5]);
   assert.equal(settingsOfProcess(configOf("--memory-budget=1GiB"), place).memoryBudget, GiB / 2);
+});
+
+test("only the processes of one machine say that they share a disk", async (context) => {
+  const data = await temporaryDirectory(context);
+  await mkdir(join(data, "processes/2"), { recursive: true });
+  const config = configOf(`--data=${data}`);
+  const of = (id: string, number: number) =>
+    diskIdOf(settingsOfProcess(config, { number, count: 2, firstId: NodeId(id), join: [] }));
+  assert.equal(of("a", 1), of("a", 2));
+  assert.notEqual(of("a", 1), of("b", 1));
+  assert.equal(diskIdOf(config), undefined);
 });
 
 test("members start at once, new processes need a sponsor, and none founds a second cluster", async (context) => {

@@ -1,7 +1,10 @@
-import { existsSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { mistakeIn } from "../../../storage/backup/open-target.ts";
 import { flagOf, variableOf } from "./setting-kinds.ts";
+
+/** The files that a node reads only at its start. */
+export const startFiles = ["clusterSecretFile", "bootstrapTokenFile", "backupKeyFile"] as const;
 
 /** Returns why a text is probably not meant as a path, as the end of a sentence, or null. */
 export function mistakeInPath(text: string): string | null {
@@ -31,6 +34,16 @@ export function pathRules(settings: {
       ? []
       : [rule("--audit-log (FLOTILLA_AUDIT_LOG)", auditLog, auditLog)]),
   ];
+}
+
+/** Returns whether a path may be readable only once, as a pipe is. */
+export function isStream(path: string): boolean {
+  return /^\/(dev\/(std|fd\/)|proc\/)/.test(path) || (existsSync(path) && !isStored(path));
+}
+
+function isStored(path: string): boolean {
+  const entry = statSync(path);
+  return entry.isFile() || entry.isDirectory();
 }
 
 /** Thrown at the start if a setting names something that cannot be used. */

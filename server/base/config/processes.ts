@@ -8,6 +8,7 @@ import {
   processesMax,
 } from "../../../storage/directory/process-directories.ts";
 import { processorLimit } from "../runtime/processors.ts";
+import { isStream, labelOf, startFiles } from "./paths.ts";
 import { parsed, type SettingsTable, type ValuesOf } from "./setting-kinds.ts";
 
 const GiB = 2 ** 30;
@@ -31,30 +32,34 @@ export const processSettings = {
   }),
 } satisfies SettingsTable;
 
-type Settings = ValuesOf<typeof processSettings> & {
-  readonly data: string;
-  readonly nodeId: NodeId;
-  readonly memoryBudget: number;
-  readonly httpPort: number;
-  readonly peerPort: number;
-  readonly httpAdvertise: string | null;
-  readonly peerAdvertise: string | null;
-  readonly initialCluster: ReadonlyMap<NodeId, string>;
-  readonly given: ReadonlySet<string>;
-};
+type Settings = ValuesOf<typeof processSettings> &
+  Readonly<Record<(typeof startFiles)[number], string | null>> & {
+    readonly data: string;
+    readonly nodeId: NodeId;
+    readonly memoryBudget: number;
+    readonly httpPort: number;
+    readonly peerPort: number;
+    readonly httpAdvertise: string | null;
+    readonly peerAdvertise: string | null;
+    readonly initialCluster: ReadonlyMap<NodeId, string>;
+    readonly given: ReadonlySet<string>;
+  };
 
 /** Returns the number that `--processes=auto` means on a machine. */
 export function automaticCount(processors: number, memoryBytes: number): number {
   return Math.max(1, Math.floor(Math.min(processors / 2, memoryBytes / GiB, automaticMax)));
 }
 
+/** Returns the memory of the container, or else of the machine. */
+export function memoryLimit(): number {
+  return Math.min(totalmem(), process.constrainedMemory() || Infinity);
+}
+
 function wantedCount({ processes, given, memoryBudget }: Settings): number {
   if (processes !== "auto") {
     return processes;
   }
-  const memoryBytes = given.has("memoryBudget")
-    ? memoryBudget
-    : Math.min(totalmem(), process.constrainedMemory() || Infinity);
+  const memoryBytes = given.has("memoryBudget") ? memoryBudget : memoryLimit();
   return automaticCount(processorLimit() ?? availableParallelism(), memoryBytes);
 }
 
@@ -118,5 +123,10 @@ function rulesOfSeveral(settings: Settings, further: readonly number[], last: nu
       !settings.given.has("memoryBudget") || memoryBudget / count >= memoryBudgetMin,
       `--memory-budget is for all ${count} processes together, and each needs at least 512MiB`,
     ],
+    ...startFiles.map((name) => {
+      const path = settings[name];
+      const otherwise = `${labelOf(name)} is a stream, but each process reads it at each start: use a file`;
+      return [path === null || !isStream(path), otherwise] as const;
+    }),
   ] as const;
 }

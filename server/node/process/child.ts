@@ -94,7 +94,10 @@ function isPipe(descriptor: number): boolean {
   return entry.isFIFO() || entry.isSocket();
 }
 
-/** Passes on whole lines. A slow reader holds them back, so the child counts what it must drop. */
+/**
+ * Passes on whole lines. A slow reader holds them back, and the end of the reader closes `from`. So
+ * the child counts what it must drop.
+ */
 async function relay(from: Readable, to: LineOutput, lost: LostLines): Promise<void> {
   let rest = "";
   for await (const chunk of from.setEncoding("utf8")) {
@@ -104,6 +107,10 @@ async function relay(from: Readable, to: LineOutput, lost: LostLines): Promise<v
     to.write(text.slice(0, end), lost);
     while (to.isBehind) {
       await pause(systemTimers, slowReaderMs);
+    }
+    if (to.isBroken) {
+      from.destroy();
+      return;
     }
   }
 }

@@ -1,5 +1,5 @@
 import { createHash } from "node:crypto";
-import { constants, existsSync, readFileSync, statSync } from "node:fs";
+import { constants, existsSync, readFileSync } from "node:fs";
 import { access, appendFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { isDeepStrictEqual } from "node:util";
@@ -8,7 +8,7 @@ import { readKeyFile } from "../../../storage/backup/encryption.ts";
 import { readBootstrapToken } from "../../base/config/bootstrap-token.ts";
 import { checkProcessIds, openCertificates } from "../../base/config/certificates.ts";
 import { type Config, type ConfigReading, settingsTable } from "../../base/config/config.ts";
-import { blame } from "../../base/config/paths.ts";
+import { blame, isStream, startFiles } from "../../base/config/paths.ts";
 import { processNumbers } from "../../base/config/processes.ts";
 import { flagOf } from "../../base/config/setting-kinds.ts";
 import { type Environment, libraryVariables } from "../../base/config/variables.ts";
@@ -17,8 +17,6 @@ import type { Outputs } from "./outputs.ts";
 
 /** The settings that a running node can change. */
 const reloadable: readonly string[] = ["logLevel", "logFormat", "logRequests"];
-/** The files that a node reads only at its start. */
-const startFiles = ["clusterSecretFile", "bootstrapTokenFile", "backupKeyFile"] as const;
 
 /** Applies new readings of the settings, and reports what the next start would do with them. */
 export class Reloader {
@@ -135,16 +133,6 @@ function readersOf(log: Log) {
       path === "-" ||
       (existsSync(path) ? appendFile(path, "") : access(dirname(path), constants.W_OK)),
   };
-}
-
-/** Returns whether a path may be readable only once, as a pipe is. */
-function isStream(path: string): boolean {
-  return /^\/(dev\/(std|fd\/)|proc\/)/.test(path) || (existsSync(path) && !isStored(path));
-}
-
-function isStored(path: string): boolean {
-  const entry = statSync(path);
-  return entry.isFile() || entry.isDirectory();
 }
 
 /** Returns a hash of a file, or "" if there is none to compare. */

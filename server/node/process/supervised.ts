@@ -5,7 +5,12 @@ import { NodeId } from "../../../cluster/types.ts";
 import { directoryOfProcess } from "../../../storage/directory/process-directories.ts";
 import { type Config, withNodeId } from "../../base/config/config.ts";
 import { planMemory } from "../../base/config/memory-plan.ts";
-import { addressOfProcess, idOfProcess, memoryBudgetMin } from "../../base/config/processes.ts";
+import {
+  addressOfProcess,
+  idOfProcess,
+  memoryBudgetMin,
+  memoryLimit,
+} from "../../base/config/processes.ts";
 import type { SettingsFile } from "../../base/config/settings-file.ts";
 import { systemTimers } from "../../base/runtime/timers.ts";
 
@@ -66,10 +71,14 @@ export function keepReporting(look: () => ProcessReport, sent = ""): void {
   systemTimers.after(pauseMs, () => keepReporting(look, text));
 }
 
-/** Returns the settings of one process, given those of the machine. */
-export function settingsOfProcess(machine: Config, place: ProcessPlace): Config {
+/** Returns the settings of one process, given those of the machine and its memory. */
+export function settingsOfProcess(
+  machine: Config,
+  place: ProcessPlace,
+  memoryBytes = memoryLimit(),
+): Config {
   const { number, count, firstId, join } = place;
-  const shared = { ...machine, ...budgetsOf(machine, count), processCount: count };
+  const shared = { ...machine, ...budgetsOf(machine, count, memoryBytes), processCount: count };
   if (firstId === null) {
     return shared;
   }
@@ -100,13 +109,14 @@ export function settingsOfProcess(machine: Config, place: ProcessPlace): Config 
   };
 }
 
-function budgetsOf(machine: Config, count: number): Partial<Config> {
+function budgetsOf(machine: Config, count: number, memoryBytes: number): Partial<Config> {
   const { given, logDiskBytes, backupFeedBytes } = machine;
   const part = (bytes: number): number => Math.floor(bytes / count);
+  const share = given.has("memoryBudget")
+    ? part(machine.memoryBudget)
+    : Math.min(machine.memoryBudget, part(memoryBytes));
   // Directories beyond `--processes` must start even if the budget has no room for them.
-  const memoryBudget = given.has("memoryBudget")
-    ? Math.max(memoryBudgetMin, part(machine.memoryBudget))
-    : machine.memoryBudget;
+  const memoryBudget = Math.max(memoryBudgetMin, share);
   const limits = Object.entries(planMemory(memoryBudget)).filter(([name]) => !given.has(name));
   return {
     ...Object.fromEntries(limits),

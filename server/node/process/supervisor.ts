@@ -12,6 +12,7 @@ import { featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
 import { NodeId } from "../../../cluster/types.ts";
 import { directoryOfProcess } from "../../../storage/directory/process-directories.ts";
 import type { Config, ConfigReading } from "../../base/config/config.ts";
+import { memoryBudgetMin, memoryLimit } from "../../base/config/processes.ts";
 import type { SettingsFile } from "../../base/config/settings-file.ts";
 import type { Environment } from "../../base/config/variables.ts";
 import type { Log } from "../../base/runtime/log.ts";
@@ -121,6 +122,9 @@ export class ProcessSupervisor {
       const text =
         "processes beyond --processes run until `flotilla remove` has removed their nodes";
       this.#log.warn({ processes: numbers.slice(config.processes) }, text);
+    }
+    if (numbers.length * memoryBudgetMin > memoryLimit()) {
+      this.#log.warn({ bytes: memoryLimit() }, "too little memory: each process needs 512MiB");
     }
     this.#starting = this.#check().catch((error: unknown) => {
       this.#log.fatal({ error }, "the processes could not start");
