@@ -92,12 +92,8 @@ export function buildCore(options: ClusterNodeOptions): WholeCore {
     space: options.space ?? (() => "ok"),
   });
   const { multiRaft } = replicas;
-  const local = localWorkOf(
-    options,
-    env,
-    replicas,
-    () => ticker.overdueTicks + leaseLimit.missingTicks,
-  );
+  const missedTicks = (): number => ticker.overdueTicks + leaseLimit.missingTicks;
+  const local = localWorkOf(options, env, replicas, missedTicks);
   const send = multiRaft.request.bind(multiRaft);
   const forwarder: Forwarder = new Forwarder(
     timers,

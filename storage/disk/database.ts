@@ -61,7 +61,7 @@ export interface SplitRecord {
 /** The value of a row, which has not been read from the disk. */
 export interface StoredTail {
   readonly length: number;
-  /** Returns the verified bytes. Returns null if they are damaged, or were not held and are gone. */
+  /** Returns the verified bytes, or null if they are damaged, or were not held and are gone. */
   read(): Uint8Array | null;
   /**
    * Keeps the bytes until `release`, also if their row is replaced. They may move to memory, so the

@@ -145,8 +145,8 @@ class Tally implements RowSizes {
 }
 
 /**
- * Returns the size of an old value that the size of the request already pays for. A put at most reads
- * the old value, which costs little beside replicating a new one of the same size.
+ * Returns the size of an old value that the size of the request already pays for. A put at most
+ * reads the old value, which costs little beside replicating a new one of the same size.
  */
 function coveredBytesOf(operation: KeyOperation): number {
   const isPlain = operation.type === "put" && !operation.wantPrevious;
