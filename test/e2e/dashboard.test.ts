@@ -2,58 +2,27 @@
 import assert from "node:assert/strict";
 import { hash } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { createRequire } from "node:module";
-import { after, before, describe, test, type TestContext } from "node:test";
-import { chromium, type Browser, type Page } from "playwright-core";
+import { describe, test, type TestContext } from "node:test";
+import type { Page } from "playwright-core";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
-import { whyNoProgram } from "../ops/support/debian-program.ts";
+import {
+  hiddenWidthOf,
+  needsBrowser,
+  tabTo,
+  useBrowser,
+  violationsOf,
+} from "../support/browser.ts";
 import { busiestLeader, clusterSeenBy } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
-import { isFullRun, limits, notInGate } from "../support/limits.ts";
-
-const reason = await whyNoProgram("chromium");
-if (reason !== null) {
-  console.log(`the tests with a real browser are skipped: ${reason}`);
-}
+import { isFullRun, notInGate } from "../support/limits.ts";
 
 // The full run demands that the page shows a killed node within a second, and the new leaders of
 // its shards within two seconds. Other runs allow for a busy machine.
 const patience = isFullRun ? 1 : 8;
 const views = ["", "keys", "locks", "backups", "requests"];
-const checker = readFileSync(createRequire(import.meta.url).resolve("axe-core"), "utf8");
 
-/** A violation that axe-core has found. */
-interface Violation {
-  readonly id: string;
-  readonly help: string;
-  readonly nodes: readonly { readonly html: string }[];
-}
-
-describe("the dashboard in a browser", { skip: reason ?? false }, () => {
-  let browser: Browser;
-  before(async () => {
-    const args = ["--no-sandbox"];
-    browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args });
-  });
-  after(() => browser.close());
-
-  /** Opens a page and collects its errors. */
-  async function open(url: string, width = 1300, colorScheme: "light" | "dark" = "light") {
-    const context = await browser.newContext({ viewport: { width, height: 900 }, colorScheme });
-    const page = await context.newPage();
-    page.setDefaultTimeout(limits.settleMs);
-    const complaints: string[] = [];
-    page.on("pageerror", (error) => complaints.push(error.message));
-    page.on("console", (message) => {
-      // Chromium also reports answers with an error status, such as the conflict of an edit.
-      if (message.type() === "error" && !message.text().includes("status of 412")) {
-        complaints.push(message.text());
-      }
-    });
-    await page.goto(url);
-    await page.getByText("All nodes and shards work").waitFor();
-    return { page, complaints };
-  }
+describe("the dashboard in a browser", needsBrowser, () => {
+  const open = useBrowser();
 
   test("a cluster of three processes", async (context) => {
     const { cluster, urls } = await startCluster(context);
@@ -67,7 +36,7 @@ describe("the dashboard in a browser", { skip: reason ?? false }, () => {
           [1300, "light"],
           [375, "dark"],
         ] as const) {
-          const { page, complaints } = await open(url, width, scheme);
+          const { page, complaints } = await open(url, { width, colorScheme: scheme });
           for (const view of views) {
             await page.goto(`${url}/#/${view}`);
             await page.locator("main h2").first().waitFor();
@@ -165,7 +134,7 @@ describe("the dashboard in a browser", { skip: reason ?? false }, () => {
     const { cluster, urls } = await startCluster(context, { nodes: 5, shards: 64 });
     const [url = ""] = urls;
     for (const width of [1300, 375]) {
-      const { page } = await open(url, width);
+      const { page } = await open(url, { width });
       await page.locator(".ring g").first().waitFor({ state: "attached" });
       await page.locator(".card.good").nth(4).waitFor();
       assert.equal(await page.locator(".ring g").count(), 64);
@@ -211,29 +180,3 @@ describe("the dashboard in a browser", { skip: reason ?? false }, () => {
     await page.context().close();
   }
 });
-
-async function violationsOf(page: Page): Promise<readonly string[]> {
-  await page.evaluate(checker);
-  const violations = await page.evaluate<readonly Violation[]>(
-    "axe.run().then((r) => r.violations)",
-  );
-  return violations.map(({ id, help, nodes }) => `${id}: ${help}: ${nodes[0]?.html}`);
-}
-
-/** Returns by how many pixels the page is wider than the window. */
-function hiddenWidthOf(page: Page): Promise<number> {
-  return page.evaluate<number>("document.documentElement.scrollWidth - innerWidth");
-}
-
-/** Waits for a button, and presses the tab key until the button has the focus. */
-async function tabTo(page: Page, text: string): Promise<void> {
-  await page.getByRole("button", { name: text, exact: true }).waitFor();
-  const tabsMax = 60;
-  for (let count = 0; count < tabsMax; count += 1) {
-    if ((await page.evaluate<string>("document.activeElement.textContent.trim()")) === text) {
-      return;
-    }
-    await page.keyboard.press("Tab");
-  }
-  assert.fail(`the keyboard does not reach the button "${text}"`);
-}

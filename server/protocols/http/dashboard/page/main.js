@@ -7,6 +7,7 @@ import { verdictOf } from "./verdict.js";
 import { overview } from "./overview.js";
 import { keysView } from "./keys/keys.js";
 import { locksView } from "./locks.js";
+import { accessView } from "./access.js";
 import { backupsView } from "./backups/list.js";
 import { requestsView } from "./requests.js";
 
@@ -14,8 +15,9 @@ import { requestsView } from "./requests.js";
 const views = /** @type {const} */ ({
   "": { title: "Cluster", view: overview },
   keys: { title: "Keys", view: keysView },
-  locks: { title: "Locks", view: locksView },
+  locks: { title: "Locks and queues", view: locksView },
   backups: { title: "Backups", view: backupsView },
+  access: { title: "Users", view: accessView },
   requests: { title: "Slow requests", view: requestsView },
 });
 
@@ -34,7 +36,7 @@ export function redraw() {
 }
 
 function page() {
-  const name = location.hash.replace(/^#\/?/, "").split("?")[0] ?? "";
+  const name = location.hash.replace(/^#\/?/, "").split(/[/?]/)[0] ?? "";
   const current = Object.hasOwn(views, name) ? /** @type {keyof typeof views} */ (name) : "";
   const { access, cluster, failure, refusal } = state;
   const verdict = verdictOf(state);
