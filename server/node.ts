@@ -152,6 +152,7 @@ export class Node {
       load: (withReport) => ({
         ...measureLoad(metrics.instruments, this.#observation.disk, config.processCount),
         ...this.#etcd?.announced,
+        version: parts.version,
         ...(withReport && { report: this.#examiner.report() }),
       }),
       events: this.#events(),

@@ -110,6 +110,7 @@ export function clusterServiceOf(node: Parts, cluster: ClusterService["cluster"]
     },
     ring: () => node.router.table.ring,
     loads: () => node.loads.all(),
+    sizes: () => node.loads.sizes(),
     cluster,
   };
 }

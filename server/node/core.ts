@@ -22,6 +22,7 @@ import { MetaShard } from "../routing/meta-shard.ts";
 import type { NodeCore, NodeEnv, NodeSignals } from "../routing/node-core.ts";
 import { NodeLoads } from "../routing/node-loads.ts";
 import { PeerCalls } from "../routing/peer-calls.ts";
+import { KeyCounter } from "../routing/key-counter.ts";
 import { RecentLoads } from "../routing/recent-loads.ts";
 import { RequestWindow } from "../routing/request-window.ts";
 import { Router } from "../routing/router.ts";
@@ -226,9 +227,18 @@ function loadsOf(
     levelOf,
   }: Pick<NodeCore, "env" | "replicas" | "meta" | "peers" | "levelOf">,
 ): NodeLoads {
+  const sizes = new KeyCounter({
+    ...env,
+    replicas: () =>
+      [...replicas.multiRaft.replicas()].flatMap(({ shard, raft, takesPart }) => {
+        const count = takesPart ? replicas.machine(shard)?.keyCount : undefined;
+        return count === undefined ? [] : [{ shard, isLeader: raft.isLeader, count }];
+      }),
+  });
   return new NodeLoads({
     ...env,
     peers,
+    sizes: () => sizes.own(),
     own: (withReport) => {
       const led = [...replicas.multiRaft.replicas()].filter(({ raft }) => raft.isLeader);
       return { ...load(withReport), ...replicas.multiRaft.distances(), leaderships: led.length };

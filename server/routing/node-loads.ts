@@ -1,6 +1,6 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import { type NodeId } from "../../cluster/types.ts";
-import { decodeLoad, encodeLoad, type NodeLoad } from "../base/api/node-load.ts";
+import { decodeLoad, encodeLoad, type NodeLoad, type ShardSize } from "../base/api/node-load.ts";
 import type { PeerCall, PeerCalls } from "./peer-calls.ts";
 
 /** The dependencies of `NodeLoads`. */
@@ -9,6 +9,8 @@ export interface NodeLoadsOptions {
   readonly peers: PeerCalls;
   /** Measures the load of this node. */
   readonly own: (withReport: boolean) => NodeLoad;
+  /** Returns the sizes of the replicas of this node, as far as they are counted. */
+  readonly sizes?: () => readonly ShardSize[];
   /** Returns all nodes of the cluster map, also this one. */
   readonly members: () => readonly NodeId[];
   /** Returns the feature level of a connected node, otherwise null. */
@@ -23,12 +25,16 @@ const sharedForMs = 250;
 /** The first feature level at which nodes answer requests for their load. */
 const levelWithLoads = 2;
 
-/** Asks a node for its load. A request with a payload also wants its report. */
-const loadCall: PeerCall<boolean, NodeLoad> = {
+/** The addition to a load that a caller wants: none, the report (true), or the sizes. */
+type Addition = boolean | "sizes";
+
+/** Asks a node for its load. Earlier releases answer any payload with their report. */
+const loadCall: PeerCall<Addition, NodeLoad> = {
   kind: "load",
   request: {
-    encode: (withReport) => new Uint8Array(Number(withReport)),
-    decode: (it) => it.length > 0,
+    encode: (addition) =>
+      addition === "sizes" ? Uint8Array.of(1) : new Uint8Array(Number(addition)),
+    decode: (it) => (it[0] === 1 ? "sizes" : it.length > 0),
   },
   answer: { encode: encodeLoad, decode: decodeLoad },
 };
@@ -36,49 +42,57 @@ const loadCall: PeerCall<boolean, NodeLoad> = {
 /** Asks the nodes of the cluster for their load. Sends requests only when it is called. */
 export class NodeLoads {
   readonly #options: NodeLoadsOptions;
-  /** The last round with reports, and the last one without. */
+  /** The last round with each addition. */
   readonly #last = new Map<
-    boolean,
+    Addition,
     { readonly atMs: number; readonly loads: Promise<LoadByNode> }
   >();
 
   constructor(options: NodeLoadsOptions) {
     this.#options = options;
-    options.peers.serve(loadCall, options.own);
+    options.peers.serve(loadCall, (addition) => this.own(addition));
   }
 
   /** Measures the load of this node. */
-  own(withReport = false): NodeLoad {
-    return this.#options.own(withReport);
+  own(addition: Addition = false): NodeLoad {
+    const { own, sizes } = this.#options;
+    return addition === "sizes" ? { ...own(false), sizes: sizes?.() ?? [] } : own(addition);
+  }
+
+  /** Returns the size of each shard that a node has counted, that of its leader if possible. */
+  async sizes(): Promise<ReadonlyMap<number, ShardSize>> {
+    const all = [...(await this.all("sizes")).values()].flatMap((load) => load?.sizes ?? []);
+    const leadersLast = all.toSorted((a, b) => Number(a.isLeader) - Number(b.isLeader));
+    return new Map(leadersLast.map((size) => [size.shard, size]));
   }
 
   /** Returns the load of each node, or null for a node that did not answer. Never rejects. */
-  all(withReports = false): Promise<LoadByNode> {
+  all(addition: Addition = false): Promise<LoadByNode> {
     const nowMs = this.#options.clock();
-    let last = this.#last.get(withReports);
+    let last = this.#last.get(addition);
     if (last === undefined || nowMs - last.atMs >= sharedForMs) {
-      last = { atMs: nowMs, loads: this.#ask(withReports) };
-      this.#last.set(withReports, last);
+      last = { atMs: nowMs, loads: this.#ask(addition) };
+      this.#last.set(addition, last);
     }
     return last.loads;
   }
 
-  async #ask(withReports: boolean): Promise<LoadByNode> {
+  async #ask(addition: Addition): Promise<LoadByNode> {
     const members = this.#options.members();
-    const loads = await Promise.all(members.map((node) => this.of(node, withReports)));
+    const loads = await Promise.all(members.map((node) => this.of(node, addition)));
     return new Map(members.map((node, at) => [node, loads[at] ?? null]));
   }
 
   /** Returns the load of one node, or null if it did not answer. Never rejects. */
-  async of(node: NodeId, withReport = false): Promise<NodeLoad | null> {
-    const { nodeId, own, peers, featureLevelOf } = this.#options;
+  async of(node: NodeId, addition: Addition = false): Promise<NodeLoad | null> {
+    const { nodeId, peers, featureLevelOf } = this.#options;
     if (node === nodeId) {
-      return own(false);
+      return this.own(addition === "sizes" && addition);
     }
     if ((featureLevelOf(node) ?? 0) < levelWithLoads) {
       return null;
     }
-    return peers.ask(loadCall, node, withReport, { timeoutMs: patienceMs });
+    return peers.ask(loadCall, node, addition, { timeoutMs: patienceMs });
   }
 }
 

@@ -108,6 +108,8 @@ export interface DatabaseIterator {
    * end of the range.
    */
   next(count: number): Promise<readonly DatabasePair[]>;
+  /** Returns the whole length of a value that `needsValue` has refused. Absent if all are whole. */
+  lengthOf?(pair: DatabasePair): number;
   close(): Promise<void>;
 }
 

@@ -146,6 +146,10 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return this.#state.digest;
   }
 
+  get keyCount(): StateStore["keyCount"] {
+    return this.#state.keyCount;
+  }
+
   get isDirty(): boolean {
     return this.#state.isDirty;
   }

@@ -223,6 +223,13 @@ class ResolvingIterator implements DatabaseIterator {
     return step;
   }
 
+  lengthOf([key, value]: DatabasePair): number {
+    const stub = decodeStub(key, value);
+    return (
+      stub?.pointers.reduce((sum, { length }) => sum + length, stub.rest.length) ?? value.length
+    );
+  }
+
   async #next(count: number): Promise<readonly DatabasePair[]> {
     const stored = this.#left.length > 0 ? this.#left : await this.#inner.next(count);
     const pairs: DatabasePair[] = [];

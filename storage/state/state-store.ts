@@ -27,6 +27,7 @@ import {
   stateRange,
 } from "../disk/keys.ts";
 import { FrozenState } from "./frozen-state.ts";
+import { KeyCount } from "./key-count.ts";
 import { type FilterPool, KnownRows } from "./known-rows.ts";
 import { lengthOfRow, Overlay, SplitRow } from "./overlay.ts";
 import type { RowCache } from "./row-cache.ts";
@@ -70,6 +71,7 @@ export class StateStore {
   #cache: RowCache | null;
   readonly #filters: FilterPool | null;
   #known: KnownRows | null = null;
+  #keyCount: KeyCount | null = null;
   readonly #overlay = new Overlay();
   #applied: AppliedRecord;
   #prefix: Uint8Array;
@@ -116,6 +118,11 @@ export class StateStore {
     };
     this.#known?.close();
     this.#known = this.#filters && new KnownRows(this.#filters, source);
+  }
+
+  /** The count of the keys. Writes do nothing for it until it is first asked for. */
+  get keyCount(): KeyCount {
+    return (this.#keyCount ??= new KeyCount(this.#database, this.#prefix, this.#overlay));
   }
 
   get appliedIndex(): LogIndex {
@@ -339,6 +346,7 @@ export class StateStore {
       const split = new SplitRow(row.id, key, rowSlabs.copy(rest), tail);
       this.#digest.add(rest);
       this.#overlay.set(split);
+      this.#keyCount?.changed(row.id, lengthOfFound(row), split.length);
       if (this.onChange !== null) {
         this.#tell(key, split.record);
       }
@@ -352,6 +360,7 @@ export class StateStore {
     this.#digest.add(record);
     this.#tell(key, record);
     this.#overlay.set({ id: row.id, key, record: rowSlabs.copy(record) });
+    this.#keyCount?.changed(row.id, lengthOfFound(row), record.length);
     return record.length;
   }
 
@@ -361,6 +370,7 @@ export class StateStore {
       this.#digest.remove(row.record);
       this.#tell(row.key, row.record);
       this.#overlay.set({ id: row.id, key: rowSlabs.keep(row.key), record: null });
+      this.#keyCount?.changed(row.id, lengthOfFound(row), 0);
     }
   }
 
@@ -409,6 +419,7 @@ export class StateStore {
     this.#digest = new StateDigest(installed.extra);
     this.#stagedIndex = installed.index;
     this.#forgetKnownRows();
+    this.#keyCount = null;
     return true;
   }
 
@@ -528,4 +539,8 @@ const restWriter = new RestWriter();
 function laterTerm(applied: AppliedRecord, term: Term): Term {
   assert(term >= applied.term, `an entry of term ${term} follows one of term ${applied.term}`);
   return term;
+}
+
+function lengthOfFound({ record, tail }: FoundHead): number {
+  return (record?.length ?? 0) + (tail?.length ?? 0);
 }

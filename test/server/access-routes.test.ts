@@ -22,6 +22,7 @@ const forMetrics = new Set([
   "get /v1/compaction",
   "get /v1/debug/slow",
   "get /v1/events",
+  "get /v1/cluster/sizes",
   "get /v1/health",
   "get /v1/jobs",
   "get /v1/jobs/{id}",

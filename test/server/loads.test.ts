@@ -77,3 +77,13 @@ test("GET /v1/nodes returns the load of each node", async () => {
   );
   await server.close();
 });
+
+test("GET /v1/cluster/sizes has null for the shards that are not counted", async () => {
+  const server = await startServer();
+  const { shards } = (await server.request({ url: "/v1/cluster/sizes" })).json<{ shards: [] }>();
+  assert.deepEqual(shards.slice(0, 2), [
+    { shard: 1, key_count: 2, size_bytes: 70 },
+    { shard: 2, key_count: null, size_bytes: null },
+  ]);
+  await server.close();
+});

@@ -37,7 +37,7 @@ import type { AppliedOutcome } from "../../storage/commands/outcome-codec.ts";
 import type { Query, QueryResult } from "../../storage/commands/queries.ts";
 import { type StateLimits, stateLimits } from "../../storage/state/state-limits.ts";
 import { idleLoad } from "../support/loads.ts";
-import type { NodeLoad } from "../../server/base/api/node-load.ts";
+import type { NodeLoad, ShardSize } from "../../server/base/api/node-load.ts";
 import { memoryNamespaceAdmin } from "./memory-namespaces.ts";
 import { memoryOperations } from "./memory-operations.ts";
 import { watchMachines, type ChangeListener } from "./memory-watch.ts";
@@ -315,6 +315,10 @@ export class MemoryService implements ClusterService {
 
   loads(): Promise<ReadonlyMap<NodeId, NodeLoad | null>> {
     return Promise.resolve(new Map([[nodeId, idleLoad]]));
+  }
+
+  sizes(): Promise<ReadonlyMap<number, ShardSize>> {
+    return Promise.resolve(new Map([[1, { shard: 1, isLeader: true, keys: 2, bytes: 70 }]]));
   }
 
   /** Advances the time, and deletes the keys and locks that have expired. */

@@ -85,6 +85,7 @@ describe("the API's description", () => {
         ...["GET", "POST"].map((method) => `${method} /v1/terraform-versions/{name}`),
         "GET /v1/cluster",
         "GET /v1/nodes",
+        "GET /v1/cluster/sizes",
         "GET /v1/nodes/can-stop",
         "GET /v1/nodes/targets",
         "GET /v1/events",

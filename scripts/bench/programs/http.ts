@@ -57,6 +57,7 @@ async function ownHttp(): Promise<FastifyInstance> {
       cluster: unused,
       backups: { take: unused },
       loads: unused,
+      sizes: unused,
       restores: {
         mark: null,
         begin: unused,

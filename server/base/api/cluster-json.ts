@@ -69,6 +69,7 @@ function jsonNode(node: NodeView): NodeBody {
 function jsonLoad(load: NodeLoad) {
   const { disk, reads, writes } = load;
   return {
+    ...(load.version !== undefined && { flotilla_version: load.version }),
     uptime_ms: load.uptimeMs,
     event_loop_busy_ms: load.loopBusyMs,
     processor_ms: load.processorMs,

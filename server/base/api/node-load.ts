@@ -41,6 +41,18 @@ export interface NodeLoad {
   readonly etcd?: readonly { readonly namespace: string; readonly address: string }[];
   /** The report for GET /v1/health, if it was asked for. Earlier releases send none. */
   readonly report?: unknown;
+  /** The release that the node runs. Earlier releases do not say. */
+  readonly version?: string;
+  /** The replicas whose keys are counted, if they were asked for. Earlier releases send none. */
+  readonly sizes?: readonly ShardSize[];
+}
+
+/** The keys of a replica, and the size of their rows. */
+export interface ShardSize {
+  readonly shard: number;
+  readonly isLeader: boolean;
+  readonly keys: number;
+  readonly bytes: number;
 }
 
 /** Operations by their duration. */
@@ -88,6 +100,14 @@ function isLoad(value: unknown): value is NodeLoad {
   if (
     !Array.isArray(etcd) ||
     !etcd.every((each) => isRecord(each) && typeof each["address"] === "string")
+  ) {
+    return false;
+  }
+  const { version = "", sizes = [] } = value;
+  if (
+    typeof version !== "string" ||
+    !Array.isArray(sizes) ||
+    !sizes.every((each) => hasNumbers(each, ["shard", "keys", "bytes"]))
   ) {
     return false;
   }

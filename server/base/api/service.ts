@@ -5,7 +5,7 @@ import type { Ring } from "../../../cluster/sharding/ring.ts";
 import { type NodeId, Revision, ShardId } from "../../../cluster/types.ts";
 import type { ChangeEvent, KeyRecord } from "../../../storage/commands/commands.ts";
 import type { NamespaceOperations } from "./namespaces.ts";
-import type { NodeLoad } from "./node-load.ts";
+import type { NodeLoad, ShardSize } from "./node-load.ts";
 import type { ServiceError } from "./errors.ts";
 import type { BackupSource, ClusterOperations } from "./operations.ts";
 import { nodeItself, type Principal } from "./principal.ts";
@@ -37,6 +37,8 @@ export interface ClusterService {
   cluster(): ClusterView;
   /** Returns the load of each node of the cluster, or null for a node that does not answer. */
   loads(): Promise<ReadonlyMap<NodeId, NodeLoad | null>>;
+  /** Returns the sizes of the shards whose keys are counted, and has the others counted. */
+  sizes(): Promise<ReadonlyMap<number, ShardSize>>;
 }
 
 /** Connects a request that may wait to its client. */

@@ -1,6 +1,7 @@
 import type { FastifyRequest } from "fastify";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { isInUse } from "../../../../cluster/sharding/shard-changes.ts";
+import { metaShard } from "../../../../cluster/types.ts";
 import { counterSchema, jsonKey, keySchema, revisionSchema } from "../forms/json-values.ts";
 import { keyOfRequest } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
@@ -37,8 +38,8 @@ const ring = "/v1/cluster/ring";
 
 /**
  * Adds GET /v1/cluster, which shows the state of the cluster, GET /v1/nodes, which shows the load
- * of each node, GET /v1/cluster/tokens, which shows the ring, and GET /v1/cluster/ring/{key}, which
- * shows the shard of a key and its replicas.
+ * of each node, GET /v1/cluster/sizes, which counts keys, GET /v1/cluster/tokens, which shows the
+ * ring, and GET /v1/cluster/ring/{key}, which shows the shard of a key and its replicas.
  */
 export const clusterRoutes: Routes = (app, kit) => {
   const locate = (request: FastifyRequest) => {
@@ -75,6 +76,22 @@ export const clusterRoutes: Routes = (app, kit) => {
     noForm.parse(splitTarget(request.raw.url ?? "").query);
     return jsonLoads(await kit.service.loads());
   });
+  app.get(
+    "/v1/cluster/sizes",
+    { config: { access: "metrics", docs: sizesDocs } },
+    async (request) => {
+      noForm.parse(splitTarget(request.raw.url ?? "").query);
+      const shards = jsonTokens(kit.service.map).shards.filter(({ shard }) => shard !== metaShard);
+      const sizes = await kit.service.sizes();
+      return {
+        shards: shards.map(({ shard }) => ({
+          shard,
+          key_count: sizes.get(shard)?.keys ?? null,
+          size_bytes: sizes.get(shard)?.bytes ?? null,
+        })),
+      };
+    },
+  );
   app.get(`${ring}/*`, { config: { access: "user", docs: ringDocs } }, locate);
   app.get(ring, { config: { access: "user", docs: withKey64(ringDocs) } }, locate);
 };
@@ -225,6 +242,9 @@ const nodesDocs: RouteDocs = {
             load: Type.Union(
               [
                 Type.Object({
+                  flotilla_version: Type.Optional(
+                    Type.String({ description: "Absent if the node runs 0.3.0 or earlier." }),
+                  ),
                   uptime_ms: Type.Number(),
                   event_loop_busy_ms: Type.Number({
                     description:
@@ -257,6 +277,31 @@ const nodesDocs: RouteDocs = {
               ],
               { description: "Null if the node does not answer." },
             ),
+          }),
+        ),
+      }),
+    ),
+  },
+};
+
+const sizesDocs: RouteDocs = {
+  id: "getSizes",
+  summary: "Show the number and the size of the keys in each shard",
+  description:
+    "After the first request, the leader of each shard counts its keys once, slowly, and then follows the changes. It counts only while requests keep coming. Keys that move to another shard can count twice. Namespaces are not included.",
+  tags,
+  responses: {
+    ...commonProblems,
+    200: json(
+      "The shards. The figures are null until a node that answers has counted them.",
+      Type.Object({
+        shards: Type.Array(
+          Type.Object({
+            shard: Type.Integer(),
+            key_count: Type.Union([Type.Integer(), Type.Null()]),
+            size_bytes: Type.Union([Type.Integer(), Type.Null()], {
+              description: "Keys, values and their metadata in one replica, before compression.",
+            }),
           }),
         ),
       }),
