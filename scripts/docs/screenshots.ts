@@ -11,7 +11,7 @@ import { root } from "./generated-files.ts";
 
 const clients = 8;
 const beforeMs = 25_000;
-const afterMs = 4000;
+const afterMs = 8000;
 const folder = fileURLToPath(new URL("docs/images/", root));
 
 const data = mkdtempSync(join(tmpdir(), "flotilla-screenshots-"));
@@ -38,7 +38,7 @@ async function takePictures(): Promise<void> {
     executablePath: "/usr/bin/chromium",
     args: ["--no-sandbox"],
   });
-  const page = await browser.newPage({ viewport: { width: 1280, height: 800 } });
+  const page = await browser.newPage({ viewport: { width: 1280, height: 1120 } });
   const leader = await leaderOf("demo", cluster.nodes[0]?.url ?? "");
   const urls = cluster.nodes.filter(({ id }) => id !== leader).map(({ url }) => url);
   await page.goto(urls[0] ?? "");

@@ -1,10 +1,26 @@
 import { html, nothing } from "lit-html";
 import { may, request } from "./api.js";
 import { confirm, tell } from "./dialogs.js";
-import { state } from "./state.js";
-import { isUp } from "./verdict.js";
+import { refresh, state } from "./state.js";
+import { conditionOf, isReached, isUp } from "./verdict.js";
 
 /** @import { ClusterNode, Shard } from "./api.js" */
+
+/**
+ * Returns whether the user may change a shard, and the shard has the majority to agree. Nodes and
+ * jobs are recorded in shard 0.
+ */
+export function canChange(id = 0) {
+  const { access, cluster, failure } = state;
+  const shard = cluster?.shards.find((each) => each.shard === id);
+  return (
+    may(access, "admin") &&
+    failure === null &&
+    cluster !== null &&
+    shard !== undefined &&
+    conditionOf(shard, cluster) === "working"
+  );
+}
 
 /**
  * The buttons of a node, for administrators. Each button asks for confirmation before it changes
@@ -14,7 +30,7 @@ import { isUp } from "./verdict.js";
  */
 export function nodeActions(node) {
   const { node_id: id, state: condition } = node;
-  if (!may(state.access, "admin")) {
+  if (!canChange()) {
     return nothing;
   }
   if (!isUp(node, state.cluster?.node_id ?? "")) {
@@ -58,11 +74,8 @@ export function nodeActions(node) {
  */
 export function transferAction({ shard, leader, voters }) {
   const { cluster } = state;
-  const able = voters.filter((voter) => {
-    const node = cluster?.nodes.find(({ node_id }) => node_id === voter);
-    return voter !== leader && node !== undefined && isUp(node, cluster?.node_id ?? "");
-  });
-  if (able.length === 0 || !may(state.access, "admin")) {
+  const able = voters.filter((id) => id !== leader && cluster !== null && isReached(id, cluster));
+  if (able.length === 0 || !canChange(shard)) {
     return nothing;
   }
   return html`<select
@@ -96,6 +109,7 @@ export async function ask(question, verb, path, method = "POST") {
   if (await confirm(question, verb)) {
     try {
       await request(path, { method });
+      refresh();
     } catch (error) {
       await tell(error instanceof Error ? error.message : String(error));
     }

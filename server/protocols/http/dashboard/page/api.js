@@ -13,7 +13,7 @@
  * @typedef {{ epoch: string, shards: { shard: number, tokens: number[] }[] }} Tokens
  * @typedef {{ latency_buckets: number[] }} Work
  * @typedef {{ uptime_ms: number, event_loop_busy_ms: number, processor_ms: number,
- *   majority_ms?: number | null,
+ *   majority_ms?: number | null, flotilla_version?: string,
  *   memory_bytes: number, disk: { size_bytes: number, free_bytes: number } | null,
  *   reads: Work, writes: Work }} Load
  * @typedef {{ latency_bounds: number[], nodes: { node_id: string, load: Load | null }[] }} Loads
@@ -31,7 +31,9 @@
  * @typedef {{ schedule: { interval_ms: number } | null, failures_in_row: number,
  *   last_backup: { age_ms: number, target: string, size_bytes: number } | null,
  *   last_verified: { age_ms: number } | null,
+ *   continuous?: { point_at: string | null, age_ms: number },
  *   last_failure: { reason: string } | null }} Backups
+ * @typedef {{ shard: number, key_count: number | null, size_bytes: number | null }} ShardSize
  * @typedef {{ health: string, is_healthy: boolean, summary: string,
  *   findings: { code: string, severity: string, detail: string, next: string }[] }} Health
  * @typedef {{ code: string, detail: string, title: string }} Problem
@@ -117,9 +119,10 @@ function base64url(text) {
  *
  * @param {string} path
  * @param {(event: { name: string, id: string, data: string }) => void} onEvent
+ * @param {() => void} [onBreak] called when the connection has ended or was refused
  * @returns {{ close: () => void }}
  */
-export function openStream(path, onEvent) {
+export function openStream(path, onEvent, onBreak) {
   const closing = new AbortController();
   let lastId = "";
   const receive = async () => {
@@ -146,7 +149,7 @@ export function openStream(path, onEvent) {
   const run = async () => {
     while (!closing.signal.aborted) {
       try {
-        await receive();
+        await receive().finally(onBreak);
       } catch (error) {
         if (error instanceof ApiError && (error.status === 401 || error.status === 403)) {
           return;

@@ -1,57 +1,165 @@
-import { html, nothing } from "lit-html";
-import { formatBytes, formatCount, formatMs } from "./format.js";
-import { state } from "./state.js";
-import { isUp, keyShards, lastFailoverMs, levelOf, spareNodes } from "./verdict.js";
-
-/** @import { Cluster } from "./api.js" */
+import { html } from "lit-html";
+import { formatAge, formatBytes, formatCount, formatMs, plural } from "./format.js";
+import { hasRunningJob, state } from "./state.js";
+import { isUp, keyShards, lastFailoverMs, leaderOf, levelOf, spareNodes } from "./verdict.js";
 
 /**
- * The large figures at the top of the page. They summarize the state of the cluster.
+ * @import { Cluster } from "./api.js"
+ *
+ * @typedef {{ value: string, note: string, level?: "" | "good" | "warn" | "bad" }} Figure
+ */
+
+/**
+ * The large figures at the top of the page. Without an answer of the node, none is known.
  *
  * @param {Cluster} cluster
  */
 export function figures(cluster) {
-  const { nodes, node_id: answering } = cluster;
-  const shards = keyShards(cluster);
-  const up = nodes.filter((node) => isUp(node, answering)).length;
-  const led = shards.filter(({ leader }) => leader !== null).length;
-  const spare = spareNodes(cluster);
-  const { health } = state;
-  const leaderless = ["data_lost", "majority_lost", "no_leader"];
-  const total = state.samples.at(-1)?.total;
+  const all = {
+    ...sizeFigures(cluster),
+    "Requests per second": loadFigure(),
+    "Nodes up": nodeFigure(cluster),
+    "Shards working": shardFigure(cluster),
+    "Last backup": backupFigure(),
+  };
   return html`<dl class="figures">
-    ${figure("nodes up", `${up} of ${nodes.length}`, levelOf(health, "cluster_split", "node_unreachable"))}
-    ${figure("shards with a leader", `${led} of ${shards.length}`, levelOf(health, ...leaderless))}
-    ${figure("nodes to spare", String(Math.max(0, spare)), levelOf(health, ...leaderless, "replicas_missing", "no_redundancy"))}
-    ${figure("last failover", formatMs(lastFailoverMs(state.events)))}
-    ${figure("requests per second", total ? formatCount(total.reads + total.writes) : "–")}
-    ${figure("p99 duration", formatMs(total?.p99))} ${backupFigure()}
+    ${Object.entries(all).map(([name, figure]) => {
+      const { value, note, level = "" } = state.failure === null ? figure : unknown("not known");
+      return html`<div>
+        <dt>${name}</dt>
+        <dd class=${level}>${value}</dd>
+        <dd>${note}</dd>
+      </div>`;
+    })}
   </dl>`;
 }
 
-function backupFigure() {
-  if (state.backups === null) {
-    return figure("last backup", "–");
+/**
+ * Returns the keys and bytes of all shards, or null while one is not counted. They are an estimate
+ * if a count is old, and while a job runs, which may have copied keys to a second shard.
+ *
+ * @param {Cluster} cluster
+ */
+export function totalSize(cluster) {
+  const shards = keyShards(cluster);
+  const sizes = shards.flatMap(({ shard }) => state.sizes.get(shard) ?? []);
+  if (sizes.length < shards.length) {
+    return null;
   }
-  const { last_backup: last } = state.backups;
-  const level = levelOf(state.health, "backup_missing", "backup_failing");
-  if (last === null) {
-    return figure("last backup", "none", level);
-  }
-  const place = `${last.target}, ${formatBytes(last.size_bytes)}`;
-  const age = last.age_ms < 120_000 ? `${Math.round(last.age_ms / 1000)} s` : formatMs(last.age_ms);
-  return figure("last backup", `${age} ago`, level, place);
+  return {
+    keys: sizes.reduce((sum, { keys }) => sum + keys, 0),
+    bytes: sizes.reduce((sum, { bytes }) => sum + bytes, 0),
+    isOld: sizes.some(({ isOld }) => isOld) || hasRunningJob(),
+  };
 }
 
 /**
- * @param {string} name
- * @param {string} value
- * @param {"" | "good" | "warn" | "bad"} [level]
- * @param {string} [title]
+ * @param {string} note
+ * @returns {Figure}
  */
-function figure(name, value, level = "", title) {
-  return html`<div title=${title ?? nothing}>
-    <dt>${name}</dt>
-    <dd class=${level}>${value}</dd>
-  </div>`;
+function unknown(note) {
+  return { value: "–", note };
+}
+
+/**
+ * @param {Cluster} cluster
+ * @returns {{ Keys: Figure, Data: Figure }}
+ */
+function sizeFigures(cluster) {
+  const total = totalSize(cluster);
+  if (total === null) {
+    const shards = keyShards(cluster);
+    const isStuck = shards.some(
+      (each) => !state.sizes.has(each.shard) && leaderOf(each, cluster) === null,
+    );
+    const progress = `counting: ${state.sizes.size} of ${plural(shards.length, "shard")}`;
+    const figure = unknown(
+      state.lacksSizes ? "needs a newer release" : isStuck ? "needs a leader" : progress,
+    );
+    return { Keys: figure, Data: figure };
+  }
+  const mark = total.isOld ? "≈ " : "";
+  const hasNamespaces = cluster.shards.some(({ namespace }) => namespace !== undefined);
+  const scope = hasNamespaces
+    ? "without namespaces"
+    : `in ${plural(keyShards(cluster).length, "shard")}`;
+  return {
+    Keys: {
+      value: mark + formatCount(total.keys),
+      note: total.isOld ? `${scope}, estimate` : scope,
+    },
+    Data: { value: mark + formatBytes(total.bytes), note: "in one replica" },
+  };
+}
+
+/** @returns {Figure} */
+function loadFigure() {
+  const total = state.samples.at(-1)?.total;
+  if (total === undefined) {
+    return unknown("measuring");
+  }
+  const note = total.p99 === null ? "idle" : `99 % within ${formatMs(total.p99)}`;
+  return { value: formatCount(total.reads + total.writes), note };
+}
+
+/**
+ * @param {Cluster} cluster
+ * @returns {Figure}
+ */
+function nodeFigure(cluster) {
+  const { length: all } = cluster.nodes;
+  const { length: up } = cluster.nodes.filter((node) => isUp(node, cluster.node_id));
+  const spare = spareNodes(cluster);
+  const isSplit = levelOf(state.health, "cluster_split") === "bad";
+  return {
+    value: `${up} of ${all}`,
+    note: spare < 0 ? "too few for a majority" : `${spare === 0 ? "none" : spare} to spare`,
+    level: spare < 0 || isSplit ? "bad" : up < all ? "warn" : "good",
+  };
+}
+
+/**
+ * @param {Cluster} cluster
+ * @returns {Figure}
+ */
+function shardFigure(cluster) {
+  const shards = keyShards(cluster);
+  const { length: stopped } = shards.filter((shard) => leaderOf(shard, cluster) === null);
+  const failoverMs = lastFailoverMs(state.events);
+  const note = failoverMs === null ? "each has a leader" : `last failover: ${formatMs(failoverMs)}`;
+  return {
+    value: `${shards.length - stopped} of ${shards.length}`,
+    note: stopped > 0 ? `${stopped} without a leader` : note,
+    level: stopped > 0 ? "bad" : "good",
+  };
+}
+
+/**
+ * The age of the newest state that can be restored, from a whole backup or from continuous backup.
+ *
+ * @returns {Figure}
+ */
+function backupFigure() {
+  if (state.backups === null) {
+    return unknown("not known");
+  }
+  const { last_backup: last, continuous } = state.backups;
+  const level = levelOf(
+    state.health,
+    "backup_missing",
+    "backup_failing",
+    "continuous_backup_behind",
+  );
+  if (continuous?.point_at && continuous.age_ms <= (last?.age_ms ?? Infinity)) {
+    return { value: `${formatAge(continuous.age_ms)} ago`, note: "continuous backup", level };
+  }
+  if (last === null) {
+    const note = continuous ? "continuous backup waits" : "the cluster knows of none";
+    return { value: "none", note, level: "warn" };
+  }
+  return {
+    value: `${formatAge(last.age_ms)} ago`,
+    note: `whole backup, ${formatBytes(last.size_bytes)}`,
+    level,
+  };
 }

@@ -1,5 +1,5 @@
-/** Colors of nodes, in the order of the cluster map. They differ in brightness, too. */
-const colors = ["#2f7ed8", "#e0791f", "#2f9e6e", "#b6509e", "#8a6d3b", "#5b5fc7", "#c0392b"];
+/** Colors of nodes, in the order of the cluster map. Green and red are left to states. */
+const colors = ["#2f74d0", "#e09a3e", "#9a6fd6", "#2fb0cf", "#d670ad", "#8a6d3b", "#5f7391"];
 
 /**
  * Returns the color of a node.
@@ -44,6 +44,15 @@ export function formatMs(ms) {
     return `${(ms / 1000).toFixed(1)} s`;
   }
   return `${ms >= 10 ? Math.round(ms) : Number(ms.toFixed(1))} ms`;
+}
+
+/**
+ * Like `formatMs`, in whole seconds.
+ *
+ * @param {number} ms
+ */
+export function formatAge(ms) {
+  return ms < 120_000 ? `${Math.round(ms / 1000)} s` : formatMs(ms);
 }
 
 /** @param {string} at */

@@ -1,6 +1,5 @@
 import { html, nothing } from "lit-html";
-import { may } from "./api.js";
-import { ask } from "./actions.js";
+import { ask, canChange } from "./actions.js";
 import { formatBytes, formatMs, plural } from "./format.js";
 import { state } from "./state.js";
 
@@ -33,7 +32,7 @@ function jobView(job) {
   const work = workOf(job);
   const isRunning = condition === "running" || condition === "cancelling";
   const left = isRunning && work !== null ? timeLeft(id, work.done) : null;
-  const canCancel = isRunning && may(state.access, "admin");
+  const canCancel = isRunning && canChange();
   const reasons = [waiting, ...moves.map((move) => move.waiting)].filter((each) => each !== null);
   return html`<li>
     <div class="row">

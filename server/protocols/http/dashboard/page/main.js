@@ -2,7 +2,7 @@ import { html, nothing, render } from "lit-html";
 import { may, useToken } from "./api.js";
 import { signIn } from "./dialogs.js";
 import { follow, state } from "./state.js";
-import { plural } from "./format.js";
+import { formatTime, plural } from "./format.js";
 import { verdictOf } from "./verdict.js";
 import { overview } from "./overview.js";
 import { keysView } from "./keys/keys.js";
@@ -35,17 +35,30 @@ export function redraw() {
   }
 }
 
-function page() {
+function currentView() {
   const name = location.hash.replace(/^#\/?/, "").split(/[/?]/)[0] ?? "";
-  const current = Object.hasOwn(views, name) ? /** @type {keyof typeof views} */ (name) : "";
+  return Object.hasOwn(views, name) ? /** @type {keyof typeof views} */ (name) : "";
+}
+
+/**
+ * Moves the focus to the content. Following the link would change the view.
+ *
+ * @param {Event} event
+ */
+function skip(event) {
+  event.preventDefault();
+  document.getElementById("main")?.focus();
+}
+
+function page() {
+  const current = currentView();
   const { access, cluster, failure, refusal } = state;
   const verdict = verdictOf(state);
   document.title = `${["warn", "bad"].includes(verdict.level) ? "! " : ""}Flotilla ${cluster?.node_id ?? ""}`;
   return html`
-    <a class="skip" href="#main">Skip to the content</a>
+    <a class="skip" href="#main" @click=${skip}>Skip to the content</a>
     <header>
       <h1><img src="./dashboard/icon.svg" alt="" width="28" height="28" />Flotilla</h1>
-      <p class="verdict ${verdict.level}" role="status">${verdict.text}</p>
       <nav aria-label="Views">
         ${Object.entries(views)
           .filter(([id]) => (id !== "requests" && id !== "backups") || may(access, "metrics"))
@@ -57,8 +70,11 @@ function page() {
           )}
         <a href="./docs">API</a>
       </nav>
+      <p class="verdict ${verdict.level}" role="status">
+        <strong>${verdict.text}</strong> <span>${verdict.detail}</span>
+      </p>
     </header>
-    <main id="main" tabindex="-1">
+    <main id="main" tabindex="-1" class=${failure === null ? "" : "stale"}>
       ${failure === null ? nothing : lostNode(failure)}
       ${
         refusal !== null
@@ -88,7 +104,7 @@ function signedIn(user) {
 
 /** @param {string | null} failure */
 function waiting(failure) {
-  return failure === null ? html`<p>Asking the node …</p>` : nothing;
+  return failure === null ? html`<p class="hint">Asking the node …</p>` : nothing;
 }
 
 /**
@@ -100,8 +116,11 @@ function lostNode(failure) {
   const others = (state.cluster?.nodes ?? []).filter(
     ({ node_id }) => node_id !== state.cluster?.node_id,
   );
-  return html`<div class="notice bad" role="alert">
-    <p>This page's node does not answer (${failure}). The page tries again every second.</p>
+  return html`<div class="notice lost" role="alert">
+    <p>
+      This page has lost its node${failure === "" ? "" : ` (${failure})`}, and tries again every
+      second. ${state.seenAt === "" ? "" : `Everything below is from ${formatTime(state.seenAt)}.`}
+    </p>
     ${
       others.length === 0
         ? nothing
@@ -116,5 +135,5 @@ function lostNode(failure) {
 }
 
 addEventListener("hashchange", redraw);
-follow(redraw);
+follow(redraw, currentView);
 redraw();

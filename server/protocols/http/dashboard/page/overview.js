@@ -23,43 +23,41 @@ export function overview(redraw) {
   }
   const isOperator = may(state.access, "metrics");
   return html`
-    ${findingList(state.health)}
     ${
       isOperator
         ? figures(cluster)
-        : html`<p class="hint">
-            Findings, load, events and jobs are for users with the permission “metrics”.
+        : html`<p class="notice hint">
+            Sizes, findings, load, events and jobs are for users with the permission “metrics”.
           </p>`
     }
+    ${isOperator && state.failure === null ? findingList(state.health) : nothing}
     <div class="overview">
       <div class="column">
-        <section class="ring" aria-labelledby="ring-title">${ringView(cluster, redraw)}</section>
+        ${
+          state.jobs.length === 0
+            ? nothing
+            : html`<section class="jobs" aria-labelledby="jobs-title">${jobList()}</section>`
+        }
+        <section class="nodes" aria-labelledby="nodes-title">${nodeCards(cluster)}</section>
         ${
           isOperator
-            ? html`<section aria-labelledby="node-chart-title">${nodeChart(cluster)}</section>`
+            ? html`<section aria-labelledby="charts-title">${charts()}</section>
+                <section aria-labelledby="node-chart-title">${nodeChart(cluster)}</section>`
             : nothing
         }
       </div>
       <div class="column">
-        <section class="nodes" aria-labelledby="nodes-title">${nodeCards(cluster)}</section>
+        <section class="ring" aria-labelledby="ring-title">${ringView(cluster, redraw)}</section>
         ${
-          state.jobs.length === 0
-            ? nothing
-            : html`<section aria-labelledby="jobs-title">${jobList()}</section>`
-        }
-        ${
-          isOperator ? html`<section aria-labelledby="charts-title">${charts()}</section>` : nothing
+          isOperator
+            ? html`<section class="timeline" aria-labelledby="timeline-title">
+                ${timeline(cluster)}
+              </section>`
+            : nothing
         }
       </div>
-      ${
-        isOperator
-          ? html`<section class="timeline" aria-labelledby="timeline-title">
-              ${timeline(cluster)}
-            </section>`
-          : nothing
-      }
     </div>
     ${state.namespaces.length === 0 ? nothing : html`<section aria-labelledby="namespaces-title">${namespaceTable(state.namespaces)}</section>`}
-    <section aria-labelledby="shards-title">${shardTable(cluster)}</section>
+    <section class="shards" aria-labelledby="shards-title">${shardTable(cluster)}</section>
   `;
 }

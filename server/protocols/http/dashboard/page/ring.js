@@ -1,9 +1,10 @@
 import { html, nothing, svg } from "lit-html";
 import { ApiError, getJson, keyPath } from "./api.js";
 import { colorOf } from "./format.js";
+import { chip } from "./nodes.js";
 import { sectorsOf } from "./shares.js";
 import { state } from "./state.js";
-import { isUp, keyShards } from "./verdict.js";
+import { isReached, keyShards, leaderOf } from "./verdict.js";
 
 /**
  * @import { ArcMove, Cluster, Shard } from "./api.js"
@@ -33,7 +34,7 @@ let pointed = null;
 /**
  * The shards as sectors of a ring, each as wide as its share of the keys. The outer band has the
  * color of the node that leads a shard, the inner bands have the colors of its followers. Replicas
- * on nodes that are down are pale.
+ * on nodes that are down are grey and broken, and a shard that does not work is red.
  *
  * @param {Cluster} cluster
  * @param {() => void} redraw
@@ -69,8 +70,9 @@ export function ringView(cluster, redraw) {
           ${sectors.length > numbersMax ? nothing : numberOf(sector)}
         </g>`;
       })}
-      ${moving === null ? nothing : moveView(moving, sectors)} ${center(shown, shards.length)}
+      ${moving === null ? nothing : moveView(moving, sectors)} ${center(shown, cluster)}
     </svg>
+    <p class="legend">${cluster.nodes.map(({ node_id: id }) => chip(id, cluster))}</p>
     ${caption(moving)}
     <form
       class="find"
@@ -97,7 +99,7 @@ function caption(moving) {
   return html`<p class="hint">
     ${
       moving === null
-        ? "Outside: the leader of each shard. Inside: its followers."
+        ? "Outside: the leader of each shard, red without one. Inside: its followers."
         : `Arcs move from shard ${moving.from_shard} to shard ${moving.to_shard}.`
     }
   </p>`;
@@ -124,20 +126,31 @@ async function find(key, redraw) {
  * The text in the middle: the shard that the user has chosen, or the number of shards.
  *
  * @param {Shard | undefined} shard
- * @param {number} count
+ * @param {Cluster} cluster
  */
-function center(shard, count) {
+function center(shard, cluster) {
+  const { length: count } = keyShards(cluster);
+  /** @param {string} id */
+  const named = (id) => (isReached(id, cluster) ? id : `${id} down`);
   const [title, ...lines] =
     shard === undefined
       ? [String(count), count === 1 ? "shard" : "shards"]
-      : [`shard ${shard.shard}`, shard.leader ?? "no leader", followersOf(shard).join(", ")];
+      : [
+          `shard ${shard.shard}`,
+          leaderOf(shard, cluster) ?? "no leader",
+          followersOf(shard, cluster).map(named).join(", "),
+        ];
   return svg`<text class="center ${shard === undefined ? "large" : ""}" y=${shard === undefined ? 5 : -5}>${title}</text>
     ${lines.map((line, at) => svg`<text class="center small" y=${(shard === undefined ? 18 : 10) + 12 * at}>${line}</text>`)}`;
 }
 
-/** @param {Shard} shard */
-function followersOf({ voters, leader }) {
-  return voters.filter((voter) => voter !== leader);
+/**
+ * @param {Shard} shard
+ * @param {Cluster} cluster
+ */
+function followersOf(shard, cluster) {
+  const leader = leaderOf(shard, cluster);
+  return shard.voters.filter((voter) => voter !== leader);
 }
 
 /**
@@ -149,8 +162,7 @@ function followersOf({ voters, leader }) {
  * @param {Cluster} cluster
  */
 function arcsOf(shard, start, size, cluster) {
-  const { nodes, node_id: answering } = cluster;
-  const others = followersOf(shard);
+  const others = followersOf(shard, cluster);
   const width = Math.min(followers.widthMax, (followers.outer - followers.inner) / others.length);
   const from = start + (size * gap) / 2;
   const to = start + size - (size * gap) / 2;
@@ -160,16 +172,15 @@ function arcsOf(shard, start, size, cluster) {
    * @param {number} thickness
    */
   const arc = (id, radius, thickness) => {
-    const node = nodes.find(({ node_id }) => node_id === id);
-    const look = id === null ? "leaderless" : node && isUp(node, answering) ? "" : "away";
+    const look = id === null ? "leaderless" : isReached(id, cluster) ? "" : "away";
     return svg`<path
       class="arc ${look}"
       d=${band(from, to, radius)}
-      stroke=${colorOf(nodes, id)}
+      stroke=${colorOf(cluster.nodes, id)}
       stroke-width=${thickness}
     />`;
   };
-  return svg`${arc(shard.leader, leaders.radius, leaders.width)}
+  return svg`${arc(leaderOf(shard, cluster), leaders.radius, leaders.width)}
     ${others.map((id, at) => arc(id, followers.outer - width * (at + 0.5), width - 1.5))}`;
 }
 

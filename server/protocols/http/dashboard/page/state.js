@@ -1,28 +1,29 @@
 import { ApiError, getJson, identity, may, openStream, useToken } from "./api.js";
 import { ratesBetween, totalBetween } from "./rates.js";
 import { sharesOf } from "./shares.js";
+import { conditionOf, isUp } from "./verdict.js";
 
 /**
- * @import { Access, Backups, Health, Tokens } from "./api.js"
+ * @import { Access, Backups, Health, ShardSize, Tokens } from "./api.js"
  * @import { Cluster, ClusterEvent, Job, Loads, Namespace } from "./api.js"
  * @import { Rates } from "./rates.js"
  *
  * @typedef {{ at: number, total: Rates, nodes: Map<string, Rates> }} Sample
  */
 
-/** Interval at which the page reads the state of the cluster. */
-const pollMs = 1000;
-/** Number of samples in the charts: the last three minutes. */
+/** Interval at which the page looks for readings that are due. */
+const tickMs = 100;
+/** Interval at which the page is drawn without news, so that views can renew what they show. */
+const redrawMs = 1000;
+/** Time after which the node of this page counts as silent. */
+const patienceMs = 5000;
+/** Time for which the page reads more often after a node or a leader has changed. */
+const hurryMs = 2500;
 const samplesMax = 180;
 const eventsMax = 200;
-/**
- * Minimum time between two samples, because rates over a shorter time would fluctuate too much. The
- * page reads the state not only every `pollMs`, but also after each event.
- */
-const sampleMsMin = 0.8 * pollMs;
-let measuredAt = 0;
-let isReadingNamespaces = false;
-let isReadingHealth = false;
+let changedAt = -Infinity;
+/** Number of answers in a row that have lacked the size of a shard. */
+let incompleteSizes = 0;
 /** @type {{ close: () => void } | null} */
 let eventStream = null;
 
@@ -57,6 +58,20 @@ export const state = {
   ring: { epoch: "", shares: new Map() },
   /** @type {Loads | null} */
   loads: null,
+  /**
+   * The release that each node has last reported.
+   *
+   * @type {Map<string, string>}
+   */
+  releases: new Map(),
+  /**
+   * The last known size of each shard. `isOld` if the last answer lacked it, or the shard a leader.
+   *
+   * @type {Map<number, { keys: number, bytes: number, isOld: boolean }>}
+   */
+  sizes: new Map(),
+  /** Whether the node has no route for sizes, because it runs an earlier release. */
+  lacksSizes: false,
   /** @type {Sample[]} */
   samples: [],
   /** @type {Job[]} */
@@ -72,142 +87,285 @@ export const state = {
    */
   events: [],
   /**
-   * Why the node of this page does not answer, or null.
+   * Why the node of this page refuses to show the cluster. Empty if it is silent, null if it works.
    *
    * @type {string | null}
    */
   failure: null,
+  /** Time of day of its last answer. */
+  seenAt: "",
 };
 
+/** Returns the name of the present view, which is empty for the view of the cluster. */
+let viewName = () => "";
+
+const isOperator = () => may(state.access, "metrics");
+const isHurried = () => performance.now() - changedAt < hurryMs;
+/** @param {string[]} views */
+const shows = (...views) => isOperator() && views.includes(viewName());
+
 /**
- * Reads the cluster every second while the page is visible, and listens to its events. A hidden
- * page costs the node nothing but one idle connection.
+ * Something that the page reads again and again. `everyMs` returns false while it is not needed.
  *
- * @param {() => void} onChange called after each change of `state`
+ * @param {() => Promise<void>} read
+ * @param {() => number | false} everyMs
  */
-export function follow(onChange) {
-  const look = async () => {
+function reading(read, everyMs) {
+  return { read, everyMs, startedAt: -Infinity, isRunning: false };
+}
+
+/** Events announce most changes, so the intervals are long. */
+const readings = {
+  cluster: reading(readCluster, () =>
+    isHurried() ? 300 : !isOperator() ? 800 : state.failure === null ? 2000 : 1000,
+  ),
+  access: reading(readAccess, () => 30_000),
+  health: reading(readHealth, () => {
+    const isWell = typeof state.health !== "string" && state.health.is_healthy;
+    return isOperator() && (isHurried() ? 300 : isWell ? 10_000 : 3000);
+  }),
+  loads: reading(readLoads, () => shows("") && (state.samples.length === 0 ? 1000 : 3000)),
+  sizes: reading(
+    readSizes,
+    () =>
+      shows("") && (state.lacksSizes ? 30_000 : ([5000, 500, 1000, 2000][incompleteSizes] ?? 5000)),
+  ),
+  ring: reading(
+    readRing,
+    () => viewName() === "" && state.ring.epoch !== state.cluster?.epoch && 1000,
+  ),
+  jobs: reading(readJobs, () => shows("") && (hasRunningJob() ? 1000 : 30_000)),
+  backups: reading(readBackups, () => shows("", "backups") && 10_000),
+  namespaces: reading(
+    readNamespaces,
+    () => (hasNamespaces() || state.namespaces.length > 0) && 5000,
+  ),
+};
+
+/** @param {(keyof typeof readings)[]} names */
+function readSoon(...names) {
+  for (const name of names) {
+    readings[name].startedAt = -Infinity;
+  }
+}
+
+/**
+ * Reads what the present view shows, and listens to the events of the cluster. A hidden page costs
+ * the node nothing but one idle connection.
+ *
+ * @param {() => void} onChange called after each change of `state`, and every second
+ * @param {() => string} view returns the name of the present view
+ */
+export function follow(onChange, view) {
+  viewName = view;
+  /** @param {ReturnType<typeof reading>} each */
+  const run = async (each) => {
+    each.isRunning = true;
+    each.startedAt = performance.now();
+    await each.read().catch((error) => fail(error, each === readings.cluster));
+    each.isRunning = false;
+    if (!isOperator()) {
+      eventStream?.close();
+      eventStream = null;
+    } else if (state.refusal === null) {
+      eventStream ??= listen(onChange);
+    }
+    onChange();
+  };
+  const tick = () => {
     // If the node has refused a request, send no more until the user enters another token. The node
     // counts refused requests, and operators are alerted when there are many.
     if (document.hidden || state.refusal !== null) {
       return;
     }
-    try {
-      await readCluster(onChange);
-      state.failure = null;
-      followEvents();
-    } catch (error) {
-      if (error instanceof ApiError && error.status === 401) {
-        if (state.access !== null) {
-          useToken(null);
-        }
-        state.refusal = identity() === null ? "" : error.message;
-      } else {
-        state.failure = error instanceof Error ? error.message : String(error);
+    const isAnswered = state.cluster !== null && state.failure === null;
+    for (const each of isAnswered ? Object.values(readings) : [readings.cluster]) {
+      const everyMs = each.everyMs();
+      if (everyMs !== false && !each.isRunning && performance.now() - each.startedAt >= everyMs) {
+        void run(each);
       }
     }
-    onChange();
   };
-  const repeat = async () => {
-    await look();
-    setTimeout(() => void repeat(), pollMs);
-  };
-  const followEvents = () => {
-    if (!may(state.access, "metrics")) {
-      eventStream?.close();
-      eventStream = null;
-      return;
-    }
-    eventStream ??= listen(() => {
-      onChange();
-      // Read the state at once instead of at the next interval, so that the page shows the effect
-      // of the event.
-      void look();
-    });
-  };
-  void repeat();
+  setInterval(tick, tickMs);
+  setInterval(() => document.hidden || onChange(), redrawMs);
+  tick();
 }
 
-/** @param {() => void} onChange */
-async function readCluster(onChange) {
-  state.access = await getJson("/v1/access");
-  const isOperator = may(state.access, "metrics");
-  void readHealth(isOperator).then(onChange);
-  /** @type {[Cluster, Loads | null, { jobs: Job[] }, Backups | null]} */
-  const [cluster, loads, { jobs }, backups] = await Promise.all([
-    getJson("/v1/cluster"),
-    isOperator ? getJson("/v1/nodes") : null,
-    isOperator ? getJson("/v1/jobs") : { jobs: [] },
-    // Behind a load balancer, a node of an older release may answer. It lacks this route.
-    isOperator ? getJson("/v1/backups").catch(() => state.backups) : null,
-  ]);
-  state.backups = backups;
-  void readNamespaces(cluster);
-  if (cluster.epoch !== state.ring.epoch) {
-    /** @type {Tokens} */
-    const tokens = await getJson("/v1/cluster/tokens");
-    state.ring = { epoch: tokens.epoch, shares: sharesOf(tokens) };
+/**
+ * Handles a failed reading. The page keeps what it knows, and only the reading of the cluster
+ * decides whether the node answers.
+ *
+ * @param {unknown} error
+ * @param {boolean} isOfCluster
+ */
+function fail(error, isOfCluster) {
+  const status = error instanceof ApiError ? error.status : null;
+  if (error instanceof ApiError && status === 401) {
+    if (state.access !== null) {
+      useToken(null);
+    }
+    state.refusal = identity() === null ? "" : error.message;
+  } else if (isOfCluster) {
+    state.failure = error instanceof ApiError ? error.message : "";
+  } else if (status === 403) {
+    readSoon("access");
+  } else if (status === null) {
+    readSoon("cluster");
   }
-  const now = Date.now();
-  if (loads === null || (state.loads !== null && now - measuredAt < sampleMsMin)) {
-    state.cluster = cluster;
-    state.jobs = jobs;
-    return;
+}
+
+async function readAccess() {
+  state.access = await getJson("/v1/access", { signal: AbortSignal.timeout(patienceMs) });
+}
+
+async function readCluster() {
+  if (state.access === null) {
+    await readAccess();
+    readings.access.startedAt = performance.now();
   }
-  measuredAt = now;
-  if (state.loads !== null) {
-    const total = totalBetween(state.loads, loads);
-    state.samples.push({ at: now / 1000, total, nodes: ratesBetween(state.loads, loads) });
-    state.samples.splice(0, state.samples.length - samplesMax);
+  /** @type {Cluster} */
+  const cluster = await getJson("/v1/cluster", { signal: AbortSignal.timeout(patienceMs) });
+  if (state.failure !== null) {
+    state.health = "Connecting";
+  }
+  if (state.failure !== null || (state.cluster && outline(state.cluster) !== outline(cluster))) {
+    changedAt = performance.now();
+    readSoon("jobs", "namespaces");
   }
   state.cluster = cluster;
-  state.loads = loads;
-  state.jobs = jobs;
+  state.failure = null;
+  state.seenAt = new Date().toISOString();
 }
 
 /**
- * Reads the findings beside the rest, because a silent node delays the answer.
- *
- * @param {boolean} isOperator
- */
-async function readHealth(isOperator) {
-  if (!isOperator) {
-    state.health = "Connected";
-  } else if (!isReadingHealth) {
-    isReadingHealth = true;
-    state.health = await getJson("/v1/health").catch((error) =>
-      error instanceof ApiError && error.status === 404
-        ? "A node of an earlier release answers: run flotilla status"
-        : "The health of the cluster is not known",
-    );
-    isReadingHealth = false;
-  }
-}
-
-/**
- * Reads the namespaces beside the rest, because one without a leader delays the answer.
+ * Returns a text that changes with the map, and when a node or a shard fails or returns.
  *
  * @param {Cluster} cluster
  */
-async function readNamespaces({ shards }) {
-  if (!may(state.access, "admin") || shards.every(({ namespace }) => namespace === undefined)) {
-    state.namespaces = [];
-  } else if (!isReadingNamespaces) {
-    isReadingNamespaces = true;
-    /** @type {{ namespaces: Namespace[] }} */
-    const { namespaces } = await getJson("/v1/namespaces").catch(() => state);
-    state.namespaces = namespaces;
-    isReadingNamespaces = false;
+function outline(cluster) {
+  const nodes = cluster.nodes.map((node) => isUp(node, cluster.node_id));
+  return [cluster.epoch, nodes, cluster.shards.map((shard) => conditionOf(shard, cluster))].join();
+}
+
+async function readHealth() {
+  try {
+    state.health = await getJson("/v1/health");
+  } catch (error) {
+    state.health =
+      error instanceof ApiError && error.status === 404
+        ? "A node of an earlier release answers: run flotilla status"
+        : "The health of the cluster is not known";
+    throw error;
   }
+}
+
+async function readLoads() {
+  /** @type {Loads} */
+  const loads = await getJson("/v1/nodes");
+  if (state.loads !== null) {
+    const [total, nodes] = [totalBetween(state.loads, loads), ratesBetween(state.loads, loads)];
+    state.samples.push({ at: Date.now() / 1000, total, nodes });
+    state.samples.splice(0, state.samples.length - samplesMax);
+  }
+  state.loads = loads;
+  for (const { node_id: id, load } of loads.nodes) {
+    if (load !== null) {
+      state.releases.set(id, load.flotilla_version ?? "not reported");
+    }
+  }
+}
+
+async function readSizes() {
+  /** @type {{ shards: ShardSize[] }} */
+  const { shards } = await getJson("/v1/cluster/sizes").catch((error) => {
+    state.lacksSizes = error instanceof ApiError && error.status === 404;
+    state.sizes.forEach((size) => (size.isOld = true));
+    throw error;
+  });
+  const before = state.sizes;
+  state.sizes = new Map();
+  for (const { shard, key_count: keys, size_bytes: bytes } of shards) {
+    const old = before.get(shard);
+    if (keys !== null && bytes !== null) {
+      state.sizes.set(shard, { keys, bytes, isOld: !isWorking(shard) });
+    } else if (old !== undefined) {
+      state.sizes.set(shard, { ...old, isOld: true });
+    }
+  }
+  state.lacksSizes = false;
+  incompleteSizes = shards.some(({ key_count: keys }) => keys === null) ? incompleteSizes + 1 : 0;
+}
+
+/** @param {number} id */
+function isWorking(id) {
+  const { cluster } = state;
+  return (
+    cluster?.shards.some((it) => it.shard === id && conditionOf(it, cluster) === "working") === true
+  );
+}
+
+async function readRing() {
+  /** @type {Tokens} */
+  const tokens = await getJson("/v1/cluster/tokens");
+  state.ring = { epoch: tokens.epoch, shares: sharesOf(tokens) };
+}
+
+/** Returns whether a job runs, according to the list of jobs or to the findings. */
+export function hasRunningJob() {
+  const { jobs, health } = state;
+  return (
+    jobs.some((job) => job.state === "running" || job.state === "cancelling") ||
+    (typeof health !== "string" && health.findings.some(({ code }) => code.startsWith("job_")))
+  );
+}
+
+async function readJobs() {
+  /** @type {{ jobs: Job[] }} */
+  const { jobs } = await getJson("/v1/jobs");
+  state.jobs = jobs;
+}
+
+async function readBackups() {
+  state.backups = await getJson("/v1/backups");
+}
+
+function hasNamespaces() {
+  const shards = state.cluster?.shards ?? [];
+  return may(state.access, "admin") && shards.some(({ namespace }) => namespace !== undefined);
+}
+
+async function readNamespaces() {
+  /** @type {{ namespaces: Namespace[] }} */
+  const { namespaces } = hasNamespaces() ? await getJson("/v1/namespaces") : { namespaces: [] };
+  state.namespaces = namespaces;
+}
+
+/** Reads the cluster and its jobs at once, after the user has changed something. */
+export function refresh() {
+  readSoon("cluster", "jobs", "health");
 }
 
 /** @param {() => void} onEvent */
 function listen(onEvent) {
-  return openStream("/v1/events", ({ id, data }) => {
-    if (!state.events.some((known) => known.id === id)) {
-      state.events.unshift({ id, ...JSON.parse(data) });
-      state.events.length = Math.min(state.events.length, eventsMax);
-      onEvent();
-    }
-  });
+  return openStream(
+    "/v1/events",
+    ({ id, data }) => {
+      if (!state.events.some((known) => known.id === id)) {
+        /** @type {ClusterEvent} */
+        const event = JSON.parse(data);
+        state.events.unshift({ id, ...event });
+        state.events.length = Math.min(state.events.length, eventsMax);
+        if (event.kind.startsWith("backup_")) {
+          readSoon("backups", "health");
+        } else if (event.kind.startsWith("job_")) {
+          refresh();
+        } else if (!/^(prefix|transactions)_/.test(event.kind)) {
+          readSoon("cluster");
+        }
+        onEvent();
+      }
+    },
+    // The stream ends with the process of the node, long before the next reading would fail.
+    () => readSoon("cluster"),
+  );
 }

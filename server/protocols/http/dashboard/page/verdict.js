@@ -1,30 +1,136 @@
 import { html, nothing } from "lit-html";
+import { may } from "./api.js";
+import { plural } from "./format.js";
 
 /**
- * @import { Cluster, ClusterEvent, Health } from "./api.js"
+ * @import { Cluster, ClusterEvent, Health, Shard } from "./api.js"
  * @import { state } from "./state.js"
  *
- * @typedef {{ text: string, level: "" | "good" | "warn" | "bad" }} Verdict
+ * @typedef {{ text: string, detail?: string, level: "" | "good" | "warn" | "bad" }} Verdict
  */
 
+/** Findings with which some requests fail although every shard has a leader. */
+const limitingCodes = [
+  "writes_refused",
+  "namespace_full",
+  "namespace_loading",
+  "standby",
+  "minority_view",
+  "nodes_disagree",
+  "certificate_expired",
+];
+
 /**
- * Returns the summary of GET /v1/health, or the reason why the page has none.
+ * Says what works for users, and why not more. The level is that of GET /v1/health, unless the
+ * nodes and shards already show something worse.
  *
  * @param {typeof state} state
  * @returns {Verdict}
  */
-export function verdictOf({ health, failure, refusal }) {
+export function verdictOf({ access, cluster, health, failure, refusal }) {
   if (refusal !== null) {
-    return { level: "warn", text: "This cluster asks for a token" };
+    return { level: "warn", text: "This cluster asks for a token." };
   }
   if (failure !== null) {
-    return { level: "bad", text: "No answer" };
+    const text = `${cluster?.node_id ?? "The node"} does not answer.`;
+    return { level: "bad", text, detail: "The state of the cluster is not known." };
   }
-  if (typeof health === "string") {
-    return { level: "", text: health };
+  if (cluster === null) {
+    return { level: "", text: "Connecting …" };
   }
-  const level = health.health === "bad" ? "bad" : health.is_healthy ? "good" : "warn";
-  return { level, text: health.summary };
+  const down = cluster.nodes.filter((node) => !isUp(node, cluster.node_id));
+  const names =
+    down.length > 3
+      ? plural(down.length, "node")
+      : new Intl.ListFormat("en").format(down.map(({ node_id }) => node_id));
+  const cause = down.length === 0 ? "" : `${names} ${down.length === 1 ? "is" : "are"} down.`;
+  const outage = outageOf(cluster);
+  if (!may(access, "metrics") || typeof health === "string") {
+    if (outage !== null || down.length > 0) {
+      const level = outage === null ? "warn" : "bad";
+      return { level, text: outage ?? "Every shard has a leader.", detail: cause };
+    }
+    return may(access, "metrics")
+      ? { level: "", text: typeof health === "string" ? health : health.summary }
+      : {
+          level: "",
+          text: "Connected.",
+          detail: "All nodes are up, and every shard has a leader.",
+        };
+  }
+  const { summary, findings } = health;
+  if (health.health === "bad" || (health.is_healthy && outage !== null)) {
+    const isExplained =
+      outage !== null && levelOf(health, "cluster_split", "node_starting") !== "bad";
+    return { level: "bad", text: isExplained ? outage : summary, detail: cause };
+  }
+  if (health.is_healthy && down.length === 0) {
+    return { level: "good", text: summary };
+  }
+  if (outage !== null || findings.some(({ code }) => limitingCodes.includes(code))) {
+    return { level: "warn", text: outage ?? summary, detail: cause };
+  }
+  const risk = spareNodes(cluster) > 0 ? "" : " Another failure can stop writes.";
+  const rest = health.health === "good" ? "The cluster has not settled yet." : summary;
+  return { level: "warn", text: "All keys work.", detail: down.length > 0 ? cause + risk : rest };
+}
+
+/**
+ * Says which keys cannot be written. Returns null if every shard works.
+ *
+ * @param {Cluster} cluster
+ */
+function outageOf(cluster) {
+  const stopped = cluster.shards.filter((shard) => conditionOf(shard, cluster) !== "working");
+  const all = keyShards(cluster);
+  const { length: count } = all.filter((shard) => stopped.includes(shard));
+  const { length: namespaces } = stopped.filter(({ namespace }) => namespace !== undefined);
+  if (stopped.length === 0) {
+    return null;
+  }
+  // The node may be the one that is cut off, so the sentence speaks only for it.
+  const through = `through ${cluster.node_id}.`;
+  if (count > 0) {
+    return count === all.length
+      ? `No key can be written ${through}`
+      : `Keys in ${count} of ${all.length} shards cannot be written ${through}`;
+  }
+  return namespaces > 0
+    ? `${plural(namespaces, "namespace")} cannot be written ${through}`
+    : `The cluster map cannot be changed ${through}`;
+}
+
+/**
+ * Returns whether a shard takes writes, as far as the answering node can tell.
+ *
+ * @param {Shard} shard
+ * @param {Cluster} cluster
+ */
+export function conditionOf({ leader, voters }, cluster) {
+  if (2 * voters.filter((id) => isReached(id, cluster)).length <= voters.length) {
+    return "no majority";
+  }
+  return leader !== null && isReached(leader, cluster) ? "working" : "no leader";
+}
+
+/**
+ * Returns the leader of a shard, or null if the shard does not work.
+ *
+ * @param {Shard} shard
+ * @param {Cluster} cluster
+ */
+export function leaderOf(shard, cluster) {
+  return conditionOf(shard, cluster) === "working" ? shard.leader : null;
+}
+
+/**
+ * Like `isUp`, for the id of a node.
+ *
+ * @param {string} id
+ * @param {Cluster} cluster
+ */
+export function isReached(id, { nodes, node_id: answering }) {
+  return nodes.some((node) => node.node_id === id && isUp(node, answering));
 }
 
 /**
