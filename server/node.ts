@@ -154,6 +154,7 @@ export class Node {
         ...measureLoad(metrics.instruments, this.#observation.disk, config.processCount),
         diskId,
         ...this.#etcd?.announced,
+        version: parts.version,
         ...(withReport && { report: this.#examiner.report() }),
       }),
       events: this.#events(),
