@@ -1,85 +1,129 @@
-import { html } from "lit-html";
-import { firstPrefix, getJson } from "./api.js";
-import { formatMs } from "./format.js";
+import { html, nothing } from "lit-html";
+import { firstPrefix, getJson, may } from "./api.js";
+import { formatCount, formatMs } from "./format.js";
+import { queuesView } from "./queues.js";
+import { Reading } from "./reading.js";
 import { state } from "./state.js";
+import { commandBox, nameView, ownEndpoint, recordTable, shellWord, textField } from "./widgets.js";
 
 /**
  * @import { KeyName } from "./api.js"
  *
- * @typedef {{ owner: string, value?: string, ttl_ms: number, token?: string }} Party
+ * @typedef {{ owner: string, value?: string, encoding?: string, ttl_ms: number,
+ *   token?: string }} Party
  * @typedef {KeyName & { holder: Party | null, waiters: Party[] }} Lock
+ * @typedef {{ items: Lock[], more: boolean, next_cursor?: string }} LockPage
  */
 
-/** @type {{ items: Lock[], more: boolean } | null} */
-let page = null;
-let isReading = false;
-let complaint = "";
+const refreshMs = 2000;
+const waitersMax = 5;
+const valueCharactersMax = 80;
+
+/** @type {ReturnType<typeof listOf> | null} */
+let list = null;
+let typed = "";
 
 /**
- * All locks with their holders and queues.
+ * The locks with their holders and waiters, and the queues.
  *
  * @param {() => void} redraw
  */
 export function locksView(redraw) {
-  if (!isReading) {
-    isReading = true;
-    const query = new URLSearchParams({ limit: "200", prefix: firstPrefix(state.access, "lock") });
-    void getJson(`/v1/locks?${query}`)
-      .then(
-        (answer) => {
-          page = /** @type {typeof page} */ (answer);
-          complaint = "";
-        },
-        (error) => (complaint = error.message),
-      )
-      .finally(() => {
-        setTimeout(() => (isReading = false), 1000);
-        redraw();
-      });
-  }
-  return html`
-    <section>
-      <h2>Locks</h2>
-      ${
-        page === null
-          ? html`<p role="status">${complaint === "" ? "Asking the node …" : complaint}</p>`
-          : page.items.length === 0
-            ? html`<p>
-                Nobody holds a lock. Try one:
-                <code
-                  >curl -X POST ${location.host}${location.pathname}v1/locks/nightly --json
-                  '{"owner": "me", "ttl": "30s"}'</code
-                >
-              </p>`
-            : html`<div class="scroll" tabindex="0" role="group" aria-label="Locks">
-                <table>
-                  <thead>
-                    <tr>
-                      <th scope="col">lock</th>
-                      <th scope="col">holder</th>
-                      <th scope="col">time to live</th>
-                      <th scope="col">token</th>
-                      <th scope="col">queue</th>
-                    </tr>
-                  </thead>
-                  <tbody>
-                    ${page.items.map(row)}
-                  </tbody>
-                </table>
-              </div>`
-      }
-      ${page?.more === true ? html`<p>There are more locks than this page shows.</p>` : ""}
+  const mayLock = may(state.access, "lock", firstPrefix(state.access, "lock"));
+  const shown = (list ??= listOf(firstPrefix(state.access, "lock")));
+  const isAllowed = may(state.access, "lock", shown.prefix);
+  const page = isAllowed ? shown.reading.follow(redraw) : null;
+  const show = (/** @type {string} */ prefix, cursor = "") => {
+    list = listOf(prefix, cursor);
+    redraw();
+  };
+  const filter = html`<form
+    class="field-row"
+    @submit=${(/** @type {Event} */ event) =>
+      (event.preventDefault(), show(typed))}
+  >
+    ${textField("Names that begin with", typed, (text) => ((typed = text), redraw()))}
+    <button class="quiet">List</button>
+  </form>`;
+  const refusal = html`<p class="remark">
+    This token may not see ${mayLock ? "all locks with this prefix" : "locks"}. That needs the
+    permission <code>lock</code>. <a href="#/access">See what it allows.</a>
+  </p>`;
+  return html`<div class="sections">
+    <section aria-labelledby="locks-title">
+      <div class="section-top">
+        <div>
+          <h2 id="locks-title">Locks</h2>
+          <p class="hint">A lock has one holder. Waiters get it in the order of their arrival.</p>
+        </div>
+        ${mayLock ? filter : nothing}
+      </div>
+      ${isAllowed ? shown.reading.status("the locks") : refusal}
+      ${page === null ? nothing : pageView(page, shown, show)}
     </section>
-  `;
+    ${queuesView(page?.items ?? [], redraw)}
+  </div>`;
+}
+
+/** @param {string} prefix */
+function listOf(prefix, cursor = "") {
+  typed = prefix;
+  const from = cursor === "" ? "" : `&cursor=${encodeURIComponent(cursor)}`;
+  const path = `/v1/locks?prefix=${encodeURIComponent(prefix.toWellFormed())}${from}`;
+  /** @type {Reading<LockPage>} */
+  const reading = new Reading(
+    () => getJson(path),
+    () => refreshMs,
+  );
+  return { prefix, cursor, reading };
+}
+
+/**
+ * @param {LockPage} page
+ * @param {{ prefix: string, cursor: string }} place
+ * @param {(prefix: string, cursor?: string) => void} show
+ */
+function pageView({ items, more, next_cursor: next }, { prefix, cursor }, show) {
+  if (items.length === 0 && cursor === "") {
+    const url = shellWord(`${ownEndpoint()}/v1/locks/nightly`);
+    const example = `curl ${url} --json '{"owner": "me", "ttl": "30s"}'`;
+    return prefix !== "" || state.access?.is_on
+      ? html`<p class="remark">Nobody holds a lock${prefix === "" ? "" : " with this prefix"}.</p>`
+      : html`<p class="remark">Nobody holds a lock. This takes one for 30 seconds:</p>
+          ${commandBox("Take a lock", example)}`;
+  }
+  const heads = ["lock", "holder", "waiters", "time to live", "fencing token"];
+  return html`${recordTable("Locks", heads, items.map(cellsOf))}
+  ${
+    more || cursor !== ""
+      ? html`<p class="row">
+          <span class="hint">${more ? "More locks follow." : "No more locks follow."}</span>
+          <button class="quiet" ?disabled=${cursor === ""} @click=${() => show(prefix)}>
+            First page
+          </button>
+          <button class="quiet" ?disabled=${!next} @click=${() => show(prefix, next)}>
+            Next page
+          </button>
+        </p>`
+      : nothing
+  }`;
 }
 
 /** @param {Lock} lock */
-function row({ key, key64, holder, waiters }) {
-  return html`<tr>
-    <th scope="row">${key ?? key64}</th>
-    <td>${holder?.owner ?? "–"}</td>
-    <td>${formatMs(holder?.ttl_ms)}</td>
-    <td>${holder?.token ?? "–"}</td>
-    <td>${waiters.map(({ owner }) => html`<span class="chip">${owner}</span> `)}</td>
-  </tr>`;
+function cellsOf({ key, key64, holder, waiters }) {
+  const value = holder?.encoding === "base64" ? "" : (holder?.value ?? "");
+  const cut = value.length > valueCharactersMax ? `${value.slice(0, valueCharactersMax)}…` : value;
+  const rest = waiters.length - waitersMax;
+  const line = html`<ol class="waiters">
+      ${waiters.slice(0, waitersMax).map(({ owner }) => html`<li>${nameView(owner)}</li>`)}
+    </ol>
+    ${rest > 0 ? html`<small>and ${formatCount(rest)} more</small>` : nothing}`;
+  return [
+    html`${nameView(key ?? key64 ?? "")}${key === undefined ? html` <small>in base64url</small>` : nothing}`,
+    html`${holder === null ? "nobody" : nameView(holder.owner)}
+    ${cut === "" ? nothing : html`<small class="below">${nameView(cut)}</small>`}`,
+    waiters.length === 0 ? html`<span class="hint">none</span>` : line,
+    formatMs(holder?.ttl_ms),
+    holder?.token ?? "–",
+  ];
 }
