@@ -1,111 +1,176 @@
 import { html, nothing } from "lit-html";
-import { getJson } from "../api.js";
-import { formatBytes, formatCount } from "../format.js";
+import { getJson, may } from "../api.js";
+import { formatBytes, formatCount, plural } from "../format.js";
+import { Reading } from "../reading.js";
 import { state } from "../state.js";
-import { periodsView } from "./periods.js";
+import { commandBox, nameView, recordTable } from "../widgets.js";
+import { shortId, sourcesOf } from "./histories.js";
+import { choose, pickerView } from "./picker.js";
+import { lengthText, localText } from "./times.js";
 
 /**
- * @typedef {{ target: string, state: string, reason: string | null, taken_at: string | null,
- *   cluster_id: string | null, key_count: number | null, size_bytes: number | null,
- *   encrypted: boolean | null }} Stored
- * @typedef {{ target: string | null, backups: Stored[], suggested: string[],
- *   continuous?: import("./periods.js").Continuous }} Inventory
+ * @import { Inventory, Stored } from "./histories.js"
+ *
+ * @typedef {{ days: number, point_at: string | null, waiting: string | null,
+ *   branch_number?: number | null }} Continuous
  */
 
 /** Each reading costs requests to the target. */
 const refreshMs = 15_000;
+const problemsMax = 5;
 
-/** @type {Inventory | null} */
-let inventory = null;
-let isReading = false;
-let complaint = "";
+/** @type {Reading<Inventory>} */
+const reading = new Reading(
+  () => getJson("/v1/backups/stored"),
+  () => refreshMs,
+);
+let rowsMax = 10;
 
 /**
- * The backups in the target of this node, newest first.
+ * The content of this node's target, and the commands that restore it.
  *
  * @param {() => void} redraw
  */
 export function backupsView(redraw) {
-  if (!isReading) {
-    isReading = true;
-    void getJson("/v1/backups/stored")
-      .then(
-        (answer) => {
-          inventory = /** @type {Inventory} */ (answer);
-          complaint = "";
-        },
-        (error) => {
-          inventory = null;
-          complaint = error.message;
-        },
-      )
-      .finally(() => {
-        setTimeout(() => (isReading = false), refreshMs);
-        redraw();
-      });
-  }
-  return html`<section>
-    <h2>Backups</h2>
-    ${
-      inventory === null
-        ? html`<p role="status">${complaint === "" ? "Asking the node …" : complaint}</p>`
-        : content(inventory)
-    }
-  </section>`;
+  const isAllowed = may(state.access, "metrics");
+  const inventory = isAllowed ? reading.follow(redraw) : null;
+  return html`<div class="sections">
+    <section aria-labelledby="backups-title">
+      <h2 id="backups-title">Backups</h2>
+      ${
+        isAllowed
+          ? reading.status("the backups")
+          : html`<p class="remark">
+              This token may not see backups. That needs the permission <code>metrics</code>.
+            </p>`
+      }
+      ${inventory === null ? nothing : summaryView(inventory)}
+    </section>
+    ${inventory === null ? nothing : contentView(inventory, redraw)}
+  </div>`;
+}
+
+function continuousState() {
+  return /** @type {{ continuous?: Continuous } | null} */ (state.backups)?.continuous;
 }
 
 /** @param {Inventory} inventory */
-function content({ target, backups, suggested, continuous }) {
+function summaryView({ target, backups, continuous: stored }) {
   if (target === null) {
+    const settings = "FLOTILLA_BACKUP_TARGET=/mnt/backups FLOTILLA_BACKUP_CONTINUOUS=true";
     return html`<p>
-      This node takes no backups. Give the nodes <code>--backup-target</code>, or list another
-      target with <code>flotilla backups TARGET</code>.
-    </p>`;
+        <strong>This node takes no backups.</strong> Start all nodes with a target: a directory that
+        they share, or <code>s3://bucket/path</code>. They then take a full backup every day. With
+        the second setting, you can also restore any moment of the last week.
+      </p>
+      ${commandBox("Settings for backups", `export ${settings}`)}
+      <p class="hint">
+        <code>flotilla backup</code> takes one backup by hand, and
+        <code>flotilla backups</code> lists those in any directory or bucket.
+      </p>`;
   }
-  if (backups.length === 0) {
-    return html`<p>There is no backup in <code>${target}</code> yet.</p>`;
+  const { schedule, failures_in_row: failures, last_failure } = state.backups ?? {};
+  const continuous = continuousState();
+  const problems = [
+    ...(failures ? [`The last backup has failed: ${last_failure?.reason}`] : []),
+    ...(continuous?.waiting ? [`Continuous backup waits: ${continuous.waiting}`] : []),
+    ...(stored?.problems ?? []).map((problem) => `Damage: ${problem}`),
+  ];
+  const rest = problems.length - problemsMax;
+  const newest = continuous?.point_at ? localText(Date.parse(continuous.point_at)) : "none";
+  const facts = [
+    ["Target", html`<code>${nameView(target)}</code>`],
+    [
+      "Full backups",
+      schedule ? `every ${lengthText(schedule.interval_ms).replace(/^1 d$/, "day")}` : "–",
+    ],
+    [
+      "Continuous backup",
+      continuous ? `keeps ${plural(continuous.days, "day")}` : state.backups ? "off" : "–",
+    ],
+    ...(continuous ? [["Newest moment", newest]] : []),
+  ];
+  return html`<dl class="backup-facts">
+      ${facts.map(
+        ([name, fact]) =>
+          html`<div>
+            <dt>${name}</dt>
+            <dd>${fact}</dd>
+          </div>`,
+      )}
+    </dl>
+    ${problems.slice(0, problemsMax).map((problem) => html`<p class="remark bad">${problem}</p>`)}
+    ${rest > 0 ? html`<p><code>flotilla backups</code> lists ${rest} more problems.</p>` : nothing}
+    ${backups.length === 0 ? html`<p class="remark">The target has no backup yet.</p>` : nothing}
+    ${
+      state.backups && !continuous
+        ? html`<p class="remark">
+            To restore any moment, and not only full backups, start all nodes with
+            <code>--backup-continuous</code> or <code>FLOTILLA_BACKUP_CONTINUOUS=true</code>.
+          </p>`
+        : nothing
+    }`;
+}
+
+/**
+ * @param {Inventory} inventory
+ * @param {() => void} redraw
+ */
+function contentView(inventory, redraw) {
+  const { target, backups, suggested } = inventory;
+  if (target === null || backups.length === 0) {
+    return nothing;
   }
-  return html`${continuous ? periodsView(continuous) : nothing}
-    <p>To restore one of these, run <code>flotilla restore</code> with its target.</p>
-    <div class="scroll" tabindex="0" role="group" aria-label="Backups">
-      <table>
-        <thead>
-          <tr>
-            <th scope="col">taken</th>
-            <th scope="col">cluster</th>
-            <th scope="col" class="number">keys</th>
-            <th scope="col" class="number">size</th>
-            <th scope="col">state</th>
-            <th scope="col">target</th>
-          </tr>
-        </thead>
-        <tbody>
-          ${[...backups].reverse().map((each) => row(each, suggested.indexOf(each.target)))}
-        </tbody>
-      </table>
-    </div>`;
+  const branch = continuousState()?.branch_number ?? null;
+  const sources = sourcesOf(inventory, state.cluster?.cluster_id ?? "", branch);
+  const rows = backups.slice(-rowsMax).reverse();
+  const heads = ["taken", "cluster", "keys", "size", "state", "restore"];
+  return html`${sources.length === 0 ? nothing : pickerView({ target, sources, nowMs: reading.readAtMs }, redraw)}
+    <section aria-labelledby="stored-title">
+      <h2 id="stored-title">Full backups</h2>
+      ${recordTable(
+        "Full backups",
+        heads,
+        rows.map((backup) => cellsOf(backup, suggested, redraw)),
+      )}
+      ${
+        backups.length > rows.length
+          ? html`<p class="row">
+              <span class="hint">The newest ${rows.length} of ${formatCount(backups.length)}.</span>
+              <button class="quiet" @click=${() => ((rowsMax *= 3), redraw())}>Show more</button>
+            </p>`
+          : nothing
+      }
+    </section>`;
 }
 
 /**
  * @param {Stored} backup
- * @param {number} rank the place among the suggested backups, or -1
+ * @param {string[]} suggested
+ * @param {() => void} redraw
  */
-function row(backup, rank) {
-  const { taken_at, cluster_id, key_count, size_bytes, reason } = backup;
-  const isOwn = cluster_id === state.cluster?.cluster_id;
-  const notes = [
-    ...(backup.encrypted === true ? ["encrypted"] : []),
-    ...(rank < 0 ? [] : [rank === 0 ? "newest with data" : "far more data"]),
+function cellsOf(backup, suggested, redraw) {
+  const { target, cluster_id: id, key_count: keys, size_bytes: bytes, reason } = backup;
+  const atMs = Date.parse(backup.taken_at ?? "");
+  const time = atMs >= 0 ? localText(atMs) : "unknown";
+  const level = { complete: "good", unfinished: "warn" }[backup.state] ?? "bad";
+  const note = target === suggested[1] ? "It has far more keys than the newer ones." : reason;
+  const pick = () => {
+    choose({ atMs, backup });
+    document.getElementById("moment-title")?.focus();
+    redraw();
+  };
+  return [
+    html`${time}<small class="below">${nameView(target.split("/").at(-1) ?? "")}</small>`,
+    id === null ? "–" : id === state.cluster?.cluster_id ? "this one" : shortId(id),
+    keys === null ? "–" : formatCount(keys),
+    bytes === null ? "–" : formatBytes(bytes),
+    html`<span class=${level}>${backup.state}</span>${backup.encrypted ? ", encrypted" : ""}
+      ${note === null ? nothing : html`<small class="below">${note}</small>`}`,
+    backup.state === "complete" && atMs >= 0
+      ? html`<button class="quiet" aria-label="Choose the backup of ${time}" @click=${pick}>
+          Choose
+        </button>`
+      : "–",
   ];
-  return html`<tr>
-    <th scope="row">${taken_at?.replace(/\.\d+Z$/, "Z") ?? "–"}</th>
-    <td>${cluster_id?.slice(0, 12) ?? "–"}${isOwn ? " (this one)" : ""}</td>
-    <td class="number">${key_count === null ? "–" : formatCount(key_count)}</td>
-    <td class="number">${size_bytes === null ? "–" : formatBytes(size_bytes)}</td>
-    <td>
-      ${reason === null ? (key_count === 0 ? "empty" : backup.state) : html`<span class="badge bad">${backup.state}</span>`}
-      ${notes.map((note) => html`<span class="chip">${note}</span> `)}
-    </td>
-    <td><code>${backup.target}</code>${reason === null ? nothing : html`<br />${reason}`}</td>
-  </tr>`;
 }
