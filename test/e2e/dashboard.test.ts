@@ -57,7 +57,7 @@ describe("the dashboard in a browser", needsBrowser, () => {
       const section = page.getByRole("region", { name: "Keys", exact: true });
       assert.match(await section.innerText(), /Asking the node/);
       answer.resolve();
-      await page.getByText("There are no such keys.").waitFor();
+      await page.getByText("There are no keys yet.").waitFor();
       await page.context().close();
     });
 
@@ -77,7 +77,7 @@ describe("the dashboard in a browser", needsBrowser, () => {
       await page.keyboard.press("Enter");
       await page.getByText("This cannot be undone.").waitFor();
       await page.keyboard.press("Enter");
-      await page.getByText("There are no such keys.").waitFor();
+      await page.getByText("There are no keys yet.").waitFor();
       assert.equal((await fetch(`${url}/v1/kv/typed`)).status, 404);
       await page.context().close();
     });
@@ -88,7 +88,7 @@ describe("the dashboard in a browser", needsBrowser, () => {
         await fetch(`${url}/v1/kv/shared`, { method: "PUT", body: "first" });
         const tabs = await Promise.all([open(`${url}/#/keys`), open(`${urls[1]}/#/keys`)]);
         for (const { page } of tabs) {
-          await page.getByRole("button", { name: "shared" }).click();
+          await page.getByRole("link", { name: "shared" }).click();
           await page.getByRole("button", { name: "Edit" }).click();
         }
         const [winner, loser] = tabs.map(({ page }) => page) as [Page, Page];
@@ -97,7 +97,7 @@ describe("the dashboard in a browser", needsBrowser, () => {
         await winner.getByText("Saved.").waitFor();
         await loser.getByLabel("Value").fill("of the loser");
         await loser.getByRole("button", { name: "Save" }).click();
-        await loser.getByText("It now is: of the winner").waitFor();
+        await loser.locator(".theirs", { hasText: "of the winner" }).waitFor();
         assert.equal(await (await fetch(`${url}/v1/kv/shared`)).text(), "of the winner");
         await loser.getByRole("button", { name: "Replace the other change" }).click();
         await loser.getByText("Saved.").waitFor();

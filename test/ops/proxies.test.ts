@@ -179,7 +179,8 @@ test("the dashboard and /docs work below a path prefix", { skip: noBrowser }, as
   await server.request({ ...put, url: "/v1/kv//config", payload: "with a slash" });
   await server.request({ ...put, url: "/v1/kv/config", payload: "without" });
   await page.goto(`${base}#/keys`);
-  await page.getByRole("button", { name: "/config", exact: true }).click();
+  await page.getByRole("link", { name: "/", exact: true }).click();
+  await page.locator('a[href$="key=/config"]').click();
   await page.getByText("with a slash").waitFor();
 
   await page.getByRole("link", { name: "API", exact: true }).click();

@@ -29,7 +29,7 @@ test(
     await signIn("wrong");
     await page.getByText("the token is unknown").waitFor();
     await signIn(cluster.tokenOf("app"));
-    await page.getByRole("button", { name: "app/greeting" }).click();
+    await page.getByRole("link", { name: "greeting" }).click();
     await page.getByRole("button", { name: "Edit" }).click();
     await page.getByLabel("Value").fill("changed");
     await page.getByRole("button", { name: "Save" }).click();

@@ -4,6 +4,10 @@ import { changeMap } from "../../cluster/sharding/map-change.ts";
 import { namespacesOf } from "../../cluster/sharding/namespace-changes.ts";
 import { NamespaceRequests } from "../../server/control/jobs/namespaces/admin.ts";
 import type { Namespace, Namespaces } from "../../server/data/keyspace/namespace-service.ts";
+import { forbidden } from "../../server/base/access/authorize.ts";
+import type { Call } from "../../server/data/keyspace/call.ts";
+import { NamespaceRights, needsOf } from "../../server/data/namespaces/rights.ts";
+import type { KeyRequest } from "../../storage/namespace/requests.ts";
 import { systemTimers } from "../../server/base/runtime/timers.ts";
 import type { MapCommand, MetaOutcome } from "../../storage/commands/meta-commands.ts";
 import { change } from "../support/maps.ts";
@@ -40,10 +44,17 @@ export function memoryNamespaceAdmin(
 }
 
 const counters = { revision: 1, compacted: -1, usedBytes: 0, keys: 0, leases: 0 };
-const empty: Pick<Namespace, "status"> = {
+const empty: Pick<Namespace, "status" | "run"> = {
+  run: (request: KeyRequest, { principal }: Call) => {
+    const rule = new NamespaceRights("any").rule(request.type, () => needsOf(request));
+    const denial = rule.check(principal);
+    return denial === null
+      ? Promise.resolve({ type: "range", revision: 1, kvs: [], count: 0, more: false } as const)
+      : Promise.reject(forbidden(principal, denial));
+  },
   status: () => Promise.resolve({ ...counters, isSweeping: false, isLoading: false }),
 };
 const open = () => Promise.resolve(empty as Namespace);
 
-/** Namespaces that are always empty, and only tell their counters. */
+/** Namespaces that are always empty. */
 export const emptyNamespaces: Namespaces = { open, find: open };

@@ -97,6 +97,7 @@ describe("the API's description", () => {
           `GET /v1/${name}`,
           ...["GET", "PUT", "DELETE"].map((method) => `${method} /v1/${name}/{name}`),
         ]),
+        "GET /v1/namespaces/{name}/keys",
         "POST /v1/users/{name}/tokens",
         "DELETE /v1/users/{name}/tokens/{id}",
         "GET /livez",

@@ -1,4 +1,4 @@
-import { counterSchema } from "../forms/json-values.ts";
+import { counterSchema, keySchema, revisionSchema, versionSchema } from "../forms/json-values.ts";
 import { commonProblems, json, problem, type RouteDocs } from "../kit/route-kit.ts";
 import { Type } from "../forms/schema.ts";
 
@@ -44,6 +44,15 @@ const namespaceSchema = Type.Object(
   { title: "Namespace" },
 );
 
+const itemSchema = Type.Object({
+  ...keySchema,
+  value: Type.Optional(Type.String({ description: "Only with `key64`." })),
+  encoding: Type.Optional(Type.Union([Type.Literal("utf8"), Type.Literal("base64")])),
+  revision: revisionSchema,
+  create_revision: revisionSchema,
+  version: versionSchema,
+});
+
 const tags = ["namespaces"];
 const example = { name: "vault" };
 const refused = problem("`cluster_refuses`: `detail` says why.");
@@ -80,6 +89,27 @@ export const namespaceDocs = {
     responses: {
       ...commonProblems,
       200: json("The namespace.", namespaceSchema),
+      404: problem("`no_such_namespace`."),
+    },
+  },
+  keys: {
+    id: "listNamespaceKeys",
+    summary: "List the keys of a namespace, or read one",
+    description:
+      "Needs the permission `read` for `namespaces/NAME/` and the prefix or key. A list has no values, and does not show one moment.",
+    tags,
+    example,
+    responses: {
+      ...commonProblems,
+      200: json(
+        "One page, in byte order.",
+        Type.Object({
+          items: Type.Array(itemSchema),
+          prefixes: Type.Array(Type.Object(keySchema)),
+          more: Type.Boolean(),
+          next_cursor: Type.Optional(Type.String()),
+        }),
+      ),
       404: problem("`no_such_namespace`."),
     },
   },

@@ -9,6 +9,7 @@ import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
 import { callOf, commonParameters, type RouteDocs, type Routes } from "../kit/route-kit.ts";
 import { namespaceBody, namespaceDocs } from "./docs.ts";
+import { namespaceKeysRoute } from "./keys-route.ts";
 
 type Named = { readonly Params: { readonly name: string } };
 
@@ -16,9 +17,10 @@ const path = "/v1/namespaces";
 /** Time without a known leader after which a namespace is not asked, so that a list stays quick. */
 const leaderlessMsMax = 2000;
 
-/** Adds the routes that create, show and delete namespaces. */
+/** Adds the routes that create, show, read and delete namespaces. */
 export function namespaceRoutes(namespaces: Namespaces): Routes {
-  return (app, { service, config, gate }) => {
+  return (app, kit) => {
+    const { service, config, gate } = kit;
     const query = queryForm(commonParameters(config));
     const admin = (docs: RouteDocs) => ({ access: "admin", docs: { ...docs, query } }) as const;
     const begin = (request: FastifyRequest): Call =>
@@ -63,6 +65,7 @@ export function namespaceRoutes(namespaces: Namespaces): Routes {
       const call = begin(request);
       return (await describe([await service.namespaces.get(request.params.name)], call))[0];
     });
+    namespaceKeysRoute(namespaces)(app, kit);
     app.delete<Named>(`${path}/:name`, { config: admin(namespaceDocs.delete) }, async (request) => {
       const { deadlineMs } = begin(request).context();
       await gate.confirmAdministrator(request);

@@ -1,5 +1,6 @@
 import { html } from "lit-html";
 import { formatBytes, formatCount } from "./format.js";
+import { addressOf, homeOf } from "./keys/place.js";
 
 /** @import { Namespace } from "./api.js" */
 
@@ -28,7 +29,7 @@ export function namespaceTable(namespaces) {
 function row({ name, state, shard, revision, key_count, lease_count, used_bytes, quota_bytes }) {
   const used = used_bytes === null ? "–" : formatBytes(used_bytes);
   return html`<tr>
-    <th scope="row">${name}</th>
+    <th scope="row"><a href=${addressOf(homeOf(name))}>${name}</a></th>
     <td>${state === "unavailable" ? html`<span class="badge bad">${state}</span>` : state}</td>
     <td class="number">${shard}</td>
     <td class="number">${revision ?? "–"}</td>

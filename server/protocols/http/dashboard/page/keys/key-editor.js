@@ -1,367 +1,335 @@
 import { html, nothing } from "lit-html";
-import { ApiError, keyPath, may, openStream, request } from "../api.js";
+import { ApiError, openStream, request } from "../api.js";
 import { confirm } from "../dialogs.js";
 import { formatBytes, formatMs, formatTime } from "../format.js";
-import { state as page } from "../state.js";
-import { downloadFile, transfers, uploadFile } from "./transfers.js";
-import { hexDigits, textOf, valueView } from "./value-view.js";
+import { beginDraft, drafts, draftView, dropUnusedDraft, whyNotEditable } from "./draft.js";
+import { forgetList } from "./folder.js";
+import { folderOf, key64Of, nameText, nameView } from "./names.js";
+import { addressOf, currentPlace, mayUse, top } from "./place.js";
+import { pathOf, readValue, reasonOf } from "./store.js";
+import { downloadFile, saveBlob } from "./transfers.js";
+import { formsOf, valueView } from "./value-view.js";
 
 /**
- * @import { KeyName } from "../api.js"
- * @import { Stored } from "./value-view.js"
+ * @import { Bytes } from "./names.js"
+ * @import { Place } from "./place.js"
+ * @import { Stored } from "./store.js"
  *
- * @typedef {{ at: string, kind: string, revision: string }} Change
- * @typedef {{ key: KeyName, name: string, isNew: boolean, stored: Stored | null,
- *   draft: string | null, message: string, isBad: boolean, changes: Change[],
- *   watch: { close: () => void } | null, isConflict: boolean, isFileOnly: boolean,
- *   isSaving: boolean }} Opened
+ * @typedef {{ at: number, kind: string, revision: string }} Change
  */
 
-/** Values up to this size can be edited as text. */
-const textBytesMax = 256 * 1024;
+/**
+ * The key that is shown. `absence` says why `stored` is null, or why it may be out of date.
+ *
+ * @typedef {{ namespace: string, key: Bytes, stored: Stored | null, absence: string,
+ *   changes: Change[], watch: { close: () => void } | null, isReading: boolean, isStale: boolean,
+ *   isRaw: boolean, redraw: () => void }} Opened
+ */
+
 const changesMax = 20;
+/** A key with `changesMax` changes in this time is not followed, which would burden the cluster. */
+const burstMs = 4000;
+const changeWords = new Map([
+  ["put", "written"],
+  ["delete", "deleted"],
+  ["expire", "expired"],
+]);
 
 /** @type {Opened | null} */
 let current = null;
+/** The result of the user's last action, and the address at which it is shown. */
+let outcome = { text: "", isBad: false, address: "" };
 
-/** Returns the key that the editor shows, or null. */
-export function opened() {
-  return current;
-}
-
-/**
- * Shows a key, and follows its changes until another key is opened.
- *
- * @param {KeyName} key
- * @param {() => void} redraw
- * @param {boolean} [isNew]
- */
-export function openKey(key, redraw, isNew = false) {
+/** Stops following the key that was shown. */
+export function closeKey() {
   current?.watch?.close();
-  const name = key.key ?? `base64url:${key.key64}`;
-  const state = { key, name, isNew, stored: null, draft: isNew ? "" : null, message: "" };
-  current = {
-    ...state,
-    isBad: false,
-    changes: [],
-    watch: null,
-    isConflict: false,
-    isFileOnly: false,
-    isSaving: false,
-  };
-  if (!isNew) {
-    current.watch = watchKey(current, redraw);
-    void load(current, redraw);
+  if (current !== null) {
+    dropUnusedDraft(current.key);
   }
-  redraw();
+  current = null;
 }
 
-/**
- * @param {Opened} open
- * @param {() => void} redraw
- */
-function watchKey(open, redraw) {
-  const { key, key64 } = open.key;
-  const query = key64 === undefined ? { key: key ?? "" } : { key64 };
-  return openStream(`/v1/watch?${new URLSearchParams(query)}`, ({ name: kind, data }) => {
-    if (!["put", "delete", "expire"].includes(kind)) {
-      return;
-    }
-    const { revision } = JSON.parse(data);
-    open.changes.unshift({ at: new Date().toISOString(), kind, revision });
-    open.changes.length = Math.min(open.changes.length, changesMax);
-    // Do not replace what the user is typing.
-    if (open.draft === null && revision !== open.stored?.revision) {
-      void load(open, redraw);
-    }
-    redraw();
-  });
-}
-
-/**
- * @param {Opened} open
- * @param {() => void} redraw
- */
-async function load(open, redraw) {
-  try {
-    const answer = await request(keyPath(open.key));
-    const digest = /sha-256=:(.*?):/.exec(answer.headers.get("repr-digest") ?? "")?.[1];
-    const bytes = new Uint8Array(digest === undefined ? await answer.arrayBuffer() : []);
-    if (digest !== undefined) {
-      await answer.body?.cancel();
-    }
-    const expires = answer.headers.get("flotilla-expires-in-ms");
-    open.stored = {
-      bytes,
-      sizeBytes: digest === undefined ? bytes.length : Number(answer.headers.get("content-length")),
-      sha256:
-        digest === undefined
-          ? null
-          : [...atob(digest)].map((each) => hexDigits(each.charCodeAt(0))).join(""),
-      type: answer.headers.get("content-type") ?? "application/octet-stream",
-      revision: answer.headers.get("flotilla-revision") ?? "",
-      version: answer.headers.get("flotilla-version") ?? "",
-      expiresInMs: expires === null ? null : Number(expires),
-    };
-    open.isNew = false;
-  } catch (error) {
-    open.stored = null;
-    const isGone = error instanceof ApiError && error.status === 404;
-    say(open, isGone ? "The key does not exist any more." : String(error), true);
+/** @param {Place} place */
+export function outcomeView(place) {
+  if (outcome.address !== addressOf(place)) {
+    outcome = { text: "", isBad: false, address: "" };
   }
-  redraw();
-}
-
-/**
- * @param {Opened} open
- * @param {string} message
- * @param {boolean} isBad
- */
-function say(open, message, isBad = false) {
-  open.message = message;
-  open.isBad = isBad;
-}
-
-/**
- * @param {() => void} redraw
- * @param {() => void} onListChange called after a key was created or deleted
- */
-export function keyEditor(redraw, onListChange) {
-  const open = current;
-  if (open === null) {
-    return html`<p class="hint">Choose a key to see its value and its changes.</p>
-      ${transfers()}`;
-  }
-  return html`
-    <h2>${open.isNew ? "New key" : open.name}</h2>
-    ${open.stored === null || open.isNew ? nothing : facts(open.stored)}
-    ${
-      open.draft === null
-        ? preview(open, redraw, onListChange)
-        : form(open, open.draft, redraw, onListChange)
-    }
-    ${transfers()}
-    <p class=${open.isBad ? "bad" : "good"} role="status">${open.message}</p>
-    ${
-      open.changes.length === 0
-        ? nothing
-        : html`<h3>Changes since you opened it</h3>
-            <ol class="events">
-              ${open.changes.map(
-                ({ at, kind, revision }) =>
-                  html`<li><time>${formatTime(at)}</time> ${kind}, revision ${revision}</li>`,
-              )}
-            </ol>`
-    }
-  `;
-}
-
-/** @param {Stored} stored */
-function facts({ sizeBytes, type, revision, version, expiresInMs }) {
-  return html`<p class="facts">
-    ${type}, ${formatBytes(sizeBytes)}, revision ${revision}, version
-    ${version}${expiresInMs === null ? "" : `, expires in ${formatMs(expiresInMs)}`}
+  return html`<p class="outcome ${outcome.isBad ? "bad" : "good"}" role="status">
+    ${outcome.text}
   </p>`;
 }
 
 /**
- * @param {Opened} open
+ * Shows the key of a place and follows its changes, or shows the form for a new key.
+ *
+ * @param {Place} place
  * @param {() => void} redraw
- * @param {() => void} onListChange
  */
-function preview(open, redraw, onListChange) {
-  const { stored } = open;
-  if (stored === null) {
-    return nothing;
+export function keyView(place, redraw) {
+  const { namespace, key, isNew } = place;
+  if (current?.namespace !== namespace || current.key !== key) {
+    closeKey();
+    current = openKey(place, redraw);
   }
-  const text = textOf(stored);
+  const open = current;
+  if (isNew && !drafts.has("")) {
+    beginDraft("", null, { prefix: place.folder + place.filter });
+  }
+  const draft = namespace === "" ? drafts.get(key) : undefined;
+  const onEnd = (/** @type {Bytes | null} */ saved, /** @type {string} */ message) =>
+    afterDraft(open, saved, message);
+  const onFailure = (/** @type {Bytes} */ failed, /** @type {string} */ complaint) =>
+    current === open || say(`“${nameText(failed)}”: ${complaint}`, true);
+  return html`<section class="key" aria-labelledby="key-title">
+    <div class="title">
+      <h2 id="key-title" tabindex="-1">${isNew ? "New key" : nameView(key)}</h2>
+      <a href=${addressOf({ ...place, key: "", isNew: false })}>Close</a>
+    </div>
+    ${open.stored === null ? nothing : facts(open.stored)}
+    ${draft === undefined ? preview(open) : draftView(draft, { redraw, onEnd, onFailure })}
+    ${open.changes.length === 0 ? nothing : changesView(open)}
+  </section>`;
+}
+
+/**
+ * Gives an element the focus after the next drawing.
+ *
+ * @param {string} selector
+ */
+export function focusSoon(selector) {
+  requestAnimationFrame(() =>
+    /** @type {HTMLElement | null} */ (document.querySelector(selector))?.focus(),
+  );
+}
+
+/**
+ * @param {Place} place
+ * @param {() => void} redraw
+ */
+function openKey({ namespace, key }, redraw) {
+  const mayRead = key !== "" && mayUse("read", namespace, key);
+  /** @type {Opened} */
+  const open = {
+    namespace,
+    key,
+    stored: null,
+    absence: mayRead ? "Asking the node …" : "Your token may not read this key.",
+    changes: [],
+    watch: null,
+    isReading: false,
+    isStale: false,
+    isRaw: false,
+    redraw,
+  };
+  if (mayRead) {
+    open.watch = namespace === "" ? watchKey(open) : null;
+    void load(open);
+  }
+  return open;
+}
+
+/** @param {Opened} open */
+function watchKey(open) {
+  return openStream(`/v1/watch?key64=${key64Of(open.key)}`, ({ name, data }) => {
+    const kind = changeWords.get(name);
+    if (kind === undefined || open.watch === null) {
+      return;
+    }
+    const { revision } = JSON.parse(data);
+    open.changes.unshift({ at: Date.now(), kind, revision });
+    const [oldest] = open.changes.splice(changesMax);
+    if (oldest !== undefined && Date.now() - oldest.at < burstMs) {
+      unwatch(open);
+    }
+    void load(open);
+  });
+}
+
+/** @param {Opened} open */
+function unwatch(open) {
+  open.watch?.close();
+  open.watch = null;
+}
+
+/**
+ * Reads the value. Only one request runs at a time, so an old answer never replaces a newer one.
+ *
+ * @param {Opened} open
+ */
+async function load(open) {
+  open.isStale = true;
+  if (open.isReading) {
+    return;
+  }
+  open.isReading = true;
+  while (open.isStale) {
+    open.isStale = false;
+    try {
+      open.stored = await readValue(open.namespace, open.key);
+      open.absence = open.stored === null ? "There is no such key." : "";
+    } catch (error) {
+      open.absence = `The key could not be read. ${reasonOf(error)}`;
+      if (error instanceof ApiError && error.status < 429) {
+        unwatch(open);
+      }
+    }
+    open.redraw();
+  }
+  open.isReading = false;
+}
+
+/**
+ * @param {string} text
+ * @param {boolean} [isBad]
+ */
+function say(text, isBad = false) {
+  outcome = { text, isBad, address: addressOf(currentPlace()) };
+}
+
+/** @param {Stored} stored */
+function facts({ sizeBytes, type, revision, version, expiresAt }) {
+  const leftMs = expiresAt === null ? null : expiresAt - Date.now();
+  const all = [
+    formatBytes(sizeBytes),
+    type,
+    `revision ${revision}`,
+    `version ${version}`,
+    leftMs !== null && (leftMs > 0 ? `expires in ${formatMs(leftMs)}` : "has a time to live"),
+  ];
+  return html`<p class="facts">${all.filter(Boolean).join(" · ")}</p>`;
+}
+
+/** @param {Opened} open */
+function changesView({ changes, watch }) {
+  return html`<h3>Changes since you opened it</h3>
+    ${watch === null ? html`<p class="warn">This key changes too often to follow it.</p>` : nothing}
+    <ol class="changes">
+      ${changes.map(
+        ({ at, kind, revision }) =>
+          html`<li>
+            <time>${formatTime(new Date(at).toISOString())}</time> ${kind}, revision ${revision}
+          </li>`,
+      )}
+    </ol>`;
+}
+
+/** @param {Opened} open */
+function preview(open) {
+  const { namespace, key, stored, absence, redraw } = open;
+  const canReload =
+    mayUse("read", namespace, key) && (open.watch === null || absence.includes("not be read"));
+  const reload = canReload
+    ? html`<button class="quiet" @click=${() => load(open)}>Read again</button>`
+    : nothing;
+  if (stored === null) {
+    return html`<p class="value hint">${absence}</p>
+      ${reload}`;
+  }
   const edit = (/** @type {boolean} */ isFileOnly) => {
-    open.draft = isFileOnly ? "" : text;
-    open.isFileOnly = isFileOnly;
-    say(open, "");
+    beginDraft(key, stored, { isFileOnly });
+    say("");
+    redraw();
+    focusSoon(".key .edit :is(textarea, input)");
+  };
+  const toggle = () => {
+    open.isRaw = !open.isRaw;
     redraw();
   };
-  const download = () => {
-    const name = open.name.split("/").findLast((part) => part !== "") ?? "value";
-    downloadFile(keyPath(open.key), name, stored.sizeBytes, redraw).catch((error) => {
-      say(current ?? open, error.message, true);
-      redraw();
-    });
-  };
-  const mayWrite = may(page.access, "write", open.key.key);
+  const mayWrite = namespace === "" && mayUse("write", "", key);
+  const obstacle = whyNotEditable(stored);
+  const readOnly =
+    namespace === ""
+      ? "Your token may not change this key."
+      : "Keys in a namespace are changed with a client of etcd.";
   return html`
-    ${valueView(stored, text)}
+    ${absence === "" ? nothing : html`<p class="bad" role="alert">${absence}</p>`}
+    ${valueView(stored, open.isRaw)}
     <div class="row">
       ${
         mayWrite
-          ? html`<button
-                ?disabled=${text === null || stored.sizeBytes > textBytesMax}
-                @click=${() => edit(false)}
-              >
-                Edit
-              </button>
+          ? html`<button ?disabled=${obstacle !== null} @click=${() => edit(false)}>Edit</button>
               <button class="quiet" @click=${() => edit(true)}>Upload</button>
-              <button class="quiet" @click=${() => remove(open, stored, redraw, onListChange)}>
-                Delete
-              </button>`
+              <button class="quiet" @click=${() => remove(open, stored)}>Delete</button>`
           : nothing
       }
-      <button class="quiet" @click=${download}>Download</button>
-    </div>
-    ${mayWrite ? nothing : html`<p class="hint">You may not change this key.</p>`}
-  `;
-}
-
-/**
- * @param {Opened} open
- * @param {string} draft
- * @param {() => void} redraw
- * @param {() => void} onListChange
- */
-function form(open, draft, redraw, onListChange) {
-  const stop = () => {
-    open.draft = null;
-    open.isConflict = false;
-    say(open, "");
-    if (open.isNew) {
-      current = null;
-    } else {
-      void load(open, redraw);
-    }
-    redraw();
-  };
-  return html`<form
-    class="edit"
-    @submit=${(/** @type {SubmitEvent} */ event) => {
-      event.preventDefault();
-      const data = new FormData(/** @type {HTMLFormElement} */ (event.target));
-      void save(open, data, redraw, onListChange);
-    }}
-  >
-    ${
-      open.isNew
-        ? html`<label>Key <input name="key" required .value=${open.key.key ?? ""} /></label>`
-        : nothing
-    }
-    ${
-      open.isFileOnly
-        ? nothing
-        : html`<label>
-            Value
-            <textarea name="value" rows="12" spellcheck="false" .value=${draft}></textarea>
-          </label>`
-    }
-    ${open.isFileOnly || open.isNew ? html`<label>${open.isNew ? "Or a file" : "File"} <input name="file" type="file" ?required=${open.isFileOnly} /></label>` : nothing}
-    <label>
-      Time to live
-      <input name="ttl" placeholder=${open.isNew ? "never expires" : "as before"} size="12" />
-      <small>such as 30s, 5m or 1d</small>
-    </label>
-    <div class="row">
-      <button ?disabled=${open.isSaving}>
-        ${open.isConflict ? "Replace the other change" : "Save"}
-      </button>
-      <button type="button" class="quiet" @click=${stop}>
-        ${open.isConflict ? "Keep the other change" : "Cancel"}
-      </button>
-    </div>
-  </form>`;
-}
-
-/**
- * Stores the value only if nobody else has changed the key since the user began to edit it.
- *
- * @param {Opened} open
- * @param {FormData} data
- * @param {() => void} redraw
- * @param {() => void} onListChange
- */
-async function save(open, data, redraw, onListChange) {
-  const value = String(data.get("value") ?? "").replaceAll("\r\n", "\n");
-  const chosen = data.get("file");
-  const file = chosen instanceof File && chosen.name !== "" ? chosen : null;
-  const type = file === null ? open.stored?.type : file.type || "application/octet-stream";
-  const ttl = String(data.get("ttl"));
-  const key = open.isNew ? { key: String(data.get("key")) } : open.key;
-  const query = ttl === "" ? (open.isNew ? "" : "ttl=keep") : `ttl=${encodeURIComponent(ttl)}`;
-  /** @type {Record<string, string>} */
-  const headers = { "content-type": type ?? "text/plain; charset=utf-8" };
-  headers[open.isNew ? "if-none-match" : "if-match"] = open.isNew
-    ? "*"
-    : `"${open.stored?.revision ?? ""}"`;
-  open.draft = value;
-  open.isSaving = file !== null;
-  try {
-    await (file === null
-      ? request(keyPath(key, query), { method: "PUT", headers, body: value })
-      : uploadFile(keyPath(key, query), headers, file, redraw));
-    const wasNew = open.isNew;
-    // The user may have opened another key during an upload.
-    const isShown = current === open;
-    open.draft = null;
-    open.isConflict = false;
-    if (wasNew) {
-      if (isShown) {
-        openKey(key, redraw);
+      <button class="quiet" @click=${() => download(open, stored)}>Download</button>
+      ${reload}
+      ${
+        formsOf(stored).json === null
+          ? nothing
+          : html`<button class="quiet aside" @click=${toggle}>
+              ${open.isRaw ? "Show indented" : "Show as stored"}
+            </button>`
       }
-      onListChange();
-    } else {
-      await load(open, redraw);
-    }
-    say(current ?? open, isShown ? "Saved." : `Saved ${key.key ?? open.name}.`);
-  } catch (error) {
-    await explain(open, error, redraw);
-    if (current !== null && current !== open) {
-      say(current, `${key.key ?? open.name}: ${open.message}`, true);
-    }
-  }
-  open.isSaving = false;
-  redraw();
-}
-
-/**
- * @param {Opened} open
- * @param {unknown} error
- * @param {() => void} redraw
- */
-async function explain(open, error, redraw) {
-  if (!(error instanceof ApiError) || error.status !== 412) {
-    say(open, error instanceof Error ? error.message : String(error), true);
-    return;
-  }
-  if (open.isNew) {
-    say(open, "This key exists already. Open it in the list to change it.", true);
-    return;
-  }
-  await load(open, redraw);
-  const theirs = open.stored === null ? null : textOf(open.stored);
-  open.isConflict = open.stored !== null;
-  say(
-    open,
-    `Not saved: somebody else has changed this key. It now is: ${theirs?.slice(0, 200) ?? "not text"}`,
-    true,
-  );
+    </div>
+    ${mayWrite && obstacle === null ? nothing : html`<p class="hint">${mayWrite ? obstacle : readOnly}</p>`}
+  `;
 }
 
 /**
  * @param {Opened} open
  * @param {Stored} stored
- * @param {() => void} redraw
- * @param {() => void} onListChange
  */
-async function remove(open, { revision }, redraw, onListChange) {
-  if (!(await confirm(`Delete “${open.name}”? This cannot be undone.`, "Delete"))) {
+async function download({ key, redraw }, { bytes, sizeBytes, sha256 }) {
+  const name = nameText(key.split("/").findLast((part) => part !== "") ?? "value");
+  try {
+    if (sha256 === null) {
+      saveBlob(new Blob([bytes], { type: "application/octet-stream" }), name);
+    } else {
+      await downloadFile(pathOf(key), name, sizeBytes, redraw);
+    }
+  } catch (error) {
+    say(reasonOf(error), true);
+    redraw();
+  }
+}
+
+/**
+ * @param {Opened} open the key of the draft; the user may have left it during an upload
+ * @param {Bytes | null} saved
+ * @param {string} message
+ */
+function afterDraft(open, saved, message) {
+  const isShown = current === open;
+  if (open.key === "" && saved !== null) {
+    forgetList();
+  }
+  if (isShown && open.key === "") {
+    const place = saved === null ? currentPlace() : { ...top, folder: folderOf(saved), key: saved };
+    history.replaceState(null, "", addressOf({ ...place, isNew: false }));
+  } else if (isShown) {
+    void load(open);
+  }
+  say(isShown || saved === null ? message : `Saved “${nameText(saved)}”.`);
+  open.redraw();
+  if (isShown) {
+    focusSoon("#key-title");
+  }
+}
+
+/**
+ * Deletes the key only if it still has the value that the user has seen.
+ *
+ * @param {Opened} open
+ * @param {Stored} stored
+ */
+async function remove(open, { revision }) {
+  const name = `“${nameText(open.key)}”`;
+  if (!(await confirm(`Delete ${name}? This cannot be undone.`, "Delete"))) {
     return;
   }
   try {
-    const headers = { "if-match": `"${revision}"` };
-    await request(keyPath(open.key), { method: "DELETE", headers });
-    open.watch?.close();
-    current = null;
-    onListChange();
+    await request(pathOf(open.key), { method: "DELETE", headers: { "if-match": `"${revision}"` } });
+    forgetList();
+    if (current === open) {
+      history.replaceState(null, "", addressOf({ ...currentPlace(), key: "" }));
+    }
+    say(`Deleted ${name}.`);
   } catch (error) {
     const isChanged = error instanceof ApiError && error.status === 412;
-    say(open, isChanged ? "Not deleted: somebody has changed this key." : String(error), true);
+    const failure = `The deletion was not confirmed. ${reasonOf(error)}`;
+    say(isChanged ? "Not deleted: somebody else has changed this key." : failure, true);
+    void load(open);
   }
-  redraw();
+  open.redraw();
 }

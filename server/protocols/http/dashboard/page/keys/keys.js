@@ -1,123 +1,135 @@
 import { html, nothing } from "lit-html";
-import { repeat } from "lit-html/directives/repeat.js";
-import { firstPrefix, getJson } from "../api.js";
-import { formatMs } from "../format.js";
-import { keyEditor, openKey, opened } from "./key-editor.js";
-import { state } from "../state.js";
+import { folderView, forgetList, stopTyping } from "./folder.js";
+import { hotKeysView } from "./hot-keys.js";
+import { closeKey, keyView, outcomeView } from "./key-editor.js";
+import { nameView } from "./names.js";
+import { addressOf, currentPlace, grantedPrefixes, homeOf, readableStores, top } from "./place.js";
+import { transfers } from "./transfers.js";
+
+/** @import { Place } from "./place.js" */
 
 /**
- * @import { KeyName } from "../api.js"
+ * The place of the last drawing. Null while another view is shown.
  *
- * @typedef {KeyName & { revision: string, content_type: string,
- *   expires_in_ms: number | null }} ListedKey
- * @typedef {{ prefix: string, items: ListedKey[], cursor: string | null,
- *   complaint: string, isRead: boolean }} KeyList
+ * @type {Place | null}
  */
+let drawn = null;
 
-/** @type {KeyList | null} */
-let list = null;
+/** Fields that keep the focus while they change the folder. */
+const fields = ".browser select, .browser:not(.has-key) [type=search]";
+
+addEventListener("hashchange", () => {
+  stopTyping();
+  if (!/^#\/?keys\b/.test(location.hash)) {
+    drawn = null;
+    closeKey();
+    forgetList();
+  }
+});
 
 /**
- * Lists keys by their prefix, and shows and edits one of them.
+ * Shows the folder and the key that the address names.
  *
  * @param {() => void} redraw
  */
 export function keysView(redraw) {
-  const shown = (list ??= begin(firstPrefix(state.access, "read"), redraw));
-  const { prefix, items, cursor, complaint, isRead } = shown;
-  const emptyText = isRead ? "There are no such keys." : "Asking the node …";
-  return html`<div class="keys">
-    <section aria-labelledby="keys-title">
-      <h2 id="keys-title">Keys</h2>
-      <form
-        class="find"
-        @submit=${(/** @type {SubmitEvent} */ event) => {
-          event.preventDefault();
-          const data = new FormData(/** @type {HTMLFormElement} */ (event.target));
-          list = begin(String(data.get("prefix")), redraw);
-        }}
-      >
-        <label for="prefix">Begin with</label>
-        <div class="row">
-          <input id="prefix" name="prefix" .value=${prefix} autocomplete="off" />
-          <button>List</button>
-          <button
-            type="button"
-            class="quiet"
-            @click=${() => openKey({ key: prefix }, redraw, true)}
-          >
-            New key
-          </button>
-        </div>
-      </form>
-      ${complaint === "" ? nothing : html`<p class="bad" role="alert">${complaint}</p>`}
-      ${items.length === 0 && complaint === "" ? html`<p>${emptyText}</p>` : nothing}
-      <ul class="list" aria-label="Keys">
-        ${repeat(items, nameOf, (item) => {
-          const isOpen = opened()?.name === nameOf(item);
-          return html`<li>
-            <button
-              class="item"
-              aria-current=${isOpen ? "true" : nothing}
-              @click=${() => openKey(item, redraw)}
-            >
-              <span>${nameOf(item)}</span>
-              <small>${item.expires_in_ms === null ? "" : formatMs(item.expires_in_ms)}</small>
-            </button>
-          </li>`;
-        })}
-      </ul>
-      ${
-        cursor === null
-          ? nothing
-          : html`<button class="quiet" @click=${() => read(shown, redraw)}>More</button>`
-      }
-    </section>
-    <section aria-label="Key">
-      ${keyEditor(redraw, () => {
-        list = begin(prefix, redraw);
-      })}
-    </section>
+  const place = currentPlace();
+  const hasKey = place.key !== "" || place.isNew;
+  if (!hasKey) {
+    closeKey();
+  }
+  if (drawn !== null) {
+    moveFocus(drawn, place);
+  }
+  drawn = place;
+  return html`<div class="browser ${hasKey ? "has-key" : ""}">
+    <div class="bar">${storeChoice(place)} ${pathView(place)} ${newKeyButton(place)}</div>
+    <div class="news">${transfers()} ${outcomeView(place)}</div>
+    ${folderView(place, redraw)}
+    ${
+      hasKey
+        ? keyView(place, redraw)
+        : html`<div class="beside">
+            <p class="unchosen hint">
+              Choose a key to see its value. The address of this page always leads back to what you
+              see.
+            </p>
+            ${place.namespace === "" ? hotKeysView(redraw) : nothing}
+          </div>`
+    }
   </div>`;
 }
 
-/** @param {KeyName} name */
-function nameOf({ key, key64 }) {
-  return key ?? `base64url:${key64}`;
+/**
+ * Moves the focus to what a link has opened, because the link itself may be gone or hidden.
+ *
+ * @param {Place} from
+ * @param {Place} to
+ */
+function moveFocus(from, to) {
+  const isOtherKey = from.key !== to.key || from.isNew !== to.isNew;
+  if (!isOtherKey && from.folder === to.folder) {
+    return;
+  }
+  const left = addressOf({ ...to, key: from.key });
+  queueMicrotask(() => {
+    const links = [...document.querySelectorAll(".entries a")];
+    const entry = links.find((link) => link.getAttribute("href") === left);
+    const opened = document.querySelector(to.isNew ? ".key input" : "#key-title");
+    const target = (isOtherKey ? opened : null) ?? entry ?? document.querySelector("#keys-title");
+    if (target instanceof HTMLElement && !document.activeElement?.matches(fields)) {
+      target.focus();
+    }
+    const browser = document.querySelector(".browser");
+    const edge = browser?.getBoundingClientRect().top ?? 0;
+    if (target === opened && (edge < 0 || edge > innerHeight / 2)) {
+      browser?.scrollIntoView();
+    }
+  });
 }
 
-/**
- * Returns a new list, and begins to read it.
- *
- * @param {string} prefix
- * @param {() => void} redraw
- * @returns {KeyList}
- */
-function begin(prefix, redraw) {
-  const target = { prefix, items: [], cursor: null, complaint: "", isRead: false };
-  void read(target, redraw);
-  return target;
+/** @param {Place} place */
+function storeChoice({ namespace }) {
+  const stores = [...new Set([...readableStores(), namespace])];
+  if (stores.every((name) => name === "")) {
+    return nothing;
+  }
+  const choose = (/** @type {Event} */ event) => {
+    location.hash = addressOf(homeOf(/** @type {HTMLSelectElement} */ (event.target).value));
+  };
+  return html`<select aria-label="Native keys or a namespace" @change=${choose}>
+    ${stores.map(
+      (name) =>
+        html`<option value=${name} .selected=${name === namespace}>
+          ${name === "" ? "Native keys" : `Namespace ${name}`}
+        </option>`,
+    )}
+  </select>`;
 }
 
-/**
- * Reads the next page of a list.
- *
- * @param {KeyList} target
- * @param {() => void} redraw
- */
-async function read(target, redraw) {
-  const query = new URLSearchParams({ keys_only: "1", limit: "100", prefix: target.prefix });
-  if (target.cursor !== null) {
-    query.set("cursor", target.cursor);
-  }
-  try {
-    /** @type {{ items: ListedKey[], next_cursor?: string }} */
-    const page = await getJson(`/v1/kv?${query}`);
-    target.items.push(...page.items);
-    target.cursor = page.next_cursor ?? null;
-    target.isRead = true;
-  } catch (error) {
-    target.complaint = error instanceof Error ? error.message : String(error);
-  }
-  redraw();
+/** @param {Place} place */
+function pathView({ namespace, folder }) {
+  const names = folder.match(/[^/]*\//g) ?? [];
+  return html`<ol class="path" aria-label="Path">
+    ${["", ...names].map((name, depth) => {
+      const href = addressOf({ ...top, namespace, folder: names.slice(0, depth).join("") });
+      return html`<li>
+        <a href=${href} aria-current=${depth === names.length ? "location" : nothing}
+          >${depth === 0 ? "All keys" : nameView(name.slice(0, -1) || "/")}</a
+        >
+      </li>`;
+    })}
+  </ol>`;
+}
+
+/** @param {Place} place */
+function newKeyButton(place) {
+  const { namespace, folder } = place;
+  const mayCreate = grantedPrefixes("write", "").some(
+    (granted) => folder.startsWith(granted) || granted.startsWith(folder),
+  );
+  const begin = () => (location.hash = addressOf({ ...place, key: "", isNew: true }));
+  return namespace === "" && mayCreate
+    ? html`<button class="quiet" @click=${begin}>New key</button>`
+    : nothing;
 }

@@ -77,13 +77,30 @@ export async function uploadFile(path, headers, file, redraw) {
  * @param {() => void} redraw
  */
 export async function downloadFile(path, name, sizeBytes, redraw) {
-  const link = Object.assign(document.createElement("a"), { href: `.${path}`, download: name });
-  if (identity() !== null) {
-    const blob = await show(`Downloading ${name}`, sizeBytes, redraw, (each) => blobOf(path, each));
-    link.href = URL.createObjectURL(blob);
-    setTimeout(() => URL.revokeObjectURL(link.href), blobMs);
+  if (identity() === null) {
+    saveLink(`.${path}`, name);
+  } else {
+    const title = `Downloading ${name}`;
+    saveBlob(await show(title, sizeBytes, redraw, (each) => blobOf(path, each)), name);
   }
-  link.click();
+}
+
+/**
+ * @param {Blob} blob
+ * @param {string} name
+ */
+export function saveBlob(blob, name) {
+  const href = URL.createObjectURL(blob);
+  setTimeout(() => URL.revokeObjectURL(href), blobMs);
+  saveLink(href, name);
+}
+
+/**
+ * @param {string} href
+ * @param {string} download
+ */
+function saveLink(href, download) {
+  Object.assign(document.createElement("a"), { href, download }).click();
 }
 
 /**

@@ -1,88 +1,146 @@
 import { html } from "lit-html";
+import { formatBytes } from "../format.js";
+import { decode, hexDigits } from "./names.js";
+
+/** @import { Stored } from "./store.js" */
+
+/** Values up to this size are indented, and can be edited as text. */
+export const textBytesMax = 256 * 1024;
+const hexBytesMax = 4096;
+/** Deeper levels are not indented further, because the text would grow with their square. */
+const depthMax = 32;
+/** More tokens get no colors, because each needs an element. */
+const coloredMax = 20_000;
+/** SVG is missing, because it can have scripts. */
+const pictureTypes = /^image\/(png|jpeg|gif|webp|avif)\b/;
+const jsonToken = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/g;
 
 /**
- * A value with its properties. A large value has a digest, and its bytes are not loaded.
+ * The forms of a value. `text` is null for a large or binary one, `json` for all but JSON.
  *
- * @typedef {{ bytes: Uint8Array, sizeBytes: number, sha256: string | null, type: string,
- *   revision: string, version: string, expiresInMs: number | null }} Stored
+ * @type {WeakMap<Stored, { text: string | null, json: HTMLElement | null }>}
  */
+const forms = new WeakMap();
+/** @type {{ stored: Stored, url: string } | null} */
+let picture = null;
 
 /**
- * Shows a value as a picture, as text or as bytes. Shows only the digest of a large value.
+ * Shows a value as a picture, as JSON, as text or as bytes. Shows only the digest of a large value.
  *
  * @param {Stored} stored
- * @param {string | null} text
+ * @param {boolean} [isRaw] whether JSON is shown as it is stored
  */
-export function valueView(stored, text) {
+export function valueView(stored, isRaw = false) {
+  const { text, json } = formsOf(stored);
   if (stored.sha256 !== null) {
-    return html`<pre class="value" tabindex="0">
-${`A large value with the SHA-256\n${stored.sha256}`}</pre>`;
+    return block(`A large value with the SHA-256\n${stored.sha256}`);
   }
-  return stored.type.startsWith("image/")
-    ? html`<img class="value" alt="The value as a picture" src=${pictureOf(stored)} />`
-    : html`<pre class="value" tabindex="0">
-${text === null ? hexOf(stored.bytes) : pretty(text)}</pre>`;
+  if (stored.sizeBytes === 0) {
+    return html`<p class="value hint">The value is empty.</p>`;
+  }
+  if (pictureTypes.test(stored.type ?? "")) {
+    return html`<img class="value" alt="The stored picture" src=${pictureOf(stored)} />`;
+  }
+  return text === null ? block(hexOf(stored.bytes), "bytes") : block(isRaw ? text : (json ?? text));
+}
+
+/** @param {Stored} stored */
+export function formsOf(stored) {
+  let known = forms.get(stored);
+  if (known === undefined) {
+    const decoded = stored.sha256 === null ? decode(stored.bytes) : null;
+    const text = decoded === null || /[\u0000-\u0008\u000e-\u001f]/.test(decoded) ? null : decoded;
+    const parts = text === null ? null : indentedJson(text);
+    known = { text, json: parts && colored(parts) };
+    forms.set(stored, known);
+  }
+  return known;
 }
 
 /**
- * Returns the text of a value, or null if it is large or not text.
+ * Returns the tokens of a JSON object or array and the space between them, or null for other text.
+ * Only space changes: `JSON.stringify` would round numbers, sort members and drop repeated ones.
  *
- * @param {Stored} stored
+ * @param {string} text
  */
-export function textOf({ bytes, sha256 }) {
-  if (sha256 !== null) {
+export function indentedJson(text) {
+  if (text.length > textBytesMax || !/^\s*[[{]/.test(text) || !isJson(text)) {
     return null;
   }
-  try {
-    const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
-    return /[\u0000-\u0008\u000e-\u001f]/.test(text) ? null : text;
-  } catch {
-    return null;
-  }
+  let depth = 0;
+  const line = (/** @type {number} */ step) =>
+    `\n${"  ".repeat(Math.min((depth += step), depthMax))}`;
+  return (text.match(jsonToken) ?? []).flatMap((token) => {
+    if (token === "{" || token === "[" || token === ",") {
+      return [token, line(token === "," ? 0 : 1)];
+    }
+    if (token === "}" || token === "]") {
+      return [line(-1), token];
+    }
+    return token === ":" ? ": " : token;
+  });
 }
 
 /** @param {string} text */
-function pretty(text) {
-  if (!/^\s*[[{]/.test(text)) {
-    return text;
-  }
+export function isJson(text) {
   try {
-    return JSON.stringify(JSON.parse(text), null, 2);
+    JSON.parse(text);
+    return true;
   } catch {
-    return text;
+    return false;
   }
 }
 
 /**
- * Returns a byte as two hexadecimal digits.
- *
- * @param {number} byte
+ * @param {string | HTMLElement} content
+ * @param {string} [kind]
  */
-export function hexDigits(byte) {
-  return byte.toString(16).padStart(2, "0");
+function block(content, kind = "") {
+  return html`<pre class="value ${kind}" tabindex="0">${content}</pre>`;
+}
+
+/**
+ * Returns an element, so that drawing the page again need not visit each token.
+ *
+ * @param {string[]} parts
+ */
+function colored(parts) {
+  const code = document.createElement("code");
+  if (parts.length > coloredMax) {
+    code.textContent = parts.join("");
+    return code;
+  }
+  for (const [at, textContent] of parts.entries()) {
+    const kind = textContent.startsWith('"') ? "json-text" : "json-literal";
+    const className = parts[at + 1] === ": " ? "json-name" : kind;
+    code.append(
+      /^["\w-]/.test(textContent)
+        ? Object.assign(document.createElement("span"), { className, textContent })
+        : textContent,
+    );
+  }
+  return code;
 }
 
 /** @param {Uint8Array} bytes */
 function hexOf(bytes) {
   const rows = [];
-  for (let at = 0; at < Math.min(bytes.length, 4096); at += 16) {
+  for (let at = 0; at < Math.min(bytes.length, hexBytesMax); at += 16) {
     const part = [...bytes.subarray(at, at + 16)];
     const hex = part.map(hexDigits).join(" ");
     const text = part.map((byte) => (byte > 31 && byte < 127 ? String.fromCharCode(byte) : "."));
     rows.push(`${at.toString(16).padStart(4, "0")}  ${hex.padEnd(48)} ${text.join("")}`);
   }
-  return rows.join("\n") + (bytes.length > 4096 ? "\n…" : "");
+  const rest = bytes.length - hexBytesMax;
+  return rows.join("\n") + (rest > 0 ? `\n… and ${formatBytes(rest)} more` : "");
 }
-
-/** @type {WeakMap<Stored, string>} */
-const pictures = new WeakMap();
 
 /** @param {Stored} stored */
 function pictureOf(stored) {
-  let url = pictures.get(stored);
-  if (url === undefined) {
-    url = URL.createObjectURL(new Blob([new Uint8Array(stored.bytes)], { type: stored.type }));
-    pictures.set(stored, url);
+  if (picture?.stored !== stored) {
+    URL.revokeObjectURL(picture?.url ?? "");
+    const url = URL.createObjectURL(new Blob([stored.bytes], { type: stored.type ?? "" }));
+    picture = { stored, url };
   }
-  return url;
+  return picture.url;
 }

@@ -1,0 +1,261 @@
+import { html, nothing } from "lit-html";
+import { ApiError, request } from "../api.js";
+import { arrayOf, bytesOf, decode, nameView } from "./names.js";
+import { mayUse } from "./place.js";
+import { pathOf, readValue, reasonOf } from "./store.js";
+import { uploadFile } from "./transfers.js";
+import { formsOf, indentedJson, isJson, textBytesMax, valueView } from "./value-view.js";
+
+/**
+ * @import { Bytes } from "./names.js"
+ * @import { Stored } from "./store.js"
+ */
+
+/**
+ * The input that is not saved yet. A new key has an empty `key`, and is named by `stem` and
+ * `name`. `base` is the only value that saving may replace: one that the user has seen.
+ *
+ * @typedef {{ key: Bytes, stem: Bytes, name: string, text: string, ttl: string,
+ *   base: Stored | null, type: string, lineEnd: string, firstText: string, isFileOnly: boolean,
+ *   isConflict: boolean, isSaving: boolean, complaint: string }} Draft
+ * @typedef {{ redraw: () => void, onEnd: (saved: Bytes | null, message: string) => void,
+ *   onFailure: (key: Bytes, complaint: string) => void }} Host
+ */
+
+/**
+ * The drafts by key. They stay while the user looks at other keys and views.
+ *
+ * @type {Map<Bytes, Draft>}
+ */
+export const drafts = new Map();
+
+addEventListener("beforeunload", (event) => {
+  if ([...drafts.values()].some(({ text, firstText }) => text !== firstText)) {
+    event.preventDefault();
+  }
+});
+
+/**
+ * Returns why a value cannot be edited as text, or null.
+ *
+ * @param {Stored} stored
+ */
+export function whyNotEditable(stored) {
+  const { text } = formsOf(stored);
+  if (stored.sizeBytes > textBytesMax || text === null) {
+    return stored.sizeBytes > textBytesMax ? "It is too large to edit here." : "It is not text.";
+  }
+  // A text area turns each line end into LF, so only one kind can be restored.
+  const isMixed = text.includes("\r") && /\r(?!\n)|(?<!\r)\n/.test(text);
+  return isMixed ? "Editing it here would change its mixed line ends." : null;
+}
+
+/**
+ * @param {Bytes} key
+ * @param {Stored | null} base
+ * @param {{ isFileOnly?: boolean, prefix?: Bytes }} options
+ */
+export function beginDraft(key, base, { isFileOnly = false, prefix = "" }) {
+  const stored = base === null || isFileOnly ? "" : (formsOf(base).text ?? "");
+  const text = stored.replaceAll("\r\n", "\n");
+  // A field can hold neither line ends nor bytes that are not UTF-8.
+  const name = /[\r\n]/.test(prefix) ? null : decode(arrayOf(prefix));
+  drafts.set(key, {
+    key,
+    stem: name === null ? prefix : "",
+    name: name ?? "",
+    text,
+    ttl: "",
+    base,
+    type: base?.type ?? "",
+    lineEnd: text === stored ? "\n" : "\r\n",
+    firstText: text,
+    isFileOnly,
+    isConflict: false,
+    isSaving: false,
+    complaint: "",
+  });
+}
+
+/**
+ * Forgets the draft of a key if the user has typed no value.
+ *
+ * @param {Bytes} key
+ */
+export function dropUnusedDraft(key) {
+  const draft = drafts.get(key);
+  if (draft?.isSaving === false && draft.text === draft.firstText) {
+    drafts.delete(key);
+  }
+}
+
+/**
+ * @param {Draft} draft
+ * @param {Host} host
+ */
+export function draftView(draft, host) {
+  const { key, stem, text, base, isFileOnly, isConflict } = draft;
+  const bind = (/** @type {"name" | "text" | "ttl"} */ field) => (/** @type {Event} */ event) => {
+    draft[field] = /** @type {HTMLInputElement} */ (event.target).value;
+    host.redraw();
+  };
+  const submit = (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    const file = new FormData(/** @type {HTMLFormElement} */ (event.target)).get("file");
+    void save(draft, file instanceof File && file.name !== "" ? file : null, host);
+  };
+  const indent = () => {
+    draft.text = indentedJson(draft.text)?.join("") ?? draft.text;
+    host.redraw();
+  };
+  const wasJson = base !== null && !isFileOnly && formsOf(base).json !== null;
+  const isValid = isJson(text);
+  const overwrite = base === null ? "Create it again" : "Replace the other change";
+  return html`<form class="edit" @submit=${submit}>
+    ${
+      key === ""
+        ? html`<label>
+            Key ${stem === "" ? nothing : html`in ${nameView(stem)}`}
+            <input
+              name="key"
+              required
+              autocomplete="off"
+              autocapitalize="off"
+              .value=${draft.name}
+              @input=${bind("name")}
+            />
+          </label>`
+        : nothing
+    }
+    ${
+      isFileOnly
+        ? nothing
+        : html`<label>
+            Value
+            <textarea rows="12" spellcheck="false" .value=${text} @input=${bind("text")}></textarea>
+          </label>`
+    }
+    ${wasJson && !isValid ? html`<p class="warn">This is no longer valid JSON.</p>` : nothing}
+    ${
+      isFileOnly || key === ""
+        ? html`<label>
+            ${isFileOnly ? "File" : "Or a file"}
+            <input name="file" type="file" ?required=${isFileOnly} />
+          </label>`
+        : nothing
+    }
+    <label>
+      Time to live <small>such as 30s, 5m or 1d</small>
+      <input
+        name="ttl"
+        placeholder=${base === null ? "never expires" : "as before"}
+        .value=${draft.ttl}
+        @input=${bind("ttl")}
+      />
+    </label>
+    ${draft.complaint === "" ? nothing : html`<p class="bad" role="alert">${draft.complaint}</p>`}
+    ${
+      isConflict && base !== null
+        ? html`<div class="theirs">
+            <h3>The other change, revision ${base.revision}</h3>
+            ${valueView(base)}
+          </div>`
+        : nothing
+    }
+    <div class="row">
+      <button aria-disabled=${draft.isSaving}>${isConflict ? overwrite : "Save"}</button>
+      <button type="button" class="quiet" @click=${() => end(draft, host, null, "")}>
+        ${isConflict ? "Discard mine" : "Cancel"}
+      </button>
+      ${
+        isValid && /^\s*[[{]/.test(text)
+          ? html`<button type="button" class="quiet aside" @click=${indent}>Indent</button>`
+          : nothing
+      }
+    </div>
+  </form>`;
+}
+
+/**
+ * @param {Draft} draft
+ * @param {Host} host
+ * @param {Bytes | null} saved
+ * @param {string} message
+ */
+function end(draft, host, saved, message) {
+  if (drafts.get(draft.key) === draft) {
+    drafts.delete(draft.key);
+  }
+  host.onEnd(saved, message);
+}
+
+/**
+ * Stores the draft only if the key still has the value that the user has seen, or still has none.
+ *
+ * @param {Draft} draft
+ * @param {File | null} file
+ * @param {Host} host
+ */
+async function save(draft, file, host) {
+  const { base, text, isConflict, isSaving } = draft;
+  const key = draft.key || draft.stem + bytesOf(draft.name);
+  const ttl = draft.ttl.trim();
+  if (isSaving) {
+    return;
+  }
+  if (base !== null && !isConflict && file === null && ttl === "" && text === draft.firstText) {
+    end(draft, host, null, "You have changed nothing, so nothing was written.");
+    return;
+  }
+  if (!mayUse("write", "", key)) {
+    draft.complaint = "Not saved: your token may not write this key.";
+    host.redraw();
+    return;
+  }
+  const textType = indentedJson(text) === null ? "text/plain; charset=utf-8" : "application/json";
+  const headers = {
+    "content-type":
+      file === null ? draft.type || textType : file.type || "application/octet-stream",
+    ...(base === null ? { "if-none-match": "*" } : { "if-match": `"${base.revision}"` }),
+  };
+  const kept = base === null ? "" : "ttl=keep";
+  const path = pathOf(key, ttl === "" ? kept : `ttl=${encodeURIComponent(ttl)}`);
+  Object.assign(draft, { isSaving: true, complaint: "" });
+  host.redraw();
+  try {
+    await (file === null
+      ? request(path, { method: "PUT", headers, body: text.replaceAll("\n", draft.lineEnd) })
+      : uploadFile(path, headers, file, host.redraw));
+    end(draft, host, key, "Saved.");
+  } catch (error) {
+    draft.complaint = await explain(draft, error);
+    host.onFailure(key, draft.complaint);
+  }
+  draft.isSaving = false;
+  host.redraw();
+}
+
+/**
+ * Returns why a draft was not saved. After a conflict, reads the other change to show it.
+ *
+ * @param {Draft} draft
+ * @param {unknown} error
+ */
+async function explain(draft, error) {
+  if (!(error instanceof ApiError) || error.status !== 412) {
+    const isRefused = error instanceof ApiError && error.status < 500;
+    return `${isRefused ? "Not saved." : "Saving was not confirmed."} ${reasonOf(error)}`;
+  }
+  if (draft.key === "") {
+    return "Not saved: this key exists already. Choose another name.";
+  }
+  try {
+    draft.base = await readValue("", draft.key);
+    draft.isConflict = true;
+  } catch (failure) {
+    return `Not saved: somebody else has changed this key. ${reasonOf(failure)}`;
+  }
+  return draft.base === null
+    ? "Not saved: this key has expired or was deleted meanwhile."
+    : "Not saved: somebody else has changed this key.";
+}

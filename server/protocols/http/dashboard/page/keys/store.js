@@ -1,0 +1,138 @@
+import { ApiError, getJson, keyPath, request } from "../api.js";
+import { arrayOf, hexDigits, key64Of, keyOf } from "./names.js";
+import { percent } from "./place.js";
+
+/**
+ * @import { KeyName } from "../api.js"
+ * @import { Bytes } from "./names.js"
+ *
+ * @typedef {KeyName & { revision: string, version: string, value?: string, encoding?: string,
+ *   expires_in_ms?: number | null }} Item
+ * @typedef {{ items: Item[], prefixes: KeyName[], next_cursor?: string }} Page
+ * @typedef {{ kind: "folder" | "key" | "prefix", key: Bytes, expiresAt: number | null }} Entry
+ */
+
+/**
+ * A value with its properties. A large value has a digest, and its bytes are not loaded. Values in
+ * namespaces have no type.
+ *
+ * @typedef {{ bytes: Uint8Array<ArrayBuffer>, sizeBytes: number, sha256: string | null,
+ *   type: string | null, revision: string, version: string, expiresAt: number | null }} Stored
+ */
+
+/**
+ * Reads one page of the keys and folders with a prefix. The node skips the keys in each folder.
+ *
+ * @param {string} namespace
+ * @param {Bytes} prefix
+ * @param {string | null} cursor
+ * @returns {Promise<{ entries: Entry[], cursor: string | null }>}
+ */
+export async function readPage(namespace, prefix, cursor) {
+  const route = namespace === "" ? "/v1/kv?keys_only=1&" : `${routeOf(namespace)}?`;
+  const rest = cursor === null ? "" : `&cursor=${cursor}`;
+  /** @type {Page} */
+  const page = await getJson(`${route}limit=100&delimiter=/&prefix=${percent(prefix)}${rest}`);
+  const entries = [
+    ...page.prefixes.map((each) => entryOf("folder", keyOf(each))),
+    ...page.items.map((each) => entryOf("key", keyOf(each), each.expires_in_ms)),
+  ];
+  entries.sort((a, b) => (a.key < b.key ? -1 : 1));
+  return { entries, cursor: page.next_cursor ?? null };
+}
+
+/**
+ * @param {Entry["kind"]} kind
+ * @param {Bytes} key
+ * @param {number | null} [expiresInMs]
+ * @returns {Entry}
+ */
+export function entryOf(kind, key, expiresInMs = null) {
+  return { kind, key, expiresAt: expiresInMs === null ? null : Date.now() + expiresInMs };
+}
+
+/**
+ * Reads a value. Resolves to null if there is no such key.
+ *
+ * @param {string} namespace
+ * @param {Bytes} key
+ * @returns {Promise<Stored | null>}
+ */
+export async function readValue(namespace, key) {
+  if (namespace !== "") {
+    /** @type {Page} */
+    const { items } = await getJson(`${routeOf(namespace)}?key64=${key64Of(key)}`);
+    return items[0] === undefined ? null : storedOfItem(items[0]);
+  }
+  try {
+    return await storedOfAnswer(await request(pathOf(key)));
+  } catch (error) {
+    if (error instanceof ApiError && error.problem.code === "not_found") {
+      return null;
+    }
+    throw error;
+  }
+}
+
+/**
+ * Returns the path of a native key.
+ *
+ * @param {Bytes} key
+ * @param {string} [query]
+ */
+export function pathOf(key, query) {
+  return keyPath({ key64: key64Of(key) }, query);
+}
+
+/**
+ * Returns the reason for a failed request as a sentence.
+ *
+ * @param {unknown} error
+ */
+export function reasonOf(error) {
+  if (error instanceof ApiError && error.problem.code === "no_such_route") {
+    return "A node of an earlier release has answered, which cannot show this.";
+  }
+  if (!(error instanceof Error) || error instanceof TypeError || error instanceof DOMException) {
+    return "The node has not answered.";
+  }
+  return error.message.replace(/^./, (first) => first.toUpperCase()).replace(/\.?$/, ".");
+}
+
+/** @param {string} namespace */
+function routeOf(namespace) {
+  return `/v1/namespaces/${encodeURIComponent(namespace)}/keys`;
+}
+
+/**
+ * @param {Item} item
+ * @returns {Stored}
+ */
+function storedOfItem({ value = "", encoding, revision, version }) {
+  const bytes = encoding === "base64" ? arrayOf(atob(value)) : new TextEncoder().encode(value);
+  const sizeBytes = bytes.length;
+  return { bytes, sizeBytes, sha256: null, type: null, revision, version, expiresAt: null };
+}
+
+/**
+ * @param {Response} answer
+ * @returns {Promise<Stored>}
+ */
+async function storedOfAnswer(answer) {
+  const { headers } = answer;
+  const digest = /sha-256=:(.*?):/.exec(headers.get("repr-digest") ?? "")?.[1];
+  const bytes = new Uint8Array(digest === undefined ? await answer.arrayBuffer() : []);
+  if (digest !== undefined) {
+    await answer.body?.cancel();
+  }
+  const expires = headers.get("flotilla-expires-in-ms");
+  return {
+    bytes,
+    sizeBytes: digest === undefined ? bytes.length : Number(headers.get("content-length")),
+    sha256: digest === undefined ? null : Array.from(arrayOf(atob(digest)), hexDigits).join(""),
+    type: headers.get("content-type") ?? "application/octet-stream",
+    revision: headers.get("flotilla-revision") ?? "",
+    version: headers.get("flotilla-version") ?? "",
+    expiresAt: expires === null ? null : Date.now() + Number(expires),
+  };
+}
