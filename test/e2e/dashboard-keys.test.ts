@@ -197,7 +197,8 @@ describe("the dashboard's view of keys", needsBrowser, () => {
     });
 
     await context.test("a hot key is shown, and not followed", async () => {
-      const operations = Array.from({ length: 900 }, () => ({ op: "get", key: "app/logo" }));
+      const write = { op: "put", key: "app/logo", value: "AP8B", encoding: "base64" };
+      const operations = Array.from({ length: batchKeys }, () => write);
       await sendJson("POST", "/v1/batch", { operations });
       await visit("folder=");
       await link(page, "app/logo").waitFor();
@@ -215,6 +216,7 @@ describe("the dashboard's view of keys", needsBrowser, () => {
       }));
       await sendJson("POST", `${cluster.nodes[0]?.etcd["default"]}/v3/kv/txn`, { success });
       await page.getByRole("combobox").selectOption("default");
+      await link(page, "top").waitFor();
       assert.deepEqual(await entries(page, "1 folder and 1 key"), ["/", "top"]);
       await link(page, "/").click();
       const found = await entries(page, "2 folders and 1 key");

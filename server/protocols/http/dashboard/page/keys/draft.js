@@ -153,7 +153,7 @@ export function draftView(draft, host) {
         @input=${bind("ttl")}
       />
     </label>
-    ${draft.complaint === "" ? nothing : html`<p class="bad" role="alert">${draft.complaint}</p>`}
+    ${draft.complaint === "" ? nothing : html`<p class="bad" role="alert" tabindex="-1">${draft.complaint}</p>`}
     ${
       isConflict && base !== null
         ? html`<div class="theirs">
@@ -229,6 +229,7 @@ async function save(draft, file, host) {
     end(draft, host, key, "Saved.");
   } catch (error) {
     draft.complaint = await explain(draft, error);
+    host.redraw();
     host.onFailure(key, draft.complaint);
   }
   draft.isSaving = false;

@@ -79,10 +79,10 @@ export function keyView(place, redraw) {
   const onEnd = (/** @type {Bytes | null} */ saved, /** @type {string} */ message) =>
     afterDraft(open, saved, message);
   const onFailure = (/** @type {Bytes} */ failed, /** @type {string} */ complaint) =>
-    current === open || say(`“${nameText(failed)}”: ${complaint}`, true);
+    current === open ? focusSoon(".edit .bad") : say(`“${nameText(failed)}”: ${complaint}`, true);
   return html`<section class="key" aria-labelledby="key-title">
     <div class="title">
-      <h2 id="key-title" tabindex="-1">${isNew ? "New key" : nameView(key)}</h2>
+      <h2 id="key-title" tabindex="0">${isNew ? "New key" : nameView(key)}</h2>
       <a href=${addressOf({ ...place, key: "", isNew: false })}>Close</a>
     </div>
     ${open.stored === null ? nothing : facts(open.stored)}
@@ -96,7 +96,7 @@ export function keyView(place, redraw) {
  *
  * @param {string} selector
  */
-export function focusSoon(selector) {
+function focusSoon(selector) {
   requestAnimationFrame(() =>
     /** @type {HTMLElement | null} */ (document.querySelector(selector))?.focus(),
   );

@@ -51,8 +51,7 @@ export function keysView(redraw) {
         ? keyView(place, redraw)
         : html`<div class="beside">
             <p class="unchosen hint">
-              Choose a key to see its value. The address of this page always leads back to what you
-              see.
+              Choose a key to see its value. To share a view, copy its address.
             </p>
             ${place.namespace === "" ? hotKeysView(redraw) : nothing}
           </div>`
@@ -61,7 +60,7 @@ export function keysView(redraw) {
 }
 
 /**
- * Moves the focus to what a link has opened, because the link itself may be gone or hidden.
+ * Moves the focus to the part that a link has opened, because the link itself may be gone or hidden.
  *
  * @param {Place} from
  * @param {Place} to

@@ -75,7 +75,7 @@ export function homeOf(namespace) {
 }
 
 /** Returns the names of all namespaces. */
-export function namespaceNames() {
+function namespaceNames() {
   return (state.cluster?.shards ?? []).flatMap(({ namespace }) => namespace ?? []).sort();
 }
 
