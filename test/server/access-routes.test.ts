@@ -41,7 +41,7 @@ function leastUser(route: string): string {
       ? "operator"
       : forAdministrators.test(route)
         ? "root"
-        : "app";
+        : "program";
 }
 
 /**
@@ -50,10 +50,10 @@ function leastUser(route: string): string {
  */
 function othersThan(least: string): readonly string[] {
   return (
-    { nobody: [], operator: ["nobody", "app"], app: ["nobody", "operator"] }[least] ?? [
+    { nobody: [], operator: ["nobody", "program"], program: ["nobody", "operator"] }[least] ?? [
       "nobody",
       "operator",
-      "app",
+      "program",
     ]
   );
 }
@@ -66,7 +66,7 @@ describe("the access rule of every route", () => {
     server = await startServer({}, { access: access.control });
     access.grant("nobody", []);
     access.grant("operator", [["", "metrics"]]);
-    access.grant("app", [["", "read", "write", "lock", "watch"]]);
+    access.grant("program", [["", "read", "write", "lock", "watch"]]);
     access.administrator("root");
   });
   after(() => server.close());

@@ -60,7 +60,7 @@ export function keysView(redraw) {
 }
 
 /**
- * Moves the focus to the part that a link has opened, because the link itself may be gone or hidden.
+ * Moves the focus to the part that a link has opened, because the link may be gone or hidden.
  *
  * @param {Place} from
  * @param {Place} to
