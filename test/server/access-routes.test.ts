@@ -31,7 +31,7 @@ const forMetrics = new Set([
   "get /v1/nodes/targets",
 ]);
 const forAdministrators =
-  /^\w+ \/v1\/(backups|namespaces|restores|users|roles|nodes|shards|replication-factor|leader-zones|recovery|compaction|jobs|debug\/hot-keys)\b/;
+  /^\w+ \/v1\/(backups|namespaces(?!.*keys)|restores|users|roles|nodes|shards|replication-factor|leader-zones|recovery|compaction|jobs|debug\/hot-keys)\b/;
 const forEverybody = new Set(["get /livez", "get /readyz"]);
 
 /** Returns the user with the fewest rights that may use a route. */
@@ -42,7 +42,7 @@ function leastUser(route: string): string {
       ? "operator"
       : forAdministrators.test(route)
         ? "root"
-        : "app";
+        : "program";
 }
 
 /**
@@ -51,10 +51,10 @@ function leastUser(route: string): string {
  */
 function othersThan(least: string): readonly string[] {
   return (
-    { nobody: [], operator: ["nobody", "app"], app: ["nobody", "operator"] }[least] ?? [
+    { nobody: [], operator: ["nobody", "program"], program: ["nobody", "operator"] }[least] ?? [
       "nobody",
       "operator",
-      "app",
+      "program",
     ]
   );
 }
@@ -67,7 +67,7 @@ describe("the access rule of every route", () => {
     server = await startServer({}, { access: access.control });
     access.grant("nobody", []);
     access.grant("operator", [["", "metrics"]]);
-    access.grant("app", [["", "read", "write", "lock", "watch"]]);
+    access.grant("program", [["", "read", "write", "lock", "watch"]]);
     access.administrator("root");
   });
   after(() => server.close());
