@@ -100,6 +100,10 @@ export const featureLevels = {
   standby_steps: 5,
   /** A row with a large value has a checksum of its head, which a write reads alone. */
   head_checksums: 5,
+  /** A node tells another its load of the last hour. Only these two nodes need this level. */
+  load_history: 5,
+  /** A node tells another of deletions and restores. Only these two nodes need this level. */
+  shared_events: 5,
   /** The cluster map records the machine of each node. */
   machines: 5,
   /** The cluster map can name the zones in which leaders should be. */

@@ -24,6 +24,8 @@ import { enteringActivity, memberActivity } from "./node/process/activity.ts";
 import { type NodeParts, openParts } from "./node/process/parts.ts";
 import { DiskUpkeep } from "./node/process/upkeep.ts";
 import { EventLog } from "./telemetry/event-log.ts";
+import { SharedEvents } from "./telemetry/shared-events.ts";
+import { LoadHistory, type LoadHistoryOptions } from "./telemetry/load-history.ts";
 import { HotKeys } from "./telemetry/hot-keys.ts";
 import { FailureDetector } from "./telemetry/failure-detector.ts";
 import { Examiner } from "./telemetry/findings/examiner.ts";
@@ -34,7 +36,7 @@ import { GroupMetrics } from "./telemetry/group-metrics.ts";
 import { openingText } from "./telemetry/health.ts";
 import { Insight } from "./telemetry/insight.ts";
 import { isRestoring } from "../storage/commands/restore-commands.ts";
-import { measureLoad } from "./telemetry/load-meter.ts";
+import { measureLoad, measureWork } from "./telemetry/load-meter.ts";
 import type { Metrics } from "./telemetry/metrics.ts";
 import { Observation } from "./telemetry/observation.ts";
 import { OutageLog } from "./telemetry/outage-log.ts";
@@ -87,6 +89,8 @@ export class Node {
   readonly #observer: ShardObserver;
   readonly #outages: OutageLog;
   readonly #eventLog: EventLog;
+  readonly #sharedEvents: SharedEvents;
+  readonly #history: LoadHistory;
   readonly #hotKeys = new HotKeys({ clock, random: Math.random });
   readonly #tracing: Tracing | null;
   readonly #audit: AuditLog;
@@ -158,6 +162,9 @@ export class Node {
       work: new WorkMetrics(metrics, this.#hotKeys),
       ...(tracing === null ? {} : { tracer: tracing.tracer }),
     });
+    this.#sharedEvents = this.#makeSharedEvents();
+    const work = () => measureWork(metrics.instruments);
+    this.#history = new LoadHistory({ ...this.#reach(), work });
     this.#backups = backupMonitorOf(this.#cluster, parts.backupStore);
     this.#observation = this.#makeObservation();
     this.#examiner = this.#makeExaminer();
@@ -332,6 +339,18 @@ export class Node {
     });
   }
 
+  /** Returns the parts with which this node reaches all others. */
+  #reach(): Omit<LoadHistoryOptions, "work"> {
+    const { peers, levelOf, meta } = this.#cluster;
+    const { nodeId } = this.#config;
+    const members = () => meta.newestMap?.nodes.map(({ id }) => id) ?? [nodeId];
+    return { nodeId, peers, levelOf, members, clock };
+  }
+
+  #makeSharedEvents(): SharedEvents {
+    return new SharedEvents({ ...this.#reach(), record: (event) => this.#eventLog.add(event) });
+  }
+
   #makeExaminer(): Examiner {
     const { loads, member } = this.#cluster;
     return new Examiner({
@@ -359,6 +378,7 @@ export class Node {
       observer: this.#observer,
       events: this.#eventLog,
       hotKeys: this.#hotKeys,
+      history: this.#history,
       examiner: this.#examiner,
       backups: () => this.#backups.status(),
       clock,
@@ -465,7 +485,7 @@ export class Node {
       onRefused: (code) => this.#metrics.instruments.httpRejected.inc({ code }, 1),
       onDamaged: () => groups.onDamaged(),
       onTick: () => this.#ticked(),
-      onEvent: (event) => this.#eventLog.add(event),
+      onEvent: (event) => this.#sharedEvents.add(event),
     };
   }
 
@@ -521,6 +541,8 @@ export class Node {
     }
     this.#upkeep.tick();
     this.#backups.tick();
+    this.#history.tick();
+    this.#sharedEvents.tick();
     this.#shareWhenReady();
     fitHeapInto(this.#config.memoryBudget);
     if (this.#ticks % diskMeasureTicks === 0) {

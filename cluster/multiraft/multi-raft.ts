@@ -278,8 +278,8 @@ export class MultiRaft {
 
   /** Sends a request to the node `to` with the next frame. */
   request(to: NodeId, request: ForwardRequest): void {
-    // A question for the load has a short time limit of its own, and goes to all nodes.
-    if (request.kind !== "load") {
+    // These requests have a short time limit of their own, and go to all nodes.
+    if (request.kind !== "load" && request.kind !== "history" && request.kind !== "event") {
       this.links.need(to, request.timeoutMs);
     }
     this.#turn.outbox.addRequest(to, request);

@@ -308,6 +308,8 @@ export interface ForwardRequest {
    *   feature level 3 understand it.
    * - `feed`: asks a replica for rows of its feed. Only nodes of feature level 4 understand it.
    * - `archive`: asks for the state of continuous backup. Only such nodes understand it.
+   * - `history`: asks for the load of the last hour. Only nodes of feature level 5 understand it.
+   * - `event`: the payload is an event for the receiver's list. Only such nodes understand it.
    */
   readonly kind:
     | "write"
@@ -320,7 +322,9 @@ export interface ForwardRequest {
     | "backup"
     | "recover"
     | "feed"
-    | "archive";
+    | "archive"
+    | "history"
+    | "event";
   readonly epoch: number;
   /** Remaining time in milliseconds. After it, nobody waits for the answer. */
   readonly timeoutMs: number;

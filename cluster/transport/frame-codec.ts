@@ -46,6 +46,8 @@ const requestKinds = [
   "recover",
   "feed",
   "archive",
+  "history",
+  "event",
 ] as const satisfies readonly ForwardRequest["kind"][];
 const responseStatuses = [
   "ok",

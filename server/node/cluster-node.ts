@@ -7,7 +7,6 @@ import { Archiver } from "../control/backup/continuous/archiver.ts";
 import { Jobs } from "../control/jobs/jobs.ts";
 import { MajorityRecovery } from "../control/recovery/coordinator.ts";
 import { Restorer } from "../control/restore/restorer.ts";
-import type { Namespaces } from "../data/keyspace/namespace-service.ts";
 import { NamespaceDirectory } from "../data/namespaces/directory.ts";
 import { RequestServer } from "../routing/request-server.ts";
 import { buildCore, type WholeCore } from "./core.ts";
@@ -20,7 +19,7 @@ import type { ClusterNodeOptions } from "./replicas/node-options.ts";
 /** The core of a node, and all its features. */
 interface Parts extends WholeCore, DataParts {
   readonly jobs: Jobs;
-  readonly namespaces: Namespaces;
+  readonly namespaces: NamespaceDirectory;
   readonly restorer: Restorer;
   readonly recovery: MajorityRecovery;
   readonly backups: Backups;
@@ -154,6 +153,7 @@ function tick(node: Parts, options: ClusterNodeOptions, elapsedTicks: number): v
   node.finisher.tick();
   node.collector.tick();
   node.restorer.tick();
+  node.namespaces.tick();
   node.backups.holder.tick();
   node.archiver.tick();
   node.healing.check();

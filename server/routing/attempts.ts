@@ -174,7 +174,7 @@ export class Attempts {
       propose(this.#options, command, (proposed) => {
         end();
         timer.cancel();
-        spend(context, "raft", clock() - startedMs);
+        context.timings.add("raft", startedMs, clock());
         switch (proposed.type) {
           case "applied":
             resolve({ type: "done", value: proposed.result, servedBy: nodeId });
@@ -278,7 +278,7 @@ export class Attempts {
     const call = { shard, kind, epoch, payload, timeoutMs, trace, client };
     const outcome = await forwarder.call(to, call);
     const result = outcome.type === "lost" ? outcome.reason : outcome.response.status;
-    spend(context, "forward", clock() - startedMs);
+    context.timings.add("forward", startedMs, clock());
     work?.onForward(to, result);
     span?.end(result === "ok" ? null : result);
     if (outcome.type === "lost") {
@@ -318,11 +318,6 @@ export class Attempts {
     }
     throw refusal;
   }
-}
-
-/** Adds a duration to a stage of the request. A request may pass the same stage several times. */
-export function spend({ timings }: RequestContext, stage: string, durationMs: number): void {
-  timings.set(stage, (timings.get(stage) ?? 0) + durationMs);
 }
 
 /** The outcome of an attempt that was not applied and found no leader. */

@@ -2,12 +2,7 @@ import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Ring } from "../../cluster/sharding/ring.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { ServiceError } from "../base/api/errors.ts";
-import {
-  type AttemptOutcome,
-  type AttemptsOptions,
-  type RoutedRequest,
-  spend,
-} from "./attempts.ts";
+import { type AttemptOutcome, type AttemptsOptions, type RoutedRequest } from "./attempts.ts";
 import {
   keyLocked,
   keyMoving,
@@ -115,7 +110,7 @@ export class RetryLoop {
       }
       const waitedFromMs = clock();
       await leaders.changed(shard, Math.min(retryWaitMs, leftMs));
-      spend(context, "route", clock() - waitedFromMs);
+      context.timings.add("route", waitedFromMs, clock());
     }
   }
 
@@ -142,7 +137,7 @@ export class RetryLoop {
     }
     if (names.every((name) => shardOf(name) === shard)) {
       await this.pauseForMove(shard, move.tries++);
-      spend(context, "route", clock() - startedMs);
+      context.timings.add("route", startedMs, clock());
     }
     routed.shard = routingKey === null ? shard : shardOf(routingKey);
     if (names.some((name) => shardOf(name) !== routed.shard)) {

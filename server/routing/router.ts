@@ -19,7 +19,6 @@ import {
   type RoutedRequest,
   routedTo,
   retryAnywhere,
-  spend,
 } from "./attempts.ts";
 import { diskFull, keyMoving, mayPassAlone, snapshotExpired, tooMuchQueued } from "./failures.ts";
 import { encodeForwardedQuery } from "./forwarded-query.ts";
@@ -295,7 +294,7 @@ export class Router {
         const reading = this.#readHere(shard, query, needed, context);
         const local = await reading;
         if (reading !== null) {
-          spend(context, "read", clock() - readFromMs);
+          context.timings.add("read", readFromMs, clock());
         }
         const served =
           local === null

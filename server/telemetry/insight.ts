@@ -7,6 +7,7 @@ import type { FinishedRequest, CutReason, RequestObserver } from "./request-obse
 import type { RecordedEvent } from "../base/api/events.ts";
 import type { EventLog } from "./event-log.ts";
 import type { HotKey, HotKeys } from "./hot-keys.ts";
+import type { HistoryByNode, LoadHistory } from "./load-history.ts";
 import type { Log } from "../base/runtime/log.ts";
 import { collectBackups, MetricsCollector } from "./metrics-collector.ts";
 import type { Metrics } from "./metrics.ts";
@@ -28,6 +29,8 @@ export interface NodeInsight {
   readonly metricsContentType: string;
   slowRequests(): readonly SlowRequest[];
   hotKeys(): readonly HotKey[];
+  /** Resolves to the load of all nodes during the last hour. */
+  loadHistory(): Promise<HistoryByNode>;
   /**
    * Returns the kept events after the event with the id `after`, then each new event. See
    * `EventLog`.
@@ -45,6 +48,7 @@ export interface InsightOptions {
   readonly observer: ShardObserver;
   readonly events: EventLog;
   readonly hotKeys: HotKeys;
+  readonly history: LoadHistory;
   readonly backups: () => BackupStatus;
   /** Judges the cluster. `measure` updates the metric of the findings. */
   readonly examiner: { examine(): Promise<ClusterHealth>; measure(): Promise<void> };
@@ -112,6 +116,10 @@ export class Insight implements NodeInsight, RequestObserver {
     return this.#options.hotKeys.list();
   }
 
+  loadHistory(): Promise<HistoryByNode> {
+    return this.#options.history.all();
+  }
+
   events(after: string | null, signal: AbortSignal): AsyncIterable<RecordedEvent> {
     return this.#options.events.follow(after, signal);
   }
@@ -132,7 +140,9 @@ export class Insight implements NodeInsight, RequestObserver {
     const { metrics, logsRequests, log } = this.#options;
     metrics.instruments.httpRequestsInFlight.inc(-1);
     metrics.httpRequest(answer.method, answer.route, answer.code, answer.durationMs / 1000);
-    this.#slow.note(answer.durationMs, () => describeSlow(answer));
+    if (!answer.isLasting) {
+      this.#slow.note(answer.durationMs, () => describeSlow(answer));
+    }
     if (logsRequests()) {
       const { method, route, code, requestId } = answer;
       const traceId = traceIdOf(answer);

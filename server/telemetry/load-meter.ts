@@ -28,7 +28,6 @@ export function measureLoad(
   const { user, system } = process.cpuUsage();
   const processors = measureProcessors();
   const limit = processorLimit();
-  const samples = into.operationSeconds.samples();
   return {
     uptimeMs: performance.now(),
     loopBusyMs: active,
@@ -45,6 +44,14 @@ export function measureLoad(
           neededBytes: disk.neededBytes,
         }
       : null,
+    ...measureWork(into),
+  };
+}
+
+/** Counts the operations that this node has answered since its start. */
+export function measureWork(into: Instruments): Pick<NodeLoad, "reads" | "writes"> {
+  const samples = into.operationSeconds.samples();
+  return {
     reads: sumOf(samples, (op) => reads.has(op)),
     writes: sumOf(samples, (op) => !reads.has(op)),
   };

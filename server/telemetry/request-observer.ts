@@ -34,4 +34,6 @@ export interface FinishedRequest {
   readonly requestId: string;
   readonly trace: string;
   readonly timings: ReadonlyMap<string, number>;
+  /** See `Call.isLasting`. */
+  readonly isLasting: boolean;
 }

@@ -13,7 +13,8 @@ export interface SlowRequest {
   readonly code: number;
   readonly durationMs: number;
   /**
-   * Duration of each stage in milliseconds, as in the header Server-Timing:
+   * Duration of each stage in milliseconds, as in the header Server-Timing. Different stages can
+   * overlap, because the operations of a request run at the same time.
    *
    * - `route`: waiting for a leader
    * - `forward`: request to another node, including the network

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SlowRequests, type SlowRequest } from "../../server/telemetry/slow-requests.ts";
+import { StageTimes } from "../../server/base/api/stage-times.ts";
 
 function described(requestId: string): () => Omit<SlowRequest, "durationMs"> {
   return () => ({
@@ -42,4 +43,26 @@ test("only the last ones are kept, newest first", () => {
 test("an invalid threshold or capacity is refused", () => {
   assert.throws(() => new SlowRequests(-1, 3));
   assert.throws(() => new SlowRequests(0, 0));
+});
+
+test("time in which several operations are in one stage counts once", () => {
+  const times = new StageTimes();
+  times.add("raft", 1, 2);
+  times.add("raft", 4, 6);
+  times.add("raft", 5, 7);
+  times.add("read", 5, 8);
+  assert.deepEqual(Object.fromEntries(times), { raft: 4, read: 3 });
+  times.add("raft", 0, 9);
+  assert.equal(times.get("raft"), 9);
+});
+
+test("a stage with very many periods is still no longer than its request", () => {
+  const times = new StageTimes();
+  for (let startMs = 0; startMs < 2000; startMs += 2) {
+    times.add("read", startMs, startMs + 1);
+  }
+  assert.equal(times.get("read"), 1000);
+  times.add("read", 0, 2000);
+  const totalMs = times.get("read") ?? 0;
+  assert.ok(totalMs > 1000 && totalMs <= 2000, `${totalMs} ms`);
 });

@@ -27,6 +27,7 @@ const forMetrics = new Set([
   "get /v1/jobs/{id}",
   "get /v1/nodes",
   "get /v1/nodes/can-stop",
+  "get /v1/nodes/history",
   "get /v1/nodes/targets",
 ]);
 const forAdministrators =

@@ -85,7 +85,7 @@ test("a stream that has ended leaves no signals or promises behind", async (cont
   assert.ok(added < streams / 2, `${added} more objects`);
 });
 
-test("the event of a deletion names its prefix only to users who may read it", async (context) => {
+test("a deletion or a restore names its prefix only to users who may read it", async (context) => {
   const access = new MemoryAccess();
   const server = await startServer({}, { access: access.control });
   context.after(() => server.close());
@@ -95,8 +95,9 @@ test("the event of a deletion names its prefix only to users who may read it", a
     ["", "metrics"],
     ["payroll/", "read"],
   ]);
-  const deletion = { user: "root", prefix: Buffer.from("payroll/"), count: 1 };
-  server.events.add({ kind: "prefix_deleted", detail: "root has deleted payroll/", deletion });
+  const keys = { user: "root", prefix: Buffer.from("payroll/"), count: 1 };
+  server.events.add({ kind: "prefix_restored", detail: "root has restored payroll/", keys });
+  server.events.add({ kind: "prefix_deleted", detail: "root has deleted payroll/", keys });
   const { url } = await server.listen();
   for (const user of ["root", "ann", "monitor"]) {
     const headers = { authorization: `Bearer ${access.tokenOf(user)}` };
@@ -108,7 +109,8 @@ test("the event of a deletion names its prefix only to users who may read it", a
         break;
       }
     }
-    assert.match(text, /prefix_deleted/);
+    assert.match(text, /has restored[^]*has deleted/);
+    assert.equal(text.includes('"written_keys":1'), user !== "monitor", text);
     assert.equal(/payroll|root/.test(text), user !== "monitor", text);
   }
 });

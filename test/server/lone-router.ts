@@ -18,6 +18,7 @@ import { systemTimers } from "../../server/base/runtime/timers.ts";
 import { MemoryAccess } from "./memory-access.ts";
 import { change, found } from "../support/maps.ts";
 import { type LoneGroups, n1, n2, n3 } from "./lone-groups.ts";
+import { StageTimes } from "../../server/base/api/stage-times.ts";
 
 const shard = ShardId(1);
 
@@ -113,7 +114,7 @@ export function contextOf(timeoutMs: number): RequestContext {
     deadlineMs: performance.now() + timeoutMs,
     signal: null,
     trace: "",
-    timings: new Map(),
+    timings: new StageTimes(),
     hold: holdFreely,
   };
 }

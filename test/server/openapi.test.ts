@@ -86,6 +86,7 @@ describe("the API's description", () => {
         "GET /v1/cluster",
         "GET /v1/nodes",
         "GET /v1/nodes/can-stop",
+        "GET /v1/nodes/history",
         "GET /v1/nodes/targets",
         "GET /v1/events",
         "GET /v1/health",

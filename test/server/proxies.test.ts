@@ -112,6 +112,7 @@ test("HEAD and OPTIONS of a probe get the status of GET", async (context) => {
         metrics: () => Promise.resolve(""),
         metricsContentType: "text/plain",
         slowRequests: () => [],
+        loadHistory: () => Promise.resolve(new Map()),
         hotKeys: () => [],
         events: () => assert.fail("no events are needed"),
       },

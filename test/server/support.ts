@@ -113,6 +113,20 @@ function insightWith(events: EventLog): AppOptions["insight"] {
     metrics: () => Promise.resolve("# no metrics\n"),
     metricsContentType: "text/plain; version=0.0.4; charset=utf-8",
     slowRequests: () => [],
+    loadHistory: () => {
+      const interval = {
+        ageMs: 0.4,
+        durationMs: 10_000,
+        reads: { buckets: [1] },
+        writes: { buckets: [2] },
+      };
+      return Promise.resolve(
+        new Map([
+          [NodeId("n1"), [interval]],
+          [NodeId("n2"), null],
+        ]),
+      );
+    },
     hotKeys: () => [{ shard: ShardId(1), key: Buffer.from("hot"), share: 0.5, shardShare: 0.4 }],
     events: (after, signal) => events.follow(after, signal),
   };

@@ -97,6 +97,7 @@ async function ownHttp(): Promise<FastifyInstance> {
       metrics: () => Promise.resolve(""),
       metricsContentType: "text/plain",
       slowRequests: () => [],
+      loadHistory: unused,
       hotKeys: () => [],
       events: (after, signal) => new EventLog("1").follow(after, signal),
     },

@@ -10,8 +10,10 @@ export interface ClusterEvent {
   readonly shard?: ShardId;
   /** Duration of the event. For a new leader, the time for which the shard had no leader. */
   readonly durationMs?: number;
-  /** For a deletion by prefix: who has deleted how many keys. */
-  readonly deletion?: {
+  /** Set if only this node sees the event, and should tell the others. */
+  readonly isShared?: boolean;
+  /** For a deletion or a restore by prefix: who has changed how many keys. */
+  readonly keys?: {
     readonly user: string | null;
     readonly prefix: Uint8Array;
     readonly count: number;
@@ -38,8 +40,12 @@ export type ClusterEventKind =
   | "majority_lost"
   /** Nodes have kept a majority despite their ban, so two sides run with different data. */
   | "cluster_split"
-  /** A client has deleted the keys with a prefix through this node. */
+  /** A client has deleted the keys with a prefix through the node `nodeId`. */
   | "prefix_deleted"
+  /** Clients have deleted ranges of a namespace through the node `nodeId`. */
+  | "range_deleted"
+  /** The node `nodeId` has seen too many deletions and restores to tell of each. */
+  | "events_omitted"
   /** A shard has another leader than before. */
   | "leader_changed"
   /** A leader has begun to hand its shard over to another node, on purpose. */
@@ -72,7 +78,7 @@ export type ClusterEventKind =
   | "restore_started"
   /** Such a restore is complete, was abandoned, or has found that the cluster is not empty. */
   | "restore_ended"
-  /** This node brings keys with a prefix back from a backup. */
+  /** The node `nodeId` has brought keys with a prefix back from a backup. */
   | "prefix_restored"
   /** This node has read all records of a backup. Whoever asked for it may still be storing them. */
   | "backup_read"

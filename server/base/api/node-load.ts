@@ -104,7 +104,8 @@ function isLoad(value: unknown): value is NodeLoad {
   return isDisk && isLimit && hasNumbers(value, numbers) && isWork(reads) && isWork(writes);
 }
 
-function isWork(value: unknown): value is WorkCount {
+/** Returns whether a value from another node is a `WorkCount`. */
+export function isWork(value: unknown): value is WorkCount {
   return isRecord(value) && Array.isArray(value["buckets"]) && value["buckets"].every(isNumber);
 }
 

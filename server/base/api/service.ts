@@ -11,6 +11,7 @@ import type { BackupSource, ClusterOperations } from "./operations.ts";
 import { nodeItself, type Principal } from "./principal.ts";
 import type { Restores } from "./restores.ts";
 import type { RecoveryService } from "./recovery.ts";
+import { StageTimes } from "./stage-times.ts";
 
 /** Protocols take these numbers from here, so that their key routes need nothing of cluster/. */
 export { Revision, ShardId };
@@ -106,7 +107,7 @@ export interface RequestContext {
   /** The request's W3C traceparent, or an empty string. */
   readonly trace: string;
   /** Milliseconds spent in each stage, for the Server-Timing header. */
-  readonly timings: Map<string, number>;
+  readonly timings: StageTimes;
   /**
    * Counts `bytes` as memory that this node holds until the request is over. Returns an error when
    * the client or the node has reached its limit, otherwise null.
@@ -127,7 +128,8 @@ export function ownContext(
   deadlineMs: number,
   { requestId = "", signal = null, trace = "", hold = holdFreely }: Partial<RequestContext> = {},
 ): RequestContext {
-  return { requestId, principal: nodeItself, deadlineMs, signal, trace, timings: new Map(), hold };
+  const timings = new StageTimes();
+  return { requestId, principal: nodeItself, deadlineMs, signal, trace, timings, hold };
 }
 
 /** The consistency of a read; see docs/consistency.md. */

@@ -32,6 +32,8 @@ import type { LoadByNode } from "../../routing/node-loads.ts";
 import type { Namespaces } from "../../data/keyspace/namespace-service.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import type { Router } from "../../routing/router.ts";
+import { quoted } from "../../data/keyspace/deletion-log.ts";
+import { Bursts } from "../../base/runtime/bursts.ts";
 import { pause } from "../../base/runtime/timers.ts";
 import { RestoreBatches } from "./batches.ts";
 import { eventOf, lineageOf, Marks } from "./marks.ts";
@@ -69,7 +71,8 @@ export class Restorer implements Restores<RequestContext> {
   readonly #steps: StandbySteps;
   readonly #uploads: UploadFence;
   #beatAtMs = -Infinity;
-  /** The restore by prefix for which this node has last reported an event, and when it wrote. */
+  readonly #restored: Bursts;
+  /** The last restore by prefix that the audit log has from this node, and when it wrote. */
   #reported = { name: "", atMs: -Infinity };
 
   constructor(core: NodeCore, namespaces: Namespaces, admin: NamespaceLoader["admin"]) {
@@ -97,6 +100,7 @@ export class Restorer implements Restores<RequestContext> {
       }
     });
     this.#options = options;
+    this.#restored = new Bursts(env.clock);
     this.#marks = new Marks(options);
     this.settlement = new Settlement(options);
     this.#steps = new StandbySteps({
@@ -113,6 +117,7 @@ export class Restorer implements Restores<RequestContext> {
 
   /** Follows recoveries. Must be called with each tick. */
   tick(): void {
+    this.#restored.tick();
     if (this.#options.map() !== null) {
       this.#uploads.follow(this.settlement.era);
       this.settlement.tick();
@@ -316,7 +321,7 @@ export class Restorer implements Restores<RequestContext> {
     const shard = await this.#namespaces(context).step(request, attempt);
     if (step === "end" && head?.type === "namespace") {
       const detail = `the namespace ${head.name} is loaded, with ${head.keys} keys`;
-      onEvent({ kind: "restore_ended", detail });
+      onEvent({ kind: "restore_ended", detail, isShared: true });
     }
     return shard;
   }
@@ -449,22 +454,30 @@ export class Restorer implements Restores<RequestContext> {
     }
     this.#uploads.check(loads);
     const counts = await work.load(loads, { attempt: null, overwrites });
-    this.#report(request, context);
+    this.#report(request, counts.written, context);
     return counts;
   }
 
   /** Reports a restore by prefix once, although it consists of many requests. */
-  #report({ backupId, prefix }: PrefixRestoreRequest, context: RequestContext): void {
+  #report(
+    { backupId, prefix }: PrefixRestoreRequest,
+    written: number,
+    context: RequestContext,
+  ): void {
     const { audit, onEvent, clock } = this.#options;
     const { principal, client = "", requestId } = context;
     const name = `${backupId} ${principal.user} ${textOf(prefix)}`;
     if (name !== this.#reported.name || clock() - this.#reported.atMs > silenceMs) {
-      const keys = `keys with the prefix ${JSON.stringify(Buffer.from(prefix).toString())}`;
-      onEvent({ kind: "prefix_restored", detail: `${keys} return from the backup ${backupId}` });
       const targets = [{ type: "prefix", name: prefix } as const];
       audit.record({ principal, operation: "restore", targets, outcome: "ok", client, requestId });
     }
     this.#reported = { name, atMs: clock() };
+    const { user } = principal;
+    this.#restored.add(name, written, (count) => {
+      const counted = `${count} ${count === 1 ? "key" : "keys"} with the prefix ${quoted(prefix)}`;
+      const detail = `${user ?? `a client at ${client}`} has restored ${counted} from the backup ${backupId}`;
+      onEvent({ kind: "prefix_restored", detail, keys: { user, prefix, count }, isShared: true });
+    });
   }
 }
 

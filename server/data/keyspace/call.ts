@@ -1,6 +1,7 @@
 import { ServiceError } from "../../base/api/errors.ts";
 import { anyone, type Principal } from "../../base/api/principal.ts";
 import type { HeldPart, RequestContext } from "../../base/api/service.ts";
+import { StageTimes } from "../../base/api/stage-times.ts";
 import { type Account, Holding } from "../../base/budget/budget.ts";
 import type { Line } from "../../base/budget/line.ts";
 import type { Slots } from "../../base/runtime/slots.ts";
@@ -52,7 +53,12 @@ export class Call {
   readonly client: string;
   readonly trace: string;
   /** Milliseconds spent in each stage. */
-  readonly timings = new Map<string, number>();
+  readonly timings = new StageTimes();
+  /**
+   * Whether the call is meant to last: it waits, or streams at the pace of its client.
+   * Its duration then says nothing about the node.
+   */
+  isLasting = false;
   /** The client that has made the request. */
   principal: Principal = anyone;
   /** Time that the call may take. It counts from the call's first operation. */
@@ -233,6 +239,7 @@ export class Call {
     }
     this.#options.callLimits.enterWatcher();
     this.#isWatching = true;
+    this.isLasting = true;
     this.#leaveWork();
   }
 
@@ -256,6 +263,7 @@ export class Call {
     }
     const refusal = this.#options.callLimits.enterTransfer(this.#account);
     this.#isTransfer = refusal === null;
+    this.isLasting ||= this.#isTransfer;
     return refusal;
   }
 

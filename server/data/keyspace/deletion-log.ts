@@ -92,9 +92,10 @@ export class DeletionLog {
       requestId,
     });
     const { user } = principal;
-    const keys = `${isExact ? "" : "at least "}${count} ${count === 1 ? "key" : "keys"}`;
-    const detail = `${user ?? `a client at ${client}`} has deleted ${keys} with the prefix ${quoted(prefix)}`;
-    this.#options.onEvent({ kind: "prefix_deleted", detail, deletion: { user, prefix, count } });
+    const counted = `${isExact ? "" : "at least "}${count} ${count === 1 ? "key" : "keys"}`;
+    const detail = `${user ?? `a client at ${client}`} has deleted ${counted} with the prefix ${quoted(prefix)}`;
+    const keys = { user, prefix, count };
+    this.#options.onEvent({ kind: "prefix_deleted", detail, keys, isShared: true });
   }
 }
 
@@ -115,7 +116,7 @@ export function checkDeletion(operations: readonly Operation[], { prefix }: Dele
 }
 
 /** Returns a prefix as text without control characters, which a terminal would obey. */
-function quoted(prefix: Uint8Array): string {
+export function quoted(prefix: Uint8Array): string {
   const bytes = Buffer.from(prefix);
   return isUtf8(bytes)
     ? JSON.stringify(bytes.toString()).replace(/\p{Cc}/gu, encodeURIComponent)

@@ -6,6 +6,8 @@ import { noLeader } from "../../routing/failures.ts";
 import { pause } from "../../base/runtime/timers.ts";
 import type { Namespace, Namespaces, StepCall } from "../keyspace/namespace-service.ts";
 import { OpenNamespace, type OpenNamespaceOptions } from "./open-namespace.ts";
+import type { ClusterEvent } from "../../base/api/events.ts";
+import { Bursts } from "../../base/runtime/bursts.ts";
 
 /** The dependencies of `NamespaceDirectory`. */
 export interface NamespaceDirectoryOptions extends OpenNamespaceOptions {
@@ -14,6 +16,7 @@ export interface NamespaceDirectoryOptions extends OpenNamespaceOptions {
   readonly catchUp: () => Promise<boolean>;
   /** Creates the namespace `default`, unless it exists. */
   readonly ensureDefault: () => Promise<unknown>;
+  readonly onEvent: (event: ClusterEvent) => void;
 }
 
 const lookMs = 25;
@@ -24,10 +27,17 @@ export class NamespaceDirectory implements Namespaces {
   #map: ClusterMap | null = null;
   #records: ReadonlyMap<ShardId, NamespaceRecord> = new Map();
   readonly #opened = new Map<string, OpenNamespace>();
+  readonly #deleted: Bursts;
   #creating: Promise<unknown> | null = null;
 
   constructor(options: NamespaceDirectoryOptions) {
     this.#options = options;
+    this.#deleted = new Bursts(options.clock);
+  }
+
+  /** Reports the deletions of ranges that have ended. */
+  tick(): void {
+    this.#deleted.tick();
   }
 
   /** Returns the settings of the namespace in a shard, or null. */
@@ -103,9 +113,18 @@ export class NamespaceDirectory implements Namespaces {
     for (const [shard, { name, isOpen }] of this.#records) {
       if (isOpen && !this.#opened.has(name)) {
         const record = (): NamespaceRecord => this.recordOf(shard) ?? raise(noSuchNamespace(name));
-        this.#opened.set(name, new OpenNamespace(shard, record, this.#options));
+        const onDeleted = (count: number): void => this.#noteRange(name, count);
+        this.#opened.set(name, new OpenNamespace(shard, record, this.#options, onDeleted));
       }
     }
+  }
+
+  /** The event names no key, because every user with the permission `metrics` gets it. */
+  #noteRange(name: string, count: number): void {
+    this.#deleted.add(name, count, (sum) => {
+      const detail = `${sum} keys of the namespace ${name} were deleted by range`;
+      this.#options.onEvent({ kind: "range_deleted", detail, isShared: true });
+    });
   }
 }
 

@@ -75,9 +75,17 @@ export class OpenNamespace implements Namespace {
   readonly #renewals: Renewals;
   readonly #written: RecentRevision;
   readonly #compacted: RecentRevision;
+  /** Called after a deletion of several keys at once. */
+  readonly #onRangeDeleted: (count: number) => void;
 
   /** @param record returns the present settings, and throws when the namespace has been deleted */
-  constructor(shard: ShardId, record: () => NamespaceRecord, options: OpenNamespaceOptions) {
+  constructor(
+    shard: ShardId,
+    record: () => NamespaceRecord,
+    options: OpenNamespaceOptions,
+    onRangeDeleted: (count: number) => void,
+  ) {
+    this.#onRangeDeleted = onRangeDeleted;
     this.name = record().name;
     this.shard = shard;
     this.#options = options;
@@ -128,11 +136,21 @@ export class OpenNamespace implements Namespace {
       };
       const reading = readingOf(context, explain);
       try {
-        return this.#noteWrite(await reading.run(() => new Answers(reading, verdict).to(request)));
+        const answer = await reading.run(() => new Answers(reading, verdict).to(request));
+        this.#noteRanges(answer);
+        return this.#noteWrite(answer);
       } catch (cause) {
         throw explain(cause);
       }
     });
+  }
+
+  #noteRanges(answer: KeyAnswer<LongList>): void {
+    if (answer.type === "txn") {
+      answer.answers.forEach((each) => this.#noteRanges(each));
+    } else if (answer.type === "delete" && answer.deleted > 1) {
+      this.#onRangeDeleted(answer.deleted);
+    }
   }
 
   async compact(revision: number, isPhysical: boolean, call: Call): Promise<AtRevision> {

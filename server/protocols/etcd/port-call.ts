@@ -35,8 +35,6 @@ const crowdingBytes = 1024 * 1024;
 export class PortCall extends Call {
   /** Whether the call needs so little while it waits that only memory limits its kind. */
   isLight = false;
-  /** Whether the call has become a watcher, and so may stay as long as its client likes. */
-  isLasting = false;
   readonly #options: PortCallOptions;
   readonly #account: Account;
   readonly #onLasting: () => void;

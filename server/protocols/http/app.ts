@@ -28,6 +28,7 @@ import { clusterRoutes } from "./node/cluster-routes.ts";
 import type { Compactor } from "../../base/api/compaction.ts";
 import { compactionRoutes } from "./node/compaction-routes.ts";
 import { dashboardRoutes } from "./dashboard/routes.ts";
+import { loadHistoryRoutes } from "./node/load-history-route.ts";
 import { eventRoutes } from "./node/event-routes.ts";
 import { healthRoutes } from "./node/health-route.ts";
 import { jobRoutes } from "./node/job-routes.ts";
@@ -111,7 +112,7 @@ const keyRoutes = [
  * `fastify.close()` ends watches at once, and waits until all other requests are answered.
  */
 export async function buildApp(options: AppOptions): Promise<App> {
-  const { config, log, observer, tracer, budget } = options;
+  const { config, log, observer, tracer, budget, insight, compactor } = options;
   const onRefused = (code: ErrorCode): void => observer?.onRefused(code);
   const closing = new AbortController();
   const brokenRequests = new BrokenRequests();
@@ -156,12 +157,12 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const history = backupHistoryRoutes(options.backupHistory);
   const backups = [backupRoutes, history, restoreRoutes, recoveryRoutes];
   const nodes = [canStopRoutes, scrapeTargetRoutes, jobRoutes, ...backups, accessRoutes];
-  const local = [eventRoutes(options.insight), compactionRoutes(options.compactor)];
+  const local = [eventRoutes(insight), loadHistoryRoutes(insight), compactionRoutes(compactor)];
   const namespaces = namespaceRoutes(options.namespaces);
   const work = [...keyRoutes, clusterRoutes, ...nodes, namespaces, ...local];
   const pages = [
-    probeRoutes(options.insight),
-    healthRoutes(options.insight),
+    probeRoutes(insight),
+    healthRoutes(insight),
     dashboardRoutes,
     referenceRoutes(describeRoutes(app, options.version)),
   ];

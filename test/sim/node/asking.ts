@@ -6,6 +6,7 @@ import type { Prng } from "../../support/prng.ts";
 import type { Ending } from "../../workload/history.ts";
 import type { Machine } from "./machine.ts";
 import type { VirtualTime } from "./virtual-time.ts";
+import { StageTimes } from "../../../server/base/api/stage-times.ts";
 
 export interface AskingOptions {
   readonly time: VirtualTime;
@@ -129,7 +130,7 @@ export class Asking {
       deadlineMs,
       signal: null,
       trace: "",
-      timings: new Map(),
+      timings: new StageTimes(),
       hold: holdFreely,
     };
   }

@@ -8,6 +8,7 @@ import type { Machine } from "./machine.ts";
 import type { Network } from "./network.ts";
 import { text } from "./simulated-door.ts";
 import type { VirtualTime } from "./virtual-time.ts";
+import { StageTimes } from "../../../server/base/api/stage-times.ts";
 
 export interface LaggardOptions {
   readonly time: VirtualTime;
@@ -103,7 +104,7 @@ function ask<T>(
         deadlineMs,
         signal: null,
         trace: "",
-        timings: new Map(),
+        timings: new StageTimes(),
         hold: holdFreely,
       };
       run(process.node, context).then(resolve, (error: unknown) =>

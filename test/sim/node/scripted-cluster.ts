@@ -11,6 +11,7 @@ import { Machine } from "./machine.ts";
 import { Network } from "./network.ts";
 import { VirtualTime } from "./virtual-time.ts";
 import type { LargeLimits } from "../../../server/data/large/large-limits.ts";
+import { StageTimes } from "../../../server/base/api/stage-times.ts";
 
 const calm = {
   delayMs: 0.3,
@@ -193,7 +194,7 @@ export class ScriptedCluster {
       deadlineMs,
       signal: null,
       trace: "",
-      timings: new Map(),
+      timings: new StageTimes(),
       hold: holdFreely,
     };
   }

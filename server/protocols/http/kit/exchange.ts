@@ -108,7 +108,8 @@ export class Exchange extends Call {
   }
 
   /** Records the answer to a part in the metrics, as if the part had been a request of its own. */
-  reportPart({ id, trace, timings }: Call, method: string, route: string, status: number): void {
+  reportPart(part: Call, method: string, route: string, status: number): void {
+    const { id, trace, timings, isLasting } = part;
     this.#options.observer?.onAnswer({
       method,
       route,
@@ -117,6 +118,7 @@ export class Exchange extends Call {
       requestId: id,
       trace,
       timings,
+      isLasting,
     });
   }
 
@@ -255,6 +257,7 @@ export class Exchange extends Call {
       requestId: this.id,
       trace: this.trace,
       timings: this.timings,
+      isLasting: this.isLasting,
     });
   }
 }

@@ -197,6 +197,7 @@ function sendLines(
 ): void {
   const headers = commonHeaders(request.exchange);
   headers.push("Content-Type", "application/x-ndjson");
+  request.exchange.isLasting = true;
   reply.hijack();
   reply.raw.writeHead(200, headers);
   // If the client disconnects, nothing reads this stream any more, so the scan stops.

@@ -71,6 +71,7 @@ async function send(
   signal: AbortSignal,
 ): Promise<void> {
   const response = reply.raw;
+  request.exchange.isLasting = true;
   try {
     for await (const block of service.backups.take(signal)) {
       // The client may lose its rights while the backup lasts.

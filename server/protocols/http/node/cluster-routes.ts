@@ -200,7 +200,8 @@ const clusterDocs: RouteDocs = {
   },
 };
 
-const workSchema = Type.Object({
+/** Operations by their duration. */
+export const workSchema = Type.Object({
   latency_buckets: Type.Array(Type.Integer(), {
     description:
       "Number of operations that took at most each of latency_bounds; the last number counts all of them.",

@@ -1,7 +1,7 @@
 import { isUtf8 } from "node:buffer";
 import { authorize, authorizeCluster } from "../../../base/access/authorize.ts";
 import type { Principal } from "../../../base/api/principal.ts";
-import type { RecordedEvent } from "../../../base/api/events.ts";
+import type { ClusterEventKind, RecordedEvent } from "../../../base/api/events.ts";
 import type { NodeInsight } from "../../../telemetry/insight.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm, textParameter } from "../forms/query.ts";
@@ -43,18 +43,19 @@ export function eventRoutes(insight: NodeInsight): Routes {
   };
 }
 
-/** Removes the user and the prefix from the event of a deletion if the client may not see them. */
+/** Removes the user and the prefix from a deletion or a restore if the client may not see them. */
 function visibleTo(principal: Principal | null, event: RecordedEvent): RecordedEvent {
-  const { deletion, ...rest } = event;
+  const { keys, ...rest } = event;
   const isVisible =
-    deletion === undefined ||
+    keys === undefined ||
     (principal !== null &&
       (authorizeCluster(principal, "admin") === null ||
-        authorize(principal, { type: "get", key: deletion.prefix }) === null));
-  return isVisible ? event : { ...rest, detail: "a client has deleted keys by prefix" };
+        authorize(principal, { type: "get", key: keys.prefix }) === null));
+  const verb = event.kind === "prefix_restored" ? "restored" : "deleted";
+  return isVisible ? event : { ...rest, detail: `a client has ${verb} keys by prefix` };
 }
 
-function jsonEvent({ kind, at, detail, nodeId, shard, durationMs, deletion }: RecordedEvent) {
+function jsonEvent({ kind, at, detail, nodeId, shard, durationMs, keys }: RecordedEvent) {
   return {
     kind,
     at: at.toISOString(),
@@ -62,16 +63,19 @@ function jsonEvent({ kind, at, detail, nodeId, shard, durationMs, deletion }: Re
     ...(nodeId === undefined ? {} : { node_id: nodeId }),
     ...(shard === undefined ? {} : { shard }),
     ...(durationMs === undefined ? {} : { duration_ms: Math.round(durationMs) }),
-    ...(deletion === undefined ? {} : jsonDeletion(deletion)),
+    ...(keys === undefined ? {} : jsonKeys(kind, keys)),
   };
 }
 
-function jsonDeletion({ user, prefix, count }: NonNullable<RecordedEvent["deletion"]>) {
+function jsonKeys(
+  kind: ClusterEventKind,
+  { user, prefix, count }: NonNullable<RecordedEvent["keys"]>,
+) {
   const bytes = Buffer.from(prefix);
   const named = isUtf8(bytes)
     ? { prefix: bytes.toString() }
     : { prefix64: bytes.toString("base64url") };
-  return { user, ...named, deleted_keys: count };
+  return { user, ...named, [kind === "prefix_restored" ? "written_keys" : "deleted_keys"]: count };
 }
 
 const eventDocs: RouteDocs = {
@@ -79,7 +83,7 @@ const eventDocs: RouteDocs = {
   summary: "Watch what happens in the cluster, as server-sent events",
   example: { timeout: "1s" },
   description:
-    "First the latest events that this node has seen since its start, then each new one: nodes that are lost or connected, new leaders and for how long their shards had none. The data is JSON with `kind`, `at`, `detail` (a sentence) and, where they apply, `node_id`, `shard` and `duration_ms`. A deletion by prefix through this node has `user`, `prefix` (or `prefix64`) and `deleted_keys`, for administrators and for clients that may read the prefix.",
+    "First the latest events that this node has seen since its start, then each new one: nodes that are lost or connected, new leaders and for how long their shards had none. The data is JSON with `kind`, `at`, `detail` (a sentence) and, where they apply, `node_id`, `shard` and `duration_ms`. A deletion or a restore by prefix names the node that has served it. It has `user`, `prefix` (or `prefix64`) and `deleted_keys` or `written_keys`, for administrators and for clients that may read the prefix.",
   tags: ["cluster"],
   query: form,
   headers: { "Last-Event-ID": "Continue after this event." },

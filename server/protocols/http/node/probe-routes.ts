@@ -129,7 +129,8 @@ const metricsDocs: RouteDocs = {
 const slowDocs: RouteDocs = {
   id: "listSlowRequests",
   summary: "The last slow requests",
-  description: "Newest first, with the time each stage took.",
+  description:
+    "Newest first, with the time each stage took. Stages can overlap. Streams, transfers of large values and requests that wait on purpose are left out.",
   tags,
   responses: {
     200: {

@@ -1,0 +1,66 @@
+import { loadBoundsMs } from "../../../base/api/node-load.ts";
+import type { NodeInsight } from "../../../telemetry/insight.ts";
+import type { LoadInterval } from "../../../telemetry/load-history.ts";
+import { splitTarget } from "../forms/percent.ts";
+import { queryForm } from "../forms/query.ts";
+import { Type } from "../forms/schema.ts";
+import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
+import { workSchema } from "./cluster-routes.ts";
+
+const noForm = queryForm({});
+
+/** Adds GET /v1/nodes/history, which shows the load of each node during the last hour. */
+export function loadHistoryRoutes(insight: NodeInsight): Routes {
+  return (app) => {
+    app.get("/v1/nodes/history", { config: { access: "metrics", docs } }, async (request) => {
+      noForm.parse(splitTarget(request.raw.url ?? "").query);
+      const nodes = [...(await insight.loadHistory())].map(([node, intervals]) => ({
+        node_id: node,
+        intervals: intervals?.map(jsonInterval) ?? null,
+      }));
+      return { at: new Date().toISOString(), latency_bounds: loadBoundsMs, nodes };
+    });
+  };
+}
+
+function jsonInterval({ ageMs, durationMs, reads, writes }: LoadInterval) {
+  return {
+    age_ms: Math.round(ageMs),
+    duration_ms: durationMs,
+    reads: { latency_buckets: reads.buckets },
+    writes: { latency_buckets: writes.buckets },
+  };
+}
+
+const intervalSchema = Type.Object({
+  age_ms: Type.Integer({ description: "Time from the end of the interval until `at`." }),
+  duration_ms: Type.Number(),
+  reads: workSchema,
+  writes: workSchema,
+});
+
+const docs: RouteDocs = {
+  id: "getLoadHistory",
+  summary: "Show the load of every node during the last hour",
+  description:
+    "The operations that each node has answered, in intervals of about 10 seconds, oldest first. A node keeps them in memory, so it has none from before its start, nor for a time in which it was paused.",
+  tags: ["cluster"],
+  responses: {
+    ...commonProblems,
+    200: json(
+      "All nodes of the cluster.",
+      Type.Object({
+        at: Type.String({ description: "The time of this answer." }),
+        latency_bounds: Type.Array(Type.Number()),
+        nodes: Type.Array(
+          Type.Object({
+            node_id: Type.String(),
+            intervals: Type.Union([Type.Array(intervalSchema), Type.Null()], {
+              description: "Null if the node does not answer, or lacks feature level 5.",
+            }),
+          }),
+        ),
+      }),
+    ),
+  },
+};

@@ -1,0 +1,134 @@
+import { hasFeature } from "../../cluster/feature-level.ts";
+import type { NodeId } from "../../cluster/types.ts";
+import { isWork, type NodeLoad, type WorkCount } from "../base/api/node-load.ts";
+import type { NodeCore } from "../routing/node-core.ts";
+import { bytesForm, decodeJson, type PeerCall } from "../routing/peer-calls.ts";
+
+type Work = Pick<NodeLoad, "reads" | "writes">;
+
+/** The operations that a node has answered during some seconds. */
+export interface LoadInterval extends Work {
+  /** Time since the end of the interval. Unlike a time of day, it needs no common clock. */
+  readonly ageMs: number;
+  readonly durationMs: number;
+}
+
+/** The intervals of each node, oldest first. Null for a node that did not tell them. */
+export type HistoryByNode = ReadonlyMap<NodeId, readonly LoadInterval[] | null>;
+
+/** The dependencies of `LoadHistory`. */
+export interface LoadHistoryOptions extends Pick<NodeCore, "peers" | "levelOf"> {
+  readonly nodeId: NodeId;
+  /** Returns all nodes of the cluster map, also this one. */
+  readonly members: () => readonly NodeId[];
+  /** Returns the operations since the start of this process. */
+  readonly work: () => Work;
+  /** Returns monotonic milliseconds. */
+  readonly clock: () => number;
+}
+
+const intervalMs = 10_000;
+const keptMs = 3_600_000;
+/** A longer interval means that the process was paused. It is left out, and so becomes a gap. */
+const intervalMsMax = 2 * intervalMs;
+const patienceMs = 1000;
+/** Callers within this time share the answers of the other nodes. */
+const sharedForMs = 1000;
+
+/** Intervals whose ages count from `atMs` on the clock of this node. */
+interface Told {
+  readonly atMs: number;
+  readonly intervals: readonly LoadInterval[] | null;
+}
+
+const historyCall: PeerCall<Uint8Array, readonly LoadInterval[]> = {
+  kind: "history",
+  request: bytesForm,
+  answer: {
+    encode: (intervals) => Buffer.from(JSON.stringify(intervals)),
+    decode: (bytes) => {
+      const intervals = decodeJson(bytes);
+      return Array.isArray(intervals) && intervals.every(isInterval) ? intervals : null;
+    },
+  },
+};
+
+/**
+ * Keeps the last hour of this node's load in memory, so a restart forgets it. Other nodes are asked
+ * for theirs only when a client wants it.
+ */
+export class LoadHistory {
+  readonly #options: LoadHistoryOptions;
+  readonly #samples: (Work & { readonly atMs: number })[] = [];
+  #round: { readonly atMs: number; readonly told: Promise<[NodeId, Told][]> } | null = null;
+
+  constructor(options: LoadHistoryOptions) {
+    this.#options = options;
+    options.peers.serve(historyCall, () => this.#own());
+  }
+
+  /** Takes a sample when one is due. */
+  tick(): void {
+    const atMs = this.#options.clock();
+    if (atMs - (this.#samples.at(-1)?.atMs ?? -Infinity) >= intervalMs) {
+      this.#samples.push({ atMs, ...this.#options.work() });
+      this.#samples.splice(0, this.#samples.length - keptMs / intervalMs - 1);
+      this.#round = null;
+    }
+  }
+
+  /** Asks all nodes. Never rejects. */
+  async all(): Promise<HistoryByNode> {
+    const { clock, members } = this.#options;
+    if (this.#round === null || clock() - this.#round.atMs >= sharedForMs) {
+      const asked = members().map((node) => this.#ask(node));
+      this.#round = { atMs: clock(), told: Promise.all(asked) };
+    }
+    const told = await this.#round.told;
+    const nowMs = clock();
+    return new Map(
+      told.map(([node, { atMs, intervals }]) => [
+        node,
+        intervals?.map((each) => ({ ...each, ageMs: each.ageMs + nowMs - atMs })) ?? null,
+      ]),
+    );
+  }
+
+  async #ask(node: NodeId): Promise<[NodeId, Told]> {
+    const { nodeId, peers, levelOf, clock } = this.#options;
+    const level = levelOf(node);
+    let intervals: Told["intervals"] = null;
+    if (node === nodeId) {
+      intervals = this.#own();
+    } else if (level !== null && hasFeature(level, "load_history")) {
+      intervals = await peers.ask(historyCall, node, new Uint8Array(), { timeoutMs: patienceMs });
+    }
+    return [node, { atMs: clock(), intervals }];
+  }
+
+  /** Returns the intervals between the samples. The last one ends now. */
+  #own(): readonly LoadInterval[] {
+    const nowMs = this.#options.clock();
+    const now = { atMs: nowMs, ...this.#options.work() };
+    return this.#samples
+      .map((start, at) => {
+        const end = this.#samples[at + 1] ?? now;
+        return {
+          ageMs: Math.round(nowMs - end.atMs),
+          durationMs: Math.round(end.atMs - start.atMs),
+          reads: between(start.reads, end.reads),
+          writes: between(start.writes, end.writes),
+        };
+      })
+      .filter(({ ageMs, durationMs: ms }) => ageMs < keptMs && ms > 0 && ms <= intervalMsMax);
+  }
+}
+
+function between(start: WorkCount, end: WorkCount): WorkCount {
+  return { buckets: end.buckets.map((count, at) => count - (start.buckets[at] ?? 0)) };
+}
+
+function isInterval(value: Partial<Record<keyof LoadInterval, unknown>> | null): boolean {
+  const { ageMs, durationMs, reads, writes } = value ?? {};
+  return Number.isFinite(ageMs) && Number.isFinite(durationMs) && isWork(reads) && isWork(writes);
+}
