@@ -1,70 +1,119 @@
-import { html } from "lit-html";
+import { html, nothing } from "lit-html";
 import uPlot from "uplot";
-import { colorOf, formatCount, formatMs, formatTime } from "./format.js";
+import { colorOf, formatCount, formatMs } from "./format.js";
+import { history, record } from "./history.js";
 import { state } from "./state.js";
 
-/** @import { Cluster } from "./api.js" */
-
 /**
+ * @import { Cluster } from "./api.js"
+ * @import { Point } from "./history.js"
+ *
  * @typedef {{ label: string, color: string, values: (number | null)[] }} Line
- * @typedef {{ times: number[], lines: Line[] }} ChartData
+ * @typedef {{ title: string, unit: "rate" | "ms", times: number[], lines: Line[] }} ChartData
  */
 
-/** A line chart. It is redrawn when `data` is set. */
+const spans = /** @type {const} */ ([
+  { label: "5 minutes", words: "the last 5 minutes", steps: history.minutes },
+  { label: "1 hour", words: "the last hour", steps: history.hour },
+]);
+/** @type {(typeof spans)[number]} */
+let span = spans[1];
+/** Steps that a node may lack without a remark, because nodes never start at the same moment. */
+const lackedStepsMax = 2;
+const font = "12px system-ui, sans-serif";
+
+/** A line chart with a legend. It is redrawn when `data` is set. */
 class LiveChart extends HTMLElement {
   /** @type {uPlot | null} */
   #plot = null;
+  /** @type {ChartData | null} */
+  #data = null;
   #shape = "";
-  /** @type {ResizeObserver | null} */
-  #sizes = null;
+  #area = Object.assign(document.createElement("div"), { className: "plot", role: "img" });
+  #sizes = new ResizeObserver(() => this.#plot?.setSize(sizeOf(this.#area)));
 
-  /** @param {ChartData} data */
-  set data({ times, lines }) {
-    const shape = lines.map(({ label, color }) => label + color).join();
-    if (this.#shape !== shape) {
-      this.#plot?.destroy();
-      this.#plot = null;
-      this.#shape = shape;
+  get data() {
+    return this.#data;
+  }
+
+  /** @param {ChartData | null} data */
+  set data(data) {
+    this.#data = data;
+    this.#draw();
+  }
+
+  #draw() {
+    if (this.#data === null || !this.isConnected) {
+      return;
     }
+    const { times, lines } = this.#data;
     /** @type {uPlot.AlignedData} */
-    const data = [times, ...lines.map(({ values }) => values)];
-    if (this.#plot === null) {
-      this.#plot = new uPlot(optionsOf(lines, this), data, this);
+    const columns = [times, ...lines.map(({ values }) => values)];
+    const shape = lines.map(({ label, color }) => label + color).join();
+    this.#area.ariaLabel = describe(this.#data);
+    if (this.#plot !== null && this.#shape === shape) {
+      this.#plot.setData(columns);
     } else {
-      this.#plot.setData(data);
+      this.#plot?.destroy();
+      this.replaceChildren(this.#area);
+      this.#plot = new uPlot(optionsOf(this.#data, this, this.#area), columns, this.#area);
+      this.#shape = shape;
     }
   }
 
   connectedCallback() {
-    this.#sizes = new ResizeObserver(() => this.#plot?.setSize(sizeOf(this)));
-    this.#sizes.observe(this);
+    this.#sizes.observe(this.#area);
+    this.#draw();
   }
 
   disconnectedCallback() {
-    this.#sizes?.disconnect();
+    this.#sizes.disconnect();
     this.#plot?.destroy();
     this.#plot = null;
-    this.#shape = "";
   }
 }
 
 customElements.define("live-chart", LiveChart);
 
-const legendHeight = 30;
-/** Minimum length of the time axis, even if there are fewer samples. */
-const secondsMin = 60;
-
-/**
- * Returns the size of the plot, which is the chart without its legend.
- *
- * @param {LiveChart} chart
- */
+/** @param {HTMLElement} area */
 function sizeOf({ clientWidth: width, clientHeight: height }) {
-  return { width, height: Math.max(0, height - legendHeight) };
+  return { width, height };
 }
 
 /**
- * Draws a vertical line with the name of the node at each time at which a node was lost.
+ * @param {ChartData["unit"]} unit
+ * @param {number | null | undefined} value
+ */
+function format(unit, value) {
+  if (unit === "ms" || value === null || value === undefined) {
+    return formatMs(value);
+  }
+  return value > 0 && value < 0.05 ? "<0.1/s" : `${formatCount(value)}/s`;
+}
+
+/**
+ * Returns a chart in words, for those who cannot see it.
+ *
+ * @param {ChartData} data
+ */
+function describe({ title, unit, lines }) {
+  const peaks = lines.map(({ label, values }) => {
+    const known = values.filter((value) => value !== null);
+    return `${label}: ${known.length === 0 ? "none" : `up to ${format(unit, Math.max(...known))}`}`;
+  });
+  return `${title} in ${span.words}. ${peaks.join(", ")}`;
+}
+
+/**
+ * @param {number} seconds
+ * @param {"short" | "medium"} timeStyle
+ */
+function timeOf(seconds, timeStyle) {
+  return new Date(1000 * seconds).toLocaleTimeString("en-GB", { timeStyle });
+}
+
+/**
+ * Draws a vertical line at each time at which a node was lost, with its name if there is room.
  *
  * @param {uPlot} plot
  */
@@ -72,91 +121,166 @@ function markLostNodes({ ctx, bbox, valToPos }) {
   ctx.save();
   ctx.strokeStyle = "#d9483b";
   ctx.fillStyle = "#d9483b";
-  ctx.lineWidth = 2 * devicePixelRatio;
+  ctx.lineWidth = devicePixelRatio;
+  ctx.setLineDash([4 * devicePixelRatio, 3 * devicePixelRatio]);
   ctx.font = `${11 * devicePixelRatio}px system-ui, sans-serif`;
+  ctx.textAlign = "right";
+  let freeUntil = Infinity;
   for (const { kind, at, node_id: node } of state.events) {
-    const x = valToPos(Date.parse(at) / 1000, "x", true);
+    const x = valToPos((Date.parse(at) + history.aheadMs) / 1000, "x", true);
     if (kind === "node_lost" && x >= bbox.left && x <= bbox.left + bbox.width) {
       ctx.beginPath();
       ctx.moveTo(x, bbox.top);
       ctx.lineTo(x, bbox.top + bbox.height);
       ctx.stroke();
-      ctx.textAlign = x > bbox.left + bbox.width / 2 ? "right" : "left";
-      const gap = (ctx.textAlign === "right" ? -5 : 5) * devicePixelRatio;
-      ctx.fillText(`${node} lost`, x + gap, bbox.top + 12 * devicePixelRatio);
+      if (x < freeUntil) {
+        const text = `${node} lost `;
+        ctx.fillText(text, x, bbox.top - 6 * devicePixelRatio);
+        freeUntil = x - ctx.measureText(text).width;
+      }
     }
   }
   ctx.restore();
 }
 
 /**
- * @param {readonly Line[]} lines
+ * Returns the places of the values that have no neighbour, and so no line.
+ *
+ * @param {uPlot} plot
+ * @param {number} series
+ */
+function loneValues({ data }, series) {
+  const isKnown = Array.from(data[series] ?? [], (value) => value !== null);
+  return isKnown.flatMap((is, at) => (is && !isKnown[at - 1] && !isKnown[at + 1] ? [at] : []));
+}
+
+/**
+ * @param {ChartData} data
  * @param {LiveChart} chart
+ * @param {HTMLElement} area
  * @returns {uPlot.Options}
  */
-function optionsOf(lines, chart) {
+function optionsOf({ unit, lines }, chart, area) {
   // The color may change while the page is open, with the user's choice of light or dark.
   const stroke = () => getComputedStyle(chart).color;
-  const grid = { stroke: "#8883", width: 1 };
-  const show = chart.dataset["unit"] === "ms" ? formatMs : formatCount;
+  const axis = { stroke, font, grid: { stroke: "#8882", width: 1 }, ticks: { show: false } };
   return {
-    ...sizeOf(chart),
-    cursor: { y: false },
-    legend: { live: false },
+    ...sizeOf(area),
+    padding: [18, 16, 0, 0],
+    cursor: { y: false, drag: { x: false, y: false } },
+    legend: { mount: (_plot, legend) => chart.append(legend) },
     plugins: [{ hooks: { draw: markLostNodes } }],
     scales: {
-      x: { range: (_plot, min, max) => [Math.min(min, max - secondsMin), max] },
+      x: { range: () => [(Date.now() - span.steps.spanMs) / 1000, Date.now() / 1000] },
       y: { range: (_plot, _min, max) => [0, Math.max(1, max * 1.1)] },
     },
     axes: [
       {
-        stroke,
-        grid,
-        ticks: grid,
-        space: 70,
-        values: (_plot, values) =>
-          values.map((value) => formatTime(new Date(1000 * value).toISOString())),
+        ...axis,
+        size: 26,
+        space: 44,
+        incrs: [60, 120, 300, 600, 900, 1200, 1800],
+        values: (_plot, values) => values.map((value) => timeOf(value, "short")),
       },
       {
-        stroke,
-        grid,
-        ticks: grid,
+        ...axis,
         size: 62,
-        values: (_plot, values) => values.map((value) => show(value)),
+        space: 32,
+        incrs: [0.1, 1, 10, 100, 1e3, 1e4, 1e5, 1e6].flatMap((it) => [it, 2 * it, 5 * it]),
+        values: (_plot, values) => values.map((value) => format(unit, value)),
       },
     ],
     series: [
-      {},
-      ...lines.map(({ label, color }) => ({
-        label,
-        stroke: color,
-        fill: `${color}18`,
-        width: 2,
-        points: { show: false },
-      })),
+      {
+        label: "time",
+        value: (_plot, value, _series, at) => (at === null ? "now" : timeOf(value, "medium")),
+      },
+      ...lines.map(
+        ({ label, color }) =>
+          /** @satisfies {uPlot.Series} */ ({
+            label,
+            stroke: color,
+            fill: `${color}18`,
+            width: 1.5,
+            points: { show: false, size: 4, fill: color, filter: loneValues },
+            // The newest step may have begun after the last reading.
+            value: ({ data }, value, series, at) =>
+              format(unit, at === null ? (data[series]?.at(-1) ?? data[series]?.at(-2)) : value),
+          }),
+      ),
     ],
   };
 }
 
-/** The work of the whole cluster. */
-export function charts() {
-  const { samples } = state;
-  const times = samples.map(({ at }) => at);
+function chosenPoints() {
+  return span.steps.points(Date.now(), state.loads?.latency_bounds ?? []);
+}
+
+/**
+ * The work of the whole cluster.
+ *
+ * @param {() => void} redraw
+ */
+export function charts(redraw) {
+  record(state.loads, redraw);
+  const { times, points } = chosenPoints();
   const throughput = [
-    { label: "reads", color: "#2f9e6e", values: samples.map(({ total }) => total.reads) },
-    { label: "writes", color: "#e0791f", values: samples.map(({ total }) => total.writes) },
+    { label: "reads", color: "#2f9e6e", values: points.map(({ reads }) => reads) },
+    { label: "writes", color: "#e0791f", values: points.map(({ writes }) => writes) },
   ];
   const latency = [
-    { label: "median", color: "#2f7ed8", values: samples.map(({ total }) => total.p50) },
-    { label: "p99", color: "#b6509e", values: samples.map(({ total }) => total.p99) },
+    { label: "median", color: "#2f7ed8", values: points.map(({ p50 }) => p50) },
+    { label: "99th percentile", color: "#b6509e", values: points.map(({ p99 }) => p99) },
   ];
+  const remark = remarkOn(times, points);
   return html`
-    <h2 id="charts-title">Load</h2>
-    <div class="chart-row">
-      ${chart("Requests per second", "count", { times, lines: throughput })}
-      ${chart("Duration", "ms", { times, lines: latency })}
+    <div class="chart-head">
+      <h2 id="charts-title">Load</h2>
+      <div class="spans" role="group" aria-label="Time that the charts show">
+        ${spans.map((each) => {
+          const choose = () => {
+            span = each;
+            redraw();
+          };
+          return html`<button aria-pressed=${each === span} @click=${choose}>
+            ${each.label}
+          </button>`;
+        })}
+      </div>
     </div>
+    <div class="chart-row">
+      ${chart({ title: "Operations per second", unit: "rate", times, lines: throughput })}
+      ${chart({ title: "Duration of an operation", unit: "ms", times, lines: latency })}
+    </div>
+    ${remark === "" ? nothing : html`<p class="hint chart-remark">${remark}</p>`}
   `;
+}
+
+/**
+ * Explains what the charts lack.
+ *
+ * @param {readonly number[]} times
+ * @param {readonly Point[]} points
+ */
+function remarkOn(times, points) {
+  if (history.state === "asking") {
+    return "Asking the nodes for the last hour …";
+  }
+  if (history.state !== "told") {
+    return "The node has not told the last hour, so the charts begin when this page was opened.";
+  }
+  const known = points.filter(({ nodes }) => nodes.size > 0);
+  const lacking = (state.cluster?.nodes ?? [])
+    .map(({ node_id: id }) => id)
+    .filter((id) => known.filter(({ nodes }) => !nodes.has(id)).length > lackedStepsMax);
+  if (lacking.length > 0) {
+    const names = new Intl.ListFormat("en-GB").format(lacking);
+    return `The totals lack ${names} for a part of this time. A node that stops forgets its figures.`;
+  }
+  const first = points.findIndex(({ nodes }) => nodes.size > 0);
+  return first > lackedStepsMax
+    ? `Figures begin at ${timeOf(times[first] ?? 0, "short")}. Nodes have none from before their start.`
+    : "";
 }
 
 /**
@@ -165,29 +289,22 @@ export function charts() {
  * @param {Cluster} cluster
  */
 export function nodeChart({ nodes }) {
-  const { samples } = state;
+  const { times, points } = chosenPoints();
   const lines = nodes.map(({ node_id: id }) => ({
     label: id,
     color: colorOf(nodes, id),
-    values: samples.map((sample) => {
-      const rates = sample.nodes.get(id);
-      return rates === undefined ? null : rates.reads + rates.writes;
-    }),
+    values: points.map((point) => point.nodes.get(id) ?? null),
   }));
   return html`
     <h2 id="node-chart-title">Load by node</h2>
-    ${chart("Requests per second", "count", { times: samples.map(({ at }) => at), lines })}
+    ${chart({ title: "Operations per second", unit: "rate", times, lines })}
   `;
 }
 
-/**
- * @param {string} title
- * @param {"count" | "ms"} unit
- * @param {ChartData} data
- */
-function chart(title, unit, data) {
+/** @param {ChartData} data */
+function chart(data) {
   return html`<figure>
-    <figcaption>${title}</figcaption>
-    <live-chart data-unit=${unit} .data=${data}></live-chart>
+    <figcaption>${data.title}</figcaption>
+    <live-chart .data=${data}></live-chart>
   </figure>`;
 }

@@ -48,7 +48,9 @@ export function overview(redraw) {
             : html`<section aria-labelledby="jobs-title">${jobList()}</section>`
         }
         ${
-          isOperator ? html`<section aria-labelledby="charts-title">${charts()}</section>` : nothing
+          isOperator
+            ? html`<section aria-labelledby="charts-title">${charts(redraw)}</section>`
+            : nothing
         }
       </div>
       ${

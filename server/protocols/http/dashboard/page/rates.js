@@ -114,5 +114,5 @@ export function quantile(share, counts, bounds) {
   const below = counts[at - 1] ?? 0;
   const lower = bounds[at - 1] ?? 0;
   const inBucket = (counts[at] ?? 0) - below;
-  return lower + ((upper - lower) * (rank - below)) / Math.max(1, inBucket);
+  return lower + ((upper - lower) * (rank - below)) / inBucket;
 }

@@ -1,15 +1,44 @@
-import { html } from "lit-html";
-import { getJson } from "./api.js";
-import { formatMs, formatTime } from "./format.js";
+import { html, nothing } from "lit-html";
+import { ApiError, getJson, may } from "./api.js";
+import { formatMs } from "./format.js";
+import { state } from "./state.js";
+import { moment } from "./timeline.js";
 
 /**
  * @typedef {{ at: string, method: string, route: string, status: number, duration_ms: number,
  *   request_id: string, stages_ms: Record<string, number> }} SlowRequest
  */
 
+const readEveryMs = 2000;
+const stageNames = new Map([
+  ["route", "waiting for a leader"],
+  ["forward", "asking another node"],
+  ["raft", "replicating and storing"],
+  ["read", "reading"],
+]);
+/** The status that a node records if the client has left before the answer. */
+const clientLeft = 499;
+
 /** @type {{ threshold_ms: number, requests: SlowRequest[] } | null} */
 let slow = null;
-let isReading = false;
+/** @type {Error | null} */
+let failure = null;
+let nextReadMs = 0;
+
+/** @param {() => void} redraw */
+async function read(redraw) {
+  nextReadMs = Infinity;
+  try {
+    slow = await getJson("/v1/debug/slow");
+    failure = null;
+  } catch (error) {
+    failure = error instanceof Error ? error : new Error(String(error));
+  }
+  if (!(failure instanceof ApiError && [401, 403].includes(failure.status))) {
+    nextReadMs = performance.now() + readEveryMs;
+  }
+  redraw();
+}
 
 /**
  * The slowest recent requests of this node, with the time that each stage took.
@@ -17,62 +46,69 @@ let isReading = false;
  * @param {() => void} redraw
  */
 export function requestsView(redraw) {
-  if (!isReading) {
-    isReading = true;
-    void getJson("/v1/debug/slow").then(
-      (answer) => {
-        slow = /** @type {typeof slow} */ (answer);
-        setTimeout(() => (isReading = false), 1000);
-        redraw();
-      },
-      () => (isReading = false),
-    );
+  const isAllowed = may(state.access, "metrics");
+  if (isAllowed && performance.now() >= nextReadMs) {
+    void read(redraw);
   }
   return html`
-    <section>
-      <h2>Slow requests</h2>
-      <p>
-        ${
-          slow === null
-            ? "Asking the node …"
-            : `Requests to this node that took longer than ${formatMs(slow.threshold_ms)}. Newest first.`
-        }
-      </p>
+    <section class="slow" aria-labelledby="slow-title">
+      <h2 id="slow-title">Slow requests</h2>
       ${
-        slow === null || slow.requests.length === 0
-          ? html`<p>None so far.</p>`
-          : html`<div class="scroll" tabindex="0" role="group" aria-label="Slow requests">
-              <table>
-                <thead>
-                  <tr>
-                    <th scope="col">time</th>
-                    <th scope="col">request</th>
-                    <th scope="col" class="number">status</th>
-                    <th scope="col" class="number">duration</th>
-                    <th scope="col">stages</th>
-                  </tr>
-                </thead>
-                <tbody>
-                  ${slow.requests.map(row)}
-                </tbody>
-              </table>
-            </div>`
+        isAllowed
+          ? content()
+          : html`<p class="hint">Slow requests are for users with the permission “metrics”.</p>`
       }
     </section>
   `;
 }
 
+function content() {
+  const problem =
+    failure === null
+      ? nothing
+      : html`<p class="bad" role="alert">The list could not be read: ${failure.message}</p>`;
+  if (slow === null) {
+    return failure === null ? html`<p class="hint">Asking the node …</p>` : problem;
+  }
+  return html`
+    <p class="hint">
+      Requests to ${state.cluster?.node_id} that took ${formatMs(slow.threshold_ms)} or longer,
+      newest first. Streams, large values and requests that wait on purpose are left out. The stages
+      of a request can overlap.
+    </p>
+    ${problem}
+    ${
+      slow.requests.length === 0
+        ? html`<p>No request has been slow since the node has started.</p>`
+        : html`<ol class="slow-list">
+            ${slow.requests.map(item)}
+          </ol>`
+    }
+  `;
+}
+
 /** @param {SlowRequest} request */
-function row({ at, method, route, status, duration_ms: duration, stages_ms: stages }) {
-  return html`<tr>
-    <td>${formatTime(at)}</td>
-    <td><code>${method} ${route}</code></td>
-    <td class="number">${status}</td>
-    <td class="number">${formatMs(duration)}</td>
-    <td>
-      ${Object.entries(stages).map(
-        ([stage, ms]) => html`<span class="chip">${stage} ${formatMs(ms)}</span> `,
+function item({ at, method, route, status, request_id: id, duration_ms: ms, stages_ms: stages }) {
+  const longestFirst = Object.entries(stages).sort(([, a], [, b]) => b - a);
+  return html`<li>
+    <strong class="slow-duration">${formatMs(ms)}</strong>
+    <div>
+      <code>${method} ${route}</code>
+      <p class="hint">
+        ${moment(at)} ·
+        <span class=${status >= 500 ? "bad" : nothing}
+          >${status === clientLeft ? "the client has left" : `status ${status}`}</span
+        >
+        · <span>request ${id}</span>
+      </p>
+    </div>
+    <div class="stages">
+      ${longestFirst.map(
+        ([stage, stageMs]) =>
+          html`<span>${stageNames.get(stage) ?? stage}</span>
+            <progress aria-hidden="true" max=${ms} value=${stageMs}></progress>
+            <span class="number">${formatMs(stageMs)}</span>`,
       )}
-    </td>
-  </tr>`;
+    </div>
+  </li>`;
 }

@@ -1,6 +1,6 @@
-import { html } from "lit-html";
+import { html, nothing } from "lit-html";
 import { repeat } from "lit-html/directives/repeat.js";
-import { formatMs, formatTime } from "./format.js";
+import { formatCount, formatMs, formatTime, plural } from "./format.js";
 import { state } from "./state.js";
 
 /**
@@ -10,16 +10,32 @@ import { state } from "./state.js";
  */
 
 const shownMax = 60;
-const badKinds = new Set([
-  "node_lost",
-  "backup_failed",
-  "backup_lacks_namespace",
-  "majority_lost",
-  "cluster_split",
+/** The titles of some kinds of events. The other kinds read well as they are. */
+const titles = new Map([
+  ["prefix_deleted", "Keys deleted"],
+  ["range_deleted", "Keys deleted"],
+  ["prefix_restored", "Keys restored"],
+  ["events_omitted", "More deletions or restores"],
+  ["leader_changed", "New leader"],
+  ["snapshot_received", "Replica copied"],
+  ["arcs_moved", "Keys moved"],
+  ["backup_gap", "Gap in the backup"],
+  ["backup_lacks_namespace", "Backup incomplete"],
+  ["recovered", "Recovery"],
 ]);
-const goodKinds = new Set(["node_connected", "node_started", "leader_changed"]);
-/** New leaders of several shards within this time are shown as one event. */
-const togetherMs = 2000;
+const levels = Object.entries({
+  bad: ["node_lost", "backup_failed", "backup_lacks_namespace", "majority_lost", "cluster_split"],
+  warn: ["prefix_deleted", "range_deleted", "namespace_deleted", "backup_gap", "recovered"],
+  good: ["node_connected", "node_started", "prefix_restored", "backup_complete"],
+});
+/** Events of these kinds are shown as one if they follow each other within so many milliseconds. */
+const togetherMs = new Map([
+  ["leader_changed", 2000],
+  ["prefix_deleted", 10_000],
+  ["range_deleted", 10_000],
+  ["prefix_restored", 10_000],
+]);
+const keyCount = /(?<=^| has \w+ )(at least )?(\d+) keys?/;
 
 /** @param {Cluster} cluster */
 export function timeline(cluster) {
@@ -28,35 +44,50 @@ export function timeline(cluster) {
     <h2 id="timeline-title">Events</h2>
     ${
       events.length === 0
-        ? html`<p>Nothing has happened since ${cluster.node_id} has started.</p>`
+        ? html`<p class="hint">Nothing has happened since ${cluster.node_id} has started.</p>`
         : html`<ol class="events" tabindex="0" aria-labelledby="timeline-title">
-            ${repeat(
-              summarize(events).slice(0, shownMax),
-              ({ id }) => id,
-              ({ kind, at, detail }) =>
-                html`<li class=${badKinds.has(kind) ? "bad" : goodKinds.has(kind) ? "good" : ""}>
-                  <time datetime=${at}>${formatTime(at)}</time> ${detail}
-                </li>`,
-            )}
+            ${repeat(summarize(events, cluster).slice(0, shownMax), ({ id }) => id, item)}
           </ol>`
     }
   `;
 }
 
+/** @param {ListedEvent} event */
+function item({ kind, at, detail }) {
+  const title =
+    titles.get(kind) ?? kind.replaceAll("_", " ").replace(/^./, (it) => it.toUpperCase());
+  return html`<li class=${levels.find(([, kinds]) => kinds.includes(kind))?.[0] ?? nothing}>
+    <div class="event-head"><strong>${title}</strong> ${moment(at)}</div>
+    ${detail}
+  </li>`;
+}
+
 /**
- * Combines consecutive events about new leaders, because the loss of one node changes the leaders
- * of many shards.
+ * Shows a time, with its day unless that is today.
+ *
+ * @param {string} at
+ */
+export function moment(at) {
+  const date = new Date(at);
+  const isToday = date.toDateString() === new Date().toDateString();
+  const day = date.toLocaleDateString("en-GB", { day: "numeric", month: "short" });
+  return html`<time datetime=${at}>${isToday ? "" : `${day}, `}${formatTime(at)}</time>`;
+}
+
+/**
+ * Combines consecutive events with one cause. The loss of a node changes the leaders of many
+ * shards, and a client may send the parts of a deletion or a restore to several nodes.
  *
  * @param {readonly ListedEvent[]} events newest first
+ * @param {Pick<Cluster, "shards">} cluster
  * @returns {readonly ListedEvent[]}
  */
-export function summarize(events) {
+function summarize(events, cluster) {
   /** @type {ListedEvent[][]} */
   const groups = [];
   for (const event of events) {
-    const first = groups.at(-1)?.at(-1);
-    const isSame = first?.kind === "leader_changed" && event.kind === "leader_changed";
-    if (isSame && Date.parse(first.at) - Date.parse(event.at) < togetherMs) {
+    const later = groups.at(-1)?.at(-1);
+    if (later !== undefined && belongTogether(event, later)) {
       groups.at(-1)?.push(event);
     } else {
       groups.push([event]);
@@ -67,10 +98,53 @@ export function summarize(events) {
     if (oldest === undefined || group.length === 1) {
       return group;
     }
-    const shards = new Set(group.map(({ shard }) => shard)).size;
-    const longest = Math.max(...group.map((event) => event.duration_ms ?? 0));
-    const outage = longest === 0 ? "" : `, which had none for at most ${formatMs(longest)}`;
-    const subject = shards === 1 ? "a shard has a new leader" : `${shards} shards have new leaders`;
-    return [{ ...oldest, detail: `${subject}${outage}` }];
+    const isLeader = oldest.kind === "leader_changed";
+    return [{ ...oldest, detail: isLeader ? newLeaders(group, cluster) : allKeys(group) }];
   });
+}
+
+/**
+ * @param {ListedEvent} event
+ * @param {ListedEvent} later
+ */
+function belongTogether({ kind, at, detail }, later) {
+  return (
+    kind === later.kind &&
+    Math.abs(Date.parse(later.at) - Date.parse(at)) < (togetherMs.get(kind) ?? 0) &&
+    (kind === "leader_changed" ||
+      detail.replace(keyCount, "") === later.detail.replace(keyCount, ""))
+  );
+}
+
+/**
+ * Returns the sentence of the events with the sum of their keys.
+ *
+ * @param {readonly ListedEvent[]} events
+ */
+function allKeys(events) {
+  const counts = events.map(({ detail }) => keyCount.exec(detail));
+  const sum = counts.reduce((total, found) => total + Number(found?.[2] ?? 0), 0);
+  const bound = counts.some((found) => found?.[1] !== undefined) ? "at least " : "";
+  const keys = `${bound}${formatCount(sum)} ${sum === 1 ? "key" : "keys"}`;
+  return events[0]?.detail.replace(keyCount, keys) ?? "";
+}
+
+/**
+ * Counts the shards as the rest of the page does: without the meta shard and the namespaces.
+ *
+ * @param {readonly ListedEvent[]} events
+ * @param {Pick<Cluster, "shards">} cluster
+ */
+function newLeaders(events, { shards }) {
+  const changed = new Set(events.map(({ shard }) => shard));
+  const namespaces = shards.filter((it) => it.namespace !== undefined && changed.has(it.shard));
+  const withKeys = changed.size - namespaces.length - Number(changed.has(0));
+  const subject = new Intl.ListFormat("en-GB").format([
+    ...(withKeys > 0 ? [plural(withKeys, "shard")] : []),
+    ...(namespaces.length > 0 ? [plural(namespaces.length, "namespace")] : []),
+    ...(changed.has(0) ? ["the cluster map"] : []),
+  ]);
+  const longest = Math.max(...events.map((event) => event.duration_ms ?? 0));
+  const outage = longest < 1 ? "" : `, after at most ${formatMs(longest)} without one`;
+  return `${subject} ${changed.size === 1 ? "has a new leader" : "have new leaders"}${outage}`;
 }
