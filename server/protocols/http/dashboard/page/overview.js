@@ -41,7 +41,7 @@ export function overview(redraw) {
         <section class="nodes" aria-labelledby="nodes-title">${nodeCards(cluster)}</section>
         ${
           isOperator
-            ? html`<section aria-labelledby="charts-title">${charts()}</section>
+            ? html`<section aria-labelledby="charts-title">${charts(redraw)}</section>
                 <section aria-labelledby="node-chart-title">${nodeChart(cluster)}</section>`
             : nothing
         }
