@@ -26,7 +26,7 @@ import {
   type ShardState,
   supports,
 } from "./state.ts";
-import { shardNames, sizeText, timeText } from "./text.ts";
+import { contentOf, shardNames, sizeText, timeText } from "./text.ts";
 
 const dayMs = 86_400_000;
 /** These limits equal those of the alerts in deploy/prometheus. */
@@ -71,7 +71,7 @@ export const rules = {
     alert: "FlotillaShardWithoutLeader",
     find: (situation) =>
       listed(situation.gone, (shards) => [
-        `Keys of ${shardNames(shards)} cannot be used: the data of a majority is gone from ${emptyIn(shards).join(", ")}, so waiting does not help.`,
+        `${contentOf(shards)} cannot be used: the data of a majority is gone from ${emptyIn(shards).join(", ")}, so waiting does not help.`,
         `If a node was started with the wrong directory or without its mount, start it with its own directory. If the cluster refuses that one, keep it. Then, or if the data is lost, ${recover(situation)}.`,
       ]),
   },
@@ -84,7 +84,7 @@ export const rules = {
         const empty = emptyIn(shards);
         const away = situation.away.filter(({ id }) => shards.some((s) => s.voters.includes(id)));
         return [
-          `Keys of ${shardNames(shards)} cannot be used until a majority of their nodes is back${empty.length > 0 ? ` (running without data: ${empty.join(", ")})` : ""}.`,
+          `${contentOf(shards)} cannot be used until a majority of their nodes is back${empty.length > 0 ? ` (running without data: ${empty.join(", ")})` : ""}.`,
           `Start ${away.map(({ id }) => id).join(", ") || "the nodes that are away"}, or repair the network. Only if their data is lost for good, ${recover(situation)}.`,
         ];
       }),
@@ -95,7 +95,7 @@ export const rules = {
     alert: "FlotillaShardWithoutLeader",
     find: ({ electing }) =>
       listed(electing, (shards) => [
-        `Keys of ${shardNames(shards)} cannot be used until a leader is elected.`,
+        `${contentOf(shards)} cannot be used until a leader is elected.`,
         `Run ${wait}. If this lasts, check the network between the nodes.`,
       ]),
   },

@@ -10,6 +10,16 @@ export function shardNames(shards: readonly Pick<ShardState, "id" | "namespace">
   return `${ids.length === 1 ? "shard" : "shards"} ${names}`;
 }
 
+/** Names the content of shards at the beginning of a sentence. Shard 0 has no keys. */
+export function contentOf(shards: readonly Pick<ShardState, "id" | "namespace">[]): string {
+  const withKeys = shards.filter(({ id }) => id !== 0);
+  if (withKeys.length === 0) {
+    return "The records of the cluster map (shard 0)";
+  }
+  const start = withKeys.length < shards.length ? "The cluster map and keys" : "Keys";
+  return `${start} of ${shardNames(withKeys)}`;
+}
+
 /** Formats a number of bytes with a suitable unit. */
 export function sizeText(bytes: number): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];

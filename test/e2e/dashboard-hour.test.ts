@@ -50,6 +50,9 @@ describe("the dashboard's charts, events and slow requests", needsBrowser, () =>
 
     await context.test("the charts open with the writes from before the page", async () => {
       await load.getByText(/Figures begin at/).waitFor();
+      await load.getByRole("button", { name: "5 minutes", pressed: true }).waitFor();
+      await load.getByRole("button", { name: "1 hour" }).click();
+      await load.getByRole("button", { name: "1 hour", pressed: true }).waitFor();
       const { writes = [] } = await linesOf(page, "charts-title");
       assert.ok(writes.some((value) => value !== null && value > 0));
       assert.deepEqual(new Set(writes.slice(0, 150)), new Set([null]), "no zeros before the start");
@@ -96,7 +99,8 @@ describe("the dashboard's charts, events and slow requests", needsBrowser, () =>
 
     await context.test("slow requests are accessible, and fit on a phone", async () => {
       const phone = await open(`${otherUrl}/#/requests`, { width: 390, colorScheme: "dark" });
-      await phone.page.locator(".stages progress").first().waitFor();
+      await phone.page.locator("details:has(progress) summary").first().click();
+      await phone.page.locator("[open] .stages progress").first().waitFor();
       assert.deepEqual(await violationsOf(phone.page), []);
       assert.equal(await hiddenWidthOf(phone.page), 0);
       await phone.page.context().close();

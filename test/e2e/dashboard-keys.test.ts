@@ -174,6 +174,61 @@ describe("the dashboard's view of keys", needsBrowser, () => {
       await press(page, "Cancel");
     });
 
+    await context.test(
+      "a held Enter deletes nothing, and the list follows a deletion",
+      async () => {
+        await put("app/held", "kept");
+        await visit("key=app/held");
+        await page.getByRole("button", { name: "Delete" }).focus();
+        await page.keyboard.down("Enter");
+        await page.getByRole("dialog").waitFor();
+        assert.equal(await page.locator(":focus").innerText(), "Cancel");
+        await page.keyboard.down("Enter");
+        await page.keyboard.up("Enter");
+        await page.locator("dialog").waitFor({ state: "detached" });
+        assert.equal(await get("app/held"), "kept");
+        await page.getByRole("searchbox").fill("app/held");
+        assert.deepEqual(await entries(page, "1 key"), ["held"]);
+        await send("DELETE", pathOf("app/held"));
+        await see(page, "No name here begins");
+      },
+    );
+
+    await context.test("a new key needs a name, and keeps its file in other views", async () => {
+      await visit("folder=app/&new");
+      await page.getByLabel("Value").fill("note");
+      await press(page, "Save");
+      await see(page, "needs a name");
+      await page.getByRole("textbox", { name: "Key", exact: true }).fill("app/cert");
+      const file = { name: "cert.pem", mimeType: "text/plain", buffer: bytes("of the file") };
+      await page.getByLabel("Or a file").setInputFiles(file);
+      await link(page, "Users").click();
+      await see(page, "Access control is off");
+      await page.goBack();
+      await see(page, "cert.pem will be stored instead of the text");
+      assert.ok(await page.getByLabel("Value").isDisabled());
+      await check(page, "file");
+      await press(page, "Save");
+      await see(page, "Saved.");
+      assert.equal(await get("app/cert"), "of the file");
+    });
+
+    await context.test("saving again after a lost answer blames nobody", async () => {
+      await put("app/lost", "old");
+      const { page: other } = await open(`${url}/#/keys?key=app/lost`);
+      await press(other, "Edit");
+      await other.getByLabel("Value").fill("mine");
+      await other.route(/ttl=keep/, (route) => route.fetch().then(() => route.abort()));
+      await press(other, "Save");
+      await see(other, "Saving was not confirmed.");
+      await other.unrouteAll();
+      await press(other, "Save");
+      await see(other, "Saved already");
+      await see(other, "version 2");
+      assert.equal(await shownValue(other), "mine");
+      await other.context().close();
+    });
+
     await context.test("odd keys stay text, and a phone shows the value at once", async () => {
       for (const [at, [name]] of oddNames.entries()) {
         await put(`odd/${name}`, `<script>alert(${at})</script>`);

@@ -263,6 +263,32 @@ describe("the dashboard's backups, locks, queues and users", needsBrowser, () =>
       await page.context().close();
     });
 
+    await context.test("the moment is the newest one until a command is copied", async () => {
+      const { page } = await open(url);
+      const json = weekOf("5bac58ad5c76".repeat(2));
+      await page.route("**/v1/backups/stored", (route) => route.fulfill({ json }));
+      await page.clock.install({ time: "2026-10-28T10:00:00Z" });
+      await page.goto(`${url}/#/backups`);
+      const command = page.getByRole("group", { name: "Restore", exact: true });
+      const store = async (until: string) => {
+        const [from, cluster_id] = [until.replace(":30.", ":00."), "5bac58ad5c76".repeat(2)];
+        json.continuous.periods.push({ cluster_id, from, until });
+        await page.clock.fastForward(20_000);
+        const { length } = json.continuous.periods;
+        await page
+          .locator("details tbody tr")
+          .nth(2 * length - 2)
+          .waitFor({ state: "attached" });
+      };
+      await command.getByText("09:59:55.204Z").waitFor();
+      await store("2026-10-28T10:01:30.000Z");
+      assert.match(await command.innerText(), /10:01:30/);
+      await copied(page, "Dry run", "10:01:30");
+      await store("2026-10-28T10:02:30.000Z");
+      assert.match(await command.innerText(), /10:01:30/);
+      await page.context().close();
+    });
+
     await context.test("without continuous backup, a click chooses a full backup", async () => {
       const { page, complaints } = await open(url);
       const json = { ...weekOf("5bac58ad5c76".repeat(2)), continuous: undefined };
@@ -319,7 +345,7 @@ describe("the dashboard's backups, locks, queues and users", needsBrowser, () =>
       );
       await page.goto(`${url}/#/locks`);
       const held = await cellsOf(page, "Locks", "cron/nightly");
-      assert.deepEqual(held.slice(1, 3), [`${shownHostile} <b>host-7</b>`, "second third"]);
+      assert.deepEqual(held.slice(1, 3), [`${shownHostile} value: <b>host-7</b>`, "second third"]);
       const long = await cellsOf(page, "Queues", "or more");
       assert.deepEqual(long.slice(0, 4), ["{mail}jobs/", "1,000 or more", "1", "mailer-1"]);
       await page.getByLabel("Prefix of a queue").fill(hostile);

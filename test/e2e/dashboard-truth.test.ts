@@ -23,6 +23,9 @@ async function checkLooks(page: Page, name: string): Promise<void> {
     await page.emulateMedia({ colorScheme });
     assert.deepEqual(await violationsOf(page), [], `${name} at ${width} pixels`);
     assert.equal(await hiddenWidthOf(page), 0, `${name} fits into ${width} pixels`);
+    const table = `document.querySelector(".shards .scroll")`;
+    const cut = await page.evaluate(`${table}.scrollWidth - ${table}.clientWidth`);
+    assert.equal(cut, 0, `${name}: the shards fit into ${width} pixels`);
   }
 }
 
@@ -113,8 +116,13 @@ describe("the view of the cluster", needsBrowser, () => {
 
     await context.test("with two nodes dead, nothing is offered", async () => {
       await cluster.kill("n2");
-      await verdict(page, /No key can be written through n1\.\s+n2 and n3 are down/).waitFor();
-      await page.locator("[data-code=majority_lost]").waitFor();
+      await verdict(
+        page,
+        /No key can be read or written through n1\.\s+n2 and n3 are down/,
+      ).waitFor();
+      const finding = page.locator("[data-code=majority_lost]");
+      await finding.getByText("The cluster map and keys of shards 1, 2,").waitFor();
+      await figure(page, "Last backup", "continuous backup waits").waitFor();
       assert.equal(await page.locator(".shards .chip.bad").count(), 18);
       assert.equal(await page.locator(".shards .badge", { hasText: "no majority" }).count(), 9);
       assert.equal(await page.locator(".arc.away").count(), 16);

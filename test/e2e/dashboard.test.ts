@@ -76,6 +76,7 @@ describe("the dashboard in a browser", needsBrowser, () => {
       await tabTo(page, "Delete");
       await page.keyboard.press("Enter");
       await page.getByText("This cannot be undone.").waitFor();
+      await page.keyboard.press("Tab");
       await page.keyboard.press("Enter");
       await page.getByText("There are no keys yet.").waitFor();
       assert.equal((await fetch(`${url}/v1/kv/typed`)).status, 404);

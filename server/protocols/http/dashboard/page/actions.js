@@ -47,6 +47,10 @@ export function nodeActions(node) {
       Remove
     </button>`;
   }
+  const { nodes = [], node_id: answering = "" } = state.cluster ?? {};
+  const effect = nodes.every((each) => isUp(each, answering))
+    ? "Clients notice nothing."
+    : "Another node is down, so the move may have to wait, and clients may notice it.";
   return condition === "draining"
     ? html`<button
         class="quiet"
@@ -58,7 +62,7 @@ export function nodeActions(node) {
         class="quiet"
         @click=${() =>
           ask(
-            `Move all replicas away from ${id}? Clients notice nothing. You can take it back.`,
+            `Move all replicas away from ${id}? ${effect} You can take it back.`,
             "Drain",
             `/v1/nodes/${id}/drain`,
           )}

@@ -31,7 +31,7 @@
  * @typedef {{ schedule: { interval_ms: number } | null, failures_in_row: number,
  *   last_backup: { age_ms: number, target: string, size_bytes: number } | null,
  *   last_verified: { age_ms: number } | null,
- *   continuous?: { point_at: string | null, age_ms: number },
+ *   continuous?: { point_at: string | null, age_ms: number, waiting: string | null },
  *   last_failure: { reason: string } | null }} Backups
  * @typedef {{ shard: number, key_count: number | null, size_bytes: number | null }} ShardSize
  * @typedef {{ health: string, is_healthy: boolean, summary: string,

@@ -8,7 +8,8 @@ import { state } from "./state.js";
  * @import { Cluster } from "./api.js"
  * @import { Point } from "./history.js"
  *
- * @typedef {{ label: string, color: string, values: (number | null)[] }} Line
+ * @typedef {{ label: string, color: string, values: (number | null)[],
+ *   now: number | null | undefined }} Line `now` is the last reading, which the tiles show too
  * @typedef {{ title: string, unit: "rate" | "ms", times: number[], lines: Line[] }} ChartData
  */
 
@@ -17,7 +18,9 @@ const spans = /** @type {const} */ ([
   { label: "1 hour", words: "the last hour", steps: history.hour },
 ]);
 /** @type {(typeof spans)[number]} */
-let span = spans[1];
+let span = spans[0];
+/** Whether the user, or the length of the history that the nodes have told, has set the span. */
+let isSpanSet = false;
 /** Steps that a node may lack without a remark, because nodes never start at the same moment. */
 const lackedStepsMax = 2;
 const font = "12px system-ui, sans-serif";
@@ -113,7 +116,7 @@ function timeOf(seconds, timeStyle) {
 }
 
 /**
- * Draws a vertical line at each time at which a node was lost, with its name if there is room.
+ * Draws a vertical line at each time at which a node was lost, with one label for close lines.
  *
  * @param {uPlot} plot
  */
@@ -125,7 +128,10 @@ function markLostNodes({ ctx, bbox, valToPos }) {
   ctx.setLineDash([4 * devicePixelRatio, 3 * devicePixelRatio]);
   ctx.font = `${11 * devicePixelRatio}px system-ui, sans-serif`;
   ctx.textAlign = "right";
-  let freeUntil = Infinity;
+  /** @type {{ x: number, nodes: Set<string | undefined> }[]} */
+  const labels = [];
+  const textOf = (/** @type {(typeof labels)[number]} */ { nodes }) =>
+    `${nodes.size > 3 ? `${nodes.size} nodes` : [...nodes].reverse().join(", ")} lost `;
   for (const { kind, at, node_id: node } of state.events) {
     const x = valToPos((Date.parse(at) + history.aheadMs) / 1000, "x", true);
     if (kind === "node_lost" && x >= bbox.left && x <= bbox.left + bbox.width) {
@@ -133,13 +139,15 @@ function markLostNodes({ ctx, bbox, valToPos }) {
       ctx.moveTo(x, bbox.top);
       ctx.lineTo(x, bbox.top + bbox.height);
       ctx.stroke();
-      if (x < freeUntil) {
-        const text = `${node} lost `;
-        ctx.fillText(text, x, bbox.top - 6 * devicePixelRatio);
-        freeUntil = x - ctx.measureText(text).width;
+      const last = labels.at(-1);
+      if (last !== undefined && x >= last.x - ctx.measureText(textOf(last)).width) {
+        last.nodes.add(node);
+      } else {
+        labels.push({ x, nodes: new Set([node]) });
       }
     }
   }
+  labels.forEach((label) => ctx.fillText(textOf(label), label.x, bbox.top - 6 * devicePixelRatio));
   ctx.restore();
 }
 
@@ -203,13 +211,16 @@ function optionsOf({ unit, lines }, chart, area) {
             fill: `${color}18`,
             width: 1.5,
             points: { show: false, size: 4, fill: color, filter: loneValues },
-            // The newest step may have begun after the last reading.
-            value: ({ data }, value, series, at) =>
-              format(unit, at === null ? (data[series]?.at(-1) ?? data[series]?.at(-2)) : value),
+            value: (_plot, value, series, at) =>
+              format(unit, at === null ? chart.data?.lines[series - 1]?.now : value),
           }),
       ),
     ],
   };
+}
+
+function lastSample() {
+  return state.failure === null ? state.samples.at(-1) : undefined;
 }
 
 function chosenPoints() {
@@ -223,15 +234,21 @@ function chosenPoints() {
  */
 export function charts(redraw) {
   record(state.loads, redraw);
+  if (!isSpanSet && history.state === "told") {
+    const older = history.hour.points(Date.now() - history.minutes.spanMs, []).points;
+    span = spans[older.some(({ nodes }) => nodes.size > 0) ? 1 : 0];
+    isSpanSet = true;
+  }
   const { times, points } = chosenPoints();
-  const throughput = [
-    { label: "reads", color: "#2f9e6e", values: points.map(({ reads }) => reads) },
-    { label: "writes", color: "#e0791f", values: points.map(({ writes }) => writes) },
-  ];
-  const latency = [
-    { label: "median", color: "#2f7ed8", values: points.map(({ p50 }) => p50) },
-    { label: "99th percentile", color: "#b6509e", values: points.map(({ p99 }) => p99) },
-  ];
+  /** @type {(label: string, color: string, field: "reads" | "writes" | "p50" | "p99") => Line} */
+  const line = (label, color, field) => ({
+    label,
+    color,
+    values: points.map((point) => point[field]),
+    now: lastSample()?.total[field],
+  });
+  const throughput = [line("reads", "#2f9e6e", "reads"), line("writes", "#e0791f", "writes")];
+  const latency = [line("median", "#2f7ed8", "p50"), line("99th percentile", "#b6509e", "p99")];
   const remark = remarkOn(times, points);
   return html`
     <div class="chart-head">
@@ -240,6 +257,7 @@ export function charts(redraw) {
         ${spans.map((each) => {
           const choose = () => {
             span = each;
+            isSpanSet = true;
             redraw();
           };
           return html`<button aria-pressed=${each === span} @click=${choose}>
@@ -250,7 +268,7 @@ export function charts(redraw) {
     </div>
     <div class="chart-row">
       ${chart({ title: "Operations per second", unit: "rate", times, lines: throughput })}
-      ${chart({ title: "Duration of an operation", unit: "ms", times, lines: latency })}
+      ${chart({ title: "Duration of an operation, failed or not", unit: "ms", times, lines: latency })}
     </div>
     ${remark === "" ? nothing : html`<p class="hint chart-remark">${remark}</p>`}
   `;
@@ -290,11 +308,15 @@ function remarkOn(times, points) {
  */
 export function nodeChart({ nodes }) {
   const { times, points } = chosenPoints();
-  const lines = nodes.map(({ node_id: id }) => ({
-    label: id,
-    color: colorOf(nodes, id),
-    values: points.map((point) => point.nodes.get(id) ?? null),
-  }));
+  const lines = nodes.map(({ node_id: id }) => {
+    const rates = lastSample()?.nodes.get(id);
+    return {
+      label: id,
+      color: colorOf(nodes, id),
+      values: points.map((point) => point.nodes.get(id) ?? null),
+      now: rates && rates.reads + rates.writes,
+    };
+  });
   return html`
     <h2 id="node-chart-title">Load by node</h2>
     ${chart({ title: "Operations per second", unit: "rate", times, lines })}

@@ -2,7 +2,8 @@ import { html, nothing, render } from "lit-html";
 import { useToken } from "./api.js";
 
 /**
- * Asks a question and resolves to whether the user agrees. Escape means no.
+ * Asks a question and resolves to whether the user agrees. Escape means no, and so does Enter,
+ * which may still be held from the button that has asked.
  *
  * @param {string} question
  * @param {string} verb what the button says
@@ -34,8 +35,8 @@ function open(text, verb, canCancel) {
     html`<form method="dialog">
       <p id="dialog-text">${text}</p>
       <div class="row">
-        ${canCancel ? html`<button value="no" class="quiet">Cancel</button>` : nothing}
-        <button value="yes" autofocus>${verb}</button>
+        ${canCancel ? html`<button value="no" class="quiet" autofocus>Cancel</button>` : nothing}
+        <button value="yes" ?autofocus=${!canCancel}>${verb}</button>
       </div>
     </form>`,
     dialog,

@@ -17,10 +17,10 @@ import { isUp, keyShards, lastFailoverMs, leaderOf, levelOf, spareNodes } from "
 export function figures(cluster) {
   const all = {
     ...sizeFigures(cluster),
-    "Requests per second": loadFigure(),
+    "Requests per second": loadFigure(cluster),
     "Nodes up": nodeFigure(cluster),
     "Shards working": shardFigure(cluster),
-    "Last backup": backupFigure(),
+    "Last backup": backupFigure(cluster),
   };
   return html`<dl class="figures">
     ${Object.entries(all).map(([name, figure]) => {
@@ -92,14 +92,27 @@ function sizeFigures(cluster) {
   };
 }
 
-/** @returns {Figure} */
-function loadFigure() {
+/**
+ * Nodes count failed requests with the others, so durations say nothing while a shard is stopped.
+ *
+ * @param {Cluster} cluster
+ * @returns {Figure}
+ */
+function loadFigure(cluster) {
   const total = state.samples.at(-1)?.total;
   if (total === undefined) {
     return unknown("measuring");
   }
-  const note = total.p99 === null ? "idle" : `99 % within ${formatMs(total.p99)}`;
+  const speed = hasStoppedShard(cluster)
+    ? "failed ones included"
+    : `99 % within ${formatMs(total.p99)}`;
+  const note = total.p99 === null ? "idle" : speed;
   return { value: formatCount(total.reads + total.writes), note };
+}
+
+/** @param {Cluster} cluster */
+function hasStoppedShard(cluster) {
+  return cluster.shards.some((shard) => leaderOf(shard, cluster) === null);
 }
 
 /**
@@ -135,31 +148,39 @@ function shardFigure(cluster) {
 }
 
 /**
- * The age of the newest state that can be restored, from a whole backup or from continuous backup.
+ * The age of the newest state that can be restored, from a full backup or from continuous backup.
  *
+ * @param {Cluster} cluster
  * @returns {Figure}
  */
-function backupFigure() {
+function backupFigure(cluster) {
   if (state.backups === null) {
     return unknown("not known");
   }
   const { last_backup: last, continuous } = state.backups;
-  const level = levelOf(
+  const found = levelOf(
     state.health,
     "backup_missing",
     "backup_failing",
     "continuous_backup_behind",
   );
+  const isWaiting = continuous && (continuous.waiting !== null || hasStoppedShard(cluster));
+  const level = isWaiting && found !== "bad" ? "warn" : found;
+  const waits = "continuous backup waits";
   if (continuous?.point_at && continuous.age_ms <= (last?.age_ms ?? Infinity)) {
-    return { value: `${formatAge(continuous.age_ms)} ago`, note: "continuous backup", level };
+    return {
+      value: `${formatAge(continuous.age_ms)} ago`,
+      note: isWaiting ? waits : "continuous backup",
+      level,
+    };
   }
   if (last === null) {
-    const note = continuous ? "continuous backup waits" : "the cluster knows of none";
+    const note = continuous ? waits : "the cluster knows of none";
     return { value: "none", note, level: "warn" };
   }
   return {
     value: `${formatAge(last.age_ms)} ago`,
-    note: `whole backup, ${formatBytes(last.size_bytes)}`,
+    note: isWaiting ? waits : `full backup, ${formatBytes(last.size_bytes)}`,
     level,
   };
 }

@@ -92,7 +92,7 @@ function pageView({ items, more, next_cursor: next }, { prefix, cursor }, show) 
       : html`<p class="remark">Nobody holds a lock. This takes one for 30 seconds:</p>
           ${commandBox("Take a lock", example)}`;
   }
-  const heads = ["lock", "holder", "waiters", "time to live", "fencing token"];
+  const heads = ["lock", "holder", "waiters", "granted for", "fencing token"];
   return html`${recordTable("Locks", heads, items.map(cellsOf))}
   ${
     more || cursor !== ""
@@ -121,7 +121,7 @@ function cellsOf({ key, key64, holder, waiters }) {
   return [
     html`${nameView(key ?? key64 ?? "")}${key === undefined ? html` <small>in base64url</small>` : nothing}`,
     html`${holder === null ? "nobody" : nameView(holder.owner)}
-    ${cut === "" ? nothing : html`<small class="below">${nameView(cut)}</small>`}`,
+    ${cut === "" ? nothing : html`<small class="below">value: ${nameView(cut)}</small>`}`,
     waiters.length === 0 ? html`<span class="hint">none</span>` : line,
     formatMs(holder?.ttl_ms),
     holder?.token ?? "–",

@@ -123,7 +123,7 @@ function loadFacts({ memory_bytes: memory, disk, uptime_ms: uptime, majority_ms:
   return html`${fact("memory", formatBytes(memory))}
   ${disk === null ? nothing : fact("disk free", formatBytes(disk.free_bytes))}
   ${fact("up for", formatAge(uptime))}
-  ${typeof majority === "number" ? fact("majority in", formatMs(majority)) : nothing}`;
+  ${typeof majority === "number" ? fact("majority round trip", formatMs(majority)) : nothing}`;
 }
 
 /**

@@ -57,7 +57,7 @@ export function queuesView(locks, redraw) {
     nameView(prefix),
     ...cellsOf(prefix, reading, redraw),
     named.includes(prefix)
-      ? html`<span class="hint">by you</span>
+      ? html`<span class="hint">you asked</span>
           <button
             class="quiet"
             aria-label="Hide ${prefix}"
@@ -65,7 +65,7 @@ export function queuesView(locks, redraw) {
           >
             Hide
           </button>`
-      : html`<span class="hint">since a key was locked</span>`,
+      : html`<span class="hint">a job was taken</span>`,
   ]);
   return html`<section aria-labelledby="queues-title">
     <div class="section-top">
@@ -86,7 +86,11 @@ export function queuesView(locks, redraw) {
             The cluster keeps no list of queues. Enter a prefix to count its jobs.
             ${may(state.access, "lock") ? "A queue also appears while a worker has one of them." : ""}
           </p>`
-        : recordTable("Queues", ["queue", "jobs", "taken", "workers", "counted at", "listed"], rows)
+        : recordTable(
+            "Queues",
+            ["queue", "jobs", "taken", "workers", "counted at", "shown because"],
+            rows,
+          )
     }
   </section>`;
 }

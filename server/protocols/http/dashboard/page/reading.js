@@ -2,6 +2,7 @@ import { html, nothing } from "lit-html";
 import { ApiError } from "./api.js";
 import { formatTime } from "./format.js";
 import { state } from "./state.js";
+import { sentenceView } from "./widgets.js";
 
 /** An answer is called old if the next one is overdue by this time. */
 const lateMs = 4000;
@@ -68,7 +69,7 @@ export class Reading {
         : nothing;
     }
     return html`<p class="remark bad" role="alert">
-      Cannot read ${subject}: ${this.complaint.replace(/\.$/, "")}. ${age}
+      Cannot read ${subject}: ${sentenceView(this.complaint.replace(/\.$/, ""))}. ${age}
     </p>`;
   }
 

@@ -1,8 +1,10 @@
 import { html, nothing } from "lit-html";
+import { repeat } from "lit-html/directives/repeat.js";
 import { ApiError, getJson, may } from "./api.js";
 import { formatMs } from "./format.js";
 import { state } from "./state.js";
 import { moment } from "./timeline.js";
+import { sentenceView } from "./widgets.js";
 
 /**
  * @typedef {{ at: string, method: string, route: string, status: number, duration_ms: number,
@@ -24,6 +26,7 @@ let slow = null;
 /** @type {Error | null} */
 let failure = null;
 let nextReadMs = 0;
+let shownMax = 20;
 
 /** @param {() => void} redraw */
 async function read(redraw) {
@@ -55,18 +58,21 @@ export function requestsView(redraw) {
       <h2 id="slow-title">Slow requests</h2>
       ${
         isAllowed
-          ? content()
+          ? content(redraw)
           : html`<p class="hint">Slow requests are for users with the permission “metrics”.</p>`
       }
     </section>
   `;
 }
 
-function content() {
+/** @param {() => void} redraw */
+function content(redraw) {
   const problem =
     failure === null
       ? nothing
-      : html`<p class="bad" role="alert">The list could not be read: ${failure.message}</p>`;
+      : html`<p class="bad" role="alert">
+          The list could not be read: ${sentenceView(failure.message)}
+        </p>`;
   if (slow === null) {
     return failure === null ? html`<p class="hint">Asking the node …</p>` : problem;
   }
@@ -81,8 +87,16 @@ function content() {
       slow.requests.length === 0
         ? html`<p>No request has been slow since the node has started.</p>`
         : html`<ol class="slow-list">
-            ${slow.requests.map(item)}
+            ${repeat(slow.requests.slice(0, shownMax), ({ at, request_id: id }) => at + id, item)}
           </ol>`
+    }
+    ${
+      slow.requests.length > shownMax
+        ? html`<p class="row">
+            <span class="hint">The newest ${shownMax} of ${slow.requests.length}.</span>
+            <button class="quiet" @click=${() => ((shownMax *= 3), redraw())}>Show more</button>
+          </p>`
+        : nothing
     }
   `;
 }
@@ -91,24 +105,26 @@ function content() {
 function item({ at, method, route, status, request_id: id, duration_ms: ms, stages_ms: stages }) {
   const longestFirst = Object.entries(stages).sort(([, a], [, b]) => b - a);
   return html`<li>
-    <strong class="slow-duration">${formatMs(ms)}</strong>
-    <div>
-      <code>${method} ${route}</code>
-      <p class="hint">
-        ${moment(at)} ·
-        <span class=${status >= 500 ? "bad" : nothing}
-          >${status === clientLeft ? "the client has left" : `status ${status}`}</span
-        >
-        · <span>request ${id}</span>
-      </p>
-    </div>
-    <div class="stages">
-      ${longestFirst.map(
-        ([stage, stageMs]) =>
-          html`<span>${stageNames.get(stage) ?? stage}</span>
-            <progress aria-hidden="true" max=${ms} value=${stageMs}></progress>
-            <span class="number">${formatMs(stageMs)}</span>`,
-      )}
-    </div>
+    <details>
+      <summary>
+        <strong class="slow-duration">${formatMs(ms)}</strong>
+        <code>${method} ${route}</code>
+        <span class="hint">
+          ${moment(at)} ·
+          <span class=${status >= 500 ? "bad" : nothing}
+            >${status === clientLeft ? "the client has left" : `status ${status}`}</span
+          >
+        </span>
+      </summary>
+      <p class="hint">Request ${id}</p>
+      <div class="stages">
+        ${longestFirst.map(
+          ([stage, stageMs]) =>
+            html`<span>${stageNames.get(stage) ?? stage}</span>
+              <progress aria-hidden="true" max=${ms} value=${stageMs}></progress>
+              <span class="number">${formatMs(stageMs)}</span>`,
+        )}
+      </div>
+    </details>
   </li>`;
 }

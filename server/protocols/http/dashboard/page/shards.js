@@ -36,8 +36,8 @@ export function shardTable(cluster) {
                     <th scope="col" class="number">data</th>`
                 : nothing
             }
-            <th scope="col" class="number">term</th>
-            <th scope="col" class="number">entries</th>
+            <th scope="col" class="number wide-only">term</th>
+            <th scope="col" class="number wide-only">entries</th>
             <th scope="col"><span class="hidden">actions</span></th>
           </tr>
         </thead>
@@ -46,7 +46,8 @@ export function shardTable(cluster) {
           <tr class="total">
             <th scope="row" colspan="3">${plural(shards.length, "shard")}</th>
             ${sizeCells(totalSize(cluster))}
-            <td colspan="3"></td>
+            <td colspan="2" class="wide-only"></td>
+            <td></td>
           </tr>
           ${others.map((shard) => row(shard, cluster))}
         </tbody>
@@ -93,8 +94,8 @@ function row(shard, cluster) {
     </td>
     <td>${[...voters, ...learners].filter((node) => node !== leader).map(follower)}</td>
     ${sizeCells(state.sizes.get(id))}
-    <td class="number">${local?.term ?? "–"}</td>
-    <td class="number">${local?.applied_index ?? "–"}</td>
+    <td class="number wide-only">${local?.term ?? "–"}</td>
+    <td class="number wide-only">${local?.applied_index ?? "–"}</td>
     <td>${transferAction(shard)}</td>
   </tr>`;
 }

@@ -19,6 +19,7 @@ const titles = new Map([
   ["leader_changed", "New leader"],
   ["snapshot_received", "Replica copied"],
   ["arcs_moved", "Keys moved"],
+  ["backup_read", "Keys copied for a backup"],
   ["backup_gap", "Gap in the backup"],
   ["backup_lacks_namespace", "Backup incomplete"],
   ["recovered", "Recovery"],

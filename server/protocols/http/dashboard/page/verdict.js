@@ -1,6 +1,7 @@
 import { html, nothing } from "lit-html";
 import { may } from "./api.js";
 import { plural } from "./format.js";
+import { sentenceView } from "./widgets.js";
 
 /**
  * @import { Cluster, ClusterEvent, Health, Shard } from "./api.js"
@@ -76,7 +77,7 @@ export function verdictOf({ access, cluster, health, failure, refusal }) {
 }
 
 /**
- * Says which keys cannot be written. Returns null if every shard works.
+ * Says which keys cannot be used. Returns null if every shard works.
  *
  * @param {Cluster} cluster
  */
@@ -92,11 +93,11 @@ function outageOf(cluster) {
   const through = `through ${cluster.node_id}.`;
   if (count > 0) {
     return count === all.length
-      ? `No key can be written ${through}`
-      : `Keys in ${count} of ${all.length} shards cannot be written ${through}`;
+      ? `No key can be read or written ${through}`
+      : `Keys in ${count} of ${all.length} shards cannot be read or written ${through}`;
   }
   return namespaces > 0
-    ? `${plural(namespaces, "namespace")} cannot be written ${through}`
+    ? `${plural(namespaces, "namespace")} cannot be read or written ${through}`
     : `The cluster map cannot be changed ${through}`;
 }
 
@@ -150,9 +151,7 @@ export function findingList(health) {
           html`<li data-code=${code}>
             <span class="badge ${severity === "problem" ? "bad" : "warn"}">${severity}</span>
             <strong>${detail}</strong>
-            <p>
-              ${next.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part))}
-            </p>
+            <p>${sentenceView(next)}</p>
           </li>`,
       )}
     </ul>

@@ -30,14 +30,23 @@ export function recordTable(label, heads, rows) {
 }
 
 /**
- * Shows a name that a client has chosen. Control characters, and those that turn the direction of
- * text, appear as their codes.
+ * Shows a sentence of a node, which has its commands between backticks.
+ *
+ * @param {string} text
+ */
+export function sentenceView(text) {
+  return text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+}
+
+/**
+ * Shows a name that a client has chosen. Control characters, unusual spaces, and characters that
+ * turn the direction of text appear as their codes.
  *
  * @param {string} name
  */
 export function nameView(name) {
   const shown = name.replace(
-    /[\p{Cc}\p{Bidi_Control}]/gu,
+    /[\p{Cc}\p{Bidi_Control}]|[^\S ]/gu,
     (each) => `\\u${each.charCodeAt(0).toString(16).padStart(4, "0")}`,
   );
   return html`<bdi class="given-name">${shown}</bdi>`;

@@ -4,7 +4,7 @@ import { formatBytes, formatCount, plural } from "../format.js";
 import { Reading } from "../reading.js";
 import { state } from "../state.js";
 import { commandBox, nameView, recordTable } from "../widgets.js";
-import { shortId, sourcesOf } from "./histories.js";
+import { bordersOf, shortId, sourcesOf } from "./histories.js";
 import { choose, pickerView } from "./picker.js";
 import { lengthText, localText } from "./times.js";
 
@@ -18,6 +18,10 @@ import { lengthText, localText } from "./times.js";
 /** Each reading costs requests to the target. */
 const refreshMs = 15_000;
 const problemsMax = 5;
+/** The one reason for waiting that is no problem. A node may report it after the base is stored. */
+const takingBase = "a base is being taken";
+/** A stored moment of at most this age shows that continuous backup has its base. */
+const recentMs = 60_000;
 
 /** @type {Reading<Inventory>} */
 const reading = new Reading(
@@ -55,7 +59,14 @@ function continuousState() {
 }
 
 /** @param {Inventory} inventory */
-function summaryView({ target, backups, continuous: stored }) {
+function sourcesIn(inventory) {
+  const branch = continuousState()?.branch_number ?? null;
+  return sourcesOf(inventory, state.cluster?.cluster_id ?? "", branch);
+}
+
+/** @param {Inventory} inventory */
+function summaryView(inventory) {
+  const { target, backups, continuous: stored } = inventory;
   if (target === null) {
     const settings = "FLOTILLA_BACKUP_TARGET=/mnt/backups FLOTILLA_BACKUP_CONTINUOUS=true";
     return html`<p>
@@ -71,13 +82,17 @@ function summaryView({ target, backups, continuous: stored }) {
   }
   const { schedule, failures_in_row: failures, last_failure } = state.backups ?? {};
   const continuous = continuousState();
+  const waiting = continuous?.waiting;
   const problems = [
     ...(failures ? [`The last backup has failed: ${last_failure?.reason}`] : []),
-    ...(continuous?.waiting ? [`Continuous backup waits: ${continuous.waiting}`] : []),
+    ...(waiting && waiting !== takingBase ? [`Continuous backup waits: ${waiting}`] : []),
     ...(stored?.problems ?? []).map((problem) => `Damage: ${problem}`),
   ];
   const rest = problems.length - problemsMax;
-  const newest = continuous?.point_at ? localText(Date.parse(continuous.point_at)) : "none";
+  const own = sourcesIn(inventory).flatMap(({ histories }) => histories.filter((it) => it.isOwn));
+  const newestMs = Math.max(Date.parse(continuous?.point_at ?? "") || 0, ...own.flatMap(bordersOf));
+  const newest = newestMs > 0 ? localText(newestMs) : "none";
+  const lacksBase = waiting === takingBase && reading.readAtMs - newestMs > recentMs;
   const facts = [
     ["Target", html`<code>${nameView(target)}</code>`],
     [
@@ -100,6 +115,7 @@ function summaryView({ target, backups, continuous: stored }) {
       )}
     </dl>
     ${problems.slice(0, problemsMax).map((problem) => html`<p class="remark bad">${problem}</p>`)}
+    ${lacksBase ? html`<p class="remark">Continuous backup is taking a full backup as its base.</p>` : nothing}
     ${rest > 0 ? html`<p><code>flotilla backups</code> lists ${rest} more problems.</p>` : nothing}
     ${backups.length === 0 ? html`<p class="remark">The target has no backup yet.</p>` : nothing}
     ${
@@ -121,8 +137,7 @@ function contentView(inventory, redraw) {
   if (target === null || backups.length === 0) {
     return nothing;
   }
-  const branch = continuousState()?.branch_number ?? null;
-  const sources = sourcesOf(inventory, state.cluster?.cluster_id ?? "", branch);
+  const sources = sourcesIn(inventory);
   const rows = backups.slice(-rowsMax).reverse();
   const heads = ["taken", "cluster", "keys", "size", "state", "restore"];
   return html`${sources.length === 0 ? nothing : pickerView({ target, sources, nowMs: reading.readAtMs }, redraw)}

@@ -11,7 +11,8 @@ const zoomsMs = { All: Infinity, Day: 86_400_000, Hour: 3_600_000, "5 min": 300_
 const periodRowsMax = 50;
 
 /**
- * The first choice is the newest state. It stays, so that a command never changes by itself.
+ * Null while the page follows the newest state. Touching the moment or a command chooses it, so
+ * that a restore has the moment of its dry run.
  *
  * @type {Choice | null}
  */
@@ -40,7 +41,13 @@ export function choose(next) {
  */
 export function pickerView({ target, sources, nowMs }, redraw) {
   const histories = sources.flatMap((source) => source.histories);
-  const chosen = choice ?? chooseNewest(sources);
+  const chosen = choice ?? newestOf(sources);
+  typed = choice === null && mistake === "" && chosen !== null ? exactText(chosen.atMs) : typed;
+  const hold = (/** @type {Event} */ { target: touched }) => {
+    if (touched instanceof Element && touched.closest(".moment, .command-box") !== null) {
+      choice ??= chosen;
+    }
+  };
   const pick = (/** @type {Choice} */ next) =>
     (choose(next), redraw());
   const whole = wholeOf(sources, nowMs);
@@ -57,7 +64,7 @@ export function pickerView({ target, sources, nowMs }, redraw) {
   const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
   const outcome =
     mistake === "" && chosen !== null ? outcomeOf(chosen, target, sources, pick) : null;
-  return html`<section aria-labelledby="moment-title">
+  return html`<section aria-labelledby="moment-title" @focusin=${hold} @pointerdown=${hold}>
     <div class="section-top">
       <div>
         <h2 id="moment-title" tabindex="-1">Pick a ${name === undefined ? "backup" : "moment"}</h2>
@@ -72,21 +79,20 @@ export function pickerView({ target, sources, nowMs }, redraw) {
     ${histories.length === 0 ? nothing : legendView(histories)}
     <div class="moment">
       ${name === undefined ? nothing : textField("Moment", typed, onInput, "15m ago")}
-      <div role="status">${outcome?.view ?? html`<p class="remark warn">${mistake}</p>`}</div>
+      <div role="status" aria-live=${choice === null && mistake === "" ? "off" : nothing}>
+        ${outcome?.view ?? html`<p class="remark warn">${mistake}</p>`}
+      </div>
     </div>
     ${outcome?.point ? commandView(outcome.point, redraw) : nothing}
   </section>`;
 }
 
 /** @param {Source[]} sources */
-function chooseNewest([source]) {
+function newestOf([source]) {
   const [history] = source?.histories ?? [];
   const newest = history
     ? { history: history.name, atMs: bordersOf(history).at(-1) ?? 0 }
     : source?.bases.at(-1);
-  if (newest !== undefined) {
-    choose(newest);
-  }
   return newest ?? null;
 }
 

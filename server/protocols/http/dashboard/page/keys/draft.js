@@ -1,5 +1,6 @@
 import { html, nothing } from "lit-html";
 import { ApiError, request } from "../api.js";
+import { sentenceView } from "../widgets.js";
 import { arrayOf, bytesOf, decode, nameView } from "./names.js";
 import { mayUse } from "./place.js";
 import { pathOf, readValue, reasonOf } from "./store.js";
@@ -13,11 +14,13 @@ import { formsOf, indentedJson, isJson, textBytesMax, valueView } from "./value-
 
 /**
  * The input that is not saved yet. A new key has an empty `key`, and is named by `stem` and
- * `name`. `base` is the only value that saving may replace: one that the user has seen.
+ * `name`. `base` is the only value that saving may replace: one that the user has seen. A `file`
+ * is stored instead of the text. `unconfirmedTtl` is set once an attempt has had no clear answer.
  *
  * @typedef {{ key: Bytes, stem: Bytes, name: string, text: string, ttl: string,
  *   base: Stored | null, type: string, lineEnd: string, firstText: string, isFileOnly: boolean,
- *   isConflict: boolean, isSaving: boolean, complaint: string }} Draft
+ *   isConflict: boolean, isSaving: boolean, complaint: string, file: File | null,
+ *   unconfirmedTtl: string | null }} Draft
  * @typedef {{ redraw: () => void, onEnd: (saved: Bytes | null, message: string) => void,
  *   onFailure: (key: Bytes, complaint: string) => void }} Host
  */
@@ -30,10 +33,15 @@ import { formsOf, indentedJson, isJson, textBytesMax, valueView } from "./value-
 export const drafts = new Map();
 
 addEventListener("beforeunload", (event) => {
-  if ([...drafts.values()].some(({ text, firstText }) => text !== firstText)) {
+  if ([...drafts.values()].some(hasInput)) {
     event.preventDefault();
   }
 });
+
+/** @param {Draft} draft */
+function hasInput({ text, firstText, file }) {
+  return text !== firstText || file !== null;
+}
 
 /**
  * Returns why a value cannot be edited as text, or null.
@@ -74,17 +82,19 @@ export function beginDraft(key, base, { isFileOnly = false, prefix = "" }) {
     isConflict: false,
     isSaving: false,
     complaint: "",
+    file: null,
+    unconfirmedTtl: null,
   });
 }
 
 /**
- * Forgets the draft of a key if the user has typed no value.
+ * Forgets the draft of a key if the user has entered no value.
  *
  * @param {Bytes} key
  */
 export function dropUnusedDraft(key) {
   const draft = drafts.get(key);
-  if (draft?.isSaving === false && draft.text === draft.firstText) {
+  if (draft?.isSaving === false && !hasInput(draft)) {
     drafts.delete(key);
   }
 }
@@ -94,15 +104,14 @@ export function dropUnusedDraft(key) {
  * @param {Host} host
  */
 export function draftView(draft, host) {
-  const { key, stem, text, base, isFileOnly, isConflict } = draft;
+  const { key, stem, text, file, base, isFileOnly, isConflict } = draft;
   const bind = (/** @type {"name" | "text" | "ttl"} */ field) => (/** @type {Event} */ event) => {
     draft[field] = /** @type {HTMLInputElement} */ (event.target).value;
     host.redraw();
   };
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
-    const file = new FormData(/** @type {HTMLFormElement} */ (event.target)).get("file");
-    void save(draft, file instanceof File && file.name !== "" ? file : null, host);
+    void save(draft, host);
   };
   const indent = () => {
     draft.text = indentedJson(draft.text)?.join("") ?? draft.text;
@@ -132,18 +141,17 @@ export function draftView(draft, host) {
         ? nothing
         : html`<label>
             Value
-            <textarea rows="12" spellcheck="false" .value=${text} @input=${bind("text")}></textarea>
+            <textarea
+              rows="12"
+              spellcheck="false"
+              ?disabled=${file !== null}
+              .value=${text}
+              @input=${bind("text")}
+            ></textarea>
           </label>`
     }
     ${wasJson && !isValid ? html`<p class="warn">This is no longer valid JSON.</p>` : nothing}
-    ${
-      isFileOnly || key === ""
-        ? html`<label>
-            ${isFileOnly ? "File" : "Or a file"}
-            <input name="file" type="file" ?required=${isFileOnly} />
-          </label>`
-        : nothing
-    }
+    ${isFileOnly || key === "" ? fileView(draft, host) : nothing}
     <label>
       Time to live <small>such as 30s, 5m or 1d</small>
       <input
@@ -153,7 +161,7 @@ export function draftView(draft, host) {
         @input=${bind("ttl")}
       />
     </label>
-    ${draft.complaint === "" ? nothing : html`<p class="bad" role="alert" tabindex="-1">${draft.complaint}</p>`}
+    ${draft.complaint === "" ? nothing : html`<p class="bad" role="alert" tabindex="-1">${sentenceView(draft.complaint)}</p>`}
     ${
       isConflict && base !== null
         ? html`<div class="theirs">
@@ -168,12 +176,49 @@ export function draftView(draft, host) {
         ${isConflict ? "Discard mine" : "Cancel"}
       </button>
       ${
-        isValid && /^\s*[[{]/.test(text)
+        file === null && isValid && /^\s*[[{]/.test(text)
           ? html`<button type="button" class="quiet aside" @click=${indent}>Indent</button>`
           : nothing
       }
     </div>
   </form>`;
+}
+
+/**
+ * The field for a file, or the name of the chosen one. A field forgets its file with the view.
+ *
+ * @param {Draft} draft
+ * @param {Host} host
+ */
+function fileView(draft, host) {
+  const { file, isFileOnly, text } = draft;
+  const choose = (/** @type {File | null} */ next) => {
+    draft.file = next;
+    host.redraw();
+    requestAnimationFrame(() => document.getElementById("file-choice")?.focus());
+  };
+  const onChange = (/** @type {Event} */ event) =>
+    choose(/** @type {HTMLInputElement} */ (event.target).files?.[0] ?? null);
+  return file === null
+    ? html`<label>
+        ${isFileOnly ? "File" : "Or a file"}
+        <input
+          id="file-choice"
+          name="file"
+          type="file"
+          ?required=${isFileOnly}
+          @change=${onChange}
+        />
+      </label>`
+    : html`<p class="row">
+        <span>
+          The file <strong>${nameView(bytesOf(file.name))}</strong> will be
+          stored${text === "" ? "" : " instead of the text"}.
+        </span>
+        <button id="file-choice" type="button" class="quiet" @click=${() => choose(null)}>
+          Remove the file
+        </button>
+      </p>`;
 }
 
 /**
@@ -193,22 +238,24 @@ function end(draft, host, saved, message) {
  * Stores the draft only if the key still has the value that the user has seen, or still has none.
  *
  * @param {Draft} draft
- * @param {File | null} file
  * @param {Host} host
  */
-async function save(draft, file, host) {
-  const { base, text, isConflict, isSaving } = draft;
+async function save(draft, host) {
+  const { base, text, file, isConflict, isSaving } = draft;
   const key = draft.key || draft.stem + bytesOf(draft.name);
   const ttl = draft.ttl.trim();
   if (isSaving) {
     return;
   }
-  if (base !== null && !isConflict && file === null && ttl === "" && text === draft.firstText) {
+  if (base !== null && !isConflict && ttl === "" && !hasInput(draft)) {
     end(draft, host, null, "You have changed nothing, so nothing was written.");
     return;
   }
-  if (!mayUse("write", "", key)) {
-    draft.complaint = "Not saved: your token may not write this key.";
+  const lacksName = draft.key === "" && key.endsWith("/");
+  if (lacksName || !mayUse("write", "", key)) {
+    draft.complaint = lacksName
+      ? "Not saved: the key needs a name after the last slash."
+      : "Not saved: your token may not write this key.";
     host.redraw();
     return;
   }
@@ -220,20 +267,44 @@ async function save(draft, file, host) {
   };
   const kept = base === null ? "" : "ttl=keep";
   const path = pathOf(key, ttl === "" ? kept : `ttl=${encodeURIComponent(ttl)}`);
+  const body = text.replaceAll("\n", draft.lineEnd);
   Object.assign(draft, { isSaving: true, complaint: "" });
   host.redraw();
   try {
     await (file === null
-      ? request(path, { method: "PUT", headers, body: text.replaceAll("\n", draft.lineEnd) })
+      ? request(path, { method: "PUT", headers, body })
       : uploadFile(path, headers, file, host.redraw));
     end(draft, host, key, "Saved.");
   } catch (error) {
-    draft.complaint = await explain(draft, error);
-    host.redraw();
-    host.onFailure(key, draft.complaint);
+    const isConflicting = error instanceof ApiError && error.status === 412;
+    if (isConflicting && draft.unconfirmedTtl === ttl && (await holds(key, file ?? body))) {
+      end(draft, host, key, "Saved already: the key has exactly this value.");
+    } else {
+      draft.complaint = await explain(draft, error, ttl);
+      host.redraw();
+      host.onFailure(key, draft.complaint);
+    }
   }
   draft.isSaving = false;
   host.redraw();
+}
+
+/**
+ * Returns whether a key is known to have a value. Large values are not compared.
+ *
+ * @param {Bytes} key
+ * @param {File | string} value
+ */
+async function holds(key, value) {
+  try {
+    const [stored, blob] = [await readValue("", key), new Blob([value])];
+    if (stored?.sha256 !== null || stored.sizeBytes !== blob.size) {
+      return false;
+    }
+    return new Uint8Array(await blob.arrayBuffer()).every((byte, at) => byte === stored.bytes[at]);
+  } catch {
+    return false;
+  }
 }
 
 /**
@@ -241,22 +312,27 @@ async function save(draft, file, host) {
  *
  * @param {Draft} draft
  * @param {unknown} error
+ * @param {string} ttl the time to live of the attempt
  */
-async function explain(draft, error) {
+async function explain(draft, error, ttl) {
   if (!(error instanceof ApiError) || error.status !== 412) {
     const isRefused = error instanceof ApiError && error.status < 500;
+    draft.unconfirmedTtl = isRefused ? draft.unconfirmedTtl : ttl;
     return `${isRefused ? "Not saved." : "Saving was not confirmed."} ${reasonOf(error)}`;
   }
+  const doubt = draft.unconfirmedTtl === null ? "" : ", perhaps through your earlier attempt";
   if (draft.key === "") {
-    return "Not saved: this key exists already. Choose another name.";
+    return `Not saved: this key exists already${doubt}. Choose another name.`;
   }
+  const change =
+    doubt === "" ? "somebody else has changed this key" : `this key has changed${doubt}`;
   try {
     draft.base = await readValue("", draft.key);
     draft.isConflict = true;
   } catch (failure) {
-    return `Not saved: somebody else has changed this key. ${reasonOf(failure)}`;
+    return `Not saved: ${change}. ${reasonOf(failure)}`;
   }
   return draft.base === null
     ? "Not saved: this key has expired or was deleted meanwhile."
-    : "Not saved: somebody else has changed this key.";
+    : `Not saved: ${change}.`;
 }

@@ -1,8 +1,9 @@
 import { html, nothing, svg } from "lit-html";
 import { repeat } from "lit-html/directives/repeat.js";
 import { formatMs, plural } from "../format.js";
+import { sentenceView } from "../widgets.js";
 import { arrayOf, bytesOf, decode, folderOf, nameText, nameView } from "./names.js";
-import { addressOf, currentPlace, grantedPrefixes, mayUse, top } from "./place.js";
+import { addressOf, currentPlace, grantedPrefixes, mayUse, prefixOf, top } from "./place.js";
 import { entryOf, readPage, reasonOf } from "./store.js";
 
 /**
@@ -11,7 +12,7 @@ import { entryOf, readPage, reasonOf } from "./store.js";
  * @import { Entry } from "./store.js"
  *
  * @typedef {{ namespace: string, prefix: Bytes, entries: Entry[], cursor: string | null,
- *   complaint: string, isReading: boolean }} List
+ *   complaint: string, isReading: boolean, gone: Set<Bytes> }} List
  */
 
 /** Number of entries from which only the filter leads to more. */
@@ -39,6 +40,24 @@ export function forgetList() {
   list = null;
 }
 
+/**
+ * Hides a listed key while it does not exist. The pages that were read stay.
+ *
+ * @param {string} namespace
+ * @param {Bytes} key
+ * @param {boolean} exists
+ */
+export function noteKey(namespace, key, exists) {
+  if (list?.namespace !== namespace) {
+    return;
+  }
+  if (exists) {
+    list.gone.delete(key);
+  } else {
+    list.gone.add(key);
+  }
+}
+
 /** Drops what was typed into the filter and does not apply yet. */
 export function stopTyping() {
   clearTimeout(typing?.timer);
@@ -52,18 +71,27 @@ export function stopTyping() {
  * @param {() => void} redraw
  */
 export function folderView(place, redraw) {
-  const { namespace, folder, filter } = place;
-  const prefix = folder + filter;
+  const { namespace, filter } = place;
+  const prefix = prefixOf(place);
   const mayList = mayUse("read", namespace, prefix);
   if (list?.namespace !== namespace || list.prefix !== prefix) {
     const entries = mayList ? [] : grantedEntries(namespace, prefix);
-    list = { namespace, prefix, entries, cursor: null, complaint: "", isReading: false };
+    list = {
+      namespace,
+      prefix,
+      entries,
+      cursor: null,
+      complaint: "",
+      isReading: false,
+      gone: new Set(),
+    };
     if (mayList) {
       void read(list, redraw);
     }
   }
   const shown = list;
-  const { entries, cursor, complaint, isReading } = shown;
+  const { cursor, complaint, isReading, gone } = shown;
+  const entries = shown.entries.filter(({ kind, key }) => kind !== "key" || !gone.has(key));
   const refresh = () => {
     forgetList();
     redraw();
@@ -106,9 +134,11 @@ export function folderView(place, redraw) {
             )}
           </ul>`
     }
-    ${complaint === "" ? nothing : html`<p class="bad" role="alert">${complaint}</p>`}
+    ${complaint === "" ? nothing : html`<p class="bad" role="alert">${sentenceView(complaint)}</p>`}
     <div class="row summary ${entries.length === 0 && complaint === "" ? "alone" : ""}">
-      <p class="hint" role="status">${mayList ? summaryOf(shown, place) : limitOf(shown)}</p>
+      <p class="hint" role="status">
+        ${mayList ? summaryOf({ ...shown, entries }, place) : limitOf(shown)}
+      </p>
       ${
         cursor === null || entries.length >= entriesMax
           ? nothing
@@ -221,7 +251,7 @@ function type(event, redraw) {
 function submit(event, redraw) {
   event.preventDefault();
   const place = currentPlace();
-  const path = place.folder + (typing === null ? place.filter : bytesOf(typing.text));
+  const path = prefixOf(typing === null ? place : { ...place, filter: bytesOf(typing.text) });
   const folder = folderOf(path);
   stopTyping();
   location.hash = addressOf({ ...place, folder, filter: path.slice(folder.length) });

@@ -2,10 +2,11 @@ import { html, nothing } from "lit-html";
 import { ApiError, openStream, request } from "../api.js";
 import { confirm } from "../dialogs.js";
 import { formatBytes, formatMs, formatTime } from "../format.js";
+import { sentenceView } from "../widgets.js";
 import { beginDraft, drafts, draftView, dropUnusedDraft, whyNotEditable } from "./draft.js";
-import { forgetList } from "./folder.js";
+import { forgetList, noteKey } from "./folder.js";
 import { folderOf, key64Of, nameText, nameView } from "./names.js";
-import { addressOf, currentPlace, mayUse, top } from "./place.js";
+import { addressOf, currentPlace, mayUse, prefixOf, top } from "./place.js";
 import { pathOf, readValue, reasonOf } from "./store.js";
 import { downloadFile, saveBlob } from "./transfers.js";
 import { formsOf, valueView } from "./value-view.js";
@@ -73,7 +74,7 @@ export function keyView(place, redraw) {
   }
   const open = current;
   if (isNew && !drafts.has("")) {
-    beginDraft("", null, { prefix: place.folder + place.filter });
+    beginDraft("", null, { prefix: prefixOf(place) });
   }
   const draft = namespace === "" ? drafts.get(key) : undefined;
   const onEnd = (/** @type {Bytes | null} */ saved, /** @type {string} */ message) =>
@@ -167,6 +168,7 @@ async function load(open) {
     try {
       open.stored = await readValue(open.namespace, open.key);
       open.absence = open.stored === null ? "There is no such key." : "";
+      noteKey(open.namespace, open.key, open.stored !== null);
     } catch (error) {
       open.absence = `The key could not be read. ${reasonOf(error)}`;
       if (error instanceof ApiError && error.status < 429) {
@@ -216,14 +218,16 @@ function changesView({ changes, watch }) {
 /** @param {Opened} open */
 function preview(open) {
   const { namespace, key, stored, absence, redraw } = open;
-  const canReload =
-    mayUse("read", namespace, key) && (open.watch === null || absence.includes("not be read"));
+  const hasFailed = absence.includes("not be read");
+  const failure = hasFailed
+    ? html`<p class="bad" role="alert">${sentenceView(absence)}</p>`
+    : nothing;
+  const canReload = mayUse("read", namespace, key) && (open.watch === null || hasFailed);
   const reload = canReload
     ? html`<button class="quiet" @click=${() => load(open)}>Read again</button>`
     : nothing;
   if (stored === null) {
-    return html`<p class="value hint">${absence}</p>
-      ${reload}`;
+    return html`${hasFailed ? failure : html`<p class="value hint">${absence}</p>`} ${reload}`;
   }
   const edit = (/** @type {boolean} */ isFileOnly) => {
     beginDraft(key, stored, { isFileOnly });
@@ -242,8 +246,7 @@ function preview(open) {
       ? "Your token may not change this key."
       : "Keys in a namespace are changed with a client of etcd.";
   return html`
-    ${absence === "" ? nothing : html`<p class="bad" role="alert">${absence}</p>`}
-    ${valueView(stored, open.isRaw)}
+    ${failure} ${valueView(stored, open.isRaw)}
     <div class="row">
       ${
         mayWrite
@@ -320,7 +323,7 @@ async function remove(open, { revision }) {
   }
   try {
     await request(pathOf(open.key), { method: "DELETE", headers: { "if-match": `"${revision}"` } });
-    forgetList();
+    noteKey("", open.key, false);
     if (current === open) {
       history.replaceState(null, "", addressOf({ ...currentPlace(), key: "" }));
     }

@@ -9,8 +9,8 @@ import { html } from "lit-html";
  */
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
-/** Characters that cannot be seen, or that change the direction of the text around them. */
-const unseen = /([\p{Cc}\p{Cf}\p{Zl}\p{Zp}]|^\s|\s$)/u;
+/** Characters that cannot be seen, look like a plain space, or change the direction of text. */
+const unseen = /([\p{Cc}\p{Cf}]|[^\S ]|^ | $)/u;
 const notAscii = /([^ -~]|^ | $)/;
 
 /** @param {string} text */

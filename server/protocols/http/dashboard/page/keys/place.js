@@ -52,6 +52,15 @@ export function addressOf({ namespace, folder, filter, key, isNew }) {
   return `#/keys?${pairs.filter(Boolean).join("&")}`;
 }
 
+/**
+ * Returns the beginning of the keys that a place lists. The filter may be a pasted whole key.
+ *
+ * @param {Pick<Place, "folder" | "filter">} place
+ */
+export function prefixOf({ folder, filter }) {
+  return filter.startsWith(folder) ? filter : folder + filter;
+}
+
 /** @param {Bytes} bytes */
 export function percent(bytes) {
   return bytes.replaceAll(/[^\w/.:~-]/g, (each) => `%${hexDigits(each.charCodeAt(0))}`);

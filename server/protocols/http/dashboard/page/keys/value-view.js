@@ -38,7 +38,7 @@ export function valueView(stored, isRaw = false) {
   if (stored.sizeBytes === 0) {
     return html`<p class="value hint">The value is empty.</p>`;
   }
-  if (pictureTypes.test(stored.type ?? "")) {
+  if (text === null && pictureTypes.test(stored.type ?? "")) {
     return html`<img class="value" alt="The stored picture" src=${pictureOf(stored)} />`;
   }
   return text === null ? block(hexOf(stored.bytes), "bytes") : block(isRaw ? text : (json ?? text));
