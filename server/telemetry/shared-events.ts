@@ -39,7 +39,7 @@ export class SharedEvents {
     options.peers.serve(eventCall, (bytes, from) => {
       const event = decodeEvent(bytes);
       if (event !== null) {
-        options.record({ ...event, nodeId: from });
+        options.record({ ...event, nodeId: from, isCopy: true });
       }
       return new Uint8Array();
     });

@@ -88,10 +88,11 @@ describe("the dashboard's charts, events and slow requests", needsBrowser, () =>
       const body = [deletion(150), deletion(250), leader(0), leader(1), leader(2)]
         .map((event, id) => `id: ${id}\ndata: ${JSON.stringify({ ...event, at })}\n\n`)
         .join("");
-      await page.route("**/v1/events", (route) => route.fulfill({ body }), { times: 1 });
+      await page.route("**/v1/events?*", (route) => route.fulfill({ body }));
       await page.reload();
       await events.getByText('ann has deleted 400 keys with the prefix "7 keys"').waitFor();
       await events.getByText("2 shards and the cluster map have new leaders").waitFor();
+      await page.unrouteAll();
     });
 
     await context.test("slow requests are accessible, and fit on a phone", async () => {

@@ -65,6 +65,27 @@ test("GET /v1/events sends events as they happen", async () => {
   await server.close();
 });
 
+test("copies of the events of other nodes are sent only on request", async (context) => {
+  const server = await startServer();
+  context.after(() => server.close());
+  server.events.add({ kind: "prefix_deleted", detail: "there", isCopy: true });
+  server.events.add({ kind: "prefix_deleted", detail: "here" });
+  const { url } = await server.listen();
+  const details = async (query: string) => {
+    const answer = await fetch(`${url}/v1/events${query}`);
+    let text = "";
+    for await (const chunk of answer.body?.pipeThrough(new TextDecoderStream()) ?? []) {
+      text += chunk;
+      if (text.includes('"here"')) {
+        break;
+      }
+    }
+    return text.match(/t?here/g);
+  };
+  assert.deepEqual(await details(""), ["here"]);
+  assert.deepEqual(await details("?copies=1"), ["there", "here"]);
+});
+
 test("a stream that has ended leaves no signals or promises behind", async (context) => {
   const server = await startServer();
   context.after(() => server.close());

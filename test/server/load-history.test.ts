@@ -97,7 +97,7 @@ test("a node shares 20 events in a minute, and then says how many it has kept ba
     own.add({ ...deletion, isShared: true });
   }
   assert.deepEqual([here.length, there.length], [26, 20]);
-  assert.deepEqual(there[0], { ...deletion, nodeId: n1 });
+  assert.deepEqual(there[0], { ...deletion, nodeId: n1, isCopy: true });
   time.nowMs += 60_000;
   own.tick();
   other.tick();

@@ -12,6 +12,8 @@ export interface ClusterEvent {
   readonly durationMs?: number;
   /** Set if only this node sees the event, and should tell the others. */
   readonly isShared?: boolean;
+  /** Set if another node has told of the event. Readers get copies only on request. */
+  readonly isCopy?: boolean;
   /** For a deletion or a restore by prefix: who has changed how many keys. */
   readonly keys?: {
     readonly user: string | null;

@@ -4,7 +4,7 @@ import type { Principal } from "../../../base/api/principal.ts";
 import type { ClusterEventKind, RecordedEvent } from "../../../base/api/events.ts";
 import type { NodeInsight } from "../../../telemetry/insight.ts";
 import { splitTarget } from "../forms/percent.ts";
-import { queryForm, textParameter } from "../forms/query.ts";
+import { queryForm, switchParameter, textParameter } from "../forms/query.ts";
 import type { EventStream } from "../kit/event-stream.ts";
 import { sendLiveEvents } from "../kit/live-events.ts";
 import { commonProblems, type RouteDocs, type Routes, streamTimeout } from "../kit/route-kit.ts";
@@ -18,6 +18,9 @@ const form = queryForm({
     otherwise: null,
     read: (text) => text,
   }),
+  copies: switchParameter(
+    "Also the deletions and restores that other nodes have served, up to 20 per node and minute. Leave it off to add up the events of all nodes.",
+  ),
   timeout: streamTimeout(),
 });
 
@@ -28,11 +31,14 @@ export function eventRoutes(insight: NodeInsight): Routes {
       "/v1/events",
       { config: { access: "metrics", docs: eventDocs } },
       async (request, reply) => {
-        const { after, timeout } = form.parse(splitTarget(request.raw.url ?? "").query);
+        const { after, copies, timeout } = form.parse(splitTarget(request.raw.url ?? "").query);
         const header = request.headers["last-event-id"];
         const resume = typeof header === "string" && header !== "" ? header : after;
         const send = async (stream: EventStream, signal: AbortSignal): Promise<void> => {
           for await (const event of insight.events(resume, signal)) {
+            if (event.isCopy === true && !copies) {
+              continue;
+            }
             const shown = visibleTo(kit.access.renewed(request.exchange.principal), event);
             await stream.send("message", event.id, JSON.stringify(jsonEvent(shown)));
           }

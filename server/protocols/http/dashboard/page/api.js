@@ -41,6 +41,8 @@
 
 /** Time after which a broken stream is opened again. */
 const retryMs = 1000;
+/** Time after which a silent stream counts as broken. Nodes send comments on idle streams. */
+const silenceMs = 45_000;
 
 /** An answer with an error status. The message is the sentence that the node has sent. */
 export class ApiError extends Error {
@@ -71,6 +73,14 @@ export async function request(path, options = {}) {
     throw new ApiError(answer.status, await answer.json().catch(() => ({})));
   }
   return answer;
+}
+
+/**
+ * Returns the header with which a write is applied once, also if the browser repeats it after a
+ * broken connection. `crypto.randomUUID` would need HTTPS.
+ */
+export function onlyOnce() {
+  return { "idempotency-key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
 }
 
 /**
@@ -114,21 +124,40 @@ function base64url(text) {
 }
 
 /**
+ * @typedef {object} StreamOptions
+ * @property {string} [olderPath] used if a node of an earlier release refuses the path
+ * @property {() => void} [onRestart] if set, each connection calls it and gets all events again
+ * @property {() => void} [onBreak] called when the connection has ended or was refused
+ */
+
+/**
  * Follows a stream of server-sent events until it is closed or refused. Continues after the last
  * event when the connection breaks. `EventSource` does the same, but cannot send a token.
  *
+ * A browser has six connections to a node for all its tabs, so a hidden page must close its stream.
+ *
  * @param {string} path
  * @param {(event: { name: string, id: string, data: string }) => void} onEvent
- * @param {() => void} [onBreak] called when the connection has ended or was refused
+ * @param {StreamOptions} [options]
  * @returns {{ close: () => void }}
  */
-export function openStream(path, onEvent, onBreak) {
+export function openStream(path, onEvent, { olderPath, onRestart, onBreak } = {}) {
   const closing = new AbortController();
   let lastId = "";
+  let silence = 0;
   const receive = async () => {
+    const broken = new AbortController();
+    const signal = AbortSignal.any([closing.signal, broken.signal]);
     /** @type {Record<string, string>} */
-    const headers = lastId === "" ? {} : { "last-event-id": lastId };
-    const { body } = await request(path, { headers, signal: closing.signal });
+    const headers = lastId === "" || onRestart ? {} : { "last-event-id": lastId };
+    silence = setTimeout(() => broken.abort(), silenceMs);
+    const { body } = await request(path, { headers, signal }).catch((error) => {
+      if (olderPath !== undefined && error instanceof ApiError && error.status === 400) {
+        return request(olderPath, { headers, signal });
+      }
+      throw error;
+    });
+    onRestart?.();
     const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";
     for (;;) {
@@ -136,6 +165,8 @@ export function openStream(path, onEvent, onBreak) {
       if (next === undefined || next.done) {
         return;
       }
+      clearTimeout(silence);
+      silence = setTimeout(() => broken.abort(), silenceMs);
       const blocks = (rest + next.value).split("\n\n");
       rest = blocks.pop() ?? "";
       for (const event of blocks.map(parse)) {
@@ -154,6 +185,8 @@ export function openStream(path, onEvent, onBreak) {
         if (error instanceof ApiError && (error.status === 401 || error.status === 403)) {
           return;
         }
+      } finally {
+        clearTimeout(silence);
       }
       await new Promise((resolve) => setTimeout(resolve, retryMs));
     }

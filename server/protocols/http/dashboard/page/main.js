@@ -134,6 +134,7 @@ function lostNode(failure) {
   </div>`;
 }
 
+root.replaceChildren();
 addEventListener("hashchange", redraw);
 follow(redraw, currentView);
 redraw();

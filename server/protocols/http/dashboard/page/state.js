@@ -151,7 +151,7 @@ function readSoon(...names) {
 
 /**
  * Reads what the present view shows, and listens to the events of the cluster. A hidden page costs
- * the node nothing but one idle connection.
+ * the node nothing.
  *
  * @param {() => void} onChange called after each change of `state`, and every second
  * @param {() => string} view returns the name of the present view
@@ -164,15 +164,15 @@ export function follow(onChange, view) {
     each.startedAt = performance.now();
     await each.read().catch((error) => fail(error, each === readings.cluster));
     each.isRunning = false;
-    if (!isOperator()) {
+    onChange();
+  };
+  const tick = () => {
+    if (document.hidden || !shows("")) {
       eventStream?.close();
       eventStream = null;
     } else if (state.refusal === null) {
       eventStream ??= listen(onChange);
     }
-    onChange();
-  };
-  const tick = () => {
     // If the node has refused a request, send no more until the user enters another token. The node
     // counts refused requests, and operators are alerted when there are many.
     if (document.hidden || state.refusal !== null) {
@@ -187,6 +187,7 @@ export function follow(onChange, view) {
     }
   };
   setInterval(tick, tickMs);
+  document.addEventListener("visibilitychange", tick);
   setInterval(() => document.hidden || onChange(), redrawMs);
   tick();
 }
@@ -345,27 +346,38 @@ export function refresh() {
   readSoon("cluster", "jobs", "health");
 }
 
-/** @param {() => void} onEvent */
+/**
+ * Lists the events of the node that answers. Each connection replaces the list, because a load
+ * balancer may choose another node, which has other ids for the same events.
+ *
+ * @param {() => void} onEvent
+ */
 function listen(onEvent) {
+  let isFirst = true;
   return openStream(
-    "/v1/events",
-    ({ id, data }) => {
-      if (!state.events.some((known) => known.id === id)) {
-        /** @type {ClusterEvent} */
-        const event = JSON.parse(data);
-        state.events.unshift({ id, ...event });
-        state.events.length = Math.min(state.events.length, eventsMax);
-        if (event.kind.startsWith("backup_")) {
-          readSoon("backups", "health");
-        } else if (event.kind.startsWith("job_")) {
-          refresh();
-        } else if (!/^(prefix|transactions)_/.test(event.kind)) {
-          readSoon("cluster");
-        }
-        onEvent();
+    "/v1/events?copies=1",
+    ({ name, id, data }) => {
+      if (name !== "message") {
+        return;
       }
+      /** @type {ClusterEvent} */
+      const event = JSON.parse(data);
+      state.events = [{ id, ...event }, ...(isFirst ? [] : state.events.slice(0, eventsMax - 1))];
+      isFirst = false;
+      if (event.kind.startsWith("backup_")) {
+        readSoon("backups", "health");
+      } else if (event.kind.startsWith("job_")) {
+        refresh();
+      } else if (!/^(prefix|transactions)_/.test(event.kind)) {
+        readSoon("cluster");
+      }
+      onEvent();
     },
-    // The stream ends with the process of the node, long before the next reading would fail.
-    () => readSoon("cluster"),
+    {
+      olderPath: "/v1/events",
+      onRestart: () => (isFirst = true),
+      // The stream ends with the process of the node, long before the next reading would fail.
+      onBreak: () => readSoon("cluster"),
+    },
   );
 }

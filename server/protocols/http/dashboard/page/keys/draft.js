@@ -1,5 +1,5 @@
 import { html, nothing } from "lit-html";
-import { ApiError, request } from "../api.js";
+import { ApiError, onlyOnce, request } from "../api.js";
 import { arrayOf, bytesOf, decode, nameView } from "./names.js";
 import { mayUse } from "./place.js";
 import { pathOf, readValue, reasonOf } from "./store.js";
@@ -42,8 +42,9 @@ addEventListener("beforeunload", (event) => {
  */
 export function whyNotEditable(stored) {
   const { text } = formsOf(stored);
-  if (stored.sizeBytes > textBytesMax || text === null) {
-    return stored.sizeBytes > textBytesMax ? "It is too large to edit here." : "It is not text.";
+  const isLarge = stored.sha256 !== null || stored.sizeBytes > textBytesMax;
+  if (isLarge || text === null) {
+    return isLarge ? "It is too large to edit here." : "It is not text.";
   }
   // A text area turns each line end into LF, so only one kind can be restored.
   const isMixed = text.includes("\r") && /\r(?!\n)|(?<!\r)\n/.test(text);
@@ -214,6 +215,7 @@ async function save(draft, file, host) {
   }
   const textType = indentedJson(text) === null ? "text/plain; charset=utf-8" : "application/json";
   const headers = {
+    ...onlyOnce(),
     "content-type":
       file === null ? draft.type || textType : file.type || "application/octet-stream",
     ...(base === null ? { "if-none-match": "*" } : { "if-match": `"${base.revision}"` }),

@@ -1,5 +1,5 @@
 import { html, nothing } from "lit-html";
-import { ApiError, openStream, request } from "../api.js";
+import { ApiError, onlyOnce, openStream, request } from "../api.js";
 import { confirm } from "../dialogs.js";
 import { formatBytes, formatMs, formatTime } from "../format.js";
 import { beginDraft, drafts, draftView, dropUnusedDraft, whyNotEditable } from "./draft.js";
@@ -39,6 +39,16 @@ const changeWords = new Map([
 let current = null;
 /** The result of the user's last action, and the address at which it is shown. */
 let outcome = { text: "", isBad: false, address: "" };
+
+document.addEventListener("visibilitychange", () => {
+  if (current?.watch) {
+    current.watch.close();
+    current.watch = watchKey(current);
+    if (!document.hidden) {
+      void load(current);
+    }
+  }
+});
 
 /** Stops following the key that was shown. */
 export function closeKey() {
@@ -128,8 +138,15 @@ function openKey({ namespace, key }, redraw) {
   return open;
 }
 
-/** @param {Opened} open */
+/**
+ * Follows the changes of a key. A hidden page opens no connection.
+ *
+ * @param {Opened} open
+ */
 function watchKey(open) {
+  if (document.hidden) {
+    return { close: () => {} };
+  }
   return openStream(`/v1/watch?key64=${key64Of(open.key)}`, ({ name, data }) => {
     const kind = changeWords.get(name);
     if (kind === undefined || open.watch === null) {
@@ -187,10 +204,10 @@ function say(text, isBad = false) {
 }
 
 /** @param {Stored} stored */
-function facts({ sizeBytes, type, revision, version, expiresAt }) {
+function facts({ sizeBytes, sha256, type, revision, version, expiresAt }) {
   const leftMs = expiresAt === null ? null : expiresAt - Date.now();
   const all = [
-    formatBytes(sizeBytes),
+    sha256 !== null && sizeBytes === 0 ? "size not known" : formatBytes(sizeBytes),
     type,
     `revision ${revision}`,
     `version ${version}`,
@@ -201,7 +218,7 @@ function facts({ sizeBytes, type, revision, version, expiresAt }) {
 
 /** @param {Opened} open */
 function changesView({ changes, watch }) {
-  return html`<h3>Changes since you opened it</h3>
+  return html`<h3>Changes while it was shown</h3>
     ${watch === null ? html`<p class="warn">This key changes too often to follow it.</p>` : nothing}
     <ol class="changes">
       ${changes.map(
@@ -319,7 +336,8 @@ async function remove(open, { revision }) {
     return;
   }
   try {
-    await request(pathOf(open.key), { method: "DELETE", headers: { "if-match": `"${revision}"` } });
+    const headers = { ...onlyOnce(), "if-match": `"${revision}"` };
+    await request(pathOf(open.key), { method: "DELETE", headers });
     forgetList();
     if (current === open) {
       history.replaceState(null, "", addressOf({ ...currentPlace(), key: "" }));

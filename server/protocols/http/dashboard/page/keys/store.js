@@ -13,8 +13,8 @@ import { percent } from "./place.js";
  */
 
 /**
- * A value with its properties. A large value has a digest, and its bytes are not loaded. Values in
- * namespaces have no type.
+ * A value with its properties. A large value has a digest, and its bytes are not loaded. Its size
+ * is 0 if a proxy hides it. Values in namespaces have no type.
  *
  * @typedef {{ bytes: Uint8Array<ArrayBuffer>, sizeBytes: number, sha256: string | null,
  *   type: string | null, revision: string, version: string, expiresAt: number | null }} Stored
@@ -65,7 +65,7 @@ export async function readValue(namespace, key) {
     return items[0] === undefined ? null : storedOfItem(items[0]);
   }
   try {
-    return await storedOfAnswer(await request(pathOf(key)));
+    return await storedOfAnswer(key, await request(pathOf(key)));
   } catch (error) {
     if (error instanceof ApiError && error.problem.code === "not_found") {
       return null;
@@ -115,10 +115,28 @@ function storedOfItem({ value = "", encoding, revision, version }) {
 }
 
 /**
+ * Returns the size of a large value, or 0. A proxy that compresses an answer removes or changes
+ * its length, but leaves a range as it is.
+ *
+ * @param {Bytes} key
+ * @param {Headers} whole the headers of the answer with the whole value
+ */
+async function sizeOf(key, whole) {
+  if (whole.has("content-length") && !whole.has("content-encoding")) {
+    return Number(whole.get("content-length"));
+  }
+  const headers = { range: "bytes=0-0", "if-range": `"${whole.get("flotilla-revision")}"` };
+  const part = await request(pathOf(key), { headers, cache: "no-store" });
+  await part.body?.cancel();
+  return Number(part.headers.get("content-range")?.split("/")[1] ?? 0);
+}
+
+/**
+ * @param {Bytes} key
  * @param {Response} answer
  * @returns {Promise<Stored>}
  */
-async function storedOfAnswer(answer) {
+async function storedOfAnswer(key, answer) {
   const { headers } = answer;
   const digest = /sha-256=:(.*?):/.exec(headers.get("repr-digest") ?? "")?.[1];
   const bytes = new Uint8Array(digest === undefined ? await answer.arrayBuffer() : []);
@@ -128,7 +146,7 @@ async function storedOfAnswer(answer) {
   const expires = headers.get("flotilla-expires-in-ms");
   return {
     bytes,
-    sizeBytes: digest === undefined ? bytes.length : Number(headers.get("content-length")),
+    sizeBytes: digest === undefined ? bytes.length : await sizeOf(key, headers),
     sha256: digest === undefined ? null : Array.from(arrayOf(atob(digest)), hexDigits).join(""),
     type: headers.get("content-type") ?? "application/octet-stream",
     revision: headers.get("flotilla-revision") ?? "",
