@@ -64,7 +64,7 @@ describe("the dashboard's charts, events and slow requests", needsBrowser, () =>
       await events.getByText(`has deleted 400 keys with the prefix "${prefix}"`).waitFor();
       const restored = await run(`flotilla restore saved --prefix '${prefix}'`);
       assert.equal(restored.code, 0, restored.stderr);
-      await events.getByText(`has restored 400 keys with the prefix "${prefix}"`).waitFor();
+      await events.getByText(`has written 400 keys with the prefix "${prefix}"`).waitFor();
       assert.equal(await events.locator("img").count(), 0);
     });
 

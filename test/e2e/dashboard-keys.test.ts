@@ -195,7 +195,12 @@ describe("the dashboard's view of keys", needsBrowser, () => {
     );
 
     await context.test("a new key needs a name, and keeps its file in other views", async () => {
-      await visit("folder=app/&new");
+      await visit("key=app/logo");
+      await press(page, "Upload");
+      const stray = { name: "stray", mimeType: "text/plain", buffer: bytes("stray") };
+      await page.getByLabel("File", { exact: true }).setInputFiles(stray);
+      await press(page, "New key");
+      assert.equal(await page.getByLabel("Or a file").inputValue(), "");
       await page.getByLabel("Value").fill("note");
       await press(page, "Save");
       await see(page, "needs a name");
@@ -211,23 +216,36 @@ describe("the dashboard's view of keys", needsBrowser, () => {
       await press(page, "Save");
       await see(page, "Saved.");
       assert.equal(await get("app/cert"), "of the file");
+      await link(page, "logo").click();
+      await see(page, "The file stray will be stored.");
+      await press(page, "Cancel");
     });
 
-    await context.test("saving again after a lost answer blames nobody", async () => {
-      await put("app/lost", "old");
-      const { page: other } = await open(`${url}/#/keys?key=app/lost`);
-      await press(other, "Edit");
-      await other.getByLabel("Value").fill("mine");
-      await other.route(/ttl=keep/, (route) => route.fetch().then(() => route.abort()));
-      await press(other, "Save");
-      await see(other, "Saving was not confirmed.");
-      await other.unrouteAll();
-      await press(other, "Save");
-      await see(other, "Saved already");
-      await see(other, "version 2");
-      assert.equal(await shownValue(other), "mine");
-      await other.context().close();
-    });
+    await context.test(
+      "a draft rests while it is saved, and a lost answer blames nobody",
+      async () => {
+        await put("app/lost", "old");
+        const { page: other } = await open(`${url}/#/keys?key=app/lost`);
+        await press(other, "Edit");
+        await other.getByLabel("Value").fill("mine");
+        const loss = Promise.withResolvers<void>();
+        await other.route(/ttl=keep/, async (route) => {
+          await Promise.all([route.fetch(), loss.promise]);
+          await route.abort();
+        });
+        await press(other, "Save");
+        await other.getByRole("button", { name: "Cancel", disabled: true }).waitFor();
+        assert.equal(await other.getByLabel("Value").isEditable(), false);
+        loss.resolve();
+        await see(other, "Saving was not confirmed.");
+        await other.unrouteAll();
+        await press(other, "Save");
+        await see(other, "Saved already");
+        await see(other, "version 2");
+        assert.equal(await shownValue(other), "mine");
+        await other.context().close();
+      },
+    );
 
     await context.test("odd keys stay text, and a phone shows the value at once", async () => {
       for (const [at, [name]] of oddNames.entries()) {

@@ -59,6 +59,15 @@ describe("the view of the cluster", needsBrowser, () => {
       await figure(page, "Keys", /^41$/).waitFor();
       await figure(page, "Data", "3.0 MiB").waitFor();
       assert.match(await page.locator(".shards .total").innerText(), /8 shards\s+41\s+3.0 MiB/);
+      const shards = [1, 2, 3, 4, 5, 6, 7, 8].map((shard) => ({
+        shard,
+        key_count: 1,
+        size_bytes: 1,
+        is_estimate: shard === 1,
+      }));
+      await page.route("**/v1/cluster/sizes", (route) => route.fulfill({ json: { shards } }));
+      await figure(page, "Keys", "≈ 8").waitFor();
+      await page.unrouteAll();
     });
 
     await context.test("nodes show release and zone, and continuous backup counts", async () => {

@@ -82,8 +82,8 @@ test("GET /v1/cluster/sizes has null for the shards that are not counted", async
   const server = await startServer();
   const { shards } = (await server.request({ url: "/v1/cluster/sizes" })).json<{ shards: [] }>();
   assert.deepEqual(shards.slice(0, 2), [
-    { shard: 1, key_count: 2, size_bytes: 70 },
-    { shard: 2, key_count: null, size_bytes: null },
+    { shard: 1, key_count: 2, size_bytes: 70, is_estimate: false },
+    { shard: 2, key_count: null, size_bytes: null, is_estimate: false },
   ]);
   await server.close();
 });

@@ -475,7 +475,7 @@ export class Restorer implements Restores<RequestContext> {
     const { user } = principal;
     this.#restored.add(name, written, (count) => {
       const counted = `${count} ${count === 1 ? "key" : "keys"} with the prefix ${quoted(prefix)}`;
-      const detail = `${user ?? `a client at ${client}`} has restored ${counted} from the backup ${backupId}`;
+      const detail = `${user ?? `a client at ${client}`} has written ${counted} from the backup ${backupId}`;
       onEvent({ kind: "prefix_restored", detail, keys: { user, prefix, count }, isShared: true });
     });
   }

@@ -88,6 +88,7 @@ export const clusterRoutes: Routes = (app, kit) => {
           shard,
           key_count: sizes.get(shard)?.keys ?? null,
           size_bytes: sizes.get(shard)?.bytes ?? null,
+          is_estimate: sizes.get(shard)?.isLeader === false,
         })),
       };
     },
@@ -303,6 +304,7 @@ const sizesDocs: RouteDocs = {
             size_bytes: Type.Union([Type.Integer(), Type.Null()], {
               description: "Keys, values and their metadata in one replica, before compression.",
             }),
+            is_estimate: Type.Boolean({ description: "A follower has counted, which may lag." }),
           }),
         ),
       }),

@@ -33,7 +33,8 @@
  *   last_verified: { age_ms: number } | null,
  *   continuous?: { point_at: string | null, age_ms: number, waiting: string | null },
  *   last_failure: { reason: string } | null }} Backups
- * @typedef {{ shard: number, key_count: number | null, size_bytes: number | null }} ShardSize
+ * @typedef {{ shard: number, key_count: number | null, size_bytes: number | null,
+ *   is_estimate: boolean }} ShardSize
  * @typedef {{ health: string, is_healthy: boolean, summary: string,
  *   findings: { code: string, severity: string, detail: string, next: string }[] }} Health
  * @typedef {{ code: string, detail: string, title: string }} Problem

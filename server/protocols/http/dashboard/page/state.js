@@ -65,7 +65,7 @@ export const state = {
    */
   releases: new Map(),
   /**
-   * The last known size of each shard. `isOld` if the last answer lacked it, or the shard a leader.
+   * The last known size of each shard. `isOld` unless a working leader has just told it.
    *
    * @type {Map<number, { keys: number, bytes: number, isOld: boolean }>}
    */
@@ -285,10 +285,10 @@ async function readSizes() {
   });
   const before = state.sizes;
   state.sizes = new Map();
-  for (const { shard, key_count: keys, size_bytes: bytes } of shards) {
+  for (const { shard, key_count: keys, size_bytes: bytes, is_estimate: isEstimate } of shards) {
     const old = before.get(shard);
     if (keys !== null && bytes !== null) {
-      state.sizes.set(shard, { keys, bytes, isOld: !isWorking(shard) });
+      state.sizes.set(shard, { keys, bytes, isOld: isEstimate || !isWorking(shard) });
     } else if (old !== undefined) {
       state.sizes.set(shard, { ...old, isOld: true });
     }

@@ -105,7 +105,7 @@ export function dropUnusedDraft(key) {
  * @param {Host} host
  */
 export function draftView(draft, host) {
-  const { key, stem, text, file, base, isFileOnly, isConflict } = draft;
+  const { key, stem, text, file, base, isFileOnly, isConflict, isSaving } = draft;
   const bind = (/** @type {"name" | "text" | "ttl"} */ field) => (/** @type {Event} */ event) => {
     draft[field] = /** @type {HTMLInputElement} */ (event.target).value;
     host.redraw();
@@ -131,6 +131,7 @@ export function draftView(draft, host) {
               required
               autocomplete="off"
               autocapitalize="off"
+              ?readonly=${isSaving}
               .value=${draft.name}
               @input=${bind("name")}
             />
@@ -146,6 +147,7 @@ export function draftView(draft, host) {
               rows="12"
               spellcheck="false"
               ?disabled=${file !== null}
+              ?readonly=${isSaving}
               .value=${text}
               @input=${bind("text")}
             ></textarea>
@@ -158,6 +160,7 @@ export function draftView(draft, host) {
       <input
         name="ttl"
         placeholder=${base === null ? "never expires" : "as before"}
+        ?readonly=${isSaving}
         .value=${draft.ttl}
         @input=${bind("ttl")}
       />
@@ -172,13 +175,20 @@ export function draftView(draft, host) {
         : nothing
     }
     <div class="row">
-      <button aria-disabled=${draft.isSaving}>${isConflict ? overwrite : "Save"}</button>
-      <button type="button" class="quiet" @click=${() => end(draft, host, null, "")}>
+      <button aria-disabled=${isSaving}>${isConflict ? overwrite : "Save"}</button>
+      <button
+        type="button"
+        class="quiet"
+        ?disabled=${isSaving}
+        @click=${() => end(draft, host, null, "")}
+      >
         ${isConflict ? "Discard mine" : "Cancel"}
       </button>
       ${
         file === null && isValid && /^\s*[[{]/.test(text)
-          ? html`<button type="button" class="quiet aside" @click=${indent}>Indent</button>`
+          ? html`<button type="button" class="quiet aside" ?disabled=${isSaving} @click=${indent}>
+              Indent
+            </button>`
           : nothing
       }
     </div>
@@ -192,7 +202,7 @@ export function draftView(draft, host) {
  * @param {Host} host
  */
 function fileView(draft, host) {
-  const { file, isFileOnly, text } = draft;
+  const { file, isFileOnly, text, isSaving } = draft;
   const choose = (/** @type {File | null} */ next) => {
     draft.file = next;
     host.redraw();
@@ -208,6 +218,7 @@ function fileView(draft, host) {
           name="file"
           type="file"
           ?required=${isFileOnly}
+          ?disabled=${isSaving}
           @change=${onChange}
         />
       </label>`
@@ -216,7 +227,13 @@ function fileView(draft, host) {
           The file <strong>${nameView(bytesOf(file.name))}</strong> will be
           stored${text === "" ? "" : " instead of the text"}.
         </span>
-        <button id="file-choice" type="button" class="quiet" @click=${() => choose(null)}>
+        <button
+          id="file-choice"
+          type="button"
+          class="quiet"
+          ?disabled=${isSaving}
+          @click=${() => choose(null)}
+        >
           Remove the file
         </button>
       </p>`;
