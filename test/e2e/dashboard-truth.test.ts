@@ -109,6 +109,7 @@ describe("the view of the cluster", needsBrowser, () => {
         [],
       );
       await checkLooks(other, "reader");
+      await other.unrouteAll({ behavior: "wait" });
       await other.context().close();
     });
 
