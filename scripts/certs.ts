@@ -7,7 +7,7 @@ const usage = `${commandLines.certs} --out DIR --nodes n1,n2,n3 [options]: certi
 
   --out DIR        folder for the authority, and for one folder per node (--tls-dir)
   --nodes A,B,C    ids of the nodes
-  --processes N    highest --processes with which a node may start    (1)
+  --processes N    highest --processes with which a node may start    (as before, or 1)
   --names X,Y      further host names and IP addresses of the nodes   (none)
   --clients U,V    users that get a certificate for the etcd ports    (none)
   --cluster NAME   name of the cluster in the certificates            (flotilla)
@@ -23,7 +23,7 @@ function readChoices(): ClusterCertificates | null {
     options: {
       out: { type: "string", default: "" },
       nodes: { type: "string", default: "" },
-      processes: { type: "string", default: "1" },
+      processes: { type: "string" },
       names: { type: "string", default: "" },
       clients: { type: "string", default: "" },
       cluster: { type: "string", default: "flotilla" },
@@ -44,11 +44,11 @@ function readChoices(): ClusterCertificates | null {
   if (out === "" || !areNames || !Number.isInteger(days) || days < 1) {
     throw new Error("--out and --nodes are needed, and --days is a whole number; see --help");
   }
-  const processes = Number(values.processes);
+  const processes = Number(values.processes ?? 1);
   if (!Number.isInteger(processes) || processes < 1 || processes > processesMax) {
     throw new Error(`--processes is a whole number from 1 to ${processesMax}`);
   }
-  return { out, nodes, processes, names, clients, cluster, days };
+  return { out, nodes, names, clients, cluster, days, ...(values.processes && { processes }) };
 }
 
 function listOf(text: string): readonly string[] {

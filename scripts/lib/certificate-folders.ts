@@ -1,5 +1,8 @@
+import { X509Certificate } from "node:crypto";
+import { readFileSync } from "node:fs";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { certifiedNodes } from "../../cluster/transport/certificate.ts";
 import { idOfProcess } from "../../server/base/config/processes.ts";
 import { Authority, type Issued } from "./authority.ts";
 
@@ -8,7 +11,7 @@ export interface ClusterCertificates {
   /** Folder for the authority, and for one folder per node. */
   readonly out: string;
   readonly nodes: readonly string[];
-  /** Number of processes of each node for which its certificate is valid. By default, 1. */
+  /** Number of processes that each certificate names. By default, as many as the old one did. */
   readonly processes?: number;
   /**
    * Host names and IP addresses of the nodes, in addition to their ids and the loopback addresses.
@@ -28,7 +31,7 @@ const ownNames = ["localhost", "127.0.0.1", "::1"];
  * `--tls-dir`. Uses the authority in `out`, or creates one there. Returns the folders.
  */
 export async function writeCertificates(wanted: ClusterCertificates): Promise<readonly string[]> {
-  const { out, nodes, names, cluster, days, clients = [], processes = 1 } = wanted;
+  const { out, nodes, names, cluster, days, clients = [], processes } = wanted;
   await mkdir(out, { recursive: true });
   const authority = await openAuthority(out, cluster);
   const folders: string[] = [];
@@ -36,7 +39,7 @@ export async function writeCertificates(wanted: ClusterCertificates): Promise<re
     ...nodes.map((id) => ({
       folder: join(out, id),
       names: [...new Set([id, ...ownNames, ...names])],
-      nodes: Array.from({ length: processes }, (_, at) => ({
+      nodes: Array.from({ length: processes ?? certifiedCount(join(out, id)) }, (_, at) => ({
         cluster,
         id: idOfProcess(id, at + 1),
       })),
@@ -51,6 +54,15 @@ export async function writeCertificates(wanted: ClusterCertificates): Promise<re
     folders.push(folder);
   }
   return folders;
+}
+
+/** Returns the number of processes that the certificate in a folder names, or 1 if it has none. */
+function certifiedCount(folder: string): number {
+  try {
+    return certifiedNodes(new X509Certificate(readFileSync(join(folder, "tls.crt")))).length || 1;
+  } catch {
+    return 1;
+  }
 }
 
 /** Opens the authority in a folder, or creates one there. */
