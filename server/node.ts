@@ -55,12 +55,17 @@ export interface NodeControls {
   readonly activity: () => Activity;
   /** Returns the feature level of the cluster, or null while the node takes no part in one. */
   readonly featureLevel: () => number | null;
+  /** Returns whether the cluster map records this node as a reader. */
+  readonly isReader: () => boolean;
   /** Reads the certificates at once. The log reports the result. */
   readonly reloadCertificates: () => void;
 }
 
 /** The parts that a node receives from its process. */
-export type NodeHost = Pick<NodeParts, "version" | "outputs" | "logsRequests" | "onFatal"> & {
+export type NodeHost = Pick<
+  NodeParts,
+  "version" | "outputs" | "logsRequests" | "newProcesses" | "onFatal"
+> & {
   /** Called before the node opens its data directory. */
   readonly onControls: (controls: NodeControls) => void;
 };
@@ -160,7 +165,7 @@ export class Node {
     });
     this.#backups = backupMonitorOf(this.#cluster, parts.backupStore);
     this.#observation = this.#makeObservation();
-    this.#examiner = this.#makeExaminer();
+    this.#examiner = this.#makeExaminer(parts);
     this.#insight = this.#makeInsight(parts.logsRequests);
     this.#http = this.#makeHttp(parts);
   }
@@ -177,11 +182,17 @@ export class Node {
     const opening = new Opening({ config, certificate: certificates.forClients, credentials, log });
     let node: Node | null = null;
     const folders = new Set([certificates.forClients, certificates.forNodes]);
+    const entry = () => {
+      const map = node !== null && node.#hasEntered ? node.#cluster.meta.map : null;
+      // The first maps of a new node may be from before its admission.
+      const record = map?.nodes.find(({ id }) => id === config.nodeId);
+      return map && record && { map, role: record.role };
+    };
     onControls({
       activity: () =>
         node === null ? { type: "working", text: openingText(opening.progress) } : node.#activity(),
-      featureLevel: () =>
-        node !== null && node.#hasEntered ? (node.#cluster.meta.map?.featureLevel ?? null) : null,
+      featureLevel: () => entry()?.map.featureLevel ?? null,
+      isReader: () => entry()?.role === "reader",
       reloadCertificates: () => folders.forEach((folder) => void folder?.reload()),
     });
     try {
@@ -332,7 +343,7 @@ export class Node {
     });
   }
 
-  #makeExaminer(): Examiner {
+  #makeExaminer({ newProcesses }: NodeParts): Examiner {
     const { loads, member } = this.#cluster;
     return new Examiner({
       nodeId: this.#config.nodeId,
@@ -341,6 +352,7 @@ export class Node {
       facts: () => ({
         incompleteShards: this.#observation.incompleteShards(),
         splitFrom: member.split.otherSide,
+        newProcesses: newProcesses(),
       }),
       absentFounders: () => member.absentFounders,
       backups: () => this.#backups.status(),

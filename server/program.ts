@@ -120,6 +120,7 @@ class Program {
     supervision?.keepReporting(() => ({
       activity: activity(),
       featureLevel: this.#node.featureLevel(),
+      isReader: this.#node.isReader(),
     }));
     this.#manager = new ServiceManager({
       activity,
@@ -189,6 +190,8 @@ class Program {
       version,
       outputs: this.#outputs,
       logsRequests: () => this.#settings.logRequests,
+      newProcesses: () =>
+        this.#supervision?.newcomerIds(this.#supervision.place.firstId ?? config.nodeId) ?? [],
       onControls: (controls) => (this.#node = controls),
       onFatal: (error) => {
         if ("syscall" in error && error.syscall === "listen") {
@@ -292,7 +295,7 @@ class Program {
 
   /** Returns the fields for a message that may advise moving the directory of process 1. */
   #caution(message: string): { readonly caution?: string } {
-    return isSupervised && !this.#isFurther && /\baside\b/.test(message)
+    return isSupervised && !this.#isFurther && /(?<!whole directory )\baside\b/.test(message)
       ? { caution: "move everything except the folder `processes`, which holds other nodes" }
       : {};
   }
@@ -305,7 +308,12 @@ function rejoins({ rejoinWhenRemoved, join }: Config): boolean {
 
 /** Returns the controls for a time in which no node runs. */
 function without(activity: Activity): NodeControls {
-  return { activity: () => activity, featureLevel: () => null, reloadCertificates: () => {} };
+  return {
+    activity: () => activity,
+    featureLevel: () => null,
+    isReader: () => false,
+    reloadCertificates: () => {},
+  };
 }
 
 /** Returns the backup target for the log. The settings refuse an address with credentials. */

@@ -1,4 +1,4 @@
-import { Machines } from "../sharding/machines.ts";
+import { firstProcessOf, Machines } from "../sharding/machines.ts";
 import { NodeId } from "../types.ts";
 import { featureLevels } from "../feature-level.ts";
 import type { Situation } from "./situation.ts";
@@ -49,6 +49,14 @@ export function starting({ state: { views = [] }, absentFounders = [] }: Situati
 
 /** Describes a node that is away. */
 export function unreachable(node: ReportedNode, situation: Situation): Words {
+  const first = node.isBanned ? firstProcessOf(node, situation.state.nodes) : null;
+  if (first !== null) {
+    const number = node.id.slice(first.length + 1);
+    return [
+      `${node.id} is not reachable, and a recovery has banned its data directory.`,
+      `Move the folder processes/${number} in the data directory of ${first} aside, and restart that service with \`--processes ${number}\` or more.`,
+    ];
+  }
   const { id, role } = node;
   const { state, gone, waiting } = situation;
   const remove = `\`flotilla remove ${id}\``;

@@ -119,6 +119,19 @@ export const rules = {
     alert: "FlotillaNodeDown",
     find: (situation) => situation.away.map((node) => unreachable(node, situation)),
   },
+  process_missing: {
+    level: "problem",
+    meaning: "A new process of `--processes` has not joined the cluster",
+    alert: "FlotillaProcessMissing",
+    find: ({ state, facts }) => {
+      const wanted = new Set([...facts.values()].flatMap(({ newProcesses = [] }) => newProcesses));
+      const missing = [...wanted].filter((id) => !state.nodes.some((node) => node.id === id));
+      return listed(supports(state, "machines") ? missing.sort() : [], (ids) => [
+        `New processes have not joined the cluster: ${ids.join(", ")}.`,
+        `Run ${wait}. If this lasts, the log of their machine says why, such as a port in use.`,
+      ]);
+    },
+  },
   nodes_disagree: {
     level: "problem",
     meaning: "Two running nodes have no connection, or a node misses leaders that others know",

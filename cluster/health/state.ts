@@ -118,6 +118,8 @@ export interface NodeFacts {
   readonly lostAuditLines?: number;
   /** Shards of which it should have a replica, and has no complete one. */
   readonly incompleteShards: readonly number[];
+  /** Ids of the processes of its `--processes` that have yet to join. Earlier releases omit it. */
+  readonly newProcesses?: readonly string[];
   /** The nodes that run on the other side of a split. */
   readonly splitFrom: readonly string[];
 }

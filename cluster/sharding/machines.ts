@@ -13,6 +13,16 @@ export function machineOf({ id, machine }: Pick<NodeRecord, "id" | "machine">): 
   return machine ?? id;
 }
 
+/** Returns the id of process 1 if a node is a further process, such as `n1.2`. Otherwise null. */
+export function firstProcessOf(
+  { id, machine }: { readonly id: string; readonly machine?: string },
+  nodes: readonly { readonly id: string; readonly machine?: string }[],
+): string | null {
+  const [, first] = /^(.+)\.\d+$/.exec(id) ?? [];
+  const isBeside = machine === first || nodes.some((n) => n.id === first && n.machine === machine);
+  return first !== undefined && machine !== undefined && isBeside ? first : null;
+}
+
 /**
  * Returns the record of a node on `machine`, as a map of this feature level stores it. The record
  * omits the default, and omits every machine while older releases may read the map.

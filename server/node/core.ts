@@ -210,7 +210,7 @@ function addressBookOf(
   { config, transport }: ClusterNodeOptions,
   multiRaft: MultiRaft,
 ): AddressBook {
-  return new AddressBook(config.initialCluster, (peers) => {
+  return new AddressBook(new Map([...config.initialCluster, ...config.siblings]), (peers) => {
     transport.setPeers(peers);
     multiRaft.setPeers(peers.map(({ id }) => id));
   });

@@ -1,4 +1,4 @@
-import { lstatSync, readdirSync } from "node:fs";
+import { lstatSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 
 /** The folder of a data directory that holds the directories of further processes. */
@@ -13,8 +13,8 @@ export function directoryOfProcess(first: string, number: number): string {
 }
 
 /**
- * Returns the numbers of the further processes that have a directory. Throws if their folder exists
- * but cannot be read, as a link to a missing disk does.
+ * Returns the numbers of the further processes whose directories may belong to members. Throws if
+ * their folder exists but cannot be read, as a link to a missing disk does.
  */
 export function furtherProcesses(first: string): readonly number[] {
   const folder = join(first, processesFolder);
@@ -30,5 +30,15 @@ export function furtherProcesses(first: string): readonly number[] {
   return readdirSync(folder)
     .filter((name) => /^[1-9]\d*$/.test(name))
     .map(Number)
-    .filter((number) => number > 1 && number <= processesMax);
+    .filter((number) => number > 1 && number <= processesMax)
+    .filter((number) => !hasNeverJoined(directoryOfProcess(first, number)));
+}
+
+/** Only an identity that says so counts: a directory without one may be that of a missing disk. */
+function hasNeverJoined(directory: string): boolean {
+  try {
+    return JSON.parse(readFileSync(join(directory, "flotilla.json"), "utf8")).clusterId === null;
+  } catch {
+    return false;
+  }
 }

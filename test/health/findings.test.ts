@@ -171,6 +171,24 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     /has banned its.*empty directory.*--node-id n2 --join.*`flotilla remove n2`/,
     /resume|--role/,
   ],
+  "a banned further process": [
+    {
+      ...{ ...recovered, ids: ["n1", "n1.2"], down: ["n1.2"] },
+      nodes: { "n1.2": { ...banned, machine: "n1" } },
+    },
+    "warning node_unreachable replicas_missing",
+    /Move the folder processes\/2 .* of n1 aside, and restart/,
+    /--node-id/,
+  ],
+  "a new process that has not joined": [
+    { facts: { newProcesses: ["n2.2", "n3"] } },
+    "warning process_missing",
+    /not joined the cluster: n2\.2\./,
+  ],
+  "a new process that waits for the upgrade": [
+    { facts: { newProcesses: ["n2.2"] }, cluster: () => ({ feature_level: 4 }) },
+    "healthy upgrade_unfinished",
+  ],
   "a banned reader": [
     { ...readerN4, down: ["n4"], nodes: { n4: { ...banned, role: "reader" } } },
     "warning node_unreachable",

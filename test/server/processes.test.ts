@@ -3,10 +3,12 @@ import { mkdir, symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
+import { writeCertificates } from "../../scripts/lib/certificate-folders.ts";
 import { certifiedId } from "../../server/base/config/certificates.ts";
 import { type Config, readConfig } from "../../server/base/config/config.ts";
 import { automaticCount, processNumbers } from "../../server/base/config/processes.ts";
 import { createLog } from "../../server/base/runtime/log.ts";
+import { helloBeforeStart } from "../../server/node/membership/identify.ts";
 import { ProcessPlaces } from "../../server/node/process/places.ts";
 import { settingsOfProcess } from "../../server/node/process/supervised.ts";
 import { activityOfAll, restartPauseMs } from "../../server/node/process/supervisor.ts";
@@ -30,10 +32,10 @@ function errorsOf(flags: string): string {
   return reading.type === "errors" ? reading.lines.join("\n") : "";
 }
 
-async function makeMember(path: string, id: string): Promise<void> {
+async function makeMember(path: string, id: string, clusterId: string | null = "c"): Promise<void> {
   await mkdir(path, { recursive: true });
   const own = { nodeId: NodeId(id), instanceId: "i", incarnation: 1, isComplete: true };
-  await createIdentity(path, { ...noMembership, ...own, clusterId: "c" });
+  await createIdentity(path, { ...noMembership, ...own, clusterId });
 }
 
 test("auto is half of the processors, at most 8, with a GiB for each", () => {
@@ -107,7 +109,10 @@ test("members start at once, new processes need a sponsor, and none founds a sec
   const data = await temporaryDirectory(context);
   const places = new ProcessPlaces(configOf(`--data=${data}`), [1, 2, 3], log);
   const of = async (number: number, sponsor: number | null) => {
-    const place = await places.of(number, sponsor);
+    const place = await places.of(
+      number,
+      sponsor === null ? null : { number: sponsor, isReader: false },
+    );
     return place && [place.firstId, ...place.join];
   };
   assert.deepEqual([await of(1, null), await of(2, null)], [[null], null]);
@@ -119,17 +124,44 @@ test("members start at once, new processes need a sponsor, and none founds a sec
   assert.deepEqual(await of(1, null), [null]);
 });
 
-test("a certificate must name all processes, and gives process 1 its id", async (context) => {
+test("a certificate decides which processes start, and gives process 1 its id", async (context) => {
   const { folder } = await newCertificates(context, ["n7"], 3);
   const config = configOf(`--data=${folder}/data --tls-dir=${folder}/n7`);
   assert.equal(await certifiedId(config, log), "n7");
-  await new ProcessPlaces(config, [1, 2, 3], log).check();
-  await assert.rejects(
-    new ProcessPlaces(config, [1, 2, 5], log).check(),
-    /n7\.5: .* --processes 5/,
-  );
+  const uncertified = async () =>
+    (await new ProcessPlaces(config, [1, 3, 5], log).check())?.numbers;
+  assert.deepEqual(await uncertified(), [5]);
+  const renewal = { out: folder, nodes: ["n7"], names: [], cluster: "test", days: 1 };
+  await writeCertificates(renewal);
+  assert.deepEqual(await uncertified(), [5], "a renewal keeps the count");
+  await writeCertificates({ ...renewal, processes: 1 });
+  assert.deepEqual(await uncertified(), [3, 5]);
   const long = configOf(`--data=${folder}/data --node-id=${"n".repeat(63)}`);
   await assert.rejects(new ProcessPlaces(long, [1, 2], log).check(), /too long/);
+});
+
+test("a directory that never joined does not run beyond --processes", async (context) => {
+  const data = await temporaryDirectory(context);
+  await makeMember(join(data, "processes/2"), "n1.2", null);
+  await makeMember(join(data, "processes/3"), "n1.3");
+  assert.deepEqual(processNumbers(configOf(`--data=${data}`)), [1, 3]);
+  assert.deepEqual(processNumbers(configOf(`--data=${data} --processes=2`)), [1, 2, 3]);
+});
+
+test("a process receives the role of its sponsor and the addresses of members", async (context) => {
+  const data = await temporaryDirectory(context);
+  const config = configOf(`--data=${data} --initial-cluster=n1=[::1]:7080,n2=[::1]:6000`);
+  const places = new ProcessPlaces(config, [1, 2, 3], log);
+  const settingsOf = async (number: number) =>
+    settingsOfProcess(config, (await places.of(number, { number: 1, isReader: true }))!);
+  await makeMember(join(data, "processes/3"), "n1.3");
+  assert.deepEqual((await settingsOf(1)).join, ["127.0.0.1:7082", "[::1]:6000"]);
+  await makeMember(data, "n1");
+  assert.deepEqual(await places.newcomers(), [2]);
+  assert.deepEqual([...(await settingsOf(1)).siblings], [["n1.3", "127.0.0.1:7082"]]);
+  assert.deepEqual([...(await settingsOf(3)).siblings], [["n1", "127.0.0.1:7080"]]);
+  assert.deepEqual([(await settingsOf(2)).role, (await settingsOf(3)).role], ["reader", null]);
+  assert.equal(helloBeforeStart(await settingsOf(2), "i").machine, "n1");
 });
 
 test("the pause before a restart doubles to 30 s, and a steady run resets it", () => {

@@ -3,6 +3,10 @@ import { test } from "node:test";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import type { Hello, HelloResponse } from "../../cluster/multiraft/transport.ts";
 import { NodeId } from "../../cluster/types.ts";
+import { systemTimers } from "../../server/base/runtime/timers.ts";
+import { Announcer } from "../../server/node/membership/announcer.ts";
+import { JoinRequests } from "../../server/node/membership/join-requests.ts";
+import { Lookout } from "../../server/node/membership/lookout.ts";
 import { objectionTo } from "../../server/node/membership/member.ts";
 import {
   type Standing,
@@ -43,7 +47,7 @@ function member(id: NodeId, record: HelloResponse["record"]): HelloResponse {
 }
 
 function stranger(id: string): HelloResponse {
-  const theirs = { ...hello(n1), nodeId: NodeId(id), clusterId: "other" };
+  const theirs = { ...hello(n1), nodeId: NodeId(id), instanceId: id, clusterId: "other" };
   return { ...noAnswer, hello: theirs };
 }
 
@@ -119,4 +123,34 @@ test("a node stops if its peers belong to another cluster, unless they are a min
   );
   assert.match(whatForbids(settled, [stranger("n7")]) ?? "", /correct --initial-cluster/);
   assert.equal(whatForbids({ ...settled, isAlone: false }, [stranger("n7")]), null);
+});
+
+/** A cluster of the two processes of n1. */
+const pair = {
+  ...founded,
+  featureLevel: newestFeatureLevel,
+  nodes: [node(1, "a"), { ...node(2, "a"), id: NodeId("n1.2"), machine: "n1" }],
+};
+
+test("its own processes do not hide from a node that it was once started alone", async () => {
+  const lookout = new Lookout({
+    ...{ hello: () => hello(n1), map: () => pair, others: new Map([[n2, "n2:1"]]), joins: [] },
+    ...{ isConnected: (id) => id === "n1.2", ask: async () => stranger("n2") },
+    ...{ split: { bansThisNode: () => false, ownSide: (all) => all } },
+    ...{ clock: () => 0, timers: systemTimers },
+  });
+  await assert.rejects(lookout.lookAtStart(), /once started alone.* whole directory/);
+});
+
+test("a further process keeps its id from new nodes, and its machine if it names none", () => {
+  const [, further] = pair.nodes;
+  const proposed = [];
+  const meta = { propose: (command) => new Promise(() => proposed.push(command.change.node)) };
+  const orphaned = { ...pair, nodes: [further] };
+  const requests = new JoinRequests({ meta, map: () => orphaned, clock: () => 0 });
+  const newcomer = hello(NodeId("new"), { clusterId: null });
+  requests.consider({ hello: newcomer, proposal: null, replaces: null, joins: "unnamed" });
+  const own = () => ({ ...further, machine: undefined, peerAddress: "moved:1" });
+  new Announcer({ meta, map: () => pair, own, clock: () => 0 }).check();
+  assert.partialDeepStrictEqual(proposed, [{ id: "n2" }, { id: "n1.2", machine: "n1" }]);
 });

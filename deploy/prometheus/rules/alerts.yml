@@ -362,6 +362,15 @@ groups:
           summary: "Shards have fewer replicas than they should"
           description: "`flotilla status` names the shards and the next step."
           runbook: docs/runbook.md#flotillareplicasmissing
+      - alert: FlotillaProcessMissing
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="process_missing"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A new process has not joined the cluster"
+          description: "`flotilla status` names it, and the log of its machine says why."
+          runbook: docs/runbook.md#flotillaprocessmissing
       # A cluster on one machine has this risk by design.
       - alert: FlotillaMachineRisk
         expr: |

@@ -19,6 +19,21 @@ tests:
               summary: "A recovery has split the cluster"
               description: "Two sides run with different data. `flotilla status` names them."
               runbook: docs/runbook.md#flotillaclustersplit
+  - name: process_missing fires after 5m
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="process_missing"}
+        values: 0 1x70
+    alert_rule_test:
+      - { eval_time: 5m, alertname: FlotillaProcessMissing }
+      - eval_time: 8m
+        alertname: FlotillaProcessMissing
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: warning }
+            exp_annotations:
+              summary: "A new process has not joined the cluster"
+              description: "`flotilla status` names it, and the log of its machine says why."
+              runbook: docs/runbook.md#flotillaprocessmissing
   - name: machine_risk fires after 1h, but not for a cluster on one machine
     interval: 1m
     input_series:

@@ -61,24 +61,28 @@ export async function certifiedId({ tlsDir }: Config, log: Log): Promise<NodeId 
   return NodeId(only.id);
 }
 
-/** Rejects if the certificate of `--tls-dir` lacks the id of a further process. */
-export async function checkProcessIds(
+/** The further processes whose ids a certificate lacks. */
+export interface Uncertified {
+  readonly numbers: readonly number[];
+  readonly reason: string;
+}
+
+/** Resolves to null if the certificate of `--tls-dir` names all further processes. */
+export async function uncertifiedProcesses(
   { tlsDir, nodeId }: Config,
-  numbers: readonly number[],
+  all: readonly number[],
   log: Log,
-): Promise<void> {
-  const check = ({ nodes }: Certificate): void => {
-    const ids = numbers.slice(1).map((number) => idOfProcess(nodeId, number));
-    const missing = ids.filter((id) => !nodes.some((node) => node.id === id));
-    if (missing.length > 0) {
-      throw new Error(
-        `it is not a certificate of ${missing.join(", ")}: issue it with \`flotilla certs --processes ${numbers.at(-1)}\``,
-      );
-    }
-  };
-  if (tlsDir !== null && numbers.length > 1) {
-    await CertificateFolder.open({ path: tlsDir, check, log }).catch(blame("tlsDir"));
+): Promise<Uncertified | null> {
+  if (tlsDir === null || all.length < 2) {
+    return null;
   }
+  const { current } = await CertificateFolder.open({ path: tlsDir, check: () => {}, log }).catch(
+    blame("tlsDir"),
+  );
+  const idOf = (number: number): string => idOfProcess(nodeId, number);
+  const numbers = all.slice(1).filter((it) => !current.nodes.some(({ id }) => id === idOf(it)));
+  const reason = `the certificate in ${tlsDir} does not name ${numbers.map(idOf).join(", ")}: repeat your \`flotilla certs\` command with --processes ${all.at(-1)}`;
+  return numbers.length > 0 ? { numbers, reason } : null;
 }
 
 function checkNode({ nodes, context }: Certificate, nodeId: NodeId): void {

@@ -435,6 +435,8 @@ export type Config = Omit<ValuesOf<typeof table>, "data" | "nodeId"> &
     readonly given: ReadonlySet<string>;
     /** Number of processes among which a supervisor divides the machine. 1 without one. */
     readonly processCount: number;
+    /** The present peer addresses of the other members that the same supervisor runs. */
+    readonly siblings: ReadonlyMap<NodeId, string>;
   };
 
 /** The result of reading the command line. */
@@ -547,7 +549,13 @@ function configOf(reading: SettingValues): Config {
   );
   const largeValueBytesMax = largeValueLimit(values.largeValueBytesMax, given);
   const own = { data, nodeId, isNamed, join, initialCluster, given, largeValueBytesMax };
-  return { ...planMemory(values.memoryBudget), ...values, ...own, processCount: 1 };
+  return {
+    ...planMemory(values.memoryBudget),
+    ...values,
+    ...own,
+    processCount: 1,
+    siblings: new Map(),
+  };
 }
 
 /**

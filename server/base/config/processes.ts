@@ -59,8 +59,8 @@ function wantedCount({ processes, given, memoryBudget }: Settings): number {
 }
 
 /**
- * Returns the numbers of the processes to run, in order. Each existing directory is among them
- * whatever `--processes` says, because it may hold votes. Throws if they cannot be listed.
+ * Returns the numbers of the processes to run, in order. Each directory that may hold votes is
+ * among them whatever `--processes` says. Throws if they cannot be listed.
  */
 export function processNumbers(settings: Settings): readonly number[] {
   const wanted = Array.from({ length: wantedCount(settings) }, (_, at) => at + 1);

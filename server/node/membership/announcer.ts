@@ -1,7 +1,7 @@
 import { type FeatureLevel, firstFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { PeerStatus } from "../../../cluster/multiraft/transport.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
-import { onMachine } from "../../../cluster/sharding/machines.ts";
+import { firstProcessOf, onMachine } from "../../../cluster/sharding/machines.ts";
 import { metaShard, type NodeId } from "../../../cluster/types.ts";
 import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
 import { LastingFailures } from "../../base/runtime/lasting-failures.ts";
@@ -111,7 +111,9 @@ export class Announcer {
     if (known === undefined || known.instanceId !== wanted.instanceId) {
       return null;
     }
-    const node = onMachine({ ...known, ...wanted }, wanted.machine, current.featureLevel);
+    // A further process that is started by hand is still beside its process 1.
+    const kept = firstProcessOf(known, current.nodes) === null ? undefined : known.machine;
+    const node = onMachine({ ...known, ...wanted }, wanted.machine ?? kept, current.featureLevel);
     if (isSame(known, node)) {
       this.#agreed = current;
       return null;

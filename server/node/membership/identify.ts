@@ -70,6 +70,7 @@ export function helloBeforeStart(config: Config, instanceId: string): Hello {
     httpAddress: config.httpAdvertise ?? advertised(config.httpHost, config.httpPort),
     featureLevel: config.featureLevel,
     zone: config.zone,
+    ...(config.machine === null ? {} : { machine: config.machine }),
     recordedEpoch: 0,
     loyaltyMs: 0,
     ...(config.role === null ? {} : { role: config.role }),

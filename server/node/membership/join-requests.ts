@@ -153,7 +153,7 @@ export class JoinRequests {
       return null;
     }
     const node = { ...record, instanceId, peerAddress, httpAddress, zone: zone || record.zone };
-    return onMachine(node, hello.machine, map.featureLevel);
+    return onMachine(node, hello.machine ?? record.machine, map.featureLevel);
   }
 
   #isArriving(instanceId: string): boolean {
@@ -225,8 +225,8 @@ function newcomer({ hello, joins }: HelloRequest, map: ClusterMap): NodeRecord |
   );
 }
 
-/** Returns the id after the largest one of the form `n1`, `n2` and so on. */
+/** Returns the id after the largest one of the form `n1`, `n2` and so on, or `n2.3`. */
 function freeId(map: ClusterMap): NodeId {
-  const numbers = map.nodes.map(({ id }) => Number(/^n(\d{1,9})$/.exec(id)?.[1] ?? 0));
+  const numbers = map.nodes.map(({ id }) => Number(/^n(\d{1,9})(\.\d+)?$/.exec(id)?.[1] ?? 0));
   return NodeId(`n${Math.max(0, ...numbers) + 1}`);
 }

@@ -6,7 +6,7 @@ import type { Log } from "../../base/runtime/log.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { AddressBook } from "../replicas/address-book.ts";
 import { MembershipRefusal } from "./refusal.ts";
-import { copyText, isCopyOf, whatForbids } from "./standing.ts";
+import { copyText, furtherIds, isCopyOf, whatForbids } from "./standing.ts";
 
 /** The dependencies of the lookout. */
 export interface LookoutOptions {
@@ -122,7 +122,8 @@ export class Lookout {
       ...(map()?.nodes ?? []).map(({ id, peerAddress }) => [id, peerAddress] as const),
     ].filter(([id]) => id !== own.nodeId);
     const missing = places.filter(([id]) => !isConnected(id));
-    const isAlone = missing.length === places.length;
+    const further = furtherIds(own, map());
+    const isAlone = places.every(([id]) => further.includes(id) || !isConnected(id));
     const targets = new Set([...missing.map(([, address]) => address), ...(isAlone ? joins : [])]);
     const request = { hello: own, proposal: null, replaces: null, joins: null };
     let isCopied = false;

@@ -1,6 +1,8 @@
 import type { Hello, HelloResponse } from "../../../cluster/multiraft/transport.ts";
 import { bannedId } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
+import { firstProcessOf } from "../../../cluster/sharding/machines.ts";
+import type { NodeId } from "../../../cluster/types.ts";
 import { levelObjection } from "./level-check.ts";
 import { rejoinText } from "./refusal.ts";
 
@@ -10,7 +12,7 @@ export interface Standing {
   readonly map: ClusterMap | null;
   /** Number of nodes in `--initial-cluster`. */
   readonly founderCount: number;
-  /** Whether this node has no connection to any peer. */
+  /** Whether this node has no connection to any peer, apart from its further processes. */
   readonly isAlone: boolean;
 }
 
@@ -36,6 +38,12 @@ export function whatForbids(
         strangers.map(({ hello }) => hello),
       )
     : null;
+}
+
+/** Returns the further processes of a node. They follow it into any cluster, also a wrong one. */
+export function furtherIds({ nodeId }: Hello, map: ClusterMap | null): readonly NodeId[] {
+  const nodes = map?.nodes ?? [];
+  return nodes.filter((node) => firstProcessOf(node, nodes) === nodeId).map(({ id }) => id);
 }
 
 /** Returns why the cluster map on this node forbids it to run, or null. */
@@ -131,8 +139,10 @@ function otherCluster(
   const what =
     `the data directory of ${own.nodeId} belongs to cluster ${own.clusterId}, but ` +
     `${strangers.map(({ nodeId }) => nodeId).join(", ")} of --initial-cluster to cluster ${first.clusterId}`;
-  return known.size === 1
-    ? `${what}: ${own.nodeId} was once started alone. Move the directory aside to let it join the others; ` +
+  const { length } = furtherIds(own, map);
+  const move = length > 0 ? "Stop all its processes, and move the whole" : "Move the";
+  return known.size === 1 + length
+    ? `${what}: ${own.nodeId} was once started alone. ${move} directory aside to let it join the others; ` +
         "its keys stay in that directory only. Or start it without --initial-cluster to keep it as a cluster of its own"
     : `${what}: correct --initial-cluster, or start with the --data directory of that cluster`;
 }

@@ -4,7 +4,7 @@ import type { Readable } from "node:stream";
 import type { LineOutput, LostLines } from "../../../cluster/daemon/line-output.ts";
 import type { Environment } from "../../base/config/variables.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
-import type { Assignment, ProcessReport } from "./supervised.ts";
+import type { Assignment, Newcomers, ProcessReport } from "./supervised.ts";
 
 /** The dependencies of a `Child`. */
 export interface ChildOptions {
@@ -26,6 +26,7 @@ export class Child {
   readonly relayed: Promise<unknown>;
   readonly #process: ChildProcess;
   #handlesSignals = false;
+  #news: Newcomers | null = null;
 
   constructor({ assignment, env, streams, lost, onReport }: ChildOptions) {
     const [, main = "", ...flags] = process.argv;
@@ -45,7 +46,7 @@ export class Child {
     child.on("message", (message: ProcessReport | "listening") => {
       if (message === "listening") {
         this.#handlesSignals = true;
-        child.send(assignment, () => {});
+        child.send({ ...assignment, ...this.#news }, () => {});
       } else {
         onReport(message);
       }
@@ -54,6 +55,14 @@ export class Child {
       child.stdout && relay(child.stdout, streams[0], lost),
       child.stderr && relay(child.stderr, streams[1], lost),
     ]);
+  }
+
+  /** Tells the process of a change since its assignment. */
+  tell(news: Newcomers): void {
+    this.#news = news;
+    if (this.#handlesSignals) {
+      this.#process.send(news, () => {});
+    }
   }
 
   /** Makes the process read its settings again, unless it has yet to read them. */

@@ -33,6 +33,8 @@ export interface NodeParts {
   readonly outputs: Outputs;
   /** Returns the value of `--log-requests`, which a reload can change. */
   readonly logsRequests: () => boolean;
+  /** Returns the ids of the processes of the same supervisor that have yet to join. */
+  readonly newProcesses: () => readonly string[];
   readonly directory: DataDirectory;
   /** What has happened while the directory was opened. */
   readonly events: readonly ClusterEvent[];
@@ -51,6 +53,7 @@ type GivenParts = Pick<
   | "log"
   | "outputs"
   | "logsRequests"
+  | "newProcesses"
   | "version"
   | "onFatal"
 >;

@@ -7,7 +7,11 @@ import { LevelDatabase } from "../../../storage/disk/level-database.ts";
 import { readIdentity } from "../../../storage/directory/identity-file.ts";
 import { directoryOfProcess } from "../../../storage/directory/process-directories.ts";
 import { nodeIdOf } from "../../../storage/directory/unnamed-directory.ts";
-import { certifiedId, checkProcessIds } from "../../base/config/certificates.ts";
+import {
+  certifiedId,
+  type Uncertified,
+  uncertifiedProcesses,
+} from "../../base/config/certificates.ts";
 import type { Config } from "../../base/config/config.ts";
 import { blame, WrongSetting } from "../../base/config/paths.ts";
 import { idOfProcess } from "../../base/config/processes.ts";
@@ -18,6 +22,12 @@ import type { ProcessPlace } from "./supervised.ts";
 /** Time for which a start waits for the processes of a killed supervisor to end. */
 const locksMs = 10_000;
 const lockPauseMs = 100;
+
+/** A running process through which new ones may join. */
+export interface Sponsor {
+  readonly number: number;
+  readonly isReader: boolean;
+}
 
 /** Decides from the data directories of a machine as which node each process starts. */
 export class ProcessPlaces {
@@ -31,40 +41,57 @@ export class ProcessPlaces {
     this.#log = log;
   }
 
-  /** Rejects if a process could not have its id, or if another command runs these nodes. */
-  async check(): Promise<void> {
+  /**
+   * Rejects if a process could not have its id, or if another command runs these nodes. Resolves to
+   * the processes that cannot start with the certificate.
+   */
+  async check(): Promise<Uncertified | null> {
     const firstId = await this.#firstId();
     if (firstId !== null) {
       const lastId = idOfProcess(firstId, Math.max(...this.#numbers));
       if (!isNodeId(lastId)) {
         throw new WrongSetting(`${lastId} is too long for a node: choose a shorter --node-id`);
       }
-      await checkProcessIds({ ...this.#config, nodeId: firstId }, this.#numbers, this.#log);
     }
     const endMs = performance.now() + locksMs;
     for (const number of this.#numbers) {
       await untilUnused(join(this.#directoryOf(number), "store"), endMs);
     }
+    return firstId === null
+      ? null
+      : uncertifiedProcesses({ ...this.#config, nodeId: firstId }, this.#numbers, this.#log);
+  }
+
+  /** Resolves to the processes whose directories belong to no cluster yet. */
+  async newcomers(): Promise<readonly number[]> {
+    const members = await this.#members();
+    return this.#numbers.filter((number) => !members.includes(number));
   }
 
   /**
-   * Returns the place of a process, or null if it must wait. `sponsor` is a process through which
-   * new ones may join. A process that belongs to the cluster never waits: it may hold votes.
+   * Returns the place of a process, or null if it must wait for a sponsor. A process that belongs
+   * to the cluster never waits: it may hold votes.
    */
-  async of(number: number, sponsor: number | null): Promise<ProcessPlace | null> {
-    const place = { number, count: this.#numbers.length };
-    const members = await this.#furtherMembers();
+  async of(number: number, sponsor: Sponsor | null): Promise<ProcessPlace | null> {
+    const [members, firstId] = [await this.#members(), await this.#firstId()];
+    const others = members.filter((each) => each !== number);
+    const siblings = others.flatMap((each) =>
+      firstId === null
+        ? []
+        : [[NodeId(idOfProcess(firstId, each)), this.#addressOf(each)] as const],
+    );
+    const place = { number, count: this.#numbers.length, siblings };
+    const isMember = members.includes(number);
     if (number === 1) {
       // With a new directory, process 1 must not found a second cluster beside the others.
-      const isLost = members.length > 0 && !(await this.#isMember(1));
-      const join = isLost ? members.map((each) => this.#addressOf(each)) : [];
-      return { ...place, firstId: isLost ? await this.#firstId() : null, join };
+      const isLost = others.length > 0 && !isMember;
+      const join = isLost ? others.map((each) => this.#addressOf(each)) : [];
+      return { ...place, firstId: isLost ? firstId : null, join };
     }
-    const through = members.includes(number) ? 1 : sponsor;
-    const firstId = through === null ? null : await this.#firstId();
+    const through = isMember ? { number: 1, isReader: false } : sponsor;
     return through === null || firstId === null
       ? null
-      : { ...place, firstId, join: [this.#addressOf(through)] };
+      : { ...place, firstId, join: [this.#addressOf(through.number)], isReader: through.isReader };
   }
 
   /** Resolves to the id of process 1, or to null if the cluster has yet to choose it. */
@@ -84,10 +111,9 @@ export class ProcessPlaces {
     return certified ?? (config.join.length === 0 ? config.nodeId : null);
   }
 
-  async #furtherMembers(): Promise<readonly number[]> {
-    const further = this.#numbers.slice(1);
-    const areMembers = await Promise.all(further.map((number) => this.#isMember(number)));
-    return further.filter((_, at) => areMembers[at]);
+  async #members(): Promise<readonly number[]> {
+    const areMembers = await Promise.all(this.#numbers.map((number) => this.#isMember(number)));
+    return this.#numbers.filter((_, at) => areMembers[at]);
   }
 
   /** A directory whose identity cannot be read counts as a member. */

@@ -6,7 +6,7 @@ import { isDeepStrictEqual } from "node:util";
 import { ClusterSecret } from "../../../cluster/transport/cluster-secret.ts";
 import { readKeyFile } from "../../../storage/backup/encryption.ts";
 import { readBootstrapToken } from "../../base/config/bootstrap-token.ts";
-import { checkProcessIds, openCertificates } from "../../base/config/certificates.ts";
+import { openCertificates, uncertifiedProcesses } from "../../base/config/certificates.ts";
 import { type Config, type ConfigReading, settingsTable } from "../../base/config/config.ts";
 import { blame } from "../../base/config/paths.ts";
 import { processNumbers } from "../../base/config/processes.ts";
@@ -104,7 +104,9 @@ export class Reloader {
       // The certificate of a node can be checked only against its id.
       openCertificates(nodeId === null ? { ...config, tlsDir: null } : { ...config, nodeId }, log),
       nodeId !== null && this.#isFirst
-        ? checkProcessIds({ ...config, nodeId }, processNumbers(config), log)
+        ? uncertifiedProcesses({ ...config, nodeId }, processNumbers(config), log).then(
+            (lack) => lack && Promise.reject(new Error(lack.reason)),
+          )
         : null,
       ...Object.entries(readersOf(log)).map(async ([name, read]) => {
         const path = config[name as keyof ReturnType<typeof readersOf>];

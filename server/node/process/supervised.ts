@@ -18,10 +18,19 @@ export interface ProcessPlace {
   readonly firstId: NodeId | null;
   /** Peer addresses of other processes, through which this one finds the cluster. */
   readonly join: readonly string[];
+  /** The ids and the present peer addresses of the other processes that are members. */
+  readonly siblings?: readonly (readonly [NodeId, string])[];
+  /** Whether it is new and joins through a reader, which may have restarted without `--role`. */
+  readonly isReader?: boolean;
 }
 
-/** The first and only message from the supervisor to a process. */
-export interface Assignment {
+/** The processes that have yet to join the cluster. The supervisor sends each change. */
+export interface Newcomers {
+  readonly newcomers: readonly number[];
+}
+
+/** The first message from the supervisor to a process. */
+export interface Assignment extends Newcomers {
   readonly place: ProcessPlace;
   /** The settings file as the supervisor has read it, so that all processes agree. */
   readonly file: SettingsFile;
@@ -34,6 +43,7 @@ export interface ProcessReport {
   readonly activity: Activity;
   /** The level of the cluster. Null while the node takes no part in one. */
   readonly featureLevel: FeatureLevel | null;
+  readonly isReader: boolean;
 }
 
 /**
@@ -44,9 +54,17 @@ export const removedExitCode = 99;
 
 const reportEveryMs = { starting: 100, serving: 1000 };
 
+let latest: Newcomers = { newcomers: [] };
+
+/** Returns the ids of the processes that have yet to join the cluster. */
+export function newcomerIds(firstId: NodeId): readonly string[] {
+  return latest.newcomers.map((number) => idOfProcess(firstId, number));
+}
+
 /** Resolves to the assignment. From now on, this process ends when its supervisor has ended. */
 export async function receiveAssignment(): Promise<Assignment> {
   process.on("disconnect", () => process.exit(1));
+  process.on("message", (message: Newcomers) => (latest = message));
   const message = once(process, "message");
   // A message that arrives before its listener would be lost, so the supervisor waits for this one.
   process.send?.("listening", () => {});
@@ -71,9 +89,9 @@ export function settingsOfProcess(machine: Config, place: ProcessPlace): Config 
   const { number, count, firstId, join } = place;
   const shared = { ...machine, ...budgetsOf(machine, count), processCount: count };
   if (firstId === null) {
-    return shared;
+    return { ...shared, siblings: new Map(place.siblings) };
   }
-  const first = withNodeId(shared, firstId);
+  const first = withNodeId({ ...shared, siblings: new Map(place.siblings) }, firstId);
   const moved = (address: string | null) => address && addressOfProcess(address, number);
   const joining = {
     ...first,
@@ -84,11 +102,13 @@ export function settingsOfProcess(machine: Config, place: ProcessPlace): Config 
     peerAdvertise: moved(first.peerAdvertise ?? first.initialCluster.get(firstId) ?? null),
   };
   if (number === 1) {
-    return { ...joining, join: [...join, ...first.join] };
+    const founders = [...first.initialCluster].flatMap(([id, at]) => (id === firstId ? [] : at));
+    return { ...joining, join: [...join, ...founders, ...first.join] };
   }
   return {
     ...joining,
     machine: first.machine ?? firstId,
+    role: first.role ?? (place.isReader ? "reader" : null),
     data: directoryOfProcess(first.data, number),
     httpPort: first.httpPort === 0 ? 0 : first.httpPort + number - 1,
     peerPort: first.peerPort + number - 1,

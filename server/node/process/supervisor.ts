@@ -18,7 +18,7 @@ import type { Log } from "../../base/runtime/log.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
 import { Child } from "./child.ts";
 import { Outputs } from "./outputs.ts";
-import { ProcessPlaces } from "./places.ts";
+import { ProcessPlaces, type Sponsor } from "./places.ts";
 import { checkMounts, checkOwner, isLasting } from "./start-failures.ts";
 import { type Assignment, type ProcessReport, removedExitCode } from "./supervised.ts";
 
@@ -87,6 +87,8 @@ export class ProcessSupervisor {
   /** The passing on of the output of each process's latest run. */
   readonly #relays = new Map<number, Promise<unknown>>();
   #reloaded: Config;
+  /** The processes that have yet to join the cluster. */
+  #newcomers: readonly number[] = [];
   /** Resolves when the checks and all earlier looks for due processes have ended. */
   #starting: Promise<void> = Promise.resolve();
   /** Whether any process has taken part in the cluster. */
@@ -132,7 +134,13 @@ export class ProcessSupervisor {
   async #check(): Promise<void> {
     checkMounts({ ...this.#options.config, backupTarget: null }, this.#log);
     checkOwner(this.#options.config, this.#log);
-    await this.#places.check();
+    const uncertified = await this.#places.check();
+    this.#newcomers = await this.#places.newcomers();
+    if (uncertified !== null) {
+      const { numbers: processes, reason } = uncertified;
+      processes.forEach((number) => this.#states.set(number, { type: "failed" }));
+      this.#log.error({ processes }, `${reason}, then reload`);
+    }
   }
 
   /** Stops all processes at once, and then ends this one. Further calls do not hurry it. */
@@ -179,13 +187,22 @@ export class ProcessSupervisor {
     });
   }
 
+  #sponsor(): Sponsor | null {
+    for (const [number, state] of this.#states) {
+      const report = state.type === "running" ? state.report : null;
+      // A cluster that does not know machines could put all voters of a shard on this one.
+      if (report?.featureLevel && hasFeature(report.featureLevel, "machines")) {
+        return { number, isReader: report.isReader };
+      }
+    }
+    return null;
+  }
+
   #startDue(): void {
     this.#starting = this.#starting.then(async () => {
       for (const number of this.#numbersIn("due")) {
-        // A cluster that does not know machines could put all voters of a shard on this one.
-        const [sponsor] = this.#levels().find(([, level]) => hasFeature(level, "machines")) ?? [];
         try {
-          const place = await this.#places.of(number, sponsor ?? null);
+          const place = await this.#places.of(number, this.#sponsor());
           if (place !== null && !this.#isStopping) {
             this.#run(place);
           }
@@ -201,7 +218,12 @@ export class ProcessSupervisor {
     const { logLevel, logFormat, logRequests } = this.#reloaded;
     const startedMs = performance.now();
     const child = new Child({
-      assignment: { place, file, reloaded: { logLevel, logFormat, logRequests } },
+      assignment: {
+        place,
+        file,
+        reloaded: { logLevel, logFormat, logRequests },
+        newcomers: this.#newcomers,
+      },
       env,
       streams: [this.#outputs.standard, this.#errors],
       lost: this.#outputs.lost.node,
@@ -209,7 +231,7 @@ export class ProcessSupervisor {
         const isNews = report.featureLevel !== (state.report?.featureLevel ?? null);
         state.report = report;
         if (isNews) {
-          this.#learned(report.featureLevel);
+          this.#learned(place.number, report.featureLevel);
         }
       },
     });
@@ -219,7 +241,15 @@ export class ProcessSupervisor {
     void child.ended.then((how) => this.#ended(place.number, how, performance.now() - startedMs));
   }
 
-  #learned(level: number | null): void {
+  #awaitNoLonger(number: number): void {
+    this.#newcomers = this.#newcomers.filter((each) => each !== number);
+    this.#children().forEach((child) => child.tell({ newcomers: this.#newcomers }));
+  }
+
+  #learned(number: number, level: number | null): void {
+    if (level !== null) {
+      this.#awaitNoLonger(number);
+    }
     const processes = this.#numbersIn("due");
     this.#hasEntered ||= level !== null;
     if (level !== null && !hasFeature(level, "machines") && processes.length > 0) {
@@ -232,12 +262,16 @@ export class ProcessSupervisor {
     const fields = { process: number, how };
     if (how === removedExitCode) {
       this.#states.set(number, { type: "removed" });
+      this.#awaitNoLonger(number);
       this.#setAside(number);
     } else if (this.#isStopping) {
       return;
     } else if (how === finalExitCode) {
       this.#states.set(number, { type: "failed" });
-      this.#log.error(fields, "a process cannot run. Mend the cause above, then reload or restart");
+      this.#log.error(
+        fields,
+        "a process cannot run. Mend the cause above, then reload, or restart if you change a setting",
+      );
     } else {
       const pauseMs = restartPauseMs(this.#pausesMs.get(number) ?? 0, ranMs);
       this.#pausesMs.set(number, pauseMs);

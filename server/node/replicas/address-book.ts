@@ -4,8 +4,8 @@ import type { NodeId } from "../../../cluster/types.ts";
 
 /**
  * Peer addresses of the other nodes. Addresses are hints, because nodes may move while this node is
- * down. So each node can have several addresses: from the cluster map, from `--initial-cluster`,
- * and from a member of the cluster.
+ * down. So each node can have several addresses: from the cluster map, from the settings, and from
+ * a member of the cluster.
  */
 export class AddressBook {
   readonly #configured: ReadonlyMap<NodeId, string>;

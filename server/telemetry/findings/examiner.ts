@@ -27,7 +27,7 @@ export interface ExaminerOptions {
   readonly service: Pick<ClusterService, "cluster" | "restores" | "operations">;
   /** Returns the loads of all nodes, with their reports. */
   readonly ask: () => Promise<LoadByNode>;
-  readonly facts: () => Pick<NodeFacts, "incompleteShards" | "splitFrom">;
+  readonly facts: () => Pick<NodeFacts, "incompleteShards" | "splitFrom" | "newProcesses">;
   readonly absentFounders: () => readonly string[];
   readonly backups: () => BackupStatus;
   readonly instruments: Instruments;
@@ -142,6 +142,7 @@ export function isReport(value: unknown): value is Report {
     typeof release === "string" &&
     isListOf("number", [certificateMs ?? 0, rest["lostAuditLines"] ?? 0, ...counts]) &&
     isListOf("number", incompleteShards) &&
+    isListOf("string", rest["newProcesses"] ?? []) &&
     isListOf("string", splitFrom)
   );
 }
