@@ -169,7 +169,10 @@ test("a process receives the role of its sponsor and the addresses of members", 
   const config = configOf(`--data=${data} --initial-cluster=n1=[::1]:7080,n2=[::1]:6000`);
   const places = new ProcessPlaces(config, [1, 2, 3], log);
   const settingsOf = async (number: number) =>
-    settingsOfProcess(config, (await places.of(number, { number: 1, isReader: true }))!);
+    settingsOfProcess(
+      config,
+      (await places.of(number, { number: 1, isReader: true })) ?? assert.fail(),
+    );
   await makeMember(join(data, "processes/3"), "n1.3");
   assert.deepEqual((await settingsOf(1)).join, ["127.0.0.1:7082", "[::1]:6000"]);
   await makeMember(data, "n1");
