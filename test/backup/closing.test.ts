@@ -9,14 +9,16 @@ import { make, ShardHarness } from "../support/shard-harness.ts";
 const { signal } = new AbortController();
 
 /** Surveys a cluster whose map has these shards, and whose replicas have seen `lastMove`. */
-async function surveyed(shards: readonly object[], lastMove = 0) {
+async function surveyed(shards: readonly object[], lastMove = 0, floor = 0) {
+  const commands: object[] = [];
   const core = {
     env: { clock: () => 0, wallClock: () => 0 },
     meta: { map: { shards }, access: {} },
-    router: { executeShard: async () => {} },
+    multiRaft: { floor },
+    router: { executeShard: async (_: number, command: object) => void commands.push(command) },
   } as never;
-  const feeds = { stateOf: async () => ({ revision: 5, closed: 6, lastMove }) } as never;
-  return { core, feeds, survey: await surveyCluster(core, feeds, signal) };
+  const feeds = { stateOf: async () => ({ revision: 5, closed: 100, lastMove }) } as never;
+  return { core, feeds, commands, survey: await surveyCluster(core, feeds, signal) };
 }
 
 test("a closed revision stays closed after a restart", async () => {
@@ -41,4 +43,12 @@ test("no segment is written by a map that misses an arc move", async () => {
   const plan = { place: { chain: 1, number: 1 }, last: null, above: 0, survey } as never;
   const writer = new SegmentWriter(core, feeds, plan, { signal, onProgress: () => {} });
   await assert.rejects(writer.close(), /keys of shard 1 are moving/);
+});
+
+// A base with that revision would count as later than the segment, and lose its namespaces.
+test("a segment ends above shard 0, if that is ahead of the data shards", async () => {
+  const { core, feeds, commands, survey } = await surveyed([{ id: 1, tokens: [1] }], 0, 9);
+  const plan = { place: { chain: 1, number: 1 }, last: null, above: 0, survey } as never;
+  await new SegmentWriter(core, feeds, plan, { signal, onProgress: () => {} }).close();
+  assert.deepEqual(commands, [{ type: "revision_close", revision: 10 }]);
 });

@@ -42,7 +42,8 @@ export class SegmentWriter {
   constructor(core: NodeCore, feeds: FeedSource, plan: SegmentPlan, work: Work) {
     [this.#core, this.#feeds, this.#plan, this.#work] = [core, feeds, plan, work];
     const revisions = plan.survey.shards.map(({ state }) => state.revision);
-    const known = [plan.last?.manifest.revision ?? 0, plan.above];
+    // The revision of a backup also covers shard 0, which can be ahead of all data shards.
+    const known = [plan.last?.manifest.revision ?? 0, plan.above, core.multiRaft.floor];
     this.#revision = Revision(Math.max(...revisions, ...known) + 1);
   }
 
