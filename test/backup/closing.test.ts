@@ -14,7 +14,7 @@ async function surveyed(shards: readonly object[], lastMove = 0, floor = 0) {
   const core = {
     env: { clock: () => 0, wallClock: () => 0 },
     meta: { map: { shards }, access: {} },
-    multiRaft: { floor },
+    replicas: { multiRaft: { floor } },
     router: { executeShard: async (_: number, command: object) => void commands.push(command) },
   } as never;
   const feeds = { stateOf: async () => ({ revision: 5, closed: 100, lastMove }) } as never;

@@ -246,7 +246,12 @@ export class ModelCluster {
       closed = this.disk.past.at(-1 - later)?.content ?? "";
       this.disk.revision = Math.max(this.disk.revision, revision);
     };
-    return { meta, multiRaft: { floor: 0 }, router: { executeShard }, peers: { serve() {} } };
+    return {
+      meta,
+      replicas: { multiRaft: { floor: 0 } },
+      router: { executeShard },
+      peers: { serve() {} },
+    };
   }
 
   #feeds() {

@@ -43,7 +43,7 @@ export class SegmentWriter {
     [this.#core, this.#feeds, this.#plan, this.#work] = [core, feeds, plan, work];
     const revisions = plan.survey.shards.map(({ state }) => state.revision);
     // The revision of a backup also covers shard 0, which can be ahead of all data shards.
-    const known = [plan.last?.manifest.revision ?? 0, plan.above, core.multiRaft.floor];
+    const known = [plan.last?.manifest.revision ?? 0, plan.above, core.replicas.multiRaft.floor];
     this.#revision = Revision(Math.max(...revisions, ...known) + 1);
   }
 
