@@ -190,6 +190,7 @@ test("a node starts with the command and the variables of its pod in another con
   const fields: Readonly<Record<string, string>> = {
     "metadata.name": "flotilla-0",
     "metadata.namespace": "default",
+    "spec.nodeName": "worker-1.example",
     "metadata.labels['topology.kubernetes.io/zone']": "",
     "limits.memory": "1073741824",
   };
