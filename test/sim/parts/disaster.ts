@@ -413,7 +413,10 @@ export class Disaster implements Part {
       machine.isGone = false;
       machine.featureLevel = Math.max(...machines.map(({ featureLevel }) => featureLevel));
       [machine.space, machine.disk.isFull, machine.disk.slowMs] = ["ok", false, 0];
-      if (areBanned) {
+      // A node that was lost before it had joined is not banned, and may have joined since.
+      const instance = machine.disk.identity?.instanceId;
+      const hasJoined = this.#stage.map?.nodes.some(({ instanceId }) => instanceId === instance);
+      if (areBanned && hasJoined !== true) {
         this.#startEmpty(machine);
       } else {
         machine.end("killed");
