@@ -326,6 +326,7 @@ export class Disaster implements Part {
     const [stage, random] = [this.#stage, this.#random];
     const first = this.#plans.size;
     let open: RecoveryPlan | null = null;
+    let isAccepted = false;
     for (let crashes = random.pick([0, 0, 1, 2]); ; await stage.time.pause(100)) {
       const via = random.pick(
         this.#kept.concat(stage.machines.filter((it) => !this.#lost.includes(it))),
@@ -335,7 +336,10 @@ export class Disaster implements Part {
       if (plan === null) {
         stage.note(`no plan through ${via.id}: ${planned.detail}`);
       } else if (plan.id === null && open === null) {
-        return this.#plans.size > first;
+        // A refused plan bans nobody, and its lost shard may have been deleted since.
+        const tried = [...this.#plans.keys()].slice(first);
+        const isRecorded = stage.nodes.some(({ meta }) => tried.includes(meta.recovery?.id ?? ""));
+        return tried.length > 0 && (isAccepted || isRecorded);
       }
       const isRight = plan?.id && this.#mayBan(plan, via);
       const next: RecoveryPlan | null = isRight ? plan : plan?.id === null ? open : null;
@@ -346,6 +350,7 @@ export class Disaster implements Part {
           this.#crashSoon();
         }
         const state = await this.#apply(via, next.id, next);
+        isAccepted ||= state !== "refused";
         open = state === "over" ? null : state === "begun" ? next : open;
       }
     }
