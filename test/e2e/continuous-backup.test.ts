@@ -23,7 +23,7 @@ import type { ClusterBody } from "../../cluster/health/cluster-body.ts";
 import { flotillaWith } from "../backup/shell.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
-import { limits } from "../support/limits.ts";
+import { limits, notInGate } from "../support/limits.ts";
 import { root } from "../tiers.ts";
 
 /** With `FLOTILLA_UNDO_KEYS=10000`, this is the figure of the manual. */
@@ -268,7 +268,7 @@ test("With continuous backup,", async (context) => {
   });
 });
 
-test("three nodes that stop together store their last writes", async (context) => {
+test("three nodes that stop together store their last writes", notInGate, async (context) => {
   const folder = await mkdtemp(join(tmpdir(), "flotilla-archive-"));
   const flags = [`--backup-target=${folder}`, "--backup-continuous"];
   flags.push("--backup-segment-interval=1h");
@@ -364,46 +364,54 @@ test("a standby follows through restarts and a gap, and is promoted", async (con
   assert.match(await flotilla(1, standby.endpoints, "promote"), /no standby/);
 });
 
-test("a refused promotion leaves the follower running, and another needs no target", async (context) => {
-  const [source, standby] = await Promise.all([startSource(context), startNode(context, 1)]);
-  const { flotilla, endpoints } = source;
-  await flotilla(0, endpoints, "user", "put", "ann", "admin");
-  const [token] = /flt_\S+/.exec(await flotilla(0, endpoints, "token", "create", "ann")) ?? [];
-  await using client = new Flotilla({ endpoints: source.url, token, timeout: limits.settleMs });
-  const follower = startFollower(context, { ...source, client }, standby.endpoints);
-  await follower.catchesUp();
-  const refusal = await flotilla(1, standby.endpoints, "promote");
-  assert.match(refusal, /--keep-tokens.*\nThe standby is closed/);
-  await follower.catchesUp();
-  const [content, idleSince] = [await contentOf(client), new Date().toISOString()];
-  await eventually("the lag of an idle source is true", limits.settleMs, async () => {
-    const view = (await (await fetch(`${standby.url}/v1/cluster`)).json()) as ClusterBody;
-    return Date.parse(view.standby?.point_at ?? "") > Date.parse(idleSince) + 500 || null;
-  });
-  await source.mount("key");
-  const words = [standby.endpoints, "promote", "--keep-tokens"];
-  assert.match(await flotilla(1, ...words), /--without-target/);
-  await flotilla(0, ...words, "--without-target");
-  assert.match(await follower.ended, /`flotilla promote` has opened the standby/);
-  await using promoted = new Flotilla({ endpoints: standby.url, token });
-  assert.deepEqual(await contentOf(promoted), content);
-  assert.equal((await fetch(`${standby.url}/v1/kv/mark`)).status, 401);
-});
+test(
+  "a refused promotion leaves the follower running, and another needs no target",
+  notInGate,
+  async (context) => {
+    const [source, standby] = await Promise.all([startSource(context), startNode(context, 1)]);
+    const { flotilla, endpoints } = source;
+    await flotilla(0, endpoints, "user", "put", "ann", "admin");
+    const [token] = /flt_\S+/.exec(await flotilla(0, endpoints, "token", "create", "ann")) ?? [];
+    await using client = new Flotilla({ endpoints: source.url, token, timeout: limits.settleMs });
+    const follower = startFollower(context, { ...source, client }, standby.endpoints);
+    await follower.catchesUp();
+    const refusal = await flotilla(1, standby.endpoints, "promote");
+    assert.match(refusal, /--keep-tokens.*\nThe standby is closed/);
+    await follower.catchesUp();
+    const [content, idleSince] = [await contentOf(client), new Date().toISOString()];
+    await eventually("the lag of an idle source is true", limits.settleMs, async () => {
+      const view = (await (await fetch(`${standby.url}/v1/cluster`)).json()) as ClusterBody;
+      return Date.parse(view.standby?.point_at ?? "") > Date.parse(idleSince) + 500 || null;
+    });
+    await source.mount("key");
+    const words = [standby.endpoints, "promote", "--keep-tokens"];
+    assert.match(await flotilla(1, ...words), /--without-target/);
+    await flotilla(0, ...words, "--without-target");
+    assert.match(await follower.ended, /`flotilla promote` has opened the standby/);
+    await using promoted = new Flotilla({ endpoints: standby.url, token });
+    assert.deepEqual(await contentOf(promoted), content);
+    assert.equal((await fetch(`${standby.url}/v1/kv/mark`)).status, 401);
+  },
+);
 
-test("a follower ends well at a promotion, and does not close that cluster again", async (context) => {
-  const [source, standby] = await Promise.all([startSource(context), startNode(context, 1)]);
-  const follower = startFollower(context, source, standby.endpoints);
-  await follower.catchesUp();
-  await source.flotilla(0, standby.endpoints, "promote");
-  await standby.client.delete("mark");
-  const first = await follower.ended;
-  await standby.cluster.kill("n1");
-  await standby.cluster.restart("n1");
-  await standby.cluster.ready(limits.settleMs);
-  const second = startFollower(context, source, standby.endpoints);
-  const said = await Promise.race([second.ended, delay(limits.settleMs, "runs", { ref: false })]);
-  assert.match(said, /--after-promotion[^]*exit code 1$/);
-  assert.equal(await standby.client.get("mark"), null);
-  assert.match(first, /exit code 0$/);
-  await startFollower(context, source, standby.endpoints, "--after-promotion").catchesUp();
-});
+test(
+  "a follower ends well at a promotion, and does not close that cluster again",
+  notInGate,
+  async (context) => {
+    const [source, standby] = await Promise.all([startSource(context), startNode(context, 1)]);
+    const follower = startFollower(context, source, standby.endpoints);
+    await follower.catchesUp();
+    await source.flotilla(0, standby.endpoints, "promote");
+    await standby.client.delete("mark");
+    const first = await follower.ended;
+    await standby.cluster.kill("n1");
+    await standby.cluster.restart("n1");
+    await standby.cluster.ready(limits.settleMs);
+    const second = startFollower(context, source, standby.endpoints);
+    const said = await Promise.race([second.ended, delay(limits.settleMs, "runs", { ref: false })]);
+    assert.match(said, /--after-promotion[^]*exit code 1$/);
+    assert.equal(await standby.client.get("mark"), null);
+    assert.match(first, /exit code 0$/);
+    await startFollower(context, source, standby.endpoints, "--after-promotion").catchesUp();
+  },
+);

@@ -8,7 +8,7 @@ import { Client, documentOf } from "../support/client.ts";
 import { startCluster, type TestCluster } from "../support/cluster.ts";
 import { clusterSeenBy, getJson, keyOfEachShard } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
-import { isFullRun, limits } from "../support/limits.ts";
+import { isFullRun, limits, notInGate } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { bodyOf, reading, transact, valuesOf } from "../support/transactions.ts";
 import { Writers } from "../support/writers.ts";
@@ -81,39 +81,43 @@ async function upgradeAndReturn(context: TestContext, old: Release): Promise<voi
   await transactThroughEach(urls, keys, count);
 }
 
-test("a cluster of 0.1.0 is upgraded node by node while clients write, and then runs transactions over all shards", async (context) => {
-  const { commit, featureLevel } = olderRelease;
-  let mainFile = await unpackRelease(olderRelease, await temporaryDirectory(context));
-  // With this flag, a node sends the same messages as that release.
-  const flags = mainFile === null ? [`--feature-level=${featureLevel}`] : [];
-  context.diagnostic(`the old nodes run ${flags[0] ?? commit}`);
-  const options = { flags, shards: 4, mainFileOf: () => mainFile };
-  const started = await startCluster(context, options);
-  const { cluster, urls, directory } = started;
-  const keys = [...(await keyOfEachShard(urls[0] ?? "")).values()];
-  const writers = startWriters(context, urls);
-  flags.splice(0);
-  mainFile = null;
-  let count = 0;
-  for (const { id, url } of cluster.nodes) {
-    const { feature_level: level } = await clusterSeenBy(url);
-    assert.equal(level, featureLevel, `before the upgrade of ${id}`);
-    assert.equal(await recordedLevel(directory, id), featureLevel);
-    count = await countThroughEach(urls, keys, count);
-    if (id !== "n1") {
-      assert.match((await new Client(urls).send(0, "/metrics")).text, /route="\/v1\/combined"/);
+test(
+  "a cluster of 0.1.0 is upgraded node by node while clients write, and then runs transactions over all shards",
+  notInGate,
+  async (context) => {
+    const { commit, featureLevel } = olderRelease;
+    let mainFile = await unpackRelease(olderRelease, await temporaryDirectory(context));
+    // With this flag, a node sends the same messages as that release.
+    const flags = mainFile === null ? [`--feature-level=${featureLevel}`] : [];
+    context.diagnostic(`the old nodes run ${flags[0] ?? commit}`);
+    const options = { flags, shards: 4, mainFileOf: () => mainFile };
+    const started = await startCluster(context, options);
+    const { cluster, urls, directory } = started;
+    const keys = [...(await keyOfEachShard(urls[0] ?? "")).values()];
+    const writers = startWriters(context, urls);
+    flags.splice(0);
+    mainFile = null;
+    let count = 0;
+    for (const { id, url } of cluster.nodes) {
+      const { feature_level: level } = await clusterSeenBy(url);
+      assert.equal(level, featureLevel, `before the upgrade of ${id}`);
+      assert.equal(await recordedLevel(directory, id), featureLevel);
+      count = await countThroughEach(urls, keys, count);
+      if (id !== "n1") {
+        assert.match((await new Client(urls).send(0, "/metrics")).text, /route="\/v1\/combined"/);
+      }
+      for (const node of urls.keys()) {
+        const refused = await transact(new Client(urls), node, { success: increments(keys) });
+        assert.equal(documentOf(refused)["code"], "cross_shard", refused.text);
+      }
+      await cluster.stop(id);
+      await writers.restarts.start(cluster, id);
     }
-    for (const node of urls.keys()) {
-      const refused = await transact(new Client(urls), node, { success: increments(keys) });
-      assert.equal(documentOf(refused)["code"], "cross_shard", refused.text);
-    }
-    await cluster.stop(id);
-    await writers.restarts.start(cluster, id);
-  }
-  await untilNewestLevel(started);
-  await transactThroughEach(urls, keys, await countThroughEach(urls, keys, count));
-  await checkWriters(writers, urls);
-});
+    await untilNewestLevel(started);
+    await transactThroughEach(urls, keys, await countThroughEach(urls, keys, count));
+    await checkWriters(writers, urls);
+  },
+);
 
 async function recordedLevel(directory: string, id: string): Promise<unknown> {
   const text = await readFile(join(directory, id, "flotilla.json"), "utf8");
@@ -204,29 +208,33 @@ async function transactThroughEach(
   }
 }
 
-test("a node that goes back to the previous level with an empty directory gets all its replicas", async (context) => {
-  const previous = "--feature-level=2";
-  const flags = [previous];
-  const { cluster, urls, directory } = await startCluster(context, { flags, shards: 4 });
-  const url = `${urls[2]}/v1/kv/kept`;
-  assert.equal((await fetch(url, { method: "PUT", body: "value" })).status, 201);
-  flags.splice(0);
-  await cluster.stop("n3");
-  await cluster.restart("n3");
-  await cluster.ready(limits.settleMs);
+test(
+  "a node that goes back to the previous level with an empty directory gets all its replicas",
+  notInGate,
+  async (context) => {
+    const previous = "--feature-level=2";
+    const flags = [previous];
+    const { cluster, urls, directory } = await startCluster(context, { flags, shards: 4 });
+    const url = `${urls[2]}/v1/kv/kept`;
+    assert.equal((await fetch(url, { method: "PUT", body: "value" })).status, 201);
+    flags.splice(0);
+    await cluster.stop("n3");
+    await cluster.restart("n3");
+    await cluster.ready(limits.settleMs);
 
-  await cluster.stop("n3");
-  await rm(join(directory, "n3"), { recursive: true });
-  flags.push(previous);
-  await cluster.restart("n3");
-  await eventually("n3 can replace n1 in every majority", limits.jobMs, async () => {
-    const answer = await getJson<{ can_stop: boolean }>(`${urls[2]}/v1/nodes/can-stop?id=n1`);
-    return answer.can_stop ? true : null;
-  });
-  await cluster.stop("n1");
-  const answer = await eventually("the key's shard has a leader", limits.settleMs, async () => {
-    const each = await fetch(url);
-    return each.status === 503 ? null : each;
-  });
-  assert.deepEqual([answer.status, await answer.text()], [200, "value"]);
-});
+    await cluster.stop("n3");
+    await rm(join(directory, "n3"), { recursive: true });
+    flags.push(previous);
+    await cluster.restart("n3");
+    await eventually("n3 can replace n1 in every majority", limits.jobMs, async () => {
+      const answer = await getJson<{ can_stop: boolean }>(`${urls[2]}/v1/nodes/can-stop?id=n1`);
+      return answer.can_stop ? true : null;
+    });
+    await cluster.stop("n1");
+    const answer = await eventually("the key's shard has a leader", limits.settleMs, async () => {
+      const each = await fetch(url);
+      return each.status === 503 ? null : each;
+    });
+    assert.deepEqual([answer.status, await answer.text()], [200, "value"]);
+  },
+);
