@@ -193,7 +193,8 @@ function checkEntrance(file: ParsedFile): readonly Finding[] {
   const isKeyRoute = keyRoutes.test(file.path);
   const imported = file.imports.flatMap(({ target, line }) => {
     const path = resolveImport(file.path, target) ?? "";
-    const isBehind = behindKeyspace.test(path) || (isKeyRoute && path.startsWith("cluster/"));
+    const isOfCluster = path.startsWith("cluster/") && path !== "cluster/documents/schema.ts";
+    const isBehind = behindKeyspace.test(path) || (isKeyRoute && isOfCluster);
     return isBehind ? [{ line, what: `use server/data/keyspace instead of ${path}` }] : [];
   });
   const used = file.nodes

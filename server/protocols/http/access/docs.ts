@@ -1,18 +1,15 @@
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { permissions } from "../../../../storage/access/access.ts";
 import { durationPattern } from "../forms/duration.ts";
-import { counterSchema } from "../forms/json-values.ts";
 import { commonProblems, json, problem, type RouteDocs } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const strict = { additionalProperties: false };
-const nullableText = Type.Union([Type.String(), Type.Null()]);
-const roleNames = Type.Array(Type.String(), {
-  description: "Names of roles. `admin` allows everything.",
-});
+const nullableText = Type.Nullable(Type.String());
+const roleNames = Type.Array(Type.String(), "Names of roles. `admin` allows everything.");
 const grants = Type.Array(
   Type.Object(
     {
-      prefix: Type.String({ description: "The grant is for all keys that begin with this." }),
+      prefix: Type.String("The grant is for all keys that begin with this."),
       permissions: Type.Array(Type.Union(permissions.map((each) => Type.Literal(each)))),
     },
     strict,
@@ -44,7 +41,7 @@ const userSchema = Type.Object(
     roles: roleNames,
     tokens: Type.Array(
       Type.Object({
-        id: counterSchema("Identifies the token. It is not a secret."),
+        id: Type.Counter("Identifies the token. It is not a secret."),
         created_at: Type.String(),
         expires_at: nullableText,
       }),
@@ -85,7 +82,7 @@ export const accessDocs = {
     200: json(
       "The user of the token, its roles, and what they allow.",
       Type.Object({
-        is_on: Type.Boolean({ description: "Whether every client needs a token." }),
+        is_on: Type.Boolean("Whether every client needs a token."),
         user: nullableText,
         roles: roleNames,
         grants,
@@ -129,8 +126,8 @@ export const accessDocs = {
       201: json(
         "The token. It is shown only once.",
         Type.Object({
-          id: counterSchema("Identifies the token, for example to delete it."),
-          token: Type.String({ description: "Send it as `Authorization: Bearer`." }),
+          id: Type.Counter("Identifies the token, for example to delete it."),
+          token: Type.String("Send it as `Authorization: Bearer`."),
           expires_at: nullableText,
         }),
       ),

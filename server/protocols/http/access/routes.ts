@@ -1,5 +1,5 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
-import type { Static } from "typebox";
+import type { Static } from "../../../../cluster/documents/schema.ts";
 import { newToken } from "../../../base/access/access-control.ts";
 import type { Principal } from "../../../base/api/principal.ts";
 import { type ErrorCode, ServiceError } from "../../../base/api/errors.ts";

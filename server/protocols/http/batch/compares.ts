@@ -1,10 +1,9 @@
-import type { Static } from "typebox";
+import { type Static, Type } from "../../../../cluster/documents/schema.ts";
 import type { Compare, CompareTarget } from "../../../../storage/commands/commands.ts";
 import { numberDigitsMax } from "../../../../storage/commands/commands.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { jsonKeyOf, jsonValueOf, revisionOf, valueMembers } from "../forms/json-input.ts";
 import { integerOf } from "./operations.ts";
-import { Type } from "../forms/schema.ts";
 
 /** Names of the comparison operators by their symbols. */
 const operators = {

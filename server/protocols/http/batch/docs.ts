@@ -1,10 +1,10 @@
+import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
 import { stateLimits } from "../../../../storage/state/state-limits.ts";
 import {
   keySchema,
   liveRecordSchema,
   previousOmittedSchema,
   recordSchema,
-  revisionSchema,
   versionSchema,
 } from "../forms/json-values.ts";
 import type { AnyQueryForm } from "../forms/query.ts";
@@ -15,17 +15,16 @@ import {
   problem,
   type RouteDocs,
 } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const tags = ["many"];
-const nullableRecord = Type.Union([recordSchema, Type.Null()]);
+const nullableRecord = Type.Nullable(recordSchema);
 const changed = {
   created: Type.Optional(Type.Boolean()),
   deleted: Type.Optional(Type.Boolean()),
   revision: Type.Optional(revisionSchema),
   version: Type.Optional(versionSchema),
-  value: Type.Optional(Type.String({ description: "The number after an increment." })),
-  value_bytes: Type.Optional(Type.Integer({ description: "The length after an append." })),
+  value: Type.Optional(Type.String("The number after an increment.")),
+  value_bytes: Type.Optional(Type.Integer("The length after an append.")),
   previous: Type.Optional(nullableRecord),
 };
 
@@ -107,10 +106,10 @@ export function txnDocs(form: AnyQueryForm): RouteDocs {
         Type.Object({
           succeeded: Type.Boolean(),
           revision: revisionSchema,
-          shard: Type.Integer({ description: "The shard of the first key." }),
-          shards: Type.Array(Type.Integer(), { description: "All shards of the transaction." }),
+          shard: Type.Integer("The shard of the first key."),
+          shards: Type.Array(Type.Integer(), "All shards of the transaction."),
           transaction_id: Type.Optional(
-            Type.String({ description: "Also in the events of its changes. Absent without any." }),
+            Type.String("Also in the events of its changes. Absent without any."),
           ),
           results: Type.Array(
             Type.Object({
@@ -120,9 +119,7 @@ export function txnDocs(form: AnyQueryForm): RouteDocs {
               record: Type.Optional(nullableRecord),
               previous_omitted: previousOmittedSchema,
               record_omitted: Type.Optional(
-                Type.Boolean({
-                  description: "`record` was not kept for a retry: it is too large.",
-                }),
+                Type.Boolean("`record` was not kept for a retry: it is too large."),
               ),
             }),
           ),

@@ -1,4 +1,4 @@
-import type { Static } from "typebox";
+import { type Static, Type } from "../../../../cluster/documents/schema.ts";
 import type {
   Condition,
   IncrementCommand,
@@ -11,23 +11,20 @@ import { ServiceError } from "../../../base/api/errors.ts";
 import { parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";
 import { conditionFor } from "../forms/kept-ttl.ts";
 import { jsonKeyOf, jsonValueOf, revisionOf, valueMembers } from "../forms/json-input.ts";
-import { Type } from "../forms/schema.ts";
 
 const keyMembers = {
-  key: Type.Optional(Type.String({ description: "The key as text." })),
-  key64: Type.Optional(Type.String({ description: "Or its bytes in base64url." })),
+  key: Type.Optional(Type.String("The key as text.")),
+  key64: Type.Optional(Type.String("Or its bytes in base64url.")),
 };
 const preconditionMembers = {
   if_match: Type.Optional(
-    Type.String({
-      description: "The revision that the key must have, or * if it only has to exist.",
-    }),
+    Type.String("The revision that the key must have, or * if it only has to exist."),
   ),
-  if_none_match: Type.Optional(Type.String({ description: "`*` if the key must not exist." })),
+  if_none_match: Type.Optional(Type.String("`*` if the key must not exist.")),
 };
 const conditionMembers = {
   ...preconditionMembers,
-  previous: Type.Optional(Type.Boolean({ description: "Return the previous record." })),
+  previous: Type.Optional(Type.Boolean("Return the previous record.")),
 };
 const strict = { additionalProperties: false };
 
@@ -57,7 +54,7 @@ const incrementSchema = Type.Object(
   {
     op: Type.Literal("increment"),
     ...keyMembers,
-    by: Type.Optional(Type.String({ description: "Number to add, in decimal. Default: 1." })),
+    by: Type.Optional(Type.String("Number to add, in decimal. Default: 1.")),
     ttl: ttlMember,
     ...preconditionMembers,
   },

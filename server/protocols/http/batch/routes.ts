@@ -1,5 +1,5 @@
 import type { FastifyRequest } from "fastify";
-import type { Static } from "typebox";
+import { type Static, Type } from "../../../../cluster/documents/schema.ts";
 import type { IdempotencyKey } from "../../../../storage/commands/commands.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { runWork } from "../../../base/runtime/long-work.ts";
@@ -17,7 +17,6 @@ import { callOf, consistencyOf, readParameters, type Routes } from "../kit/route
 import { compareOf, compareSchema } from "./compares.ts";
 import { withOldHeader, withOldResults } from "../deprecated/answers.ts";
 import { guarded } from "../deprecated/large-values.ts";
-import { Type } from "../forms/schema.ts";
 
 /**
  * Adds the routes for several keys. POST /v1/batch runs independent operations. POST /v1/txn makes

@@ -1,3 +1,4 @@
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { readBody } from "../forms/body-reader.ts";
 import { namesKey } from "../forms/keys.ts";
@@ -8,7 +9,6 @@ import { bareRoute, keyHandlers } from "../kv/handlers.ts";
 import { AnswerStream } from "./answer-stream.ts";
 import { combinedBytesMax, combinedType, partHeaders, partsMax, readFrames } from "./frames.ts";
 import { CombinedPart } from "./part.ts";
-import { Type } from "../forms/schema.ts";
 
 /** Number of parts that begin before other clients may have a slice of the time. */
 const partsPerSlice = 128;

@@ -1,9 +1,9 @@
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { Revision } from "../../../base/api/service.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { isRevision } from "./conditions.ts";
 import { parseDuration } from "../../../base/runtime/duration.ts";
 import { keyOfBase64 } from "./keys.ts";
-import { Type } from "./schema.ts";
 
 /** Schemas of the members that describe a value in JSON. */
 export const valueMembers = {

@@ -1,4 +1,5 @@
 import { isUtf8 } from "node:buffer";
+import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
 import {
   groupTtlMs,
   type KeyMetadata,
@@ -7,7 +8,6 @@ import {
 } from "../../../../storage/commands/commands.ts";
 import type { LargeValue } from "../../../../storage/commands/manifest.ts";
 import type { LiveRecord } from "../../../../storage/commands/queries.ts";
-import { Type } from "./schema.ts";
 
 /** Converts a value to JSON: to text if it is UTF-8, otherwise to base64. */
 export function jsonValue(value: Uint8Array): { value: string; encoding: "utf8" | "base64" } {
@@ -112,32 +112,22 @@ function asBuffer(bytes: Uint8Array): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
 
-/**
- * Returns the schema of a counter that only grows. Such counters have 64 bits, more than a JSON
- * number keeps in many languages, so they are decimal text.
- */
-export function counterSchema(description: string, example = "42") {
-  return Type.String({ pattern: "^[0-9]+$", description, examples: [example] });
-}
-
-/** Schema of a revision in an answer. */
-export const revisionSchema = counterSchema("Number of the change. Grows with every change.");
 /** Schema of a version in an answer. */
-export const versionSchema = counterSchema("Count of changes since the key was created.", "1");
+export const versionSchema = Type.Counter("Count of changes since the key was created.", "1");
 
 const metadataSchema = {
   content_type: Type.String(),
   revision: revisionSchema,
   create_revision: revisionSchema,
   version: versionSchema,
-  ttl_ms: Type.Union([Type.Integer(), Type.Null()]),
+  ttl_ms: Type.Nullable(Type.Integer()),
 };
 /** Schema of the result of `jsonLarge`. */
 export const largeSchema = Type.Optional(
   Type.Object(
     {
       size_bytes: Type.Integer(),
-      sha256: Type.String({ description: "SHA-256 of the value, in hexadecimal." }),
+      sha256: Type.String("SHA-256 of the value, in hexadecimal."),
     },
     {
       title: "LargeValue",
@@ -152,10 +142,8 @@ const valueSchema = {
 
 /** Schemas of the members that identify a key in an answer. Each answer has one of them. */
 export const keySchema = {
-  key: Type.Optional(Type.String({ description: "The key, if it is UTF-8." })),
-  key64: Type.Optional(
-    Type.String({ description: "The bytes of the key in base64url, if it is not UTF-8." }),
-  ),
+  key: Type.Optional(Type.String("The key, if it is UTF-8.")),
+  key64: Type.Optional(Type.String("The bytes of the key in base64url, if it is not UTF-8.")),
 };
 /**
  * Schema of the result of `jsonRecord`. `value` is required, as in all releases. So a client that
@@ -169,13 +157,13 @@ export const recordSchema = Type.Object(
   },
 );
 /** Schema of the record before a change, which clients get if they ask for it. */
-export const previousSchema = Type.Optional(Type.Union([recordSchema, Type.Null()]));
+export const previousSchema = Type.Optional(Type.Nullable(recordSchema));
 /**
  * Schema of the JSON field that takes the place of `previous` when the previous record was too
  * large to send or to keep for a retry.
  */
 export const previousOmittedSchema = Type.Optional(
-  Type.Boolean({ description: "`previous` was asked for and is left out: it is too large." }),
+  Type.Boolean("`previous` was asked for and is left out: it is too large."),
 );
 /** Schema of the result of `jsonLiveRecord` together with the key. */
 export const liveRecordSchema = Type.Object(
@@ -185,14 +173,10 @@ export const liveRecordSchema = Type.Object(
     encoding: Type.Optional(valueSchema.encoding),
     large: largeSchema,
     ...metadataSchema,
-    expires_in_ms: Type.Union([Type.Integer(), Type.Null()]),
-    ttl_group: Type.Optional(
-      Type.String({ description: "Only in lists: the key's TTL group, if it has one." }),
-    ),
+    expires_in_ms: Type.Nullable(Type.Integer()),
+    ttl_group: Type.Optional(Type.String("Only in lists: the key's TTL group, if it has one.")),
     ttl_group64: Type.Optional(
-      Type.String({
-        description: "In place of `ttl_group`: a name that is not UTF-8, in base64url.",
-      }),
+      Type.String("In place of `ttl_group`: a name that is not UTF-8, in base64url."),
     ),
   },
   { title: "Item" },

@@ -1,15 +1,14 @@
 import { isUtf8 } from "node:buffer";
-import type { TSchema } from "typebox";
+import { type Schema, Type } from "../../../../cluster/documents/schema.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { parseDuration } from "../../../base/runtime/duration.ts";
 import { durationForm, durationPattern } from "./duration.ts";
 import { decodePercent } from "./percent.ts";
 import { currentParameter } from "../deprecated/requests.ts";
-import { Type } from "./schema.ts";
 
 /** A query parameter, with its parser and its documentation. */
 export interface Parameter<Value> {
-  readonly schema: TSchema;
+  readonly schema: Schema;
   /** The value if the request does not have the parameter. */
   readonly otherwise: Value;
   /** Parses the value. Returns null if it is malformed. */
@@ -156,7 +155,7 @@ export function textParameter<Value, Otherwise extends Value | null>(options: {
 /** Declares a parameter of any bytes, percent-encoded. The value is null if it is missing. */
 export function bytesParameter(description: string, bytesMax: number): Parameter<Buffer | null> {
   return {
-    schema: Type.String({ description }),
+    schema: Type.String(description),
     otherwise: null,
     allowed: `at most ${bytesMax} bytes, percent-encoded`,
     read: (value) => (value.length <= bytesMax ? { value } : null),

@@ -1,5 +1,5 @@
 import type { FastifyInstance, FastifyRequest, RouteHandlerMethod } from "fastify";
-import type { TSchema } from "typebox";
+import { Type } from "../../../../cluster/documents/schema.ts";
 import type { Config } from "../../../base/config/config.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { Call } from "../../../data/keyspace/call.ts";
@@ -15,7 +15,6 @@ import { parseSession } from "../forms/session-token.ts";
 import type { ClusterService, Consistency } from "../../../base/api/service.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { systemTimers } from "../../../base/runtime/timers.ts";
-import { Type } from "../forms/schema.ts";
 
 const dayMs = 86_400_000;
 
@@ -86,7 +85,7 @@ export function withKey64(docs: RouteDocs): RouteDocs {
 export interface ResponseDocs {
   readonly description: string;
   /** Schema of the body by content type. Left out if the answer has no body. */
-  readonly content?: Readonly<Record<string, TSchema>>;
+  readonly content?: Readonly<Record<string, object>>;
   readonly headers?: Readonly<Record<string, string>>;
 }
 
@@ -226,27 +225,23 @@ export const problemSchema = Type.Object(
     title: Type.String(),
     status: Type.Integer(),
     detail: Type.String(),
-    code: Type.String({ description: "Stable; see docs/errors.md." }),
+    code: Type.String("Stable; see docs/errors.md."),
     retryable: Type.Boolean(),
     applied: Type.Union([Type.Literal("no"), Type.Literal("yes"), Type.Literal("unknown")]),
     request_id: Type.Optional(Type.String()),
     shard: Type.Optional(Type.Integer()),
     leader: Type.Optional(Type.String()),
     missing_voters: Type.Optional(
-      Type.Array(Type.String(), { description: "Nodes without which the shard has no majority." }),
+      Type.Array(Type.String(), "Nodes without which the shard has no majority."),
     ),
     empty_voters: Type.Optional(
-      Type.Array(Type.String(), { description: "Missing voters that run without their data." }),
+      Type.Array(Type.String(), "Missing voters that run without their data."),
     ),
     retry_after_ms: Type.Optional(Type.Integer()),
-    limit_bytes: Type.Optional(Type.Integer({ description: "The limit that was exceeded." })),
-    parameter: Type.Optional(Type.String({ description: "The query parameter that is wrong." })),
-    allowed: Type.Optional(
-      Type.Array(Type.String(), { description: "The parameters that the route takes." }),
-    ),
-    shards: Type.Optional(
-      Type.Array(Type.Integer(), { description: "The shards of the request's keys." }),
-    ),
+    limit_bytes: Type.Optional(Type.Integer("The limit that was exceeded.")),
+    parameter: Type.Optional(Type.String("The query parameter that is wrong.")),
+    allowed: Type.Optional(Type.Array(Type.String(), "The parameters that the route takes.")),
+    shards: Type.Optional(Type.Array(Type.Integer(), "The shards of the request's keys.")),
   },
   {
     title: "Problem",
@@ -268,7 +263,7 @@ export const problemSchema = Type.Object(
 );
 
 /** Describes a JSON answer for OpenAPI. */
-export function json(description: string, schema: TSchema): ResponseDocs {
+export function json(description: string, schema: object): ResponseDocs {
   return { description, content: { "application/json": schema } };
 }
 

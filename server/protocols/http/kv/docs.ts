@@ -1,3 +1,4 @@
+import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
 import { stateLimits } from "../../../../storage/state/state-limits.ts";
 import {
   keySchema,
@@ -5,7 +6,6 @@ import {
   liveRecordSchema,
   previousOmittedSchema,
   previousSchema,
-  revisionSchema,
   versionSchema,
 } from "../forms/json-values.ts";
 import type { WriteForms } from "./writes.ts";
@@ -21,7 +21,6 @@ import {
   type RouteDocs,
   withKey64,
 } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const conditionHeaders = {
   "If-Match": "Only if the key has this revision (ETag), or exists at all (*).",
@@ -85,7 +84,7 @@ const updateSchema = Type.Object({
   ...Type.Partial(Type.Object(changed)).properties,
   value: Type.Optional(Type.String()),
   value_bytes: Type.Optional(Type.Integer()),
-  ttl_ms: Type.Optional(Type.Union([Type.Integer(), Type.Null()])),
+  ttl_ms: Type.Optional(Type.Nullable(Type.Integer())),
   acknowledged: Type.Optional(Type.Boolean()),
 });
 

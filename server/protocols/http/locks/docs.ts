@@ -1,11 +1,11 @@
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { lockValueBytesMax } from "../../../../storage/commands/lock-commands.ts";
 import { durationPattern } from "../forms/duration.ts";
-import { counterSchema, keySchema } from "../forms/json-values.ts";
+import { keySchema } from "../forms/json-values.ts";
 import { valueMembers } from "../forms/json-input.ts";
 import { queryForm } from "../forms/query.ts";
 import { commonProblems, json, problem, type RouteDocs } from "../kit/route-kit.ts";
 import { ownerCharactersMax, type LockForms } from "./query-forms.ts";
-import { Type } from "../forms/schema.ts";
 
 const strict = { additionalProperties: false };
 const owner = Type.String({
@@ -25,13 +25,11 @@ export const acquireBody = Type.Object(
     owner,
     ttl,
     value: Type.Optional(
-      Type.String({
-        description: `For others to see: who leads, where. At most ${lockValueBytesMax} bytes.`,
-      }),
+      Type.String(`For others to see: who leads, where. At most ${lockValueBytesMax} bytes.`),
     ),
     encoding: valueMembers.encoding,
     token: Type.Optional(
-      counterSchema("the token under which the owner holds the lock, to keep lock and token"),
+      Type.Counter("the token under which the owner holds the lock, to keep lock and token"),
     ),
   },
   strict,
@@ -43,7 +41,7 @@ export const keepAliveBody = Type.Object(
     owner,
     ttl,
     token: Type.Optional(
-      counterSchema(
+      Type.Counter(
         "the token that acquiring the lock gave. Without it, only the name of the owner counts",
       ),
     ),
@@ -58,14 +56,14 @@ const partySchema = Type.Object(
     value: Type.String(),
     encoding: Type.String(),
     ttl_ms: Type.Integer(),
-    token: Type.Optional(counterSchema("Fencing token. A waiting client has none yet.")),
+    token: Type.Optional(Type.Counter("Fencing token. A waiting client has none yet.")),
   },
   { title: "LockParty" },
 );
 const lockSchema = Type.Object(
   {
     ...keySchema,
-    holder: Type.Union([partySchema, Type.Null()]),
+    holder: Type.Nullable(partySchema),
     waiters: Type.Array(partySchema),
   },
   { title: "Lock" },
@@ -73,7 +71,7 @@ const lockSchema = Type.Object(
 const heldSchema = Type.Object({
   ...keySchema,
   owner: Type.String(),
-  token: counterSchema("Fencing token: grows with every acquire."),
+  token: Type.Counter("Fencing token: grows with every acquire."),
   ttl_ms: Type.Integer(),
 });
 const failures = { ...commonProblems, 414: problem("`key_too_long`") };

@@ -1,5 +1,5 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
-import type { Static } from "typebox";
+import type { Static } from "../../../../cluster/documents/schema.ts";
 import type { LockView } from "../../../../storage/commands/lock-commands.ts";
 import { locksBytes } from "../../../../storage/commands/queries.ts";
 import { runWork } from "../../../base/runtime/long-work.ts";

@@ -1,6 +1,6 @@
-import { counterSchema, keySchema, revisionSchema, versionSchema } from "../forms/json-values.ts";
+import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
+import { keySchema, versionSchema } from "../forms/json-values.ts";
 import { commonProblems, json, problem, type RouteDocs } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const quota = "Size of all versions from which puts and new leases are refused.";
 const history = "Age from which old versions are compacted. With 0, only clients compact.";
@@ -24,19 +24,18 @@ export const namespaceBody = Type.Object(
 );
 
 const unknown = "Null while the namespace does not answer.";
-const count = (description: string) =>
-  Type.Union([Type.Integer(), Type.Null()], { description: `${description} ${unknown}` });
+const count = (description: string) => Type.Nullable(Type.Integer(), `${description} ${unknown}`);
 
 const namespaceSchema = Type.Object(
   {
     name: Type.String(),
     shard: Type.Integer(),
-    state: Type.String({
-      description: "opening, open, loading (a restore or an import has not ended) or unavailable.",
-    }),
-    quota_bytes: Type.Integer({ description: quota }),
-    history_seconds: Type.Integer({ description: history }),
-    revision: Type.Union([counterSchema("The revision that etcd clients see."), Type.Null()]),
+    state: Type.String(
+      "opening, open, loading (a restore or an import has not ended) or unavailable.",
+    ),
+    quota_bytes: Type.Integer(quota),
+    history_seconds: Type.Integer(history),
+    revision: Type.Nullable(Type.Counter("The revision that etcd clients see.")),
     key_count: count("Keys that exist now."),
     lease_count: count("Leases that have not ended."),
     used_bytes: count("Size of all versions, which the quota limits."),
@@ -46,7 +45,7 @@ const namespaceSchema = Type.Object(
 
 const itemSchema = Type.Object({
   ...keySchema,
-  value: Type.Optional(Type.String({ description: "Only with `key64`." })),
+  value: Type.Optional(Type.String("Only with `key64`.")),
   encoding: Type.Optional(Type.Union([Type.Literal("utf8"), Type.Literal("base64")])),
   revision: revisionSchema,
   create_revision: revisionSchema,

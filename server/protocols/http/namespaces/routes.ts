@@ -1,5 +1,5 @@
 import type { FastifyRequest } from "fastify";
-import type { Static } from "typebox";
+import type { Static } from "../../../../cluster/documents/schema.ts";
 import type { NamespaceStatus } from "../../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { NamespaceShardRecord } from "../../../base/api/namespaces.ts";

@@ -1,11 +1,10 @@
-import type { Static, TSchema } from "typebox";
+import { type Schema, type Static, Type } from "../../../../cluster/documents/schema.ts";
 import type { BackupHistory, BackupStatus, KnownBackup } from "../../../base/api/backups.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import { commonProblems, json, problem, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const noForm = queryForm({});
 
@@ -88,14 +87,11 @@ function jsonStatus(status: BackupStatus) {
   };
 }
 
-const orNull = (description: string, schema: TSchema) =>
-  Type.Union([schema, Type.Null()], { description });
+const orNull = (description: string, schema: Schema) => Type.Nullable(schema, description);
 const eventSchema = { node_id: Type.String(), at: Type.String(), age_ms: Type.Integer() };
 const backupSchema = Type.Object({
   ...eventSchema,
-  kind: Type.String({
-    description: "scheduled: a node has verified it. manual: a client has reported it.",
-  }),
+  kind: Type.String("scheduled: a node has verified it. manual: a client has reported it."),
   target: Type.String(),
   size_bytes: Type.Integer(),
   key_count: Type.Integer(),
@@ -104,16 +100,16 @@ const amount = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 
 const continuousSchema = Type.Object(
   {
-    days: Type.Integer({ description: "Its retention." }),
-    interval_ms: Type.Integer({ description: "Time between two segments." }),
+    days: Type.Integer("Its retention."),
+    interval_ms: Type.Integer("Time between two segments."),
     encrypted: Type.Boolean(),
-    now: Type.String({ description: "The time of day on this node." }),
+    now: Type.String("The time of day on this node."),
     point_at: orNull("The newest moment whose state can be restored.", Type.String()),
-    age_ms: Type.Integer({ description: "The age of the last such moment, or of this node." }),
+    age_ms: Type.Integer("The age of the last such moment, or of this node."),
     waiting: orNull("Why that moment does not advance.", Type.String()),
     branch_number: orNull("The branch of its history that the cluster writes.", Type.Integer()),
   },
-  { description: "Continuous backup. Absent if this node lacks --backup-continuous." },
+  "Continuous backup. Absent if this node lacks --backup-continuous.",
 );
 
 const periodsSchema = Type.Object(
@@ -121,16 +117,16 @@ const periodsSchema = Type.Object(
     periods: Type.Array(
       Type.Object({
         cluster_id: Type.String(),
-        history: Type.String({ description: "Names its cluster and branch in `--cluster`." }),
+        history: Type.String("Names its cluster and branch in `--cluster`."),
         from: Type.String(),
         until: Type.String(),
-        target: Type.String({ description: "The folder of its segments." }),
+        target: Type.String("The folder of its segments."),
       }),
-      { description: "The times in which any moment can be restored, oldest first." },
+      "The times in which any moment can be restored, oldest first.",
     ),
-    problems: Type.Array(Type.String(), { description: "Missing and unreadable segments." }),
+    problems: Type.Array(Type.String(), "Missing and unreadable segments."),
   },
-  { description: "Absent if the target has no continuous backup." },
+  "Absent if the target has no continuous backup.",
 );
 
 const reportBody = Type.Object(
@@ -139,7 +135,7 @@ const reportBody = Type.Object(
     taken_at: Type.String({ maxLength: 40, description: "The time in its manifest." }),
     size_bytes: amount,
     key_count: amount,
-    cluster_id: Type.Optional(Type.String({ description: "Another cluster refuses the report." })),
+    cluster_id: Type.Optional(Type.String("Another cluster refuses the report.")),
   },
   { additionalProperties: false },
 );
@@ -170,7 +166,7 @@ const showDocs: RouteDocs = {
           "The last failure of the schedule, even if a backup has succeeded since.",
           Type.Object({ ...eventSchema, reason: Type.String() }),
         ),
-        failures_in_row: Type.Integer({ description: "Failed attempts since the last success." }),
+        failures_in_row: Type.Integer("Failed attempts since the last success."),
         continuous: Type.Optional(continuousSchema),
       }),
     ),
@@ -178,10 +174,10 @@ const showDocs: RouteDocs = {
 };
 
 const storedSchema = Type.Object({
-  target: Type.String({ description: "Names the backup in `flotilla restore`." }),
-  state: Type.String({
-    description: "complete, unfinished, damaged or unreadable. No content is checked, only sizes.",
-  }),
+  target: Type.String("Names the backup in `flotilla restore`."),
+  state: Type.String(
+    "complete, unfinished, damaged or unreadable. No content is checked, only sizes.",
+  ),
   reason: orNull("Why the backup is not complete.", Type.String()),
   taken_at: orNull("Null without a readable manifest, like the others.", Type.String()),
   cluster_id: orNull("The cluster that it was taken from.", Type.String()),
@@ -201,11 +197,11 @@ const listDocs: RouteDocs = {
       "The backups of all clusters in the target.",
       Type.Object({
         target: orNull("Null if this node takes no backups.", Type.String()),
-        backups: Type.Array(storedSchema, { description: "Oldest first." }),
-        suggested: Type.Array(Type.String(), {
-          description:
-            "The newest complete backup with keys, then the newest one with more than twice as many.",
-        }),
+        backups: Type.Array(storedSchema, "Oldest first."),
+        suggested: Type.Array(
+          Type.String(),
+          "The newest complete backup with keys, then the newest one with more than twice as many.",
+        ),
         continuous: Type.Optional(periodsSchema),
       }),
     ),

@@ -1,5 +1,6 @@
 import type { ServerResponse } from "node:http";
 import type { FastifyReply, FastifyRequest } from "fastify";
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { encodeFailure } from "../../../../storage/backup/records.ts";
 import { backupUnreadMs } from "../../../base/api/backups.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
@@ -15,7 +16,6 @@ import {
   type RouteKit,
   type Routes,
 } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const contentType = "application/vnd.flotilla.backup";
 const form = queryForm({});

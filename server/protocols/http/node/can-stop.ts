@@ -1,4 +1,5 @@
 import type { FastifyRequest } from "fastify";
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { isMachineName } from "../../../../cluster/sharding/machines.ts";
 import { isNodeId, NodeId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
@@ -6,7 +7,6 @@ import { splitTarget } from "../forms/percent.ts";
 import { listParameter, queryForm, textParameter } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import { commonProblems, json, problem, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const form = queryForm({
   id: listParameter(

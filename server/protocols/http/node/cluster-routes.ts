@@ -1,8 +1,9 @@
 import type { FastifyRequest } from "fastify";
+import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { isInUse } from "../../../../cluster/sharding/shard-changes.ts";
 import { metaShard } from "../../../../cluster/types.ts";
-import { counterSchema, jsonKey, keySchema, revisionSchema } from "../forms/json-values.ts";
+import { jsonKey, keySchema } from "../forms/json-values.ts";
 import { keyOfRequest } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
@@ -16,19 +17,18 @@ import {
 } from "../kit/route-kit.ts";
 import { jsonCluster, jsonLoads } from "../../../base/api/cluster-json.ts";
 import { withOldMembers } from "../deprecated/answers.ts";
-import { Type } from "../forms/schema.ts";
 
 const standbySchema = Type.Object(
   {
     target: Type.String(),
-    chain: Type.String({ description: "The folder of the segments in that target." }),
-    applied: Type.Integer({ description: "The last whole segment. 0 while a base is loaded." }),
-    applying: Type.Integer({ description: "The last segment that has begun." }),
-    point_at: Type.String({ description: "The moment that the last whole segment shows." }),
-    lag_ms: Type.Integer({ description: "Its age." }),
-    follower_silent_ms: Type.Integer({ description: "Time since `restore --follow` reported." }),
+    chain: Type.String("The folder of the segments in that target."),
+    applied: Type.Integer("The last whole segment. 0 while a base is loaded."),
+    applying: Type.Integer("The last segment that has begun."),
+    point_at: Type.String("The moment that the last whole segment shows."),
+    lag_ms: Type.Integer("Its age."),
+    follower_silent_ms: Type.Integer("Time since `restore --follow` reported."),
   },
-  { description: "Present while the cluster is a standby." },
+  "Present while the cluster is a standby.",
 );
 
 const tags = ["cluster"];
@@ -113,8 +113,8 @@ function jsonTokens(map: Pick<ClusterMap, "epoch" | "routing" | "shards">) {
 }
 
 const nodeIds = Type.Array(Type.String());
-const epochSchema = counterSchema("Version of the cluster map.");
-const leaderSchema = Type.Union([Type.String(), Type.Null()]);
+const epochSchema = Type.Counter("Version of the cluster map.");
+const leaderSchema = Type.Nullable(Type.String());
 
 const clusterDocs: RouteDocs = {
   id: "getCluster",
@@ -126,28 +126,24 @@ const clusterDocs: RouteDocs = {
       "The cluster.",
       Type.Object({
         cluster_id: Type.String(),
-        node_id: Type.String({ description: "The node that answers." }),
+        node_id: Type.String("The node that answers."),
         is_shared_port: Type.Optional(
-          Type.Boolean({ description: "Present if other nodes answer at this address, too." }),
+          Type.Boolean("Present if other nodes answer at this address, too."),
         ),
-        flotilla_version: Type.String({ description: "The release that this node runs." }),
+        flotilla_version: Type.String("The release that this node runs."),
         epoch: epochSchema,
-        feature_level: Type.Integer({
-          description: "Feature level that every node supports; see docs/upgrade.md.",
-        }),
-        replication_factor: Type.Integer({ description: "Voters that each shard should have." }),
-        leader_zones: Type.Array(Type.String(), {
-          description: "The zones in which leaders should be, the most preferred first.",
-        }),
-        recommendation: Type.Union(
-          [
-            Type.Object({ add: Type.Integer(), detail: Type.String(), command: Type.String() }),
-            Type.Null(),
-          ],
-          { description: "The advice to add shards, with its reason and its command." },
+        feature_level: Type.Integer("Feature level that every node supports; see docs/upgrade.md."),
+        replication_factor: Type.Integer("Voters that each shard should have."),
+        leader_zones: Type.Array(
+          Type.String(),
+          "The zones in which leaders should be, the most preferred first.",
+        ),
+        recommendation: Type.Nullable(
+          Type.Object({ add: Type.Integer(), detail: Type.String(), command: Type.String() }),
+          "The advice to add shards, with its reason and its command.",
         ),
         restoring_backup_id: Type.Optional(
-          Type.String({ description: "Present while the restore of this backup is incomplete." }),
+          Type.String("Present while the restore of this backup is incomplete."),
         ),
         standby: Type.Optional(standbySchema),
         nodes: Type.Array(
@@ -156,61 +152,57 @@ const clusterDocs: RouteDocs = {
             http_address: Type.String(),
             peer_address: Type.String(),
             zone: Type.String(),
-            machine: Type.String({ description: "The id of the node, unless it has `--machine`." }),
-            state: Type.String({
-              description:
-                "active, draining or dead. Replicas leave nodes that are draining or dead.",
-            }),
-            role: Type.String({
-              description: "voter, or reader: a node that receives every shard and never votes.",
-            }),
+            machine: Type.String("The id of the node, unless it has `--machine`."),
+            state: Type.String(
+              "active, draining or dead. Replicas leave nodes that are draining or dead.",
+            ),
+            role: Type.String(
+              "voter, or reader: a node that receives every shard and never votes.",
+            ),
             is_connected: Type.Boolean(),
             is_banned: Type.Optional(
-              Type.Boolean({ description: "Present if a recovery has banned its data directory." }),
+              Type.Boolean("Present if a recovery has banned its data directory."),
             ),
-            suspicion: Type.Number({
-              description: "Phi-accrual suspicion; 3 means a 0.1 % chance that the node is alive.",
-            }),
-            round_trip_ms: Type.Union([Type.Number(), Type.Null()]),
-            feature_level: Type.Union([Type.Integer(), Type.Null()], {
-              description: "The highest level that the node agrees to; null while it is away.",
-            }),
+            suspicion: Type.Number(
+              "Phi-accrual suspicion; 3 means a 0.1 % chance that the node is alive.",
+            ),
+            round_trip_ms: Type.Nullable(Type.Number()),
+            feature_level: Type.Nullable(
+              Type.Integer(),
+              "The highest level that the node agrees to; null while it is away.",
+            ),
           }),
         ),
         shards: Type.Array(
           Type.Object({
             shard: Type.Integer(),
-            namespace: Type.Optional(
-              Type.String({ description: "Its name, if the shard is one." }),
-            ),
+            namespace: Type.Optional(Type.String("Its name, if the shard is one.")),
             leader: leaderSchema,
-            leader_unknown_ms: Type.Integer({
-              description:
-                "For how long the answering node has not known the leader; 0 if it knows it.",
-            }),
+            leader_unknown_ms: Type.Integer(
+              "For how long the answering node has not known the leader; 0 if it knows it.",
+            ),
             voters: nodeIds,
             learners: nodeIds,
-            empty_voters: Type.Array(Type.String(), {
-              description:
-                "Voters that run without a complete replica, as far as the answering node knows.",
-            }),
-            local: Type.Union([
+            empty_voters: Type.Array(
+              Type.String(),
+              "Voters that run without a complete replica, as far as the answering node knows.",
+            ),
+            local: Type.Nullable(
               Type.Object({
                 role: Type.String(),
-                term: counterSchema("Raft term."),
-                commit_index: counterSchema("Last committed entry."),
-                applied_index: counterSchema("Last applied entry."),
+                term: Type.Counter("Raft term."),
+                commit_index: Type.Counter("Last committed entry."),
+                applied_index: Type.Counter("Last applied entry."),
                 revision: revisionSchema,
-                digest: Type.String({ description: "Equal on all replicas at one index." }),
+                digest: Type.String("Equal on all replicas at one index."),
                 lag_entries: Type.Record(Type.Integer()),
-                used_bytes: Type.Optional(Type.Integer({ description: "Of a namespace." })),
-                quota_bytes: Type.Optional(Type.Integer({ description: "Of a namespace." })),
+                used_bytes: Type.Optional(Type.Integer("Of a namespace.")),
+                quota_bytes: Type.Optional(Type.Integer("Of a namespace.")),
                 is_loading: Type.Optional(
-                  Type.Boolean({ description: "A restore or an import fills the namespace." }),
+                  Type.Boolean("A restore or an import fills the namespace."),
                 ),
               }),
-              Type.Null(),
-            ]),
+            ),
           }),
         ),
       }),
@@ -220,10 +212,10 @@ const clusterDocs: RouteDocs = {
 
 /** Operations by their duration. */
 export const workSchema = Type.Object({
-  latency_buckets: Type.Array(Type.Integer(), {
-    description:
-      "Number of operations that took at most each of latency_bounds; the last number counts all of them.",
-  }),
+  latency_buckets: Type.Array(
+    Type.Integer(),
+    "Number of operations that took at most each of latency_bounds; the last number counts all of them.",
+  ),
 });
 
 const nodesDocs: RouteDocs = {
@@ -241,43 +233,35 @@ const nodesDocs: RouteDocs = {
         nodes: Type.Array(
           Type.Object({
             node_id: Type.String(),
-            load: Type.Union(
-              [
-                Type.Object({
-                  flotilla_version: Type.Optional(
-                    Type.String({ description: "Absent if the node runs 0.3.0 or earlier." }),
-                  ),
-                  uptime_ms: Type.Number(),
-                  event_loop_busy_ms: Type.Number({
-                    description:
-                      "Busy time of the event loop. If it grows as fast as uptime_ms, the node is saturated.",
+            load: Type.Nullable(
+              Type.Object({
+                flotilla_version: Type.Optional(
+                  Type.String("Absent if the node runs 0.3.0 or earlier."),
+                ),
+                uptime_ms: Type.Number(),
+                event_loop_busy_ms: Type.Number(
+                  "Busy time of the event loop. If it grows as fast as uptime_ms, the node is saturated.",
+                ),
+                processor_ms: Type.Number("Processor time of all threads."),
+                machine_idle_ms: Type.Number("Idle time of all processors of the node's machine."),
+                machine_processors: Type.Integer(),
+                majority_ms: Type.Nullable(
+                  Type.Number(),
+                  "Round trip to a majority of voters, in the node's slowest shard.",
+                ),
+                memory_bytes: Type.Integer(),
+                disk: Type.Nullable(
+                  Type.Object({
+                    size_bytes: Type.Integer(),
+                    free_bytes: Type.Integer(),
+                    is_low: Type.Optional(Type.Boolean()),
+                    needed_bytes: Type.Optional(Type.Integer("Free space at which `is_low` ends.")),
                   }),
-                  processor_ms: Type.Number({ description: "Processor time of all threads." }),
-                  machine_idle_ms: Type.Number({
-                    description: "Idle time of all processors of the node's machine.",
-                  }),
-                  machine_processors: Type.Integer(),
-                  majority_ms: Type.Union([Type.Number(), Type.Null()], {
-                    description: "Round trip to a majority of voters, in the node's slowest shard.",
-                  }),
-                  memory_bytes: Type.Integer(),
-                  disk: Type.Union([
-                    Type.Object({
-                      size_bytes: Type.Integer(),
-                      free_bytes: Type.Integer(),
-                      is_low: Type.Optional(Type.Boolean()),
-                      needed_bytes: Type.Optional(
-                        Type.Integer({ description: "Free space at which `is_low` ends." }),
-                      ),
-                    }),
-                    Type.Null(),
-                  ]),
-                  reads: workSchema,
-                  writes: workSchema,
-                }),
-                Type.Null(),
-              ],
-              { description: "Null if the node does not answer." },
+                ),
+                reads: workSchema,
+                writes: workSchema,
+              }),
+              "Null if the node does not answer.",
             ),
           }),
         ),
@@ -300,11 +284,12 @@ const sizesDocs: RouteDocs = {
         shards: Type.Array(
           Type.Object({
             shard: Type.Integer(),
-            key_count: Type.Union([Type.Integer(), Type.Null()]),
-            size_bytes: Type.Union([Type.Integer(), Type.Null()], {
-              description: "Keys, values and their metadata in one replica, before compression.",
-            }),
-            is_estimate: Type.Boolean({ description: "A follower has counted, which may lag." }),
+            key_count: Type.Nullable(Type.Integer()),
+            size_bytes: Type.Nullable(
+              Type.Integer(),
+              "Keys, values and their metadata in one replica, before compression.",
+            ),
+            is_estimate: Type.Boolean("A follower has counted, which may lag."),
           }),
         ),
       }),
@@ -325,9 +310,10 @@ const ringDocs: RouteDocs = {
       Type.Object({
         ...keySchema,
         shard: Type.Integer(),
-        hash: Type.Union([Type.Integer(), Type.Null()], {
-          description: "Position on the ring, from 0 to 2^32 - 1; null if a rule names the shard.",
-        }),
+        hash: Type.Nullable(
+          Type.Integer(),
+          "Position on the ring, from 0 to 2^32 - 1; null if a rule names the shard.",
+        ),
         epoch: epochSchema,
         leader: leaderSchema,
         leader_http_address: leaderSchema,
@@ -353,8 +339,8 @@ const tokensDocs: RouteDocs = {
         routing: Type.Array(
           Type.Object({
             prefix: Type.String(),
-            segments: Type.Union([Type.Integer(), Type.Null()]),
-            shard: Type.Union([Type.Integer(), Type.Null()]),
+            segments: Type.Nullable(Type.Integer()),
+            shard: Type.Nullable(Type.Integer()),
           }),
         ),
         shards: Type.Array(

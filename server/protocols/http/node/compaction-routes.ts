@@ -1,10 +1,10 @@
+import { Type } from "../../../../cluster/documents/schema.ts";
 import type { Compactor } from "../../../base/api/compaction.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const path = "/v1/compaction";
 const noForm = queryForm({});
@@ -38,14 +38,14 @@ export function compactionRoutes(compactor: Compactor): Routes {
   };
 }
 
-const size = (description: string) => Type.Union([Type.Integer(), Type.Null()], { description });
+const size = (description: string) => Type.Nullable(Type.Integer(), description);
 const statusSchema = Type.Object({
   node_id: Type.String(),
-  state: Type.String({ description: "none (since the node started), running, done or failed." }),
+  state: Type.String("none (since the node started), running, done or failed."),
   progress: Type.Number({ minimum: 0, maximum: 1 }),
   before_bytes: size("Size of the data directory before the compaction."),
   after_bytes: size("Size of the data directory after the compaction."),
-  detail: Type.Union([Type.String(), Type.Null()], { description: "The reason of a failure." }),
+  detail: Type.Nullable(Type.String(), "The reason of a failure."),
 });
 
 const startDocs: RouteDocs = {

@@ -1,4 +1,5 @@
 import { isUtf8 } from "node:buffer";
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { authorize, authorizeCluster } from "../../../base/access/authorize.ts";
 import type { Principal } from "../../../base/api/principal.ts";
 import type { ClusterEventKind, RecordedEvent } from "../../../base/api/events.ts";
@@ -8,7 +9,6 @@ import { queryForm, switchParameter, textParameter } from "../forms/query.ts";
 import type { EventStream } from "../kit/event-stream.ts";
 import { sendLiveEvents } from "../kit/live-events.ts";
 import { commonProblems, type RouteDocs, type Routes, streamTimeout } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const form = queryForm({
   after: textParameter({

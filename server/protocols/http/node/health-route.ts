@@ -1,8 +1,8 @@
+import { Type } from "../../../../cluster/documents/schema.ts";
 import type { NodeInsight } from "../../../telemetry/insight.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
 import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const noForm = queryForm({});
 
@@ -30,26 +30,24 @@ const docs: RouteDocs = {
     200: json(
       "The verdict and its findings.",
       Type.Object({
-        node_id: Type.String({ description: "The node that answers." }),
-        health: Type.String({
-          description: "bad if keys cannot be used, warning with any other problem, or good.",
-        }),
-        is_healthy: Type.Boolean({
-          description: "Every shard has all its replicas and takes writes, and no job runs.",
-        }),
+        node_id: Type.String("The node that answers."),
+        health: Type.String("bad if keys cannot be used, warning with any other problem, or good."),
+        is_healthy: Type.Boolean(
+          "Every shard has all its replicas and takes writes, and no job runs.",
+        ),
         summary: Type.String(),
         findings: Type.Array(
           Type.Object({
-            code: Type.String({ description: "A stable name, such as replicas_missing." }),
-            severity: Type.String({ description: "problem, notice or risk." }),
-            detail: Type.String({ description: "One sentence with the figures." }),
-            next: Type.String({ description: "The next step. Commands stand in backticks." }),
+            code: Type.String("A stable name, such as replicas_missing."),
+            severity: Type.String("problem, notice or risk."),
+            detail: Type.String("One sentence with the figures."),
+            next: Type.String("The next step. Commands stand in backticks."),
           }),
         ),
-        unreported: Type.Array(Type.String(), {
-          description:
-            "Running nodes that have sent no report, such as those of earlier releases. Faults that only they know are missing.",
-        }),
+        unreported: Type.Array(
+          Type.String(),
+          "Running nodes that have sent no report, such as those of earlier releases. Faults that only they know are missing.",
+        ),
       }),
     ),
   },

@@ -1,3 +1,4 @@
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { mapLimits } from "../../../../cluster/sharding/map-check.ts";
 import { isNodeId, NodeId } from "../../../../cluster/types.ts";
 import type { Config } from "../../../base/config/config.ts";
@@ -10,7 +11,6 @@ import {
   type RouteDocs,
 } from "../kit/route-kit.ts";
 import { jobSchema } from "./job-json.ts";
-import { Type } from "../forms/schema.ts";
 
 /** Returns the query parameters of the routes about jobs. */
 export function jobForms(config: Config) {

@@ -1,4 +1,4 @@
-import type { Static } from "typebox";
+import { type Static, Type } from "../../../../cluster/documents/schema.ts";
 import {
   type Job,
   jobKinds,
@@ -6,32 +6,32 @@ import {
   type RingWork,
 } from "../../../../cluster/sharding/jobs.ts";
 import { circle } from "../../../../cluster/sharding/tokens.ts";
-import { Type } from "../forms/schema.ts";
 
-const nullable = Type.Union([Type.String(), Type.Null()]);
+const nullable = Type.Nullable(Type.String());
 const nodeIds = Type.Array(Type.String());
-const moveState = Type.String({ description: "planned, moving, done or dropped." });
-const share = Type.Number({ description: "A part of the ring, from 0 to 1." });
+const moveState = Type.String("planned, moving, done or dropped.");
+const share = Type.Number("A part of the ring, from 0 to 1.");
 const ends = { from_shard: Type.Integer(), to_shard: Type.Integer() };
 
 const ringSchema = Type.Object({
-  add: Type.Optional(Type.Integer({ description: "The number of shards that the job adds." })),
-  shards: Type.Array(Type.Integer(), {
-    description: "The shard that leaves, or the new shards. These get ids when the job begins.",
-  }),
-  arc_moves: Type.Array(Type.Object({ ...ends, share, state: moveState }), {
-    description: "The plan. Empty until the job begins.",
-  }),
-  moving: Type.Union([
+  add: Type.Optional(Type.Integer("The number of shards that the job adds.")),
+  shards: Type.Array(
+    Type.Integer(),
+    "The shard that leaves, or the new shards. These get ids when the job begins.",
+  ),
+  arc_moves: Type.Array(
+    Type.Object({ ...ends, share, state: moveState }),
+    "The plan. Empty until the job begins.",
+  ),
+  moving: Type.Nullable(
     Type.Object({
       ...ends,
       stage: Type.String(),
-      released: Type.Boolean({ description: "Whether it is too late to cancel this move." }),
+      released: Type.Boolean("Whether it is too late to cancel this move."),
       arcs: Type.Array(Type.Object({ first: Type.Integer(), last: Type.Integer() })),
     }),
-    Type.Null(),
-  ]),
-  progress: Type.Number({ description: "`share_moved` as a part of `share_total`." }),
+  ),
+  progress: Type.Number("`share_moved` as a part of `share_total`."),
   arc_moves_done: Type.Integer(),
   arc_moves_total: Type.Integer(),
   share_moved: share,
@@ -42,13 +42,14 @@ const ringSchema = Type.Object({
 
 /** Schema of a job. */
 export const jobSchema = Type.Object({
-  job_id: Type.Integer({ description: "0 for a dry run." }),
-  kind: Type.String({ description: `One of ${jobKinds.join(", ")}.` }),
+  job_id: Type.Integer("0 for a dry run."),
+  kind: Type.String(`One of ${jobKinds.join(", ")}.`),
   node_id: nullable,
-  state: Type.String({ description: "running, cancelling, done or cancelled." }),
-  waiting: Type.Union([Type.String(), Type.Null()], {
-    description: "Why the job makes no progress, and what an operator can do.",
-  }),
+  state: Type.String("running, cancelling, done or cancelled."),
+  waiting: Type.Nullable(
+    Type.String(),
+    "Why the job makes no progress, and what an operator can do.",
+  ),
   moves: Type.Array(
     Type.Object({
       shard: Type.Integer(),
@@ -59,7 +60,7 @@ export const jobSchema = Type.Object({
     }),
   ),
   ...Type.Partial(ringSchema).properties,
-  replication_factor: Type.Optional(Type.Integer({ description: "The factor after a resize." })),
+  replication_factor: Type.Optional(Type.Integer("The factor after a resize.")),
   previous_replication_factor: Type.Optional(Type.Integer()),
 });
 

@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
 import type { FastifyReply, FastifyRequest } from "fastify";
-import type { Static } from "typebox";
+import type { Static } from "../../../../cluster/documents/schema.ts";
 import { isActive, type Job } from "../../../../cluster/sharding/jobs.ts";
 import { isNodeId, NodeId, ShardId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";

@@ -1,9 +1,9 @@
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { loadBoundsMs } from "../../../base/api/node-load.ts";
 import type { NodeInsight } from "../../../telemetry/insight.ts";
 import type { LoadInterval } from "../../../telemetry/load-history.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
-import { Type } from "../forms/schema.ts";
 import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
 import { workSchema } from "./cluster-routes.ts";
 
@@ -33,7 +33,7 @@ function jsonInterval({ ageMs, durationMs, reads, writes }: LoadInterval) {
 }
 
 const intervalSchema = Type.Object({
-  age_ms: Type.Integer({ description: "Time from the end of the interval until `at`." }),
+  age_ms: Type.Integer("Time from the end of the interval until `at`."),
   duration_ms: Type.Number(),
   reads: workSchema,
   writes: workSchema,
@@ -50,14 +50,15 @@ const docs: RouteDocs = {
     200: json(
       "All nodes of the cluster.",
       Type.Object({
-        at: Type.String({ description: "The time of this answer." }),
+        at: Type.String("The time of this answer."),
         latency_bounds: Type.Array(Type.Number()),
         nodes: Type.Array(
           Type.Object({
             node_id: Type.String(),
-            intervals: Type.Union([Type.Array(intervalSchema), Type.Null()], {
-              description: "Null if the node does not answer, or lacks feature level 5.",
-            }),
+            intervals: Type.Nullable(
+              Type.Array(intervalSchema),
+              "Null if the node does not answer, or lacks feature level 5.",
+            ),
           }),
         ),
       }),

@@ -1,5 +1,3 @@
-import type { TSchema } from "typebox";
-
 /** An object of an OpenAPI document. */
 export type OpenApiObject = Readonly<Record<string, unknown>>;
 
@@ -14,7 +12,7 @@ export class OpenApiSchemas {
   /** The components by name. */
   readonly components: Record<string, unknown> = {};
 
-  convert(schema: TSchema): OpenApiObject {
+  convert(schema: object): OpenApiObject {
     const source: Readonly<Record<string, unknown>> = { ...schema };
     const { title, ...rest } = source;
     if (typeof title !== "string") {

@@ -1,5 +1,4 @@
 import type { FastifyInstance } from "fastify";
-import type { TSchema } from "typebox";
 import type { RouteAccess } from "../kit/route-access.ts";
 import type { ResponseDocs, RouteDocs } from "../kit/route-kit.ts";
 import { type OpenApiObject, OpenApiSchemas } from "./openapi-schemas.ts";
@@ -12,7 +11,7 @@ interface DescribedRoute {
   readonly url: string;
   readonly docs: RouteDocs;
   /** Schema of the JSON body. */
-  readonly body: TSchema | null;
+  readonly body: object | null;
 }
 
 const tags = [

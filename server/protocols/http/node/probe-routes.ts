@@ -1,4 +1,5 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
+import { Type } from "../../../../cluster/documents/schema.ts";
 import type { HealthReport } from "../../../telemetry/health.ts";
 import type { NodeInsight } from "../../../telemetry/insight.ts";
 import type { SlowRequest } from "../../../telemetry/slow-requests.ts";
@@ -7,7 +8,6 @@ import { jsonKey } from "../forms/json-values.ts";
 import { queryForm, switchParameter } from "../forms/query.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { addPage, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const tags = ["operations"];
 const verboseForm = queryForm({
@@ -19,9 +19,9 @@ const reportSchema = Type.Object({
     Type.Object({
       name: Type.String(),
       ok: Type.Boolean(),
-      required: Type.Boolean({ description: "Whether the answer depends on this check." }),
+      required: Type.Boolean("Whether the answer depends on this check."),
       detail: Type.String(),
-      shard: Type.Union([Type.Integer(), Type.Null()]),
+      shard: Type.Nullable(Type.Integer()),
     }),
   ),
 });
@@ -142,7 +142,7 @@ const slowDocs: RouteDocs = {
             Type.Object({
               at: Type.String(),
               request_id: Type.String(),
-              trace_id: Type.Union([Type.String(), Type.Null()]),
+              trace_id: Type.Nullable(Type.String()),
               method: Type.String(),
               route: Type.String(),
               status: Type.Integer(),

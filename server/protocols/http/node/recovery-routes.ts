@@ -1,7 +1,7 @@
+import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
 import { ShardId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { LostShard } from "../../../base/api/recovery.ts";
-import { counterSchema, revisionSchema } from "../forms/json-values.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { listParameter, numberParameter, queryForm } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
@@ -14,9 +14,8 @@ import {
   type RouteDocs,
   type Routes,
 } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
-const nodeIds = (description: string) => Type.Array(Type.String(), { description });
+const nodeIds = (description: string) => Type.Array(Type.String(), description);
 const refused = problem("`cluster_refuses`. The detail says what to do.");
 const planForm = queryForm({});
 
@@ -31,23 +30,20 @@ const planDocs: RouteDocs = {
     200: json(
       "The plan.",
       Type.Object({
-        plan_id: Type.Union([Type.String(), Type.Null()], {
-          description: "Null if every shard has a majority.",
-        }),
+        plan_id: Type.Nullable(Type.String(), "Null if every shard has a majority."),
         bans: nodeIds("Nodes that do not answer. Their data directories would be banned."),
         promotes: nodeIds("Readers that would become voters, because no other node answers."),
         shards: Type.Array(
           Type.Object({
             shard: Type.Integer(),
-            survivor: Type.Union([
+            survivor: Type.Nullable(
               Type.Object({
                 node_id: Type.String(),
-                last_term: counterSchema("Term of its last log entry."),
-                last_index: counterSchema("Index of its last log entry."),
+                last_term: Type.Counter("Term of its last log entry."),
+                last_index: Type.Counter("Index of its last log entry."),
                 revision: revisionSchema,
               }),
-              Type.Null(),
-            ]),
+            ),
             lost_voters: nodeIds("Voters that do not answer or have lost their data."),
             may_lose: Type.String(),
           }),
@@ -55,14 +51,14 @@ const planDocs: RouteDocs = {
         lost_keys: Type.Array(
           Type.Object({
             shard: Type.Integer(),
-            share: Type.Number({ description: "Their part of the shard's keys, from 0 to 1." }),
+            share: Type.Number("Their part of the shard's keys, from 0 to 1."),
             may_lose: Type.String(),
           }),
-          { description: "Keys that lose more, because survivors have missed their move." },
+          "Keys that lose more, because survivors have missed their move.",
         ),
-        open_transactions: Type.Integer({
-          description: "Open transactions of these shards. They can end half applied.",
-        }),
+        open_transactions: Type.Integer(
+          "Open transactions of these shards. They can end half applied.",
+        ),
       }),
     ),
     409: refused,

@@ -1,9 +1,9 @@
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { schemeOf } from "../../../base/config/access.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const noForm = queryForm({});
 

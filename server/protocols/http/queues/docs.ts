@@ -1,4 +1,5 @@
-import { counterSchema, keySchema, recordSchema, revisionSchema } from "../forms/json-values.ts";
+import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
+import { keySchema, recordSchema } from "../forms/json-values.ts";
 import type { AnyQueryForm } from "../forms/query.ts";
 import {
   commonProblems,
@@ -7,7 +8,6 @@ import {
   problem,
   type RouteDocs,
 } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const tags = ["queues"];
 const failures = { ...commonProblems, 414: problem("`key_too_long`") };
@@ -30,7 +30,7 @@ export function takeDocs(form: AnyQueryForm): RouteDocs {
           ...keySchema,
           record: recordSchema,
           owner: Type.String(),
-          token: counterSchema("Fencing token: grows with every claim."),
+          token: Type.Counter("Fencing token: grows with every claim."),
           ttl_ms: Type.Integer(),
         }),
       ),

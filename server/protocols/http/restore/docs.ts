@@ -1,6 +1,6 @@
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { namespaceSteps, restoreNames } from "../../../base/api/restores.ts";
 import type { Config } from "../../../base/config/config.ts";
-import { counterSchema } from "../forms/json-values.ts";
 import {
   bytesParameter,
   numberParameter,
@@ -16,7 +16,6 @@ import {
   problem,
   type RouteDocs,
 } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 function nameParameter(description: string) {
   return textParameter({
@@ -126,17 +125,17 @@ export function restoreForms(config: Config) {
 
 const tags = ["cluster"];
 const names = (what: string) =>
-  Type.Array(Type.String(), { description: `${what} that exist already, and stay as they are.` });
+  Type.Array(Type.String(), `${what} that exist already, and stay as they are.`);
 const refused = { ...commonProblems, 409: problem("`cluster_refuses`: `detail` says why.") };
 const counts = json(
   "The fate of the keys.",
   Type.Object({
     written_keys: Type.Integer(),
-    unchanged_keys: Type.Integer({ description: "They exist with the same content." }),
-    conflicting_keys: Type.Integer({ description: "They exist with other content, and stay." }),
-    ungrouped_keys: Type.Integer({
-      description: "They cannot join their TTL group, and get its time to live as their own.",
-    }),
+    unchanged_keys: Type.Integer("They exist with the same content."),
+    conflicting_keys: Type.Integer("They exist with other content, and stay."),
+    ungrouped_keys: Type.Integer(
+      "They cannot join their TTL group, and get its time to live as their own.",
+    ),
   }),
 );
 const outline =
@@ -160,7 +159,7 @@ export function namespaceDocs(forms: ReturnType<typeof restoreForms>): RouteDocs
       200: json(
         "The step is done.",
         Type.Object({
-          shard: Type.Optional(Type.Integer({ description: "The shard of the namespace." })),
+          shard: Type.Optional(Type.Integer("The shard of the namespace.")),
         }),
       ),
     },
@@ -172,13 +171,13 @@ const standby = Type.Object({
   chain: Type.String(),
   applied: Type.Integer(),
   applying: Type.Integer(),
-  revision: counterSchema("That of the source in the state `applied`, or 0."),
+  revision: Type.Counter("That of the source in the state `applied`, or 0."),
   point_at: Type.String(),
   lag_ms: Type.Integer(),
   follower_silent_ms: Type.Integer(),
   run: Type.String(),
-  needs_records: Type.Boolean({ description: "False if only the finish is left." }),
-  has_users: Type.Boolean({ description: "Whether the cluster keeps the users of its state." }),
+  needs_records: Type.Boolean("False if only the finish is left."),
+  has_users: Type.Boolean("Whether the cluster keeps the users of its state."),
 });
 
 /** Describes the routes of a standby. */
@@ -241,7 +240,7 @@ export function restoreDocs(forms: ReturnType<typeof restoreForms>) {
         200: json(
           "The restore has begun.",
           Type.Object({
-            needs_records: Type.Boolean({ description: "False if only the finish is left." }),
+            needs_records: Type.Boolean("False if only the finish is left."),
             kept_users: names("Users"),
             kept_roles: names("Roles"),
           }),

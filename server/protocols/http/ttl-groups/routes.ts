@@ -1,4 +1,5 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { durationMaxMs } from "../../../base/runtime/duration.ts";
 import { jsonKey, keySchema } from "../forms/json-values.ts";
@@ -18,7 +19,6 @@ import {
   type Routes,
   withKey64,
 } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const bareRoute = "/v1/ttl-groups";
 const failures = { ...commonProblems, 414: problem("`key_too_long`") };

@@ -1,4 +1,5 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
+import { Type } from "../../../../cluster/documents/schema.ts";
 import type { ChangeEvent } from "../../../../storage/commands/commands.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { decodePositions, encodePositions } from "../../../data/watch/positions.ts";
@@ -28,7 +29,6 @@ import {
 } from "../kit/route-kit.ts";
 import type { WatchItem, WatchPositions, WatchStream } from "../../../base/api/service.ts";
 import type { KeysWatch } from "../../../data/keyspace/keyspace.ts";
-import { Type } from "../forms/schema.ts";
 
 /**
  * Adds GET /v1/watch. It sends changes as server-sent events. A client can resume its watch on any

@@ -1,0 +1,112 @@
+/** A JSON Schema. Only the compiler has the member `~json`, the type of the values that fit. */
+export interface Schema<Json = unknown> {
+  readonly "~json": Json;
+}
+
+/** The type of the values that fit a schema. */
+export type Static<Of extends Schema> = Of["~json"];
+
+/** The schema of a member that an object may lack. */
+export interface OptionalSchema<Json> extends Schema<Json> {
+  readonly "~optional": true;
+}
+
+/** The schema of an object. */
+export interface ObjectSchema<Of extends Members> extends Schema<Flat<ObjectOf<Of>>> {
+  readonly properties: Of;
+}
+
+type Members = Readonly<Record<string, Schema>>;
+type Flat<Parts> = { readonly [Name in keyof Parts]: Parts[Name] };
+type OptionalNames<Of> = {
+  [Name in keyof Of]: Of[Name] extends OptionalSchema<unknown> ? Name : never;
+}[keyof Of];
+type ObjectOf<Of extends Members> = {
+  [Name in Exclude<keyof Of, OptionalNames<Of>>]: Static<Of[Name]>;
+} & { [Name in OptionalNames<Of>]?: Static<Of[Name]> };
+
+/** A moment as text, in ISO 8601. */
+export type TimeText = string & { readonly "~time"?: true };
+
+/** A counter as decimal text. */
+export type CounterText = string & { readonly "~counter"?: true };
+
+/** Further keywords of a schema. A text is its description. */
+type Options = string | Readonly<Record<string, unknown>>;
+
+/** Marks of a schema. As symbols, they do not appear in its JSON. */
+const marks = { optional: Symbol(), later: Symbol(), time: Symbol() } as const;
+
+/** Builds JSON Schemas. */
+export const Type = {
+  Null: (): Schema<null> => typed({ type: "null" }),
+  Boolean: (options?: Options): Schema<boolean> => typed({ type: "boolean" }, options),
+  Integer: (options?: Options): Schema<number> => typed({ type: "integer" }, options),
+  Number: (options?: Options): Schema<number> => typed({ type: "number" }, options),
+  String: (options?: Options): Schema<string> => typed({ type: "string" }, options),
+
+  Time: (options?: Options): Schema<TimeText> =>
+    typed({ type: "string", [marks.time]: true }, options),
+
+  /** A counter that only grows. It has 64 bits, more than a JSON number keeps in many languages. */
+  Counter: (description: string, example = "42"): Schema<CounterText> =>
+    typed({ type: "string", pattern: "^[0-9]+$", description, examples: [example] }),
+
+  Literal: <Value extends string | number | boolean>(
+    value: Value,
+    options?: Options,
+  ): Schema<Value> => typed({ type: typeof value, const: value }, options),
+
+  Array: <Item>(items: Schema<Item>, options?: Options): Schema<readonly Item[]> =>
+    typed({ type: "array", items }, options),
+
+  Union: <Choices extends readonly Schema[]>(
+    anyOf: Choices,
+    options?: Options,
+  ): Schema<Static<Choices[number]>> => typed({ anyOf }, options),
+
+  Nullable: <Json>(schema: Schema<Json>, options?: Options): Schema<Json | null> =>
+    typed({ anyOf: [schema, { type: "null" }] }, options),
+
+  /** An object that must have all these members, except those that are `Optional`. */
+  Object: <Of extends Members>(properties: Of, options?: Options): ObjectSchema<Of> => {
+    const required = Object.entries(properties)
+      .filter(([, member]) => !(marks.optional in member))
+      .map(([name]) => name);
+    return typed({ type: "object", ...(required.length > 0 && { required }), properties }, options);
+  },
+
+  /** Marks a member of an `Object`. */
+  Optional: <Json>(member: Schema<Json>): OptionalSchema<Json> =>
+    typed({ ...member, [marks.optional]: true }),
+
+  /** Marks a member that this release always sends, but an earlier one does not. */
+  Later: <Json>(member: Schema<Json>): OptionalSchema<Json> =>
+    typed({ ...member, [marks.later]: true }),
+
+  /** An object with the members of another one, which are all optional. */
+  Partial: <Of extends Members>(
+    object: ObjectSchema<Of>,
+  ): ObjectSchema<{ [Name in keyof Of]: OptionalSchema<Static<Of[Name]>> }> => {
+    const members = Object.entries(object.properties);
+    const properties = Object.fromEntries(members.map(([name, it]) => [name, Type.Optional(it)]));
+    return typed({ type: "object", properties });
+  },
+
+  /** An object whose members may have any name. */
+  Record: <Json>(value: Schema<Json>): Schema<Readonly<Record<string, Json>>> =>
+    typed({ type: "object", patternProperties: { "^.*$": value } }),
+
+  /** Any schema. The caller promises that its values have this type. */
+  Unsafe: <Json>(schema: object): Schema<Json> => typed(schema),
+};
+
+function typed(schema: object, options?: Options): never {
+  return {
+    ...schema,
+    ...(typeof options === "string" ? { description: options } : options),
+  } as never;
+}
+
+/** Schema of a revision in an answer. */
+export const revisionSchema = Type.Counter("Number of the change. Grows with every change.");
