@@ -1,3 +1,5 @@
+import { namespaceSchema } from "../../cluster/documents/resources.ts";
+import { type Result, resultOf } from "../../cluster/documents/schema.ts";
 import type { ApiRequest, Caller, CallOptions } from "../caller.ts";
 import { FlotillaError, NotDoneError } from "../errors.ts";
 import { type Duration, milliseconds } from "../time.ts";
@@ -14,17 +16,10 @@ export interface NamespaceOptions extends CallOptions {
 }
 
 /** A namespace. Its counters are null while it does not answer. */
-export interface NamespaceInfo {
-  readonly name: string;
-  readonly shard: number;
+export interface NamespaceInfo extends Omit<Result<typeof namespaceSchema>, "historySeconds"> {
   /** `opening`, `open`, `loading` (a restore or an import has not ended) or `unavailable`. */
   readonly state: string;
-  readonly quotaBytes: number;
   readonly historyMs: number;
-  readonly revision: string | null;
-  readonly keyCount: number | null;
-  readonly leaseCount: number | null;
-  readonly usedBytes: number | null;
 }
 
 /** Manages the namespaces that etcd clients use. All methods need the permission `admin`. */
@@ -83,17 +78,6 @@ function pathOf(name: string): string {
 }
 
 function infoOf(document: wire.Document): NamespaceInfo {
-  const count = (name: string): number | null =>
-    typeof document[name] === "number" ? document[name] : null;
-  return {
-    name: wire.text(document["name"]),
-    shard: Number(document["shard"]),
-    state: wire.text(document["state"]),
-    quotaBytes: Number(document["quota_bytes"]),
-    historyMs: 1000 * Number(document["history_seconds"]),
-    revision: wire.text(document["revision"]) || null,
-    keyCount: count("key_count"),
-    leaseCount: count("lease_count"),
-    usedBytes: count("used_bytes"),
-  };
+  const { historySeconds, ...info } = resultOf(namespaceSchema, document);
+  return { ...info, historyMs: 1000 * historySeconds };
 }

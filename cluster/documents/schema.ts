@@ -110,3 +110,91 @@ function typed(schema: object, options?: Options): never {
 
 /** Schema of a revision in an answer. */
 export const revisionSchema = Type.Counter("Number of the change. Grows with every change.");
+
+/** A document as programs see it: its names are in camel case, and its times are dates. */
+export type Result<Of extends Schema> = Converted<Static<Of>, string>;
+
+type Converted<Json, Counter> = Json extends string
+  ? "~time" extends keyof Json
+    ? Date
+    : "~counter" extends keyof Json
+      ? Counter
+      : Json
+  : Json extends readonly (infer Item)[]
+    ? readonly Converted<Item, Counter>[]
+    : { readonly [Name in keyof Json as Camel<Name>]: Converted<Json[Name], Counter> };
+
+type Camel<Name> = Name extends `${infer First}_${infer Rest}`
+  ? `${First}${Capitalize<Camel<Rest>>}`
+  : Name;
+
+/**
+ * Reads the answer of a node of any release. Unknown members are left out. A required member that
+ * is missing becomes null if it may be, and otherwise empty, 0 or false.
+ */
+export function resultOf<Of extends Schema>(schema: Of, json: unknown): Result<Of> {
+  return convert(schema as Shape, json, true) as Result<Of>;
+}
+
+/** The reverse of `resultOf`. Takes only the schema's members, and counters also as numbers. */
+export function jsonOf<Of extends Schema>(
+  schema: Of,
+  value: Converted<Static<Of>, string | number>,
+): Static<Of> {
+  return convert(schema as Shape, value, false);
+}
+
+/** The keywords that `convert` follows. */
+interface Shape extends Partial<Schema> {
+  readonly type?: string;
+  readonly anyOf?: readonly Shape[];
+  readonly items?: Shape;
+  readonly properties?: Readonly<Record<string, Shape>>;
+}
+
+function convert(shape: Shape, value: unknown, isReading: boolean): unknown {
+  const { type, anyOf, items, properties } = shape;
+  if (anyOf?.[0] !== undefined && anyOf[1]?.type === "null") {
+    return value === undefined || value === null ? null : convert(anyOf[0], value, isReading);
+  }
+  if (items !== undefined) {
+    return Array.isArray(value) ? value.map((each) => convert(items, each, isReading)) : [];
+  }
+  if (properties !== undefined) {
+    const given = (value ?? {}) as Readonly<Record<string, unknown>>;
+    const converted: Record<string, unknown> = {};
+    for (const [name, member] of Object.entries(properties)) {
+      const [from, to] = isReading ? [name, camelOf(name)] : [camelOf(name), name];
+      if (given[from] !== undefined || !(marks.optional in member || marks.later in member)) {
+        converted[to] = convert(member, given[from], isReading);
+      }
+    }
+    return converted;
+  }
+  if (marks.time in shape) {
+    return isReading ? new Date(String(value)) : (value as Date).toISOString();
+  }
+  switch (type) {
+    case "string":
+      return String(value ?? "");
+    case "integer":
+    case "number":
+      return Number(value ?? 0);
+    case "boolean":
+      return value === true;
+    default:
+      return value;
+  }
+}
+
+/** The names in the schemas, in camel case. */
+const camelNames = new Map<string, string>();
+
+function camelOf(name: string): string {
+  let camel = camelNames.get(name);
+  if (camel === undefined) {
+    camel = name.replace(/_(.)/g, (_, letter: string) => letter.toUpperCase());
+    camelNames.set(name, camel);
+  }
+  return camel;
+}

@@ -84,8 +84,9 @@ class Walk {
       this.member(`${path}()`, checker.getAwaitedType(result) ?? result, depth);
     }
     for (const property of type.getProperties()) {
-      const file = property.declarations?.[0]?.getSourceFile().fileName ?? "node_modules";
-      // Leave out what the language defines, and private members.
+      const file = property.declarations?.[0]?.getSourceFile().fileName ?? "";
+      // Leave out what the language defines, and private members. A member that a mapped type has
+      // renamed has no declaration.
       if (!/node_modules.(typescript|@types)/.test(file) && /^[a-z]\w*$/i.test(property.name)) {
         if (property.name !== "prototype") {
           this.member(`${path}.${property.name}`, checker.getTypeOfSymbol(property), depth);

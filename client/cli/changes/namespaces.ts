@@ -1,3 +1,5 @@
+import { namespaceSchema } from "../../../cluster/documents/resources.ts";
+import { jsonOf } from "../../../cluster/documents/schema.ts";
 import type { NamespaceInfo } from "../../calls/namespaces.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import { durationOf, type Input, UsageError } from "../input.ts";
@@ -13,14 +15,18 @@ export async function create(input: Input, { client }: Connection): Promise<void
     quotaBytes: quota === undefined ? undefined : quotaOf(quota),
     history: history === undefined ? undefined : historyOf(history),
   });
-  report(input, jsonOf(made), `the namespace ${made.name} is ${made.state}: ${settingsText(made)}`);
+  report(
+    input,
+    jsonNamespace(made),
+    `the namespace ${made.name} is ${made.state}: ${settingsText(made)}`,
+  );
 }
 
 /** Lists all namespaces with their settings and counters. */
 export async function list(input: Input, { client }: Connection): Promise<void> {
   const all = await client.namespaces.list();
   if (formatOf(input) === "json") {
-    printJson(all.map(jsonOf));
+    printJson(all.map(jsonNamespace));
     return;
   }
   await printTable(
@@ -83,17 +89,6 @@ function historyText({ historyMs }: Pick<NamespaceInfo, "historyMs">): string {
   return historyMs === 0 ? "unlimited" : timeText(historyMs);
 }
 
-function jsonOf(namespace: NamespaceInfo): object {
-  const { name, shard, state, revision } = namespace;
-  return {
-    name,
-    shard,
-    state,
-    quota_bytes: namespace.quotaBytes,
-    history_seconds: namespace.historyMs / 1000,
-    revision,
-    key_count: namespace.keyCount,
-    lease_count: namespace.leaseCount,
-    used_bytes: namespace.usedBytes,
-  };
+function jsonNamespace(info: NamespaceInfo): object {
+  return jsonOf(namespaceSchema, { ...info, historySeconds: info.historyMs / 1000 });
 }

@@ -1,47 +1,7 @@
+import { namespaceSchema } from "../../../../cluster/documents/resources.ts";
 import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
 import { keySchema, versionSchema } from "../forms/json-values.ts";
 import { commonProblems, json, problem, type RouteDocs } from "../kit/route-kit.ts";
-
-const quota = "Size of all versions from which puts and new leases are refused.";
-const history = "Age from which old versions are compacted. With 0, only clients compact.";
-const tenYearsSeconds = 3650 * 86_400;
-
-/** Schema of the body of requests that create or change a namespace. */
-export const namespaceBody = Type.Object(
-  {
-    quota_bytes: Type.Optional(
-      Type.Integer({ minimum: 1, maximum: 2 ** 50, description: `${quota} 2 GiB at first.` }),
-    ),
-    history_seconds: Type.Optional(
-      Type.Integer({
-        minimum: 0,
-        maximum: tenYearsSeconds,
-        description: `${history} 3600 at first.`,
-      }),
-    ),
-  },
-  { additionalProperties: false },
-);
-
-const unknown = "Null while the namespace does not answer.";
-const count = (description: string) => Type.Nullable(Type.Integer(), `${description} ${unknown}`);
-
-const namespaceSchema = Type.Object(
-  {
-    name: Type.String(),
-    shard: Type.Integer(),
-    state: Type.String(
-      "opening, open, loading (a restore or an import has not ended) or unavailable.",
-    ),
-    quota_bytes: Type.Integer(quota),
-    history_seconds: Type.Integer(history),
-    revision: Type.Nullable(Type.Counter("The revision that etcd clients see.")),
-    key_count: count("Keys that exist now."),
-    lease_count: count("Leases that have not ended."),
-    used_bytes: count("Size of all versions, which the quota limits."),
-  },
-  { title: "Namespace" },
-);
 
 const itemSchema = Type.Object({
   ...keySchema,

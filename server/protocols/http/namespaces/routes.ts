@@ -1,4 +1,5 @@
 import type { FastifyRequest } from "fastify";
+import { namespaceBody, type namespaceSchema } from "../../../../cluster/documents/resources.ts";
 import type { Static } from "../../../../cluster/documents/schema.ts";
 import type { NamespaceStatus } from "../../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
@@ -8,7 +9,7 @@ import type { Namespaces } from "../../../data/keyspace/namespace-service.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
 import { callOf, commonParameters, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-import { namespaceBody, namespaceDocs } from "./docs.ts";
+import { namespaceDocs } from "./docs.ts";
 import { namespaceKeysRoute } from "./keys-route.ts";
 
 type Named = { readonly Params: { readonly name: string } };
@@ -94,7 +95,10 @@ async function statusOf(
   }
 }
 
-function jsonNamespace({ id, namespace }: NamespaceShardRecord, status: NamespaceStatus | null) {
+function jsonNamespace(
+  { id, namespace }: NamespaceShardRecord,
+  status: NamespaceStatus | null,
+): Static<typeof namespaceSchema> {
   const silence = namespace.isOpen ? "unavailable" : "opening";
   const work = status?.isLoading === true ? "loading" : "open";
   return {

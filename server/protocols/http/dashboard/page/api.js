@@ -1,15 +1,16 @@
 /**
  * The answers of the node that the page reads. docs/api.md and /docs describe all routes.
  *
+ * @import * as resources from "../../../../../cluster/documents/resources.ts"
+ * @import { Static } from "../../../../../cluster/documents/schema.ts"
+ *
  * @typedef {"read" | "write" | "lock" | "watch" | "metrics" | "admin"} Permission
  * @typedef {{ is_on: boolean, user: string | null, roles: string[],
  *   grants: { prefix: string, permissions: Permission[] }[] }} Access
  * @typedef {import("../../../../../cluster/health/cluster-body.ts").ClusterBody} Cluster
  * @typedef {Cluster["nodes"][number]} ClusterNode
  * @typedef {Cluster["shards"][number]} Shard
- * @typedef {{ name: string, shard: number, state: string, quota_bytes: number,
- *   revision: string | null, key_count: number | null, lease_count: number | null,
- *   used_bytes: number | null }} Namespace
+ * @typedef {Static<typeof resources.namespaceSchema>} Namespace
  * @typedef {{ epoch: string, shards: { shard: number, tokens: number[] }[] }} Tokens
  * @typedef {{ latency_buckets: number[] }} Work
  * @typedef {{ uptime_ms: number, event_loop_busy_ms: number, processor_ms: number,

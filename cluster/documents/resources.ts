@@ -1,0 +1,44 @@
+/** The documents of namespaces, users, roles and Terraform states. */
+import { Type } from "./schema.ts";
+
+const quota = "Size of all versions from which puts and new leases are refused.";
+const history = "Age from which old versions are compacted. With 0, only clients compact.";
+const tenYearsSeconds = 3650 * 86_400;
+
+/** Schema of the body of requests that create or change a namespace. */
+export const namespaceBody = Type.Object(
+  {
+    quota_bytes: Type.Optional(
+      Type.Integer({ minimum: 1, maximum: 2 ** 50, description: `${quota} 2 GiB at first.` }),
+    ),
+    history_seconds: Type.Optional(
+      Type.Integer({
+        minimum: 0,
+        maximum: tenYearsSeconds,
+        description: `${history} 3600 at first.`,
+      }),
+    ),
+  },
+  { additionalProperties: false },
+);
+
+const unknown = "Null while the namespace does not answer.";
+const count = (description: string) => Type.Nullable(Type.Integer(), `${description} ${unknown}`);
+
+/** A namespace with its settings and counters. */
+export const namespaceSchema = Type.Object(
+  {
+    name: Type.String(),
+    shard: Type.Integer(),
+    state: Type.String(
+      "opening, open, loading (a restore or an import has not ended) or unavailable.",
+    ),
+    quota_bytes: Type.Integer(quota),
+    history_seconds: Type.Integer(history),
+    revision: Type.Nullable(Type.Counter("The revision that etcd clients see.")),
+    key_count: count("Keys that exist now."),
+    lease_count: count("Leases that have not ended."),
+    used_bytes: count("Size of all versions, which the quota limits."),
+  },
+  { title: "Namespace" },
+);
