@@ -1,4 +1,6 @@
-import { type Document, listOf, text } from "../wire.ts";
+import { jobSchema } from "../../cluster/documents/operations.ts";
+import { resultOf } from "../../cluster/documents/schema.ts";
+import type { Document } from "../wire.ts";
 
 /** A change of the cluster that runs in the background, such as draining a node. */
 export interface ClusterJob {
@@ -36,41 +38,26 @@ export interface ClusterJob {
 }
 
 /** Reads the JSON of a job. */
-export function clusterJobOf(job: Document): ClusterJob {
-  const moves = listOf(job["moves"]);
-  const reasons = [job, ...moves].map(({ waiting }) => text(waiting));
-  const ended = moves.filter(({ state }) => state === "done" || state === "dropped");
-  const progress = Number(job["progress"] ?? ended.length / Math.max(1, moves.length));
+export function clusterJobOf(document: Document): ClusterJob {
+  const job = resultOf(jobSchema, document);
+  const { kind, state, nodeId, moves, shards = [], arcMoves = [] } = job;
+  const ended = moves.filter((move) => move.state === "done" || move.state === "dropped");
   return {
-    id: Number(job["job_id"]),
-    kind: text(job["kind"]),
-    state: text(job["state"]),
-    nodeId: text(job["node_id"]) || null,
-    shards: itemsOf(job["shards"]).map(Number),
-    waiting: reasons.find((reason) => reason !== "") ?? null,
-    progress: job["state"] === "done" ? 1 : progress,
-    moves: moves.map(({ shard, from, to, state }) => ({
-      shard: Number(shard),
-      from: itemsOf(from).map(text),
-      to: itemsOf(to).map(text),
-      state: text(state),
-    })),
-    arcMoves: listOf(job["arc_moves"]).map((move) => ({
-      fromShard: Number(move["from_shard"]),
-      toShard: Number(move["to_shard"]),
-      share: Number(move["share"]),
-      state: text(move["state"]),
-    })),
-    movedKeyCount: Number(job["moved_key_count"] ?? 0),
-    movedBytes: Number(job["moved_bytes"] ?? 0),
+    id: job.jobId,
+    kind,
+    state,
+    nodeId,
+    shards,
+    waiting: [job, ...moves].find(({ waiting }) => waiting)?.waiting ?? null,
+    progress: state === "done" ? 1 : (job.progress ?? ended.length / Math.max(1, moves.length)),
+    moves: moves.map(({ waiting: _waiting, ...move }) => move),
+    arcMoves,
+    movedKeyCount: job.movedKeyCount ?? 0,
+    movedBytes: job.movedBytes ?? 0,
   };
 }
 
 /** Returns whether a job is done or cancelled. */
 export function hasEnded({ state }: ClusterJob): boolean {
   return state !== "running" && state !== "cancelling";
-}
-
-function itemsOf(list: unknown): readonly unknown[] {
-  return Array.isArray(list) ? list : [];
 }

@@ -1,5 +1,7 @@
+import { jobSchema } from "../../../cluster/documents/operations.ts";
+import { resultOf } from "../../../cluster/documents/schema.ts";
 import { clusterJobOf, type ClusterJob } from "../../calls/cluster-jobs.ts";
-import { text, type Document } from "../../wire.ts";
+import type { Document } from "../../wire.ts";
 import { sizeText } from "../output.ts";
 
 /** A job with the JSON that `-o json` prints. */
@@ -14,13 +16,14 @@ export function jobOf(document: Document): Job {
 
 /** Says how a job changes the shards or the replication factor. Empty for other jobs. */
 export function changeText({ kind, shards, document }: Job): string {
+  const { add = 0, previousReplicationFactor, replicationFactor } = resultOf(jobSchema, document);
   switch (kind) {
     case "add_shards":
-      return `add ${counted(Number(document["add"]), "shard")}`;
+      return `add ${counted(add, "shard")}`;
     case "remove_shard":
       return `remove shard ${shards.join()}`;
     case "resize":
-      return `replication factor ${text(document["previous_replication_factor"])} to ${text(document["replication_factor"])}`;
+      return `replication factor ${previousReplicationFactor} to ${replicationFactor}`;
     default:
       return "";
   }

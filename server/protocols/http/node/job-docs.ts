@@ -1,3 +1,4 @@
+import { jobSchema } from "../../../../cluster/documents/operations.ts";
 import { Type } from "../../../../cluster/documents/schema.ts";
 import { mapLimits } from "../../../../cluster/sharding/map-check.ts";
 import { isNodeId, NodeId } from "../../../../cluster/types.ts";
@@ -10,7 +11,6 @@ import {
   problem,
   type RouteDocs,
 } from "../kit/route-kit.ts";
-import { jobSchema } from "./job-json.ts";
 
 /** Returns the query parameters of the routes about jobs. */
 export function jobForms(config: Config) {

@@ -1,7 +1,14 @@
 import { randomUUID } from "node:crypto";
 import type { FastifyReply, FastifyRequest } from "fastify";
+import type { jobSchema, ringSchema } from "../../../../cluster/documents/operations.ts";
 import type { Static } from "../../../../cluster/documents/schema.ts";
-import { isActive, type Job } from "../../../../cluster/sharding/jobs.ts";
+import {
+  isActive,
+  type Job,
+  progressOf,
+  type RingWork,
+} from "../../../../cluster/sharding/jobs.ts";
+import { circle } from "../../../../cluster/sharding/tokens.ts";
 import { isNodeId, NodeId, ShardId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { ShardChange } from "../../../base/api/operations.ts";
@@ -17,7 +24,6 @@ import {
   type RouteKit,
   type Routes,
 } from "../kit/route-kit.ts";
-import { jsonJob } from "./job-json.ts";
 import {
   addBody,
   factorBody,
@@ -201,4 +207,53 @@ function numberOf(text: string, what: "job" | "shard"): number {
     throw new ServiceError(`no_such_${what}`, `the path does not have the number of a ${what}`);
   }
   return Number(text);
+}
+
+/** Returns a job as clients see it. */
+function jsonJob({
+  id,
+  kind,
+  node,
+  state,
+  waiting,
+  moves,
+  ring,
+  resize,
+}: Job): Static<typeof jobSchema> {
+  return {
+    job_id: id,
+    kind,
+    node_id: node,
+    state,
+    waiting,
+    moves,
+    ...(ring && jsonRing(ring)),
+    ...(resize && { replication_factor: resize.to, previous_replication_factor: resize.from }),
+  };
+}
+
+function jsonRing(ring: RingWork): Static<typeof ringSchema> {
+  const { count, shards, transfers, attempt } = ring;
+  const progress = progressOf(ring);
+  return {
+    ...(count > 0 && { add: count }),
+    shards,
+    arc_moves: transfers.map(({ from, to, hashes, state }) => {
+      return { from_shard: from, to_shard: to, share: hashes / circle, state };
+    }),
+    moving: attempt && {
+      from_shard: attempt.move.from,
+      to_shard: attempt.move.to,
+      stage: attempt.stage,
+      released: attempt.isReleased,
+      arcs: attempt.move.arcs,
+    },
+    progress: progress.share === 0 ? 0 : progress.shareMoved / progress.share,
+    arc_moves_done: progress.movesDone,
+    arc_moves_total: progress.moves,
+    share_moved: progress.shareMoved,
+    share_total: progress.share,
+    moved_key_count: progress.keys,
+    moved_bytes: progress.bytes,
+  };
 }

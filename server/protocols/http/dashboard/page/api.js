@@ -2,6 +2,7 @@
  * The answers of the node that the page reads. docs/api.md and /docs describe all routes.
  *
  * @import * as resources from "../../../../../cluster/documents/resources.ts"
+ * @import * as operations from "../../../../../cluster/documents/operations.ts"
  * @import { Static } from "../../../../../cluster/documents/schema.ts"
  *
  * @typedef {"read" | "write" | "lock" | "watch" | "metrics" | "admin"} Permission
@@ -20,15 +21,8 @@
  * @typedef {{ latency_bounds: number[], nodes: { node_id: string, load: Load | null }[] }} Loads
  * @typedef {{ kind: string, at: string, detail: string, node_id?: string, shard?: number,
  *   duration_ms?: number }} ClusterEvent
- * @typedef {{ shard: number, from: string[], to: string[], state: string,
- *   waiting: string | null }} Move
- * @typedef {{ from_shard: number, to_shard: number, stage: string,
- *   arcs: { first: number, last: number }[] }} ArcMove
- * @typedef {{ job_id: number, kind: string, node_id: string | null, state: string,
- *   waiting: string | null, moves: Move[], add?: number, shards?: number[],
- *   moving?: ArcMove | null, progress?: number, arc_moves_done?: number, arc_moves_total?: number,
- *   moved_key_count?: number, moved_bytes?: number, replication_factor?: number,
- *   previous_replication_factor?: number }} Job
+ * @typedef {NonNullable<Job["moving"]>} ArcMove
+ * @typedef {Static<typeof operations.jobSchema>} Job
  * @typedef {{ schedule: { interval_ms: number } | null, failures_in_row: number,
  *   last_backup: { age_ms: number, target: string, size_bytes: number } | null,
  *   last_verified: { age_ms: number } | null,
