@@ -18,11 +18,12 @@ import type { HttpAnswer, Transport } from "./transport.ts";
 import {
   answerNames,
   currentNamesOnly,
+  type Document,
   headerNames,
+  jsonBody,
   parseDocument,
   paths,
   text,
-  type Document,
 } from "./wire.ts";
 
 /** Options of a client. */
@@ -509,4 +510,16 @@ function kindOf({ isUrgent = false, waitMs = 0 }: ApiRequest, attempt: number): 
 
 function mayChange({ method, kind }: ApiRequest): boolean {
   return method !== "GET" && kind !== "read";
+}
+
+/** Makes a request that may be repeated, with `sent` as its JSON. Returns that of the answer. */
+export async function callJson(
+  caller: Caller,
+  method: ApiRequest["method"],
+  path: string,
+  options?: CallOptions,
+  sent?: object,
+): Promise<Document> {
+  const request = { method, path, kind: "repeatable", ...(sent && jsonBody(sent)) } as const;
+  return parseDocument((await caller.call(request, options)).body);
 }

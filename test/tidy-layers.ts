@@ -45,6 +45,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
     "cluster/sharding/",
     "cluster/multiraft/",
     "cluster/diagnosis/",
+    "cluster/documents/",
   ],
   "server/": ["cluster/", "storage/"],
   // The client finds the shard of a key itself, with the same code as the server.

@@ -1,6 +1,8 @@
-import type { Caller, CallOptions } from "../caller.ts";
+import { backupStatusSchema, storedBackupsSchema } from "../../cluster/documents/backups.ts";
+import { resultOf } from "../../cluster/documents/schema.ts";
+import { type Caller, callJson, type CallOptions } from "../caller.ts";
 import { FlotillaError, NotDoneError } from "../errors.ts";
-import { type Document, listOf, parseDocument, text } from "../wire.ts";
+import { type Document, parseDocument, paths } from "../wire.ts";
 
 /** Time for which a node waits for its target. */
 const listingMs = 8000;
@@ -99,33 +101,15 @@ export interface StoredBackups {
 
 /** Asks a node for the backups in its target. */
 export async function storedBackups(caller: Caller, options?: CallOptions): Promise<StoredBackups> {
-  const { target, backups, suggested, continuous } = await storedBackupsDocument(caller, options);
-  const { periods, problems } = (continuous ?? {}) as Document;
-  const numberOf = (value: unknown) => (typeof value === "number" ? value : null);
+  const document = await storedBackupsDocument(caller, options);
+  const { backups, continuous, ...rest } = resultOf(storedBackupsSchema, document);
+  const periods = (continuous?.periods ?? []).map(({ clusterId, history, from, until }) => {
+    return { clusterId, history: history ?? clusterId, from, until };
+  });
   return {
-    target: text(target) || null,
-    backups: listOf(backups).map((each) => ({
-      target: text(each["target"]),
-      state: text(each["state"]) as StoredBackup["state"],
-      reason: text(each["reason"]) || null,
-      takenAt: each["taken_at"] === null ? null : new Date(text(each["taken_at"])),
-      clusterId: text(each["cluster_id"]) || null,
-      keyCount: numberOf(each["key_count"]),
-      sizeBytes: numberOf(each["size_bytes"]),
-      isEncrypted: each["encrypted"] === null ? null : each["encrypted"] === true,
-    })),
-    suggested: Array.isArray(suggested) ? suggested.map(text) : [],
-    ...(Array.isArray(problems) && {
-      continuous: {
-        periods: listOf(periods).map((each) => ({
-          clusterId: text(each["cluster_id"]),
-          history: text(each["history"]) || text(each["cluster_id"]),
-          from: new Date(text(each["from"])),
-          until: new Date(text(each["until"])),
-        })),
-        problems: problems.map(text),
-      },
-    }),
+    ...rest,
+    backups: backups.map(({ encrypted, ...backup }) => ({ ...backup, isEncrypted: encrypted })),
+    ...(continuous && { continuous: { ...continuous, periods } }),
   };
 }
 
@@ -148,52 +132,15 @@ export async function storedBackupsDocument(
 
 /** Asks a node for the state of backups. */
 export async function backupStatus(caller: Caller, options?: CallOptions): Promise<BackupStatus> {
-  const request = { method: "GET", path: "/v1/backups", kind: "repeatable" } as const;
-  const document = parseDocument((await caller.call(request, options)).body);
-  const member = <Value>(name: string, read: (part: Document) => Value): Value | null => {
-    const part = document[name];
-    return typeof part === "object" && part !== null ? read(part as Document) : null;
-  };
-  const continuous = member("continuous", (part) => ({
-    pointAt: part["point_at"] === null ? null : new Date(text(part["point_at"])),
-    ageMs: Number(part["age_ms"]),
-    waiting: text(part["waiting"]) || null,
-    days: Number(part["days"]),
-    intervalMs: Number(part["interval_ms"]),
-    isEncrypted: part["encrypted"] === true,
-    now: new Date(text(part["now"])),
-    branch: typeof part["branch_number"] === "number" ? part["branch_number"] : null,
-  }));
+  const document = await callJson(caller, "GET", paths.backups, options);
+  const { continuous, ...status } = resultOf(backupStatusSchema, document);
+  if (continuous === undefined) {
+    return status;
+  }
+  const { pointAt, ageMs, waiting, days, intervalMs, encrypted: isEncrypted, now } = continuous;
+  const branch = continuous.branchNumber ?? null;
   return {
-    schedule: member("schedule", (part) => ({
-      target: text(part["target"]),
-      intervalMs: Number(part["interval_ms"]),
-      keep: Number(part["keep"]),
-      waiting: text(part["waiting"]) || null,
-    })),
-    lastBackup: member("last_backup", backupOf),
-    lastVerified: member("last_verified", backupOf),
-    running: member("running", eventOf),
-    lastFailure: member("last_failure", (part) => ({
-      ...eventOf(part),
-      reason: text(part["reason"]),
-    })),
-    failuresInRow: Number(document["failures_in_row"]),
-    ...(continuous && { continuous }),
+    ...status,
+    continuous: { pointAt, ageMs, waiting, days, intervalMs, isEncrypted, now, branch },
   };
-}
-
-function backupOf(part: Document): KnownBackup {
-  return {
-    ...eventOf(part),
-    kind: part["kind"] === "manual" ? "manual" : "scheduled",
-    target: text(part["target"]),
-    sizeBytes: Number(part["size_bytes"]),
-    keyCount: Number(part["key_count"]),
-  };
-}
-
-function eventOf(part: Document): BackupEvent {
-  const at = new Date(text(part["at"]));
-  return { nodeId: text(part["node_id"]), at, ageMs: Number(part["age_ms"]) };
 }

@@ -1,4 +1,6 @@
 import { basename } from "node:path";
+import type { storedBackupsSchema } from "../../cluster/documents/backups.ts";
+import type { Static } from "../../cluster/documents/schema.ts";
 import { type Archive, type ClusterHistory, surveyArchive } from "./archive.ts";
 import type { ListedBackup } from "./catalog.ts";
 import { allKeysOf } from "./counts.ts";
@@ -6,47 +8,14 @@ import { storedBytesOf } from "./manifest.ts";
 import type { Target } from "./target.ts";
 import { lostStartOf, type Period, periodsOf, scheduledNumber, takenAtMs } from "./timeline.ts";
 
-/** One backup in a target. The properties have the names that they have in JSON. */
-export interface InventoryItem {
-  /** The text that names this backup in `flotilla restore`. */
-  readonly target: string;
-  /** `complete`: all files are there, with their sizes. Their content is not checked. */
-  readonly state: "complete" | "unfinished" | "damaged" | "unreadable";
-  /** Why the backup is not complete, or null. */
-  readonly reason: string | null;
-  /** This and the following properties are null without a readable manifest. */
-  readonly taken_at: string | null;
-  readonly cluster_id: string | null;
-  /** Includes the keys of namespaces. */
-  readonly key_count: number | null;
-  readonly size_bytes: number | null;
-  readonly encrypted: boolean | null;
-}
+/**
+ * The backups in a target. A second one is suggested if it has more than twice as many keys as the
+ * newest, because clients may have written a few keys into a cluster that had lost all.
+ */
+export type Inventory = Omit<Static<typeof storedBackupsSchema>, "target">;
 
-/** The backups in a target. */
-export interface Inventory {
-  /** Oldest first. */
-  readonly backups: readonly InventoryItem[];
-  /**
-   * The newest complete backup that has keys. The newest one with more than twice as many follows,
-   * because clients may have written a few keys into a cluster that had lost all.
-   */
-  readonly suggested: readonly string[];
-  /** Absent if the target has no continuous backup. */
-  readonly continuous?: {
-    /** The times in which any moment can be restored. Those of a history are in order. */
-    readonly periods: readonly {
-      cluster_id: string;
-      /** The text that names its history in `--cluster`. */
-      history: string;
-      from: string;
-      until: string;
-      target: string;
-    }[];
-    /** The segments that are missing or unreadable, as far as that shows without reading all. */
-    readonly problems: readonly string[];
-  };
-}
+/** One backup in a target. */
+export type InventoryItem = Inventory["backups"][number];
 
 /** Lists the backups of all clusters in a target and in its folders. It needs no key. */
 export async function takeInventory(parent: Target, signal?: AbortSignal): Promise<Inventory> {

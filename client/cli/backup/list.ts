@@ -50,8 +50,8 @@ export async function backups(input: Input): Promise<void> {
 type Period = NonNullable<Inventory["continuous"]>["periods"][number];
 
 /** A node of release 0.3.0 names only the cluster. */
-function historyOf({ cluster_id: id, history = id }: Partial<Period>): string {
-  return (history === id ? id?.slice(0, clusterCharacters) : history) ?? "";
+function historyOf({ cluster_id: id, history = id }: Period): string {
+  return history === id ? id.slice(0, clusterCharacters) : history;
 }
 
 /** Returns a row for each period, and for each gap between two periods of a history. */

@@ -1,4 +1,5 @@
-import { type Schema, type Static, Type } from "../../../../cluster/documents/schema.ts";
+import { backupStatusSchema, storedBackupsSchema } from "../../../../cluster/documents/backups.ts";
+import { jsonOf, type Static, Type } from "../../../../cluster/documents/schema.ts";
 import type { BackupHistory, BackupStatus, KnownBackup } from "../../../base/api/backups.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { splitTarget } from "../forms/percent.ts";
@@ -46,88 +47,37 @@ export function backupHistoryRoutes(history: BackupHistory): Routes {
 }
 
 function jsonStatus(status: BackupStatus) {
-  const { schedule, last, verified, running, failure, failuresInRow, continuous } = status;
+  const { last, verified, running, failure, continuous } = status;
   const nowMs = Date.now();
-  const event = ({ node, atMs, ageMs }: { node: string; atMs: number; ageMs: number }) => ({
-    node_id: node,
-    at: new Date(atMs).toISOString(),
-    age_ms: Math.round(ageMs),
+  const event = <Event extends { node: string; atMs: number; ageMs: number }>(it: Event) => ({
+    ...it,
+    nodeId: it.node,
+    at: new Date(it.atMs),
+    ageMs: Math.round(it.ageMs),
   });
-  const backup = (known: KnownBackup) => ({
-    ...event(known),
-    kind: known.kind,
-    target: known.target,
-    size_bytes: known.bytes,
-    key_count: known.keys,
-  });
-  return {
-    schedule: schedule && {
-      target: schedule.target,
-      interval_ms: schedule.intervalMs,
-      keep: schedule.keep,
-      waiting: schedule.waiting,
-    },
-    last_backup: last && backup(last),
-    last_verified: verified && backup(verified),
+  const backup = (it: KnownBackup) => ({ ...event(it), sizeBytes: it.bytes, keyCount: it.keys });
+  return jsonOf(backupStatusSchema, {
+    schedule: status.schedule,
+    lastBackup: last && backup(last),
+    lastVerified: verified && backup(verified),
     running: running && event(running),
-    last_failure: failure && { ...event(failure), reason: failure.reason },
-    failures_in_row: failuresInRow,
+    lastFailure: failure && event(failure),
+    failuresInRow: status.failuresInRow,
     ...(continuous && {
       continuous: {
-        days: continuous.days,
-        interval_ms: continuous.intervalMs,
+        ...continuous,
         encrypted: continuous.isEncrypted,
-        now: new Date(nowMs).toISOString(),
-        point_at: continuous.hasPoint ? new Date(nowMs - continuous.ageMs).toISOString() : null,
-        age_ms: Math.round(continuous.ageMs),
+        now: new Date(nowMs),
+        pointAt: continuous.hasPoint ? new Date(nowMs - continuous.ageMs) : null,
+        ageMs: Math.round(continuous.ageMs),
         waiting: continuous.obstacle,
-        branch_number: continuous.branch,
+        branchNumber: continuous.branch,
       },
     }),
-  };
+  });
 }
 
-const orNull = (description: string, schema: Schema) => Type.Nullable(schema, description);
-const eventSchema = { node_id: Type.String(), at: Type.String(), age_ms: Type.Integer() };
-const backupSchema = Type.Object({
-  ...eventSchema,
-  kind: Type.String("scheduled: a node has verified it. manual: a client has reported it."),
-  target: Type.String(),
-  size_bytes: Type.Integer(),
-  key_count: Type.Integer(),
-});
 const amount = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
-
-const continuousSchema = Type.Object(
-  {
-    days: Type.Integer("Its retention."),
-    interval_ms: Type.Integer("Time between two segments."),
-    encrypted: Type.Boolean(),
-    now: Type.String("The time of day on this node."),
-    point_at: orNull("The newest moment whose state can be restored.", Type.String()),
-    age_ms: Type.Integer("The age of the last such moment, or of this node."),
-    waiting: orNull("Why that moment does not advance.", Type.String()),
-    branch_number: orNull("The branch of its history that the cluster writes.", Type.Integer()),
-  },
-  "Continuous backup. Absent if this node lacks --backup-continuous.",
-);
-
-const periodsSchema = Type.Object(
-  {
-    periods: Type.Array(
-      Type.Object({
-        cluster_id: Type.String(),
-        history: Type.String("Names its cluster and branch in `--cluster`."),
-        from: Type.String(),
-        until: Type.String(),
-        target: Type.String("The folder of its segments."),
-      }),
-      "The times in which any moment can be restored, oldest first.",
-    ),
-    problems: Type.Array(Type.String(), "Missing and unreadable segments."),
-  },
-  "Absent if the target has no continuous backup.",
-);
 
 const reportBody = Type.Object(
   {
@@ -147,44 +97,9 @@ const showDocs: RouteDocs = {
   tags: ["cluster"],
   responses: {
     ...commonProblems,
-    200: json(
-      "The state of backups.",
-      Type.Object({
-        schedule: orNull(
-          "The settings of this node. Null if it takes no backups.",
-          Type.Object({
-            target: Type.String(),
-            interval_ms: Type.Integer(),
-            keep: Type.Integer(),
-            waiting: orNull("Why no backup can be taken now.", Type.String()),
-          }),
-        ),
-        last_backup: orNull("The newest backup. Its age counts from its start.", backupSchema),
-        last_verified: orNull("The newest scheduled backup.", backupSchema),
-        running: orNull("The scheduled backup in progress.", Type.Object(eventSchema)),
-        last_failure: orNull(
-          "The last failure of the schedule, even if a backup has succeeded since.",
-          Type.Object({ ...eventSchema, reason: Type.String() }),
-        ),
-        failures_in_row: Type.Integer("Failed attempts since the last success."),
-        continuous: Type.Optional(continuousSchema),
-      }),
-    ),
+    200: json("The state of backups.", backupStatusSchema),
   },
 };
-
-const storedSchema = Type.Object({
-  target: Type.String("Names the backup in `flotilla restore`."),
-  state: Type.String(
-    "complete, unfinished, damaged or unreadable. No content is checked, only sizes.",
-  ),
-  reason: orNull("Why the backup is not complete.", Type.String()),
-  taken_at: orNull("Null without a readable manifest, like the others.", Type.String()),
-  cluster_id: orNull("The cluster that it was taken from.", Type.String()),
-  key_count: orNull("Includes the keys of namespaces.", Type.Integer()),
-  size_bytes: orNull("The size of its data files.", Type.Integer()),
-  encrypted: orNull("Whether a restore needs a key file.", Type.Boolean()),
-});
 
 const listDocs: RouteDocs = {
   id: "listBackups",
@@ -193,18 +108,7 @@ const listDocs: RouteDocs = {
   tags: ["cluster"],
   responses: {
     ...commonProblems,
-    200: json(
-      "The backups of all clusters in the target.",
-      Type.Object({
-        target: orNull("Null if this node takes no backups.", Type.String()),
-        backups: Type.Array(storedSchema, "Oldest first."),
-        suggested: Type.Array(
-          Type.String(),
-          "The newest complete backup with keys, then the newest one with more than twice as many.",
-        ),
-        continuous: Type.Optional(periodsSchema),
-      }),
-    ),
+    200: json("The backups of all clusters in the target.", storedBackupsSchema),
     503: problem("`backup_target_failed`: the target cannot be read, or is too slow."),
   },
 };

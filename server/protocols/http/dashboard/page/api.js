@@ -3,6 +3,7 @@
  *
  * @import * as resources from "../../../../../cluster/documents/resources.ts"
  * @import * as operations from "../../../../../cluster/documents/operations.ts"
+ * @import * as backups from "../../../../../cluster/documents/backups.ts"
  * @import { Static } from "../../../../../cluster/documents/schema.ts"
  *
  * @typedef {"read" | "write" | "lock" | "watch" | "metrics" | "admin"} Permission
@@ -23,11 +24,9 @@
  *   duration_ms?: number }} ClusterEvent
  * @typedef {NonNullable<Job["moving"]>} ArcMove
  * @typedef {Static<typeof operations.jobSchema>} Job
- * @typedef {{ schedule: { interval_ms: number } | null, failures_in_row: number,
- *   last_backup: { age_ms: number, target: string, size_bytes: number } | null,
- *   last_verified: { age_ms: number } | null,
- *   continuous?: { point_at: string | null, age_ms: number, waiting: string | null },
- *   last_failure: { reason: string } | null }} Backups
+ * @typedef {Static<typeof backups.backupStatusSchema>} Backups
+ * @typedef {Static<typeof backups.storedBackupsSchema>} Inventory
+ * @typedef {Inventory["backups"][number]} Stored
  * @typedef {{ shard: number, key_count: number | null, size_bytes: number | null,
  *   is_estimate: boolean }} ShardSize
  * @typedef {{ health: string, is_healthy: boolean, summary: string,

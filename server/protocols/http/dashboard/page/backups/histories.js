@@ -1,10 +1,5 @@
 /**
- * @typedef {{ target: string, state: string, reason: string | null, taken_at: string | null,
- *   cluster_id: string | null, key_count: number | null, size_bytes: number | null,
- *   encrypted: boolean | null }} Stored
- * @typedef {{ cluster_id: string, history?: string, from: string, until: string }} Period
- * @typedef {{ target: string | null, backups: Stored[], suggested: string[],
- *   continuous?: { periods: Period[], problems: string[] } }} Inventory
+ * @import { Inventory, Stored } from "../api.js"
  *
  * @typedef {{ fromMs: number, untilMs: number }} Span
  * @typedef {{ atMs: number, backup: Stored }} Base
@@ -65,7 +60,7 @@ function ownFirst(a, b) {
 /**
  * Periods overlap after a clock has gone back.
  *
- * @param {Period[]} listed
+ * @param {NonNullable<Inventory["continuous"]>["periods"]} listed
  */
 function spansOf(listed) {
   const periods = listed

@@ -8,12 +8,7 @@ import { bordersOf, shortId, sourcesOf } from "./histories.js";
 import { choose, pickerView } from "./picker.js";
 import { lengthText, localText } from "./times.js";
 
-/**
- * @import { Inventory, Stored } from "./histories.js"
- *
- * @typedef {{ days: number, point_at: string | null, waiting: string | null,
- *   branch_number?: number | null }} Continuous
- */
+/** @import { Inventory, Stored } from "../api.js" */
 
 /** Each reading costs requests to the target. */
 const refreshMs = 15_000;
@@ -55,7 +50,7 @@ export function backupsView(redraw) {
 }
 
 function continuousState() {
-  return /** @type {{ continuous?: Continuous } | null} */ (state.backups)?.continuous;
+  return state.backups?.continuous;
 }
 
 /** @param {Inventory} inventory */
@@ -161,14 +156,15 @@ function contentView(inventory, redraw) {
 
 /**
  * @param {Stored} backup
- * @param {string[]} suggested
+ * @param {readonly string[]} suggested
  * @param {() => void} redraw
  */
 function cellsOf(backup, suggested, redraw) {
   const { target, cluster_id: id, key_count: keys, size_bytes: bytes, reason } = backup;
   const atMs = Date.parse(backup.taken_at ?? "");
   const time = atMs >= 0 ? localText(atMs) : "unknown";
-  const level = { complete: "good", unfinished: "warn" }[backup.state] ?? "bad";
+  const levels = { complete: "good", unfinished: "warn", damaged: "bad", unreadable: "bad" };
+  const level = levels[backup.state] ?? "bad";
   const note = target === suggested[1] ? "It has far more keys than the newer ones." : reason;
   const pick = () => {
     choose({ atMs, backup });

@@ -1,0 +1,92 @@
+/** The documents of backups and recoveries. */
+import { Type } from "./schema.ts";
+
+const eventSchema = { node_id: Type.String(), at: Type.Time(), age_ms: Type.Integer() };
+const backupSchema = Type.Object({
+  ...eventSchema,
+  kind: Type.Unsafe<"scheduled" | "manual">(
+    Type.String("scheduled: a node has verified it. manual: a client has reported it."),
+  ),
+  target: Type.String(),
+  size_bytes: Type.Integer(),
+  key_count: Type.Integer(),
+});
+
+const continuousSchema = Type.Object(
+  {
+    days: Type.Integer("Its retention."),
+    interval_ms: Type.Integer("Time between two segments."),
+    encrypted: Type.Boolean(),
+    now: Type.Time("The time of day on this node."),
+    point_at: Type.Nullable(Type.Time(), "The newest moment whose state can be restored."),
+    age_ms: Type.Integer("The age of the last such moment, or of this node."),
+    waiting: Type.Nullable(Type.String(), "Why that moment does not advance."),
+    branch_number: Type.Later(
+      Type.Nullable(Type.Integer(), "The branch of its history that the cluster writes."),
+    ),
+  },
+  "Continuous backup. Absent if this node lacks --backup-continuous.",
+);
+
+const periodsSchema = Type.Object(
+  {
+    periods: Type.Array(
+      Type.Object({
+        cluster_id: Type.String(),
+        history: Type.Later(Type.String("Names its cluster and branch in `--cluster`.")),
+        from: Type.Time(),
+        until: Type.Time(),
+        target: Type.String("The folder of its segments."),
+      }),
+      "The times in which any moment can be restored, oldest first.",
+    ),
+    problems: Type.Array(Type.String(), "Missing and unreadable segments."),
+  },
+  "Absent if the target has no continuous backup.",
+);
+
+const storedSchema = Type.Object({
+  target: Type.String("Names the backup in `flotilla restore`."),
+  state: Type.Unsafe<"complete" | "unfinished" | "damaged" | "unreadable">(
+    Type.String("complete, unfinished, damaged or unreadable. No content is checked, only sizes."),
+  ),
+  reason: Type.Nullable(Type.String(), "Why the backup is not complete."),
+  taken_at: Type.Nullable(Type.Time(), "Null without a readable manifest, like the others."),
+  cluster_id: Type.Nullable(Type.String(), "The cluster that it was taken from."),
+  key_count: Type.Nullable(Type.Integer(), "Includes the keys of namespaces."),
+  size_bytes: Type.Nullable(Type.Integer(), "The size of its data files."),
+  encrypted: Type.Nullable(Type.Boolean(), "Whether a restore needs a key file."),
+});
+
+/** The answer to GET /v1/backups. */
+export const backupStatusSchema = Type.Object({
+  schedule: Type.Nullable(
+    Type.Object({
+      target: Type.String(),
+      interval_ms: Type.Integer(),
+      keep: Type.Integer(),
+      waiting: Type.Nullable(Type.String(), "Why no backup can be taken now."),
+    }),
+    "The settings of this node. Null if it takes no backups.",
+  ),
+  last_backup: Type.Nullable(backupSchema, "The newest backup. Its age counts from its start."),
+  last_verified: Type.Nullable(backupSchema, "The newest scheduled backup."),
+  running: Type.Nullable(Type.Object(eventSchema), "The scheduled backup in progress."),
+  last_failure: Type.Nullable(
+    Type.Object({ ...eventSchema, reason: Type.String() }),
+    "The last failure of the schedule, even if a backup has succeeded since.",
+  ),
+  failures_in_row: Type.Integer("Failed attempts since the last success."),
+  continuous: Type.Optional(continuousSchema),
+});
+
+/** The answer to GET /v1/backups/stored. */
+export const storedBackupsSchema = Type.Object({
+  target: Type.Nullable(Type.String(), "Null if this node takes no backups."),
+  backups: Type.Array(storedSchema, "Oldest first."),
+  suggested: Type.Array(
+    Type.String(),
+    "The newest complete backup with keys, then the newest one with more than twice as many.",
+  ),
+  continuous: Type.Optional(periodsSchema),
+});
