@@ -1,4 +1,6 @@
-import type { Caller, CallOptions } from "../caller.ts";
+import { recoveryPlanSchema, recoveryResultSchema } from "../../cluster/documents/backups.ts";
+import { resultOf } from "../../cluster/documents/schema.ts";
+import { type Caller, callJson, type CallOptions } from "../caller.ts";
 import { NotDoneError } from "../errors.ts";
 import * as wire from "../wire.ts";
 
@@ -60,25 +62,7 @@ export interface RecoveryOptions extends CallOptions {
 /** Asks a node for a plan. */
 export async function planRecovery(caller: Caller, options: CallOptions): Promise<RecoveryPlan> {
   const path = `${wire.paths.recovery}/plan`;
-  const { body } = await caller.call({ method: "GET", path, kind: "repeatable" }, options);
-  const answer = wire.parseDocument(body);
-  return {
-    planId: answer["plan_id"] === null ? null : wire.text(answer["plan_id"]),
-    bans: namesOf(answer["bans"]),
-    promotes: namesOf(answer["promotes"]),
-    shards: wire.listOf(answer["shards"]).map((lost) => ({
-      shard: Number(lost["shard"]),
-      survivor: lost["survivor"] === null ? null : survivorOf(wire.documentOf(lost["survivor"])),
-      lostVoters: namesOf(lost["lost_voters"]),
-      mayLose: wire.text(lost["may_lose"]),
-    })),
-    lostKeys: wire.listOf(answer["lost_keys"] ?? []).map((lost) => ({
-      shard: Number(lost["shard"]),
-      share: Number(lost["share"]),
-      mayLose: wire.text(lost["may_lose"]),
-    })),
-    openTransactions: Number(answer["open_transactions"] ?? 0),
-  };
+  return resultOf(recoveryPlanSchema, await callJson(caller, "GET", path, options));
 }
 
 /** Asks a node to carry out a plan, or to continue it. */
@@ -96,30 +80,7 @@ export async function applyRecovery(
   }
   const query = { empty: empty.map(String) };
   const path = wire.pathWith(`${wire.paths.recovery}/plans/${planId}/apply`, query);
-  const { body } = await caller.call({ method: "POST", path, kind: "repeatable" }, options);
-  const answer = wire.parseDocument(body);
-  return {
-    planId: wire.text(answer["plan_id"]),
-    banned: namesOf(answer["banned"]),
-    shards: wire.listOf(answer["shards"]).map((revived) => ({
-      shard: Number(revived["shard"]),
-      nodeId: wire.text(revived["node_id"]),
-      isEmpty: revived["is_empty"] === true,
-    })),
-  };
-}
-
-function survivorOf(survivor: wire.Document): LostShard["survivor"] {
-  return {
-    nodeId: wire.text(survivor["node_id"]),
-    lastTerm: wire.text(survivor["last_term"]),
-    lastIndex: wire.text(survivor["last_index"]),
-    revision: wire.text(survivor["revision"]),
-  };
-}
-
-function namesOf(value: unknown): readonly string[] {
-  return Array.isArray(value) ? value.map(wire.text) : [];
+  return resultOf(recoveryResultSchema, await callJson(caller, "POST", path, options));
 }
 
 function badRequest(message: string): NotDoneError {

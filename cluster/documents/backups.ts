@@ -1,5 +1,5 @@
 /** The documents of backups and recoveries. */
-import { Type } from "./schema.ts";
+import { revisionSchema, Type } from "./schema.ts";
 
 const eventSchema = { node_id: Type.String(), at: Type.Time(), age_ms: Type.Integer() };
 const backupSchema = Type.Object({
@@ -89,4 +89,46 @@ export const storedBackupsSchema = Type.Object({
     "The newest complete backup with keys, then the newest one with more than twice as many.",
   ),
   continuous: Type.Optional(periodsSchema),
+});
+
+const nodeIds = (description: string) => Type.Array(Type.String(), description);
+
+/** The answer to GET /v1/recovery/plan. */
+export const recoveryPlanSchema = Type.Object({
+  plan_id: Type.Nullable(Type.String(), "Null if every shard has a majority."),
+  bans: nodeIds("Nodes that do not answer. Their data directories would be banned."),
+  promotes: nodeIds("Readers that would become voters, because no other node answers."),
+  shards: Type.Array(
+    Type.Object({
+      shard: Type.Integer(),
+      survivor: Type.Nullable(
+        Type.Object({
+          node_id: Type.String(),
+          last_term: Type.Counter("Term of its last log entry."),
+          last_index: Type.Counter("Index of its last log entry."),
+          revision: revisionSchema,
+        }),
+      ),
+      lost_voters: nodeIds("Voters that do not answer or have lost their data."),
+      may_lose: Type.String(),
+    }),
+  ),
+  lost_keys: Type.Array(
+    Type.Object({
+      shard: Type.Integer(),
+      share: Type.Number("Their part of the shard's keys, from 0 to 1."),
+      may_lose: Type.String(),
+    }),
+    "Keys that lose more, because survivors have missed their move.",
+  ),
+  open_transactions: Type.Integer("Open transactions of these shards. They can end half applied."),
+});
+
+/** The answer to a request that carries out a plan. */
+export const recoveryResultSchema = Type.Object({
+  plan_id: Type.String(),
+  banned: nodeIds("Nodes that can return only with an empty data directory."),
+  shards: Type.Array(
+    Type.Object({ shard: Type.Integer(), node_id: Type.String(), is_empty: Type.Boolean() }),
+  ),
 });

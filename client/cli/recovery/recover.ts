@@ -1,3 +1,5 @@
+import { recoveryPlanSchema, recoveryResultSchema } from "../../../cluster/documents/backups.ts";
+import { jsonOf } from "../../../cluster/documents/schema.ts";
 import type { LostShard, RecoveryPlan } from "../../calls/recovery.ts";
 import { type Input, UsageError } from "../input.ts";
 import { formatOf, print, printJson, report, tableText } from "../output.ts";
@@ -8,7 +10,7 @@ export async function plan(input: Input, { client }: Connection): Promise<void> 
   const answer = await client.planRecovery();
   const { shards } = answer;
   if (formatOf(input) === "json") {
-    printJson(withApiNames(answer));
+    printJson(jsonOf(recoveryPlanSchema, answer));
   } else if (shards.length === 0) {
     print("Every shard has a majority of its voters. There is nothing to recover.");
   } else {
@@ -77,21 +79,5 @@ export async function apply(input: Input, { client }: Connection): Promise<void>
           "A node that already waits with an empty directory is admitted now. " +
           "Or add other nodes with --join, and run flotilla remove for each lost node. Then run: flotilla status --wait healthy",
   );
-  report(input, withApiNames(result), lines.join("\n"));
-}
-
-/** Returns a result with the field names of the HTTP API, such as `plan_id` for `planId`. */
-function withApiNames(result: object): object {
-  const convert = (value: unknown): unknown => {
-    if (Array.isArray(value)) {
-      return value.map(convert);
-    }
-    return typeof value === "object" && value !== null ? withApiNames(value) : value;
-  };
-  return Object.fromEntries(
-    Object.entries(result).map(([name, value]) => [
-      name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`),
-      convert(value),
-    ]),
-  );
+  report(input, jsonOf(recoveryResultSchema, result), lines.join("\n"));
 }

@@ -1,7 +1,7 @@
-import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
+import { recoveryPlanSchema, recoveryResultSchema } from "../../../../cluster/documents/backups.ts";
+import { jsonOf } from "../../../../cluster/documents/schema.ts";
 import { ShardId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
-import type { LostShard } from "../../../base/api/recovery.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { listParameter, numberParameter, queryForm } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
@@ -15,7 +15,6 @@ import {
   type Routes,
 } from "../kit/route-kit.ts";
 
-const nodeIds = (description: string) => Type.Array(Type.String(), description);
 const refused = problem("`cluster_refuses`. The detail says what to do.");
 const planForm = queryForm({});
 
@@ -27,40 +26,7 @@ const planDocs: RouteDocs = {
   query: planForm,
   responses: {
     ...commonProblems,
-    200: json(
-      "The plan.",
-      Type.Object({
-        plan_id: Type.Nullable(Type.String(), "Null if every shard has a majority."),
-        bans: nodeIds("Nodes that do not answer. Their data directories would be banned."),
-        promotes: nodeIds("Readers that would become voters, because no other node answers."),
-        shards: Type.Array(
-          Type.Object({
-            shard: Type.Integer(),
-            survivor: Type.Nullable(
-              Type.Object({
-                node_id: Type.String(),
-                last_term: Type.Counter("Term of its last log entry."),
-                last_index: Type.Counter("Index of its last log entry."),
-                revision: revisionSchema,
-              }),
-            ),
-            lost_voters: nodeIds("Voters that do not answer or have lost their data."),
-            may_lose: Type.String(),
-          }),
-        ),
-        lost_keys: Type.Array(
-          Type.Object({
-            shard: Type.Integer(),
-            share: Type.Number("Their part of the shard's keys, from 0 to 1."),
-            may_lose: Type.String(),
-          }),
-          "Keys that lose more, because survivors have missed their move.",
-        ),
-        open_transactions: Type.Integer(
-          "Open transactions of these shards. They can end half applied.",
-        ),
-      }),
-    ),
+    200: json("The plan.", recoveryPlanSchema),
     409: refused,
   },
 };
@@ -77,13 +43,7 @@ const applyDocs: RouteDocs = {
     ...commonProblems,
     200: json(
       "All shards of the plan have a leader, and their open transactions have ended.",
-      Type.Object({
-        plan_id: Type.String(),
-        banned: nodeIds("Nodes that can return only with an empty data directory."),
-        shards: Type.Array(
-          Type.Object({ shard: Type.Integer(), node_id: Type.String(), is_empty: Type.Boolean() }),
-        ),
-      }),
+      recoveryResultSchema,
     ),
     409: refused,
   },
@@ -108,15 +68,12 @@ export const recoveryRoutes: Routes = (app, kit) => {
   app.get("/v1/recovery/plan", planning, async (request, reply) => {
     planForm.parse(splitTarget(request.raw.url ?? "").query);
     const plan = await kit.service.recovery.plan();
-    const { id, bans, promotes, shards, lostKeys, openTransactions } = plan;
-    sendJson(reply, request.exchange, 200, {
-      plan_id: id,
-      bans,
-      promotes,
-      shards: shards.map(jsonShard),
-      lost_keys: lostKeys.map(({ shard, share, mayLose }) => ({ shard, share, may_lose: mayLose })),
-      open_transactions: openTransactions,
-    });
+    const shards = plan.shards.map(({ survivor, ...lost }) => ({
+      ...lost,
+      survivor: survivor && { ...survivor, nodeId: survivor.node },
+    }));
+    const answer = jsonOf(recoveryPlanSchema, { ...plan, planId: plan.id, shards });
+    sendJson(reply, request.exchange, 200, answer);
   });
   const docs = { ...applyDocs, query: applyForm };
   const applying = { config: { access: "admin", docs } } as const;
@@ -128,29 +85,9 @@ export const recoveryRoutes: Routes = (app, kit) => {
     }
     const { deadlineMs } = callOf(request, timeout).context();
     await kit.gate.confirmIfPossible(request);
-    const { banned, shards } = await kit.service.recovery.apply(id, empty.map(ShardId), deadlineMs);
-    sendJson(reply, request.exchange, 200, {
-      plan_id: id,
-      banned,
-      shards: shards.map(({ shard, node, isEmpty }) => ({
-        shard,
-        node_id: node,
-        is_empty: isEmpty,
-      })),
-    });
+    const result = await kit.service.recovery.apply(id, empty.map(ShardId), deadlineMs);
+    const shards = result.shards.map((each) => ({ ...each, nodeId: each.node }));
+    const answer = jsonOf(recoveryResultSchema, { ...result, planId: id, shards });
+    sendJson(reply, request.exchange, 200, answer);
   });
 };
-
-function jsonShard({ shard, survivor, lostVoters, mayLose }: LostShard) {
-  return {
-    shard,
-    survivor: survivor && {
-      node_id: survivor.node,
-      last_term: String(survivor.lastTerm),
-      last_index: String(survivor.lastIndex),
-      revision: String(survivor.revision),
-    },
-    lost_voters: lostVoters,
-    may_lose: mayLose,
-  };
-}
