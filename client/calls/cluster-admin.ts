@@ -1,4 +1,12 @@
-import type { ApiRequest, Caller, CallOptions, WriteOptions } from "../caller.ts";
+import { canStopSchema } from "../../cluster/documents/operations.ts";
+import { resultOf } from "../../cluster/documents/schema.ts";
+import {
+  type ApiRequest,
+  type Caller,
+  callJson,
+  type CallOptions,
+  type WriteOptions,
+} from "../caller.ts";
 import { checkOptions } from "./checks.ts";
 import { clusterJobOf, type ClusterJob, hasEnded } from "./cluster-jobs.ts";
 import { askCluster } from "./cluster-view.ts";
@@ -110,15 +118,9 @@ export class ClusterAdmin {
   async canStop(options: CanStopOptions): Promise<StopVerdict> {
     checkOptions("canStop", options);
     const query = { id: options.nodes, machine: options.machine };
-    const answer = await this.#send(
-      "GET",
-      wire.pathWith(wire.nodePath("can-stop"), query),
-      options,
-    );
-    const objections = wire.listOf(answer["objections"]).map(({ shard, detail }) => {
-      return { shard: Number(shard), detail: wire.text(detail) };
-    });
-    return { canStop: answer["can_stop"] === true, objections };
+    const path = wire.pathWith(wire.nodePath("can-stop"), query);
+    const { canStop, objections } = resultOf(canStopSchema, await this.#send("GET", path, options));
+    return { canStop, objections };
   }
 
   /** Returns the running jobs and the latest ended ones, oldest first. */
@@ -147,10 +149,9 @@ export class ClusterAdmin {
     return clusterJobOf(await this.#send("DELETE", wire.jobPath(String(id)), options));
   }
 
-  async #send(method: "GET" | "DELETE", path: string, { timeout, signal }: CallOptions) {
+  #send(method: "GET" | "DELETE", path: string, { timeout, signal }: CallOptions) {
     const options = { signal, ...(timeout === undefined ? {} : { timeout }) };
-    const { body } = await this.#caller.call({ method, path, kind: "repeatable" }, options);
-    return wire.parseDocument(body);
+    return callJson(this.#caller, method, path, options);
   }
 }
 

@@ -1,9 +1,11 @@
+import { compactionSchema } from "../../cluster/documents/operations.ts";
+import { type Result, resultOf } from "../../cluster/documents/schema.ts";
 import type { Caller, CallOptions } from "../caller.ts";
 import { clusterBodyOf } from "../../cluster/health/cluster-body.ts";
 import { askCluster } from "./cluster-view.ts";
 import { FlotillaError, NotDoneError } from "../errors.ts";
 import { limit, milliseconds, now, sleep } from "../time.ts";
-import { type Document, parseDocument, paths, text } from "../wire.ts";
+import { type Document, parseDocument, paths } from "../wire.ts";
 
 /** Options of `compact`. `timeout` limits the wait for each answer, not the whole compaction. */
 export interface CompactOptions extends CallOptions {
@@ -18,6 +20,8 @@ export type Compaction = { readonly nodeId: string } & (
   | { readonly ok: true; readonly beforeBytes: number; readonly afterBytes: number }
   | { readonly ok: false; readonly error: FlotillaError }
 );
+
+type Status = Result<typeof compactionSchema>;
 
 const pollMs = 200;
 
@@ -85,7 +89,7 @@ class NodeCompaction {
 
   async run(url: string): Promise<Compaction> {
     const nodeId = this.#nodeId;
-    let status = await this.#send(url, "POST", paths.compaction).catch((cause: unknown) => {
+    let status = await this.#status(url, "POST").catch((cause: unknown) => {
       // A 404 without an error document comes from a proxy.
       if (cause instanceof FlotillaError && cause.status === 404 && cause.code !== "bad_answer") {
         const message = "its release cannot compact on request: upgrade the node";
@@ -93,32 +97,29 @@ class NodeCompaction {
       }
       throw cause;
     });
-    while (status["node_id"] === nodeId && status["state"] === "running") {
-      this.#options.onProgress?.(nodeId, Number(status["progress"]));
+    while (status.nodeId === nodeId && status.state === "running") {
+      this.#options.onProgress?.(nodeId, status.progress);
       await sleep(pollMs, this.#options.signal ?? this.#caller.closing);
       status = await this.#poll(url);
     }
-    if (status["node_id"] !== nodeId) {
+    if (status.nodeId !== nodeId) {
       const message = `${url} leads to several nodes: give the address of ${nodeId} itself`;
       throw new NotDoneError({ code: "unreachable", message });
     }
-    if (status["state"] !== "done") {
-      const message = text(status["detail"]) || "the node has restarted during the compaction";
+    if (status.state !== "done") {
+      const message = status.detail || "the node has restarted during the compaction";
       throw new NotDoneError({ code: "compaction_failed", message });
     }
-    const [beforeBytes, afterBytes] = [
-      Number(status["before_bytes"]),
-      Number(status["after_bytes"]),
-    ];
+    const [beforeBytes, afterBytes] = [status.beforeBytes ?? 0, status.afterBytes ?? 0];
     return { nodeId, ok: true, beforeBytes, afterBytes };
   }
 
   /** Asks for the state. A busy node may miss some requests. */
-  async #poll(url: string): Promise<Document> {
+  async #poll(url: string): Promise<Status> {
     const deadlineMs = now() + this.#timeoutMs;
     for (;;) {
       try {
-        return await this.#send(url, "GET", paths.compaction);
+        return await this.#status(url, "GET");
       } catch (error) {
         if (now() >= deadlineMs) {
           throw error;
@@ -128,6 +129,10 @@ class NodeCompaction {
         this.#caller.closing.throwIfAborted();
       }
     }
+  }
+
+  async #status(url: string, method: "GET" | "POST"): Promise<Status> {
+    return resultOf(compactionSchema, await this.#send(url, method, paths.compaction));
   }
 
   async #send(url: string, method: "GET" | "POST", path: string): Promise<Document> {

@@ -1,5 +1,7 @@
+import { healthSchema } from "../../cluster/documents/operations.ts";
+import { resultOf } from "../../cluster/documents/schema.ts";
 import type { Finding, Verdict } from "../../cluster/health/verdict.ts";
-import { type Document, listOf, text } from "../wire.ts";
+import type { Document } from "../wire.ts";
 
 export type { Finding };
 
@@ -15,18 +17,14 @@ export interface ClusterHealth extends Verdict {
 
 /** Reads the answer of the route. A value of a later release counts as a problem. */
 export function healthOf(document: Document): ClusterHealth {
-  const { health, unreported } = document;
+  const answer = resultOf(healthSchema, document);
+  const { health, findings } = answer;
   return {
-    nodeId: text(document["node_id"]),
+    ...answer,
     health: health === "good" || health === "bad" ? health : "warning",
-    isHealthy: document["is_healthy"] === true,
-    summary: text(document["summary"]),
-    findings: listOf(document["findings"]).map(({ code, severity, detail, next }) => ({
-      code: text(code),
-      severity: severity === "risk" || severity === "notice" ? severity : "problem",
-      detail: text(detail),
-      next: text(next),
+    findings: findings.map((each) => ({
+      ...each,
+      severity: each.severity === "risk" || each.severity === "notice" ? each.severity : "problem",
     })),
-    unreported: Array.isArray(unreported) ? unreported.map(text) : [],
   };
 }

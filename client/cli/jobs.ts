@@ -1,15 +1,8 @@
-import type { Caller } from "../caller.ts";
+import { canStopSchema } from "../../cluster/documents/operations.ts";
+import { resultOf } from "../../cluster/documents/schema.ts";
+import { type Caller, callJson } from "../caller.ts";
 import { askCluster } from "../calls/cluster-view.ts";
-import {
-  jobPath,
-  listOf,
-  nodePath,
-  parseDocument,
-  pathWith,
-  paths,
-  shardPath,
-  text,
-} from "../wire.ts";
+import { jobPath, listOf, nodePath, pathWith, paths, shardPath } from "../wire.ts";
 import { follow, runJobs } from "./changes/follow.ts";
 import { changeText, jobOf, movesText } from "./changes/job-text.ts";
 import { Exit, exitCodes } from "./failure.ts";
@@ -30,7 +23,7 @@ export async function remove(input: Input, { caller }: Connection): Promise<void
 /** Allows the cluster to place replicas on a drained node again. */
 export async function undrain(input: Input, { caller }: Connection): Promise<void> {
   const node = input.argument(0);
-  const answer = await send(caller, "POST", nodePath(node, "/undrain"));
+  const answer = await callJson(caller, "POST", nodePath(node, "/undrain"));
   report(input, answer, `${node} can have replicas again`);
 }
 
@@ -40,8 +33,8 @@ export async function canStop(input: Input, { caller }: Connection): Promise<voi
   if (query.id.length === 0 && query.machine === undefined) {
     throw new UsageError("name a node, or a machine with --machine");
   }
-  const answer = await send(caller, "GET", pathWith(nodePath("can-stop"), query));
-  const objections = listOf(answer["objections"]);
+  const answer = await callJson(caller, "GET", pathWith(nodePath("can-stop"), query));
+  const { objections, canStopAlone: alone } = resultOf(canStopSchema, answer);
   process.exitCode = objections.length === 0 ? 0 : 1;
   if (formatOf(input) === "json") {
     printJson(answer);
@@ -49,11 +42,10 @@ export async function canStop(input: Input, { caller }: Connection): Promise<voi
   }
   print(objections.length === 0 ? "yes" : "no");
   for (const { shard, detail } of objections) {
-    note(`shard ${text(shard)}: ${text(detail)}`);
+    note(`shard ${shard}: ${detail}`);
   }
-  const alone = answer["can_stop_alone"];
-  if (objections.length > 0 && Array.isArray(alone) && alone.length > 0) {
-    note(`each of these nodes can be stopped alone: ${alone.map(text).join(", ")}`);
+  if (objections.length > 0 && alone.length > 0) {
+    note(`each of these nodes can be stopped alone: ${alone.join(", ")}`);
   }
 }
 
@@ -61,7 +53,11 @@ export async function canStop(input: Input, { caller }: Connection): Promise<voi
 export async function transfer(input: Input, { caller }: Connection): Promise<void> {
   const [word = "", node = ""] = input.args;
   const shard = /^\d+$/.test(word) ? word : await shardOfNamespace(caller, word);
-  const answer = await send(caller, "POST", pathWith(shardPath(shard, "/transfer"), { to: node }));
+  const answer = await callJson(
+    caller,
+    "POST",
+    pathWith(shardPath(shard, "/transfer"), { to: node }),
+  );
   report(input, answer, `${node} will lead shard ${shard}`);
 }
 
@@ -80,10 +76,10 @@ async function shardOfNamespace(caller: Caller, name: string): Promise<string> {
 export async function jobs(input: Input, { caller }: Connection): Promise<void> {
   const [id] = input.args;
   if (id !== undefined) {
-    await follow(input, caller, jobOf(await send(caller, "GET", jobPath(id))));
+    await follow(input, caller, jobOf(await callJson(caller, "GET", jobPath(id))));
     return;
   }
-  const all = listOf((await send(caller, "GET", paths.jobs))["jobs"]);
+  const all = listOf((await callJson(caller, "GET", paths.jobs))["jobs"]);
   if (formatOf(input) === "json") {
     printJson(all);
     return;
@@ -108,7 +104,7 @@ export async function jobs(input: Input, { caller }: Connection): Promise<void> 
 /** Cancels a job. Finished moves stay. */
 export async function cancel(input: Input, { caller }: Connection): Promise<void> {
   const id = input.argument(0);
-  await follow(input, caller, jobOf(await send(caller, "DELETE", jobPath(id))));
+  await follow(input, caller, jobOf(await callJson(caller, "DELETE", jobPath(id))));
 }
 
 async function change(
@@ -118,10 +114,5 @@ async function change(
   path: string,
 ): Promise<void> {
   const target = pathWith(path, { dry_run: input.has("dryRun") });
-  await runJobs(input, caller, [async () => jobOf(await send(caller, method, target))]);
-}
-
-async function send(caller: Caller, method: "GET" | "POST" | "DELETE", path: string) {
-  const { body } = await caller.call({ method, path, kind: "repeatable" });
-  return parseDocument(body);
+  await runJobs(input, caller, [async () => jobOf(await callJson(caller, method, target))]);
 }

@@ -60,3 +60,40 @@ export const jobSchema = Type.Object({
   replication_factor: Type.Optional(Type.Integer("The factor after a resize.")),
   previous_replication_factor: Type.Optional(Type.Integer()),
 });
+
+/** The answer to GET /v1/health. */
+export const healthSchema = Type.Object({
+  node_id: Type.String("The node that answers."),
+  health: Type.String("bad if keys cannot be used, warning with any other problem, or good."),
+  is_healthy: Type.Boolean("Every shard has all its replicas and takes writes, and no job runs."),
+  summary: Type.String(),
+  findings: Type.Array(
+    Type.Object({
+      code: Type.String("A stable name, such as replicas_missing."),
+      severity: Type.String("problem, notice or risk."),
+      detail: Type.String("One sentence with the figures."),
+      next: Type.String("The next step. Commands stand in backticks."),
+    }),
+  ),
+  unreported: Type.Array(
+    Type.String(),
+    "Running nodes that have sent no report, such as those of earlier releases. Faults that only they know are missing.",
+  ),
+});
+
+/** The answer to GET /v1/nodes/can-stop. */
+export const canStopSchema = Type.Object({
+  can_stop: Type.Boolean(),
+  can_stop_alone: Type.Array(Type.String()),
+  objections: Type.Array(Type.Object({ shard: Type.Integer(), detail: Type.String() })),
+});
+
+/** The last compaction that was asked of a node. */
+export const compactionSchema = Type.Object({
+  node_id: Type.String(),
+  state: Type.String("none (since the node started), running, done or failed."),
+  progress: Type.Number({ minimum: 0, maximum: 1 }),
+  before_bytes: Type.Nullable(Type.Integer(), "Size of the data directory before the compaction."),
+  after_bytes: Type.Nullable(Type.Integer(), "Size of the data directory after the compaction."),
+  detail: Type.Nullable(Type.String(), "The reason of a failure."),
+});

@@ -1,7 +1,7 @@
-import type { Caller } from "../../caller.ts";
+import { type Caller, callJson } from "../../caller.ts";
 import { hasEnded } from "../../calls/cluster-jobs.ts";
 import { sleep } from "../../time.ts";
-import { jobPath, parseDocument } from "../../wire.ts";
+import { jobPath } from "../../wire.ts";
 import { advised, explainingSignals } from "../advice.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
@@ -80,9 +80,7 @@ async function showProgress(input: Input, caller: Caller, first: Job): Promise<J
     while (!hasEnded(job)) {
       // The first state is old if this command has followed another job meanwhile.
       await sleep(job === first ? 0 : pollMs, caller.closing);
-      const path = jobPath(String(job.id));
-      const { body } = await caller.call({ method: "GET", path, kind: "repeatable" });
-      const next = jobOf(parseDocument(body));
+      const next = jobOf(await callJson(caller, "GET", jobPath(String(job.id))));
       progress.advance(countOf(next) - (job === first ? 0 : countOf(job)), next.progress);
       job = next;
       if (job.waiting !== shown && job.waiting !== null && !hasEnded(job)) {

@@ -1,5 +1,6 @@
 import type { FastifyRequest } from "fastify";
-import { Type } from "../../../../cluster/documents/schema.ts";
+import { canStopSchema } from "../../../../cluster/documents/operations.ts";
+import type { Static } from "../../../../cluster/documents/schema.ts";
 import { isMachineName } from "../../../../cluster/sharding/machines.ts";
 import { isNodeId, NodeId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
@@ -37,14 +38,7 @@ const docs: RouteDocs = {
   query: form,
   responses: {
     ...commonProblems,
-    200: json(
-      "The shards that object, if any.",
-      Type.Object({
-        can_stop: Type.Boolean(),
-        can_stop_alone: Type.Array(Type.String()),
-        objections: Type.Array(Type.Object({ shard: Type.Integer(), detail: Type.String() })),
-      }),
-    ),
+    200: json("The shards that object, if any.", canStopSchema),
     404: problem("`no_such_node`."),
   },
 };
@@ -62,7 +56,7 @@ export const canStopRoutes: Routes = (app, kit) => {
     }
     return own.map(({ id }) => id);
   };
-  const answer = async (request: FastifyRequest) => {
+  const answer = async (request: FastifyRequest): Promise<Static<typeof canStopSchema>> => {
     const { id, machine } = form.parse(splitTarget(request.raw.url ?? "").query);
     const ids = [...id, ...machine.flatMap(nodesOn)];
     if (ids.length === 0) {

@@ -1,4 +1,5 @@
-import { Type } from "../../../../cluster/documents/schema.ts";
+import { compactionSchema } from "../../../../cluster/documents/operations.ts";
+import { jsonOf } from "../../../../cluster/documents/schema.ts";
 import type { Compactor } from "../../../base/api/compaction.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { splitTarget } from "../forms/percent.ts";
@@ -12,16 +13,10 @@ const noForm = queryForm({});
 /** Adds the routes that start and show a compaction of this node. */
 export function compactionRoutes(compactor: Compactor): Routes {
   return (app, kit) => {
+    const { nodeId } = kit.config;
     const jsonStatus = () => {
-      const { state, progress, beforeBytes, afterBytes, failure } = compactor.status;
-      return {
-        node_id: kit.config.nodeId,
-        state,
-        progress,
-        before_bytes: beforeBytes,
-        after_bytes: afterBytes,
-        detail: failure,
-      };
+      const { status } = compactor;
+      return jsonOf(compactionSchema, { ...status, nodeId, detail: status.failure });
     };
     app.post(path, { config: { access: "admin", docs: startDocs } }, (request, reply) => {
       noForm.parse(splitTarget(request.raw.url ?? "").query);
@@ -38,28 +33,18 @@ export function compactionRoutes(compactor: Compactor): Routes {
   };
 }
 
-const size = (description: string) => Type.Nullable(Type.Integer(), description);
-const statusSchema = Type.Object({
-  node_id: Type.String(),
-  state: Type.String("none (since the node started), running, done or failed."),
-  progress: Type.Number({ minimum: 0, maximum: 1 }),
-  before_bytes: size("Size of the data directory before the compaction."),
-  after_bytes: size("Size of the data directory after the compaction."),
-  detail: Type.Nullable(Type.String(), "The reason of a failure."),
-});
-
 const startDocs: RouteDocs = {
   id: "startCompaction",
   summary: "Rewrite the files of this node without deleted data",
   description:
     "The node works in the background, and keeps serving. If a compaction is running, another one follows it.",
   tags: ["operations"],
-  responses: { ...commonProblems, 202: json("The compaction has begun.", statusSchema) },
+  responses: { ...commonProblems, 202: json("The compaction has begun.", compactionSchema) },
 };
 
 const showDocs: RouteDocs = {
   id: "getCompaction",
   summary: "Show the last compaction that was asked of this node",
   tags: ["operations"],
-  responses: { ...commonProblems, 200: json("The state of the compaction.", statusSchema) },
+  responses: { ...commonProblems, 200: json("The state of the compaction.", compactionSchema) },
 };

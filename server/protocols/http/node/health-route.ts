@@ -1,4 +1,5 @@
-import { Type } from "../../../../cluster/documents/schema.ts";
+import { healthSchema } from "../../../../cluster/documents/operations.ts";
+import { jsonOf } from "../../../../cluster/documents/schema.ts";
 import type { NodeInsight } from "../../../telemetry/insight.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
@@ -11,10 +12,8 @@ export function healthRoutes(insight: NodeInsight): Routes {
   return (app) => {
     app.get("/v1/health", { config: { access: "metrics", docs } }, async (request, reply) => {
       noForm.parse(splitTarget(request.raw.url ?? "").query);
-      const { nodeId, health, isHealthy, summary, findings, unreported } = await insight.health();
-      return reply
-        .header("cache-control", "no-store")
-        .send({ node_id: nodeId, health, is_healthy: isHealthy, summary, findings, unreported });
+      const health = jsonOf(healthSchema, await insight.health());
+      return reply.header("cache-control", "no-store").send(health);
     });
   };
 }
@@ -27,28 +26,6 @@ const docs: RouteDocs = {
   tags: ["cluster"],
   responses: {
     ...commonProblems,
-    200: json(
-      "The verdict and its findings.",
-      Type.Object({
-        node_id: Type.String("The node that answers."),
-        health: Type.String("bad if keys cannot be used, warning with any other problem, or good."),
-        is_healthy: Type.Boolean(
-          "Every shard has all its replicas and takes writes, and no job runs.",
-        ),
-        summary: Type.String(),
-        findings: Type.Array(
-          Type.Object({
-            code: Type.String("A stable name, such as replicas_missing."),
-            severity: Type.String("problem, notice or risk."),
-            detail: Type.String("One sentence with the figures."),
-            next: Type.String("The next step. Commands stand in backticks."),
-          }),
-        ),
-        unreported: Type.Array(
-          Type.String(),
-          "Running nodes that have sent no report, such as those of earlier releases. Faults that only they know are missing.",
-        ),
-      }),
-    ),
+    200: json("The verdict and its findings.", healthSchema),
   },
 };

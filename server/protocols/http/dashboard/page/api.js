@@ -29,8 +29,7 @@
  * @typedef {Inventory["backups"][number]} Stored
  * @typedef {{ shard: number, key_count: number | null, size_bytes: number | null,
  *   is_estimate: boolean }} ShardSize
- * @typedef {{ health: string, is_healthy: boolean, summary: string,
- *   findings: { code: string, severity: string, detail: string, next: string }[] }} Health
+ * @typedef {Static<typeof operations.healthSchema>} Health
  * @typedef {{ code: string, detail: string, title: string }} Problem
  */
 
