@@ -1,74 +1,75 @@
-import type { Caller } from "../caller.ts";
-import { segmentOf } from "../calls/path-names.ts";
 import {
-  jsonBody,
-  listOf,
-  parseDocument,
-  paths,
-  rolePath,
-  text,
-  userPath,
-  type Document,
-} from "../wire.ts";
+  accessSchema,
+  newTokenSchema,
+  roleSchema,
+  userSchema,
+} from "../../cluster/documents/resources.ts";
+import { type Result, resultOf } from "../../cluster/documents/schema.ts";
+import { type Caller, callJson } from "../caller.ts";
+import { segmentOf } from "../calls/path-names.ts";
+import { jsonBody, listOf, parseDocument, paths, rolePath, userPath } from "../wire.ts";
 import { UsageError, type Input } from "./input.ts";
 import { formatOf, note, print, printJson, printTable, report, write } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /** Shows the user and the permissions of this client. */
 export async function whoami(input: Input, { caller }: Connection): Promise<void> {
-  const access = await send(caller, "GET", paths.access);
+  const access = await callJson(caller, "GET", paths.access);
   if (formatOf(input) === "json") {
     printJson(access);
     return;
   }
-  if (access["is_on"] !== true) {
+  const { isOn, user, roles, grants } = resultOf(accessSchema, access);
+  if (!isOn) {
     print("This cluster asks for no tokens: every client may do everything.");
     return;
   }
-  print(`${text(access["user"])}, with the roles: ${textsOf(access["roles"]).join(" ") || "none"}`);
-  listOf(access["grants"]).forEach((grant) => print(grantText(grant)));
+  print(`${user ?? ""}, with the roles: ${roles.join(" ") || "none"}`);
+  grants.forEach((grant) => print(grantText(grant)));
 }
 
 /** Lists all users with their roles and tokens. */
 export async function listUsers(input: Input, { caller }: Connection): Promise<void> {
-  const users = listOf((await send(caller, "GET", paths.users))["users"]);
+  const users = listOf((await callJson(caller, "GET", paths.users))["users"]);
   if (formatOf(input) === "json") {
     printJson(users);
     return;
   }
   await printTable(
     ["user", "roles", "tokens"],
-    users.map((user) => [
-      text(user["name"]),
-      textsOf(user["roles"]).join(" "),
-      String(listOf(user["tokens"]).length),
-    ]),
+    users.map((user) => {
+      const { name, roles, tokens } = resultOf(userSchema, user);
+      return [name, roles.join(" "), String(tokens.length)];
+    }),
   );
 }
 
 /** Shows a user with its tokens. The tokens themselves are not stored anywhere. */
 export async function showUser(input: Input, { caller }: Connection): Promise<void> {
-  const user = await send(caller, "GET", userPath(input.argument(0)));
+  const user = await callJson(caller, "GET", userPath(input.argument(0)));
   if (formatOf(input) === "json") {
     printJson(user);
     return;
   }
-  print(`${text(user["name"])}, with the roles: ${textsOf(user["roles"]).join(" ") || "none"}`);
+  const { name, roles, tokens } = resultOf(userSchema, user);
+  print(`${name}, with the roles: ${roles.join(" ") || "none"}`);
   await printTable(
     ["token", "created", "expires"],
-    listOf(user["tokens"]).map((token) => [
-      text(token["id"]),
-      text(token["created_at"]),
-      text(token["expires_at"]) || "never",
-    ]),
+    tokens.map(({ id, createdAt, expiresAt }) => [id, createdAt, expiresAt ?? "never"]),
   );
 }
 
 /** Creates a user, or replaces its roles. */
 export async function putUser(input: Input, { caller }: Connection): Promise<void> {
-  const user = await send(caller, "PUT", userPath(input.argument(0)), { roles: input.rest });
-  const roles = textsOf(user["roles"]).join(" ") || "none";
-  report(input, user, `${text(user["name"])} has the roles: ${roles}`);
+  const user = await callJson(
+    caller,
+    "PUT",
+    userPath(input.argument(0)),
+    {},
+    { roles: input.rest },
+  );
+  const { name, roles } = resultOf(userSchema, user);
+  report(input, user, `${name} has the roles: ${roles.join(" ") || "none"}`);
 }
 
 /** Deletes a user with its tokens. */
@@ -84,17 +85,17 @@ export async function createToken(input: Input, { caller }: Connection): Promise
   const user = input.argument(0);
   const request = { method: "POST", path: userPath(user, "/tokens"), kind: "repeatable" } as const;
   const answer = await caller.call({ ...request, ...jsonBody(ttl === undefined ? {} : { ttl }) });
-  const token = parseDocument(answer.body);
-  const id = text(token["id"]);
+  const document = parseDocument(answer.body);
+  const { id, token, expiresAt } = resultOf(newTokenSchema, document);
   if (answer.followsLostAnswer === true) {
     note(`An answer was lost, so there may be a second new token: see flotilla user show ${user}`);
   }
   const isJson = formatOf(input) === "json";
   try {
-    await write(`${isJson ? JSON.stringify(token) : text(token["token"])}\n`);
+    await write(`${isJson ? JSON.stringify(document) : token}\n`);
   } catch (error) {
     // Nobody has this token, and it would take one of the user's two places.
-    const outcome = await send(caller, "DELETE", userPath(user, `/tokens/${id}`)).then(
+    const outcome = await callJson(caller, "DELETE", userPath(user, `/tokens/${id}`)).then(
       () => "it is revoked",
       () => `it is still valid: flotilla token revoke ${user} ${id}`,
     );
@@ -102,8 +103,7 @@ export async function createToken(input: Input, { caller }: Connection): Promise
     throw error;
   }
   if (!isJson) {
-    const end = text(token["expires_at"]);
-    const validity = end === "" ? "does not expire" : `is valid until ${end}`;
+    const validity = expiresAt === null ? "does not expire" : `is valid until ${expiresAt}`;
     note(`This is token ${id}, which ${validity}. It is not shown again.`);
   }
 }
@@ -116,23 +116,26 @@ export async function revokeToken(input: Input, { caller }: Connection): Promise
 
 /** Lists all roles with their permissions. */
 export async function listRoles(input: Input, { caller }: Connection): Promise<void> {
-  const roles = listOf((await send(caller, "GET", paths.roles))["roles"]);
+  const roles = listOf((await callJson(caller, "GET", paths.roles))["roles"]);
   if (formatOf(input) === "json") {
     printJson(roles);
     return;
   }
   await printTable(
     ["role", "allows"],
-    roles.map((role) => [text(role["name"]), listOf(role["grants"]).map(grantText).join(" ")]),
+    roles
+      .map((role) => resultOf(roleSchema, role))
+      .map(({ name, grants }) => [name, grants.map(grantText).join(" ")]),
   );
 }
 
 /** Creates a role, or replaces its permissions. */
 export async function putRole(input: Input, { caller }: Connection): Promise<void> {
   const grants = input.rest.map(grantOf);
-  const role = await send(caller, "PUT", rolePath(input.argument(0)), { grants });
-  const allowed = listOf(role["grants"]).map(grantText).join(" ") || "nothing";
-  report(input, role, `${text(role["name"])} allows: ${allowed}`);
+  const role = await callJson(caller, "PUT", rolePath(input.argument(0)), {}, { grants });
+  const stored = resultOf(roleSchema, role);
+  const allowed = stored.grants.map(grantText).join(" ") || "nothing";
+  report(input, role, `${stored.name} allows: ${allowed}`);
 }
 
 /** Deletes a role that no user has. */
@@ -151,9 +154,8 @@ function grantOf(written: string): object {
 }
 
 /** Converts a grant to the text that `grantOf` reads. */
-function grantText(grant: Document): string {
-  const prefix = text(grant["prefix"]);
-  return `${prefix === "" ? "" : `${prefix}=`}${textsOf(grant["permissions"]).join(",")}`;
+function grantText({ prefix, permissions }: Result<typeof roleSchema>["grants"][number]): string {
+  return `${prefix === "" ? "" : `${prefix}=`}${permissions.join(",")}`;
 }
 
 async function remove(input: Input, caller: Caller, path: string): Promise<void> {
@@ -172,18 +174,4 @@ async function remove(input: Input, caller: Caller, path: string): Promise<void>
   } else {
     report(input, answer, answer["deleted"] === true ? "deleted" : "it did not exist");
   }
-}
-
-async function send(
-  caller: Caller,
-  method: "GET" | "PUT" | "POST" | "DELETE",
-  path: string,
-  document?: object,
-): Promise<Document> {
-  const body = document === undefined ? {} : jsonBody(document);
-  return parseDocument((await caller.call({ method, path, kind: "repeatable", ...body })).body);
-}
-
-function textsOf(value: unknown): readonly string[] {
-  return Array.isArray(value) ? value.map(text) : [];
 }

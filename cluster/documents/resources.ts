@@ -42,3 +42,54 @@ export const namespaceSchema = Type.Object(
   },
   { title: "Namespace" },
 );
+
+const permissions = ["read", "write", "lock", "watch", "metrics", "admin"] as const;
+const nullableText = Type.Nullable(Type.String());
+
+/** The roles of a user. */
+export const roleNames = Type.Array(Type.String(), "Names of roles. `admin` allows everything.");
+
+/** The permissions of a role, by prefix. */
+export const grants = Type.Array(
+  Type.Object(
+    {
+      prefix: Type.String("The grant is for all keys that begin with this."),
+      permissions: Type.Array(Type.Union(permissions.map((each) => Type.Literal(each)))),
+    },
+    { additionalProperties: false },
+  ),
+);
+
+/** A user with its tokens. */
+export const userSchema = Type.Object(
+  {
+    name: Type.String(),
+    roles: roleNames,
+    tokens: Type.Array(
+      Type.Object({
+        id: Type.Counter("Identifies the token. It is not a secret."),
+        created_at: Type.String(),
+        expires_at: nullableText,
+      }),
+    ),
+  },
+  { title: "User" },
+);
+
+/** A role. */
+export const roleSchema = Type.Object({ name: Type.String(), grants }, { title: "Role" });
+
+/** The answer to GET /v1/access. */
+export const accessSchema = Type.Object({
+  is_on: Type.Boolean("Whether every client needs a token."),
+  user: nullableText,
+  roles: roleNames,
+  grants,
+});
+
+/** A token that was just created. */
+export const newTokenSchema = Type.Object({
+  id: Type.Counter("Identifies the token, for example to delete it."),
+  token: Type.String("Send it as `Authorization: Bearer`."),
+  expires_at: nullableText,
+});

@@ -1,20 +1,16 @@
+import {
+  accessSchema,
+  grants,
+  newTokenSchema,
+  roleNames,
+  roleSchema,
+  userSchema,
+} from "../../../../cluster/documents/resources.ts";
 import { Type } from "../../../../cluster/documents/schema.ts";
-import { permissions } from "../../../../storage/access/access.ts";
 import { durationPattern } from "../forms/duration.ts";
 import { commonProblems, json, problem, type RouteDocs } from "../kit/route-kit.ts";
 
 const strict = { additionalProperties: false };
-const nullableText = Type.Nullable(Type.String());
-const roleNames = Type.Array(Type.String(), "Names of roles. `admin` allows everything.");
-const grants = Type.Array(
-  Type.Object(
-    {
-      prefix: Type.String("The grant is for all keys that begin with this."),
-      permissions: Type.Array(Type.Union(permissions.map((each) => Type.Literal(each)))),
-    },
-    strict,
-  ),
-);
 
 /** Schema of the body of requests that create or change a user. */
 export const userBody = Type.Object({ roles: roleNames }, strict);
@@ -35,21 +31,6 @@ export const tokenBody = Type.Object(
 /** Schema of the body of requests that create or change a role. */
 export const roleBody = Type.Object({ grants }, strict);
 
-const userSchema = Type.Object(
-  {
-    name: Type.String(),
-    roles: roleNames,
-    tokens: Type.Array(
-      Type.Object({
-        id: Type.Counter("Identifies the token. It is not a secret."),
-        created_at: Type.String(),
-        expires_at: nullableText,
-      }),
-    ),
-  },
-  { title: "User" },
-);
-const roleSchema = Type.Object({ name: Type.String(), grants }, { title: "Role" });
 const removed = json(
   "The user, token or role does not exist any more. `deleted` is false if it did not exist before.",
   Type.Object({ deleted: Type.Boolean() }),
@@ -79,15 +60,7 @@ const body = { grants: [{ prefix: "app/", permissions: ["read", "write", "watch"
 /** Describes the routes of users, tokens and roles for OpenAPI. */
 export const accessDocs = {
   show: route("getAccess", "Show what this client may do", {
-    200: json(
-      "The user of the token, its roles, and what they allow.",
-      Type.Object({
-        is_on: Type.Boolean("Whether every client needs a token."),
-        user: nullableText,
-        roles: roleNames,
-        grants,
-      }),
-    ),
+    200: json("The user of the token, its roles, and what they allow.", accessSchema),
   }),
   putRole: route(
     "putRole",
@@ -123,14 +96,7 @@ export const accessDocs = {
     "createToken",
     "Create a token for a user",
     {
-      201: json(
-        "The token. It is shown only once.",
-        Type.Object({
-          id: Type.Counter("Identifies the token, for example to delete it."),
-          token: Type.String("Send it as `Authorization: Bearer`."),
-          expires_at: nullableText,
-        }),
-      ),
+      201: json("The token. It is shown only once.", newTokenSchema),
     },
     {
       example: user,

@@ -1,5 +1,11 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
-import type { Static } from "../../../../cluster/documents/schema.ts";
+import {
+  type accessSchema,
+  newTokenSchema,
+  type roleSchema,
+  type userSchema,
+} from "../../../../cluster/documents/resources.ts";
+import { jsonOf, type Static } from "../../../../cluster/documents/schema.ts";
 import { newToken } from "../../../base/access/access-control.ts";
 import type { Principal } from "../../../base/api/principal.ts";
 import { type ErrorCode, ServiceError } from "../../../base/api/errors.ts";
@@ -84,11 +90,8 @@ const tokenRoutes: Routes = (app, kit) => {
         expiresAtMs,
       });
       kit.gate.noteChange(request, { token_id: String(tokenId) });
-      sendJson(reply, request.exchange, 201, {
-        id: String(tokenId),
-        token,
-        expires_at: timeOf(expiresAtMs),
-      });
+      const made = { id: String(tokenId), token, expiresAt: timeOf(expiresAtMs) };
+      sendJson(reply, request.exchange, 201, jsonOf(newTokenSchema, made));
     },
   );
   app.delete<NamedToken>(
@@ -201,7 +204,10 @@ function roleOf({ access }: RouteKit, name: string): AccessRole {
   return role;
 }
 
-function jsonPrincipal({ user, roles, rights }: Principal, isOn: boolean) {
+function jsonPrincipal(
+  { user, roles, rights }: Principal,
+  isOn: boolean,
+): Static<typeof accessSchema> {
   const prefixes = new Map(
     permissions.flatMap((each) => rights[each].map((prefix) => [String(prefix), prefix] as const)),
   );
@@ -218,19 +224,19 @@ function jsonPrincipal({ user, roles, rights }: Principal, isOn: boolean) {
   };
 }
 
-function jsonUser({ name, roles, tokens }: User) {
+function jsonUser({ name, roles, tokens }: User): Static<typeof userSchema> {
   return {
     name,
     roles,
     tokens: tokens.map(({ id, createdAtMs, expiresAtMs }) => ({
       id: String(id),
-      created_at: timeOf(createdAtMs),
+      created_at: new Date(createdAtMs).toISOString(),
       expires_at: timeOf(expiresAtMs),
     })),
   };
 }
 
-function jsonRole({ name, grants }: AccessRole) {
+function jsonRole({ name, grants }: AccessRole): Static<typeof roleSchema> {
   return {
     name,
     grants: grants.map((grant) => ({

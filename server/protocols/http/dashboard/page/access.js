@@ -5,13 +5,7 @@ import { Reading } from "./reading.js";
 import { state } from "./state.js";
 import { nameView, recordTable, textField } from "./widgets.js";
 
-/**
- * @import { Access } from "./api.js"
- *
- * @typedef {{ id: string, expires_at: string | null }} Token
- * @typedef {{ name: string, roles: string[], tokens: Token[] }} User
- * @typedef {{ name: string, grants: Access["grants"] }} Role
- */
+/** @import { Access, Role, User } from "./api.js" */
 
 const refreshMs = 5000;
 const rowsMax = 100;
@@ -139,7 +133,7 @@ function userCells({ name, roles, tokens }) {
   ];
 }
 
-/** @param {Token} token */
+/** @param {User["tokens"][number]} token */
 function tokenView({ id, expires_at: expiresAt }) {
   const leftMs = expiresAt === null ? Infinity : Date.parse(expiresAt) - Date.now();
   const time = new Date(expiresAt ?? 0).toLocaleString("en-GB", {
@@ -152,7 +146,7 @@ function tokenView({ id, expires_at: expiresAt }) {
   return html`<div>no. ${id} <span class=${level}>${end}</span></div>`;
 }
 
-/** @param {string[]} names */
+/** @param {readonly string[]} names */
 function namesView(names) {
   return names.length === 0
     ? html`<span class="hint">none</span>`

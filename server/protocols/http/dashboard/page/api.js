@@ -6,9 +6,10 @@
  * @import * as backups from "../../../../../cluster/documents/backups.ts"
  * @import { Static } from "../../../../../cluster/documents/schema.ts"
  *
- * @typedef {"read" | "write" | "lock" | "watch" | "metrics" | "admin"} Permission
- * @typedef {{ is_on: boolean, user: string | null, roles: string[],
- *   grants: { prefix: string, permissions: Permission[] }[] }} Access
+ * @typedef {Access["grants"][number]["permissions"][number]} Permission
+ * @typedef {Static<typeof resources.accessSchema>} Access
+ * @typedef {Static<typeof resources.userSchema>} User
+ * @typedef {Static<typeof resources.roleSchema>} Role
  * @typedef {import("../../../../../cluster/health/cluster-body.ts").ClusterBody} Cluster
  * @typedef {Cluster["nodes"][number]} ClusterNode
  * @typedef {Cluster["shards"][number]} Shard
