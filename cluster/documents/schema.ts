@@ -112,17 +112,22 @@ function typed(schema: object, options?: Options): never {
 export const revisionSchema = Type.Counter("Number of the change. Grows with every change.");
 
 /** A document as programs see it: its names are in camel case, and its times are dates. */
-export type Result<Of extends Schema> = Converted<Static<Of>, string>;
+export type Result<Of extends Schema> = Converted<Static<Of>, string, never>;
 
-type Converted<Json, Counter> = Json extends string
+/** `Counter` is the type of counters, and `Absent` a further one for optional members. */
+type Converted<Json, Counter, Absent> = Json extends string
   ? "~time" extends keyof Json
     ? Date
     : "~counter" extends keyof Json
       ? Counter
       : Json
   : Json extends readonly (infer Item)[]
-    ? readonly Converted<Item, Counter>[]
-    : { readonly [Name in keyof Json as Camel<Name>]: Converted<Json[Name], Counter> };
+    ? readonly Converted<Item, Counter, Absent>[]
+    : {
+        readonly [Name in keyof Json as Camel<Name>]:
+          | Converted<Required<Json>[Name], Counter, Absent>
+          | (undefined extends Json[Name] ? Absent : never);
+      };
 
 type Camel<Name> = Name extends `${infer First}_${infer Rest}`
   ? `${First}${Capitalize<Camel<Rest>>}`
@@ -136,10 +141,13 @@ export function resultOf<Of extends Schema>(schema: Of, json: unknown): Result<O
   return convert(schema as Shape, json, true) as Result<Of>;
 }
 
-/** The reverse of `resultOf`. Takes only the schema's members, and counters also as numbers. */
+/**
+ * The reverse of `resultOf`. Takes only the schema's members, and counters also as numbers. Name
+ * each optional member in the call: the compiler does not miss one that a spread object lacks.
+ */
 export function jsonOf<Of extends Schema>(
   schema: Of,
-  value: Converted<Static<Of>, string | number>,
+  value: Converted<Static<Of>, string | number, undefined>,
 ): Static<Of> {
   return convert(schema as Shape, value, false);
 }

@@ -1,3 +1,5 @@
+import { loadsSchema } from "../documents/cluster.ts";
+import { type Result, resultOf } from "../documents/schema.ts";
 import type { ClusterBody, ReplicaBody, ShardBody } from "./cluster-body.ts";
 import type {
   ClusterState,
@@ -6,8 +8,6 @@ import type {
   NodeViewState,
   ShardState,
 } from "./state.ts";
-
-type Document = Readonly<Record<string, unknown>>;
 
 /** The cluster as one node sees it. */
 export interface View {
@@ -209,12 +209,9 @@ function usageOf(replicas: readonly ReplicaBody[]): Pick<ShardState, "usage"> {
 }
 
 /** Reads the answer to GET /v1/nodes. It omits the nodes that have not sent their load. */
-export function loadsOf(document: Document): ReadonlyMap<string, ReportedLoad> {
-  return new Map(
-    listOf(document["nodes"]).flatMap(({ node_id: id, load }) =>
-      isObject(load) ? [[String(id), loadOf(load)]] : [],
-    ),
-  );
+export function loadsOf(document: object): ReadonlyMap<string, ReportedLoad> {
+  const { nodes } = resultOf(loadsSchema, document);
+  return new Map(nodes.flatMap(({ nodeId, load }) => (load ? [[nodeId, loadOf(load)]] : [])));
 }
 
 /** Returns the state with the loads of its nodes. */
@@ -226,33 +223,22 @@ export function withLoads(
   return { ...state, nodes };
 }
 
-function loadOf(load: Document): ReportedLoad {
-  const disk = isObject(load["disk"]) ? load["disk"] : null;
+function loadOf(
+  load: NonNullable<Result<typeof loadsSchema>["nodes"][number]["load"]>,
+): ReportedLoad {
+  const { majorityMs, disk } = load;
   return {
-    uptimeMs: Number(load["uptime_ms"]),
-    busyMs: Number(load["event_loop_busy_ms"]),
-    processorMs: Number(load["processor_ms"]),
-    memoryBytes: Number(load["memory_bytes"]),
-    ...(typeof load["majority_ms"] === "number" && { majorityMs: load["majority_ms"] }),
-    freeBytes: disk && Number(disk["free_bytes"]),
-    sizeBytes: disk && Number(disk["size_bytes"]),
-    ...(disk?.["is_low"] === true ? { isDiskLow: true } : {}),
-    ...(typeof disk?.["needed_bytes"] === "number" ? { neededBytes: disk["needed_bytes"] } : {}),
-    reads: countOf(load["reads"]),
-    writes: countOf(load["writes"]),
+    uptimeMs: load.uptimeMs,
+    busyMs: load.eventLoopBusyMs,
+    processorMs: load.processorMs,
+    memoryBytes: load.memoryBytes,
+    ...(typeof majorityMs === "number" && { majorityMs }),
+    freeBytes: disk && disk.freeBytes,
+    sizeBytes: disk && disk.sizeBytes,
+    ...(disk?.isLow === true && { isDiskLow: true }),
+    ...(disk?.neededBytes !== undefined && { neededBytes: disk.neededBytes }),
+    // The last bucket counts all operations.
+    reads: load.reads.latencyBuckets.at(-1) ?? 0,
+    writes: load.writes.latencyBuckets.at(-1) ?? 0,
   };
-}
-
-/** Returns the number of operations, which is the value of the last bucket. */
-function countOf(work: unknown): number {
-  const buckets = isObject(work) ? work["latency_buckets"] : [];
-  return Array.isArray(buckets) ? Number(buckets.at(-1) ?? 0) : 0;
-}
-
-function isObject(value: unknown): value is Document {
-  return typeof value === "object" && value !== null;
-}
-
-function listOf(value: unknown): readonly Document[] {
-  return Array.isArray(value) ? value.filter(isObject) : [];
 }

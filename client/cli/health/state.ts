@@ -6,9 +6,9 @@ import {
   type View,
   withLoads,
 } from "../../../cluster/health/views.ts";
-import type { Caller, CallOptions } from "../../caller.ts";
+import { type Caller, callJson, type CallOptions } from "../../caller.ts";
 import { hasCode } from "../../errors.ts";
-import { parseDocument, paths } from "../../wire.ts";
+import { paths } from "../../wire.ts";
 import { survey } from "./survey.ts";
 
 /**
@@ -47,11 +47,7 @@ type Loads = ReadonlyMap<string, ReportedLoad>;
 
 async function readLoads(caller: Caller, options: CallOptions): Promise<Loads> {
   try {
-    const { body } = await caller.call(
-      { method: "GET", path: paths.nodes, kind: "repeatable" },
-      options,
-    );
-    return loadsOf(parseDocument(body));
+    return loadsOf(await callJson(caller, "GET", paths.nodes, options));
   } catch (error) {
     // The views still tell the state of the cluster if a node is too busy for this request.
     if (hasCode(error, "timeout", "unreachable", "overloaded", "shutting_down")) {

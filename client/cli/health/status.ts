@@ -1,14 +1,16 @@
+import { hotKeysSchema } from "../../../cluster/documents/cluster.ts";
+import { resultOf } from "../../../cluster/documents/schema.ts";
 import {
   type ClusterState,
   isDrained,
   type ReportedNode,
   supports,
 } from "../../../cluster/health/state.ts";
-import type { Caller } from "../../caller.ts";
+import { type Caller, callJson } from "../../caller.ts";
 import type { BackupStatus } from "../../calls/backups.ts";
 import { FlotillaError } from "../../errors.ts";
 import { now, sleep } from "../../time.ts";
-import { keyOf, listOf, parseDocument, paths, placePath, text } from "../../wire.ts";
+import { keyOf, paths, placePath, text } from "../../wire.ts";
 import { printBackups, readBackups } from "../backup/history.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import { type Examination, examinationText, examine, sentencesOf } from "./examine.ts";
@@ -200,8 +202,7 @@ function plain(state: ClusterState) {
 /** Shows the shard and the nodes of a key, and the routing rule that applies to it. */
 export async function locate(input: Input, { caller }: Connection): Promise<void> {
   const key = input.argument(0);
-  const { body } = await caller.call({ method: "GET", path: placePath(key), kind: "repeatable" });
-  const place = parseDocument(body);
+  const place = await callJson(caller, "GET", placePath(key));
   if (formatOf(input) === "json") {
     printJson(place);
     return;
@@ -219,20 +220,19 @@ export async function locate(input: Input, { caller }: Connection): Promise<void
 
 /** Shows the keys that receive a large part of the requests to their shard. */
 export async function hotKeys(input: Input, { caller }: Connection): Promise<void> {
-  const { body } = await caller.call({ method: "GET", path: paths.hotKeys, kind: "repeatable" });
-  const document = parseDocument(body);
+  const document = await callJson(caller, "GET", paths.hotKeys);
   if (formatOf(input) === "json") {
     printJson(document);
     return;
   }
-  const percent = (share: unknown): string => `${Math.round(100 * Number(share))} %`;
+  const percent = (share: number): string => `${Math.round(100 * share)} %`;
   await printTable(
     ["key", "of its shard's requests", "shard", "of all requests"],
-    listOf(document["keys"]).map((hot) => [
+    resultOf(hotKeysSchema, document).keys.map((hot) => [
       Buffer.from(keyOf(hot)).toString(),
-      percent(hot["share"]),
-      text(hot["shard"]),
-      percent(hot["shard_share"]),
+      percent(hot.share),
+      String(hot.shard),
+      percent(hot.shardShare),
     ]),
   );
 }

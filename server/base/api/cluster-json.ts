@@ -1,3 +1,5 @@
+import { loadsSchema, nodeSchema, shardSchema } from "../../../cluster/documents/cluster.ts";
+import { jsonOf, type Static } from "../../../cluster/documents/schema.ts";
 import type {
   ClusterBody,
   NodeBody,
@@ -42,78 +44,34 @@ export function jsonStandby(standby: StandbyPlace): StandbyBody {
 }
 
 /** Returns the answer to GET /v1/nodes. */
-export function jsonLoads(loads: ReadonlyMap<string, NodeLoad | null>) {
+export function jsonLoads(loads: ReadonlyMap<string, NodeLoad | null>): Static<typeof loadsSchema> {
+  return jsonOf(loadsSchema, {
+    latencyBounds: loadBoundsMs,
+    nodes: [...loads].map(([nodeId, load]) => ({ nodeId, load: load && withApiNames(load) })),
+  });
+}
+
+function withApiNames(load: NodeLoad) {
+  const { disk } = load;
   return {
-    latency_bounds: loadBoundsMs,
-    nodes: [...loads].map(([node, load]) => ({ node_id: node, load: load && jsonLoad(load) })),
+    ...load,
+    flotillaVersion: load.version,
+    eventLoopBusyMs: load.loopBusyMs,
+    majorityMs: load.majorityMs ?? null,
+    disk: disk && { ...disk, isLow: disk.isLow, neededBytes: disk.neededBytes },
+    reads: { latencyBuckets: load.reads.buckets },
+    writes: { latencyBuckets: load.writes.buckets },
   };
 }
 
 function jsonNode(node: NodeView): NodeBody {
-  return {
-    node_id: node.id,
-    http_address: node.httpAddress,
-    peer_address: node.peerAddress,
-    zone: node.zone,
-    machine: node.machine,
-    state: node.state,
-    role: node.role,
-    is_connected: node.isConnected,
-    ...(node.isBanned && { is_banned: true }),
-    suspicion: node.suspicion,
-    round_trip_ms: node.roundTripMs,
-    feature_level: node.featureLevel,
-  };
-}
-
-function jsonLoad(load: NodeLoad) {
-  const { disk, reads, writes } = load;
-  return {
-    ...(load.version !== undefined && { flotilla_version: load.version }),
-    uptime_ms: load.uptimeMs,
-    event_loop_busy_ms: load.loopBusyMs,
-    processor_ms: load.processorMs,
-    machine_idle_ms: load.machineIdleMs,
-    machine_processors: load.machineProcessors,
-    majority_ms: load.majorityMs ?? null,
-    memory_bytes: load.memoryBytes,
-    disk: disk && {
-      size_bytes: disk.sizeBytes,
-      free_bytes: disk.freeBytes,
-      is_low: disk.isLow,
-      needed_bytes: disk.neededBytes,
-    },
-    reads: { latency_buckets: reads.buckets },
-    writes: { latency_buckets: writes.buckets },
-  };
+  const { id: nodeId, machine, isBanned } = node;
+  return jsonOf(nodeSchema, { ...node, nodeId, machine, isBanned });
 }
 
 function jsonShard(shard: ShardView): ShardBody {
-  const { local, usage } = shard;
-  return {
-    shard: shard.id,
-    ...(shard.namespace !== undefined && { namespace: shard.namespace }),
-    leader: shard.leader,
-    leader_unknown_ms: shard.leaderUnknownMs,
-    voters: shard.voters,
-    learners: shard.learners,
-    empty_voters: shard.emptyVoters,
-    local:
-      local === null
-        ? null
-        : {
-            role: local.role,
-            term: String(local.term),
-            commit_index: String(local.commitIndex),
-            applied_index: String(local.appliedIndex),
-            revision: String(local.revision),
-            digest: local.digest,
-            lag_entries: local.lagEntries,
-            ...(usage && {
-              used_bytes: usage.usedBytes,
-              quota_bytes: usage.quotaBytes,
-              is_loading: usage.isLoading,
-            }),
-          },
-  };
+  const { id, namespace, local, usage } = shard;
+  const { usedBytes, quotaBytes, isLoading } = usage ?? {};
+  const replica = local && { ...local, usedBytes, quotaBytes, isLoading };
+  return jsonOf(shardSchema, { ...shard, shard: id, namespace, local: replica });
 }

@@ -1,5 +1,12 @@
 import type { FastifyRequest } from "fastify";
-import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
+import {
+  clusterSchema,
+  epochSchema,
+  loadsSchema,
+  sizesSchema,
+  tokensSchema,
+} from "../../../../cluster/documents/cluster.ts";
+import { type Static, Type } from "../../../../cluster/documents/schema.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { isInUse } from "../../../../cluster/sharding/shard-changes.ts";
 import { metaShard } from "../../../../cluster/types.ts";
@@ -17,19 +24,6 @@ import {
 } from "../kit/route-kit.ts";
 import { jsonCluster, jsonLoads } from "../../../base/api/cluster-json.ts";
 import { withOldMembers } from "../deprecated/answers.ts";
-
-const standbySchema = Type.Object(
-  {
-    target: Type.String(),
-    chain: Type.String("The folder of the segments in that target."),
-    applied: Type.Integer("The last whole segment. 0 while a base is loaded."),
-    applying: Type.Integer("The last segment that has begun."),
-    point_at: Type.String("The moment that the last whole segment shows."),
-    lag_ms: Type.Integer("Its age."),
-    follower_silent_ms: Type.Integer("Time since `restore --follow` reported."),
-  },
-  "Present while the cluster is a standby.",
-);
 
 const tags = ["cluster"];
 const noForm = queryForm({});
@@ -90,7 +84,7 @@ export const clusterRoutes: Routes = (app, kit) => {
           size_bytes: sizes.get(shard)?.bytes ?? null,
           is_estimate: sizes.get(shard)?.isLeader === false,
         })),
-      };
+      } satisfies Static<typeof sizesSchema>;
     },
   );
   app.get(`${ring}/*`, { config: { access: "user", docs: ringDocs } }, locate);
@@ -98,7 +92,9 @@ export const clusterRoutes: Routes = (app, kit) => {
 };
 
 /** From this answer, a client can compute the shard of every key, and call its leader. */
-function jsonTokens(map: Pick<ClusterMap, "epoch" | "routing" | "shards">) {
+function jsonTokens(
+  map: Pick<ClusterMap, "epoch" | "routing" | "shards">,
+): Static<typeof tokensSchema> {
   return {
     epoch: String(map.epoch),
     routing: map.routing.map((rule) => ({
@@ -112,111 +108,15 @@ function jsonTokens(map: Pick<ClusterMap, "epoch" | "routing" | "shards">) {
   };
 }
 
-const nodeIds = Type.Array(Type.String());
-const epochSchema = Type.Counter("Version of the cluster map.");
-const leaderSchema = Type.Nullable(Type.String());
-
 const clusterDocs: RouteDocs = {
   id: "getCluster",
   summary: "Show nodes, shards and leaders, as this node knows them",
   tags,
   responses: {
     ...commonProblems,
-    200: json(
-      "The cluster.",
-      Type.Object({
-        cluster_id: Type.String(),
-        node_id: Type.String("The node that answers."),
-        is_shared_port: Type.Optional(
-          Type.Boolean("Present if other nodes answer at this address, too."),
-        ),
-        flotilla_version: Type.String("The release that this node runs."),
-        epoch: epochSchema,
-        feature_level: Type.Integer("Feature level that every node supports; see docs/upgrade.md."),
-        replication_factor: Type.Integer("Voters that each shard should have."),
-        leader_zones: Type.Array(
-          Type.String(),
-          "The zones in which leaders should be, the most preferred first.",
-        ),
-        recommendation: Type.Nullable(
-          Type.Object({ add: Type.Integer(), detail: Type.String(), command: Type.String() }),
-          "The advice to add shards, with its reason and its command.",
-        ),
-        restoring_backup_id: Type.Optional(
-          Type.String("Present while the restore of this backup is incomplete."),
-        ),
-        standby: Type.Optional(standbySchema),
-        nodes: Type.Array(
-          Type.Object({
-            node_id: Type.String(),
-            http_address: Type.String(),
-            peer_address: Type.String(),
-            zone: Type.String(),
-            machine: Type.String("The id of the node, unless it has `--machine`."),
-            state: Type.String(
-              "active, draining or dead. Replicas leave nodes that are draining or dead.",
-            ),
-            role: Type.String(
-              "voter, or reader: a node that receives every shard and never votes.",
-            ),
-            is_connected: Type.Boolean(),
-            is_banned: Type.Optional(
-              Type.Boolean("Present if a recovery has banned its data directory."),
-            ),
-            suspicion: Type.Number(
-              "Phi-accrual suspicion; 3 means a 0.1 % chance that the node is alive.",
-            ),
-            round_trip_ms: Type.Nullable(Type.Number()),
-            feature_level: Type.Nullable(
-              Type.Integer(),
-              "The highest level that the node agrees to; null while it is away.",
-            ),
-          }),
-        ),
-        shards: Type.Array(
-          Type.Object({
-            shard: Type.Integer(),
-            namespace: Type.Optional(Type.String("Its name, if the shard is one.")),
-            leader: leaderSchema,
-            leader_unknown_ms: Type.Integer(
-              "For how long the answering node has not known the leader; 0 if it knows it.",
-            ),
-            voters: nodeIds,
-            learners: nodeIds,
-            empty_voters: Type.Array(
-              Type.String(),
-              "Voters that run without a complete replica, as far as the answering node knows.",
-            ),
-            local: Type.Nullable(
-              Type.Object({
-                role: Type.String(),
-                term: Type.Counter("Raft term."),
-                commit_index: Type.Counter("Last committed entry."),
-                applied_index: Type.Counter("Last applied entry."),
-                revision: revisionSchema,
-                digest: Type.String("Equal on all replicas at one index."),
-                lag_entries: Type.Record(Type.Integer()),
-                used_bytes: Type.Optional(Type.Integer("Of a namespace.")),
-                quota_bytes: Type.Optional(Type.Integer("Of a namespace.")),
-                is_loading: Type.Optional(
-                  Type.Boolean("A restore or an import fills the namespace."),
-                ),
-              }),
-            ),
-          }),
-        ),
-      }),
-    ),
+    200: json("The cluster.", clusterSchema),
   },
 };
-
-/** Operations by their duration. */
-export const workSchema = Type.Object({
-  latency_buckets: Type.Array(
-    Type.Integer(),
-    "Number of operations that took at most each of latency_bounds; the last number counts all of them.",
-  ),
-});
 
 const nodesDocs: RouteDocs = {
   id: "listNodes",
@@ -226,47 +126,7 @@ const nodesDocs: RouteDocs = {
   tags,
   responses: {
     ...commonProblems,
-    200: json(
-      "All nodes of the cluster.",
-      Type.Object({
-        latency_bounds: Type.Array(Type.Number()),
-        nodes: Type.Array(
-          Type.Object({
-            node_id: Type.String(),
-            load: Type.Nullable(
-              Type.Object({
-                flotilla_version: Type.Optional(
-                  Type.String("Absent if the node runs 0.3.0 or earlier."),
-                ),
-                uptime_ms: Type.Number(),
-                event_loop_busy_ms: Type.Number(
-                  "Busy time of the event loop. If it grows as fast as uptime_ms, the node is saturated.",
-                ),
-                processor_ms: Type.Number("Processor time of all threads."),
-                machine_idle_ms: Type.Number("Idle time of all processors of the node's machine."),
-                machine_processors: Type.Integer(),
-                majority_ms: Type.Nullable(
-                  Type.Number(),
-                  "Round trip to a majority of voters, in the node's slowest shard.",
-                ),
-                memory_bytes: Type.Integer(),
-                disk: Type.Nullable(
-                  Type.Object({
-                    size_bytes: Type.Integer(),
-                    free_bytes: Type.Integer(),
-                    is_low: Type.Optional(Type.Boolean()),
-                    needed_bytes: Type.Optional(Type.Integer("Free space at which `is_low` ends.")),
-                  }),
-                ),
-                reads: workSchema,
-                writes: workSchema,
-              }),
-              "Null if the node does not answer.",
-            ),
-          }),
-        ),
-      }),
-    ),
+    200: json("All nodes of the cluster.", loadsSchema),
   },
 };
 
@@ -280,22 +140,13 @@ const sizesDocs: RouteDocs = {
     ...commonProblems,
     200: json(
       "The shards. The figures are null until a node that answers has counted them.",
-      Type.Object({
-        shards: Type.Array(
-          Type.Object({
-            shard: Type.Integer(),
-            key_count: Type.Nullable(Type.Integer()),
-            size_bytes: Type.Nullable(
-              Type.Integer(),
-              "Keys, values and their metadata in one replica, before compression.",
-            ),
-            is_estimate: Type.Boolean("A follower has counted, which may lag."),
-          }),
-        ),
-      }),
+      sizesSchema,
     ),
   },
 };
+
+const nodeIds = Type.Array(Type.String());
+const leaderSchema = Type.Nullable(Type.String());
 
 const ringDocs: RouteDocs = {
   id: "locateKey",
@@ -332,21 +183,6 @@ const tokensDocs: RouteDocs = {
   tags,
   responses: {
     ...commonProblems,
-    200: json(
-      "The tokens of all shards.",
-      Type.Object({
-        epoch: epochSchema,
-        routing: Type.Array(
-          Type.Object({
-            prefix: Type.String(),
-            segments: Type.Nullable(Type.Integer()),
-            shard: Type.Nullable(Type.Integer()),
-          }),
-        ),
-        shards: Type.Array(
-          Type.Object({ shard: Type.Integer(), tokens: Type.Array(Type.Integer()) }),
-        ),
-      }),
-    ),
+    200: json("The tokens of all shards.", tokensSchema),
   },
 };

@@ -1,11 +1,11 @@
-import { Type } from "../../../../cluster/documents/schema.ts";
+import { loadHistorySchema } from "../../../../cluster/documents/cluster.ts";
+import type { Static } from "../../../../cluster/documents/schema.ts";
 import { loadBoundsMs } from "../../../base/api/node-load.ts";
 import type { NodeInsight } from "../../../telemetry/insight.ts";
 import type { LoadInterval } from "../../../telemetry/load-history.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
 import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-import { workSchema } from "./cluster-routes.ts";
 
 const noForm = queryForm({});
 
@@ -18,7 +18,8 @@ export function loadHistoryRoutes(insight: NodeInsight): Routes {
         node_id: node,
         intervals: intervals?.map(jsonInterval) ?? null,
       }));
-      return { at: new Date().toISOString(), latency_bounds: loadBoundsMs, nodes };
+      const at = new Date().toISOString();
+      return { at, latency_bounds: loadBoundsMs, nodes } satisfies Static<typeof loadHistorySchema>;
     });
   };
 }
@@ -32,13 +33,6 @@ function jsonInterval({ ageMs, durationMs, reads, writes }: LoadInterval) {
   };
 }
 
-const intervalSchema = Type.Object({
-  age_ms: Type.Integer("Time from the end of the interval until `at`."),
-  duration_ms: Type.Number(),
-  reads: workSchema,
-  writes: workSchema,
-});
-
 const docs: RouteDocs = {
   id: "getLoadHistory",
   summary: "Show the load of every node during the last hour",
@@ -47,21 +41,6 @@ const docs: RouteDocs = {
   tags: ["cluster"],
   responses: {
     ...commonProblems,
-    200: json(
-      "All nodes of the cluster.",
-      Type.Object({
-        at: Type.String("The time of this answer."),
-        latency_bounds: Type.Array(Type.Number()),
-        nodes: Type.Array(
-          Type.Object({
-            node_id: Type.String(),
-            intervals: Type.Nullable(
-              Type.Array(intervalSchema),
-              "Null if the node does not answer, or lacks feature level 5.",
-            ),
-          }),
-        ),
-      }),
-    ),
+    200: json("All nodes of the cluster.", loadHistorySchema),
   },
 };

@@ -1,8 +1,8 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
-import { Type } from "../../../../cluster/documents/schema.ts";
+import { hotKeysSchema, slowRequestsSchema } from "../../../../cluster/documents/cluster.ts";
+import { jsonOf, Type } from "../../../../cluster/documents/schema.ts";
 import type { HealthReport } from "../../../telemetry/health.ts";
 import type { NodeInsight } from "../../../telemetry/insight.ts";
-import type { SlowRequest } from "../../../telemetry/slow-requests.ts";
 import { errorPage, pagePolicy } from "./pages.ts";
 import { jsonKey } from "../forms/json-values.ts";
 import { queryForm, switchParameter } from "../forms/query.ts";
@@ -46,18 +46,16 @@ export function probeRoutes(insight: NodeInsight): Routes {
         return reply.header("content-type", insight.metricsContentType).send(text);
       },
     );
-    app.get("/v1/debug/slow", { config: { access: "metrics", docs: slowDocs } }, () => ({
-      threshold_ms: kit.config.slowRequestMs,
-      requests: insight.slowRequests().map(jsonSlowRequest),
-    }));
-    app.get("/v1/debug/hot-keys", { config: { access: "admin", docs: hotKeysDocs } }, () => ({
-      keys: insight.hotKeys().map(({ shard, key, share, shardShare }) => ({
-        ...jsonKey(key),
-        shard,
-        share,
-        shard_share: shardShare,
-      })),
-    }));
+    app.get("/v1/debug/slow", { config: { access: "metrics", docs: slowDocs } }, () => {
+      const requests = insight
+        .slowRequests()
+        .map((it) => ({ ...it, status: it.code, stagesMs: it.stages }));
+      return jsonOf(slowRequestsSchema, { thresholdMs: kit.config.slowRequestMs, requests });
+    });
+    app.get("/v1/debug/hot-keys", { config: { access: "admin", docs: hotKeysDocs } }, () => {
+      const keys = insight.hotKeys().map(({ key, ...hot }) => ({ ...jsonKey(key), ...hot }));
+      return jsonOf(hotKeysSchema, { keys });
+    });
     addPage(app, "/errors", (_request, reply) =>
       reply
         .header("content-type", "text/html; charset=utf-8")
@@ -87,19 +85,6 @@ function sendReport(reply: FastifyReply, report: HealthReport, target: string): 
     .code(report.ok ? 200 : 503)
     .header("cache-control", "no-store")
     .send(body);
-}
-
-function jsonSlowRequest(slow: SlowRequest) {
-  return {
-    at: slow.at,
-    request_id: slow.requestId,
-    trace_id: slow.traceId,
-    method: slow.method,
-    route: slow.route,
-    status: slow.code,
-    duration_ms: slow.durationMs,
-    stages_ms: slow.stages,
-  };
 }
 
 function probeDocs(id: string, summary: string): RouteDocs {
@@ -136,28 +121,11 @@ const slowDocs: RouteDocs = {
     200: {
       description: "Requests that took longer than --slow-request-ms.",
       content: {
-        "application/json": Type.Object({
-          threshold_ms: Type.Number(),
-          requests: Type.Array(
-            Type.Object({
-              at: Type.String(),
-              request_id: Type.String(),
-              trace_id: Type.Nullable(Type.String()),
-              method: Type.String(),
-              route: Type.String(),
-              status: Type.Integer(),
-              duration_ms: Type.Number(),
-              stages_ms: Type.Record(Type.Number()),
-            }),
-          ),
-        }),
+        "application/json": slowRequestsSchema,
       },
     },
   },
 };
-
-const shareOf = (whole: string) =>
-  Type.Number({ minimum: 0, maximum: 1, description: `Part of the requests ${whole}.` });
 
 const hotKeysDocs: RouteDocs = {
   id: "listHotKeys",
@@ -169,17 +137,7 @@ const hotKeysDocs: RouteDocs = {
     200: {
       description: "The keys. The list is empty if the requests are spread over many keys.",
       content: {
-        "application/json": Type.Object({
-          keys: Type.Array(
-            Type.Object({
-              key: Type.Optional(Type.String()),
-              key64: Type.Optional(Type.String()),
-              shard: Type.Integer(),
-              share: shareOf("for the shard that use this key"),
-              shard_share: shareOf("for all shards that use this shard"),
-            }),
-          ),
-        }),
+        "application/json": hotKeysSchema,
       },
     },
   },

@@ -4,23 +4,24 @@
  * @import * as resources from "../../../../../cluster/documents/resources.ts"
  * @import * as operations from "../../../../../cluster/documents/operations.ts"
  * @import * as backups from "../../../../../cluster/documents/backups.ts"
+ * @import * as cluster from "../../../../../cluster/documents/cluster.ts"
  * @import { Static } from "../../../../../cluster/documents/schema.ts"
  *
  * @typedef {Access["grants"][number]["permissions"][number]} Permission
  * @typedef {Static<typeof resources.accessSchema>} Access
  * @typedef {Static<typeof resources.userSchema>} User
  * @typedef {Static<typeof resources.roleSchema>} Role
- * @typedef {import("../../../../../cluster/health/cluster-body.ts").ClusterBody} Cluster
+ * @typedef {Static<typeof cluster.clusterSchema>} Cluster
  * @typedef {Cluster["nodes"][number]} ClusterNode
  * @typedef {Cluster["shards"][number]} Shard
  * @typedef {Static<typeof resources.namespaceSchema>} Namespace
- * @typedef {{ epoch: string, shards: { shard: number, tokens: number[] }[] }} Tokens
- * @typedef {{ latency_buckets: number[] }} Work
- * @typedef {{ uptime_ms: number, event_loop_busy_ms: number, processor_ms: number,
- *   majority_ms?: number | null, flotilla_version?: string,
- *   memory_bytes: number, disk: { size_bytes: number, free_bytes: number } | null,
- *   reads: Work, writes: Work }} Load
- * @typedef {{ latency_bounds: number[], nodes: { node_id: string, load: Load | null }[] }} Loads
+ * @typedef {Static<typeof cluster.tokensSchema>} Tokens
+ * @typedef {Load["reads"]} Work
+ * @typedef {NonNullable<Loads["nodes"][number]["load"]>} Load
+ * @typedef {Static<typeof cluster.loadsSchema>} Loads
+ * @typedef {Static<typeof cluster.loadHistorySchema>} LoadHistory
+ * @typedef {Static<typeof cluster.slowRequestsSchema>} SlowRequests
+ * @typedef {Static<typeof cluster.hotKeysSchema>["keys"][number]} HotKey
  * @typedef {{ kind: string, at: string, detail: string, node_id?: string, shard?: number,
  *   duration_ms?: number }} ClusterEvent
  * @typedef {NonNullable<Job["moving"]>} ArcMove
@@ -28,8 +29,7 @@
  * @typedef {Static<typeof backups.backupStatusSchema>} Backups
  * @typedef {Static<typeof backups.storedBackupsSchema>} Inventory
  * @typedef {Inventory["backups"][number]} Stored
- * @typedef {{ shard: number, key_count: number | null, size_bytes: number | null,
- *   is_estimate: boolean }} ShardSize
+ * @typedef {Static<typeof cluster.sizesSchema>["shards"][number]} ShardSize
  * @typedef {Static<typeof operations.healthSchema>} Health
  * @typedef {{ code: string, detail: string, title: string }} Problem
  */

@@ -2,10 +2,9 @@ import { ApiError, getJson } from "./api.js";
 import { quantile } from "./rates.js";
 
 /**
- * @import { Loads, Work } from "./api.js"
+ * @import { LoadHistory, Loads, Work } from "./api.js"
  *
- * @typedef {{ age_ms: number, duration_ms: number, reads: Work, writes: Work }} Interval
- * @typedef {{ at: string, nodes: { node_id: string, intervals: Interval[] | null }[] }} History
+ * @typedef {NonNullable<LoadHistory["nodes"][number]["intervals"]>[number]} Interval
  * @typedef {{ ms: number, reads: number, writes: number, buckets: number[] }} Tally
  *   The operations of a node in the `ms` of a step about which something is known.
  * @typedef {{ reads: number | null, writes: number | null, p50: number | null,
@@ -203,7 +202,7 @@ function add(node, intervals) {
 async function ask() {
   [isIncomplete, askedMs] = [false, performance.now()];
   try {
-    /** @type {History} */
+    /** @type {LoadHistory} */
     const { at, nodes } = await getJson("/v1/nodes/history");
     nodes.forEach(({ node_id: node, intervals }) => add(node, intervals ?? []));
     history.aheadMs = Date.now() - Date.parse(at);

@@ -53,7 +53,7 @@ export function totalBetween(before, now) {
 /**
  * @param {Load} before
  * @param {Load} now
- * @param {number[]} bounds
+ * @param {readonly number[]} bounds
  * @returns {Rates}
  */
 function ratesOf(before, now, bounds) {

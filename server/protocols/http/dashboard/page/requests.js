@@ -6,10 +6,7 @@ import { state } from "./state.js";
 import { moment } from "./timeline.js";
 import { sentenceView } from "./widgets.js";
 
-/**
- * @typedef {{ at: string, method: string, route: string, status: number, duration_ms: number,
- *   request_id: string, stages_ms: Record<string, number> }} SlowRequest
- */
+/** @import { SlowRequests } from "./api.js" */
 
 const readEveryMs = 2000;
 const stageNames = new Map([
@@ -21,7 +18,7 @@ const stageNames = new Map([
 /** The status that a node records if the client has left before the answer. */
 const clientLeft = 499;
 
-/** @type {{ threshold_ms: number, requests: SlowRequest[] } | null} */
+/** @type {SlowRequests | null} */
 let slow = null;
 /** @type {Error | null} */
 let failure = null;
@@ -101,7 +98,7 @@ function content(redraw) {
   `;
 }
 
-/** @param {SlowRequest} request */
+/** @param {SlowRequests["requests"][number]} request */
 function item({ at, method, route, status, request_id: id, duration_ms: ms, stages_ms: stages }) {
   const longestFirst = Object.entries(stages).sort(([, a], [, b]) => b - a);
   return html`<li>

@@ -5,11 +5,7 @@ import { folderOf, keyOf, nameView } from "./names.js";
 import { addressOf, mayUse, top } from "./place.js";
 import { reasonOf } from "./store.js";
 
-/**
- * @import { KeyName } from "../api.js"
- *
- * @typedef {KeyName & { shard: number, share: number, shard_share: number }} HotKey
- */
+/** @import { HotKey } from "../api.js" */
 
 const pollMs = 5000;
 const keysMax = 10;
