@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import Box from "typebox";
-import { Type } from "../../cluster/documents/schema.ts";
+import { jobSchema } from "../../cluster/documents/operations.ts";
+import { jsonOf, resultOf, Type } from "../../cluster/documents/schema.ts";
+import { jobKinds } from "../../cluster/sharding/jobs.ts";
 
 function examples(type: Omit<typeof Type, "Record">): readonly unknown[] {
   const text = type.String({ minLength: 1, description: "A name." });
@@ -28,4 +30,55 @@ test("the schemas are those that TypeBox builds", () => {
     Box.Union([Box.Number(), Box.Null()], { description: "Some." }),
   ];
   assert.equal(JSON.stringify(own, null, 1), JSON.stringify(theirs, null, 1));
+});
+
+const sample = Type.Object({
+  node_id: Type.String(),
+  last_term: Type.Counter("A term."),
+  taken_at: Type.Nullable(Type.Time()),
+  is_empty: Type.Boolean(),
+  arc_moves: Type.Array(Type.Object({ to_shard: Type.Integer() })),
+  lag_entries: Type.Optional(Type.Record(Type.Integer())),
+  branch_number: Type.Later(Type.Integer()),
+});
+
+test("a document becomes a result and back, without the members of later releases", () => {
+  const json = {
+    node_id: "n1",
+    last_term: "7",
+    taken_at: "2026-01-31T04:00:00.000Z",
+    is_empty: true,
+    arc_moves: [{ to_shard: 2 }],
+    lag_entries: { node_a: 1 },
+    branch_number: 0,
+  };
+  const result = resultOf(sample, { ...json, is_new: true });
+  assert.deepEqual(result, {
+    nodeId: "n1",
+    lastTerm: "7",
+    takenAt: new Date(json.taken_at),
+    isEmpty: true,
+    arcMoves: [{ toShard: 2 }],
+    lagEntries: { node_a: 1 },
+    branchNumber: 0,
+  });
+  const inner = { ...result, lastTerm: 7, secret: "x" };
+  assert.equal(JSON.stringify(jsonOf(sample, inner)), JSON.stringify(json));
+});
+
+test("members that an earlier release lacks get defaults, unless they are marked", () => {
+  assert.deepEqual(resultOf(sample, {}), {
+    nodeId: "",
+    lastTerm: "",
+    takenAt: null,
+    isEmpty: false,
+    arcMoves: [],
+  });
+  assert.deepEqual(resultOf(sample, { arc_moves: [{}] }).arcMoves, [{ toShard: 0 }]);
+  assert.ok(Reflect.get(sample, "required").includes("branch_number"));
+});
+
+test("the description of a job names all kinds", () => {
+  const description: unknown = Reflect.get(jobSchema.properties.kind, "description");
+  assert.equal(description, `One of ${jobKinds.join(", ")}.`);
 });
