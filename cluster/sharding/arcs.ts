@@ -1,6 +1,5 @@
 import type { ShardId } from "../types.ts";
-import { hash32 } from "./hash.ts";
-import { type CompiledRule, routingKey } from "./routing.ts";
+import { hashOf } from "./routing.ts";
 import { circle, type TokenOwner } from "./tokens.ts";
 
 /** The hashes from `first` to `last`, both included. An arc never crosses zero. */
@@ -19,12 +18,6 @@ export interface ArcMove {
   readonly from: ShardId;
   readonly to: ShardId;
   readonly arcs: Arcs;
-}
-
-/** Returns the hash of a key on the circle, or null if a rule assigns the key to a shard. */
-export function hashOf(key: Uint8Array, rules: readonly CompiledRule[]): number | null {
-  const route = routingKey(key, rules);
-  return route.type === "shard" ? null : hash32(key, 0, route.start, route.end);
 }
 
 /** Returns the hashes that one of these shards owns. */
@@ -64,6 +57,11 @@ export function contains(arcs: Arcs, hash: number): boolean {
     }
   }
   return (arcs[low]?.first ?? circle) <= hash;
+}
+
+/** Returns whether a set contains the hash of a key, or of the name of a lock or a TTL group. */
+export function containsKey(arcs: Arcs, key: Uint8Array): boolean {
+  return contains(arcs, hashOf(key));
 }
 
 /** Returns the hashes that are in either list. The lists may be in any order. */

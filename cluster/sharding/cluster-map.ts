@@ -8,7 +8,7 @@ import type { TokenOwner } from "./tokens.ts";
 /**
  * The versioned description of a cluster: its nodes, its shards, the nodes that should have the
  * replicas of each shard, and the keys of each shard. Shard 0 replicates the map. A map is
- * immutable: every change creates a new map with the next epoch. Lists are sorted by id or prefix,
+ * immutable: every change creates a new map with the next epoch. Lists are sorted by id,
  * so that equal maps have equal bytes (map-json.ts).
  */
 export interface ClusterMap {
@@ -29,7 +29,6 @@ export interface ClusterMap {
   readonly nodes: readonly NodeRecord[];
   /** All shards. The first is the meta shard, and the namespaces come last. */
   readonly shards: readonly ShardRecord[];
-  readonly routing: readonly RoutingRule[];
   /**
    * The highest id that a data shard has ever had. Absent while that shard exists. Ids are never
    * reused; see `nextShardId`.
@@ -154,6 +153,7 @@ export type MapChange =
   | { readonly type: "openNamespace"; readonly id: ShardId }
   /** Removes a data shard or a namespace. The meta shard refuses it while the shard has tokens. */
   | { readonly type: "removeShard"; readonly id: ShardId }
+  /** Always refused; see `RoutingRule`. */
   | { readonly type: "setRouting"; readonly routing: readonly RoutingRule[] }
   | { readonly type: "setReplicationFactor"; readonly replicationFactor: number }
   /** Replaces the zones in which leaders should be. An empty list ends the preference. */

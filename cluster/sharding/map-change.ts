@@ -6,6 +6,7 @@ import type {
   FoundingSettings,
   MapChange,
   MapResult,
+  NodeRecord,
   ShardRecord,
   ShardReplicas,
 } from "./cluster-map.ts";
@@ -19,6 +20,7 @@ import {
 import { withNamespace, withNewNamespace } from "./namespace-changes.ts";
 import { metaVotersWanted, planPlacement } from "./placement.ts";
 import { roleOf, withReaders } from "./readers.ts";
+import { noRoutingRules } from "./routing.ts";
 import { isDataShard, withArcsMoved, withNewShards, withoutShard } from "./shard-changes.ts";
 import { chooseTokens } from "./tokens.ts";
 
@@ -38,9 +40,8 @@ export function foundingMap(options: FoundingSettings): MapResult {
     featureLevel,
     replicationFactor,
     tokensPerShard,
-    nodes: sortedBy(options.nodes, (node) => node.id).map((node) => ({ ...node, state: "active" })),
+    nodes: sortedById(options.nodes).map((node) => ({ ...node, state: "active" })),
     shards: [],
-    routing: [],
   };
   const reason = whatIsWrongWithMembers(members);
   if (reason !== null) {
@@ -92,7 +93,6 @@ export function changeMap(map: ClusterMap, change: MapChange): MapResult {
 export function changeLiveMap(map: ClusterMap, change: MapChange): MapResult {
   const reroutes =
     change.type === "putShard" ||
-    change.type === "setRouting" ||
     (change.type === "removeShard" &&
       map.shards.some(({ id, tokens }) => id === change.id && tokens.length > 0));
   if (reroutes) {
@@ -154,7 +154,7 @@ function applyChange(map: ClusterMap, change: MapChange): Partial<ClusterMap> | 
     case "removeShard":
       return withoutShard(map, change.id);
     case "setRouting":
-      return { routing: sortedBy(change.routing, (rule) => rule.prefix) };
+      return noRoutingRules;
     case "setReplicationFactor":
       return { replicationFactor: change.replicationFactor };
     case "setLeaderZones":
@@ -183,19 +183,16 @@ function withReplicas(
   });
 }
 
-function put<T extends { readonly id: string | number }>(
-  list: readonly T[],
-  item: T,
-): readonly T[] {
-  return sortedBy([...list.filter((other) => other.id !== item.id), item], (entry) => entry.id);
+function put<T extends NodeRecord | ShardRecord>(list: readonly T[], item: T): readonly T[] {
+  return sortedById([...list.filter((other) => other.id !== item.id), item]);
 }
 
 /**
  * Sorts by number or by UTF-16 code units. Sorting by a locale could give another order on another
  * machine.
  */
-function sortedBy<T>(list: readonly T[], key: (item: T) => string | number): readonly T[] {
-  return list.toSorted((a, b) => (key(a) < key(b) ? -1 : 1));
+function sortedById<T extends { readonly id: string | number }>(list: readonly T[]): readonly T[] {
+  return list.toSorted((a, b) => (a.id < b.id ? -1 : 1));
 }
 
 function checked(map: ClusterMap): MapResult {

@@ -4,8 +4,6 @@ import type { ClusterMap, NodeRecord, ShardRecord } from "./cluster-map.ts";
 import { isMachineName } from "./machines.ts";
 import { isNamespace, wrongNamespaceName } from "./namespaces.ts";
 import { isReader } from "./readers.ts";
-import type { RoutingRule } from "./routing.ts";
-import { isDataShard } from "./shard-changes.ts";
 import { circle } from "./tokens.ts";
 
 /**
@@ -21,12 +19,7 @@ export const mapLimits = {
   /** Maximum number of tokens of all shards together. */
   tokens: 2 ** 19,
   weight: 16,
-  routingRules: 256,
   leaderZones: 16,
-  /** Maximum number of path segments in a `segments` rule. */
-  segments: 16,
-  /** Maximum length of a rule's prefix, in UTF-16 code units. */
-  prefixLength: 1024,
 } as const;
 
 const idPattern = /^[A-Za-z0-9._-]{1,64}$/;
@@ -52,18 +45,11 @@ export function whatIsWrong(map: ClusterMap): string | null {
  */
 export function whatIsWrongBesideTokens(map: ClusterMap): string | null {
   return (
-    whatIsWrongWithMembers(map) ??
-    wrongShards(map) ??
-    wrongNamespaces(map) ??
-    wrongReaders(map) ??
-    wrongRouting(map)
+    whatIsWrongWithMembers(map) ?? wrongShards(map) ?? wrongNamespaces(map) ?? wrongReaders(map)
   );
 }
 
-/**
- * Does the same as `whatIsWrong`, but ignores shards and routing rules. So it can check a map that
- * has no shards yet.
- */
+/** Does the same as `whatIsWrong`, but ignores the shards. So it can check a map without any. */
 export function whatIsWrongWithMembers(map: ClusterMap): string | null {
   return wrongHead(map) ?? wrongNodes(map.nodes) ?? wrongMachines(map) ?? wrongLeaderZones(map);
 }
@@ -286,34 +272,6 @@ function wrongTokens(shards: readonly ShardRecord[]): string | null {
       }
       owners.set(token, shard.id);
     }
-  }
-  return null;
-}
-
-function wrongRouting(map: ClusterMap): string | null {
-  const { routing } = map;
-  if (routing.length > mapLimits.routingRules) {
-    return `a map has at most ${mapLimits.routingRules} routing rules, not ${routing.length}`;
-  }
-  const shards = new Set<number>(map.shards.filter(isDataShard).map((shard) => shard.id));
-  return (
-    wrongOrder(
-      "routing prefix",
-      routing.map((rule) => rule.prefix),
-    ) ?? firstOf(routing, (rule) => wrongRule(rule, shards))
-  );
-}
-
-function wrongRule(rule: RoutingRule, shards: ReadonlySet<number>): string | null {
-  const name = `routing rule for ${JSON.stringify(rule.prefix)}`;
-  if (!isCount(rule.prefix.length, mapLimits.prefixLength) || !rule.prefix.isWellFormed()) {
-    return `${name} needs a prefix of 1 to ${mapLimits.prefixLength} characters`;
-  }
-  if (rule.type === "segments" && !isCount(rule.count, mapLimits.segments)) {
-    return `${name} must count 1 to ${mapLimits.segments} segments, not ${rule.count}`;
-  }
-  if (rule.type === "shard" && !shards.has(rule.shard)) {
-    return `${name} refers to shard ${rule.shard}, which is not a data shard of the map`;
   }
   return null;
 }

@@ -4,7 +4,7 @@ import { isNodeId, NodeId, ShardId } from "../types.ts";
 import type { ClusterMap, MapResult, NodeRecord, NodeState, ShardRecord } from "./cluster-map.ts";
 import { whatIsWrong } from "./map-check.ts";
 import type { NamespaceRecord } from "./namespaces.ts";
-import type { RoutingRule } from "./routing.ts";
+import { noRoutingRules } from "./routing.ts";
 
 /** Version of the format. Every encoded map contains it, and decoders refuse other versions. */
 const formatVersion = 1;
@@ -29,12 +29,6 @@ export function encodeMap(map: ClusterMap): Uint8Array {
     const start = JSON.stringify({ id, voters, learners, weight, ...life });
     return `${start.slice(0, -1)},"tokens":${textOf(shard.tokens)}}`;
   });
-  const routing = map.routing.map((rule) => {
-    const { type, prefix } = rule;
-    const count = rule.type === "segments" ? rule.count : undefined;
-    const shard = rule.type === "shard" ? rule.shard : undefined;
-    return { type, prefix, count, shard };
-  });
   const head = {
     version: formatVersion,
     // Level 1 is omitted, because nodes that understand only level 1 refuse the field.
@@ -48,7 +42,7 @@ export function encodeMap(map: ClusterMap): Uint8Array {
     leaderZones: map.leaderZones,
   };
   const start = JSON.stringify({ ...head, nodes }).slice(0, -1);
-  const text = `${start},"shards":[${shards.join()}],"routing":${JSON.stringify(routing)}}`;
+  const text = `${start},"shards":[${shards.join()}],"routing":[]}`;
   return new TextEncoder().encode(text);
 }
 
@@ -109,6 +103,9 @@ function parseMap(value: unknown): ClusterMap {
   if (fields.get("version") !== formatVersion) {
     throw new Malformed(`format version ${JSON.stringify(fields.get("version"))} is not known`);
   }
+  if (list(fields.get("routing"), "routing").length > 0) {
+    throw new Malformed(noRoutingRules);
+  }
   return {
     epoch: number(fields.get("epoch"), "epoch"),
     clusterId: string(fields.get("clusterId"), "clusterId"),
@@ -117,7 +114,6 @@ function parseMap(value: unknown): ClusterMap {
     tokensPerShard: number(fields.get("tokensPerShard"), "tokensPerShard"),
     nodes: list(fields.get("nodes"), "nodes").map(parseNode),
     shards: list(fields.get("shards"), "shards").map(parseShard),
-    routing: list(fields.get("routing"), "routing").map(parseRule),
     ...(fields.has("lastShardId") && { lastShardId: shardId(fields.get("lastShardId")) }),
     ...(fields.has("lastNamespaceId") && {
       lastNamespaceId: shardId(fields.get("lastNamespaceId")),
@@ -205,31 +201,6 @@ function parseNamespace(value: unknown): NamespaceRecord {
     historyMs: number(fields.get("historyMs"), "historyMs"),
     isOpen,
   };
-}
-
-function parseRule(value: unknown): RoutingRule {
-  const type = value instanceof Object && "type" in value ? value.type : undefined;
-  switch (type) {
-    case "hash": {
-      const fields = record(value, "rule", ["type", "prefix"]);
-      return { type, prefix: string(fields.get("prefix"), "prefix") };
-    }
-    case "segments": {
-      const fields = record(value, "rule", ["type", "prefix", "count"]);
-      const count = number(fields.get("count"), "count");
-      return { type, prefix: string(fields.get("prefix"), "prefix"), count };
-    }
-    case "shard": {
-      const fields = record(value, "rule", ["type", "prefix", "shard"]);
-      return {
-        type,
-        prefix: string(fields.get("prefix"), "prefix"),
-        shard: shardId(fields.get("shard")),
-      };
-    }
-    default:
-      throw new Malformed("a routing rule has the type hash, segments or shard");
-  }
 }
 
 /** Returns the fields of an object. Throws unless it has `names`, and otherwise only `optional`. */

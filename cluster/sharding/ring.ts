@@ -1,26 +1,7 @@
 import { assert } from "../assert.ts";
 import { metaShard, type ShardId } from "../types.ts";
-import { hash32 } from "./hash.ts";
-import { compileRules, hasOneRoute, matchingRule, routingKey } from "./routing.ts";
-import type { CompiledRule, RoutingRule } from "./routing.ts";
-import { circle } from "./tokens.ts";
-import type { TokenOwner } from "./tokens.ts";
-
-/** Result of `Ring.locate`: the shard of a key, and how it was found. */
-export interface KeyLocation {
-  readonly shard: ShardId;
-  /** The routing rule for the key, or null if no rule matches. */
-  readonly rule: RoutingRule | null;
-  /**
-   * The part of the key that was hashed, its hash, and the first token at or after the hash. Null
-   * when a rule assigns the key to a shard.
-   */
-  readonly hashed: {
-    readonly bytes: Uint8Array;
-    readonly hash: number;
-    readonly token: number;
-  } | null;
-}
+import { hashOf, noRoutingRules, type RoutingRule, tagOf } from "./routing.ts";
+import { circle, type TokenOwner } from "./tokens.ts";
 
 /**
  * The consistent-hash ring of one cluster map. A key belongs to the shard that owns the first token
@@ -39,13 +20,13 @@ export class Ring {
   readonly #starts: Uint32Array;
   /** Shift that converts a hash to the part of the circle that contains it: `hash >>> #shift`. */
   readonly #shift: number;
-  readonly #rules: readonly CompiledRule[];
 
-  /** Creates a ring from a valid ClusterMap. Only the shards and the routing rules are used. */
+  /** Creates a ring from a valid ClusterMap. Only the shards are used. */
   constructor(map: {
     readonly shards: readonly TokenOwner[];
-    readonly routing: readonly RoutingRule[];
+    readonly routing?: readonly RoutingRule[];
   }) {
+    assert((map.routing ?? []).length === 0, noRoutingRules);
     const count = map.shards.reduce((sum, { tokens }) => sum + tokens.length, 0);
     assert(count > 0, "a ring needs a token");
     const bits = Math.max(1, Math.ceil(Math.log2(count)));
@@ -62,16 +43,11 @@ export class Ring {
         ends[part] = (ends[part] ?? 0) + 1;
       }
     }
-    this.#rules = compileRules(map.routing);
   }
 
   /** Returns the shard of `key`. */
   shardOf(key: Uint8Array): ShardId {
-    const route = routingKey(key, this.#rules);
-    if (route.type === "shard") {
-      return route.shard;
-    }
-    return this.#ownerAt(this.#indexOf(hash32(key, 0, route.start, route.end)));
+    return this.#ownerAt(this.#indexOf(hashOf(key)));
   }
 
   /**
@@ -79,21 +55,7 @@ export class Ring {
    * shards.
    */
   shardOfPrefix(prefix: Uint8Array): ShardId | null {
-    return hasOneRoute(prefix, this.#rules) ? this.shardOf(prefix) : null;
-  }
-
-  /** Returns the shard of `key` and how it was found, for operators. */
-  locate(key: Uint8Array): KeyLocation {
-    const rule = matchingRule(key, this.#rules) ?? null;
-    const route = routingKey(key, this.#rules);
-    if (route.type === "shard") {
-      return { shard: route.shard, rule, hashed: null };
-    }
-    const hash = hash32(key, 0, route.start, route.end);
-    const index = this.#indexOf(hash);
-    const bytes = key.subarray(route.start, route.end);
-    const token = this.#tokens[index] ?? 0;
-    return { shard: this.#ownerAt(index), rule, hashed: { bytes, hash, token } };
+    return tagOf(prefix) === null ? null : this.shardOf(prefix);
   }
 
   /** Returns the fraction of the circle that each shard owns. Shards without tokens are omitted. */

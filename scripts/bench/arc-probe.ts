@@ -1,5 +1,5 @@
 import { setTimeout as delay } from "node:timers/promises";
-import { type Arcs, contains, hashOf } from "../../cluster/sharding/arcs.ts";
+import { type Arcs, containsKey } from "../../cluster/sharding/arcs.ts";
 
 /** Pause between two writes of the probe. */
 const restMs = 4;
@@ -22,7 +22,7 @@ export class ArcProbe {
   async begin(arcs: Arcs): Promise<void> {
     const before = this.end();
     let number = 0;
-    while (!contains(arcs, hashOf(Buffer.from(`probe/${number}`), []) ?? -1)) {
+    while (!containsKey(arcs, Buffer.from(`probe/${number}`))) {
       number += 1;
     }
     const window = { isOpen: true, ended: Promise.resolve() };

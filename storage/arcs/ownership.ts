@@ -1,13 +1,10 @@
-import { type Arcs, contains, hashOf } from "../../cluster/sharding/arcs.ts";
-import {
-  type CompiledRule,
-  compileRules,
-  type RoutingRule,
-} from "../../cluster/sharding/routing.ts";
+import { type Arcs, containsKey } from "../../cluster/sharding/arcs.ts";
+import { noRoutingRules, type RoutingRule } from "../../cluster/sharding/routing.ts";
 import * as field from "../codec/fields.ts";
 import { decodeWith } from "../codec/wire-codec.ts";
 import { type PastMove, pastMoveField } from "../commands/arc-commands.ts";
-import { arcsField, routingRuleField } from "../commands/job-codec.ts";
+import { arcsField, routingField } from "../commands/job-codec.ts";
+import { StoreFailure } from "../disk/failure.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 
@@ -18,7 +15,7 @@ export interface OwnershipRow {
    * ever sent it a key that it does not have now.
    */
   readonly arcs: Arcs | null;
-  /** A copy of the routing rules, because applying a command must not read the node's map. */
+  /** Always empty. */
   readonly routing: readonly RoutingRule[];
   /** The highest id of a move that the shard has opened or cancelled. */
   readonly newest: number;
@@ -35,7 +32,7 @@ const rowField = field.versioned(
   1,
   field.struct<OwnershipRow>({
     arcs: field.optional(arcsField),
-    routing: field.list(routingRuleField, 2),
+    routing: routingField,
     newest: field.uint,
     lastMove: field.uint,
     past: field.list(pastMoveField),
@@ -47,25 +44,16 @@ export class Ownership {
   readonly row: OwnershipRow;
   /** The id of the last move that changed the arcs, or 0; see `ShardRecord.lastMove`. */
   readonly lastMove: number;
-  readonly #rules: readonly CompiledRule[];
 
   constructor(row: OwnershipRow) {
     this.row = row;
     this.lastMove = row.lastMove;
-    this.#rules = compileRules(row.routing);
   }
 
   /** Returns whether the shard answers for a key, a lock or a TTL group with this name. */
   owns(name: Uint8Array): boolean {
     const { arcs } = this.row;
-    const hash = arcs === null ? null : hashOf(name, this.#rules);
-    return arcs === null || hash === null || contains(arcs, hash);
-  }
-
-  /** Returns whether a name is in these arcs. One that a rule assigns to a shard is in none. */
-  isIn(arcs: Arcs, name: Uint8Array): boolean {
-    const hash = hashOf(name, this.#rules);
-    return hash !== null && contains(arcs, hash);
+    return arcs === null || containsKey(arcs, name);
   }
 
   /** Stores a changed row, and returns the new ownership. */
@@ -76,12 +64,15 @@ export class Ownership {
   }
 }
 
-/** Returns the ownership in a state. */
+/** Returns the ownership in a state. Throws a StoreFailure if the row has routing rules. */
 export function ownershipOf(state: Pick<StateStore, "get">): Ownership {
   const body = state.get(stateTable.ownership, soleRow);
-  return new Ownership(
-    body === null
-      ? { arcs: null, routing: [], newest: 0, lastMove: 0, past: [] }
-      : decodeWith(rowField.read, body),
-  );
+  if (body === null) {
+    return new Ownership({ arcs: null, routing: [], newest: 0, lastMove: 0, past: [] });
+  }
+  const row = decodeWith(rowField.read, body);
+  if (row.routing.length > 0) {
+    throw new StoreFailure("other_format", `the keys of a shard are unknown: ${noRoutingRules}`);
+  }
+  return new Ownership(row);
 }

@@ -1,4 +1,9 @@
-import { type ArcMove, difference, intersection } from "../../cluster/sharding/arcs.ts";
+import {
+  type ArcMove,
+  containsKey,
+  difference,
+  intersection,
+} from "../../cluster/sharding/arcs.ts";
 import { circle } from "../../cluster/sharding/tokens.ts";
 import { versioned } from "../codec/fields.ts";
 import { decodeWith } from "../codec/wire-codec.ts";
@@ -97,17 +102,17 @@ export class ShardArcs {
     }
     const { changedBytes, changedBytesMax, isDraining, move } = transfer;
     const isSpent = changedBytes + this.changes.notedBytes >= (changedBytesMax ?? Infinity);
-    const isHeld = (isSpent || (isDraining && wouldLock)) && this.#ownership.isIn(move.arcs, name);
+    const isHeld = (isSpent || (isDraining && wouldLock)) && containsKey(move.arcs, name);
     return !isHeld && this.#ownership.owns(name);
   }
 
   /** Returns the rows of the move with this id, or null if the shard has no part in it now. */
   rowsOf(id: number): MovingRows | null {
-    const [transfer, ownership] = [this.#transfer, this.#ownership];
+    const transfer = this.#transfer;
     if (transfer?.move.id !== id) {
       return null;
     }
-    const moves = (name: Uint8Array): boolean => ownership.isIn(transfer.move.arcs, name);
+    const moves = (name: Uint8Array): boolean => containsKey(transfer.move.arcs, name);
     return { store: this.#store, tables: this.#tables, transfer, moves };
   }
 
@@ -126,7 +131,7 @@ export class ShardArcs {
       owned: ownership.row.arcs,
       oldestStamp: stamps.length === 0 ? null : Math.min(...stamps),
       page: await heldPage(
-        { store, tables, moves: (name) => ownership.isIn(arcs, name) },
+        { store, tables, moves: (name) => containsKey(arcs, name) },
         arcs.length === 0 ? { ...from, table: afterTables } : from,
       ),
     };
@@ -152,7 +157,7 @@ export class ShardArcs {
   }
 
   /** Begins the shard's part in a move. Returns the reason why it cannot, or null. */
-  open({ move, owned, routing }: CommandOf<"arcs_open">): string | null {
+  open({ move, owned }: CommandOf<"arcs_open">): string | null {
     const { shard } = this.#store;
     const arcs = this.#ownership.row.arcs ?? owned;
     if (this.#transfer !== null) {
@@ -163,19 +168,19 @@ export class ShardArcs {
     if (wrong.length > 0 || isDonor === (move.to === shard)) {
       return `the arcs of shard ${shard} differ from those in the cluster map`;
     }
-    this.own({ arcs, routing, newest: move.id });
+    this.own({ arcs, newest: move.id });
     this.set(newTransfer(move, isDonor ? "exporting" : "importing"));
     return null;
   }
 
   /** Replaces the arcs. A transfer to the shard itself then purges the rows of all other arcs. */
-  align({ seen, lastMove, owned, routing }: CommandOf<"arcs_align">): void {
+  align({ seen, lastMove, owned }: CommandOf<"arcs_align">): void {
     const { row } = this.#ownership;
     if (row.lastMove === seen && (this.#transfer?.stage ?? "released") === "released") {
       const newest = Math.max(row.newest, lastMove);
       const { shard } = this.#store;
       const arcs = difference([{ first: 0, last: circle - 1 }], owned);
-      this.own({ arcs: owned, routing, newest, lastMove, past: [] });
+      this.own({ arcs: owned, newest, lastMove, past: [] });
       this.set(newTransfer({ id: newest, from: shard, to: shard, arcs }, "purging"));
     }
   }
@@ -253,7 +258,7 @@ export class ShardArcs {
   #noteChange(number: number, row: StateRow): void {
     const table = this.#tables.get(number);
     const arcs = this.#transfer?.move.arcs ?? [];
-    const moves = (name: Uint8Array): boolean => this.#ownership.isIn(arcs, name);
+    const moves = (name: Uint8Array): boolean => containsKey(arcs, name);
     if (table !== undefined) {
       this.#obstacle ??= table.obstacle?.(row, moves) ?? null;
       if (moves(nameOf(table, row))) {

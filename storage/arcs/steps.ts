@@ -1,4 +1,5 @@
 import { difference, union } from "../../cluster/sharding/arcs.ts";
+import { noRoutingRules } from "../../cluster/sharding/routing.ts";
 import type { Revision } from "../../cluster/types.ts";
 import { CodecError } from "../codec/wire-codec.ts";
 import {
@@ -53,6 +54,9 @@ export class ArcSteps {
   open(command: CommandOf<"arcs_open">): Answer {
     const { arcs, store, hasOldAnswers } = this.#options;
     arcs.settle();
+    if (command.routing.length > 0) {
+      return this.#answer(noRoutingRules);
+    }
     if (command.move.id <= arcs.status.newest) {
       return this.#answer();
     }
@@ -142,6 +146,9 @@ export class ArcSteps {
 
   align(command: CommandOf<"arcs_align">): Answer {
     this.#options.arcs.settle();
+    if (command.routing.length > 0) {
+      return this.#answer(noRoutingRules);
+    }
     this.#options.arcs.align(command);
     this.#options.onAligned();
     return this.#answer();

@@ -4,7 +4,7 @@ import { LogIndex, type Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { keyDeadlinesTable, userKeysTable } from "../disk/keys.ts";
 import { type Descriptions, ofNodes } from "./description.ts";
-import { arcMoveField, arcsField, routingRuleField } from "./job-codec.ts";
+import { arcMoveField, arcsField, routingField } from "./job-codec.ts";
 
 /*
  * The steps of an arc move, from its donor to its taker. storage/arcs/README.md explains them. A
@@ -268,7 +268,7 @@ export const arcDescriptions: Descriptions<ArcCommand> = {
   arcs_open: {
     ...ofMoves,
     code: 40,
-    fields: { move: arcMoveField, owned: arcsField, routing: list(routingRuleField, 2) },
+    fields: { move: arcMoveField, owned: arcsField, routing: routingField },
   },
   arcs_store: {
     ...ofMoves,
@@ -288,7 +288,7 @@ export const arcDescriptions: Descriptions<ArcCommand> = {
   arcs_align: {
     ...ofMoves,
     code: 46,
-    fields: { seen: uint, lastMove: uint, owned: arcsField, routing: list(routingRuleField, 2) },
+    fields: { seen: uint, lastMove: uint, owned: arcsField, routing: routingField },
   },
   arcs_purge: {
     ...ofMoves,

@@ -42,18 +42,21 @@ export const arcMoveField: Field<ArcMove> = field.struct<ArcMove>({
   arcs: arcsField,
 });
 
-const moveState = oneOf("state of a move", ["planned", "moving", "done", "dropped"] as const);
-/** A routing rule. */
-export const routingRuleField: Field<RoutingRule> = field.union<RoutingRule>(
-  "type of routing rule",
-  {
-    hash: { code: 0, fields: { prefix: text } },
-    segments: { code: 1, fields: { prefix: text, count: uint } },
-    shard: { code: 2, fields: { prefix: text, shard: shardIdField } },
-  },
-  "malformed",
+/** A list of routing rules. It is read whole, so that a command with rules can be refused. */
+export const routingField: Field<readonly RoutingRule[]> = list(
+  field.union<RoutingRule>(
+    "type of routing rule",
+    {
+      hash: { code: 0, fields: { prefix: text } },
+      segments: { code: 1, fields: { prefix: text, count: uint } },
+      shard: { code: 2, fields: { prefix: text, shard: shardIdField } },
+    },
+    "malformed",
+  ),
+  2,
 );
 
+const moveState = oneOf("state of a move", ["planned", "moving", "done", "dropped"] as const);
 const move = field.struct<JobMove>({
   shard: shardIdField,
   from: list(nodeIdField),

@@ -16,13 +16,7 @@ import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import type { AccessCommand } from "../access/access.ts";
 import { accessChangeField, readAuthor, writeAuthor } from "../access/access-codec.ts";
 import { type BackupCommand, backupChangeField } from "./backup-ledger.ts";
-import {
-  arcMoveField,
-  jobField,
-  nodeIdField,
-  routingRuleField,
-  shardIdField,
-} from "./job-codec.ts";
+import { arcMoveField, jobField, nodeIdField, routingField, shardIdField } from "./job-codec.ts";
 import { readFeatureLevel } from "./record-codec.ts";
 import { markCommandForm, type RestoreMarkCommand } from "./restore-commands.ts";
 import { type BanCommand, recoveryField } from "./recovery.ts";
@@ -130,7 +124,7 @@ const change = field.union<MapChange>("change of the map", {
   addNamespace: { code: 63, fields: { name: text, settings, node: nodeIdField } },
   setNamespace: { code: 64, fields: { id: shardIdField, settings } },
   openNamespace: { code: 65, fields: { id: shardIdField } },
-  setRouting: { code: 6, fields: { routing: list(routingRuleField, 2) } },
+  setRouting: { code: 6, fields: { routing: routingField } },
   setReplicationFactor: { code: 7, fields: { replicationFactor: uint } },
   setLeaderZones: { code: 67, fields: { zones: list(text) } },
   raiseFeatureLevel: { code: 8, fields: { featureLevel: new Field(uint.write, readFeatureLevel) } },

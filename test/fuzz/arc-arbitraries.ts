@@ -32,6 +32,9 @@ const rule = fc.oneof(
   fc.record({ type: is("shard"), prefix: text, shard }),
 );
 
+/** Most steps have no rules, because a shard refuses any. */
+const routing = fc.oneof({ arbitrary: fc.constant([]), weight: 4 }, few(rule));
+
 const released = fc.record(mark);
 const past = fc.record({ move, released, activated: fc.option(fc.record({ ...mark, rows: sum })) });
 const status = fc.record({
@@ -68,7 +71,7 @@ const asOf = { revision, appliedIndex: mark.position, lastMove: fc.integer({ min
 /** Any step of an arc move. */
 export const anyArcEnvelope: fc.Arbitrary<CommandEnvelope> = fc
   .oneof(
-    fc.record({ type: is("arcs_open"), move, owned: arcs, routing: few(rule) }),
+    fc.record({ type: is("arcs_open"), move, owned: arcs, routing }),
     fc.record({
       type: is("arcs_store"),
       id: count,
@@ -84,7 +87,7 @@ export const anyArcEnvelope: fc.Arbitrary<CommandEnvelope> = fc
       seen: count,
       lastMove: count,
       owned: arcs,
-      routing: few(rule),
+      routing,
     }),
     fc.record({ type: is("arcs_cancel"), id: count }),
     fc.record({ type: is("arcs_purge"), id: count, rows, isLast: fc.boolean() }),

@@ -7,7 +7,7 @@ import { jobFor, withPlan } from "../../server/control/jobs/shards/new-jobs.ts";
 import { lackOfRoom } from "../../server/control/jobs/shards/room.ts";
 import { spaceLimits } from "../../storage/directory/disk-space.ts";
 import { idleLoad } from "../support/loads.ts";
-import { change, finish, found } from "../support/maps.ts";
+import { finish, found } from "../support/maps.ts";
 import { memoryOperations } from "./memory-operations.ts";
 
 const GiB = 2 ** 30;
@@ -56,12 +56,9 @@ test("new shards need room for one move at a time", () => {
   assert.equal(lackOf(found({}), add, 1.5), null);
 });
 
-test("the only shard stays, and so does a shard that a routing rule names", () => {
+test("the only shard stays", () => {
   const removal = { type: "remove", shard: ShardId(1) } as const;
   assert.throws(() => jobFor(found({ shardCount: 1 }), [], removal), /is the last shard,/);
-  const routing = [{ type: "shard", prefix: "logs/", shard: ShardId(1) }] as const;
-  const ruled = change(found({}), { type: "setRouting", routing });
-  assert.throws(() => jobFor(ruled, [], removal), /routing rule .* "logs\/"/);
 });
 
 test("shards do not change while a node may run an older release", async () => {

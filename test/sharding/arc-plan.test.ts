@@ -139,7 +139,7 @@ describe("the map of a running cluster", () => {
     const changes: readonly (readonly [MapChange, RegExp])[] = [
       [{ type: "removeShard", id: one }, /only an arc move/],
       [{ type: "putShard", shard: { ...bareShard(9, [5]), voters: [n1] } }, /only an arc move/],
-      [{ type: "setRouting", routing: [{ type: "hash", prefix: "a" }] }, /only an arc move/],
+      [{ type: "setRouting", routing: [{ type: "hash", prefix: "a" }] }, /routing rules/],
       [{ type: "moveArcs", move: { ...move, from: two, to: one } }, /does not own/],
       [{ type: "moveArcs", move: { ...move, to: three } }, /being born/],
       [{ type: "moveArcs", move: { ...move, to: ShardId(0) } }, /two data shards/],

@@ -160,15 +160,6 @@ describe("A change", () => {
     assert.match(remove(0), /the first shard must be the meta shard/);
   });
 
-  test("sets routing rules, sorted by prefix", () => {
-    const routing = [
-      { type: "hash", prefix: "b" },
-      { type: "segments", prefix: "a", count: 2 },
-    ] as const;
-    const next = change(map, { type: "setRouting", routing });
-    assert.deepEqual(next.routing, routing.toReversed());
-  });
-
   test("of a kind that does not exist is a programmer's error", () => {
     assert.throws(() => changeMap(map, { type: "explode" } as never), InvariantViolation);
   });
@@ -272,20 +263,5 @@ describe("Checking a map finds", () => {
     assert.match(broken({ shards: [meta, ...bare] }), /a ring has 1 to 524288 tokens, not 0/);
     const greedy = { ...meta, tokens: [1] };
     assert.match(broken({ shards: [greedy, one, two] }), /the meta shard owns no keys/);
-  });
-
-  test("routing rules that cannot be followed", () => {
-    const shard = ShardId(1);
-    const prefix = "p";
-    assert.match(broken({ routing: [{ type: "hash", prefix: "" }] }), /needs a prefix/);
-    assert.match(broken({ routing: [{ type: "hash", prefix: "\ud800" }] }), /needs a prefix/);
-    assert.match(broken({ routing: [{ type: "segments", prefix, count: 0 }] }), /1 to 16 segments/);
-    const meant = { type: "shard", prefix, shard } as const;
-    assert.equal(broken({ routing: [meant] }), "nothing");
-    assert.match(broken({ routing: [{ ...meant, shard: ShardId(3) }] }), /refers to shard 3/);
-    assert.match(broken({ routing: [{ ...meant, shard: ShardId(0) }] }), /refers to shard 0/);
-    assert.match(broken({ routing: [meant, meant] }), /routing prefix p is listed twice/);
-    const many = Array.from({ length: 257 }, (_, i) => ({ ...meant, prefix: `p${i}` }));
-    assert.match(broken({ routing: many }), /at most 256 routing rules, not 257/);
   });
 });

@@ -4,17 +4,12 @@ import fc from "fast-check";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { planPlacement } from "../../cluster/sharding/placement.ts";
-import { ShardId } from "../../cluster/types.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { bytes, change, found, mapOf, node, nodesArbitrary, reasonOf } from "../support/maps.ts";
 
 const map = change(found({ shardCount: 2, tokensPerShard: 2 }), {
-  type: "setRouting",
-  routing: [
-    { type: "hash", prefix: "a" },
-    { type: "segments", prefix: "b/é", count: 2 },
-    { type: "shard", prefix: "c", shard: ShardId(1) },
-  ],
+  type: "setReplicationFactor",
+  replicationFactor: 2,
 });
 
 test("A map is canonical JSON: fields in one order, without white space", () => {
@@ -91,7 +86,6 @@ describe("A decoder refuses, with a reason,", () => {
     assert.match(refusal('"epoch":2,', ""), /a map lacks the field epoch/);
     assert.match(refusal('"epoch":2,', '"epoch":2,"extra":0,'), /a map has no field "extra"/);
     assert.match(refusal('"zone":"a",', ""), /a node lacks the field zone/);
-    assert.match(refusal('"count":2', '"count":2,"shard":1'), /a rule has no field "shard"/);
   });
 
   test("fields of the wrong type", () => {
@@ -101,8 +95,11 @@ describe("A decoder refuses, with a reason,", () => {
     assert.match(refusal('"state":"active"', '"state":"happy"'), /"happy" is not a node state/);
     assert.match(refusal('"id":"n1"', '"id":"n 1"'), /node id is malformed: "n 1"/);
     assert.match(refusal('"id":0', '"id":-1'), /shard id out of range: -1/);
-    assert.match(refusal('"type":"hash"', '"type":"range"'), /hash, segments or shard/);
-    assert.match(refusal('{"type":"hash","prefix":"a"}', "null"), /hash, segments or shard/);
+  });
+
+  test("a routing rule", () => {
+    const ruled = '"routing":[{"type":"hash","prefix":"a"}]';
+    assert.match(refusal('"routing":[]', ruled), /routing rules are not supported/);
   });
 
   test("well-formed maps that contradict themselves", () => {

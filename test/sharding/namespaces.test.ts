@@ -97,12 +97,10 @@ test("data shards and namespaces count their ids apart, and reuse none", () => {
   assert.match(reasonOf(changeMap(last, { type: "addShards", nodes: [n1] })), /used up/);
 });
 
-test("a namespace gets no arcs and no rule, and no job removes it", () => {
+test("a namespace gets no arcs, and no job removes it", () => {
   const token = open.shards[1]?.tokens[0] ?? assert.fail();
   const move = { id: 9, from: ShardId(1), to: first, arcs: [{ first: token, last: token }] };
   assert.match(reasonOf(changeMap(open, { type: "moveArcs", move })), /two data shards/);
-  const routing = [{ type: "shard", prefix: "a", shard: first }] as const;
-  assert.match(reasonOf(changeMap(open, { type: "setRouting", routing })), /not a data shard/);
   assert.throws(() => jobFor(open, [], { type: "remove", shard: first }), /namespace delete a/);
 });
 

@@ -3,8 +3,7 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { hash32 } from "../../cluster/sharding/hash.ts";
 import { Ring } from "../../cluster/sharding/ring.ts";
-import type { RoutingRule } from "../../cluster/sharding/routing.ts";
-import { ShardId } from "../../cluster/types.ts";
+import { hashOf } from "../../cluster/sharding/routing.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { bareShard, bytes, found } from "../support/maps.ts";
 
@@ -29,14 +28,13 @@ test("A key belongs to the owner of the first token at or after its hash, around
   fc.assert(
     fc.property(tokens, fc.integer({ min: 1, max: 4 }), (list, shardCount) => {
       const shards = shardsWith(list, shardCount);
-      const ring = new Ring({ shards, routing: [] });
+      const ring = new Ring({ shards });
       const points = shards.flatMap((shard) => shard.tokens.map((at) => ({ at, id: shard.id })));
       points.sort((a, b) => a.at - b.at);
       for (let i = 0; i < 50; i++) {
         const key = bytes(`key-${i}`);
         const owner = points.find((point) => point.at >= hash32(key)) ?? points[0];
         assert.equal(ring.shardOf(key), owner?.id);
-        assert.equal(ring.locate(key).hashed?.token, owner?.at);
       }
     }),
     fuzzParameters(300),
@@ -47,7 +45,7 @@ test("A token owns the hash that equals it, and not the next one", () => {
   const hash = hash32(bytes("edge"));
   const owner = (token: number): number => {
     const shards = [bareShard(1, [token]), bareShard(2, [(token + 2 ** 31) % 2 ** 32])];
-    return new Ring({ shards, routing: [] }).shardOf(bytes("edge"));
+    return new Ring({ shards }).shardOf(bytes("edge"));
   };
   assert.equal(owner(hash), 1);
   assert.equal(owner(hash + 1), 1);
@@ -60,20 +58,27 @@ test("Keys with one tag share a shard", () => {
   assert.deepEqual(new Set(shards), new Set([ring.shardOf(bytes("u7"))]));
 });
 
-test("locate explains a key by rule, bytes, hash and token, and agrees with shardOf", () => {
-  const routing: readonly RoutingRule[] = [
-    { type: "shard", prefix: "q/", shard: ShardId(2) },
-    { type: "segments", prefix: "u/", count: 2 },
-  ];
-  const ring = new Ring({ ...found({}), routing });
-  const segments = ring.locate(bytes("u/42/name"));
-  assert.equal(segments.rule, routing[1]);
-  assert.deepEqual(segments.hashed?.bytes, bytes("u/42"));
-  assert.equal(segments.hashed?.hash, hash32(bytes("u/42")));
-  assert.equal(segments.shard, ring.shardOf(bytes("u/42/name")));
-  assert.deepEqual(ring.locate(bytes("q/1")), { shard: 2, rule: routing[0], hashed: null });
-  assert.equal(ring.shardOf(bytes("q/1")), 2);
-  assert.equal(ring.locate(bytes("other")).rule, null);
+test("Only the bytes inside {tag} are hashed, by the rules of Redis Cluster", () => {
+  const whole = ["users/42", "/", "foo{}{bar}", "foo{bar", "foo}bar{", "{}"];
+  for (const [key, hashed] of [
+    ["{user1000}.following", "user1000"],
+    ["foo{bar}{zap}", "bar"],
+    ["foo{{bar}}zap", "{bar"],
+    ["a}b{c}", "c"],
+    ...whole.map((each) => [each, each] as const),
+  ] as const) {
+    assert.equal(hashOf(bytes(key)), hash32(bytes(hashed)), key);
+  }
+});
+
+test("The keys with a prefix have one shard only if the prefix has a whole tag", () => {
+  const ring = new Ring(found({}));
+  const shard = ring.shardOf(bytes("mail"));
+  const prefixes = ["{mail}", "x/{mail}/1", "", "mail", "{mail", "{}a"];
+  assert.deepEqual(
+    prefixes.map((prefix) => ring.shardOfPrefix(bytes(prefix))),
+    [shard, shard, null, null, null, null],
+  );
 });
 
 test("Shares add up to one, and match the fraction of the keys that each shard gets", () => {
@@ -95,5 +100,5 @@ test("Shares add up to one, and match the fraction of the keys that each shard g
 });
 
 test("A ring without a token is a programmer's error", () => {
-  assert.throws(() => new Ring({ shards: [bareShard(1, [])], routing: [] }), /needs a token/);
+  assert.throws(() => new Ring({ shards: [bareShard(1, [])] }), /needs a token/);
 });

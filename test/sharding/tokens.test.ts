@@ -21,7 +21,7 @@ function grow(weights: readonly number[], tokensPerShard: number): readonly Toke
 }
 
 function ringOf(shards: readonly TokenOwner[]): Ring {
-  return new Ring({ shards, routing: [] });
+  return new Ring({ shards });
 }
 
 /** Returns the largest share of a shard, as a multiple of the fair share for its weight. */

@@ -123,7 +123,6 @@ async function ringOf(stage: Stage): Promise<Ring> {
     ),
   );
   return new Ring({
-    routing: [],
     shards: shards.map(({ shard, tokens }) => ({ id: shard, weight: 1, tokens })),
   });
 }

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { ownershipOf } from "../../storage/arcs/ownership.ts";
 import { make, plain } from "../support/shard-harness.ts";
 import { listed, MovingShards, nameThat } from "./moving-shards.ts";
 
@@ -19,4 +20,29 @@ test("an alignment that takes keys away ends the history, so that watches start 
     (await listed(donor)).map((line) => line.split(" ")[0]),
     [kept],
   );
+});
+
+test("a step with routing rules is refused, and changes nothing", async () => {
+  const shards = await MovingShards.create();
+  const owned = [{ first: 0, last: 2 ** 32 - 1 }];
+  const routing = [{ type: "segments", prefix: "users/", count: 2 }] as const;
+  for (const step of [
+    { type: "arcs_open", move: shards.plan(), owned, routing },
+    { type: "arcs_align", seen: 0, lastMove: 7, owned, routing },
+  ] as const) {
+    assert.deepEqual(shards.donor.run(step), {
+      type: "arcs",
+      status: { knowsArcs: false, newest: 0, lastMove: 0, last: null, transfer: null },
+      refusal: "routing rules are not supported",
+      rows: null,
+    });
+  }
+});
+
+test("a stored ownership is read without routing rules, and refused with one", () => {
+  // The version, no arcs, the rules, the newest move, the last move, and no past moves.
+  const read = (rules: string) =>
+    ownershipOf({ get: () => Buffer.from(`0100${rules}090700`, "hex") });
+  assert.equal(read("00").lastMove, 7);
+  assert.throws(() => read("01000161"), /routing rules are not supported/);
 });

@@ -343,7 +343,7 @@ for (const hasTaker of [true, false]) {
       /lost/,
     );
     const known = options.map().shards.slice(0, hasTaker ? 2 : 1);
-    let map = { epoch: 100, shards: known, routing: [] } as unknown as ClusterMap;
+    let map = { epoch: 100, shards: known } as unknown as ClusterMap;
     const propose: RoundOptions["propose"] = (command) => {
       const isMove = command.type === "change" && command.change.type === "moveArcs";
       const changed = isMove ? withArcsMoved(map, move) : {};

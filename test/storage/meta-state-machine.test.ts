@@ -70,6 +70,14 @@ describe("the state machine of the meta shard", () => {
     assert.equal(harness.machine.revision, 1);
   });
 
+  it("refuses routing rules, and keeps the map", async () => {
+    const harness = await withMap();
+    const routing = [{ type: "shard", prefix: "logs/", shard: ShardId(1) }] as const;
+    assert.deepEqual(harness.run(change({ type: "setRouting", routing })), [
+      { type: "refused", epoch: 1, reason: "routing rules are not supported" },
+    ]);
+  });
+
   it("has the same state after a restart and after a snapshot", async () => {
     const harness = await MetaHarness.create();
     harness.run({ type: "found", map: founding() }, change(drain));

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
-import { type ArcMove, contains, hashOf } from "../../cluster/sharding/arcs.ts";
+import { type ArcMove, containsKey } from "../../cluster/sharding/arcs.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import {
   type ArcMoveControl,
@@ -23,7 +23,7 @@ const shards = [
   { id: second, weight, tokens: [], voters: [], learners: [] },
 ];
 
-export const moves = (name: string): boolean => contains(arcs, hashOf(bytes(name), []) ?? -1);
+export const moves = (name: string): boolean => containsKey(arcs, bytes(name));
 
 /** Returns the first name of a series that moves, or that stays. */
 export function nameThat(isMoving: boolean, nameAt: (at: number) => string): string {
@@ -85,7 +85,7 @@ export class MovingShards {
         return { cancel: () => clearImmediate(timer) };
       },
     };
-    return { router, map: () => ({ shards, routing: [] }), clock: () => 0, timers };
+    return { router, map: () => ({ shards }), clock: () => 0, timers };
   }
 
   run(move = this.plan(), control: Partial<ArcMoveControl> = {}): Promise<ArcMoveEnd> {

@@ -197,7 +197,7 @@ function plain(state: ClusterState) {
   };
 }
 
-/** Shows the shard and the nodes of a key, and the routing rule that applies to it. */
+/** Shows the shard and the nodes of a key, and the part of the key that decides them. */
 export async function locate(input: Input, { caller }: Connection): Promise<void> {
   const key = input.argument(0);
   const { body } = await caller.call({ method: "GET", path: placePath(key), kind: "repeatable" });

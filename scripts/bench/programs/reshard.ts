@@ -206,7 +206,6 @@ async function ringOf(store: Store): Promise<Ring> {
   const answer = await ask<Tokens>(store, "GET", "/v1/cluster/tokens");
   return new Ring({
     shards: answer.shards.map(({ shard, tokens }) => ({ id: shard, weight: 1, tokens })),
-    routing: [],
   });
 }
 

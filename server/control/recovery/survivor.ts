@@ -173,15 +173,16 @@ function revivalCommands(shard: ShardId, recovery: Recovery, meta: Meta): Uint8A
  * these commands changes nothing in a shard that does not need it.
  */
 function arcCommands(shard: ShardId, { map, jobs }: Meta): Command[] {
-  const { shards = [], routing = [] } = map ?? {};
+  const shards = map?.shards ?? [];
   const lastMove = lastMoveOf({ shards }, shard);
   const move = attemptedMove(jobs);
+  const open = { type: "arcs_open", routing: [] } as const;
   const commands: Command[] = [];
   // A shard that has missed its first move knows no arcs, and would answer for keys that it lacks.
   if (lastMove > 0) {
-    commands.push({ type: "arcs_open", move: refillOf(lastMove, shard, []), owned: [], routing });
+    commands.push({ ...open, move: refillOf(lastMove, shard, []), owned: [] });
   } else if (move?.to === shard) {
-    commands.push({ type: "arcs_open", move, owned: arcsOf(shards, shard), routing });
+    commands.push({ ...open, move, owned: arcsOf(shards, shard) });
   }
   // The taker may have changes that the donor has lost, and whose numbers it will use again.
   if (move?.from === shard) {

@@ -1,5 +1,4 @@
-import { type Arcs, hashCount } from "../../../cluster/sharding/arcs.ts";
-import { compileRules, routingKey } from "../../../cluster/sharding/routing.ts";
+import { type Arcs, containsKey, hashCount } from "../../../cluster/sharding/arcs.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { type Ownership, pastMovesMax } from "../../../storage/arcs/ownership.ts";
 import type { WatchFilter } from "../../base/api/service.ts";
@@ -44,36 +43,20 @@ const ofPrefixes = new WeakMap<Ownership, ShardMoves>();
 export function movesOf(shard: ShardId, ownership: Ownership, filter: WatchFilter): ShardMoves {
   const keys = exactKeysOf(filter);
   if (keys === null) {
-    const moves = ofPrefixes.get(ownership) ?? traced(shard, ownership, 0, hashCount);
+    const moves = ofPrefixes.get(ownership) ?? traced(shard, ownership, hashCount);
     ofPrefixes.set(ownership, moves);
     return moves;
   }
-  const rules = compileRules(ownership.row.routing);
-  const pinned = keys.filter((key) => {
-    const route = routingKey(key, rules);
-    return route.type === "shard" && route.shard === shard;
-  });
-  return traced(
-    shard,
-    ownership,
-    pinned.length,
-    (arcs) => keys.filter((key) => ownership.isIn(arcs, key)).length,
-  );
+  return traced(shard, ownership, (arcs) => keys.filter((key) => containsKey(arcs, key)).length);
 }
 
 /**
  * Undoes the moves one by one, to find out when the shard owned watched keys.
  *
- * @param pinned number of watched keys that a rule assigns to the shard
  * @param count returns the number of watched keys or hashes in some arcs
  */
-function traced(
-  shard: ShardId,
-  { row }: Ownership,
-  pinned: number,
-  count: (arcs: Arcs) => number,
-): ShardMoves {
-  let owned = pinned + count(row.arcs ?? []);
+function traced(shard: ShardId, { row }: Ownership, count: (arcs: Arcs) => number): ShardMoves {
+  let owned = count(row.arcs ?? []);
   if (row.past.length === 0) {
     // A recovery has replaced the arcs, and has emptied the history. Only the id matters.
     const marks = { id: row.lastMove, from: shard, to: shard, released: 0, index: 0 };

@@ -127,7 +127,6 @@ export function desiredReplicas(map: ClusterMap): ReadonlyMap<ShardId, DesiredRe
 
 function sameRoutes(a: ClusterMap, b: ClusterMap): boolean {
   return (
-    JSON.stringify(a.routing) === JSON.stringify(b.routing) &&
     a.shards.length === b.shards.length &&
     a.shards.every((shard, index) => {
       const other = b.shards[index];

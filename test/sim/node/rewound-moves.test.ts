@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { contains, hashOf } from "../../../cluster/sharding/arcs.ts";
+import { containsKey } from "../../../cluster/sharding/arcs.ts";
 import { isActive } from "../../../cluster/sharding/jobs.ts";
 import { LogIndex, metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
@@ -79,7 +79,7 @@ for (const each of cases) {
     );
     const isGone = (key: string) =>
       plan.lostKeys.some(({ kind, arcs }) => {
-        return kind === "keys" && contains(arcs, hashOf(Buffer.from(key), []) ?? -1);
+        return kind === "keys" && containsKey(arcs, Buffer.from(key));
       });
     await check(cluster, survivor, [...filled.filter((key) => !isGone(key)), ...writers.late]);
   });

@@ -1,7 +1,6 @@
-import { contains, hashOf } from "../../../cluster/sharding/arcs.ts";
+import { containsKey } from "../../../cluster/sharding/arcs.ts";
 import { isBanned } from "../../../cluster/sharding/ban.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
-import { type CompiledRule, compileRules } from "../../../cluster/sharding/routing.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { LostKeys, RecoveryPlan } from "../../../server/base/api/recovery.ts";
 import { defaultConfig } from "../../../server/base/config/config.ts";
@@ -142,16 +141,10 @@ export class Disaster implements Part {
       if (isDue) {
         this.#givenUp.add(lost);
         const sinceMs = lost.kind === "keys" ? 0 : logs.keptUntilMs(shard);
-        giveUp(`moved ${lost.kind}`, sinceMs, (key) =>
-          contains(lost.arcs, hashOf(key, this.#rules()) ?? -1),
-        );
+        giveUp(`moved ${lost.kind}`, sinceMs, (key) => containsKey(lost.arcs, key));
       }
     }
     this.#checkSurvivor(shard);
-  }
-
-  #rules(): readonly CompiledRule[] {
-    return compileRules(this.#stage.map?.routing ?? []);
   }
 
   /** Checks that no surviving replica has applied an entry that the recovery loses. */

@@ -1,4 +1,4 @@
-import { contains, hashOf } from "../../../cluster/sharding/arcs.ts";
+import { containsKey } from "../../../cluster/sharding/arcs.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
 import { make } from "../../support/shard-harness.ts";
@@ -95,7 +95,7 @@ export function writers(stage: Stage): Part {
       if (command?.type === "arcs_open" && command.move.from === shard && bursts-- > 0) {
         const { arcs } = command.move;
         moving = Array.from({ length: 200 }, (_, at) => `w${at + 1}`).filter((key) =>
-          contains(arcs, hashOf(bytes(key), []) ?? -1),
+          containsKey(arcs, bytes(key)),
         );
         burst(random.pick([3, 10, 10, 40]));
       }

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { type ArcMove, arcsOf, contains, hashOf } from "../../../cluster/sharding/arcs.ts";
+import { type ArcMove, arcsOf, containsKey } from "../../../cluster/sharding/arcs.ts";
 import { metaShard, ShardId } from "../../../cluster/types.ts";
 import type { Consistency } from "../../../server/base/api/service.ts";
 import { pause } from "../../../server/base/runtime/timers.ts";
@@ -70,7 +70,7 @@ export class Stage implements StepListener<Observed> {
   /** Returns keys of the arcs that move. */
   keys(count: number): readonly string[] {
     const all = Array.from({ length: 10 * count + 50 }, (_, at) => `key${at}`);
-    return all.filter((key) => contains(this.#arcs, hashOf(bytes(key), []) ?? -1)).slice(0, count);
+    return all.filter((key) => containsKey(this.#arcs, bytes(key))).slice(0, count);
   }
 
   leaderOf(shard: ShardId): Machine {

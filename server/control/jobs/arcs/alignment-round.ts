@@ -165,7 +165,7 @@ export class AlignmentRound {
   }
 
   async #refill(shard: ShardId, own: ArcHolding, all: ReadonlyMap<ShardId, ArcHolding>) {
-    const { shards, routing } = this.#map;
+    const { shards } = this.#map;
     // A shard that knows no arcs has served all of them, so older rows must not replace its own.
     const arcs = own.owned === null ? [] : difference(arcsOf(shards, shard), own.owned);
     const sources = sourcesOf(arcs, all).filter((source) => source.shard !== shard);
@@ -181,7 +181,6 @@ export class AlignmentRound {
             )
           : [],
         sources,
-        routing,
         peerOf: (other, id) => this.#peer(other, id),
         newId: () => this.#newId(),
         signal: this.#signal,
@@ -191,10 +190,10 @@ export class AlignmentRound {
 
   /** Replaces the arcs of a shard whose last move is still `seen`. */
   async #give(shard: ShardId, owned: Arcs, seen: number, lastMove: number): Promise<ArcStatus> {
-    const [peer, { routing }] = [this.#peer(shard), this.#map];
+    const peer = this.#peer(shard);
     // The purge gets the shard's newest id. A late end of an earlier move must not end it.
     await peer.send({ type: "arcs_cancel", id: await this.#newId() });
-    return (await peer.send({ type: "arcs_align", seen, lastMove, owned, routing })).status;
+    return (await peer.send({ type: "arcs_align", seen, lastMove, owned, routing: [] })).status;
   }
 
   /**

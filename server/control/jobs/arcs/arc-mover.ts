@@ -21,7 +21,7 @@ import { MovePeer, type ShardRouter } from "./move-peer.ts";
 export interface ArcMoverOptions {
   readonly router: ShardRouter;
   /** Returns a map that has all earlier moves. */
-  readonly map: () => Pick<ClusterMap, "shards" | "routing">;
+  readonly map: () => Pick<ClusterMap, "shards">;
   readonly clock: () => number;
   readonly timers: Timers;
   /** Returns a revision above all that were used before the latest recovery, or 0. */
@@ -152,14 +152,9 @@ class ArcMover {
     if (before.newest >= this.#move.id) {
       return before;
     }
-    const { shards, routing } = this.#options.map();
-    const owned = before.knowsArcs ? [] : arcsOf(shards, peer.shard);
-    const { status, refusal } = await peer.send({
-      type: "arcs_open",
-      move: this.#move,
-      owned,
-      routing,
-    });
+    const owned = before.knowsArcs ? [] : arcsOf(this.#options.map().shards, peer.shard);
+    const command = { type: "arcs_open", move: this.#move, owned, routing: [] } as const;
+    const { status, refusal } = await peer.send(command);
     this.#obstacle ??= refusal;
     return status;
   }

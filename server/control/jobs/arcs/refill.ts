@@ -1,5 +1,4 @@
 import { type Arcs, difference } from "../../../../cluster/sharding/arcs.ts";
-import type { RoutingRule } from "../../../../cluster/sharding/routing.ts";
 import type { ShardId } from "../../../../cluster/types.ts";
 import { isRefill, refillOf, type Source } from "../../../../storage/arcs/holdings.ts";
 import {
@@ -18,7 +17,6 @@ export interface Refill {
   /** Those of the arcs in which the shard may have old rows that the sources replace. */
   readonly outdated: Arcs;
   readonly sources: readonly Source[];
-  readonly routing: readonly RoutingRule[];
   readonly peerOf: (shard: ShardId, id?: number) => MovePeer;
   /** Resolves to an id that no move has. */
   readonly newId: () => Promise<number>;
@@ -80,7 +78,7 @@ export async function endRefill(taker: MovePeer, { transfer }: ArcStatus): Promi
 
 async function open(taker: MovePeer, arcs: Arcs, work: Refill): Promise<ArcTransfer | null> {
   const move = refillOf(await work.newId(), taker.shard, arcs);
-  const command = { type: "arcs_open", move, owned: [], routing: work.routing } as const;
+  const command = { type: "arcs_open", move, owned: [], routing: [] } as const;
   const { transfer } = (await taker.send(command)).status;
   return transfer?.move.id === move.id ? transfer : null;
 }

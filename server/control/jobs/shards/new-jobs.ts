@@ -166,12 +166,6 @@ function checkRemoving(map: ClusterMap, active: readonly Job[], id: ShardId): vo
       : "adds it: cancel that job";
     refuse(`shard ${id} cannot be removed now, because job ${own?.id} ${what}`);
   }
-  const rule = map.routing.find((each) => each.type === "shard" && each.shard === id);
-  if (rule !== undefined) {
-    refuse(
-      `a routing rule keeps the keys with the prefix ${JSON.stringify(rule.prefix)} in shard ${id}`,
-    );
-  }
   if (!map.shards.some((each) => hasKeys(each) && each.id !== id && !leaving.has(each.id))) {
     const left = leaving.size > 0 ? " that no job removes" : "";
     refuse(`shard ${id} is the last shard${left}, and a cluster needs one`);

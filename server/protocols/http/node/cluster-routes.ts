@@ -1,5 +1,6 @@
 import type { FastifyRequest } from "fastify";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
+import { hashOf } from "../../../../cluster/sharding/routing.ts";
 import { isInUse } from "../../../../cluster/sharding/shard-changes.ts";
 import { metaShard } from "../../../../cluster/types.ts";
 import { counterSchema, jsonKey, keySchema, revisionSchema } from "../forms/json-values.ts";
@@ -47,12 +48,12 @@ export const clusterRoutes: Routes = (app, kit) => {
     const { key64 } = ringForm.parse(query);
     const view = kit.service.cluster();
     const key = keyOfRequest(path, ring, key64);
-    const { shard, hashed } = kit.service.ring().locate(key);
+    const shard = kit.service.ring().shardOf(key);
     const home = view.shards.find(({ id }) => id === shard);
     return withOldMembers(request, ring, {
       ...jsonKey(key),
       shard,
-      hash: hashed?.hash ?? null,
+      hash: hashOf(key),
       epoch: String(view.epoch),
       leader: home?.leader ?? null,
       leader_http_address: kit.keyspace.leaderAddressOf(key),
@@ -98,14 +99,10 @@ export const clusterRoutes: Routes = (app, kit) => {
 };
 
 /** From this answer, a client can compute the shard of every key, and call its leader. */
-function jsonTokens(map: Pick<ClusterMap, "epoch" | "routing" | "shards">) {
+function jsonTokens(map: Pick<ClusterMap, "epoch" | "shards">) {
   return {
     epoch: String(map.epoch),
-    routing: map.routing.map((rule) => ({
-      prefix: rule.prefix,
-      segments: rule.type === "segments" ? rule.count : null,
-      shard: rule.type === "shard" ? rule.shard : null,
-    })),
+    routing: [],
     shards: map.shards
       .filter((shard) => isInUse(shard) && shard.namespace === undefined)
       .map(({ id, tokens }) => ({ shard: id, tokens })),
@@ -326,7 +323,7 @@ const ringDocs: RouteDocs = {
         ...keySchema,
         shard: Type.Integer(),
         hash: Type.Union([Type.Integer(), Type.Null()], {
-          description: "Position on the ring, from 0 to 2^32 - 1; null if a rule names the shard.",
+          description: "Position on the ring, from 0 to 2^32 - 1.",
         }),
         epoch: epochSchema,
         leader: leaderSchema,
@@ -342,7 +339,7 @@ const tokensDocs: RouteDocs = {
   id: "getTokens",
   summary: "Show the ring, from which a client can compute the shard of every key",
   description:
-    "A key belongs to the shard with the first token at or after the xxHash32 of the key, or of its {tag}. The longest prefix in `routing` can change that: the hash of the first `segments` of the path counts, or all keys belong to one `shard`.",
+    "A key belongs to the shard with the first token at or after the xxHash32 of the key, or of its {tag}. `routing` is always empty.",
   tags,
   responses: {
     ...commonProblems,
