@@ -105,6 +105,7 @@ export const layers: Readonly<
     ["data/keyspace", "the only entrance for every protocol: limits, rights, typed operations"],
     ["data/transactions", "runs the transactions that the keyspace cannot give to one shard"],
     ["data/large", "stores values in chunks, and removes the chunks that nobody needs"],
+    ["data/terraform", "keeps the states of Terraform in keys, with their locks and versions"],
     ["data/namespaces", "runs the requests to namespaces"],
     ["telemetry", "looks at all of the above; nothing above looks back"],
     ["telemetry/findings", "collects the evidence for findings from all nodes"],
@@ -139,7 +140,7 @@ export const layers: Readonly<
     ],
     ["protocols/http/namespaces", "creates and deletes namespaces"],
     ["protocols/http/combined", "several requests of http/kv in one"],
-    ["protocols/http/terraform", "states of Terraform, which are keys of http/kv"],
+    ["protocols/http/terraform", "the routes of Terraform, which read and upload like http/kv"],
     [
       "protocols/http",
       "the app with all routes: the outermost layer, so that nothing depends on HTTP",

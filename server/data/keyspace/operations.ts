@@ -31,22 +31,6 @@ export type CommandRequest =
   | AppendRequest
   | TransactionRequest;
 
-/** A key with its revision, which is 0 if the key does not exist. */
-export interface KeyVersion {
-  readonly key: Uint8Array;
-  readonly revision: number;
-}
-
-/** Returns the transaction that runs an operation only if a key still has a revision. */
-export function whileUnchanged(
-  { key, revision }: KeyVersion,
-  operation: Operation,
-): TransactionRequest {
-  const compare = { key, target: "mod_revision", operator: "equal", operand: revision } as const;
-  const branches = { success: [operation], failure: [] };
-  return { type: "transaction", compares: [compare], ...branches, fence: null };
-}
-
 /** Returns the command that a shard applies for a request. */
 export function commandOf(request: CommandRequest, valueBytesMax: number): Command {
   if (request.type !== "transaction") {

@@ -1,30 +1,41 @@
+import { Buffer } from "node:buffer";
+import { hash } from "node:crypto";
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { Call } from "../../../data/keyspace/call.ts";
 import { anyValueBytesMax, takesLargeValues } from "../../../data/keyspace/limits.ts";
+import { mayUse, readKey } from "../../../data/terraform/key-access.ts";
+import { lockIdOf, StateCheck } from "../../../data/terraform/state-check.ts";
+import { lockAddressOf, type StateKeys, stateKeysOf } from "../../../data/terraform/state-keys.ts";
+import { LockedByOther, StateLock } from "../../../data/terraform/state-lock.ts";
+import { type Parts, TerraformWriter } from "../../../data/terraform/state-writer.ts";
+import { listVersions } from "../../../data/terraform/versions.ts";
 import { type BodyLimit, readBody } from "../forms/body-reader.ts";
 import { BodyStream, mayExceed } from "../forms/body-stream.ts";
+import { idempotencyKeyOf } from "../forms/conditions.ts";
+import { keyOfPath } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
-import { queryForm } from "../forms/query.ts";
+import { queryForm, textParameter } from "../forms/query.ts";
 import { inertHeaders } from "../../shared/browsers.ts";
 import { commonHeaders, sendJson } from "../kit/responses.ts";
 import {
   callOf,
   commonParameters,
+  refuseBody,
   type RouteDocs,
   type RouteKit,
   type Routes,
 } from "../kit/route-kit.ts";
 import { SingleReply } from "../kv/key-request.ts";
 import { get, getForm } from "../kv/reads.ts";
-import { smallOrLarge } from "../kv/upload.ts";
-import { lockIdParameter, terraformDocs } from "./docs.ts";
-import { mayUse, readKey } from "./key-access.ts";
-import { lockIdOf, StateCheck } from "./state-check.ts";
-import { bareRoute, lockAddressOf, type StateKeys, stateKeysOf } from "./state-keys.ts";
-import { LockedByOther, StateLock } from "./state-lock.ts";
-import { type Parts, TerraformWriter } from "./state-writer.ts";
-import { addVersionRoutes } from "./version-routes.ts";
+import { beginTransfer, smallOrLarge } from "../kv/upload.ts";
+import { lockIdParameter, terraformDocs, versionDocs } from "./docs.ts";
+
+/** The path of states without a name. */
+const bareRoute = "/v1/terraform/";
+
+/** The path of the versions of states. A path below `bareRoute` could be the name of a state. */
+const versionsRoute = "/v1/terraform-versions/";
 
 /** The methods of Terraform's `http` backend that Fastify does not know. */
 export const terraformMethods: readonly string[] = ["LOCK", "UNLOCK"];
@@ -62,7 +73,7 @@ export const terraformRoutes: Routes = (app, kit) => {
       throw new ServiceError("bad_request", "GET takes no body, and cannot lock a state");
     }
     const form = { ...standardRead, ...plain.parse(query) };
-    return get(kit, { request, reply: new SingleReply(reply), key: stateKeysOf(path).state, form });
+    return get(kit, { request, reply: new SingleReply(reply), key: keysOfPath(path).state, form });
   };
   const onDelete = changing(kit, locked, remove);
   const onLock = changing(kit, plain, async (change) =>
@@ -88,6 +99,63 @@ export const terraformRoutes: Routes = (app, kit) => {
   addVersionRoutes(app, kit);
 };
 
+/** Adds the routes that list the versions of a state, and bring one back. */
+function addVersionRoutes(app: FastifyInstance, kit: RouteKit): void {
+  const { keyspace, log } = kit;
+  const listing = queryForm(commonParameters(kit.config));
+  const restoring = queryForm({
+    ...commonParameters(kit.config),
+    ID: lockIdParameter(),
+    version: textParameter({
+      description: "The version that becomes the state.",
+      allowed: "a number from the list of versions",
+      pattern: "^[0-9]+$",
+      otherwise: null,
+      read: (text) => (/^\d{1,10}$/.test(text) ? Number(text) : undefined),
+    }),
+  });
+  const docs = versionDocs(listing, restoring);
+  const url = `${versionsRoute}*`;
+
+  app.get(url, { config: { access: "user", docs: docs.list } }, async (request, reply) => {
+    const { path, query } = splitTarget(request.raw.url ?? "");
+    const call = callOf(request, listing.parse(query).timeout);
+    const listed = await listVersions(keyspace, keysOfPath(path, versionsRoute), call);
+    const versions = listed.map((each) => ({
+      version: String(each.version),
+      is_current: each.isCurrent,
+      created_at: each.createdAtMs === null ? null : new Date(each.createdAtMs).toISOString(),
+      serial: each.serial,
+      size_bytes: each.sizeBytes,
+      sha256: each.sha256,
+      key: Buffer.from(each.key).toString(),
+    }));
+    sendJson(reply, request.exchange, 200, { versions });
+  });
+
+  app.post(url, { config: { access: "user", docs: docs.restore } }, async (request, reply) => {
+    const { path, query } = splitTarget(request.raw.url ?? "");
+    const { timeout, ID: id, version } = restoring.parse(query);
+    refuseBody(request.body, "this request");
+    if (version === null) {
+      throw new ServiceError("bad_request", "name the version to bring back with ?version=");
+    }
+    const call = callOf(request, timeout);
+    const keys = keysOfPath(path, versionsRoute);
+    const name = idempotencyKeyOf(request.headers);
+    const identity = JSON.stringify([call.principal.user, name, version]);
+    const permit = await new StateLock(keyspace, keys, call).permitRestore(id);
+    const writer = new TerraformWriter({ keyspace, log, beginTransfer }, keys, call, permit);
+    const made = await writer.restore(version, name && hash("sha256", identity).slice(0, 32));
+    sendJson(reply, request.exchange, 200, { version: String(made) });
+  });
+}
+
+function keysOfPath(path: string, route = bareRoute): StateKeys {
+  const name = keyOfPath(path, route, "Give the state another name.");
+  return stateKeysOf(Buffer.from(name).toString());
+}
+
 /**
  * Returns the error for a read of an unknown path that looks like the address of a state, or null.
  * The backend takes 404 for an empty state, and would create resources that it cannot save.
@@ -104,7 +172,7 @@ function changing(kit: RouteKit, form: ChangeForm, run: (change: Change) => Prom
     const { path, query } = splitTarget(request.raw.url ?? "");
     const { timeout, ID: id = null } = form.parse(query);
     try {
-      await run({ kit, request, call: callOf(request, timeout), keys: stateKeysOf(path), id });
+      await run({ kit, request, call: callOf(request, timeout), keys: keysOfPath(path), id });
     } catch (error) {
       if (!(error instanceof LockedByOther)) {
         throw error;
@@ -186,9 +254,10 @@ function lockOf({ kit, call }: Change, keys: StateKeys): StateLock {
   return new StateLock(kit.keyspace, keys, call);
 }
 
-async function writerOf(change: Change): Promise<TerraformWriter> {
-  const { kit, call, keys, id } = change;
-  return new TerraformWriter(kit, keys, call, await lockOf(change, keys).permit(id));
+async function writerOf({ kit, call, keys, id }: Change): Promise<TerraformWriter> {
+  const { keyspace, log } = kit;
+  const permit = await new StateLock(keyspace, keys, call).permit(id);
+  return new TerraformWriter({ keyspace, log, beginTransfer }, keys, call, permit);
 }
 
 /** Makes the routes read bodies as bytes. A state that may be large arrives as a `BodyStream`. */

@@ -1,11 +1,18 @@
 import { Buffer } from "node:buffer";
-import type { KeyRecord } from "../../../../storage/commands/commands.ts";
-import { startsWith } from "../../../../storage/disk/key-ranges.ts";
-import { ServiceError } from "../../../base/api/errors.ts";
-import type { Call } from "../../../data/keyspace/call.ts";
-import type { Keyspace } from "../../../data/keyspace/keyspace.ts";
-import { type KeyVersion, whileUnchanged } from "../../../data/keyspace/operations.ts";
-import { deleteKey, keysBelow, mayUse, putJson, readKey } from "./key-access.ts";
+import type { KeyRecord } from "../../../storage/commands/commands.ts";
+import { startsWith } from "../../../storage/disk/key-ranges.ts";
+import { ServiceError } from "../../base/api/errors.ts";
+import type { Call } from "../keyspace/call.ts";
+import type { Keyspace } from "../keyspace/keyspace.ts";
+import {
+  deleteKey,
+  keysBelow,
+  type KeyVersion,
+  mayUse,
+  putJson,
+  readKey,
+  whileUnchanged,
+} from "./key-access.ts";
 import { lockIdOf } from "./state-check.ts";
 import { siblingOf, type StateKeys } from "./state-keys.ts";
 
@@ -60,7 +67,7 @@ export class StateLock {
   async acquire(info: Uint8Array): Promise<void> {
     const id = requiredId(info);
     const key = this.#keys.lock;
-    const transaction = whileUnchanged({ key, revision: 0 }, putJson(key, info));
+    const transaction = whileUnchanged([{ key, revision: 0 }], [putJson(key, info)]);
     const { value } = await this.#keyspace.execute(
       { ...transaction, failure: [{ type: "get", key }] },
       this.#call,
@@ -90,7 +97,7 @@ export class StateLock {
       requireHolder(record, id);
     }
     // If the key has changed meanwhile, this lock is gone already, and the next one must stay.
-    const deletion = whileUnchanged({ key, revision: record.modRevision }, deleteKey(key));
+    const deletion = whileUnchanged([{ key, revision: record.modRevision }], [deleteKey(key)]);
     await this.#keyspace.execute(deletion, this.#call);
   }
 
@@ -119,12 +126,14 @@ export class StateLock {
     return { lock, isElsewhere: other.length > 0, confirm };
   }
 
-  /** Throws if a run may hold the lock of this state under the usual other name. */
-  async requireSiblingFree(): Promise<void> {
-    const held = await this.#readSibling();
+  /** Like `permit`. Without an ID, it also refuses while the usual other name is locked. */
+  async permitRestore(id: string | null): Promise<Permit> {
+    const permit = await this.permit(id);
+    const held = id === null ? await this.#readSibling() : null;
     if (held !== null) {
       throw new LockedByOther(held.record.value);
     }
+    return permit;
   }
 
   /**

@@ -1,5 +1,5 @@
 import { Buffer } from "node:buffer";
-import { ServiceError } from "../../../base/api/errors.ts";
+import { ServiceError } from "../../base/api/errors.ts";
 
 /** What the grammar of JSON allows next. `first_` also allows the end of the object or list. */
 type Expected = "value" | "first_value" | "name" | "first_name" | "colon" | "comma" | "nothing";

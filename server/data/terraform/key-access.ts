@@ -1,10 +1,11 @@
 /** The reads and writes of ordinary keys from which states, locks and versions are made. */
-import type { KeyRecord, PutCommand } from "../../../../storage/commands/commands.ts";
-import type { ScanItem } from "../../../../storage/commands/queries.ts";
-import { startsWith } from "../../../../storage/disk/key-ranges.ts";
-import type { Call } from "../../../data/keyspace/call.ts";
-import type { Keyspace } from "../../../data/keyspace/keyspace.ts";
-import { rangeOf } from "../../../data/keyspace/listing.ts";
+import type { KeyRecord, PutCommand } from "../../../storage/commands/commands.ts";
+import type { ScanItem } from "../../../storage/commands/queries.ts";
+import { startsWith } from "../../../storage/disk/key-ranges.ts";
+import type { Call } from "../keyspace/call.ts";
+import type { Keyspace } from "../keyspace/keyspace.ts";
+import { rangeOf } from "../keyspace/listing.ts";
+import type { Operation, TransactionRequest } from "../keyspace/operations.ts";
 
 const consistency = { type: "linearizable" } as const;
 
@@ -17,6 +18,22 @@ export function putJson(key: Uint8Array, value: Uint8Array = new Uint8Array(0)):
 /** Returns the command that deletes a key. */
 export function deleteKey(key: Uint8Array) {
   return { type: "delete", key, condition: null, fence: null, wantPrevious: false } as const;
+}
+
+/** A key with its revision, which is 0 if the key does not exist. */
+export interface KeyVersion {
+  readonly key: Uint8Array;
+  readonly revision: number;
+}
+
+/** Returns the transaction that runs operations only if all keys still have these revisions. */
+export function whileUnchanged(
+  versions: readonly KeyVersion[],
+  success: readonly Operation[],
+): TransactionRequest {
+  const equal = { target: "mod_revision", operator: "equal" } as const;
+  const compares = versions.map(({ key, revision }) => ({ key, ...equal, operand: revision }));
+  return { type: "transaction", compares, success, failure: [], fence: null };
 }
 
 /** Returns the record of a key, or null. */

@@ -1,8 +1,8 @@
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
-import type { KeyRecord } from "../../../../storage/commands/commands.ts";
-import type { Call } from "../../../data/keyspace/call.ts";
-import type { Keyspace } from "../../../data/keyspace/keyspace.ts";
+import type { KeyRecord } from "../../../storage/commands/commands.ts";
+import type { Call } from "../keyspace/call.ts";
+import type { Keyspace } from "../keyspace/keyspace.ts";
 import { keysBelow, readKey } from "./key-access.ts";
 import { StateCheck } from "./state-check.ts";
 import { type StateKeys, versionOfKey } from "./state-keys.ts";
@@ -100,4 +100,16 @@ export async function readHistory(
   const unsaved = isUnsaved ? { key: keys.state, value: record.value, large: record.large } : null;
   const revision = record?.modRevision ?? 0;
   return { revision, versions, next: (newest?.version ?? 0) + 1, unsaved };
+}
+
+/** Lists the versions of a state, the newest first. An unsaved state counts as the next. */
+export async function listVersions(
+  keyspace: Keyspace,
+  keys: StateKeys,
+  call: Call,
+): Promise<readonly (Version & { readonly isCurrent: boolean })[]> {
+  const { versions, unsaved, next, revision } = await readHistory(keyspace, keys, call);
+  const current = unsaved && { ...labelOfUnsaved(unsaved), version: next, key: keys.state };
+  const all = [...(current === null ? [] : [current]), ...versions.toReversed()];
+  return all.map((each, at) => ({ ...each, isCurrent: at === 0 && revision !== 0 }));
 }

@@ -1,12 +1,5 @@
 import { Buffer } from "node:buffer";
-import { ServiceError } from "../../../base/api/errors.ts";
-import { keyOfPath } from "../forms/keys.ts";
-
-/** The path of states without a name. */
-export const bareRoute = "/v1/terraform/";
-
-/** The path of the versions of states. A path below `bareRoute` could be the name of a state. */
-export const versionsRoute = "/v1/terraform-versions/";
+import { ServiceError } from "../../base/api/errors.ts";
 
 /** The keys of a state. Its name is their tag, so they are always on one shard. */
 export interface StateKeys {
@@ -15,16 +8,11 @@ export interface StateKeys {
   readonly lock: Uint8Array;
 }
 
-/** Returns the keys of the state that a path names. Throws if the name cannot be a tag. */
-export function stateKeysOf(path: string, route = bareRoute): StateKeys {
-  const name = Buffer.from(keyOfPath(path, route, "Give the state another name.")).toString();
+/** Returns the keys of a state. Throws if the name cannot be a tag. */
+export function stateKeysOf(name: string): StateKeys {
   if (name === "" || /[{}]/.test(name)) {
     throw new ServiceError("bad_key", "the name of a state must not be empty or contain { or }");
   }
-  return keysOfName(name);
-}
-
-function keysOfName(name: string): StateKeys {
   return {
     name,
     state: Buffer.from(`terraform/{${name}}/state`),
@@ -51,11 +39,11 @@ export function lockAddressOf({ name }: StateKeys) {
       /^(?<of>.+)\/(?<word>lock|unlock)$/s.exec(name) ??
       /^(?<word>lock|unlock)\/(?<of>.+)$/s.exec(name)
     )?.groups ?? {};
-  return of === undefined ? null : { keys: keysOfName(of), isUnlock: word === "unlock" };
+  return of === undefined ? null : { keys: stateKeysOf(of), isUnlock: word === "unlock" };
 }
 
 /** Returns the name that the lock address of `NAME/state`, `state/NAME` or `NAME/` usually has. */
 export function siblingOf({ name }: StateKeys): StateKeys | null {
   const other = name.replace(/\/(state)?$|^states?\//, "");
-  return other === name || other === "" ? null : keysOfName(other);
+  return other === name || other === "" ? null : stateKeysOf(other);
 }

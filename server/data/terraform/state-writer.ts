@@ -1,12 +1,12 @@
 import { Buffer } from "node:buffer";
-import type { PutCommand } from "../../../../storage/commands/commands.ts";
-import { ServiceError } from "../../../base/api/errors.ts";
-import type { Call } from "../../../data/keyspace/call.ts";
-import type { UploadRequest } from "../../../data/keyspace/large-values.ts";
-import type { KeyVersion, Operation } from "../../../data/keyspace/operations.ts";
-import type { RouteKit } from "../kit/route-kit.ts";
-import { beginTransfer } from "../kv/upload.ts";
-import { deleteKey, putJson, readKey } from "./key-access.ts";
+import type { PutCommand } from "../../../storage/commands/commands.ts";
+import { ServiceError } from "../../base/api/errors.ts";
+import type { Log } from "../../base/runtime/log.ts";
+import type { Call } from "../keyspace/call.ts";
+import type { Keyspace } from "../keyspace/keyspace.ts";
+import type { UploadRequest } from "../keyspace/large-values.ts";
+import type { Operation } from "../keyspace/operations.ts";
+import { deleteKey, type KeyVersion, putJson, readKey, whileUnchanged } from "./key-access.ts";
 import { StateCheck } from "./state-check.ts";
 import { type StateKeys, versionKey } from "./state-keys.ts";
 import type { Permit } from "./state-lock.ts";
@@ -29,18 +29,26 @@ const doubledBytesMax = 4 * 1024 * 1024;
 /** The bytes of a state that arrive in parts. */
 export type Parts = Omit<UploadRequest, "put">;
 
+/** The parts of a node that a writer uses. */
+export interface WriterKit {
+  readonly keyspace: Keyspace;
+  readonly log: Log;
+  /** Counts a call as an upload, with the buffers of its protocol. Throws at a limit. */
+  readonly beginTransfer: (call: Call) => void;
+}
+
 /**
  * Changes one state for one request. A transaction checks the lock, writes the state and its
  * version, and deletes the oldest version. Each method resolves to the newest version.
  */
 export class TerraformWriter {
-  readonly #kit: RouteKit;
+  readonly #kit: WriterKit;
   readonly #keys: StateKeys;
   readonly #call: Call;
   readonly #permit: Permit;
   #isTransfer = false;
 
-  constructor(kit: RouteKit, keys: StateKeys, call: Call, permit: Permit) {
+  constructor(kit: WriterKit, keys: StateKeys, call: Call, permit: Permit) {
     this.#kit = kit;
     this.#keys = keys;
     this.#call = call;
@@ -164,17 +172,8 @@ export class TerraformWriter {
     if (permit.isElsewhere) {
       await permit.confirm();
     }
-    const compares = [permit.lock, { key: this.#keys.state, revision }, ...more].map(
-      ({ key, revision: operand }) =>
-        ({ key, target: "mod_revision", operator: "equal", operand }) as const,
-    );
-    const transaction = {
-      type: "transaction",
-      compares,
-      success,
-      failure: [],
-      fence: null,
-    } as const;
+    const unchanged = [permit.lock, { key: this.#keys.state, revision }, ...more];
+    const transaction = whileUnchanged(unchanged, success);
     const { succeeded } = (await this.#kit.keyspace.execute(transaction, this.#call)).value.result;
     if (!succeeded) {
       await permit.confirm();
@@ -185,7 +184,7 @@ export class TerraformWriter {
   /** Uploads the chunks of a value, and passes the put that completes it to `commit`. */
   #stage<T>(key: Uint8Array, parts: Parts, commit: (put: PutCommand) => Promise<T>): Promise<T> {
     if (!this.#isTransfer) {
-      beginTransfer(this.#call);
+      this.#kit.beginTransfer(this.#call);
       this.#isTransfer = true;
     }
     const put = putJson(key);
