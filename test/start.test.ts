@@ -54,7 +54,7 @@ test("a plain node and `flotilla get` load no module that only other uses need",
       .filter((url) => pattern.test(url));
   // prom-client itself loads @opentelemetry/api.
   const optional =
-    /node_modules\/(@aws-sdk|@smithy|@opentelemetry\/(?!api\/)|@peculiar|swagger-ui|lit-html|uplot|typebox|ajv)|server\/protocols\/etcd\//;
+    /node_modules\/(@aws-sdk|@smithy|@opentelemetry\/(?!api\/)|@peculiar|swagger-ui|lit-html|uplot|typebox|ajv)|server\/protocols\/etcd\/|\/contenders\.ts$/;
   assert.equal(loaded(ofNode, /server\/node\.ts$/).length, 1);
   assert.deepEqual(loaded(ofNode, optional), []);
   const ofOtherCommands =

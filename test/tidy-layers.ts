@@ -106,7 +106,7 @@ export const layers: Readonly<
     ["data/transactions", "runs the transactions that the keyspace cannot give to one shard"],
     ["data/large", "stores values in chunks, and removes the chunks that nobody needs"],
     ["data/terraform", "keeps the states of Terraform in keys, with their locks and versions"],
-    ["data/namespaces", "runs the requests to namespaces"],
+    ["data/namespaces", "runs the requests to namespaces, and their locks and elections"],
     ["telemetry", "looks at all of the above; nothing above looks back"],
     ["telemetry/findings", "collects the evidence for findings from all nodes"],
     ["control/backup", "reads all shards as they are at one moment"],

@@ -1,6 +1,6 @@
 /* Adds the Lock and Election services to the table of methods. */
-import { type KeyRequest, Refused } from "../../../../storage/namespace/requests.ts";
-import { rangeOfKey } from "../../../data/namespaces/rights.ts";
+import type { KeyRequest } from "../../../../storage/namespace/requests.ts";
+import { Contenders, onlyIf, removal } from "../../../data/namespaces/contenders.ts";
 import { EtcdError, etcdErrors } from "../errors.ts";
 import { kvMessage } from "../key-answers.ts";
 import {
@@ -14,7 +14,6 @@ import {
 } from "../messages.ts";
 import { define } from "../methods.ts";
 import type { ServedCall } from "../served.ts";
-import { ChangeWait, Contenders, type Found, onlyIf, removal } from "./contenders.ts";
 
 interface NameMessage {
   readonly name: Bytes;
@@ -36,6 +35,7 @@ const leaderRequest = schema.lookupType("LeaderRequest");
 const leaderResponse = schema.lookupType("LeaderResponse");
 
 // Clients compare these texts.
+const expired = new EtcdError("Unknown", "mutex: session is expired");
 const noLeader = new EtcdError("Unknown", "election: no leader");
 const notLeader = new EtcdError("Unknown", "election: not leader");
 const noLeaderKey = new EtcdError("Unknown", '"leader" field must be provided');
@@ -50,9 +50,11 @@ define("Election/Observe", ["election/observe"], observe, "v3electionpb");
 
 /** Waits for a lock, and answers with the key that holds it. */
 async function lock(served: ServedCall, { name, lease }: LockMessage): Promise<object> {
-  const contenders = new Contenders(served, bytesOf(name));
-  const { kv, revision } = await contenders.win(bigintOf(lease), new Uint8Array(0));
-  return { header: served.header(revision), key: kv.key };
+  const won = await contendersOf(served, name).win(bigintOf(lease), new Uint8Array(0));
+  if (won === null) {
+    throw expired;
+  }
+  return { header: served.header(won.revision), key: won.kv.key };
 }
 
 /** Deletes the key that holds a lock. */
@@ -68,8 +70,10 @@ async function campaign(
   served: ServedCall,
   { name, lease, value }: LockMessage & ValueMessage,
 ): Promise<object> {
-  const contenders = new Contenders(served, bytesOf(name));
-  const { kv } = await contenders.win(bigintOf(lease), bytesOf(value));
+  const kv = (await contendersOf(served, name).win(bigintOf(lease), bytesOf(value)))?.kv;
+  if (kv === undefined) {
+    throw expired;
+  }
   const proof = { name: bytesOf(name), key: kv.key, rev: kv.createRevision };
   return { header: served.header(kv.modRevision), leader: { ...proof, lease: int64Of(kv.lease) } };
 }
@@ -104,7 +108,7 @@ async function resign(
 
 /** Answers with the key and the value of the leader. */
 async function leader(served: ServedCall, { name }: NameMessage): Promise<object> {
-  const { kv, revision } = await new Contenders(served, bytesOf(name)).first(0);
+  const { kv, revision } = await contendersOf(served, name).first(0);
   if (kv === undefined) {
     throw noLeader;
   }
@@ -115,31 +119,15 @@ async function leader(served: ServedCall, { name }: NameMessage): Promise<object
 async function observe(served: ServedCall): Promise<null> {
   const { rpc, header } = served;
   const { name } = (await rpc.receiveOnly(leaderRequest)) as NameMessage;
-  const contenders = new Contenders(served, bytesOf(name));
-  const changes = new ChangeWait(served);
-  try {
-    for (let at = 0, sent = 0; rpc.call.isOpen; await rpc.room) {
-      const { kv, revision } = await firstFrom(contenders, at);
-      if (kv !== undefined && kv.modRevision !== sent) {
-        sent = kv.modRevision;
-        rpc.send(leaderResponse, { header: header(revision), kv: kvMessage(kv) });
-      }
-      at = await changes.next([kv ? rangeOfKey(kv.key) : contenders.range], revision, true);
-    }
-    return null;
-  } finally {
-    changes.close();
-  }
+  await contendersOf(served, name).observe(
+    (kv, revision) => rpc.send(leaderResponse, { header: header(revision), kv: kvMessage(kv) }),
+    () => rpc.room,
+  );
+  return null;
 }
 
-/** Returns the leader at a revision, or the present one if that revision is compacted. */
-function firstFrom(contenders: Contenders, revision: number): Promise<Found> {
-  return contenders.first(revision).catch((error: unknown) => {
-    if (error instanceof Refused && error.reason === "compacted") {
-      return contenders.first(0);
-    }
-    throw error;
-  });
+function contendersOf({ namespace, rpc, fail }: ServedCall, name: Bytes): Contenders {
+  return new Contenders({ namespace, call: rpc.call, fail }, bytesOf(name));
 }
 
 /** Returns a transaction that changes the key of a leader, if that key still exists. */

@@ -1,17 +1,25 @@
-import { endOfPrefix } from "../../../../storage/disk/key-ranges.ts";
-import type {
-  KeyAnswer,
-  NamespaceRange,
-  KeyRequest,
-  KeyValue,
-  RangeRequest,
-  TxnRequest,
-} from "../../../../storage/namespace/requests.ts";
-import { nodeItself } from "../../../base/api/principal.ts";
-import type { WatchMessage, WatchSet } from "../../../data/keyspace/namespace-service.ts";
-import { rangeOfKey } from "../../../data/namespaces/rights.ts";
-import { EtcdError } from "../errors.ts";
-import type { ServedCall } from "../served.ts";
+import { endOfPrefix } from "../../../storage/disk/key-ranges.ts";
+import {
+  type KeyAnswer,
+  type NamespaceRange,
+  type KeyRequest,
+  type KeyValue,
+  type RangeRequest,
+  Refused,
+  type TxnRequest,
+} from "../../../storage/namespace/requests.ts";
+import { nodeItself } from "../../base/api/principal.ts";
+import type { Call } from "../keyspace/call.ts";
+import type { Namespace, WatchMessage, WatchSet } from "../keyspace/namespace-service.ts";
+import { rangeOfKey } from "./rights.ts";
+
+/** A call that takes part in a lock or an election, or observes one. */
+export interface Contest {
+  readonly namespace: Namespace;
+  readonly call: Call;
+  /** Ends the call, because it can no longer wait for changes. */
+  readonly fail: (error: unknown) => void;
+}
 
 /** A key, or the lack of one, at a revision. */
 export interface Found {
@@ -19,41 +27,45 @@ export interface Found {
   readonly revision: number;
 }
 
+type Won = Found & { readonly kv: KeyValue };
+
 /** As in etcd, a contender without a lease gets one that nobody renews. */
 const ownLeaseSeconds = 60;
 /** Time for removing the key of a contender, whose own deadline may have passed. */
 const leaveMs = 10_000;
-const expired = new EtcdError("Unknown", "mutex: session is expired");
 
 /** The keys `NAME/LEASE` of one lock or election. The oldest key holds the lock, or leads. */
 export class Contenders {
-  readonly range: NamespaceRange;
-  readonly #served: ServedCall;
+  readonly #range: NamespaceRange;
+  readonly #contest: Contest;
 
-  constructor(served: ServedCall, name: Uint8Array) {
+  constructor(contest: Contest, name: Uint8Array) {
     const start = Buffer.concat([name, Buffer.from("/")]);
-    this.range = { start, end: endOfPrefix(start) };
-    this.#served = served;
+    this.#range = { start, end: endOfPrefix(start) };
+    this.#contest = contest;
   }
 
   /** Resolves to the oldest key at a revision. 0 stands for the present. */
   async first(revision: number): Promise<Found> {
-    const answer = await this.#run(read(this.range, { sortOrder: "ascend", revision }));
+    const answer = await this.#run(read(this.#range, { sortOrder: "ascend", revision }));
     return { kv: kvOf(answer), revision: revision || answer.revision };
   }
 
-  /** Puts the key of a lease, and waits until it is the oldest. Removes it if the wait fails. */
-  async win(lease: bigint, value: Uint8Array): Promise<Found & { readonly kv: KeyValue }> {
-    const { namespace, rpc } = this.#served;
-    const id = lease || (await namespace.grant(0n, ownLeaseSeconds, rpc.call)).id;
-    const key = Buffer.concat([this.range.start, Buffer.from(id.toString(16))]);
+  /**
+   * Puts the key of a lease, and waits until it is the oldest. Removes it if the wait fails.
+   * Resolves to null if the key disappears, for example with its lease.
+   */
+  async win(lease: bigint, value: Uint8Array): Promise<Won | null> {
+    const { namespace, call } = this.#contest;
+    const id = lease || (await namespace.grant(0n, ownLeaseSeconds, call)).id;
+    const key = Buffer.concat([this.#range.start, Buffer.from(id.toString(16))]);
     const put = { type: "put", key, value, lease: id, wantPrevious: false } as const;
     // The last read refuses a client that may not see its rivals, before it has a key.
-    const [joined, own] = await this.#runAll(put, read(rangeOfKey(key)), read(this.range));
+    const [joined, own] = await this.#runAll(put, read(rangeOfKey(key)), read(this.#range));
     if (own === undefined) {
-      throw expired;
+      return null;
     }
-    const changes = new ChangeWait(this.#served);
+    const changes = new ChangeWait(this.#contest);
     let mustLeave = own.createRevision === joined;
     try {
       for (;;) {
@@ -61,13 +73,13 @@ export class Contenders {
         const [revision, kv, ahead] = await this.#runAll(
           null,
           read(rangeOfKey(key)),
-          read(this.range, older),
+          read(this.#range, older),
         );
         if (kv?.createRevision !== own.createRevision) {
-          throw expired;
+          return null;
         }
         if (ahead === undefined) {
-          mustLeave &&= rpc.outcome !== null;
+          mustLeave &&= !call.isOpen;
           return { kv, revision };
         }
         mustLeave = true;
@@ -82,11 +94,39 @@ export class Contenders {
   }
 
   /**
+   * Reports each leader and each of its values, in their order, until the call is over. Skips the
+   * revisions that are compacted. `room` returns a promise while the client cannot take more.
+   */
+  async observe(
+    report: (kv: KeyValue, revision: number) => void,
+    room: () => Promise<void> | null,
+  ): Promise<void> {
+    const changes = new ChangeWait(this.#contest);
+    try {
+      for (let at = 0, sent = 0; this.#contest.call.isOpen; await room()) {
+        const { kv, revision } = await this.first(at).catch((error: unknown) => {
+          if (error instanceof Refused && error.reason === "compacted") {
+            return this.first(0);
+          }
+          throw error;
+        });
+        if (kv !== undefined && kv.modRevision !== sent) {
+          sent = kv.modRevision;
+          report(kv, revision);
+        }
+        at = await changes.next([kv ? rangeOfKey(kv.key) : this.#range], revision, true);
+      }
+    } finally {
+      changes.close();
+    }
+  }
+
+  /**
    * Deletes the key, unless a later call with the same lease has put it again: that call may hold
    * the lock by now. The node does this itself, because the client may have lost its rights.
    */
   async #leave({ key, modRevision }: KeyValue): Promise<void> {
-    const { call } = this.#served.rpc;
+    const { call } = this.#contest;
     call.principal = nodeItself;
     call.timeoutMs = leaveMs;
     await this.#run(onlyIf(key, "modRevision", modRevision, removal(key)));
@@ -104,22 +144,22 @@ export class Contenders {
   }
 
   #run(request: KeyRequest): Promise<KeyAnswer> {
-    const { namespace, rpc } = this.#served;
+    const { namespace, call } = this.#contest;
     // A call may last for months, so it must not keep the memory of its earlier reads.
-    rpc.call.beginPhase();
-    return namespace.run(request, rpc.call);
+    call.beginPhase();
+    return namespace.run(request, call);
   }
 }
 
 /** Lets a call wait for changes of keys. From its first wait on, the call counts as a watcher. */
-export class ChangeWait {
-  readonly #served: ServedCall;
+class ChangeWait {
+  readonly #contest: Contest;
   #watches: WatchSet | null = null;
   #lastId = 0n;
   #waiting: { readonly afterId: bigint; readonly wake: (revision: number) => void } | null = null;
 
-  constructor(served: ServedCall) {
-    this.#served = served;
+  constructor(contest: Contest) {
+    this.#contest = contest;
   }
 
   /**
@@ -131,12 +171,12 @@ export class ChangeWait {
     revision: number,
     wantsPuts: boolean,
   ): Promise<number> {
-    const { namespace, rpc, fail } = this.#served;
-    const { gone } = rpc.call;
+    const { namespace, call, fail } = this.#contest;
+    const { gone } = call;
     const { promise, resolve: wake } = Promise.withResolvers<number>();
     const onGone = (): void => wake(0);
-    this.#checkOpen();
-    this.#watches ??= namespace.watch({ send: (it) => this.#receive(it), fail }, rpc.call);
+    gone.throwIfAborted();
+    this.#watches ??= namespace.watch({ send: (it) => this.#receive(it), fail }, call);
     const watches = this.#watches;
     const afterId = this.#lastId;
     this.#waiting = { afterId, wake };
@@ -147,7 +187,7 @@ export class ChangeWait {
         await watches.add(++this.#lastId, { ...range, ...wanted, startRevision: revision + 1 });
       }
       const changed = await promise;
-      this.#checkOpen();
+      gone.throwIfAborted();
       ranges.forEach((_, at) => watches.cancel(afterId + BigInt(at + 1)));
       return changed;
     } finally {
@@ -168,12 +208,6 @@ export class ChangeWait {
       }
     }
     return null;
-  }
-
-  #checkOpen(): void {
-    if (!this.#served.rpc.call.isOpen) {
-      throw new EtcdError("Canceled", "context canceled");
-    }
   }
 }
 
