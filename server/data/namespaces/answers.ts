@@ -1,4 +1,3 @@
-import { keyAfter } from "../../../storage/disk/key-ranges.ts";
 import type { RequestCourse } from "../../../storage/namespace/messages.ts";
 import type {
   KeyAnswer,
@@ -10,6 +9,7 @@ import { after } from "../../../storage/namespace/rows.ts";
 import type { LongList } from "../keyspace/namespace-service.ts";
 import { plainRange, RangeRead } from "./ranges.ts";
 import type { AnswerReading } from "./reading.ts";
+import { rangeOfKey } from "./rights.ts";
 
 /**
  * Builds the answer to a request from its verdict. It reads the keys that the answer needs from the
@@ -34,7 +34,7 @@ export class Answers {
         return { ...(await this.#read(request).answer()), revision: this.#revision };
       case "put": {
         const { key, wantPrevious } = request;
-        const read = wantPrevious && this.#read(plainRange({ start: key, end: keyAfter(key) }));
+        const read = wantPrevious && this.#read(plainRange(rangeOfKey(key)));
         const found = read ? await this.#reading.list(read, "put") : [];
         const previous = "pieces" in found ? found : (found[0] ?? null);
         this.#changes += step;

@@ -11,6 +11,7 @@ import {
 import { nodeItself } from "../../base/api/principal.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { Namespace, WatchMessage, WatchSet } from "../keyspace/namespace-service.ts";
+import { plainRange } from "./ranges.ts";
 import { rangeOfKey } from "./rights.ts";
 
 /** A call that takes part in a lock or an election, or observes one. */
@@ -230,22 +231,8 @@ export function removal(key: Uint8Array): KeyRequest {
 
 /** Returns a read of one key. With a `sortOrder`, it is the oldest or the newest of the range. */
 function read(range: NamespaceRange, options: Partial<RangeRequest> = {}): RangeRequest {
-  return {
-    type: "range",
-    ...range,
-    revision: 0,
-    limit: 1,
-    sortOrder: "none",
-    sortTarget: options.sortOrder === undefined ? "key" : "createRevision",
-    isSerializable: false,
-    keysOnly: false,
-    countOnly: false,
-    modRevisionMin: 0,
-    modRevisionMax: 0,
-    createRevisionMin: 0,
-    createRevisionMax: 0,
-    ...options,
-  };
+  const sortTarget = options.sortOrder === undefined ? "key" : "createRevision";
+  return { ...plainRange(range), limit: 1, sortTarget, ...options };
 }
 
 function kvOf(answer: KeyAnswer): KeyValue | undefined {

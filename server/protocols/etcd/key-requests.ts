@@ -80,12 +80,17 @@ const operators = ["=", ">", "<", "!="] as const;
 const compareTargets = ["version", "createRevision", "modRevision", "value", "lease"] as const;
 const zeroByte = Buffer.of(0);
 
-/** Returns the keys that a message selects. Throws if it has no key. */
-export function keysOf({ key, range_end }: KeysMessage): NamespaceRange {
-  if (key.length === 0) {
+/** Returns the key in a field. Throws if it is empty. */
+export function keyOf(field: Bytes): Uint8Array {
+  if (field.length === 0) {
     throw etcdErrors.emptyKey;
   }
-  const start = bytesOf(key);
+  return bytesOf(field);
+}
+
+/** Returns the keys that a message selects. Throws if it has no key. */
+export function keysOf({ key, range_end }: KeysMessage): NamespaceRange {
+  const start = keyOf(key);
   const end = bytesOf(range_end);
   if (end.length === 0) {
     return { start, end: Buffer.concat([start, zeroByte]) };
@@ -128,10 +133,8 @@ function lowerBound(min: number, max: number): number {
 
 /** Checks and converts a put. */
 export function putOf(message: PutMessage): PutRequest {
+  const key = keyOf(message.key);
   const lease = bigintOf(message.lease);
-  if (message.key.length === 0) {
-    throw etcdErrors.emptyKey;
-  }
   if (message.ignore_value && message.value.length > 0) {
     throw etcdErrors.valueProvided;
   }
@@ -140,7 +143,7 @@ export function putOf(message: PutMessage): PutRequest {
   }
   return {
     type: "put",
-    key: bytesOf(message.key),
+    key,
     value: message.ignore_value ? null : bytesOf(message.value),
     lease: message.ignore_lease ? null : lease,
     wantPrevious: message.prev_kv,

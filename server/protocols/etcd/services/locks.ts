@@ -1,8 +1,9 @@
 /* Adds the Lock and Election services to the table of methods. */
 import type { KeyRequest } from "../../../../storage/namespace/requests.ts";
 import { Contenders, onlyIf, removal } from "../../../data/namespaces/contenders.ts";
-import { EtcdError, etcdErrors } from "../errors.ts";
+import { EtcdError } from "../errors.ts";
 import { kvMessage } from "../key-answers.ts";
+import { keyOf } from "../key-requests.ts";
 import {
   bigintOf,
   type Bytes,
@@ -138,11 +139,4 @@ function asLeader(message: LeaderMessage, change: (key: Uint8Array) => KeyReques
   const key = keyOf(message.leader.key);
   // The revision 0 would match a key that does not exist.
   return onlyIf(key, "createRevision", numberOf(message.leader.rev) || -1, change(key));
-}
-
-function keyOf(field: Bytes): Uint8Array {
-  if (field.length === 0) {
-    throw etcdErrors.emptyKey;
-  }
-  return bytesOf(field);
 }
