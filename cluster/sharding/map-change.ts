@@ -82,8 +82,7 @@ export function changeMap(map: ClusterMap, change: MapChange): MapResult {
   };
   const next = { ...merged, shards: withReaders(merged), epoch: map.epoch + 1 };
   const hasNewTokens = change.type === "putShard" || change.type === "removeShard";
-  const reason = hasNewTokens ? whatIsWrong(next) : whatIsWrongBesideTokens(next);
-  return reason === null ? { type: "ok", map: next } : refused(reason);
+  return checked(next, hasNewTokens ? whatIsWrong : whatIsWrongBesideTokens);
 }
 
 /**
@@ -102,20 +101,6 @@ export function changeLiveMap(map: ClusterMap, change: MapChange): MapResult {
   return isNew && !hasFeature(map.featureLevel, "shard_jobs")
     ? refused(`the feature level of the cluster is ${map.featureLevel}`)
     : changeMap(map, change);
-}
-
-/**
- * Returns why `next` must not replace `current`, or null if it may. The next map must belong to the
- * same cluster and have the next epoch.
- */
-export function whatIsWrongWithSuccessor(current: ClusterMap, next: ClusterMap): string | null {
-  if (next.clusterId !== current.clusterId) {
-    return `the map belongs to cluster ${next.clusterId}, not to ${current.clusterId}`;
-  }
-  if (next.epoch !== current.epoch + 1) {
-    return `epoch ${next.epoch} does not follow epoch ${current.epoch}`;
-  }
-  return whatIsWrong(next);
 }
 
 /** Returns the changed fields of the map, or the reason why the change is refused. */
@@ -195,8 +180,8 @@ function sortedById<T extends { readonly id: string | number }>(list: readonly T
   return list.toSorted((a, b) => (a.id < b.id ? -1 : 1));
 }
 
-function checked(map: ClusterMap): MapResult {
-  const reason = whatIsWrong(map);
+function checked(map: ClusterMap, check = whatIsWrong): MapResult {
+  const reason = check(map);
   return reason === null ? { type: "ok", map } : refused(reason);
 }
 
