@@ -23,7 +23,12 @@ function check<T>(
       const text = JSON.stringify(comparable(value), (_name, each: unknown) =>
         typeof each === "bigint" ? String(each) : each,
       );
-      assert.deepEqual(JSON.parse(text), JSON.parse(json.join(" ")));
+      const released = JSON.parse(json.join(" ")) as { map?: { routing?: readonly unknown[] } };
+      if (released.map?.routing?.length === 0) {
+        // A decoded map omits the list, which is always empty. Its bytes still have it.
+        delete released.map.routing;
+      }
+      assert.deepEqual(JSON.parse(text), released);
       assert.equal(Buffer.from(encode(value)).toString("hex"), hex);
     }
   });
