@@ -2,11 +2,7 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { InvariantViolation } from "../../cluster/assert.ts";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
-import {
-  changeMap,
-  foundingMap,
-  whatIsWrongWithSuccessor,
-} from "../../cluster/sharding/map-change.ts";
+import { changeMap, foundingMap } from "../../cluster/sharding/map-change.ts";
 import type {
   ClusterMap,
   FoundingSettings,
@@ -94,7 +90,7 @@ describe("A change", () => {
       ["n1", "n10", "n2", "n3"],
     );
     assert.deepEqual(map, before);
-    assert.equal(whatIsWrongWithSuccessor(map, next), null);
+    assert.equal(whatIsWrong(next), null);
   });
 
   test("replaces the record of a node", () => {
@@ -160,15 +156,6 @@ describe("A change", () => {
     assert.match(remove(0), /the first shard must be the meta shard/);
   });
 
-  test("sets routing rules, sorted by prefix", () => {
-    const routing = [
-      { type: "hash", prefix: "b" },
-      { type: "segments", prefix: "a", count: 2 },
-    ] as const;
-    const next = change(map, { type: "setRouting", routing });
-    assert.deepEqual(next.routing, routing.toReversed());
-  });
-
   test("of a kind that does not exist is a programmer's error", () => {
     assert.throws(() => changeMap(map, { type: "explode" } as never), InvariantViolation);
   });
@@ -177,17 +164,6 @@ describe("A change", () => {
     const factor = { type: "setReplicationFactor", replicationFactor: 1 } as const;
     assert.equal(change(map, factor).replicationFactor, 1);
   });
-});
-
-test("The next map has the same cluster and the next epoch, and is valid", () => {
-  const map = found({});
-  const next: ClusterMap = { ...map, epoch: 2 };
-  assert.equal(whatIsWrongWithSuccessor(map, next), null);
-  assert.match(whatIsWrongWithSuccessor(map, map) ?? "", /epoch 1 does not follow epoch 1/);
-  assert.match(whatIsWrongWithSuccessor(map, { ...map, epoch: 3 }) ?? "", /epoch 3/);
-  const other = { ...next, clusterId: "other" };
-  assert.match(whatIsWrongWithSuccessor(map, other) ?? "", /cluster other, not to test/);
-  assert.match(whatIsWrongWithSuccessor(map, { ...next, nodes: [] }) ?? "", /nodes/);
 });
 
 /** Returns what is wrong with a valid map after one part was replaced. */
@@ -272,20 +248,5 @@ describe("Checking a map finds", () => {
     assert.match(broken({ shards: [meta, ...bare] }), /a ring has 1 to 524288 tokens, not 0/);
     const greedy = { ...meta, tokens: [1] };
     assert.match(broken({ shards: [greedy, one, two] }), /the meta shard owns no keys/);
-  });
-
-  test("routing rules that cannot be followed", () => {
-    const shard = ShardId(1);
-    const prefix = "p";
-    assert.match(broken({ routing: [{ type: "hash", prefix: "" }] }), /needs a prefix/);
-    assert.match(broken({ routing: [{ type: "hash", prefix: "\ud800" }] }), /needs a prefix/);
-    assert.match(broken({ routing: [{ type: "segments", prefix, count: 0 }] }), /1 to 16 segments/);
-    const meant = { type: "shard", prefix, shard } as const;
-    assert.equal(broken({ routing: [meant] }), "nothing");
-    assert.match(broken({ routing: [{ ...meant, shard: ShardId(3) }] }), /refers to shard 3/);
-    assert.match(broken({ routing: [{ ...meant, shard: ShardId(0) }] }), /refers to shard 0/);
-    assert.match(broken({ routing: [meant, meant] }), /routing prefix p is listed twice/);
-    const many = Array.from({ length: 257 }, (_, i) => ({ ...meant, prefix: `p${i}` }));
-    assert.match(broken({ routing: many }), /at most 256 routing rules, not 257/);
   });
 });

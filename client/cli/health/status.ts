@@ -199,7 +199,7 @@ function plain(state: ClusterState) {
   };
 }
 
-/** Shows the shard and the nodes of a key, and the routing rule that applies to it. */
+/** Shows the shard and the nodes of a key, and the part of the key that decides them. */
 export async function locate(input: Input, { caller }: Connection): Promise<void> {
   const key = input.argument(0);
   const place = await callJson(caller, "GET", placePath(key));
