@@ -1,5 +1,5 @@
-# Critical alerts mean that the cluster cannot serve a part of the requests. Warnings mean that this
-# may happen soon. docs/runbook.md says what to do about each alert. The files *_test.yml have
+# A critical alert means that requests fail or data is in danger, now or within hours. A warning
+# leaves more time. docs/runbook.md says what to do about each alert. The files *_test.yml have
 # unit tests.
 #
 # The labels job, namespace and cluster together identify a cluster, so every `by` and `on` names
