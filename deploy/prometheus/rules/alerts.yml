@@ -335,7 +335,7 @@ groups:
           runbook: docs/runbook.md#flotillabackupoverdue
       - alert: FlotillaBackupMissing
         expr: >-
-          max by (job, namespace, cluster) (flotilla_backup_interval_seconds) == 0 unless min by (job, namespace, cluster) (flotilla_backup_age_seconds) < 2 * 86400
+          max by (job, namespace, cluster) (flotilla_backup_interval_seconds) == 0 unless min by (job, namespace, cluster) (flotilla_backup_age_seconds) < 2 * 86400 unless max by (job, namespace, cluster) (flotilla_standby_lag_seconds) > 0
         for: 1h
         labels:
           severity: warning

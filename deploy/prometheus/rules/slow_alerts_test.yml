@@ -144,10 +144,13 @@ tests:
           - { exp_labels: { severity: warning, job: never }, exp_annotations: *overdue }
           - { exp_labels: { severity: warning, job: late }, exp_annotations: *overdue }
 
-  - name: A cluster without a schedule is reported, unless it gets manual backups
+  - name: A cluster without a schedule is reported, unless it gets manual backups or is a standby
     interval: 1m
     input_series:
       - { series: 'flotilla_backup_interval_seconds{job="never",instance="n1"}', values: "0x70" }
+      - { series: 'flotilla_standby_lag_seconds{job="never",instance="n1"}', values: "0x70" }
+      - { series: 'flotilla_backup_interval_seconds{job="standby",instance="n1"}', values: "0x70" }
+      - { series: 'flotilla_standby_lag_seconds{job="standby",instance="n1"}', values: "12x70" }
       - { series: 'flotilla_backup_interval_seconds{job="cron",instance="n1"}', values: "0x70" }
       - { series: 'flotilla_backup_age_seconds{job="cron",instance="n1"}', values: "86400+60x70" }
     alert_rule_test:
