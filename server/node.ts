@@ -35,7 +35,6 @@ import type { Log } from "./base/runtime/log.ts";
 import { GroupMetrics } from "./telemetry/group-metrics.ts";
 import { openingText } from "./telemetry/health.ts";
 import { Insight } from "./telemetry/insight.ts";
-import { isRestoring } from "../storage/commands/restore-commands.ts";
 import { diskIdOf, measureLoad, measureWork } from "./telemetry/load-meter.ts";
 import type { Metrics } from "./telemetry/metrics.ts";
 import { Observation } from "./telemetry/observation.ts";
@@ -327,28 +326,12 @@ export class Node {
   }
 
   #makeObservation(): Observation {
-    const { budget, multiRaft, leaders, leaderOf, majorities, meta, watches } = this.#cluster;
     return new Observation({
-      nodeId: this.#config.nodeId,
-      featureLevel: this.#config.featureLevel,
-      dataDirectory: this.#config.data,
-      shardBytesWarning: this.#config.shardBytesWarning,
-      payloads: () => this.#directory.payloads.usage,
-      space: this.#directory.space,
-      multiRaft,
+      ...this.#cluster,
+      config: this.#config,
+      directory: this.#directory,
       transport: this.#transport,
       detector: this.#detector,
-      leaderOf,
-      leaderUnknownMs: (shard) => (leaderOf(shard) === null ? leaders.ageMs(shard) : 0),
-      missingVoters: (shard) => majorities.missing(shard),
-      emptyVoters: (shard) => majorities.empty(shard),
-      map: () => meta.newestMap,
-      logDiskBytes: () => this.#cluster.replicas.store.longLog.bytes,
-      jobs: () => this.#cluster.meta.jobs,
-      isRestoring: () => isRestoring(this.#cluster.meta.restore),
-      watcherCount: () => watches.streamCount,
-      watchCounts: () => watches.counts,
-      budget,
       clock,
     });
   }
@@ -389,6 +372,7 @@ export class Node {
       config: this.#config,
       log: this.#log,
       metrics: this.#metrics,
+      parts: this.#cluster,
       observation: this.#observation,
       observer: this.#observer,
       events: this.#eventLog,
@@ -396,7 +380,6 @@ export class Node {
       history: this.#history,
       examiner: this.#examiner,
       backups: () => this.#backups.status(),
-      clock,
     });
   }
 

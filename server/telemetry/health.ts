@@ -1,11 +1,6 @@
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { CheckProgress } from "../../storage/directory/store-check.ts";
 
-/** Provides the state of the node for health checks. */
-export interface HealthSource {
-  health(): HealthSnapshot;
-}
-
 /** The state of the node at one moment, as far as health checks need it. */
 export interface HealthSnapshot {
   readonly nodeId: NodeId;
@@ -48,7 +43,6 @@ export interface ShardHealth {
 export interface ReplicaHealth {
   readonly shard: ShardId;
   readonly leader: NodeId | null;
-  readonly isLearner: boolean;
   readonly isQuarantined: boolean;
   readonly isReceivingSnapshot: boolean;
   /** Whether it has had all committed entries at some moment since the start of this node. */

@@ -7,9 +7,9 @@ import type { FinishedRequest, CutReason, RequestObserver } from "./request-obse
 import type { RecordedEvent } from "../base/api/events.ts";
 import type { EventLog } from "./event-log.ts";
 import type { HotKey, HotKeys } from "./hot-keys.ts";
+import type { Scraped } from "./instruments.ts";
 import type { HistoryByNode, LoadHistory } from "./load-history.ts";
 import type { Log } from "../base/runtime/log.ts";
-import { collectBackups, MetricsCollector } from "./metrics-collector.ts";
 import type { Metrics } from "./metrics.ts";
 import type { Observation } from "./observation.ts";
 import type { ShardObserver } from "./shard-observer.ts";
@@ -44,6 +44,7 @@ export interface InsightOptions {
   readonly log: Log;
   readonly logsRequests: () => boolean;
   readonly metrics: Metrics;
+  readonly parts: Scraped["parts"];
   readonly observation: Observation;
   readonly observer: ShardObserver;
   readonly events: EventLog;
@@ -52,7 +53,6 @@ export interface InsightOptions {
   readonly backups: () => BackupStatus;
   /** Judges the cluster. `measure` updates the metric of the findings. */
   readonly examiner: { examine(): Promise<ClusterHealth>; measure(): Promise<void> };
-  readonly clock: () => number;
 }
 
 /**
@@ -70,14 +70,12 @@ const refusals: readonly ErrorCode[] = [
 /** Provides health and metrics to the HTTP routes, and records each request. */
 export class Insight implements NodeInsight, RequestObserver {
   readonly #options: InsightOptions;
-  readonly #collector: MetricsCollector;
   readonly #slow: SlowRequests;
   readonly #limits: HealthLimits;
 
   constructor(options: InsightOptions) {
     this.#options = options;
-    const { config, metrics, observation, observer } = options;
-    this.#collector = new MetricsCollector(metrics, observation, observer);
+    const { config, metrics } = options;
     this.#slow = new SlowRequests(config.slowRequestMs, config.slowRequestsKept);
     const electionMs = config.electionTicks * config.tickMs;
     this.#limits = { tickSilenceMaxMs: 10 * electionMs };
@@ -99,9 +97,9 @@ export class Insight implements NodeInsight, RequestObserver {
   }
 
   async metrics(): Promise<string> {
-    await this.#options.examiner.measure();
-    collectBackups(this.#options.metrics.instruments, this.#options.backups());
-    return this.#collector.scrape(this.#options.clock());
+    const { examiner, metrics, observation, parts, observer, backups } = this.#options;
+    await examiner.measure();
+    return metrics.scrape({ ...observation.snapshot(), parts, observer, backups: backups() });
   }
 
   get metricsContentType(): string {

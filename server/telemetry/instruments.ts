@@ -1,14 +1,46 @@
-import { declareBackupHistory } from "./backup-instruments.ts";
+import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
+import type { Status } from "../../cluster/raft/status.ts";
+import { isInUse } from "../../cluster/sharding/shard-changes.ts";
+import { isRestoring } from "../../storage/commands/restore-commands.ts";
+import type { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
+import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
+import type { BackupStatus } from "../base/api/backups.ts";
+import type { Budget } from "../base/budget/budget.ts";
+import type { WatchService } from "../data/watch/service.ts";
+import type { MetaShard } from "../routing/meta-shard.ts";
 import { counts, diskSeconds, outageSeconds, requestSeconds, sizeBytes } from "./buckets.ts";
-import type { Declarations } from "./declarations.ts";
-import { declareJobs } from "./job-counts.ts";
-import { declareNamespaces } from "./namespace-metrics.ts";
+import {
+  declareBackupHistory,
+  declareJobs,
+  declareNamespaces,
+  declareRing,
+} from "./cluster-instruments.ts";
+import type { Declarations, Value } from "./declarations.ts";
+import type { NodeSnapshot, PeerSnapshot, ReplicaSnapshot } from "./observation.ts";
+import type { ShardObserver } from "./shard-observer.ts";
+
+/** The state from which a scrape computes its metrics. */
+export interface Scraped extends NodeSnapshot {
+  /** The node's whole `ClusterNode`. To read another of its parts, name that part here. */
+  readonly parts: {
+    readonly budget: Budget;
+    readonly meta: MetaShard;
+    readonly multiRaft: MultiRaft;
+    readonly replicas: { readonly store: DatabaseLogStore };
+    readonly watches: WatchService;
+  };
+  readonly observer: ShardObserver;
+  readonly backups: BackupStatus;
+}
 
 /** All metrics by the name that the code uses. */
 export type Instruments = ReturnType<typeof declareAll>;
 
-/** Declares all metrics of a node, each with its name, help text, labels and type. */
-export function declareAll(declare: Declarations) {
+/**
+ * Declares all metrics of a node, in the order of docs/metrics.md. A metric that shows existing
+ * state is `computed`: its entry here is all the code that it needs.
+ */
+export function declareAll(declare: Declarations<Scraped>) {
   return {
     ...declareProcess(declare),
     ...declareHttp(declare),
@@ -24,17 +56,19 @@ export function declareAll(declare: Declarations) {
     ...declareNamespaces(declare),
     ...declareShards(declare),
     ...declareReplicas(declare),
+    ...declareLag(declare),
     ...declareConsensus(declare),
     ...declarePeers(declare),
     ...declareSnapshots(declare),
     ...declareStorage(declare),
+    ...declareDisk(declare),
     ...declareUpkeep(declare),
     ...declareRing(declare),
     ...declareBackupHistory(declare),
   };
 }
 
-function declareProcess(declare: Declarations) {
+function declareProcess(declare: Declarations<Scraped>) {
   return {
     buildInfo: declare.gauge(
       "build_info",
@@ -63,7 +97,7 @@ function declareProcess(declare: Declarations) {
   };
 }
 
-function declareHttp(declare: Declarations) {
+function declareHttp(declare: Declarations<Scraped>) {
   return {
     httpRequests: declare.counter(
       "http_requests_total",
@@ -98,10 +132,14 @@ function declareHttp(declare: Declarations) {
       "Connections closed because the client did not read its answers (stalled) or sent too many requests ahead (pipelining).",
       ["reason"],
     ),
-    heldBytes: declare.gauge(
+    heldBytes: declare.computed(
       "held_bytes",
       "Bytes that the node holds for clients and other nodes: all, and for the one that uses most.",
       ["of"],
+      ({ parts: { budget } }) => [
+        ["all", budget.heldBytes],
+        ["largest", budget.largestAccountBytes],
+      ],
     ),
     forwardedRequests: declare.counter(
       "forwarded_requests_total",
@@ -115,7 +153,7 @@ function declareHttp(declare: Declarations) {
   };
 }
 
-function declareKeyValue(declare: Declarations) {
+function declareKeyValue(declare: Declarations<Scraped>) {
   return {
     operations: declare.counter("operations_total", "Operations on keys, by result.", [
       "op",
@@ -128,19 +166,29 @@ function declareKeyValue(declare: Declarations) {
       ["op", "consistency"],
     ),
     valueBytes: declare.histogram("value_size_bytes", "Size of values.", sizeBytes, ["op"]),
-    watchers: declare.plainGauge("watchers", "Open watches."),
-    watchEvents: declare.plainCounter(
+    watchers: declare.plainComputed(
+      "watchers",
+      "Open watches.",
+      ({ parts }) => parts.watches.streamCount,
+    ),
+    watchEvents: declare.plainComputed(
       "watch_events_total",
       "Changes and records of the current state that were sent to watchers.",
+      ({ parts }) => parts.watches.counts.events,
     ),
-    watchResets: declare.plainCounter(
+    watchResets: declare.plainComputed(
       "watch_resets_total",
       "Number of times that a watch had to send the whole current state again.",
+      ({ parts }) => parts.watches.counts.resets,
     ),
-    watchInterruptions: declare.counter(
+    watchInterruptions: declare.computed(
       "watch_interruptions_total",
       "Deprecated: use flotilla_watch_resets_total, which equals the reason reset. The reason lagged is always 0.",
       ["reason"],
+      ({ parts }) => [
+        ["reset", parts.watches.counts.resets],
+        ["lagged", 0],
+      ],
     ),
     expiredKeys: declare.plainCounter(
       "expired_keys_total",
@@ -150,7 +198,8 @@ function declareKeyValue(declare: Declarations) {
 }
 
 /** Declares the metrics of transactions over several shards. */
-function declareTransactions(declare: Declarations) {
+function declareTransactions(declare: Declarations<Scraped>) {
+  const perReplica = perReplicaOf(declare);
   return {
     transactions: declare.counter(
       "transactions_total",
@@ -176,26 +225,29 @@ function declareTransactions(declare: Declarations) {
       "Transactions that this node has ended because their coordinator had left them open, by outcome: committed, aborted. Several nodes can count the same one.",
       ["outcome"],
     ),
-    transactionParts: declare.gauge(
+    transactionParts: perReplica(
       "transaction_open_parts",
       "Transactions that have locked keys of the shard, according to its leader.",
-      ["shard"],
+      (each) => ledgerOf(each)?.parts.size,
     ),
-    transactionDecisions: declare.gauge(
+    transactionDecisions: perReplica(
       "transaction_open_decisions",
       "Commits that the shard keeps until all other shards have applied them, according to its leader.",
-      ["shard"],
+      (each) => ledgerOf(each)?.decisions.size,
     ),
-    keyLockAgeSeconds: declare.gauge(
+    keyLockAgeSeconds: perReplica(
       "key_lock_age_seconds",
       "Age of the oldest key lock of a transaction on the shard, according to its leader. 0 if there is none.",
-      ["shard"],
+      (each, { nowMs }) => {
+        const parts = ledgerOf(each)?.parts;
+        return parts && (nowMs - (parts.values().next().value?.sinceMs ?? nowMs)) / 1000;
+      },
     ),
   };
 }
 
 /** Declares the metrics of large values. */
-function declareLargeValues(declare: Declarations) {
+function declareLargeValues(declare: Declarations<Scraped>) {
   return {
     largeBytes: declare.counter(
       "large_value_bytes_total",
@@ -222,33 +274,43 @@ function declareLargeValues(declare: Declarations) {
   };
 }
 
-function declareShards(declare: Declarations) {
+function declareShards(declare: Declarations<Scraped>) {
+  const perReplica = perReplicaOf(declare);
   return {
-    shards: declare.gauge("shards", "Replicas on this node, by role.", ["role"]),
+    shards: declare.computed(
+      "shards",
+      "Replicas on this node, by role.",
+      ["role"],
+      ({ replicas }) => countRoles(replicas),
+    ),
     shardLeaderlessSeconds: declare.plainHistogram(
       "shard_leaderless_seconds",
       "Duration of periods without a leader as this node saw them, from the last message of the old leader to the first of the new one.",
       outageSeconds,
     ),
-    shardLeaderless: declare.gauge(
+    shardLeaderless: declare.computed(
       "shard_leaderless",
       "1 for each shard of the cluster whose leader this node does not know or cannot reach. Other shards have no series.",
       ["shard"],
+      ({ map, leaderOf }) =>
+        (map?.shards ?? [])
+          .filter((shard) => isInUse(shard) && leaderOf(shard.id) === null)
+          .map(({ id }) => [id, 1]),
     ),
-    shardSpareVoters: declare.gauge(
+    shardSpareVoters: perReplica(
       "shard_spare_voters",
       "Number of further nodes that may fail before the shard loses its majority, according to its leader. Only for shards with three replicas or more.",
-      ["shard"],
+      ({ status }, { parts }) => spareVoters(status, parts.multiRaft),
     ),
-    shardAvailability: declare.gauge(
+    shardAvailability: perReplica(
       "shard_availability_ratio",
       "Fraction of the time since the replica opened in which it knew a leader.",
-      ["shard"],
+      ({ shard }, { observer, nowMs }) => observer.facts(shard, nowMs).availability,
     ),
-    shardUnavailableSeconds: declare.counter(
+    shardUnavailableSeconds: perReplica(
       "shard_unavailable_seconds_total",
       "Time during which the replica knew no leader.",
-      ["shard"],
+      ({ shard }, { observer, nowMs }) => observer.facts(shard, nowMs).unavailableSeconds,
     ),
     digestMismatches: declare.counter(
       "digest_mismatches_total",
@@ -258,63 +320,112 @@ function declareShards(declare: Declarations) {
   };
 }
 
-function declareReplicas(declare: Declarations) {
+function declareReplicas(declare: Declarations<Scraped>) {
+  const perReplica = perReplicaOf(declare);
   return {
-    hasLeader: declare.gauge("raft_has_leader", "1 when the replica knows a leader.", ["shard"]),
-    isLeader: declare.gauge("raft_is_leader", "1 when the replica leads.", ["shard"]),
-    isQuarantined: declare.gauge(
+    hasLeader: perReplica(
+      "raft_has_leader",
+      "1 when the replica knows a leader.",
+      ({ status }) => status.leader !== null,
+    ),
+    isLeader: perReplica(
+      "raft_is_leader",
+      "1 when the replica leads.",
+      ({ role }) => role === "leader",
+    ),
+    isQuarantined: perReplica(
       "raft_is_quarantined",
       "1 when the replica may not vote, because it lost log entries or differs from the others.",
-      ["shard"],
+      ({ status, replica }) => status.isQuarantined || replica.isOutOfService,
     ),
-    term: declare.gauge("raft_term", "The replica's term.", ["shard"]),
-    commitIndex: declare.gauge("raft_commit_index", "Last entry the leader committed.", ["shard"]),
-    appliedIndex: declare.gauge("raft_applied_index", "Last entry applied.", ["shard"]),
-    lastLogIndex: declare.gauge("raft_last_log_index", "Last entry in the log.", ["shard"]),
-    logEntries: declare.gauge("raft_log_entries", "Entries in the log that are not compacted.", [
-      "shard",
-    ]),
-    proposalsPending: declare.gauge(
+    term: perReplica("raft_term", "The replica's term.", ({ status }) => status.term),
+    commitIndex: perReplica(
+      "raft_commit_index",
+      "Last entry the leader committed.",
+      ({ replica }) => replica.raft.groupCommitIndex,
+    ),
+    appliedIndex: perReplica(
+      "raft_applied_index",
+      "Last entry applied.",
+      ({ replica }) => replica.machine.appliedIndex,
+    ),
+    lastLogIndex: perReplica(
+      "raft_last_log_index",
+      "Last entry in the log.",
+      ({ status }) => status.lastIndex,
+    ),
+    logEntries: perReplica(
+      "raft_log_entries",
+      "Entries in the log that are not compacted.",
+      ({ status }) => status.lastIndex - status.compactedIndex,
+    ),
+    proposalsPending: perReplica(
       "raft_proposals_pending",
       "Proposals that wait for an answer.",
-      ["shard"],
+      ({ replica: { proposals } }) => proposals.queuedCount + proposals.waitingCount,
     ),
-    keptAnswerBytes: declare.gauge(
+    keptAnswerBytes: perReplica(
       "kept_answer_bytes",
       "Disk space of the answers that are kept for idempotency keys.",
-      ["shard"],
+      (each) => dataOf(each)?.keptAnswerBytes ?? 0,
     ),
-    deadlineBytes: declare.gauge(
+    deadlineBytes: perReplica(
       "deadline_bytes",
       "Memory of the deadlines of keys, locks and TTL groups.",
-      ["shard"],
-    ),
-    followerLagEntries: declare.gauge(
-      "raft_follower_lag_entries",
-      "Log entries that a member is missing, according to its leader.",
-      ["shard", "peer"],
-    ),
-    followerLagSeconds: declare.gauge(
-      "raft_follower_lag_seconds",
-      "For how long a member has been missing an entry that its leader had; 0 when it was up to date at the last sample.",
-      ["shard", "peer"],
-    ),
-    leaderLastContactSeconds: declare.gauge(
-      "raft_leader_last_contact_seconds",
-      "Time since a follower last received a message from its leader.",
-      ["shard"],
+      (each) => dataOf(each)?.deadlineBytes ?? 0,
     ),
   };
 }
 
-function declareConsensus(declare: Declarations) {
+function declareLag(declare: Declarations<Scraped>) {
+  const perReplica = perReplicaOf(declare);
+  return {
+    followerLagEntries: declare.computed(
+      "raft_follower_lag_entries",
+      "Log entries that a member is missing, according to its leader.",
+      ["shard", "peer"],
+      ({ replicas }) =>
+        replicas.flatMap(({ shard, status: { progress, lastIndex } }) =>
+          [...progress].map(
+            ([peer, { matchIndex }]) => [shard, peer, Math.max(0, lastIndex - matchIndex)] as const,
+          ),
+        ),
+    ),
+    followerLagSeconds: declare.computed(
+      "raft_follower_lag_seconds",
+      "For how long a member has been missing an entry that its leader had; 0 when it was up to date at the last sample.",
+      ["shard", "peer"],
+      ({ replicas, observer, nowMs }) =>
+        replicas.flatMap(({ shard, status }) =>
+          [...observer.sampleLag(shard, status, nowMs)].map(
+            ([peer, lagMs]) => [shard, peer, lagMs / 1000] as const,
+          ),
+        ),
+    ),
+    leaderLastContactSeconds: perReplica(
+      "raft_leader_last_contact_seconds",
+      "Time since a follower last received a message from its leader.",
+      ({ status: { role, isQuiesced, leader } }, { silenceMs }) =>
+        role === "follower" && !isQuiesced && leader !== null
+          ? silenceMs(leader) / 1000
+          : undefined,
+    ),
+  };
+}
+
+function declareConsensus(declare: Declarations<Scraped>) {
+  const perReplica = perReplicaOf(declare);
   return {
     unplannedElections: declare.counter(
       "raft_unplanned_elections_total",
       "Elections that the replica has won without a hand-over: at the start, or because the leader had failed or was too slow.",
       ["shard"],
     ),
-    leaderChanges: declare.counter("raft_leader_changes_total", "New leaders seen.", ["shard"]),
+    leaderChanges: perReplica(
+      "raft_leader_changes_total",
+      "New leaders seen.",
+      ({ shard }, { observer, nowMs }) => observer.facts(shard, nowMs).leaderChanges,
+    ),
     electionsWon: declare.plainCounter(
       "raft_elections_won_total",
       "Elections won by replicas of this node, including transferred leaderships.",
@@ -347,13 +458,21 @@ function declareConsensus(declare: Declarations) {
   };
 }
 
-function declarePeers(declare: Declarations) {
+function declarePeers(declare: Declarations<Scraped>) {
+  const perPeer = (name: string, help: string, read: (peer: PeerSnapshot) => Value) =>
+    declare.computed(name, help, ["peer"], ({ peers }) =>
+      peers.map((each) => [each.id, read(each)]),
+    );
   return {
-    peerUp: declare.gauge("peer_up", "1 when the stream to the peer is open.", ["peer"]),
-    peerSuspicion: declare.gauge(
+    peerUp: perPeer(
+      "peer_up",
+      "1 when the stream to the peer is open.",
+      (peer) => peer.isConnected,
+    ),
+    peerSuspicion: perPeer(
       "peer_suspicion",
       "Phi-accrual suspicion that the peer has failed: 1 means a 10 % chance that it is healthy, 3 means 0.1 %.",
-      ["peer"],
+      (peer) => peer.suspicion,
     ),
     peerRoundTripSeconds: declare.histogram(
       "peer_round_trip_seconds",
@@ -361,19 +480,35 @@ function declarePeers(declare: Declarations) {
       requestSeconds,
       ["peer"],
     ),
-    peerQueueBytes: declare.gauge("peer_send_queue_bytes", "Bytes queued for the peer.", ["peer"]),
-    peerFrames: declare.counter("peer_frames_total", "Frames exchanged with the peer.", [
-      "peer",
-      "direction",
-    ]),
-    peerBytes: declare.counter("peer_bytes_total", "Bytes exchanged with the peer.", [
-      "peer",
-      "direction",
-    ]),
-    peerDropped: declare.counter(
+    peerQueueBytes: perPeer(
+      "peer_send_queue_bytes",
+      "Bytes queued for the peer.",
+      (peer) => peer.queuedBytes,
+    ),
+    peerFrames: declare.computed(
+      "peer_frames_total",
+      "Frames exchanged with the peer.",
+      ["peer", "direction"],
+      ({ peers }) =>
+        peers.flatMap((peer) => [
+          [peer.id, "sent", peer.sentFrames],
+          [peer.id, "received", peer.receivedFrames],
+        ]),
+    ),
+    peerBytes: declare.computed(
+      "peer_bytes_total",
+      "Bytes exchanged with the peer.",
+      ["peer", "direction"],
+      ({ peers }) =>
+        peers.flatMap((peer) => [
+          [peer.id, "sent", peer.sentBytes],
+          [peer.id, "received", peer.receivedBytes],
+        ]),
+    ),
+    peerDropped: perPeer(
       "peer_dropped_frames_total",
       "Frames not sent: no connection, or a full queue.",
-      ["peer"],
+      (peer) => peer.droppedFrames,
     ),
     certificateSeconds: declare.gauge(
       "certificate_remaining_seconds",
@@ -385,15 +520,15 @@ function declarePeers(declare: Declarations) {
       "Connections refused on the peer port: certificate (not that of a node of this cluster), secret (no proof of the cluster secret), crowded (too many connections without a certificate or proof yet), identity (not a peer of this node).",
       ["reason"],
     ),
-    peerReconnects: declare.counter(
+    peerReconnects: perPeer(
       "peer_stream_restarts_total",
       "Streams to the peer that were opened again.",
-      ["peer"],
+      (peer) => peer.reconnects,
     ),
   };
 }
 
-function declareSnapshots(declare: Declarations) {
+function declareSnapshots(declare: Declarations<Scraped>) {
   return {
     snapshots: declare.counter("snapshots_total", "Snapshots sent, received and installed.", [
       "op",
@@ -431,22 +566,29 @@ function declareSnapshots(declare: Declarations) {
       "backup_read_bytes_total",
       "Bytes of these backups, before compression.",
     ),
-    restoreIncomplete: declare.plainGauge(
+    restoreIncomplete: declare.plainComputed(
       "restore_incomplete",
       "1 while clients are refused because the restore of a backup is not complete, otherwise 0.",
+      ({ parts }) => isRestoring(parts.meta.restore),
     ),
     backupPauseSeconds: declare.plainHistogram(
       "backup_pause_seconds",
       "Time for which this node held back writes, so that a backup shows one moment.",
       outageSeconds,
     ),
-    snapshotsInProgress: declare.gauge("snapshots_in_progress", "Snapshot transfers in progress.", [
-      "op",
-    ]),
+    snapshotsInProgress: declare.computed(
+      "snapshots_in_progress",
+      "Snapshot transfers in progress.",
+      ["op"],
+      ({ parts: { multiRaft } }) => [
+        ["send", multiRaft.snapshotCounts.sending],
+        ["receive", multiRaft.snapshotCounts.receiving],
+      ],
+    ),
   };
 }
 
-function declareStorage(declare: Declarations) {
+function declareStorage(declare: Declarations<Scraped>) {
   return {
     syncSeconds: declare.plainHistogram(
       "storage_sync_duration_seconds",
@@ -458,9 +600,10 @@ function declareStorage(declare: Declarations) {
       "Log entries per synced write.",
       counts,
     ),
-    logDiskBytes: declare.plainGauge(
+    logDiskBytes: declare.plainComputed(
       "log_disk_bytes",
       "Size of the Raft logs on disk, before compression. It grows while a member is away or behind.",
+      ({ parts }) => parts.replicas.store.longLog.bytes,
     ),
     logDiskSentEntries: declare.plainCounter(
       "log_disk_sent_entries_total",
@@ -479,28 +622,47 @@ function declareStorage(declare: Declarations) {
       "storage_damaged_replicas_total",
       "Replicas that the last start found damaged on the disk. Other nodes restore them.",
     ),
-    storageBytes: declare.plainGauge("storage_size_bytes", "Size of the data directory."),
-    payloadBytes: declare.gauge(
+  };
+}
+
+function declareDisk(declare: Declarations<Scraped>) {
+  return {
+    storageBytes: declare.plainComputed(
+      "storage_size_bytes",
+      "Size of the data directory.",
+      ({ disk }) => disk?.usedBytes,
+    ),
+    payloadBytes: declare.computed(
       "storage_payload_bytes",
       "Size of the payload files: live (stored values) or other (garbage, and entries that only the log needs).",
       ["use"],
+      ({ disk }) =>
+        disk === null
+          ? []
+          : [
+              ["live", disk.payloads.liveBytes],
+              ["other", disk.payloads.bytes - disk.payloads.liveBytes],
+            ],
     ),
-    diskLow: declare.plainGauge(
+    diskLow: declare.plainComputed(
       "storage_disk_low",
       "1 while the disk is nearly full. The node then leads no shard if another node can.",
+      ({ disk }) => disk?.isLow,
     ),
-    diskFreeBytes: declare.plainGauge(
+    diskFreeBytes: declare.plainComputed(
       "storage_disk_free_bytes",
       "Free space on the file system of the data directory.",
+      ({ disk }) => disk?.freeBytes,
     ),
-    diskSizeBytes: declare.plainGauge(
+    diskSizeBytes: declare.plainComputed(
       "storage_disk_size_bytes",
       "Size of the file system of the data directory, or 0 if it reports none.",
+      ({ disk }) => disk?.sizeBytes,
     ),
   };
 }
 
-function declareUpkeep(declare: Declarations) {
+function declareUpkeep(declare: Declarations<Scraped>) {
   return {
     scrubbedBytes: declare.plainCounter(
       "storage_scrubbed_bytes_total",
@@ -522,32 +684,40 @@ function declareUpkeep(declare: Declarations) {
   };
 }
 
-function declareRing(declare: Declarations) {
-  return {
-    clusterMembers: declare.gauge(
-      "cluster_members",
-      "Nodes in the cluster map, by connection state.",
-      ["state"],
-    ),
-    clusterVoters: declare.gauge(
-      "cluster_voters",
-      "Nodes in the cluster map that are not readers, by connection state.",
-      ["state"],
-    ),
-    featureLevel: declare.plainGauge(
-      "feature_level",
-      "Feature level of the cluster. It rises when every node runs the new release.",
-    ),
-    ringEpoch: declare.plainGauge("ring_epoch", "Epoch of the cluster map that this node uses."),
-    nodeRole: declare.gauge("node_role", "1 for the role of this node, voter or reader.", ["role"]),
-    stalenessSeconds: declare.plainGauge(
-      "staleness_seconds",
-      "Age of the oldest replica on this node. +Inf if one has not caught up since the start.",
-    ),
-    ringOwnership: declare.gauge(
-      "ring_ownership_ratio",
-      "Fraction of the key space that the node leads.",
-      ["node"],
-    ),
-  };
+/** Returns a function that declares a metric with one series for each replica on this node. */
+function perReplicaOf(declare: Declarations<Scraped>) {
+  return (name: string, help: string, read: (each: ReplicaSnapshot, node: Scraped) => Value) =>
+    declare.computed(name, help, ["shard"], (node) =>
+      node.replicas.map((each) => [each.shard, read(each, node)]),
+    );
+}
+
+/** Returns the state machine of a replica, if it holds keys. */
+function dataOf({ replica: { machine } }: ReplicaSnapshot): KvStateMachine | undefined {
+  return machine instanceof KvStateMachine ? machine : undefined;
+}
+
+/** Returns the open transactions of a shard, if this replica leads it. */
+function ledgerOf(each: ReplicaSnapshot): KvStateMachine["ledger"] | undefined {
+  return each.status.role === "leader" ? dataOf(each)?.ledger : undefined;
+}
+
+function countRoles(replicas: readonly ReplicaSnapshot[]): ReadonlyMap<string, number> {
+  const roles = new Map<string, number>().set("leader", 0).set("follower", 0);
+  replicas.forEach(({ role }) => roles.set(role, (roles.get(role) ?? 0) + 1));
+  return roles;
+}
+
+function spareVoters(status: Status, multiRaft: MultiRaft): number | undefined {
+  const { voters } = status.configuration;
+  if (status.role !== "leader" || voters.length < 3) {
+    return undefined;
+  }
+  const working = voters.filter(
+    (id) =>
+      id === status.id ||
+      (multiRaft.isReachable(id) && status.progress.get(id)?.isQuarantined === false),
+  );
+  const majority = Math.floor(voters.length / 2) + 1;
+  return Math.max(0, working.length - majority);
 }

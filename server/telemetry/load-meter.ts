@@ -4,8 +4,8 @@ import type { Query } from "../../storage/commands/queries.ts";
 import { loadBoundsMs, type NodeLoad, type WorkCount } from "../base/api/node-load.ts";
 import type { Config } from "../base/config/config.ts";
 import { measureProcessors, processorLimit } from "../base/runtime/processors.ts";
-import type { DiskSnapshot } from "./metrics-source.ts";
 import type { Instruments } from "./instruments.ts";
+import type { DiskSnapshot } from "./observation.ts";
 import type { Sample } from "./tally.ts";
 
 /** Values of the label `op` for operations that read. All other operations write. */

@@ -1,5 +1,6 @@
 import prom from "prom-client";
 import type {
+  Computed,
   Counter,
   Declarations,
   Gauge,
@@ -7,8 +8,10 @@ import type {
   PlainCounter,
   PlainGauge,
   PlainHistogram,
+  Row,
+  Value,
 } from "./declarations.ts";
-import { declareAll, type Instruments } from "./instruments.ts";
+import { declareAll, type Instruments, type Scraped } from "./instruments.ts";
 import { HistogramTally, NumberTally, type Sample } from "./tally.ts";
 
 /**
@@ -26,11 +29,11 @@ export class Metrics {
    */
   readonly definitions: readonly MetricDefinition[];
   readonly #registry = new prom.Registry();
+  readonly #declarer = new Declarer(this.#registry);
 
   constructor() {
-    const definitions: MetricDefinition[] = [];
-    this.instruments = declareAll(new Declarer(this.#registry, definitions));
-    this.definitions = definitions;
+    this.instruments = declareAll(this.#declarer);
+    this.definitions = this.#declarer.definitions;
   }
 
   /** Adds the metrics of the process and of Node.js, `process_*` and `nodejs_*`. */
@@ -52,7 +55,24 @@ export class Metrics {
     this.instruments.httpRequestSeconds.observe({ method, route }, seconds);
   }
 
-  /** Returns the body of /metrics. `MetricsCollector.collect` must have set the gauges before. */
+  /** Computes the metrics that show the state of the node, and returns the body of /metrics. */
+  scrape(node: Scraped): Promise<string> {
+    this.#declarer.computations.forEach((compute) => compute(node));
+    const { unplannedElections, digestMismatches } = this.instruments;
+    const held = new Set(node.replicas.map(({ shard }) => String(shard)));
+    unplannedElections.keep(({ shard }) => held.has(shard));
+    // A mismatch stays on record, because `flotilla doctor` reports it.
+    digestMismatches.keep(({ shard }, value) => held.has(shard) || value > 0);
+    for (const shard of held) {
+      // Create the series at zero, because Prometheus does not notice the first increase of a
+      // series that starts above zero.
+      digestMismatches.inc({ shard }, 0);
+      unplannedElections.inc({ shard }, 0);
+    }
+    return this.render();
+  }
+
+  /** Returns all metrics as text. Computed metrics have the series of the last scrape. */
   render(): Promise<string> {
     return this.#registry.metrics();
   }
@@ -77,13 +97,33 @@ export interface MetricDefinition {
  * Declares metrics. A `Tally` counts the values of each metric, and the registry of prom-client
  * renders them for a scrape.
  */
-class Declarer implements Declarations {
+class Declarer implements Declarations<Scraped> {
+  readonly definitions: MetricDefinition[] = [];
+  /** For each computed metric, the function that replaces all its series. */
+  readonly computations: ((node: Scraped) => void)[] = [];
   readonly #registry: prom.Registry;
-  readonly #definitions: MetricDefinition[];
 
-  constructor(registry: prom.Registry, definitions: MetricDefinition[]) {
+  constructor(registry: prom.Registry) {
     this.#registry = registry;
-    this.#definitions = definitions;
+  }
+
+  computed<const Names extends readonly string[]>(
+    name: string,
+    help: string,
+    labels: Names,
+    read: (node: Scraped) => Iterable<Row<Names>>,
+  ): Computed {
+    let samples: Sample[] = [];
+    this.computations.push((node) => {
+      const rows = [...read(node)].filter((row) => row.at(-1) !== undefined);
+      samples = rows.map((row) => sampleOf(labels, row));
+    });
+    const type = name.endsWith("_total") ? "counter" : "gauge";
+    return this.#define(type, name, help, labels, { samples: () => samples });
+  }
+
+  plainComputed(name: string, help: string, read: (node: Scraped) => Value): Computed {
+    return this.computed(name, help, [], (node) => [[read(node) ?? 0]]);
   }
 
   counter<const Name extends string>(name: string, help: string, labels: Name[]): Counter<Name> {
@@ -119,11 +159,11 @@ class Declarer implements Declarations {
     type: MetricType,
     shortName: string,
     help: string,
-    labels: string[],
+    labels: readonly string[],
     tally: AnyTally,
   ): AnyTally {
     const name = `flotilla_${shortName}`;
-    this.#definitions.push({ name, type, help, labels });
+    this.definitions.push({ name, type, help, labels });
     const get = () => {
       const values = tally.samples().map((sample) => promValue(name, sample));
       return Promise.resolve({ name, help, type, values });
@@ -132,6 +172,12 @@ class Declarer implements Declarations {
     this.#registry.registerMetric({ name, get } as unknown as prom.Metric);
     return tally;
   }
+}
+
+function sampleOf(labels: readonly string[], row: readonly (string | Value)[]): Sample {
+  const shared: Record<string, string> = {};
+  labels.forEach((label, at) => (shared[label] = String(row[at])));
+  return { suffix: "", bound: null, shared, value: Number(row.at(-1)) };
 }
 
 function promValue(name: string, { suffix, bound, shared, value }: Sample) {

@@ -1,36 +1,32 @@
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
-import { type DiskSpace, measureSpace } from "../../storage/directory/disk-space.ts";
+import type { DataDirectory } from "../../storage/directory/data-directory.ts";
+import { measureSpace } from "../../storage/directory/disk-space.ts";
 import { processesFolder } from "../../storage/directory/process-directories.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
-import { type FeatureLevel, firstFeatureLevel } from "../../cluster/feature-level.ts";
-import type { Transport } from "../../cluster/multiraft/transport.ts";
+import { firstFeatureLevel } from "../../cluster/feature-level.ts";
+import type { PeerStatus, Transport } from "../../cluster/multiraft/transport.ts";
 import { isBanned } from "../../cluster/sharding/ban.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import type { Status } from "../../cluster/raft/status.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { machineOf } from "../../cluster/sharding/machines.ts";
+import { namespacesOf } from "../../cluster/sharding/namespace-changes.ts";
+import type { NamespaceRecord } from "../../cluster/sharding/namespaces.ts";
 import { type NodeRole, roleOf } from "../../cluster/sharding/readers.ts";
 import { type Recommendation, recommendShards } from "../../cluster/sharding/recommendation.ts";
 import { hasKeys, isInUse } from "../../cluster/sharding/shard-changes.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
+import { NamespaceMachine } from "../../storage/namespace/namespace-machine.ts";
 import type { FailureDetector } from "./failure-detector.ts";
-import { countJobs, shapeOf } from "./job-counts.ts";
-import { namespaceSnapshots } from "./namespace-metrics.ts";
-import { hasCaughtUp, type HealthSnapshot, type HealthSource } from "./health.ts";
-import type { Budget } from "../base/budget/budget.ts";
+import { hasCaughtUp, type HealthSnapshot } from "./health.ts";
 import type { ClusterView, NodeView, ShardView } from "../base/api/service.ts";
-import type {
-  DiskSnapshot,
-  LedgerSnapshot,
-  MetricsSource,
-  NodeSnapshot,
-  PeerSnapshot,
-  ShardSnapshot,
-} from "./metrics-source.ts";
-import type { WatchCounts } from "../data/watch/merged-stream.ts";
+import type { Config } from "../base/config/config.ts";
+import type { LeaderTable } from "../routing/leader-table.ts";
+import type { Majorities } from "../routing/majorities.ts";
+import type { MetaShard } from "../routing/meta-shard.ts";
 
 /**
  * Silence after which a node is shown as not connected. The connections of a paused node stay open
@@ -42,40 +38,76 @@ const measuredReplicasMax = 64;
 
 /** The dependencies of the observation, from which it reads the state of the node. */
 export interface ObservationOptions {
-  readonly nodeId: NodeId;
-  /** Highest feature level that this node supports. */
-  readonly featureLevel: FeatureLevel;
-  readonly dataDirectory: string;
-  readonly shardBytesWarning: number;
-  readonly space: Pick<DiskSpace, "state" | "freeBytes" | "neededBytes">;
-  readonly payloads?: () => DiskSnapshot["payloads"];
+  readonly config: Pick<Config, "nodeId" | "featureLevel" | "data" | "shardBytesWarning">;
+  readonly directory: Pick<DataDirectory, "space" | "payloads">;
   readonly multiRaft: MultiRaft;
-  readonly transport: Transport;
-  readonly detector: FailureDetector;
+  readonly meta: MetaShard;
+  readonly leaders: LeaderTable;
+  readonly majorities: Majorities;
   /** Returns the leader of a shard, or null if this node is not sure of it. */
   readonly leaderOf: (shard: ShardId) => NodeId | null;
-  /**
-   * Returns the time since this node last knew the leader of a shard. 0 if it knows the leader now.
-   */
-  readonly leaderUnknownMs: (shard: ShardId) => number;
-  /** Returns the missing voters of a shard that has lost its majority. See `Majorities`. */
-  readonly missingVoters: (shard: ShardId) => readonly NodeId[];
-  readonly emptyVoters: (shard: ShardId) => readonly NodeId[];
-  readonly map: () => ClusterMap | null;
-  readonly jobs: () => readonly Job[];
-  readonly isRestoring: () => boolean;
-  readonly logDiskBytes: () => number;
-  readonly watcherCount: () => number;
-  readonly watchCounts: () => Readonly<WatchCounts>;
-  readonly budget: Budget;
+  readonly transport: Transport;
+  readonly detector: FailureDetector;
   readonly clock: () => number;
+}
+
+/** The state of a node during one scrape, as far as several metrics share the work to get it. */
+export interface NodeSnapshot extends Pick<ObservationOptions, "leaderOf"> {
+  readonly nowMs: number;
+  readonly map: ClusterMap | null;
+  readonly jobs: readonly Job[];
+  /** Role of this node, or null if no cluster map records it yet. */
+  readonly role: NodeRole | null;
+  readonly replicas: readonly ReplicaSnapshot[];
+  /** The open namespaces that have a working replica on this node. */
+  readonly namespaces: readonly NamespaceSnapshot[];
+  /** The connections to all other nodes of the cluster. */
+  readonly peers: readonly PeerSnapshot[];
+  /** Null before the first measurement. */
+  readonly disk: DiskSnapshot | null;
+  readonly recommendation: Recommendation | null;
+  readonly silenceMs: Observation["silenceMs"];
+}
+
+/** One replica on this node, with the status of its Raft group. */
+export interface ReplicaSnapshot {
+  readonly shard: ShardId;
+  readonly replica: Replica;
+  readonly status: Status;
+  readonly role: Status["role"] | "learner";
+  readonly stalenessMs: number;
+}
+
+/** The record of a namespace in the cluster map, with the counters of its replica. */
+export type NamespaceSnapshot = NamespaceRecord & NamespaceMachine["status"];
+
+/** The state of the connection to one other node. */
+export interface PeerSnapshot extends PeerStatus {
+  readonly id: NodeId;
+  readonly isReader: boolean;
+  /** Suspicion that the node has failed, see `FailureDetector`. */
+  readonly suspicion: number;
+}
+
+/** The size of the file system that contains the data directory. */
+export interface DiskSnapshot {
+  readonly sizeBytes: number;
+  readonly freeBytes: number;
+  /** Whether the node has too little free space to store more. */
+  readonly isLow: boolean;
+  /** Free space at which it can store more again. */
+  readonly neededBytes?: number;
+  /** Size of the files in the data directory. */
+  readonly usedBytes: number;
+  /** Size of the payload files among them, and of the stored values in these. */
+  readonly payloads: { readonly bytes: number; readonly liveBytes: number };
 }
 
 /**
  * Reads the state of a running node for metrics, health checks and GET /v1/cluster. It never
  * changes the state.
  */
-export class Observation implements MetricsSource, HealthSource {
+export class Observation {
   readonly #options: ObservationOptions;
   readonly #roundTripMs = new Map<NodeId, number>();
   readonly #lastHeardMs = new Map<NodeId, number>();
@@ -112,25 +144,25 @@ export class Observation implements MetricsSource, HealthSource {
    * a scrape can use the last result instead of waiting.
    */
   async measureDisk(): Promise<void> {
-    const { dataDirectory } = this.#options;
-    const { sizeBytes, freeBytes } = await measureSpace(dataDirectory);
+    const { config, directory } = this.#options;
+    const { sizeBytes, freeBytes } = await measureSpace(config.data);
     const hasSize = Number.isFinite(sizeBytes);
-    const usedBytes = await sizeOfFiles(dataDirectory);
+    const usedBytes = await sizeOfFiles(config.data);
     this.#disk = {
       sizeBytes: hasSize ? sizeBytes : 0,
       freeBytes: hasSize ? freeBytes : 0,
       usedBytes,
-      payloads: this.#options.payloads?.(),
+      payloads: directory.payloads.usage,
       isLow: false,
     };
     await this.#measureShards();
   }
 
   async #measureShards(): Promise<void> {
-    const { map, multiRaft } = this.#options;
-    const lastMove = lastMoveOf(map());
+    const { meta, multiRaft } = this.#options;
+    const lastMove = lastMoveOf(meta.newestMap);
     const bytes: number[] = [];
-    const held = (map()?.shards ?? []).filter(
+    const held = (meta.newestMap?.shards ?? []).filter(
       (shard) => hasKeys(shard) && multiRaft.replica(shard.id)?.takesPart === true,
     );
     const step = Math.ceil(held.length / measuredReplicasMax);
@@ -144,11 +176,12 @@ export class Observation implements MetricsSource, HealthSource {
   }
 
   #recommendation(): Recommendation | null {
-    const { map, jobs, shardBytesWarning: bytesMax } = this.#options;
-    const current = map();
+    const { meta, config } = this.#options;
+    const bytesMax = config.shardBytesWarning;
+    const current = meta.newestMap;
     // Sizes from before an arc move would repeat the advice that the user has just followed.
     const bytes = this.#shardSizes?.lastMove === lastMoveOf(current) ? this.#shardSizes.bytes : [];
-    return current && recommendShards(current, jobs(), { bytes, bytesMax });
+    return current && recommendShards(current, meta.jobs, { bytes, bytesMax });
   }
 
   /**
@@ -167,77 +200,67 @@ export class Observation implements MetricsSource, HealthSource {
 
   /** The last size of the disk and its present state. Null before the first measurement. */
   get disk(): DiskSnapshot | null {
-    const { state, freeBytes, neededBytes } = this.#options.space;
+    const { state, freeBytes, neededBytes } = this.#options.directory.space;
     const present = { isLow: state !== "ok", neededBytes };
     return this.#disk && { ...this.#disk, ...present, ...(freeBytes < Infinity && { freeBytes }) };
   }
 
   /** Returns the shards in use of which this node should have a replica, and has no working one. */
   incompleteShards(): readonly ShardId[] {
-    const { nodeId, map, multiRaft } = this.#options;
-    return (map()?.shards ?? [])
-      .filter((shard) => isInUse(shard) && [...shard.voters, ...shard.learners].includes(nodeId))
+    const { config, meta, multiRaft } = this.#options;
+    return (meta.newestMap?.shards ?? [])
+      .filter(
+        (shard) => isInUse(shard) && [...shard.voters, ...shard.learners].includes(config.nodeId),
+      )
       .map(({ id }) => id)
       .filter((id) => multiRaft.replica(id)?.takesPart !== true);
   }
 
   snapshot(): NodeSnapshot {
-    const { multiRaft, map, watcherCount, watchCounts, budget } = this.#options;
-    const { sending, receiving } = multiRaft.snapshotCounts;
+    const { multiRaft, meta, leaderOf, clock } = this.#options;
     return {
-      epoch: map()?.epoch ?? 0,
-      featureLevel: map()?.featureLevel ?? firstFeatureLevel,
+      nowMs: clock(),
+      map: meta.newestMap,
+      jobs: meta.jobs,
       role: this.#role(),
-      stalenessMs: Math.max(0, ...[...multiRaft.replicas()].map((each) => this.stalenessMs(each))),
-      ownership: this.#ownership(),
-      watchers: watcherCount(),
-      watchCounts: watchCounts(),
-      held: { bytes: budget.heldBytes, largestBytes: budget.largestAccountBytes },
-      logDiskBytes: this.#options.logDiskBytes(),
-      snapshotsSending: sending,
-      snapshotsReceiving: receiving,
-      shards: [...multiRaft.replicas()].map((replica) => this.#shard(replica)),
-      namespaces: namespaceSnapshots(map(), multiRaft),
-      jobs: countJobs(this.#options.jobs()),
-      shape: shapeOf(map(), this.#options.jobs()),
-      recommendedShards: this.#recommendation()?.add ?? 0,
-      isRestoring: this.#options.isRestoring(),
-      leaderless: (map()?.shards ?? [])
-        .filter(isInUse)
-        .map(({ id }) => id)
-        .filter((id) => this.#options.leaderOf(id) === null),
+      replicas: [...multiRaft.replicas()].map((replica) => this.#replica(replica)),
+      namespaces: this.#namespaces(),
       peers: this.#peers(),
       disk: this.disk,
+      recommendation: this.#recommendation(),
+      leaderOf,
+      silenceMs: (node) => this.silenceMs(node),
     };
   }
 
   health(): HealthSnapshot {
-    const { nodeId, clock, map, multiRaft, leaderOf, missingVoters, emptyVoters } = this.#options;
-    const unused = new Set(map()?.shards.flatMap((shard) => (isInUse(shard) ? [] : shard.id)));
+    const { config, clock, meta, multiRaft, leaderOf, majorities } = this.#options;
+    const unused = new Set(
+      meta.newestMap?.shards.flatMap((shard) => (isInUse(shard) ? [] : shard.id)),
+    );
     const replicas = [...multiRaft.replicas()].filter(({ shard }) => !unused.has(shard));
     return {
-      nodeId,
+      nodeId: config.nodeId,
       storeFailure: this.#storeFailure,
       tickSilenceMs: this.#lastTickMs === null ? null : clock() - this.#lastTickMs,
       isStopping: this.isStopping,
-      epoch: map()?.epoch ?? null,
+      epoch: meta.newestMap?.epoch ?? null,
       hasCaughtUp: this.#hasCaughtUp,
       isReader: this.#role() === "reader",
-      shards: (map()?.shards ?? [])
+      shards: (meta.newestMap?.shards ?? [])
         .filter((shard) => hasKeys(shard) || shard.namespace?.isOpen === true)
         .map(({ id, namespace }) => ({
           shard: id,
           ...(namespace && { namespace: namespace.name }),
           leader: leaderOf(id),
-          missingVoters: missingVoters(id),
-          emptyVoters: emptyVoters(id),
+          missingVoters: majorities.missing(id),
+          emptyVoters: majorities.empty(id),
         })),
-      isMetaLost: missingVoters(metaShard).length > 0,
+      isMetaLost: majorities.missing(metaShard).length > 0,
       incomplete: this.incompleteShards(),
       replicas: replicas.map((replica) => ({
         shard: replica.shard,
         leader: replica.raft.leader,
-        isLearner: replica.raft.configuration.learners.includes(nodeId),
         isQuarantined: replica.raft.isQuarantined || replica.isOutOfService,
         isReceivingSnapshot: multiRaft.isReceivingSnapshot(replica.shard),
         hasBeenCurrent: this.stalenessMs(replica) < Infinity,
@@ -248,12 +271,12 @@ export class Observation implements MetricsSource, HealthSource {
   }
 
   cluster(): ClusterView {
-    const { nodeId, map, multiRaft } = this.#options;
-    const current = map();
-    const usages = new Map(namespaceSnapshots(current, multiRaft).map((each) => [each.name, each]));
+    const { config, meta } = this.#options;
+    const current = meta.newestMap;
+    const usages = new Map(this.#namespaces().map((each) => [each.name, each]));
     return {
       clusterId: current?.clusterId ?? "",
-      nodeId,
+      nodeId: config.nodeId,
       epoch: current?.epoch ?? 0,
       featureLevel: current?.featureLevel ?? firstFeatureLevel,
       replicationFactor: current?.replicationFactor ?? 0,
@@ -270,14 +293,14 @@ export class Observation implements MetricsSource, HealthSource {
   }
 
   #role(): NodeRole | null {
-    const { nodeId, map } = this.#options;
-    const record = map()?.nodes.find(({ id }) => id === nodeId);
+    const { config, meta } = this.#options;
+    const record = meta.newestMap?.nodes.find(({ id }) => id === config.nodeId);
     return record === undefined ? null : roleOf(record);
   }
 
   #node(node: ClusterMap["nodes"][number]): NodeView {
-    const { nodeId, featureLevel, transport, detector, multiRaft, clock } = this.#options;
-    const isSelf = node.id === nodeId;
+    const { config, transport, detector, multiRaft, clock } = this.#options;
+    const isSelf = node.id === config.nodeId;
     const isSilent = !multiRaft.isReachable(node.id) && this.silenceMs(node.id) >= silenceMsMax;
     return {
       id: node.id,
@@ -291,19 +314,21 @@ export class Observation implements MetricsSource, HealthSource {
       ...(isBanned(node) && { isBanned: true }),
       suspicion: isSelf ? 0 : detector.suspicion(node.id, clock()),
       roundTripMs: isSelf ? 0 : (this.#roundTripMs.get(node.id) ?? null),
-      featureLevel: isSelf ? featureLevel : (transport.status().get(node.id)?.featureLevel ?? null),
+      featureLevel: isSelf
+        ? config.featureLevel
+        : (transport.status().get(node.id)?.featureLevel ?? null),
     };
   }
 
   #shardView(id: ShardId, voters: readonly NodeId[], learners: readonly NodeId[]): ShardView {
-    const { nodeId, multiRaft, leaderOf } = this.#options;
+    const { config, multiRaft, leaderOf, leaders, majorities } = this.#options;
     const replica = multiRaft.replica(id);
     const leader = leaderOf(id);
-    const leaderUnknownMs = Math.round(this.#options.leaderUnknownMs(id));
-    const empty = this.#options.emptyVoters(id);
+    const leaderUnknownMs = leader === null ? Math.round(leaders.ageMs(id)) : 0;
+    const empty = majorities.empty(id);
     const isEmptyHere = replica !== null && (replica.raft.isQuarantined || replica.isOutOfService);
     const emptyVoters = voters.filter((each) =>
-      each === nodeId ? isEmptyHere : empty.includes(each),
+      each === config.nodeId ? isEmptyHere : empty.includes(each),
     );
     if (replica === null) {
       return { id, leader, leaderUnknownMs, voters, learners, emptyVoters, local: null };
@@ -332,71 +357,31 @@ export class Observation implements MetricsSource, HealthSource {
     };
   }
 
-  /** Returns the fraction of the shards that each node leads, as far as this node knows. */
-  #ownership(): ReadonlyMap<NodeId, number> {
-    const shards = (this.#options.map()?.shards ?? []).filter((shard) => shard.tokens.length > 0);
-    const led = new Map<NodeId, number>();
-    for (const { id } of shards) {
-      const leader = this.#options.leaderOf(id);
-      if (leader !== null) {
-        led.set(leader, (led.get(leader) ?? 0) + 1 / shards.length);
-      }
-    }
-    return led;
+  #replica(replica: Replica): ReplicaSnapshot {
+    const status = replica.raft.status();
+    const role = status.configuration.learners.includes(status.id) ? "learner" : status.role;
+    return { shard: replica.shard, replica, status, role, stalenessMs: this.stalenessMs(replica) };
   }
 
-  #shard(replica: Replica): ShardSnapshot {
-    const { raft, machine, proposals } = replica;
-    const status = raft.status();
-    const { nodeId } = this.#options;
-    const isLearner = status.configuration.learners.includes(nodeId);
-    const { leader } = status;
-    const isFollowing = status.role === "follower" && !status.isQuiesced && leader !== null;
-    return {
-      shard: replica.shard,
-      role: isLearner ? "learner" : status.role,
-      leader: status.leader,
-      isQuarantined: status.isQuarantined || replica.isOutOfService,
-      term: status.term,
-      commitIndex: raft.groupCommitIndex,
-      appliedIndex: machine.appliedIndex,
-      lastIndex: status.lastIndex,
-      logEntries: status.lastIndex - status.compactedIndex,
-      pendingProposals: proposals.queuedCount + proposals.waitingCount,
-      keptAnswerBytes: machine instanceof KvStateMachine ? machine.keptAnswerBytes : 0,
-      deadlineBytes: machine instanceof KvStateMachine ? machine.deadlineBytes : 0,
-      leaderSilenceMs: isFollowing ? this.silenceMs(leader) : null,
-      matchIndexes: new Map(
-        [...status.progress].map(([member, { matchIndex }]) => [member, matchIndex]),
-      ),
-      spareVoters: status.role === "leader" ? this.#spareVoters(status) : null,
-      ledger: raft.isLeader && machine instanceof KvStateMachine ? this.#ledger(machine) : null,
-    };
-  }
-
-  #ledger({ ledger: { parts, decisions } }: KvStateMachine): LedgerSnapshot {
-    const [oldest] = parts.values();
-    const keyLockAgeMs = oldest === undefined ? 0 : this.#options.clock() - oldest.sinceMs;
-    return { parts: parts.size, decisions: decisions.size, keyLockAgeMs };
-  }
-
-  #spareVoters({ configuration, progress }: Status): number | null {
-    const { voters } = configuration;
-    const { nodeId, multiRaft } = this.#options;
-    const working = voters.filter(
-      (id) =>
-        id === nodeId || (multiRaft.isReachable(id) && progress.get(id)?.isQuarantined === false),
-    );
-    const majority = Math.floor(voters.length / 2) + 1;
-    return voters.length < 3 ? null : Math.max(0, working.length - majority);
+  #namespaces(): NamespaceSnapshot[] {
+    const { meta, multiRaft } = this.#options;
+    return namespacesOf(meta.newestMap ?? { shards: [] }).flatMap(({ id, namespace }) => {
+      const replica = multiRaft.replica(id);
+      return namespace.isOpen &&
+        replica?.takesPart === true &&
+        replica.machine instanceof NamespaceMachine
+        ? { ...namespace, ...replica.machine.status }
+        : [];
+    });
   }
 
   #peers(): PeerSnapshot[] {
-    const { detector, transport, clock, map } = this.#options;
+    const { detector, transport, clock, meta } = this.#options;
     return [...transport.status()].map(([id, status]) => ({
       ...status,
       id,
-      isReader: map()?.nodes.some((node) => node.id === id && roleOf(node) === "reader") ?? false,
+      isReader:
+        meta.newestMap?.nodes.some((node) => node.id === id && roleOf(node) === "reader") ?? false,
       suspicion: detector.suspicion(id, clock()),
     }));
   }

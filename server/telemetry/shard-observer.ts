@@ -1,5 +1,4 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
-import type { ShardSnapshot } from "./metrics-source.ts";
 
 /**
  * Called with each new leader of a shard. `leaderlessMs` is the time for which the shard had no
@@ -82,18 +81,22 @@ export class ShardObserver {
    * sample whose entries the member has not all received. It is 0 if the member has all entries of
    * the previous sample. Call this on the leader at regular intervals.
    */
-  sampleLag(replica: ShardSnapshot, nowMs: number): ReadonlyMap<NodeId, number> {
-    const { lags } = this.#of(replica.shard, nowMs);
+  sampleLag(
+    shard: ShardId,
+    { lastIndex, progress }: LeaderLog,
+    nowMs: number,
+  ): ReadonlyMap<NodeId, number> {
+    const { lags } = this.#of(shard, nowMs);
     const behind = new Map<NodeId, number>();
     for (const member of lags.keys()) {
-      if (!replica.matchIndexes.has(member)) {
+      if (!progress.has(member)) {
         lags.delete(member);
       }
     }
-    for (const [member, matchIndex] of replica.matchIndexes) {
+    for (const [member, { matchIndex }] of progress) {
       const lag = lags.get(member);
       if (lag === undefined || matchIndex >= lag.targetIndex) {
-        lags.set(member, { targetIndex: replica.lastIndex, sinceMs: nowMs });
+        lags.set(member, { targetIndex: lastIndex, sinceMs: nowMs });
         behind.set(member, 0);
       } else {
         behind.set(member, nowMs - lag.sinceMs);
@@ -125,6 +128,12 @@ export interface ShardFacts {
   readonly availability: number;
   readonly unavailableSeconds: number;
   readonly leaderChanges: number;
+}
+
+/** The end of a leader's log, and how much of the log each other member has. */
+interface LeaderLog {
+  readonly lastIndex: number;
+  readonly progress: ReadonlyMap<NodeId, { readonly matchIndex: number }>;
 }
 
 interface Watched {

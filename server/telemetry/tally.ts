@@ -89,10 +89,6 @@ export class NumberSeries implements Countable {
     this.#value = value;
   }
 
-  reset(): void {
-    this.#value = 0;
-  }
-
   samples(shared: Labels<string>): Sample[] {
     return [{ suffix: "", bound: null, shared, value: this.#value }];
   }

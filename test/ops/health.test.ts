@@ -15,7 +15,6 @@ const limits = { tickSilenceMaxMs: 5000 };
 const replica: ReplicaHealth = {
   shard: ShardId(1),
   leader: NodeId("n2"),
-  isLearner: false,
   isQuarantined: false,
   isReceivingSnapshot: false,
   hasBeenCurrent: true,

@@ -5,28 +5,12 @@ import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import { Resolutions } from "../../server/data/transactions/resolutions.ts";
 import { GroupMetrics } from "../../server/telemetry/group-metrics.ts";
 import { HotKeys } from "../../server/telemetry/hot-keys.ts";
-import { MetricsCollector } from "../../server/telemetry/metrics-collector.ts";
-import type { NodeSnapshot } from "../../server/telemetry/metrics-source.ts";
 import { Metrics } from "../../server/telemetry/metrics.ts";
-import { ShardObserver } from "../../server/telemetry/shard-observer.ts";
 import { WorkMetrics } from "../../server/telemetry/work-metrics.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
+import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { nodeSnapshot, peerSnapshot, replicaSnapshot } from "./support/snapshots.ts";
 import { smallOptions } from "../raft/options.ts";
-
-/** Returns a metrics collector and a function that replaces the snapshot from which it reads. */
-function collectorOver(initial: NodeSnapshot): {
-  metrics: Metrics;
-  collector: MetricsCollector;
-  observer: ShardObserver;
-  show(next: NodeSnapshot): void;
-} {
-  let current = initial;
-  const metrics = new Metrics();
-  const observer = new ShardObserver(() => {});
-  const collector = new MetricsCollector(metrics, { snapshot: () => current }, observer);
-  return { metrics, collector, observer, show: (next) => (current = next) };
-}
 
 /** Returns the lines with the values of a metric. */
 function samples(text: string, name: string): string[] {
@@ -48,15 +32,22 @@ test("names and labels follow the rules in docs/metrics.md", () => {
   }
 });
 
-test("only the leader of a shard shows its open transactions", async () => {
-  const { collector, show } = collectorOver(nodeSnapshot(2));
-  const text = await collector.scrape(0);
+test("only the leader of a shard shows its open transactions", async (t) => {
+  const metrics = new Metrics();
+  const replicas = [replicaSnapshot(0, "leader"), replicaSnapshot(1)];
+  const records = (...times: number[]) => new Map(times.map((sinceMs) => [sinceMs, { sinceMs }]));
+  for (const { replica } of replicas) {
+    assert.ok(replica.machine instanceof KvStateMachine);
+    t.mock.getter(replica.machine.ledger, "parts", () => records(500, 900));
+    t.mock.getter(replica.machine.ledger, "decisions", () => records(1, 2, 3));
+  }
+  const text = await metrics.scrape({ ...nodeSnapshot(), replicas, nowMs: 2000 });
   const names = ["key_lock_age_seconds", "transaction_open_parts", "transaction_open_decisions"];
   const valuesIn = (scraped: string) =>
     names.flatMap((name) => samples(scraped, `flotilla_${name}`).map((line) => line.split("{")[1]));
   assert.deepEqual(valuesIn(text), ['shard="0"} 1.5', 'shard="0"} 2', 'shard="0"} 3']);
-  show({ ...nodeSnapshot(0), shards: [replicaSnapshot({ shard: ShardId(0) })] });
-  assert.deepEqual(valuesIn(await collector.scrape(0)), []);
+  const following = { ...nodeSnapshot(), replicas: [replicaSnapshot(0)] };
+  assert.deepEqual(valuesIn(await metrics.scrape(following)), []);
 });
 
 test("resolutions count once for each transaction, and many of them make few events", async () => {
@@ -88,19 +79,14 @@ test("resolutions count once for each transaction, and many of them make few eve
 });
 
 test("a scrape shows each shard's role, indexes and the lag of its followers", async () => {
-  const { collector } = collectorOver({
-    ...nodeSnapshot(0),
-    shards: [
-      replicaSnapshot({
-        shard: ShardId(5),
-        role: "leader",
-        lastIndex: 120,
-        matchIndexes: new Map([[NodeId("n3"), 100]]),
-      }),
-      replicaSnapshot({ shard: ShardId(6), leader: null, leaderSilenceMs: null }),
-    ],
-  });
-  const text = await collector.scrape(0);
+  const [member] = replicaSnapshot(5, "leader").status.progress.values();
+  assert.ok(member);
+  const progress = new Map([[NodeId("n3"), { ...member, matchIndex: LogIndex(100) }]]);
+  const replicas = [
+    replicaSnapshot(5, "leader", { lastIndex: LogIndex(120), progress }),
+    replicaSnapshot(6, "follower", { leader: null }),
+  ];
+  const text = await new Metrics().scrape({ ...nodeSnapshot(), replicas });
   assert.deepEqual(samples(text, "flotilla_raft_is_leader"), [
     'flotilla_raft_is_leader{shard="5"} 1',
     'flotilla_raft_is_leader{shard="6"} 0',
@@ -119,10 +105,13 @@ test("a scrape shows each shard's role, indexes and the lag of its followers", a
 });
 
 test("the next scrape has no metrics of removed replicas", async () => {
-  const { collector, show } = collectorOver(nodeSnapshot(3));
-  await collector.scrape(0);
-  show({ ...nodeSnapshot(1), peers: [] });
-  const text = await collector.scrape(1000);
+  const metrics = new Metrics();
+  assert.equal(samples(await metrics.scrape(nodeSnapshot()), "flotilla_raft_term").length, 2);
+  const text = await metrics.scrape({
+    ...nodeSnapshot(),
+    replicas: [replicaSnapshot(0)],
+    peers: [],
+  });
   assert.equal(samples(text, "flotilla_raft_term").length, 1);
   assert.equal(samples(text, "flotilla_peer_up").length, 0);
   assert.deepEqual(samples(text, "flotilla_cluster_members"), [
@@ -132,19 +121,21 @@ test("the next scrape has no metrics of removed replicas", async () => {
 });
 
 test("scrapes do not add the counts of the transport again", async () => {
-  const { collector, show } = collectorOver(nodeSnapshot(1));
-  await collector.scrape(0);
-  show({ ...nodeSnapshot(1), peers: [peerSnapshot({ sentBytes: 2500 })] });
-  assert.deepEqual(samples(await collector.scrape(1000), "flotilla_peer_bytes_total").slice(0, 1), [
+  const metrics = new Metrics();
+  const scrape = (sentBytes: number) =>
+    metrics.scrape({ ...nodeSnapshot(), peers: [peerSnapshot({ sentBytes })] });
+  await scrape(1000);
+  assert.deepEqual(samples(await scrape(2500), "flotilla_peer_bytes_total").slice(0, 1), [
     'flotilla_peer_bytes_total{peer="n2",direction="sent"} 2500',
   ]);
 });
 
 test("availability and leader changes come from the observer", async () => {
-  const { collector, observer } = collectorOver(nodeSnapshot(1));
+  const node = { ...nodeSnapshot(), replicas: [replicaSnapshot(0)], nowMs: 10_000 };
+  const { observer } = node;
   observer.opened(ShardId(0), 0);
   observer.leaderChanged(ShardId(0), NodeId("n1"), 1000, () => 0);
-  const text = await collector.scrape(10_000);
+  const text = await new Metrics().scrape(node);
   assert.deepEqual(samples(text, "flotilla_shard_availability_ratio"), [
     'flotilla_shard_availability_ratio{shard="0"} 0.9',
   ]);
@@ -154,6 +145,15 @@ test("availability and leader changes come from the observer", async () => {
   assert.deepEqual(samples(text, "flotilla_raft_leader_changes_total"), [
     'flotilla_raft_leader_changes_total{shard="0"} 1',
   ]);
+});
+
+test("a value that is not known yet is 0 without labels, and has no series with labels", async () => {
+  const text = await new Metrics().scrape({ ...nodeSnapshot(), map: null, disk: null });
+  const names = ["ring_epoch", "storage_size_bytes", "cluster_shards", "storage_payload_bytes"];
+  assert.deepEqual(
+    names.flatMap((name) => samples(text, `flotilla_${name}`)),
+    ["flotilla_ring_epoch 0", "flotilla_storage_size_bytes 0"],
+  );
 });
 
 test("one answered request counts once and is timed once", async () => {
@@ -174,12 +174,13 @@ test("two nodes in one process have separate counters", async () => {
   assert.equal(samples(await other.render(), "flotilla_http_requests_total").length, 0);
 });
 
-test("scrapes do not add the counts of the watches again", async () => {
-  const { collector, show } = collectorOver(nodeSnapshot(1));
-  show({ ...nodeSnapshot(1), watchCounts: { events: 5, resets: 0 } });
-  await collector.scrape(0);
-  show({ ...nodeSnapshot(1), watchCounts: { events: 7, resets: 2 } });
-  const text = await collector.scrape(1000);
+test("scrapes do not add the counts of the watches again", async (t) => {
+  const [metrics, node] = [new Metrics(), nodeSnapshot()];
+  let counts = { events: 5, resets: 0 };
+  t.mock.getter(node.parts.watches, "counts", () => counts);
+  await metrics.scrape(node);
+  counts = { events: 7, resets: 2 };
+  const text = await metrics.scrape(node);
   assert.deepEqual(samples(text, "flotilla_watch_events_total"), ["flotilla_watch_events_total 7"]);
   assert.deepEqual(samples(text, "flotilla_watch_resets_total"), ["flotilla_watch_resets_total 2"]);
 });

@@ -8,11 +8,10 @@ test("a silent node is shown as not connected after 1.5 s, although its connecti
   const lone = await LoneGroups.open(ShardId(1), votersOf(n1, n2));
   const { multiRaft } = lone.groups;
   const observation = new Observation({
-    nodeId: n1,
+    config: { nodeId: n1 },
     multiRaft,
     clock: () => lone.nowMs,
-    map: () => ({ nodes: [{ id: n2, instanceId: "i2" }], shards: [] }),
-    jobs: () => [],
+    meta: { newestMap: { nodes: [{ id: n2, instanceId: "i2" }], shards: [] }, jobs: [] },
     detector: { suspicion: () => 0 },
     transport: { status: () => new Map() },
   } as unknown as ObservationOptions);

@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import { ShardObserver } from "../../server/telemetry/shard-observer.ts";
-import { replicaSnapshot } from "./support/snapshots.ts";
 
 const shard = ShardId(7);
 const n1 = NodeId("n1");
@@ -69,7 +68,7 @@ test("lag in time runs from the moment at which the leader had what the member l
   const { observer } = observed();
   const sample = (lastIndex: number, match: number, nowMs: number): number | undefined =>
     observer
-      .sampleLag(replicaSnapshot({ shard, lastIndex, matchIndexes: new Map([[n2, match]]) }), nowMs)
+      .sampleLag(shard, { lastIndex, progress: new Map([[n2, { matchIndex: match }]]) }, nowMs)
       .get(n2);
   assert.equal(sample(10, 10, 0), 0);
   assert.equal(sample(20, 15, 1000), 0, "n2 has all entries of the previous sample");
@@ -84,7 +83,8 @@ test("a member that is removed and comes back begins without lag", () => {
   const { observer } = observed();
   const sample = (matches: [NodeId, number][], nowMs: number): ReadonlyMap<NodeId, number> =>
     observer.sampleLag(
-      replicaSnapshot({ shard, lastIndex: 50, matchIndexes: new Map(matches) }),
+      shard,
+      { lastIndex: 50, progress: new Map(matches.map(([id, matchIndex]) => [id, { matchIndex }])) },
       nowMs,
     );
   sample([[n2, 1]], 0);

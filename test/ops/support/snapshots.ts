@@ -1,92 +1,56 @@
+import assert from "node:assert/strict";
 import { NodeId, ShardId } from "../../../cluster/types.ts";
-import type {
-  NodeSnapshot,
-  PeerSnapshot,
-  ShardSnapshot,
-} from "../../../server/telemetry/metrics-source.ts";
+import type { Scraped } from "../../../server/telemetry/instruments.ts";
+import {
+  Observation,
+  type ObservationOptions,
+  type PeerSnapshot,
+  type ReplicaSnapshot,
+} from "../../../server/telemetry/observation.ts";
+import { ShardObserver } from "../../../server/telemetry/shard-observer.ts";
+import { ScriptedCluster } from "../../sim/node/scripted-cluster.ts";
 
-/** Returns the snapshot of a follower that is up to date. `changes` replaces some of its fields. */
-export function replicaSnapshot(changes: Partial<ShardSnapshot>): ShardSnapshot {
+const cluster = await ScriptedCluster.start(3, { shards: 1, replicationFactor: 3 });
+const dataShard = ShardId(1);
+
+/** Returns the state of the simulated node that leads, or that follows, the only data shard. */
+export function nodeSnapshot(role: "leader" | "follower" = "follower"): Scraped {
+  const machine = cluster.machines.find(
+    ({ process }) => process?.node.multiRaft.replica(dataShard)?.raft.status().role === role,
+  );
+  assert.ok(machine?.process);
+  const { node, transport, loop } = machine.process;
+  const observation = new Observation({
+    ...node,
+    config: { nodeId: machine.id, shardBytesWarning: Infinity },
+    directory: { space: {} },
+    transport,
+    detector: { suspicion: () => 0 },
+    clock: loop.clock,
+  } as unknown as ObservationOptions);
+  const noBackups = { schedule: null, last: null, verified: null, running: null, failure: null };
   return {
-    shard: ShardId(1),
-    role: "follower",
-    leader: NodeId("n1"),
-    isQuarantined: false,
-    term: 3,
-    commitIndex: 1000,
-    appliedIndex: 1000,
-    lastIndex: 1000,
-    logEntries: 100,
-    pendingProposals: 0,
-    deadlineBytes: 0,
-    keptAnswerBytes: 0,
-    leaderSilenceMs: 20,
-    matchIndexes: new Map(),
-    spareVoters: null,
-    ledger: null,
-    ...changes,
+    ...observation.snapshot(),
+    parts: node,
+    observer: new ShardObserver(() => {}),
+    backups: { ...noBackups, failuresInRow: 0, continuous: null },
   };
 }
 
-/** Returns the snapshot of a connected peer. `changes` replaces some of its fields. */
+/** Returns a replica of the data shard under the number `shard`, with changes to its status. */
+export function replicaSnapshot(
+  shard: number,
+  role: "leader" | "follower" = "follower",
+  changes: Partial<ReplicaSnapshot["status"]> = {},
+): ReplicaSnapshot {
+  const replica = nodeSnapshot(role).replicas.find((each) => each.shard === dataShard);
+  assert.ok(replica);
+  return { ...replica, shard: ShardId(shard), status: { ...replica.status, ...changes } };
+}
+
+/** Returns the snapshot of the connected peer n2. `changes` replaces some of its fields. */
 export function peerSnapshot(changes: Partial<PeerSnapshot>): PeerSnapshot {
-  return {
-    id: NodeId("n2"),
-    isConnected: true,
-    suspicion: 0.1,
-    queuedBytes: 0,
-    sentFrames: 10,
-    receivedFrames: 11,
-    sentBytes: 1000,
-    receivedBytes: 1100,
-    droppedFrames: 0,
-    reconnects: 1,
-    ...changes,
-  };
-}
-
-/**
- * Returns the snapshot of a node in a cluster of three nodes. It has a replica of each shard and
- * leads every third shard.
- */
-export function nodeSnapshot(shards: number): NodeSnapshot {
-  const n2 = NodeId("n2");
-  const n3 = NodeId("n3");
-  return {
-    epoch: 4,
-    featureLevel: 2,
-    role: "voter",
-    stalenessMs: 0,
-    ownership: new Map([
-      [NodeId("n1"), 0.34],
-      [n2, 0.33],
-      [n3, 0.33],
-    ]),
-    watchers: 2,
-    watchCounts: { events: 0, resets: 0 },
-    held: { bytes: 300, largestBytes: 200 },
-    logDiskBytes: 0,
-    snapshotsSending: 0,
-    snapshotsReceiving: 0,
-    jobs: { active: 0, waiting: 0 },
-    isRestoring: false,
-    shards: Array.from({ length: shards }, (_, id) =>
-      id % 3 === 0
-        ? replicaSnapshot({
-            shard: ShardId(id),
-            role: "leader",
-            leaderSilenceMs: null,
-            matchIndexes: new Map([
-              [n2, 1000],
-              [n3, 990],
-            ]),
-            spareVoters: 1,
-            ledger: { parts: 2, decisions: 3, keyLockAgeMs: 1500 },
-          })
-        : replicaSnapshot({ shard: ShardId(id), leader: n2 }),
-    ),
-    leaderless: [ShardId(97)],
-    peers: [peerSnapshot({ id: n2 }), peerSnapshot({ id: n3 })],
-    disk: { sizeBytes: 1e12, freeBytes: 5e11, usedBytes: 1e9, isLow: false },
-  };
+  const [peer] = nodeSnapshot().peers;
+  assert.ok(peer?.isConnected);
+  return { ...peer, id: NodeId("n2"), ...changes };
 }

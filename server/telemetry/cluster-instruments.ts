@@ -1,0 +1,270 @@
+import { firstFeatureLevel } from "../../cluster/feature-level.ts";
+import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import {
+  isActive,
+  isRingJob,
+  type Job,
+  jobBefore,
+  progressOf,
+} from "../../cluster/sharding/jobs.ts";
+import { machineOf } from "../../cluster/sharding/machines.ts";
+import { isReader } from "../../cluster/sharding/readers.ts";
+import { hasKeys, isDataShard, isUnfilled } from "../../cluster/sharding/shard-changes.ts";
+import type { NodeId } from "../../cluster/types.ts";
+import type { BackupStatus } from "../base/api/backups.ts";
+import { requestSeconds } from "./buckets.ts";
+import type { Declarations } from "./declarations.ts";
+import type { NamespaceSnapshot, NodeSnapshot, PeerSnapshot } from "./observation.ts";
+
+type Counts = [state: string, count: number][];
+
+/** Declares the metrics of jobs, of their arc moves, and of the number of shards. */
+export function declareJobs(declare: Declarations<NodeSnapshot>) {
+  return {
+    jobs: declare.computed(
+      "jobs",
+      "Jobs that change the cluster: active, and those of them that are waiting for something.",
+      ["state"],
+      ({ jobs }) => countJobs(jobs),
+    ),
+    clusterShards: declare.computed(
+      "cluster_shards",
+      "Data shards of the cluster: new (no keys yet), serving, or retired (no keys any more).",
+      ["state"],
+      ({ map }) => (map === null ? [] : countShards(map)),
+    ),
+    clusterMachines: declare.plainComputed(
+      "cluster_machines",
+      "Machines with nodes that can vote.",
+      ({ map }) => new Set(map?.nodes.filter((node) => !isReader(node)).map(machineOf)).size,
+    ),
+    replicationFactor: declare.plainComputed(
+      "replication_factor",
+      "Voters that each data shard should have.",
+      ({ map }) => map?.replicationFactor,
+    ),
+    jobArcMoves: declare.computed(
+      "job_arc_moves",
+      "Arc moves of the job that adds or removes shards now: done, or open. 0 without such a job.",
+      ["state"],
+      ({ map, jobs }) => (map === null ? [] : countArcMoves(jobs)),
+    ),
+    jobMovedBytes: declare.plainComputed(
+      "job_moved_bytes",
+      "Data copied by the job that adds or removes shards now. 0 without such a job.",
+      ({ jobs }) => ringProgress(jobs)?.bytes,
+    ),
+    recommendedShards: declare.plainComputed(
+      "recommended_new_shards",
+      "Shards that the cluster should add, because they are too large or too few for its nodes. 0 if none.",
+      ({ recommendation }) => recommendation?.add,
+    ),
+    arcMoves: declare.counter(
+      "arc_moves_total",
+      "Arc moves that this node has driven to their end, by outcome: done, cancelled, refused.",
+      ["outcome"],
+    ),
+    arcMovedKeys: declare.plainCounter(
+      "arc_moved_keys_total",
+      "Keys that the done ones of these moves have given to other shards.",
+    ),
+    arcMovedBytes: declare.plainCounter(
+      "arc_moved_bytes_total",
+      "Data that the done ones of these moves have copied.",
+    ),
+    arcMovePauseSeconds: declare.plainHistogram(
+      "arc_move_pause_seconds",
+      "Time from proposing the release of moving arcs until their new shard serves them.",
+      requestSeconds,
+    ),
+    arcMoveReleased: declare.plainComputed(
+      "arc_move_released",
+      "1 while a job shows arcs that have left their old shard and are not served by the new one yet.",
+      ({ jobs }) => jobs.filter(isRingJob).find(isActive)?.ring.attempt?.stage === "released",
+    ),
+  };
+}
+
+/** Declares the metrics of namespaces. Prometheus uses the label `namespace` for Kubernetes. */
+export function declareNamespaces(declare: Declarations<NodeSnapshot>) {
+  const perNamespace = (name: string, help: string, read: (each: NamespaceSnapshot) => number) =>
+    declare.computed(name, help, ["name"], ({ namespaces }) =>
+      namespaces.map((each) => [each.name, read(each)]),
+    );
+  return {
+    namespaceUsedBytes: perNamespace(
+      "namespace_used_bytes",
+      "Size of all versions in a namespace. Each node with a replica reports the metrics of a namespace.",
+      (each) => each.usedBytes,
+    ),
+    namespaceQuotaBytes: perNamespace(
+      "namespace_quota_bytes",
+      "Size from which a namespace refuses puts and new leases.",
+      (each) => each.quotaBytes,
+    ),
+    namespaceKeys: perNamespace(
+      "namespace_keys",
+      "Keys that exist in a namespace.",
+      (each) => each.keys,
+    ),
+    namespaceLeases: perNamespace(
+      "namespace_leases",
+      "Leases of a namespace that have not ended.",
+      (each) => each.leases,
+    ),
+    namespaceRevision: perNamespace(
+      "namespace_revision",
+      "Revision of a namespace, as etcd clients see it.",
+      (each) => each.revision,
+    ),
+  };
+}
+
+/** Declares the metrics of the cluster map, and of the place of this node in it. */
+export function declareRing(declare: Declarations<NodeSnapshot>) {
+  return {
+    clusterMembers: declare.computed(
+      "cluster_members",
+      "Nodes in the cluster map, by connection state.",
+      ["state"],
+      ({ peers }) => countConnected(peers, 1),
+    ),
+    clusterVoters: declare.computed(
+      "cluster_voters",
+      "Nodes in the cluster map that are not readers, by connection state.",
+      ["state"],
+      ({ peers, role }) =>
+        countConnected(
+          peers.filter((peer) => !peer.isReader),
+          role === "reader" ? 0 : 1,
+        ),
+    ),
+    featureLevel: declare.plainComputed(
+      "feature_level",
+      "Feature level of the cluster. It rises when every node runs the new release.",
+      ({ map }) => map?.featureLevel ?? firstFeatureLevel,
+    ),
+    ringEpoch: declare.plainComputed(
+      "ring_epoch",
+      "Epoch of the cluster map that this node uses.",
+      ({ map }) => map?.epoch,
+    ),
+    nodeRole: declare.computed(
+      "node_role",
+      "1 for the role of this node, voter or reader.",
+      ["role"],
+      ({ role }) => ["voter", "reader"].map((each) => [each, each === role]),
+    ),
+    stalenessSeconds: declare.plainComputed(
+      "staleness_seconds",
+      "Age of the oldest replica on this node. +Inf if one has not caught up since the start.",
+      ({ replicas }) => Math.max(0, ...replicas.map(({ stalenessMs }) => stalenessMs)) / 1000,
+    ),
+    ringOwnership: declare.computed(
+      "ring_ownership_ratio",
+      "Fraction of the key space that the node leads.",
+      ["node"],
+      ownership,
+    ),
+  };
+}
+
+/** Declares the metrics of stored backups. */
+export function declareBackupHistory(declare: Declarations<{ readonly backups: BackupStatus }>) {
+  return {
+    backupAgeSeconds: declare.computed(
+      "backup_age_seconds",
+      "Time since the start of the last scheduled backup, which is verified, and of a newer manual one, which need not be. Absent if there is none.",
+      ["kind"],
+      ({ backups }) => [...newestBackups(backups)].map(([kind, { ageMs }]) => [kind, ageMs / 1000]),
+    ),
+    backupBytes: declare.computed(
+      "backup_size_bytes",
+      "Size of these backups.",
+      ["kind"],
+      ({ backups }) => [...newestBackups(backups)].map(([kind, { bytes }]) => [kind, bytes]),
+    ),
+    backupIntervalSeconds: declare.plainComputed(
+      "backup_interval_seconds",
+      "Interval of scheduled backups on this node. 0 if it takes none.",
+      ({ backups }) => (backups.schedule?.intervalMs ?? 0) / 1000,
+    ),
+    backupFailures: declare.plainComputed(
+      "backup_consecutive_failures",
+      "Scheduled backups that have failed since the last verified one.",
+      ({ backups }) => backups.failuresInRow,
+    ),
+    backupPointAgeSeconds: declare.plainComputed(
+      "backup_point_age_seconds",
+      "Age of the newest moment that continuous backup has confirmed as restorable. Before the first one, the time since the start of the node. 0 without continuous backup.",
+      ({ backups }) => (backups.continuous?.ageMs ?? 0) / 1000,
+    ),
+    backupGaps: declare.plainComputed(
+      "backup_gaps",
+      "Gaps of continuous backup that this node has found since its start.",
+      ({ backups }) => backups.continuous?.gaps,
+    ),
+    standbyLagSeconds: declare.plainGauge(
+      "standby_lag_seconds",
+      "Age of the state of a standby. 0 in other clusters.",
+    ),
+  };
+}
+
+/**
+ * Counts the jobs that have not ended, and how many of them wait for something. A job that only
+ * waits for its turn needs no operator, so it does not count as waiting.
+ */
+function countJobs(jobs: readonly Job[]): Counts {
+  const active = jobs.filter(isActive);
+  const waiting = active
+    .filter((job) => !isRingJob(job) || jobBefore(jobs, job.id) === undefined)
+    .filter((job) => job.waiting !== null || job.moves.some((move) => move.waiting !== null));
+  return Object.entries({ active: active.length, waiting: waiting.length });
+}
+
+function countShards({ shards }: ClusterMap): Counts {
+  return Object.entries({
+    new: shards.filter(isDataShard).filter(isUnfilled).length,
+    serving: shards.filter(hasKeys).length,
+    retired: shards.filter(({ retired }) => retired === true).length,
+  });
+}
+
+/** Returns the progress of the job that adds or removes shards now. */
+function ringProgress(jobs: readonly Job[]): ReturnType<typeof progressOf> | undefined {
+  const job = jobs.filter(isRingJob).find(isActive);
+  return job && progressOf(job.ring);
+}
+
+function countArcMoves(jobs: readonly Job[]): Counts {
+  const { moves = 0, movesDone = 0 } = ringProgress(jobs) ?? {};
+  return Object.entries({ done: movesDone, open: moves - movesDone });
+}
+
+/** Counts nodes by the state of their connections. `own` is 1 if this node counts, too. */
+function countConnected(peers: readonly PeerSnapshot[], own: 0 | 1): Counts {
+  const connected = peers.filter(({ isConnected }) => isConnected).length;
+  return Object.entries({ connected: connected + own, disconnected: peers.length - connected });
+}
+
+/**
+ * Returns the fraction of the shards that each node leads, as far as this node knows. The sum is
+ * below 1 while shards have no leader.
+ */
+function ownership({ map, leaderOf }: NodeSnapshot): ReadonlyMap<NodeId, number> {
+  const shards = (map?.shards ?? []).filter((shard) => shard.tokens.length > 0);
+  const led = new Map<NodeId, number>();
+  for (const { id } of shards) {
+    const leader = leaderOf(id);
+    if (leader !== null) {
+      led.set(leader, (led.get(leader) ?? 0) + 1 / shards.length);
+    }
+  }
+  return led;
+}
+
+/** Returns the backup to show for each kind. Of two scheduled ones, that is the verified one. */
+function newestBackups({ last, verified }: BackupStatus) {
+  return new Map([last, verified].filter((each) => each !== null).map((each) => [each.kind, each]));
+}
