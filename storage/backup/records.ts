@@ -267,22 +267,6 @@ export function encodeFailure(reason: string): Buffer {
   return block;
 }
 
-/** Encodes records as blocks of about `blockBytes`. */
-export async function* encodeRecords(
-  records: AsyncIterable<BackupRecord> | Iterable<BackupRecord>,
-): AsyncGenerator<Uint8Array> {
-  const writer = new RecordWriter();
-  for await (const record of records) {
-    writer.add(record);
-    if (writer.length >= blockBytes) {
-      yield writer.take();
-    }
-  }
-  if (writer.length > 0) {
-    yield writer.take();
-  }
-}
-
 /**
  * Decodes a stream that arrives in chunks of any size. Throws CodecError unless the stream has
  * `begin` first and `end` last, with true counts, whole large values and whole namespaces. Bytes in
@@ -395,13 +379,4 @@ export async function* decodeRecordBatches(
     }
   }
   reader.end();
-}
-
-/** Decodes a stream like `RecordReader`. `decodeRecordBatches` is faster. */
-export async function* decodeRecords(
-  chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
-): AsyncGenerator<BackupRecord> {
-  for await (const records of decodeRecordBatches(chunks)) {
-    yield* records;
-  }
 }

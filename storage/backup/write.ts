@@ -41,7 +41,7 @@ const defaultFileBytes = 1024 * 1024 * 1024;
 const cleanUpMs = 5000;
 
 /**
- * Stores a stream of encoded records (see `encodeRecords`) as a backup. When it resolves, the
+ * Stores a stream of encoded records (see `RecordWriter`) as a backup. When it resolves, the
  * backup is complete and durable. When it rejects, it has stored no manifest, unless the code of
  * the error is `unknown`. It does not begin to read the stream if the target has a backup.
  *

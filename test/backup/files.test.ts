@@ -15,10 +15,11 @@ import { BackupError } from "../../storage/backup/failure.ts";
 import { encodeManifest, type Manifest } from "../../storage/backup/manifest.ts";
 import { mistakeIn, openTarget, parseTarget } from "../../storage/backup/open-target.ts";
 import { readBackup, verifyBackup } from "../../storage/backup/read.ts";
-import { encodeFailure, encodeRecords } from "../../storage/backup/records.ts";
+import { encodeFailure } from "../../storage/backup/records.ts";
 import { writeBackup, type WriteOptions } from "../../storage/backup/write.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { raceWriters, recordsOf, sampleRecords, sampleStream, streamWith } from "./sample.ts";
+import { encodeRecords } from "./streams.ts";
 
 const key = { secret: Buffer.alloc(32, 1), source: "right.key" };
 

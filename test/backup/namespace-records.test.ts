@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { test } from "node:test";
-import { type BackupRecord, decodeRecords, encodeRecords } from "../../storage/backup/records.ts";
+import type { BackupRecord } from "../../storage/backup/records.ts";
 import { sampleRecords } from "./sample.ts";
+import { decodeRecords, encodeRecords } from "./streams.ts";
 
 const head = {
   type: "namespace",

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
-import { type BackupRecord, encodeRecords } from "../../storage/backup/records.ts";
+import type { BackupRecord } from "../../storage/backup/records.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { proxyAddress, startProxy, whyNoProxy } from "../ops/support/proxies.ts";
 import { startCluster } from "../support/cluster.ts";
@@ -12,6 +12,7 @@ import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { sampleRecords } from "./sample.ts";
 import { flotillaWith } from "./shell.ts";
+import { encodeRecords } from "./streams.ts";
 
 const skip = (await whyNoProxy("nginx")) ?? false;
 const values = [200_000, 900_000, 100_000, 100_000, 1000, 1_000_000].map((size) =>

@@ -4,9 +4,10 @@ import { Revision } from "../../cluster/types.ts";
 import type { BackupKey } from "../../storage/backup/encryption.ts";
 import type { BackupError } from "../../storage/backup/failure.ts";
 import { readBackup, verifyBackup } from "../../storage/backup/read.ts";
-import { encodeRecords, type BackupRecord } from "../../storage/backup/records.ts";
+import type { BackupRecord } from "../../storage/backup/records.ts";
 import type { Target } from "../../storage/backup/target.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
+import { encodeRecords } from "./streams.ts";
 
 /** Returns the records of a backup. Its values are repeatable, and cannot be compressed. */
 export function sampleRecords(keys: number, valueBytes = 8, backupId = "b1"): BackupRecord[] {

@@ -3,10 +3,10 @@ import { once } from "node:events";
 import { get, type IncomingMessage } from "node:http";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
-import { decodeRecords } from "../../storage/backup/records.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { decodeRecords } from "./streams.ts";
 
 test("a backup waits for its target longer than other answers wait for a client", async (context) => {
   const flags = ["--headers-timeout-ms=3000", "--body-timeout-ms=3000"];

@@ -1,10 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Flotilla, NotDoneError } from "../../client/index.ts";
-import { type BackupRecord, decodeRecords } from "../../storage/backup/records.ts";
+import type { BackupRecord } from "../../storage/backup/records.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { decodeRecords } from "../backup/streams.ts";
 
 const text = (bytes: Uint8Array | null) => bytes && Buffer.from(bytes).toString();
 const large = 48;

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { ShardId } from "../../cluster/types.ts";
 import type { Config } from "../../server/base/config/config.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "../storage/memory-database.ts";
 import { LoneGroups, n1, votersOf } from "../server/lone-groups.ts";
 import { make, plain } from "../support/shard-harness.ts";
 

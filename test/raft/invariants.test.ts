@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import type { Core } from "../../cluster/raft/core.ts";
-import { checkInvariants } from "../../cluster/raft/invariants.ts";
+import { checkInvariants } from "./invariants.ts";
 import { beginChange, leaveJoint } from "../../cluster/raft/membership.ts";
 import { Raft } from "../../cluster/raft/raft.ts";
 import type { Leader, Role } from "../../cluster/raft/role.ts";

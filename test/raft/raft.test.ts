@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { nextEra } from "../../cluster/raft/force.ts";
-import { checkInvariants } from "../../cluster/raft/invariants.ts";
+import { checkInvariants } from "./invariants.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../cluster/raft/membership.ts";
 import type { AppendEntries, Heartbeat, Message } from "../../cluster/raft/message.ts";
 import type { RaftOptions } from "../../cluster/raft/options.ts";

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { checkInvariants } from "../../cluster/raft/invariants.ts";
+import { checkInvariants } from "./invariants.ts";
 import type { Message } from "../../cluster/raft/message.ts";
 import type { RaftOptions } from "../../cluster/raft/options.ts";
 import { Raft } from "../../cluster/raft/raft.ts";

@@ -12,7 +12,7 @@ import { MemoryAccess } from "./memory-access.ts";
 import { noMembership } from "../../storage/directory/identity-file.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "../storage/memory-database.ts";
 import { make, plain } from "../support/shard-harness.ts";
 import { snapshotMetadata } from "../support/frames.ts";
 import {

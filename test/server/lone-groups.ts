@@ -16,7 +16,7 @@ import { WatchHub } from "../../server/data/watch/hub.ts";
 import type { Database } from "../../storage/disk/database.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { noDamage } from "../../storage/log/known-damage.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "../storage/memory-database.ts";
 import { emptyFrame } from "../support/frames.ts";
 
 export const n1 = NodeId("n1");

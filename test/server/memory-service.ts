@@ -32,7 +32,7 @@ import type { Command, CommandOutcome, IdempotencyKey } from "../../storage/comm
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "../storage/memory-database.ts";
 import type { AppliedOutcome } from "../../storage/commands/outcome-codec.ts";
 import type { Query, QueryResult } from "../../storage/commands/queries.ts";
 import { type StateLimits, stateLimits } from "../../storage/state/state-limits.ts";

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { LogIndex, type NodeId, ShardId, Term } from "../../cluster/types.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "../storage/memory-database.ts";
 import { emptyFrame } from "../support/frames.ts";
 import { LoneGroups, n1, n2, n3, votersOf } from "./lone-groups.ts";
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "../storage/memory-database.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { LogIndex, ShardId, Term } from "../../cluster/types.ts";
 import { make, plain } from "../support/shard-harness.ts";

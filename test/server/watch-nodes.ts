@@ -19,7 +19,7 @@ import type { ChangeEvent, Command } from "../../storage/commands/commands.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "../storage/memory-database.ts";
 import type { ScanQuery } from "../../storage/commands/queries.ts";
 import { stateLimits } from "../../storage/state/state-limits.ts";
 import { plain } from "../support/shard-harness.ts";

@@ -1,4 +1,4 @@
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import { databaseSuite } from "./database-suite.ts";
 import { SimulatedDisk } from "./simulated-disk.ts";
 import { temporaryLevel } from "../support/temporary.ts";

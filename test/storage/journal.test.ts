@@ -8,7 +8,7 @@ import type { LogChange } from "../../storage/log/journal.ts";
 import { JournalIndex } from "../../storage/log/journal-index.ts";
 import { journalRange } from "../../storage/disk/keys.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import type { DatabaseTurnBatch } from "../../storage/log/database-turn-batch.ts";
 import { readApplied } from "./actor.ts";
 import { Prng } from "../support/prng.ts";

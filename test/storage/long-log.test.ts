@@ -4,7 +4,7 @@ import type { Entry } from "../../cluster/types.ts";
 import { LogIndex, ShardId, Term } from "../../cluster/types.ts";
 import { pairsOf } from "../../storage/disk/database.ts";
 import { journalKey, journalRange } from "../../storage/disk/keys.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { type KnownDamage, noDamage } from "../../storage/log/known-damage.ts";
 import { Prng } from "../support/prng.ts";

@@ -1,7 +1,7 @@
 import type { Database } from "../../storage/disk/database.ts";
 import { recordKind } from "../../storage/disk/keys.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import { Actor } from "./actor.ts";
 import type { Turn } from "./workload.ts";
 

@@ -9,7 +9,7 @@ import { decodeAccessOutcome } from "../../storage/access/access-codec.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import type { RestoreMarkCommand } from "../../storage/commands/restore-commands.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import {
   decodeMetaOutcome,
   encodeMetaCommand,

@@ -18,7 +18,7 @@ import {
 } from "../../storage/disk/keys.ts";
 import type { Witness } from "../../storage/log/database-log-store.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import { noDamage } from "../../storage/log/known-damage.ts";
 import type { ShardHead } from "../../storage/log/shard-head.ts";
 import { dump, readApplied } from "./actor.ts";

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { after, describe, it } from "node:test";
 import fc from "fast-check";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import type { Database } from "../../storage/disk/database.ts";
 import type { ScanQuery } from "../../storage/commands/queries.ts";
 import { bytes, make, ShardHarness } from "../support/shard-harness.ts";

@@ -7,7 +7,7 @@ import type {
   KeyRange,
 } from "../../storage/disk/database.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import type { Prng } from "../support/prng.ts";
 
 interface Operation {

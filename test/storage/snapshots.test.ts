@@ -14,7 +14,7 @@ import {
   statePrefix,
 } from "../../storage/disk/keys.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import { SnapshotReceiver } from "../../storage/snapshot/receiver.ts";
 import { createSnapshotReader } from "../../storage/snapshot/reader.ts";
 import { readApplied } from "./actor.ts";

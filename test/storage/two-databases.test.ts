@@ -6,7 +6,7 @@ import { setImmediate } from "node:timers/promises";
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import type { Database, Databases } from "../../storage/disk/database.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { readApplied } from "./actor.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import { findGenerations } from "../../storage/log/open-log.ts";
 import { Actor, dump, reopenAndDump } from "./actor.ts";
 import { seed } from "../support/seed.ts";

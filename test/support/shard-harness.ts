@@ -25,7 +25,7 @@ import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { appliedKey, prefixRange, stateKeyTail, statePrefix } from "../../storage/disk/keys.ts";
 import { decodeAppliedRecord } from "../../storage/log/applied-record.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "../storage/memory-database.ts";
 import { decodeOutcome } from "../../storage/commands/outcome-codec.ts";
 import { FilterPool } from "../../storage/state/known-rows.ts";
 import { RowCache } from "../../storage/state/row-cache.ts";

@@ -3,14 +3,11 @@ import { foldBackup } from "../../../storage/backup/continuous/fold.ts";
 import { countRecord, noRecords } from "../../../storage/backup/counts.ts";
 import type { BackupKey } from "../../../storage/backup/encryption.ts";
 import type { Lineage } from "../../../storage/backup/lineage.ts";
-import {
-  type BackupRecord,
-  type BeginRecord,
-  encodeRecords,
-} from "../../../storage/backup/records.ts";
+import type { BackupRecord, BeginRecord } from "../../../storage/backup/records.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
 import { keep, recordsIn } from "../node/memory-archive.ts";
 import { MemoryTarget } from "../node/memory-target.ts";
+import { encodeRecords } from "../../backup/streams.ts";
 
 /** The ways in which a stored segment can be harmed. */
 export const damages = ["lost", "without data", "changed"] as const;

@@ -1,4 +1,4 @@
-import { checkInvariants } from "../../../cluster/raft/invariants.ts";
+import { checkInvariants } from "../../raft/invariants.ts";
 import type { Message } from "../../../cluster/raft/message.ts";
 import type { Raft } from "../../../cluster/raft/raft.ts";
 import type { Configuration, Entry, NodeId, Term } from "../../../cluster/types.ts";

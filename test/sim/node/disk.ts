@@ -9,8 +9,8 @@ import { decodeAppliedRecord, encodeAppliedRecord } from "../../../storage/log/a
 import { journalRange, recordKind, shardOf, turnOf } from "../../../storage/disk/keys.ts";
 import type { Witness } from "../../../storage/log/database-log-store.ts";
 import { noDamage } from "../../../storage/log/known-damage.ts";
-import { MemoryDatabase } from "../../../storage/disk/memory-database.ts";
-import { type FrozenMap, OrderedMap } from "../../../storage/disk/ordered-map.ts";
+import { MemoryDatabase } from "../../storage/memory-database.ts";
+import { type FrozenMap, OrderedMap } from "../../storage/ordered-map.ts";
 import type { HomeDamage, NodeHome } from "../../../server/node/replicas/node-options.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import { payloadLimits } from "../../../storage/payloads/payload-limits.ts";

@@ -10,9 +10,10 @@ import {
   type NamespaceHead,
   type NamespaceItem,
 } from "../../../storage/backup/namespace-records.ts";
-import { type BackupRecord, decodeRecords } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records.ts";
 import { Operator } from "../recovery/operator.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
+import { decodeRecords } from "../../backup/streams.ts";
 
 const settings = { quotaBytes: 50_000_000, historyMs: 0 };
 const head: NamespaceHead = { type: "namespace", name: "shop", ...settings, revision: 90, keys: 3 };

@@ -4,11 +4,12 @@ import { firstNamespaceShard } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, NodeId, Revision, ShardId } from "../../../cluster/types.ts";
 import type { NamespaceLoadRequest } from "../../../server/base/api/restores.ts";
 import type { NamespaceHead, NamespaceItem } from "../../../storage/backup/namespace-records.ts";
-import { type BackupRecord, decodeRecords } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records.ts";
 import { arrange, freeze, lose, lossOf, on, recover } from "./going-back.ts";
 import { change } from "./moving.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 import { bytes, startReady } from "./transaction-operations.ts";
+import { decodeRecords } from "../../backup/streams.ts";
 
 const settings = { quotaBytes: 50_000_000, historyMs: 0 };
 const head: NamespaceHead = { type: "namespace", name: "shop", ...settings, revision: 90, keys: 2 };

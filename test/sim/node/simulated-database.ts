@@ -7,7 +7,7 @@ import type {
   KeyRange,
 } from "../../../storage/disk/database.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";
-import type { MemoryDatabase } from "../../../storage/disk/memory-database.ts";
+import type { MemoryDatabase } from "../../storage/memory-database.ts";
 
 /** A key and its new value, or null to delete it. */
 type Change = readonly [key: Uint8Array, value: Uint8Array | null];

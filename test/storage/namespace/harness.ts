@@ -4,7 +4,7 @@ import { LogIndex, NodeId, Revision, Term } from "../../../cluster/types.ts";
 import { decodeWith, encodeWith } from "../../../storage/codec/wire-codec.ts";
 import type { RequestId } from "../../../storage/commands/commands.ts";
 import { encodeEntryPayload } from "../../../storage/commands/entry-payload.ts";
-import { MemoryDatabase } from "../../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "../memory-database.ts";
 import { DatabaseLogStore } from "../../../storage/log/database-log-store.ts";
 import { envelopeField, outcomeField } from "../../../storage/namespace/message-codec.ts";
 import type { NamespaceCommand } from "../../../storage/namespace/messages.ts";

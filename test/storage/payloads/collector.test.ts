@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { MemoryDatabase } from "../../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "../memory-database.ts";
 import { payloadLimits } from "../../../storage/payloads/payload-limits.ts";
 import { PayloadStore } from "../../../storage/payloads/payload-store.ts";
 import { PayloadDisk } from "../../support/payload-disk.ts";

@@ -6,7 +6,7 @@ import { isSealed } from "../../../storage/disk/checksum.ts";
 import { pairsOf } from "../../../storage/disk/database.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";
 import { journalKey, journalRange, prefixRange } from "../../../storage/disk/keys.ts";
-import { MemoryDatabase } from "../../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "../memory-database.ts";
 import { PayloadStore } from "../../../storage/payloads/payload-store.ts";
 import { decodeStub, encodeStub } from "../../../storage/payloads/stub.ts";
 import { PayloadDisk } from "../../support/payload-disk.ts";

@@ -7,7 +7,7 @@ import { positionAt } from "../../../server/data/watch/positions.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { pairsOf } from "../../../storage/disk/database.ts";
 import { prefixRange, recordKind } from "../../../storage/disk/keys.ts";
-import { MemoryDatabase } from "../../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "../memory-database.ts";
 import { PayloadStore } from "../../../storage/payloads/payload-store.ts";
 import { decodeStub, encodeStub, type Stub } from "../../../storage/payloads/stub.ts";
 import { scrubSuspects } from "../../../storage/upkeep/scrub.ts";

@@ -7,8 +7,8 @@ import type {
   DatabaseSnapshot,
   IterateOptions,
   KeyRange,
-} from "./database.ts";
-import { StoreFailure } from "./failure.ts";
+} from "../../storage/disk/database.ts";
+import { StoreFailure } from "../../storage/disk/failure.ts";
 import type { FrozenMap } from "./ordered-map.ts";
 import { OrderedMap } from "./ordered-map.ts";
 

@@ -1,13 +1,13 @@
-import { assert, unreachable } from "../assert.ts";
-import type { Core } from "./core.ts";
-import { isVoter, membersOf } from "./membership.ts";
-import type { Raft } from "./raft.ts";
-import type { Leader } from "./role.ts";
+import { assert, unreachable } from "../../cluster/assert.ts";
+import type { Core } from "../../cluster/raft/core.ts";
+import { isVoter, membersOf } from "../../cluster/raft/membership.ts";
+import type { Raft } from "../../cluster/raft/raft.ts";
+import type { Leader } from "../../cluster/raft/role.ts";
 
 /**
- * Checks the invariants of README.md that concern a single replica. Throws `InvariantViolation`
- * with the number of the broken invariant. Use it only in tests, because it reads the whole log.
- * The simulator also checks the invariants that concern several replicas.
+ * Checks the invariants of cluster/raft/README.md that concern a single replica. Throws
+ * `InvariantViolation` with the number of the broken invariant. The simulator also checks the
+ * invariants that concern several replicas.
  */
 export function checkInvariants(raft: Raft): void {
   raft.inspect(checkCore);
