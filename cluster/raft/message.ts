@@ -20,9 +20,6 @@ export type Message =
   | ReadIndex
   | ReadIndexResponse;
 
-/** Name of a message. */
-export type MessageType = Message["type"];
-
 interface Envelope {
   readonly from: NodeId;
   readonly to: NodeId;

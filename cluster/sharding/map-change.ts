@@ -104,20 +104,6 @@ export function changeLiveMap(map: ClusterMap, change: MapChange): MapResult {
     : changeMap(map, change);
 }
 
-/**
- * Returns why `next` must not replace `current`, or null if it may. The next map must belong to the
- * same cluster and have the next epoch.
- */
-export function whatIsWrongWithSuccessor(current: ClusterMap, next: ClusterMap): string | null {
-  if (next.clusterId !== current.clusterId) {
-    return `the map belongs to cluster ${next.clusterId}, not to ${current.clusterId}`;
-  }
-  if (next.epoch !== current.epoch + 1) {
-    return `epoch ${next.epoch} does not follow epoch ${current.epoch}`;
-  }
-  return whatIsWrong(next);
-}
-
 /** Returns the changed fields of the map, or the reason why the change is refused. */
 function applyChange(map: ClusterMap, change: MapChange): Partial<ClusterMap> | string {
   switch (change.type) {

@@ -62,20 +62,11 @@ interface KeyResultTypes {
   acknowledge: "done";
 }
 
-type RetryRefusal = "idempotency_mismatch" | "too_many_keys" | "stale_request" | "answer_not_kept";
-
 /** The results with these types. */
 export type Result<Type extends CommandResult["type"]> = Extract<CommandResult, { type: Type }>;
 
 /** The results that applying a command of this type can have. */
 export type ResultOf<Type extends Command["type"]> = Result<ResultTypes[Type]>;
-
-/** The outcome of a command: one of its own results, or one that any command can have. */
-export interface OutcomeOf<C extends Command> extends CommandOutcome {
-  readonly result:
-    | ResultOf<C["type"]>
-    | Result<RetryRefusal | "restoring" | "key_locked" | "moved">;
-}
 
 /** One write of a `BatchCommand`. */
 export interface BatchedWrite {

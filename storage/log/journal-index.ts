@@ -56,11 +56,6 @@ export class JournalIndex {
     this.#bytesMax = bytesMax;
   }
 
-  /** Size of all turns since the first needed segment, in bytes. */
-  get journalBytes(): number {
-    return this.#journalBytes;
-  }
-
   /** The oldest turn that a replay needs, or null if no turn was added yet. */
   get firstNeeded(): number | null {
     return this.#oldest === null ? null : Math.max(this.#oldest, this.#firstNeeded * segmentTurns);

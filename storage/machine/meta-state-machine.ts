@@ -63,8 +63,6 @@ export interface MetaStateMachineOptions {
   readonly onMap: (map: ClusterMap) => void;
   /** Called when jobs have changed, by a command or a snapshot. Must not throw. */
   readonly onJobs?: () => void;
-  /** Called when users or roles have changed, by a command or a snapshot. Must not throw. */
-  readonly onAccess?: () => void;
   /** Called when a command has changed the mark of a restore. Must not throw. */
   readonly onRestore?: (mark: RestoreMark, before: RestoreMark | null) => void;
 }
@@ -187,7 +185,6 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       this.#access.reload();
       this.#marks.reload();
       this.#options.onJobs?.();
-      this.#options.onAccess?.();
       if (this.#map !== null) {
         this.#options.onMap(this.#map);
       }
@@ -226,11 +223,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     if (!hasFeature(this.#map?.featureLevel ?? firstFeatureLevel, "access")) {
       return { type: "refused", epoch, code: "upgrade_pending", reason: upgradeFirst };
     }
-    const outcome = this.#access.apply(command);
-    if (this.#access.state.epoch !== epoch) {
-      this.#options.onAccess?.();
-    }
-    return outcome;
+    return this.#access.apply(command);
   }
 
   #changeLedger(command: BackupCommand): MetaOutcome {
@@ -264,7 +257,6 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     }
     if (access !== null) {
       this.#access.restore(access);
-      this.#options.onAccess?.();
     }
     this.#options.onRestore?.(mark, before);
     return { type: "changed", epoch };
@@ -309,7 +301,6 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     if (recovery.shards.some(({ shard }) => shard === metaShard)) {
       // Nodes trust each other's checks of a client if their users have the same epoch.
       this.#access.raiseEpoch(recoveryJump);
-      this.#options.onAccess?.();
     }
     return this.#replace(next.map, floor);
   }

@@ -2,11 +2,7 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { InvariantViolation } from "../../cluster/assert.ts";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
-import {
-  changeMap,
-  foundingMap,
-  whatIsWrongWithSuccessor,
-} from "../../cluster/sharding/map-change.ts";
+import { changeMap, foundingMap } from "../../cluster/sharding/map-change.ts";
 import type {
   ClusterMap,
   FoundingSettings,
@@ -94,7 +90,8 @@ describe("A change", () => {
       ["n1", "n10", "n2", "n3"],
     );
     assert.deepEqual(map, before);
-    assert.equal(whatIsWrongWithSuccessor(map, next), null);
+    assert.equal(next.clusterId, map.clusterId);
+    assert.equal(whatIsWrong(next), null);
   });
 
   test("replaces the record of a node", () => {
@@ -177,17 +174,6 @@ describe("A change", () => {
     const factor = { type: "setReplicationFactor", replicationFactor: 1 } as const;
     assert.equal(change(map, factor).replicationFactor, 1);
   });
-});
-
-test("The next map has the same cluster and the next epoch, and is valid", () => {
-  const map = found({});
-  const next: ClusterMap = { ...map, epoch: 2 };
-  assert.equal(whatIsWrongWithSuccessor(map, next), null);
-  assert.match(whatIsWrongWithSuccessor(map, map) ?? "", /epoch 1 does not follow epoch 1/);
-  assert.match(whatIsWrongWithSuccessor(map, { ...map, epoch: 3 }) ?? "", /epoch 3/);
-  const other = { ...next, clusterId: "other" };
-  assert.match(whatIsWrongWithSuccessor(map, other) ?? "", /cluster other, not to test/);
-  assert.match(whatIsWrongWithSuccessor(map, { ...next, nodes: [] }) ?? "", /nodes/);
 });
 
 /** Returns what is wrong with a valid map after one part was replaced. */

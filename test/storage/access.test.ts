@@ -284,10 +284,7 @@ describe("users and roles in the meta shard", () => {
     assert.equal(digests.size, changes.length + 1);
     const state = after(...changes);
     assert.deepEqual(harness.machine.access, state);
-    assert.deepEqual(
-      harness.epochs,
-      changes.map((_, at) => at + 1),
-    );
+    assert.equal(state.epoch, changes.length);
 
     await harness.persist();
     assert.deepEqual(harness.open().access, state);
@@ -295,7 +292,6 @@ describe("users and roles in the meta shard", () => {
 
     const copy = await harness.copy();
     assert.deepEqual(copy.machine.access, state);
-    assert.deepEqual(copy.epochs, [state.epoch]);
     assert.equal(copy.machine.digest, harness.machine.digest);
   });
 
@@ -320,7 +316,6 @@ describe("users and roles in the meta shard", () => {
     const removed = harness.changeAccess(removal, { by, id: "removal" });
     harness.changeAccess(user("bob"));
     const { access, digest } = harness.machine;
-    const { epochs } = harness;
     await harness.persist();
     harness.machine = harness.open();
     // Eve is no longer an administrator, and bob must not become one again.
@@ -328,15 +323,14 @@ describe("users and roles in the meta shard", () => {
     assert.deepEqual(harness.changeAccess(removal, { by, id: "removal" }), removed);
     assert.deepEqual(harness.machine.access, access);
     assert.equal(harness.machine.digest, digest);
-    assert.deepEqual(harness.epochs, epochs);
   });
 
-  it("do not change, and report nothing, when a change is refused", async () => {
+  it("do not change when a change is refused", async () => {
     const harness = await founded();
     const { digest } = harness.machine;
     const outcome = harness.changeAccess({ type: "delete_user", name: "ann" });
     assert.equal(outcome.type === "refused" && outcome.code, "no_such_user");
     assert.equal(harness.machine.digest, digest);
-    assert.deepEqual(harness.epochs, []);
+    assert.deepEqual(harness.machine.access, openAccess);
   });
 });

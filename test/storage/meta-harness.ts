@@ -57,8 +57,6 @@ export class MetaHarness {
   readonly database: MemoryDatabase;
   readonly store: DatabaseLogStore;
   readonly maps: ClusterMap[] = [];
-  /** Epochs of all changes of users and roles that the machine has reported. */
-  readonly epochs: number[] = [];
   machine: MetaStateMachine;
 
   private constructor(database: MemoryDatabase, store: DatabaseLogStore) {
@@ -82,7 +80,6 @@ export class MetaHarness {
       database: this.database,
       store: this.store,
       onMap: (map) => this.maps.push(map),
-      onAccess: () => this.epochs.push(this.machine.access.epoch),
     });
   }
 

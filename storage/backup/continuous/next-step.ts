@@ -28,7 +28,6 @@ export interface ChainPosition {
 /** Options of `nextStep`. */
 export interface StepOptions extends Pick<SurveyOptions, "damaged"> {
   readonly keys: readonly BackupKey[];
-  readonly segmentsMax?: number;
   /** Like `damaged`, for a segment of the follower's chain. */
   readonly unreadable?: number | undefined;
   /** Whether backups by themselves count as points, too. That costs a survey of the target. */
@@ -111,10 +110,13 @@ async function revisionAt(
   return sign?.number === number ? sign.manifest.revision : null;
 }
 
+/** Number of segments that one step may have. */
+const segmentsMax = 100;
+
 async function segmentsAfter(
   chain: Chain,
   applied: number,
-  { segmentsMax = 100, damaged = [], signal }: StepOptions,
+  { damaged = [], signal }: StepOptions,
 ): Promise<Step | null> {
   let [last, before]: [number, Manifest | null] = [applied, null];
   const isDamaged = (number: number): boolean =>
