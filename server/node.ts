@@ -231,11 +231,6 @@ export class Node {
     return this.#upkeep.damaged;
   }
 
-  /** The address at which this node serves HTTP clients. */
-  get httpAddress(): string {
-    return this.#http.address;
-  }
-
   async #start(startedMs: number, opening: Opening): Promise<void> {
     // HTTP starts first, so that health probes get an answer at once. Other requests fail with the
     // error `starting` until this node knows the cluster map.

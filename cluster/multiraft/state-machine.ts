@@ -70,8 +70,6 @@ export interface StateMachine<
    * new state when the batch is on disk.
    */
   install(batch: Batch, received: Received): void;
-  /** Deletes generations of the state that are no longer used, in the background. */
-  collectGarbage(): Promise<void>;
 }
 
 /** Reads rows in the background, so that applying entries does not wait for a cold disk. */

@@ -125,10 +125,6 @@ export class FixedReader {
     return Buffer.from(this.bytes()).toString("utf8");
   }
 
-  rest(): Uint8Array {
-    return this.raw(this.remaining);
-  }
-
   end(): void {
     if (this.remaining !== 0) {
       throw this.#damaged("bytes follow its end");

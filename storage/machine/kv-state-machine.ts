@@ -291,10 +291,6 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     this.#state.install(batch, received);
   }
 
-  collectGarbage(): Promise<void> {
-    return this.#options.store.collectGarbage();
-  }
-
   /** Returns all rows as they are now, for a backup. The caller must close the result. */
   freeze(): FrozenState {
     return this.#state.freeze();

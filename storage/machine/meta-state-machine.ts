@@ -209,10 +209,6 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     this.#state.install(batch, received);
   }
 
-  collectGarbage(): Promise<void> {
-    return this.#options.store.collectGarbage();
-  }
-
   /** Computes the digest from all rows. The result must equal `digest` at the time of the call. */
   recomputeDigest(): Promise<string> {
     return this.#state.recomputeDigest();

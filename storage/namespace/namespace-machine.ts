@@ -222,10 +222,6 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     this.#state.install(batch, received);
   }
 
-  collectGarbage(): Promise<void> {
-    return this.#options.store.collectGarbage();
-  }
-
   /** Returns all rows as they are now, for a backup. The caller must close the result. */
   freeze(): FrozenState {
     this.#flush();

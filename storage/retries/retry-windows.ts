@@ -47,10 +47,6 @@ export class RetryWindows {
     this.reload();
   }
 
-  get count(): number {
-    return this.#windows.size;
-  }
-
   /** Reads all windows from the current state. */
   reload(): void {
     this.#windows.clear();

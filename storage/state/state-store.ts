@@ -6,7 +6,6 @@ import {
   type Entry,
   recoveryJump,
   type ShardId,
-  type SnapshotMetadata,
   type Term,
 } from "../../cluster/types.ts";
 import { LogIndex, Revision } from "../../cluster/types.ts";
@@ -140,12 +139,6 @@ export class StateStore {
 
   get revision(): Revision {
     return this.#applied.revision;
-  }
-
-  /** The metadata of a snapshot of the current state. */
-  get metadata(): SnapshotMetadata {
-    const { index, term, configuration } = this.#applied;
-    return { index, term, configuration };
   }
 
   get digest(): string {

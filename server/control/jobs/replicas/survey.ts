@@ -34,11 +34,6 @@ export class Survey {
     return this.#groups.get(shard) ?? null;
   }
 
-  /** Returns whether a node has answered. */
-  hasAnswered(id: NodeId): boolean {
-    return this.#reports.has(id);
-  }
-
   /** Returns whether any leader has recently received a message from the node. */
   isHeard(id: NodeId): boolean {
     return [...this.#reports.values()].some(({ led }) =>
