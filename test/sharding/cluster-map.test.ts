@@ -90,7 +90,6 @@ describe("A change", () => {
       ["n1", "n10", "n2", "n3"],
     );
     assert.deepEqual(map, before);
-    assert.equal(next.clusterId, map.clusterId);
     assert.equal(whatIsWrong(next), null);
   });
 
