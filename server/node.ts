@@ -539,6 +539,8 @@ export class Node {
     this.#shareWhenReady();
     fitHeapInto(this.#config.memoryBudget);
     if (this.#ticks % diskMeasureTicks === 0) {
+      this.#observer.keepOnly((shard) => this.#cluster.multiRaft.replica(shard) !== null);
+      this.#detector.keepOnly((peer) => this.#stateOf(peer) !== null);
       this.#measureCertificates();
       this.#observation.measureDisk().catch((error: unknown) => {
         // A stop closes the store during the measurement.

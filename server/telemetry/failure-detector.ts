@@ -68,9 +68,11 @@ export class FailureDetector {
     }
   }
 
-  /** Removes a peer that is no longer a member. */
-  forget(peer: NodeId): void {
-    this.#peers.delete(peer);
+  /** Forgets the peers that have left the cluster. */
+  keepOnly(isMember: (peer: NodeId) => boolean): void {
+    for (const peer of this.#peers.keys().filter((each) => !isMember(each))) {
+      this.#peers.delete(peer);
+    }
   }
 
   /**

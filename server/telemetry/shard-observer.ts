@@ -18,17 +18,11 @@ export class ShardObserver {
     this.#onLeader = onLeader;
   }
 
-  /**
-   * Starts to observe the shard of a replica on this node. The shard counts as unavailable until it
-   * has a leader.
-   */
-  opened(shard: ShardId, nowMs: number): void {
-    this.#of(shard, nowMs);
-  }
-
-  /** Ends the observation of a shard whose replica has left this node. */
-  closed(shard: ShardId): void {
-    this.#shards.delete(shard);
+  /** Forgets the shards whose replicas have left this node, so that their absence is no outage. */
+  keepOnly(isOpen: (shard: ShardId) => boolean): void {
+    for (const shard of this.#shards.keys().filter((each) => !isOpen(each))) {
+      this.#shards.delete(shard);
+    }
   }
 
   /**

@@ -96,7 +96,7 @@ test("a forgiven silence causes no suspicion, and does not change the expected i
 
 test("a forgotten peer is not suspected", () => {
   const { detector, nowMs } = trained(100, 100);
-  detector.forget(peer);
+  detector.keepOnly((each) => each !== peer);
   assert.equal(detector.suspicion(peer, nowMs + 60_000), 0);
 });
 

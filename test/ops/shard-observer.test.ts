@@ -14,7 +14,7 @@ function observed(): { observer: ShardObserver; recoveries: number[] } {
       recoveries.push(leaderlessMs);
     }
   });
-  observer.opened(shard, 0);
+  observer.facts(shard, 0);
   return { observer, recoveries };
 }
 
@@ -58,9 +58,10 @@ test("a handover is a leader change, and an outage that lasts as long as the sil
 
 test("a replica that has left is forgotten, and may come back", () => {
   const { observer } = observed();
-  observer.closed(shard);
+  observer.keepOnly(() => true);
+  assert.equal(observer.facts(shard, 100).unavailableSeconds, 0.1);
+  observer.keepOnly(() => false);
   assert.equal(observer.facts(shard, 100).unavailableSeconds, 0);
-  observer.opened(shard, 100);
   assert.equal(observer.facts(shard, 1100).unavailableSeconds, 1);
 });
 
