@@ -28,7 +28,7 @@ export interface IdempotencyOptions {
 
 /**
  * Applies a command once per Idempotency-Key. A shard without the feature `kept_answers` uses
- * remembered-keys.ts, like the previous release. When the shard gets the feature, the keys that it
+ * remembered-keys.ts, like the first release. When the shard gets the feature, the keys that it
  * already remembers stay valid for the same time as new keys.
  */
 export class Idempotency {

@@ -7,7 +7,7 @@ import { StoreFailure } from "../disk/failure.ts";
 import { readU32, stateKeyTail } from "../disk/keys.ts";
 
 /**
- * The first bytes of every snapshot and backup. The whole format is:
+ * The first bytes of every snapshot. The whole format is:
  *
  *     "flotsnap" [version u32] frame*
  *     frame = [type u8][length u32][crc32c u32][body of that length]

@@ -15,7 +15,7 @@ seeds from 1 on until one fails that passes without the bug. If the file of a bu
 first. If it names a test, only that test runs: it must fail with the bug, and pass without it. The exit code is 1
 when a bug was not found.
 
-  --seeds N      gives up after so many     (core: 2000, node: 400, recovery: 40, others: 400)
+  --seeds N      gives up after so many     (core: 2000, node: 400, recovery: 40, archive: 200, others: 400)
   --only NAME    only bugs whose names begin so; can be repeated`;
 
 const seedsMax = {

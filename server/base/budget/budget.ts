@@ -117,13 +117,13 @@ export class Account {
    * therefore wait for thousands of batch writes.
    */
   readonly batchWrites = new Slots(batchWritesMax);
-  /** Number of the owner's requests in progress. `Admission` counts them. */
+  /** Number of the owner's requests in progress. `CallLimits` counts them. */
   requests = 0;
-  /** Number of those requests that are transfers; see `Admission.enterTransfer`. */
+  /** Number of those requests that are transfers; see `CallLimits.enterTransfer`. */
   transfers = 0;
-  /** The owner's requests that wait for their admission; see `Admission.take`. */
+  /** The owner's requests that wait for their admission; see `CallLimits.take`. */
   readonly arrivals = new Line();
-  /** Memory of the owner's resting calls; see `Admission.rest`. */
+  /** Memory of the owner's resting calls; see `CallLimits.rest`. */
   restingBytes = 0;
   readonly #bytesMax: number;
   readonly #pool: Pool;

@@ -405,7 +405,7 @@ const table = {
   }),
   logRequests: toggle({
     section: watching,
-    help: "Log every request. Reduces the throughput by a third",
+    help: "Log every request, which lowers the throughput",
     default: false,
   }),
   slowRequestMs: milliseconds(

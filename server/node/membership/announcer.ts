@@ -28,7 +28,7 @@ export interface AnnouncerOptions {
 /**
  * Keeps the cluster map up to date. It writes the first map of a new cluster, and it corrects the
  * addresses of this node, so a container that restarts with a new address needs no manual change.
- * It never replaces the record of another instance: `admission.ts` does that.
+ * It never replaces the record of another instance: only an admission does that.
  *
  * On the leader of the meta shard, it also gives new nodes a replica of the meta shard, and raises
  * the feature level of the cluster when every node supports a higher one.

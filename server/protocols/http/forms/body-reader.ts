@@ -6,7 +6,7 @@ import { BodyDigests, hasDigest } from "./digests.ts";
 import { IncomingMessage } from "../../shared/node-http.ts";
 
 /**
- * Maximum size of a body that needs no counting, because `requestBytes` in admission.ts covers it.
+ * Maximum size of a body that needs no counting, because `requestBytes` covers it.
  */
 const freeBytes = 8 * 1024;
 /**
