@@ -9,7 +9,7 @@ import { decodeAccessOutcome } from "../../storage/access/access-codec.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import type { RestoreMarkCommand } from "../../storage/commands/restore-commands.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { MemoryDatabase } from "../../storage/disk/memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import {
   decodeMetaOutcome,
   encodeMetaCommand,
@@ -57,8 +57,6 @@ export class MetaHarness {
   readonly database: MemoryDatabase;
   readonly store: DatabaseLogStore;
   readonly maps: ClusterMap[] = [];
-  /** Epochs of all changes of users and roles that the machine has reported. */
-  readonly epochs: number[] = [];
   machine: MetaStateMachine;
 
   private constructor(database: MemoryDatabase, store: DatabaseLogStore) {
@@ -82,7 +80,6 @@ export class MetaHarness {
       database: this.database,
       store: this.store,
       onMap: (map) => this.maps.push(map),
-      onAccess: () => this.epochs.push(this.machine.access.epoch),
     });
   }
 
