@@ -1,5 +1,4 @@
 import type { Ring } from "../cluster/sharding/ring.ts";
-import type { RoutingRule } from "../cluster/sharding/routing.ts";
 import type { ShardId } from "../cluster/types.ts";
 import { headerText } from "./calls/header-text.ts";
 import { encodedLockKey } from "./calls/key-names.ts";
@@ -449,21 +448,15 @@ function conditionJson(revision: string | null | undefined): object {
 
 /** Reads the ring in a JSON document. The result can be passed to the constructor of `Ring`. */
 export function ringOf(document: Document): ConstructorParameters<typeof Ring>[0] {
+  if (listOf(document["routing"]).length > 0) {
+    throw new TypeError("the ring has routing rules, which are not supported");
+  }
   return {
     shards: listOf(document["shards"]).map(({ shard, tokens }) => ({
       id: Number(shard) as ShardId,
       weight: 1,
       tokens: Array.isArray(tokens) ? tokens.map(Number) : [],
     })),
-    routing: listOf(document["routing"]).map(({ prefix, segments, shard }): RoutingRule => {
-      const rule = { prefix: text(prefix) };
-      if (typeof shard === "number") {
-        return { ...rule, type: "shard", shard: shard as ShardId };
-      }
-      return typeof segments === "number"
-        ? { ...rule, type: "segments", count: segments }
-        : { ...rule, type: "hash" };
-    }),
   };
 }
 
