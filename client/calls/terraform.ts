@@ -1,3 +1,5 @@
+import { terraformVersionSchema } from "../../cluster/documents/resources.ts";
+import { resultOf } from "../../cluster/documents/schema.ts";
 import type { ApiRequest, Caller, CallOptions, WriteOptions } from "../caller.ts";
 import { hasCode, NotDoneError } from "../errors.ts";
 import { milliseconds } from "../time.ts";
@@ -39,15 +41,7 @@ export class TerraformStates {
   async versions(name: string, options: CallOptions = {}): Promise<TerraformVersion[]> {
     const request = { method: "GET", kind: "read", path: pathOf(name) } as const;
     const document = await this.#send(request, checkOptions("terraform.versions", options));
-    return wire.listOf(document["versions"]).map((each) => ({
-      version: wire.text(each["version"]),
-      isCurrent: each["is_current"] === true,
-      createdAt: typeof each["created_at"] === "string" ? new Date(each["created_at"]) : null,
-      serial: typeof each["serial"] === "number" ? each["serial"] : null,
-      sizeBytes: Number(each["size_bytes"]),
-      sha256: wire.text(each["sha256"]),
-      key: wire.text(each["key"]),
-    }));
+    return wire.listOf(document["versions"]).map((each) => resultOf(terraformVersionSchema, each));
   }
 
   /** Stores the bytes of a version as the state, and returns the version that it has then. */

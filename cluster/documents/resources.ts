@@ -93,3 +93,17 @@ export const newTokenSchema = Type.Object({
   token: Type.String("Send it as `Authorization: Bearer`."),
   expires_at: nullableText,
 });
+
+/** Schema of the number of a version. */
+export const terraformVersion = Type.String({ pattern: "^[0-9]+$" });
+
+/** One version of a Terraform state. */
+export const terraformVersionSchema = Type.Object({
+  version: terraformVersion,
+  is_current: Type.Boolean(),
+  created_at: Type.Nullable(Type.Time()),
+  serial: Type.Nullable(Type.Integer()),
+  size_bytes: Type.Integer(),
+  sha256: Type.String(),
+  key: Type.String("The key that has the bytes of this version."),
+});

@@ -39,7 +39,6 @@ const marks = { optional: Symbol(), later: Symbol(), time: Symbol() } as const;
 
 /** Builds JSON Schemas. */
 export const Type = {
-  Null: (): Schema<null> => typed({ type: "null" }),
   Boolean: (options?: Options): Schema<boolean> => typed({ type: "boolean" }, options),
   Integer: (options?: Options): Schema<number> => typed({ type: "integer" }, options),
   Number: (options?: Options): Schema<number> => typed({ type: "number" }, options),

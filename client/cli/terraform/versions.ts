@@ -1,3 +1,5 @@
+import { terraformVersionSchema } from "../../../cluster/documents/resources.ts";
+import { jsonOf } from "../../../cluster/documents/schema.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import { type Input, UsageError } from "../input.ts";
 import { formatOf, printJson, printTable, report, sizeText } from "../output.ts";
@@ -12,17 +14,7 @@ export async function list(input: Input, { client }: Connection): Promise<void> 
     throw new Exit(exitCodes.notFound, `there is no state ${name}; ${advice}`);
   }
   if (formatOf(input) === "json") {
-    printJson(
-      versions.map((each) => ({
-        version: each.version,
-        is_current: each.isCurrent,
-        created_at: each.createdAt,
-        serial: each.serial,
-        size_bytes: each.sizeBytes,
-        sha256: each.sha256,
-        key: each.key,
-      })),
-    );
+    printJson(versions.map((each) => jsonOf(terraformVersionSchema, each)));
     return;
   }
   await printTable(

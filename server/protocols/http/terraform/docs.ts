@@ -1,3 +1,8 @@
+import {
+  terraformVersion,
+  terraformVersionSchema,
+} from "../../../../cluster/documents/resources.ts";
+import { Type } from "../../../../cluster/documents/schema.ts";
 import { type AnyQueryForm, type Parameter, textParameter } from "../forms/query.ts";
 import {
   commonProblems,
@@ -6,7 +11,6 @@ import {
   problem,
   type RouteDocs,
 } from "../kit/route-kit.ts";
-import { Type } from "../forms/schema.ts";
 
 const common = { tags: ["terraform"], pathParameter: "name", example: { name: "network" } };
 const anyObject = Type.Object({}, { additionalProperties: true });
@@ -30,16 +34,6 @@ export function lockIdParameter(): Parameter<string | null> {
 
 /** Describes the routes of versions. */
 export function versionDocs(listing: AnyQueryForm, restoring: AnyQueryForm) {
-  const version = Type.String({ pattern: "^[0-9]+$" });
-  const listed = Type.Object({
-    version,
-    is_current: Type.Boolean(),
-    created_at: Type.Union([Type.String(), Type.Null()]),
-    serial: Type.Union([Type.Integer(), Type.Null()]),
-    size_bytes: Type.Integer(),
-    sha256: Type.String(),
-    key: Type.String({ description: "The key that has the bytes of this version." }),
-  });
   return {
     list: {
       ...common,
@@ -48,7 +42,10 @@ export function versionDocs(listing: AnyQueryForm, restoring: AnyQueryForm) {
       query: listing,
       responses: {
         ...failures,
-        200: json("The newest is first.", Type.Object({ versions: Type.Array(listed) })),
+        200: json(
+          "The newest is first.",
+          Type.Object({ versions: Type.Array(terraformVersionSchema) }),
+        ),
       },
     },
     restore: {
@@ -61,7 +58,10 @@ export function versionDocs(listing: AnyQueryForm, restoring: AnyQueryForm) {
       headers: idempotencyHeader,
       responses: {
         ...writes,
-        200: json("The version that the state has now.", Type.Object({ version })),
+        200: json(
+          "The version that the state has now.",
+          Type.Object({ version: terraformVersion }),
+        ),
         404: problem("`not_found`: there is no such version."),
         423: problem("`locked`: another client holds the lock."),
       },

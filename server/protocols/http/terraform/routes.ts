@@ -1,6 +1,8 @@
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
+import { terraformVersionSchema } from "../../../../cluster/documents/resources.ts";
+import { jsonOf } from "../../../../cluster/documents/schema.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { Call } from "../../../data/keyspace/call.ts";
 import { anyValueBytesMax, takesLargeValues } from "../../../data/keyspace/limits.ts";
@@ -121,15 +123,14 @@ function addVersionRoutes(app: FastifyInstance, kit: RouteKit): void {
     const { path, query } = splitTarget(request.raw.url ?? "");
     const call = callOf(request, listing.parse(query).timeout);
     const listed = await listVersions(keyspace, keysOfPath(path, versionsRoute), call);
-    const versions = listed.map((each) => ({
-      version: String(each.version),
-      is_current: each.isCurrent,
-      created_at: each.createdAtMs === null ? null : new Date(each.createdAtMs).toISOString(),
-      serial: each.serial,
-      size_bytes: each.sizeBytes,
-      sha256: each.sha256,
-      key: Buffer.from(each.key).toString(),
-    }));
+    const versions = listed.map((each) =>
+      jsonOf(terraformVersionSchema, {
+        ...each,
+        version: String(each.version),
+        createdAt: each.createdAtMs === null ? null : new Date(each.createdAtMs),
+        key: Buffer.from(each.key).toString(),
+      }),
+    );
     sendJson(reply, request.exchange, 200, { versions });
   });
 

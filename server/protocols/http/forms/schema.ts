@@ -1,1 +1,0 @@
-export { Type } from "../../../../cluster/documents/schema.ts";
