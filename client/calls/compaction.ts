@@ -1,5 +1,5 @@
 import { compactionSchema } from "../../cluster/documents/operations.ts";
-import { type ResultOf, resultOf } from "../../cluster/documents/schema.ts";
+import { type CamelCased, resultOf } from "../../cluster/documents/schema.ts";
 import type { Caller, CallOptions } from "../caller.ts";
 import { clusterBodyOf } from "../../cluster/health/cluster-body.ts";
 import { askCluster } from "./cluster-view.ts";
@@ -21,7 +21,7 @@ export type Compaction = { readonly nodeId: string } & (
   | { readonly ok: false; readonly error: FlotillaError }
 );
 
-type Status = ResultOf<typeof compactionSchema>;
+type Status = CamelCased<typeof compactionSchema>;
 
 const pollMs = 200;
 

@@ -1,5 +1,5 @@
 import { namespaceSchema } from "../../cluster/documents/resources.ts";
-import { type ResultOf, resultOf } from "../../cluster/documents/schema.ts";
+import { type CamelCased, resultOf } from "../../cluster/documents/schema.ts";
 import type { ApiRequest, Caller, CallOptions } from "../caller.ts";
 import { FlotillaError, NotDoneError } from "../errors.ts";
 import { type Duration, milliseconds } from "../time.ts";
@@ -16,7 +16,7 @@ export interface NamespaceOptions extends CallOptions {
 }
 
 /** A namespace. Its counters are null while it does not answer. */
-export interface NamespaceInfo extends Omit<ResultOf<typeof namespaceSchema>, "historySeconds"> {
+export interface NamespaceInfo extends Omit<CamelCased<typeof namespaceSchema>, "historySeconds"> {
   /** `opening`, `open`, `loading` (a restore or an import has not ended) or `unavailable`. */
   readonly state: string;
   readonly historyMs: number;

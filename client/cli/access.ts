@@ -4,7 +4,7 @@ import {
   roleSchema,
   userSchema,
 } from "../../cluster/documents/resources.ts";
-import { type ResultOf, resultOf } from "../../cluster/documents/schema.ts";
+import { type CamelCased, resultOf } from "../../cluster/documents/schema.ts";
 import { type Caller, callJson } from "../caller.ts";
 import { segmentOf } from "../calls/path-names.ts";
 import { jsonBody, listOf, parseDocument, paths, rolePath, userPath } from "../wire.ts";
@@ -154,7 +154,10 @@ function grantOf(written: string): object {
 }
 
 /** Converts a grant to the text that `grantOf` reads. */
-function grantText({ prefix, permissions }: ResultOf<typeof roleSchema>["grants"][number]): string {
+function grantText({
+  prefix,
+  permissions,
+}: CamelCased<typeof roleSchema>["grants"][number]): string {
   return `${prefix === "" ? "" : `${prefix}=`}${permissions.join(",")}`;
 }
 

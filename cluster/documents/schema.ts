@@ -111,7 +111,7 @@ function typed(schema: object, options?: Options): never {
 export const revisionSchema = Type.Counter("Number of the change. Grows with every change.");
 
 /** A document as programs see it: its names are in camel case, and its times are dates. */
-export type ResultOf<Of extends Schema> = Converted<Static<Of>, string, never>;
+export type CamelCased<Of extends Schema> = Converted<Static<Of>, string, never>;
 
 /** `Counter` is the type of counters, and `Absent` a further one for optional members. */
 type Converted<Json, Counter, Absent> = Json extends string
@@ -136,8 +136,8 @@ type Camel<Name> = Name extends `${infer First}_${infer Rest}`
  * Reads the answer of a node of any release. Unknown members are left out. A required member that
  * is missing becomes null if it may be, and otherwise empty, 0 or false.
  */
-export function resultOf<Of extends Schema>(schema: Of, json: unknown): ResultOf<Of> {
-  return convert(schema as Shape, json, true) as ResultOf<Of>;
+export function resultOf<Of extends Schema>(schema: Of, json: unknown): CamelCased<Of> {
+  return convert(schema as Shape, json, true) as CamelCased<Of>;
 }
 
 /**

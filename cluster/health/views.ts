@@ -1,5 +1,5 @@
 import { loadsSchema } from "../documents/cluster.ts";
-import { type ResultOf, resultOf } from "../documents/schema.ts";
+import { type CamelCased, resultOf } from "../documents/schema.ts";
 import type { ClusterBody, ReplicaBody, ShardBody } from "./cluster-body.ts";
 import type {
   ClusterState,
@@ -224,7 +224,7 @@ export function withLoads(
 }
 
 function loadOf(
-  load: NonNullable<ResultOf<typeof loadsSchema>["nodes"][number]["load"]>,
+  load: NonNullable<CamelCased<typeof loadsSchema>["nodes"][number]["load"]>,
 ): ReportedLoad {
   const { majorityMs, disk } = load;
   return {
