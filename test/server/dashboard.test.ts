@@ -33,7 +33,9 @@ test("the dashboard comes from the node alone, and is small", async (context) =>
     const file = await server.request({ url: path });
     assert.equal(file.statusCode, 200, path);
     sentBytes += (await server.request({ url: path, headers })).rawPayload.length;
-    for (const [, name = ""] of file.body.matchAll(/(?:^|[;}\s])(?:import|from) ?"([^"]+)"/g)) {
+    // A browser does not load the imports of types, which are comments.
+    const code = file.body.replaceAll(/^ \* @import .*$/gm, "");
+    for (const [, name = ""] of code.matchAll(/(?:^|[;}\s])(?:import|from) ?"([^"]+)"/g)) {
       paths.add(pathOf(name, path));
     }
   }
